@@ -207,7 +207,9 @@ impl SimulatedAgent {
         if term < self.term {
             return vec![AgentAction::Ignored];
         }
-        (self.term, self.current, self.heard) = (term, Some(link), now);
+        self.term = term;
+        self.current = Some(link);
+        self.heard = now;
         let attempts =
             self.attempts.iter().map(|(fence, attempt)| (*fence, attempt.phase, wall(attempt.since)));
         let message = FromWorker::Attach { incarnation: self.incarnation, attempts: attempts.collect() };
@@ -302,7 +304,9 @@ impl SimulatedAgent {
         let Some((phase, span)) = next else {
             return self.finish(now, fence);
         };
-        (attempt.phase, attempt.since, attempt.due) = (phase, now, now.after(span));
+        attempt.phase = phase;
+        attempt.since = now;
+        attempt.due = now.after(span);
         attempt.frozen = None;
         let at = attempt.due;
         let mut actions = self.say_phase(fence);
@@ -387,13 +391,16 @@ impl SimulatedAgent {
 
     pub fn lose_link(&mut self, now: Micros, link: u64) {
         if self.current == Some(link) {
-            (self.current, self.heard) = (None, now);
+            self.current = None;
+            self.heard = now;
         }
     }
 
     /// Restarts the agent; the keeper and its attempts live on.
     pub fn restart_agent(&mut self, now: Micros) {
-        (self.term, self.current, self.heard) = (0, None, now);
+        self.term = 0;
+        self.current = None;
+        self.heard = now;
         self.knows_lease = false;
     }
 
@@ -403,7 +410,8 @@ impl SimulatedAgent {
         for (fence, attempt) in self.attempts.iter_mut().filter(|(_, attempt)| attempt.report.is_none()) {
             let end = End::System { reason: "the keeper is gone, and what it ran with it".into() };
             attempt.report = Some(report(*fence, end, attempt.started, now));
-            (attempt.phase, attempt.frozen) = (Phase::Finalizing, None);
+            attempt.phase = Phase::Finalizing;
+            attempt.frozen = None;
         }
     }
 
@@ -420,7 +428,7 @@ impl SimulatedAgent {
     }
 }
 
-fn report(fence: Fence, end: End, started: Micros, ended: Micros) -> Report {
+pub(crate) fn report(fence: Fence, end: End, started: Micros, ended: Micros) -> Report {
     Report {
         fence,
         end,

@@ -319,7 +319,8 @@ impl Cloud {
         let mut events = Vec::new();
         for (id, vm) in self.vms.iter_mut().filter(|(_, vm)| vm.ended_at.is_none()) {
             if vm.ends_at.is_some_and(|ends_at| ends_at <= now) {
-                (vm.ended_at, vm.boots_at) = (Some(now), None);
+                vm.ended_at = Some(now);
+                vm.boots_at = None;
                 events.push(CloudEvent::Gone { vm: *id });
             } else if vm.boots_at.take_if(|boots_at| *boots_at <= now).is_some() {
                 vm.has_joined = self.joined.insert(vm.node);
@@ -344,7 +345,9 @@ impl Cloud {
 
     /// Ends all faults of the cloud. Listings stay late.
     pub fn end_faults(&mut self) {
-        (self.scarce, self.failed_rack, self.is_zone_out) = (None, None, false);
+        self.scarce = None;
+        self.failed_rack = None;
+        self.is_zone_out = false;
         let none = CloudSettings {
             refuses: 0,
             never_boots: 0,

@@ -164,7 +164,8 @@ impl Disk {
 
     fn restart_log(&mut self, index: u64, term: u64) {
         self.entries.clear();
-        (self.dropped, self.dropped_term) = (index, term);
+        self.dropped = index;
+        self.dropped_term = term;
         self.misdirected = None;
     }
 
@@ -215,7 +216,8 @@ impl Disk {
     /// Removes the log up to `index` (inclusive).
     pub fn compact(&mut self, index: u64) {
         while let Some(first) = self.entries.pop_front_if(|first| first.index <= index) {
-            (self.dropped, self.dropped_term) = (first.index, first.term);
+            self.dropped = first.index;
+            self.dropped_term = first.term;
         }
         // Removed records are never read again.
         if self.misdirected.is_some_and(|at| at <= self.dropped) {
@@ -230,7 +232,8 @@ impl Disk {
 
     /// Ends the faults that damage no data. A sync that is to fail may be long in coming on an idle controller.
     pub fn heal(&mut self) {
-        (self.slowdown, self.failing) = (1, false);
+        self.slowdown = 1;
+        self.failing = false;
     }
 
     /// Flips a bit in the acknowledged log.

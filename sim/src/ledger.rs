@@ -15,7 +15,7 @@ use tidegate_scheduler::command::{
     AccountTerms, ClientCommand, PoolSettings, RentalCommand, RentalTerms, SpendingLimits, Submit,
 };
 use tidegate_scheduler::ids::{ContentId, NodeId};
-use tidegate_scheduler::message::{End, FromWorker, Report};
+use tidegate_scheduler::message::{End, FromWorker};
 use tidegate_scheduler::resources::{Need, Resources, Tier, VmSize};
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::{Micros, Random};
@@ -189,9 +189,7 @@ impl LedgerWorld {
                 if attempt.stopping.is_some() { (End::Stopped, 4) } else { (End::Succeeded, 40) };
             let hangs = attempt.slot.run.0.is_multiple_of(8);
             if nodes.contains(&attempt.node) && !hangs && self.random.below(mean_ticks) == 0 {
-                let (started, ended, artifacts, notes) = Default::default();
-                let report =
-                    Report { fence, end, started, ended, cpu_micros: 0, max_rss_kib: 0, artifacts, notes };
+                let report = crate::agent::report(fence, end, Micros(0), Micros(0));
                 messages.push((attempt.node, FromWorker::Ended(Box::new(report))));
             }
         }

@@ -70,7 +70,8 @@ pub fn parse_ranges(text: &str) -> Result<BTreeSet<u32>, RangeError> {
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (from, to) = part.split_once('-').unwrap_or((part, part));
         let number = |text: &str| text.parse::<u32>().map_err(|_| RangeError::Malformed(part.to_owned()));
-        let (from, to) = (number(from)?, number(to)?);
+        let from = number(from)?;
+        let to = number(to)?;
         if to.saturating_sub(from) > 1_000_000 {
             return Err(RangeError::TooLong(part.to_owned()));
         }

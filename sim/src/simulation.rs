@@ -122,7 +122,8 @@ fn judge(world: &mut SimulatedWorld, options: &SimulationOptions) -> SimulationV
 
 /// A simulation in which too little happens proves too little.
 fn too_short(world: &SimulatedWorld, options: &SimulationOptions) -> Option<String> {
-    let (commands, safety) = (world.commands.len(), world.swarm.safety);
+    let commands = world.commands.len();
+    let safety = world.swarm.safety;
     let short = commands < FEWEST_COMMANDS || safety < SHORTEST;
     (short && options.skip_requests.is_empty()).then(|| {
         format!(

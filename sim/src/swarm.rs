@@ -136,7 +136,8 @@ fn cloud(random: &mut Random, on: &BTreeSet<FaultKind>) -> CloudSettings {
     let boot = Micros::millis(random.scale(200..=60_000));
     let delete = Micros::millis(random.scale(100..=5_000));
     let list_lag = Micros::millis(random.scale(100..=5_000));
-    let (racks, lists_gone) = (random.below(4), random.flip());
+    let racks = random.below(4);
+    let lists_gone = random.flip();
     let mut part = |kind, most| {
         let share = random.between(1_000..=most) as u32;
         if on.contains(&kind) { share } else { 0 }

@@ -16,11 +16,11 @@ use tidegate_scheduler::command::{
 use tidegate_scheduler::gpus::Devices;
 use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE, Fence, NodeId, PoolId, RunId, Slot};
 use tidegate_scheduler::job::{Ending, Job};
-use tidegate_scheduler::message::{End, Report};
+use tidegate_scheduler::message::End;
 use tidegate_scheduler::resources::{Need, Resources, VmSize};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::tree::{StepGraph, TreeAction};
-use tidegate_sim_base::Random;
+use tidegate_sim_base::{Micros, Random};
 
 /// Moves while users act and leaders fail.
 const MOVES: usize = 600;
@@ -218,8 +218,7 @@ impl TreeWorld {
 
     fn end(&mut self, fence: Fence) {
         let end = if self.random.below(4) == 0 { End::Exited { code: 1 } } else { End::Succeeded };
-        let (started, ended, artifacts, notes) = Default::default();
-        let report = Report { fence, end, started, ended, cpu_micros: 0, max_rss_kib: 0, artifacts, notes };
+        let report = crate::agent::report(fence, end, Micros(0), Micros(0));
         self.apply(Command::Observed(Observation::Ended { node: NODE, report: Box::new(report) }));
     }
 }

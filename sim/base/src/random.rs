@@ -59,13 +59,15 @@ impl Random {
 
     /// A uniform number in `range`.
     pub fn between(&mut self, range: RangeInclusive<u64>) -> u64 {
-        let (low, high) = (*range.start(), *range.end());
+        let low = *range.start();
+        let high = *range.end();
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
 
     /// A log-uniform number in `range`: each doubling is equally likely.
     pub fn scale(&mut self, range: RangeInclusive<u64>) -> u64 {
-        let (low, high) = ((*range.start()).max(1), *range.end());
+        let low = (*range.start()).max(1);
+        let high = *range.end();
         let bits = self.between(u64::from(low.ilog2())..=u64::from(high.max(low).ilog2()));
         let floor = 1u64 << bits;
         self.between(floor..=floor.saturating_mul(2) - 1).clamp(low, high.max(low))

@@ -131,7 +131,8 @@ pub fn simulate_cases(
 ) -> Result<Vec<Simulated>, StudyError> {
     let seeds: Vec<u64> = seeds.iter().collect();
     let simulations = cases.len() * seeds.len();
-    let (next, is_stopped) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let next = AtomicUsize::new(0);
+    let is_stopped = AtomicBool::new(false);
     let millionths: Vec<AtomicU64> = (0..simulations).map(|_| AtomicU64::new(0)).collect();
     let tell = |number: usize, part: u64| {
         millionths[number].store(part, Ordering::Relaxed);

@@ -39,7 +39,8 @@ impl SimulatedAgent {
 
     /// Freezes or ends a leased attempt at the end of the lease, or if it is only now prepared and there is none.
     pub(super) fn end_with_lease(&mut self, now: Micros, fence: Fence) {
-        let (is_over, has_lease) = (self.lease.is_some_and(|lease| now >= lease.end), self.has_lease(now));
+        let is_over = self.lease.is_some_and(|lease| now >= lease.end);
+        let has_lease = self.has_lease(now);
         let leased = |attempt: &&mut SimulatedAttempt| {
             attempt.assignment.is_leased && attempt.phase < Phase::Finalizing && !attempt.waits
         };
@@ -52,7 +53,8 @@ impl SimulatedAgent {
         if is_over && freezes && attempt.phase == Phase::Running && !attempt.stopped {
             attempt.frozen.get_or_insert(now);
         } else if is_over || cannot_begin {
-            (attempt.stopped, attempt.due) = (true, now);
+            attempt.stopped = true;
+            attempt.due = now;
         }
     }
 
@@ -77,9 +79,11 @@ impl SimulatedAgent {
             }
             if let Some(since) = attempt.frozen {
                 if !self.named.contains(&fence) {
-                    (attempt.stopped, attempt.due) = (true, now);
+                    attempt.stopped = true;
+                    attempt.due = now;
                 } else if now < end {
-                    (attempt.frozen, attempt.due) = (None, attempt.due.after(now.since(since)));
+                    attempt.frozen = None;
+                    attempt.due = attempt.due.after(now.since(since));
                     self.thaws += 1;
                 }
                 actions.push(AgentAction::Wake { at: attempt.due.max(now), fence });

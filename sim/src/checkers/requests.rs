@@ -210,7 +210,8 @@ impl Requests {
             let broken_up = is_gang(run) && run.elements.counts().failed > 0;
             for element in (0..run.elements.count()).filter(|_| !broken_up) {
                 let slot = Slot { run: id, element };
-                let (was, is) = (before.element(slot), after.element(slot));
+                let was = before.element(slot);
+                let is = after.element(slot);
                 let canceled = is == Some(ElementState::Ended(Ending::Canceled)) && is != was;
                 if canceled && !self.stopped.contains(&slot) {
                     broken.push(format!("{slot:?} is cancelled, and no client asked for that"));

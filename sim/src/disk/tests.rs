@@ -24,7 +24,8 @@ fn indexes(disk: &mut Disk) -> Vec<(u64, u64)> {
 
 #[test]
 fn writes_during_a_sync_go_into_the_next_one() {
-    let (mut disk, mut random) = (disk(), Random::new(1));
+    let mut disk = disk();
+    let mut random = Random::new(1);
     assert!(disk.write(persist(1, vec![entry(1, 1)]), &mut random).is_some_and(|pause| pause >= Micros(100)));
     assert_eq!(disk.write(persist(2, vec![entry(2, 1)]), &mut random), None);
     assert_eq!(disk.write(persist(3, vec![entry(3, 1)]), &mut random), None);
@@ -38,7 +39,8 @@ fn writes_during_a_sync_go_into_the_next_one() {
 
 #[test]
 fn a_later_term_overwrites_entries_and_a_snapshot_restarts_the_log() {
-    let (mut disk, mut random) = (disk(), Random::new(1));
+    let mut disk = disk();
+    let mut random = Random::new(1);
     disk.write(persist(1, vec![entry(1, 1), entry(2, 1), entry(3, 1)]), &mut random);
     disk.synced(&mut random);
     disk.write(persist(2, vec![entry(2, 2)]), &mut random);
@@ -55,7 +57,8 @@ fn a_later_term_overwrites_entries_and_a_snapshot_restarts_the_log() {
 fn a_crash_keeps_or_loses_the_write_under_way() {
     let mut seen = Vec::new();
     for seed in 0..40 {
-        let (mut disk, mut random) = (disk(), Random::new(seed));
+        let mut disk = disk();
+        let mut random = Random::new(seed);
         disk.write(persist(1, vec![entry(1, 1)]), &mut random);
         disk.synced(&mut random);
         disk.write(persist(2, vec![entry(2, 1)]), &mut random);
@@ -74,7 +77,8 @@ fn a_crash_keeps_or_loses_the_write_under_way() {
 #[test]
 fn a_damaged_snapshot_is_refused_and_the_good_one_before_it_used() {
     for (flaw, cut_short) in [(SnapshotFlaw::Truncated, true), (SnapshotFlaw::BitFlipped, false)] {
-        let (mut disk, mut random) = (disk(), Random::new(1));
+        let mut disk = disk();
+        let mut random = Random::new(1);
         disk.write(persist(1, (1..=9).map(|index| entry(index, 1)).collect()), &mut random);
         disk.synced(&mut random);
         disk.save(point(3), vec![3]);
@@ -91,7 +95,8 @@ fn a_damaged_snapshot_is_refused_and_the_good_one_before_it_used() {
 
 #[test]
 fn a_gap_between_snapshot_and_log_is_refused() {
-    let (mut disk, mut random) = (disk(), Random::new(1));
+    let mut disk = disk();
+    let mut random = Random::new(1);
     disk.write(persist(1, (1..=9).map(|index| entry(index, 1)).collect()), &mut random);
     disk.synced(&mut random);
     disk.save(point(3), vec![3]);
@@ -110,7 +115,8 @@ fn a_damaged_log_is_refused() {
 
 #[test]
 fn a_misdirected_write_is_found_at_the_next_start() {
-    let (mut disk, mut random) = (disk(), Random::new(1));
+    let mut disk = disk();
+    let mut random = Random::new(1);
     disk.write(persist(1, vec![entry(1, 1), entry(2, 1)]), &mut random);
     disk.synced(&mut random);
     assert!(!disk.misdirect(), "the log is too short");
@@ -128,7 +134,8 @@ fn a_misdirected_write_is_found_at_the_next_start() {
 #[test]
 fn a_snapshot_that_the_log_does_not_reach_restarts_the_log() {
     for (term, kept) in [(1, 2), (2, 0)] {
-        let (mut disk, mut random) = (disk(), Random::new(1));
+        let mut disk = disk();
+        let mut random = Random::new(1);
         disk.write(persist(1, (1..=8).map(|index| entry(index, 1)).collect()), &mut random);
         disk.synced(&mut random);
         disk.save(SnapshotPoint { term, ..point(6) }, vec![6]);
@@ -140,7 +147,8 @@ fn a_snapshot_that_the_log_does_not_reach_restarts_the_log() {
 
 #[test]
 fn a_slow_disk_takes_longer() {
-    let (mut disk, mut random) = (disk(), Random::new(1));
+    let mut disk = disk();
+    let mut random = Random::new(1);
     disk.slow(100);
     assert!(disk.write(persist(1, Vec::new()), &mut random).is_some_and(|pause| pause >= Micros(10_000)));
     assert!(disk.transfer(50_000) >= Micros::seconds(5) && disk.transfer(1 << 30) <= Micros::seconds(11));

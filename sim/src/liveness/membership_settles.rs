@@ -30,7 +30,8 @@ fn unsettled(state: &State, members: &Members, there: &BTreeSet<u64>) -> Option<
     }
     let wish = |id: u64| state.controller(ControllerId(id)).map(|it| it.wish);
     for (id, it) in state.controllers() {
-        let (votes, follows) = (members.voters.contains(&id.0), members.learners.contains(&id.0));
+        let votes = members.voters.contains(&id.0);
+        let follows = members.learners.contains(&id.0);
         match it.wish {
             DesiredRole::Voter if !votes && !follows => {
                 return Some(format!("{id} should vote, and is not a member"));

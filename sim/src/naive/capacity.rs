@@ -65,7 +65,8 @@ impl<'a> NaiveNodeCapacity<'a> {
         }
         self.vcpu = self.vcpu.saturating_sub(takes.vcpu);
         self.memory_mib = self.memory_mib.saturating_sub(takes.memory_mib);
-        (self.idle, self.free_at) = (None, self.free_at.max(until));
+        self.idle = None;
+        self.free_at = self.free_at.max(until);
         right
     }
 

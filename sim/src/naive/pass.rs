@@ -224,7 +224,8 @@ impl<'a> NaivePass<'a> {
 
     /// No run of the same team that asks for the same starts in this pass.
     fn skip_demand(&mut self, at: usize) {
-        let (team, demand) = (self.waiting[at].run.team(), self.waiting[at].demand);
+        let team = self.waiting[at].run.team();
+        let demand = self.waiting[at].demand;
         for entry in
             self.waiting.iter_mut().filter(|entry| entry.demand == demand && entry.run.team() == team)
         {
@@ -233,7 +234,9 @@ impl<'a> NaivePass<'a> {
     }
 
     fn skip_run(&mut self, at: usize) {
-        let (id, demand, run) = (self.waiting[at].id, self.waiting[at].demand, self.waiting[at].run);
+        let id = self.waiting[at].id;
+        let demand = self.waiting[at].demand;
+        let run = self.waiting[at].run;
         self.first.get_or_insert((id, demand));
         let backfill = self.pool.settings.policy.backfill;
         let most = if backfill == Backfill::Conservative { 64 } else { 1 };

@@ -85,7 +85,9 @@ impl NaiveQuotaAccount {
         }
         let mut available = self.usable() - self.charged();
         for account in &path[1..] {
-            let (usable, keeps_back, charged) = (account.usable(), account.keeps_back(), account.charged());
+            let usable = account.usable();
+            let keeps_back = account.keeps_back();
+            let charged = account.charged();
             let kept = (keeps_back - charged).max(0);
             let mut from_above = available;
             if let Some(limit) = account.allowance.and_then(|allowance| allowance.borrowing_limit) {

@@ -15,7 +15,8 @@ use tidegate_scheduler::time::Millis;
 
 /// How many elements of a run are in the queue, and how many are on a node.
 pub(crate) fn waiting_and_placed(run: &Run) -> (u32, u32) {
-    let (mut waiting, mut placed) = (0, 0);
+    let mut waiting = 0;
+    let mut placed = 0;
     for element in 0..run.elements.count() {
         match run.elements.state(element) {
             Some(ElementState::Waiting(_)) => waiting += 1,

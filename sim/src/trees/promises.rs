@@ -111,7 +111,8 @@ impl TreePromises {
         } else if let Some(ClientCommand::Tree(command)) = request
             && let TreeCommand::Step { parent, record, result, .. } = &**command
         {
-            (run.parent, run.position) = (Some(*parent), Some(record.position));
+            run.parent = Some(*parent);
+            run.position = Some(record.position);
             run.is_refused = result.as_ref().is_some_and(|result| result.ending == Ending::Failed);
         }
         let broken = run.parent.and_then(|id| {

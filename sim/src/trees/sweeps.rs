@@ -10,12 +10,12 @@ use tidegate_scheduler::event::What;
 use tidegate_scheduler::gpus::Devices;
 use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE, Fence, RunId, Slot};
 use tidegate_scheduler::job::{Ending, Job};
-use tidegate_scheduler::message::{End, Report};
+use tidegate_scheduler::message::End;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::tree::stopping::{Curve, Goal, Poor, StoppingPolicy, StoppingRule};
 use tidegate_scheduler::tree::sweep::{SweepAction, SweepFacts, SweepRules, TrialPhase, TrialScore};
-use tidegate_sim_base::Random;
+use tidegate_sim_base::{Micros, Random};
 
 const MOVES: usize = 400;
 const SWEEP: RunId = RunId(1);
@@ -33,8 +33,9 @@ struct SweepWorld {
     /// The positions that were submitted, and the runs that were stopped as poor.
     submitted: Vec<u32>,
     poor: Vec<RunId>,
-    /// Whether the sweep was retried, and whether a stale decision has arrived since. Such a one may start a trial too many.
-    retried: (bool, bool),
+    was_retried: bool,
+    /// A stale decision may have arrived after a retry, and may have started one trial too many.
+    may_exceed_concurrency: bool,
     broken: Vec<String>,
 }
 
@@ -68,8 +69,9 @@ impl SweepWorld {
             StoppingRule::SlackAmount(1.0),
             StoppingRule::Truncation(40),
         ];
-        let (rule, interval, delay) =
-            (random.pick(&rules).copied(), random.between(1..=2) as u32, random.below(3) as u32);
+        let rule = random.pick(&rules).copied();
+        let interval = random.between(1..=2) as u32;
+        let delay = random.below(3) as u32;
         let rules = SweepRules {
             score: TrialScore::Best,
             trials: random.between(1..=16) as u32,
@@ -80,10 +82,20 @@ impl SweepWorld {
             target: None,
             policy: rule.map(|rule| StoppingPolicy { rule, interval, delay }),
         };
-        let (state, reports) = (State::new(), vec![Vec::new(); rules.trials as usize]);
-        let (decided, stale, submitted, poor, retried, broken) = Default::default();
-        let mut world =
-            SweepWorld { state, random, rules, reports, decided, stale, submitted, poor, retried, broken };
+        let reports = vec![Vec::new(); rules.trials as usize];
+        let mut world = SweepWorld {
+            state: State::new(),
+            random,
+            rules,
+            reports,
+            decided: Vec::new(),
+            stale: Vec::new(),
+            submitted: Vec::new(),
+            poor: Vec::new(),
+            was_retried: false,
+            may_exceed_concurrency: false,
+            broken: Vec::new(),
+        };
         one_node().into_iter().for_each(|command| world.apply(command));
         let mut sweep = job("sweep".to_owned());
         sweep.settings.tree.has_steps = true;
@@ -122,7 +134,7 @@ impl SweepWorld {
         }
         let open = self.state.trees().open_children(SWEEP);
         self.check(
-            open <= self.rules.concurrent || self.retried.1,
+            open <= self.rules.concurrent || self.may_exceed_concurrency,
             "W3 no more trials are open than allowed",
         );
     }
@@ -143,7 +155,8 @@ impl SweepWorld {
             (0, _) => self.ask(ClientCommand::Cancel(which)),
             (1..5, _) => {
                 // The leader's own decisions that are under way count as stale ones.
-                self.retried = (true, self.retried.1 || !self.decided.is_empty());
+                self.may_exceed_concurrency |= !self.decided.is_empty();
+                self.was_retried = true;
                 self.ask(ClientCommand::Retry(which));
             }
             (5..7, _) => {
@@ -151,7 +164,7 @@ impl SweepWorld {
                 self.stale.append(&mut self.decided);
             }
             (7..12, _) if !self.stale.is_empty() => {
-                self.retried.1 = self.retried.0;
+                self.may_exceed_concurrency = self.was_retried;
                 self.random.pick(&self.stale).cloned().into_iter().for_each(|command| self.send(command));
             }
             (12..80, _) if !self.decided.is_empty() => {
@@ -178,8 +191,8 @@ impl SweepWorld {
         let cost = self.reports.iter().map(|it| it.len() as u64).sum();
         let is_over = self.rules.max_cost.is_some_and(|most| cost >= most)
             || self.rules.timeout.is_some_and(|most| elapsed >= most);
-        let (parent, facts) =
-            (SWEEP, SweepFacts { phases: &phases, curves: &curves, is_misnamed: false, elapsed, cost });
+        let parent = SWEEP;
+        let facts = SweepFacts { phases: &phases, curves: &curves, is_misnamed: false, elapsed, cost };
         match self.rules.next(&facts) {
             None => {}
             Some(SweepAction::Start(positions)) => {
@@ -229,7 +242,8 @@ impl SweepWorld {
 
     /// The formulas once more, on the reports themselves, as losses.
     fn is_poor(&self, position: usize, &Poor { reports, .. }: &Poor) -> Option<bool> {
-        let (goal, policy) = (self.rules.goal, self.rules.policy?);
+        let goal = self.rules.goal;
+        let policy = self.rules.policy?;
         let losses =
             |all: &[f64]| Vec::from_iter(all.iter().filter(|it| !it.is_nan()).map(|it| goal.loss(*it)));
         let least = |all: &[f64]| losses(all).into_iter().fold(f64::INFINITY, f64::min);
@@ -272,9 +286,8 @@ impl SweepWorld {
     /// An attempt that stops unasked is queued again, as after the loss of its node.
     fn end(&mut self, fence: Fence) {
         let ends = [End::Exited { code: 1 }, End::Stopped, End::Succeeded, End::Succeeded];
-        let (end, (started, ended, artifacts, notes)) =
-            (ends[self.random.below(4) as usize].clone(), Default::default());
-        let report = Report { fence, end, started, ended, cpu_micros: 0, max_rss_kib: 0, artifacts, notes };
+        let end = ends[self.random.below(4) as usize].clone();
+        let report = crate::agent::report(fence, end, Micros(0), Micros(0));
         self.apply(Command::Observed(Observation::Ended { node: NODE, report: Box::new(report) }));
     }
 }

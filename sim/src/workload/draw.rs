@@ -258,7 +258,8 @@ impl Draw<'_> {
                 force: self.random.flip(),
             },
             1 => {
-                (settings.min_instances, settings.max_instances) = (0, 0);
+                settings.min_instances = 0;
+                settings.max_instances = 0;
                 ClientCommand::ApplyPool(Box::new(settings))
             }
             2 => {
@@ -326,7 +327,8 @@ impl Draw<'_> {
             }
             _ => {
                 let mut settings = self.pool(0);
-                (settings.min_instances, settings.max_instances) = (u32::MAX, u32::MAX);
+                settings.min_instances = u32::MAX;
+                settings.max_instances = u32::MAX;
                 match self.random.below(4) {
                     0 => settings.size.capacity = none,
                     1 => settings.name = name,
@@ -338,7 +340,8 @@ impl Draw<'_> {
                         settings.size.family = "huge".into();
                         settings.size.hourly_price_micros = u64::MAX;
                         settings.idle_time_before_scale_down = Millis(u64::MAX);
-                        (settings.min_instances, settings.max_instances) = (0, 0);
+                        settings.min_instances = 0;
+                        settings.max_instances = 0;
                     }
                 }
                 ClientCommand::ApplyPool(Box::new(settings))
@@ -411,7 +414,8 @@ mod tests {
     #[test]
     fn a_seed_always_draws_the_same_workload_of_at_least_200_commands() {
         for seed in 0..20 {
-            let (mix, span) = (WorkloadMix::draw(&mut Random::new(seed)), Micros::seconds(600));
+            let mix = WorkloadMix::draw(&mut Random::new(seed));
+            let span = Micros::seconds(600);
             let planned = plan(seed, &mix, span);
             assert_eq!(planned, plan(seed, &mix, span));
             let commands: BTreeSet<RequestKey> = planned

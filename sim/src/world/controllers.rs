@@ -383,7 +383,8 @@ impl SimulatedWorld {
             return;
         };
         controller.status = Status::Paused;
-        let (led, life) = (controller.leads(), controller.life);
+        let led = controller.leads();
+        let life = controller.life;
         if led && waiting {
             self.coverage.mark(Mark::LeaderLostInFlight);
         }

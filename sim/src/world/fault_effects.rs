@@ -30,7 +30,8 @@ impl SimulatedWorld {
 
     /// Notes the random faults that have happened at least once.
     pub(super) fn note_random_faults(&mut self) {
-        let (network, cloud) = (self.network.tally(), self.cloud.tally());
+        let network = self.network.tally();
+        let cloud = self.cloud.tally();
         let counts = [
             (FaultKind::Loss, network.lost),
             (FaultKind::Duplicate, network.doubled),

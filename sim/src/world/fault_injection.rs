@@ -130,7 +130,8 @@ impl SimulatedWorld {
                     return None;
                 }
                 for message in old {
-                    let (to, message) = (message.to, Box::new(message));
+                    let to = message.to;
+                    let message = Box::new(message);
                     self.engine.after(
                         Micros(random.below(50_000)),
                         ClusterEvent::Controller { to, what: ToController::Peer { message } },
@@ -156,7 +157,8 @@ impl SimulatedWorld {
             _ => random.between(3..=12),
         };
         for _ in 0..paths {
-            let (from, to) = (*random.pick(&places)?, *random.pick(&places)?);
+            let from = *random.pick(&places)?;
+            let to = *random.pick(&places)?;
             // The paths are freed in another order than they were clogged.
             let until = now.after(Micros(random.below(fault.span.0.max(1))));
             self.network.clog(fault.number, from, to, until);

@@ -65,7 +65,8 @@ impl SimulatedWorld {
             controller.countdown = None;
             controller.disk.heal();
             controller.clock.set_rate(now, TRUE_RATE);
-            let (status, life) = (controller.status.clone(), controller.life);
+            let status = controller.status.clone();
+            let life = controller.life;
             match status {
                 Status::Down => self.start(id),
                 Status::Paused => self.resume(id, life),

@@ -22,7 +22,8 @@ impl SimulatedWorld {
         for controller in controllers {
             let there = self.controllers.get(&controller).filter(|other| other.is_there());
             let life = there.map(|other| other.life);
-            let (here, far) = (SimulatedHost::Vm(id), SimulatedHost::Controller(controller));
+            let here = SimulatedHost::Vm(id);
+            let far = SimulatedHost::Controller(controller);
             let open = self.network.is_open(here, far) && self.network.is_open(far, here);
             let Some(vm) = self.vms.get_mut(&id) else { return };
             let known = vm.links.get_mut(&controller);
@@ -55,7 +56,8 @@ impl SimulatedWorld {
         };
         vm.links.insert(controller, link);
         let Some(link) = vm.links.get_mut(&controller) else { return };
-        let (here, far) = (SimulatedHost::Vm(id), SimulatedHost::Controller(controller));
+        let here = SimulatedHost::Vm(id);
+        let far = SimulatedHost::Controller(controller);
         let at = self.network.carry(now, here, far, &mut link.up_lane.last);
         let what = ToController::LinkUp { node, vm: id, link: number };
         self.engine.at(at, ClusterEvent::Controller { to: controller, what });
@@ -131,7 +133,8 @@ impl SimulatedWorld {
         let Some(link) = vm.links.get_mut(&controller).filter(|link| link.number == number) else {
             return;
         };
-        let (here, far) = (SimulatedHost::Vm(id), SimulatedHost::Controller(controller));
+        let here = SimulatedHost::Vm(id);
+        let far = SimulatedHost::Controller(controller);
         let (from, to) = if to_controller { (here, far) } else { (far, here) };
         let pumping = if to_controller { &mut link.up_lane.pumping } else { &mut link.down_lane.pumping };
         *pumping = !self.network.is_open(from, to);

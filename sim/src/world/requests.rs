@@ -133,7 +133,8 @@ impl SimulatedWorld {
                 self.step(id, Input::Read { token });
             }
             CallKind::Command { key, command } if leads => {
-                let (key, command) = (Some(*key), (**command).clone());
+                let key = Some(*key);
+                let command = (**command).clone();
                 let token = self.wait_for(id, call);
                 self.step(id, Input::Client { token, key, command });
             }
@@ -248,7 +249,8 @@ impl SimulatedWorld {
         }
         self.preferred.insert(client, by);
         let is_new = !std::mem::replace(&mut request.answered, true);
-        let (what, replaces) = (request.what.clone(), request.replaces);
+        let what = request.what.clone();
+        let replaces = request.replaces;
         self.log.mix(&[number as u64, u64::from(attempt), u64::from(answer.is_ok())]);
         self.log_line(|| format!("client gets from controller {by} for request {number}: {answer:?}"));
         if answer != Err(Refusal::NotUpgraded) {

@@ -41,7 +41,8 @@ impl SimulatedWorld {
         let Some(saved) = saved else {
             return self.tell_sender(from, life, to, false, Micros::millis(1));
         };
-        let (point, image) = (saved.point.clone(), saved.image.clone());
+        let point = saved.point.clone();
+        let image = saved.image.clone();
         let pause = controller.disk.transfer(image.len());
         let stream = Box::new(SnapshotTransfer { from, from_life: life, to, message, point, image });
         let open = self.network.is_open(SimulatedHost::Controller(from), SimulatedHost::Controller(to));
@@ -60,7 +61,8 @@ impl SimulatedWorld {
 
     /// A snapshot has arrived, if the path stayed open. It is synced before the sender is told.
     pub(super) fn snapshot_arrives(&mut self, stream: SnapshotTransfer) {
-        let (from, to) = (SimulatedHost::Controller(stream.from), SimulatedHost::Controller(stream.to));
+        let from = SimulatedHost::Controller(stream.from);
+        let to = SimulatedHost::Controller(stream.to);
         let broken = !self.network.is_open(from, to) || !self.network.is_open(to, from);
         let Some(controller) = self.controllers.get(&stream.to) else { return };
         if broken || controller.disk_full {

@@ -125,7 +125,9 @@ impl SimulatedWorld {
         if vm.links.get(&controller).is_none_or(|known| known.number != link) {
             return;
         }
-        let (seed, mix, healed) = (self.swarm.seed, &self.swarm.mix, self.healed);
+        let seed = self.swarm.seed;
+        let mix = &self.swarm.mix;
+        let healed = self.healed;
         let mut script = |assignment: &tidegate_scheduler::message::Assignment| {
             let mut script = mix.script(seed, assignment);
             if healed {
@@ -134,7 +136,8 @@ impl SimulatedWorld {
                 script.run = script.run.min(Micros::millis(100));
                 script.finalize = script.finalize.min(Micros::millis(10));
             } else if Random::stream(seed ^ id.rotate_left(32), "bad VM").chance(BAD_VMS) {
-                (script.run, script.end) = (script.run.min(Micros::millis(10)), End::Exited { code: 1 });
+                script.run = script.run.min(Micros::millis(10));
+                script.end = End::Exited { code: 1 };
             }
             script
         };

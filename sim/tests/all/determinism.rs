@@ -17,8 +17,8 @@ fn a_seed_gives_the_same_simulation_in_every_process() {
         println!("{}", hash(SEED));
         return;
     }
-    let (first, second) =
-        (simulate(SEED, &SimulationOptions::default()), replay(SEED, &SimulationOptions::default()));
+    let first = simulate(SEED, &SimulationOptions::default());
+    let second = replay(SEED, &SimulationOptions::default());
     assert_eq!(first.trace_hash, second.trace_hash);
     assert_eq!(first.coverage, second.coverage);
     assert_eq!((first.events, first.virtual_time), (second.events, second.virtual_time));
@@ -32,7 +32,8 @@ fn a_seed_gives_the_same_simulation_in_every_process() {
         .env(CHILD, "")
         .output()
         .expect("the child process starts");
-    let (here, said) = (format!("trace {:016x}", first.trace_hash), String::from_utf8_lossy(&child.stdout));
+    let here = format!("trace {:016x}", first.trace_hash);
+    let said = String::from_utf8_lossy(&child.stdout);
     assert!(said.contains(&here), "this process has {here}, the child process printed {said}");
     assert_ne!(hash(SEED + 1), here);
 }

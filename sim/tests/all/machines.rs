@@ -19,7 +19,9 @@ const REST: Micros = Micros::seconds(1200);
 
 #[test]
 fn no_two_attempts_of_a_leased_run_overlap() {
-    let (mut lost, mut overlaps, mut thaws) = (0, 0, 0);
+    let mut lost = 0;
+    let mut overlaps = 0;
+    let mut thaws = 0;
     for seed in 0..12 {
         let mut cluster = MachineCluster::new(seed);
         cluster.run_until(FAULTS);

@@ -56,7 +56,10 @@ fn main() -> ExitCode {
 }
 
 fn options(words: Vec<String>) -> Result<StudyOptions> {
-    let (mut files, mut seeds, mut policies, mut workload) = (Vec::new(), 10, None, None);
+    let mut files = Vec::new();
+    let mut seeds = 10;
+    let mut policies = None;
+    let mut workload = None;
     let mut words = words.into_iter();
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or_else(|| anyhow!("{word} needs a value"));
@@ -89,7 +92,8 @@ fn policies(options: &StudyOptions, expected: &PublishedResults) -> Result<BTree
     let own = |policy: &PodPolicy| policy.tolerance().is_none();
     let known = || PodPolicy::ALL.into_iter().filter(|policy| own(policy) || published(policy)).collect();
     let policies = options.policies.clone().unwrap_or_else(known);
-    let (file, workload) = (options.expected.display(), &expected.workload);
+    let file = options.expected.display();
+    let workload = &expected.workload;
     if let Some(policy) = policies.iter().find(|policy| !own(policy) && !published(policy)) {
         bail!("{file}: no row for {workload}, {policy} at arrived_pct {JUDGED_AT}");
     }
@@ -152,7 +156,8 @@ fn print_verdicts(outcomes: &[PolicyResult], expected: &PublishedResults) {
         "policy", "ours", "published", "difference", "verdict", "placements/s"
     );
     for outcome in outcomes {
-        let (policy, ours) = (outcome.policy, outcome.mean(JUDGED_AT));
+        let policy = outcome.policy;
+        let ours = outcome.mean(JUDGED_AT);
         let (published, difference) = match expected.at(policy, JUDGED_AT) {
             Some(published) => (format!("{published:.2}"), format!("{:+.2}", ours - published)),
             None => ("-".to_owned(), "-".to_owned()),

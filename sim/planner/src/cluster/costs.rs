@@ -45,7 +45,8 @@ impl ByReason {
 impl Sum for ByReason {
     fn sum<I: Iterator<Item = ByReason>>(all: I) -> ByReason {
         all.fold(ByReason::default(), |sum, one| {
-            let (sum, one) = (sum.parts(), one.parts());
+            let sum = sum.parts();
+            let one = one.parts();
             ByReason::of_parts(std::array::from_fn(|part| sum[part] + one[part]))
         })
     }
@@ -88,7 +89,8 @@ pub(super) fn divide<const N: usize>(whole: u64, weights: [u64; N]) -> [u64; N] 
 /// The same for any number of parts. Without any weight, the first part gets all.
 pub(super) fn divide_all(whole: u64, weights: &[u64]) -> Vec<u64> {
     let all: u128 = weights.iter().map(|weight| u128::from(*weight)).sum();
-    let (mut before, mut given) = (0, 0);
+    let mut before = 0;
+    let mut given = 0;
     let part = |weight: &u64| {
         before += u128::from(*weight);
         let until = (u128::from(whole) * before).checked_div(all).map_or(whole, |until| until as u64);

@@ -41,9 +41,12 @@ impl StateCounts {
     }
 
     pub(super) fn read(&mut self, state: &State) {
-        (self.open, self.running) = state
-            .workspaces()
-            .fold((0, 0), |(open, running), workspace| (open + workspace.open, running + workspace.running));
+        self.open = 0;
+        self.running = 0;
+        for workspace in state.workspaces() {
+            self.open += workspace.open;
+            self.running += workspace.running;
+        }
     }
 }
 
@@ -60,7 +63,8 @@ pub(super) fn check(
     outcome: &ClusterOutcome,
 ) -> Result<(), BrokenIdentity> {
     let end = counts.at;
-    let (mut accepted, mut sojourn) = (0, 0);
+    let mut accepted = 0;
+    let mut sojourn = 0;
     for (number, job) in outcome.jobs.iter().enumerate() {
         if matches!(job.fate, Fate::Later | Fate::NeverFits(_)) {
             continue;

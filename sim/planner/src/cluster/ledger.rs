@@ -138,9 +138,8 @@ impl<'a> Ledger<'a> {
 
     /// Counts a job as waiting in this pool from now on.
     fn queue(&mut self, number: u32, pool: usize, now: Millis) {
-        let (Some(open), job) = (self.open.get_mut(&number), &self.workload.jobs[number as usize]) else {
-            return;
-        };
+        let Some(open) = self.open.get_mut(&number) else { return };
+        let job = &self.workload.jobs[number as usize];
         let ledger = &mut self.vms.pools[pool];
         let part = part_of_vm(job, &ledger.size.capacity);
         self.jobs[number as usize].pool = Some(pool as u16);
@@ -149,14 +148,15 @@ impl<'a> Ledger<'a> {
         ledger.gauge.jobs_waiting += 1;
         ledger.gauge.waiting += part * u64::from(job.instances);
         ledger.gauge.has_changed = true;
-        (open.pool, open.part, open.queued) = (pool, part, (now, ledger.gauge.waits));
+        open.pool = pool;
+        open.part = part;
+        open.queued = (now, ledger.gauge.waits);
     }
 
     /// Counts a job as no longer waiting in its pool, and the time that it has waited there.
     fn unqueue(&mut self, number: u32, booted: Option<(Millis, WaitsByLimit)>, now: Millis) {
-        let (Some(open), job) = (self.open.get(&number), &self.workload.jobs[number as usize]) else {
-            return;
-        };
+        let Some(open) = self.open.get(&number) else { return };
+        let job = &self.workload.jobs[number as usize];
         let gauge = &mut self.vms.pools[open.pool].gauge;
         gauge.advance(now);
         gauge.jobs_waiting -= 1;
@@ -169,7 +169,8 @@ impl<'a> Ledger<'a> {
     fn started(&mut self, slot: Slot, vm: NodeId, now: Millis) {
         let Some(number) = self.job_of(slot.run) else { return };
         let booted = self.vms.start_job(vm, now);
-        let (job, simulated) = (&self.workload.jobs[number as usize], &mut self.jobs[number as usize]);
+        let job = &self.workload.jobs[number as usize];
+        let simulated = &mut self.jobs[number as usize];
         let Some(open) = self.open.get_mut(&number) else { return };
         self.vms.pools[open.pool].gauge.running += open.part;
         self.last_change = now;
@@ -212,7 +213,9 @@ impl<'a> Ledger<'a> {
             // An instance that was not told to stop was lost at once, and the others with it.
             attempt.stopped.get_or_insert_with(|| attempt.work.after(span, false));
         }
-        let (is_last, pool, part) = (attempt.open == 0, open.pool, open.part);
+        let is_last = attempt.open == 0;
+        let pool = open.pool;
+        let part = open.part;
         self.vms.end_job(vm, now);
         self.vms.pools[pool].gauge.running -= part;
         self.held += span.0;
@@ -231,7 +234,8 @@ impl<'a> Ledger<'a> {
         let progress = attempt.stopped.unwrap_or(WorkDone { kept: *left, lost: 0 });
         *left -= progress.kept.min(*left);
         let instances = u64::from(job.instances);
-        let (kept, lost) = (progress.kept * instances, progress.lost * instances);
+        let kept = progress.kept * instances;
+        let lost = progress.lost * instances;
         let time = TeamUse { work: kept, lost, checkpoints: attempt.held.saturating_sub(kept + lost) };
         self.vms.pools[pool].charge(self.teams.of_job(job), job, time);
         let simulated = &mut self.jobs[number as usize];
@@ -252,7 +256,8 @@ impl<'a> Ledger<'a> {
             self.unqueue(number, None, now);
         }
         self.open.remove(&number);
-        let (job, simulated) = (&self.workload.jobs[number as usize], &mut self.jobs[number as usize]);
+        let job = &self.workload.jobs[number as usize];
+        let simulated = &mut self.jobs[number as usize];
         simulated.outcome.ended = Some(micros(now));
         simulated.fate = match ending {
             Ending::Failed | Ending::Canceled => Fate::Failed,

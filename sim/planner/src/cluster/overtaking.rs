@@ -22,7 +22,8 @@ impl FirstStarts {
         match self.first {
             Some((_, first)) if first != team => {
                 if is_earlier(self.first) {
-                    (self.first, self.other) = (Some((at, team)), self.first);
+                    self.other = self.first;
+                    self.first = Some((at, team));
                 } else if is_earlier(self.other) {
                     self.other = Some((at, team));
                 }
@@ -49,7 +50,8 @@ pub(super) fn blame_overtaking(ledger: &mut Ledger<'_>, pools: &[Option<u16>], o
         let job = &ledger.workload.jobs[number];
         let capacity = &ledger.vms.pools[usize::from(pool)].size.capacity;
         let size = part_of_vm(job, capacity) * u64::from(job.instances.max(1));
-        let (size, team) = ((size.ilog2() as usize).min(SIZES - 1), ledger.teams.of_job(job));
+        let size = (size.ilog2() as usize).min(SIZES - 1);
+        let team = ledger.teams.of_job(job);
         let later = &mut later[usize::from(pool)];
         let simulated = &mut ledger.jobs[number];
         let started = simulated.outcome.started.unwrap_or(Micros::millis(end.0));

@@ -78,7 +78,8 @@ mod tests {
     #[test]
     fn the_moments_do_not_depend_on_the_questions() {
         let moments = || Moments::new(Random::new(9), Millis::seconds(60));
-        let (mut one, mut other) = (moments(), moments());
+        let mut one = moments();
+        let mut other = moments();
         let late = one.first_after(Millis::seconds(6000));
         let far = one.get(late);
         assert!(far > Millis::seconds(6000));

@@ -115,7 +115,8 @@ pub(super) struct OutOfStock;
 fn draw(Spread(times): &Spread, random: &mut Random) -> Millis {
     let steps = times.len().saturating_sub(1) as u64;
     let at = random.below(steps * UNIT);
-    let (step, part) = ((at / UNIT) as usize, at % UNIT);
+    let step = (at / UNIT) as usize;
+    let part = at % UNIT;
     let from = times.get(step).copied().unwrap_or_default();
     let to = times.get(step + 1).copied().unwrap_or(from);
     Millis(from.0 + (u128::from(to.since(from).0) * u128::from(part) / u128::from(UNIT)) as u64)
@@ -192,12 +193,15 @@ mod tests {
     fn pools_share_their_shocks_and_a_shock_takes_its_part() {
         let shocks = || Evictions::Shocks { name: "region".into(), every: Millis(10 * HOUR), percent: 50 };
         let pool = |name: &str| PlannedPool { evictions: vec![shocks()], ..PlannedPool::new(name, "D", 1) };
-        let (one, other) = (pool("one"), pool("other"));
-        let (mut one, mut other) = (PoolProviderModel::new(&one, 5), PoolProviderModel::new(&other, 5));
+        let one = pool("one");
+        let other = pool("other");
+        let mut one = PoolProviderModel::new(&one, 5);
+        let mut other = PoolProviderModel::new(&other, 5);
         let moments = |provider: &mut PoolProviderModel<'_>| -> Vec<u64> {
             (0..1000).filter_map(|vm| Some(provider.lost_in(vm, None, Millis(0))?.0.0)).collect()
         };
-        let (one, other) = (moments(&mut one), moments(&mut other));
+        let one = moments(&mut one);
+        let other = moments(&mut other);
         let first = *one.iter().min().expect("VMs are evicted");
         assert_eq!(other.iter().min(), Some(&first), "both pools are hit at the same moments");
         let hit = one.iter().filter(|at| **at == first).count();

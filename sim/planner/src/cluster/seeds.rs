@@ -25,7 +25,8 @@ pub fn simulate_seeds<T: Send>(
 ) -> Result<Vec<T>, SimulationError> {
     scenario.check()?;
     let seeds: Vec<u64> = scenario.seeds.iter().collect();
-    let (next, is_stopped) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let next = AtomicUsize::new(0);
+    let is_stopped = AtomicBool::new(false);
     let watch = |progress: SimulationProgress| {
         if watch(progress).is_break() {
             is_stopped.store(true, Ordering::Relaxed);

@@ -202,7 +202,8 @@ impl<'a> ClusterSimulation<'a> {
             let limit = pool.map(|(_, pool)| binding_limit(state, pool, gauge, now));
             let gauge = &mut self.simulation.outside_mut().vms.pools[number].gauge;
             gauge.advance(now);
-            (gauge.limit, gauge.has_changed) = (limit, false);
+            gauge.limit = limit;
+            gauge.has_changed = false;
         }
     }
 
@@ -247,9 +248,11 @@ impl<'a> ClusterSimulation<'a> {
         submitted.iter().for_each(|(at, number)| moments[*number as usize] = *at);
         let order: Vec<u32> = submitted.iter().rev().map(|(_, number)| *number).collect();
         blame_overtaking(ledger, &self.pools, &order, end);
-        let (pools, teams) = (results::pools(ledger), results::teams(ledger));
+        let pools = results::pools(ledger);
+        let teams = results::teams(ledger);
         let jobs = std::mem::take(&mut ledger.jobs);
-        let (window, ended) = (ledger.window, micros(end));
+        let window = ledger.window;
+        let ended = micros(end);
         let mut outcome = ClusterOutcome { seed: self.seed, jobs, pools, teams, window, ended, is_complete };
         let asked = self.pools.iter().flatten().count() as u64;
         identities::check(ledger, &self.counts, asked, &moments, &outcome)?;

@@ -160,7 +160,8 @@ impl<'a> Vms<'a> {
         let before = vm.what();
         change(vm);
         let after = vm.what();
-        let (number, pool) = (vm.pool, &mut self.pools[vm.pool]);
+        let number = vm.pool;
+        let pool = &mut self.pools[vm.pool];
         pool.gauge.change(now, before, after);
         if before.is_some() && after.is_none() {
             pool.billed += now.since(vm.requested).0;
@@ -199,14 +200,18 @@ impl<'a> Vms<'a> {
         match change {
             NodeChange::Requested => self.request(id, pool, now),
             NodeChange::Ready => self.update(id, now, |vm| {
-                (vm.phase, vm.fresh) = (VmPhase::Ready, Some(now));
+                vm.phase = VmPhase::Ready;
+                vm.fresh = Some(now);
             }),
             NodeChange::Stays | NodeChange::Resumed => self.update(id, now, |vm| vm.phase = VmPhase::Ready),
             NodeChange::Evicted { notice_ms } => {
                 let is_new = self.vms.get(&id).is_some_and(|vm| !vm.was_told);
                 self.pools[pool].evictions += u64::from(is_new);
                 let phase = if *notice_ms == 0 { VmPhase::Taken } else { VmPhase::Leaving };
-                self.update(id, now, |vm| (vm.phase, vm.was_told) = (phase, true));
+                self.update(id, now, |vm| {
+                    vm.phase = phase;
+                    vm.was_told = true;
+                });
             }
             NodeChange::Gone => {
                 self.update(id, now, |vm| vm.phase = VmPhase::Taken);
@@ -230,7 +235,10 @@ impl<'a> Vms<'a> {
     pub(super) fn start_job(&mut self, id: NodeId, now: Millis) -> Option<(Millis, WaitsByLimit)> {
         let vm = self.vms.get(&id)?;
         let booted = vm.fresh.filter(|ready| *ready == now).map(|_| (vm.requested, vm.waits));
-        self.update(id, now, |vm| (vm.jobs, vm.fresh) = (vm.jobs + 1, None));
+        self.update(id, now, |vm| {
+            vm.jobs += 1;
+            vm.fresh = None;
+        });
         booted
     }
 

@@ -75,7 +75,8 @@ struct Sums {
 impl Sums {
     fn add(&mut self, sample: &Sample, span: &Span) {
         let weight = sample.weight;
-        let (wait, slowdown) = (sample.wait(span), sample.bounded_slowdown(span));
+        let wait = sample.wait(span);
+        let slowdown = sample.bounded_slowdown(span);
         self.still_waiting += u64::from(wait.at_least);
         self.still_running += u64::from(slowdown.at_least && !wait.at_least);
         self.weight += weight;

@@ -59,7 +59,8 @@ impl<'a> LeastAttained<'a> {
     }
 
     fn remove(&mut self, job: usize) {
-        let (place, needed) = (self.place(job), self.requests[job].processors);
+        let place = self.place(job);
+        let needed = self.requests[job].processors;
         if let Some(alike) = self.order.get_mut(&needed) {
             alike.remove(&place);
             if alike.is_empty() {
@@ -93,7 +94,8 @@ impl<'a> LeastAttained<'a> {
 
     /// The jobs that should run: each in turn, if it fits beside those before it.
     fn choose(&self) -> BTreeSet<usize> {
-        let (mut free, mut chosen) = (self.processors, BTreeSet::new());
+        let mut free = self.processors;
+        let mut chosen = BTreeSet::new();
         let mut widths: Vec<_> = self.order.iter().map(|(needed, jobs)| (*needed, jobs.iter())).collect();
         let first = |(at, (_, jobs)): (usize, &mut (u32, btree_set::Iter<'_, Place>))| {
             jobs.next().map(|place| Reverse((*place, at)))

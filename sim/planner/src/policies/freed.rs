@@ -32,9 +32,11 @@ mod tests {
     #[test]
     fn the_most_free_processors_are_those_of_the_whole_list() {
         let mut random = Random::new(2);
-        let (mut freed, mut all) = (FreedTimes::default(), Vec::new());
+        let mut freed = FreedTimes::default();
+        let mut all = Vec::new();
         for _ in 0..500 {
-            let (begin, free) = (Micros(random.below(300)), random.scale(1..=100) as u32);
+            let begin = Micros(random.below(300));
+            let free = random.scale(1..=100) as u32;
             freed.add(begin, free);
             all.push((begin, free));
             let end = Micros(random.below(300));

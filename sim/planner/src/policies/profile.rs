@@ -111,7 +111,8 @@ impl FreeProfile {
 
     /// The most processors that are free at any time from `begin` until `end`.
     pub fn most_free(&self, begin: Micros, end: Micros) -> u32 {
-        let (mut free, mut most) = (self.free_now, 0);
+        let mut free = self.free_now;
+        let mut most = 0;
         for group in &self.groups {
             if group.steps.last().is_some_and(|last| last.at <= begin) {
                 free += group.sum;
@@ -179,7 +180,9 @@ impl StepGroup {
     }
 
     fn sum_up(&mut self) {
-        (self.sum, self.lowest, self.highest) = (0, i64::MAX, i64::MIN);
+        self.sum = 0;
+        self.lowest = i64::MAX;
+        self.highest = i64::MIN;
         for step in &self.steps {
             self.sum += step.change;
             self.lowest = self.lowest.min(self.sum);
@@ -213,11 +216,13 @@ mod tests {
             let at = Micros(now as u64);
             profile.advance(at);
             assert_eq!(profile.free_now(), free[now]);
-            let (from, long) = (now + random.below(99) as usize, random.between(1..=99) as usize);
+            let from = now + random.below(99) as usize;
+            let long = random.between(1..=99) as usize;
             let most = profile.most_free(Micros(from as u64), Micros((from + long) as u64));
             assert_eq!(Some(&most), free[from..from + long].iter().max());
             for _ in 0..3 {
-                let (needed, span) = (random.between(1..=50) as u32, random.between(1..=90) as usize);
+                let needed = random.between(1..=50) as u32;
+                let span = random.between(1..=90) as usize;
                 let found = profile.earliest(at, needed, Micros(span as u64), Micros(u64::MAX));
                 assert_eq!(found, walk(&free, now, needed, span));
                 let begin = found.expect("all processors are free in the end").at;
@@ -239,7 +244,8 @@ mod tests {
 
     #[test]
     fn processors_of_a_job_without_estimate_never_become_free() {
-        let (now, forever) = (Micros(0), Micros(u64::MAX));
+        let now = Micros(0);
+        let forever = Micros(u64::MAX);
         let mut profile = FreeProfile::new(4);
         profile.take(now, now, forever, 3);
         assert_eq!(profile.earliest(now, 2, Micros(1), forever), None);

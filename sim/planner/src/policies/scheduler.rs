@@ -24,7 +24,8 @@ pub fn simulate(
     scheduler: &mut (impl Scheduler + ?Sized),
     until: Option<Micros>,
 ) -> Micros {
-    let (mut now, mut next) = (Micros(0), 0);
+    let mut now = Micros(0);
+    let mut next = 0;
     loop {
         let submission = requests.get(next).map(|request| request.submitted);
         let Some(at) = submission

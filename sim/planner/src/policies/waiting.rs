@@ -70,7 +70,8 @@ impl WaitingJobs {
         self.tree[at] = least;
         while at > 1 {
             at /= 2;
-            let (a, b) = (self.tree[2 * at], self.tree[2 * at + 1]);
+            let a = self.tree[2 * at];
+            let b = self.tree[2 * at + 1];
             let least =
                 Least { processors: a.processors.min(b.processors), estimate: a.estimate.min(b.estimate) };
             if self.tree[at] == least {

@@ -30,11 +30,13 @@ impl NodeSearch<'_, '_> {
                 .map(|nodes| self.with_own_quota(sizing.scenario(&[nodes]), pool))
         };
         let Some(changed) = with(more) else {
-            let (name, nodes) = (&today.name, today.max_nodes);
+            let name = &today.name;
+            let nodes = today.max_nodes;
             let why = format!("pool {name} has {nodes}, and a pool has 1 to {} nodes", agreed::INSTANCES);
             return Ok(Findings { why_none: Some(why), ..Findings::default() });
         };
-        let (less, twice) = (with(more - 1), with(more * 2));
+        let less = with(more - 1);
+        let twice = with(more * 2);
         let has_more_quota = changed.quotas != self.scenario.quotas;
         let mut findings = self.changed(changed, &[pool], more > 0)?;
         if has_more_quota {
@@ -51,8 +53,10 @@ impl NodeSearch<'_, '_> {
 
     /// Leaves a quota no higher than the further nodes of this pool need it, so that they get no credit for others.
     fn with_own_quota(&self, mut changed: Scenario, number: usize) -> Scenario {
-        let (today, nodes) = (&self.scenario.pools[number], u64::from(changed.pools[number].max_nodes));
-        let (added, each) = (nodes.saturating_sub(today.max_nodes.into()), vcpu(self.scenario, today));
+        let today = &self.scenario.pools[number];
+        let nodes = u64::from(changed.pools[number].max_nodes);
+        let added = nodes.saturating_sub(today.max_nodes.into());
+        let each = vcpu(self.scenario, today);
         for (quota, old) in changed.quotas.iter_mut().zip(&self.scenario.quotas) {
             let is_needed = added > 0 && counts(self.scenario, old, today);
             let most = if is_needed { (old.vcpu + added * each).max(nodes * each) } else { old.vcpu };
@@ -90,7 +94,8 @@ impl NodeSearch<'_, '_> {
             findings.notes.push("Many jobs never start, or still wait when the scenario ends.".to_owned());
         }
         for pool in &pools {
-            let (plan, demand) = (&changed.pools[*pool], &self.survey.demands[*pool]);
+            let plan = &changed.pools[*pool];
+            let demand = &self.survey.demands[*pool];
             let quota = changed.size(&plan.size).and_then(|size| changed.within_quota(plan, size));
             let nodes = quota.unwrap_or(u64::MAX).min(plan.max_nodes.into());
             if demand.overloads(nodes) && plan.policy.fallbacks.is_empty() {
@@ -117,7 +122,8 @@ impl NodeSearch<'_, '_> {
     /// The sum of the mean waits in these pools, in seconds.
     fn mean_waits(&self, scenario: &Scenario, pools: &[usize]) -> f64 {
         let limit = TargetLimit::Wait { statistic: Statistic::Mean, below: Micros(0) };
-        let (target, subject) = (Target { limit, jobs: JobsOf::All }, &self.simulations.subject);
+        let target = Target { limit, jobs: JobsOf::All };
+        let subject = &self.simulations.subject;
         let sums = self.simulations.known(scenario).iter().map(|figures| {
             let waits = pools.iter().filter_map(|pool| figures.time_so_far(subject, &target, Some(*pool)));
             waits.map(|wait| wait.value).sum()

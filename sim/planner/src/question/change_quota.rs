@@ -71,7 +71,10 @@ impl<'a> ChangedQuota<'a> {
         let borrow = if is_beyond { limit } else { self.quota.borrow };
         let mut scenario = self.scenario.clone();
         match self.at {
-            Some(at) => (scenario.quotas[at].vcpu, scenario.quotas[at].borrow) = (vcpu_after, borrow),
+            Some(at) => {
+                scenario.quotas[at].vcpu = vcpu_after;
+                scenario.quotas[at].borrow = borrow;
+            }
             None if change < 0 => {
                 scenario.quotas.push(PlannedQuota { vcpu: vcpu_after, ..self.quota.clone() });
             }
@@ -125,7 +128,8 @@ impl<'a> ChangedQuota<'a> {
         };
         let sizes = self.pools.iter().map(|pool| vcpu(self.scenario, &self.scenario.pools[*pool]));
         let step = sizes.min().unwrap_or(1).max(1);
-        let (after, usable) = (there.saturating_add_signed(change), self.usable(self.scenario));
+        let after = there.saturating_add_signed(change);
+        let usable = self.usable(self.scenario);
         let judged: Vec<usize> =
             self.pools.iter().copied().filter(|pool| search.survey.pools.contains(pool)).collect();
         let mut findings = search.changed(changed.clone(), &judged, change > 0)?;

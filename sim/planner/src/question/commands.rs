@@ -168,7 +168,8 @@ impl ScenarioChange<'_> {
         }
         if let Some(team) = team {
             let Allowance { nominal, borrowing_limit, lending_limit, weight, .. } = self.allowance(quota);
-            (content["workspace"], content["team"]) = (json!(workspace), json!(team));
+            content["workspace"] = json!(workspace);
+            content["team"] = json!(team);
             content["allowance"] = json!({
                 "nominal": nominal, "borrowing_limit": borrowing_limit, "lending_limit": lending_limit, "weight": weight,
             });
@@ -179,7 +180,8 @@ impl ScenarioChange<'_> {
     }
 
     fn pool_file(&self, pool: &PlannedPool) -> AnswerFile {
-        let (policy, usual) = (&pool.policy, PoolPolicy::default());
+        let policy = &pool.policy;
+        let usual = PoolPolicy::default();
         let capacity = self.after.size(&pool.size).map(|size| size.capacity).unwrap_or_default();
         let own = [
             ("team", pool.team.is_some(), json!(pool.team)),
@@ -199,9 +201,10 @@ impl ScenarioChange<'_> {
         let own: serde_json::Map<String, Value> = own.collect();
         let mut content = json!({ "type": "amlcompute", "name": pool.name });
         if !pool.is_paid {
-            (content["size"], content["tier"]) = (json!(pool.size), json!(pool.tier));
-            (content["min_instances"], content["max_instances"]) =
-                (json!(pool.min_nodes), json!(pool.max_nodes));
+            content["size"] = json!(pool.size);
+            content["tier"] = json!(pool.tier);
+            content["min_instances"] = json!(pool.min_nodes);
+            content["max_instances"] = json!(pool.max_nodes);
             content["location"] = json!(region(&pool.region));
             content["idle_time_before_scale_down"] = json!(pool.idle.0.div_ceil(1000));
         }

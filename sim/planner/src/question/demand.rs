@@ -34,14 +34,17 @@ impl Spans {
 
     /// For how many seconds the first, the second and each further node has work, if jobs are packed tightly.
     pub(super) fn busy(&self, part: impl Fn(usize) -> u64) -> Vec<f64> {
-        let (mut times, mut taken, mut since) = (Vec::new(), 0_u64, Micros(0));
+        let mut times = Vec::new();
+        let mut taken = 0_u64;
+        let mut since = Micros(0);
         for (moment, begins, job) in &self.0 {
             if taken > 0 && *moment > since {
                 let nodes = taken.div_ceil(WHOLE) as usize;
                 times.resize(times.len().max(nodes), 0.0);
                 times[nodes - 1] += moment.since(since).0 as f64 / 1e6;
             }
-            (taken, since) = (if *begins { taken + part(*job) } else { taken - part(*job) }, *moment);
+            taken = if *begins { taken + part(*job) } else { taken - part(*job) };
+            since = *moment;
         }
         (1..times.len()).rev().for_each(|at| times[at - 1] += times[at]);
         times
@@ -79,7 +82,8 @@ impl PoolDemand {
 
     /// Where a search begins: at the mean demand, or as far above it as a plain queue needs to keep the targets.
     pub(super) fn first_guess(&self, targets: &[Target], top: u32) -> u32 {
-        let (mut from, mut enough) = ((self.mean.ceil() as u32).max(self.least).min(top), top);
+        let mut from = (self.mean.ceil() as u32).max(self.least).min(top);
+        let mut enough = top;
         while from < enough {
             let middle = from + (enough - from) / 2;
             let waits = self.waits(middle);
@@ -94,13 +98,16 @@ impl PoolDemand {
 
     /// The waits if jobs start in their order on so many nodes, which are always there.
     fn waits(&self, nodes: u32) -> Vec<Micros> {
-        let (mut running, mut taken, mut now) = (BinaryHeap::new(), 0, Micros(0));
+        let mut running = BinaryHeap::new();
+        let mut taken = 0_u64;
+        let mut now = Micros(0);
         let wait = |(submitted, runs, part): &(Micros, Micros, u64)| {
             now = now.max(*submitted);
             while taken + part > u64::from(nodes) * WHOLE
                 && let Some(Reverse((end, freed))) = running.pop()
             {
-                (now, taken) = (now.max(end), taken - freed);
+                now = now.max(end);
+                taken -= freed;
             }
             running.push(Reverse((now.after(*runs), *part)));
             taken += part;

@@ -9,7 +9,9 @@ const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("min", 60), ("s",
 pub(super) fn read(text: &str) -> Option<Micros> {
     let is_number = |c: char| c.is_ascii_digit() || c == '.';
     let one = ["an", "a", "one"].iter().find_map(|one| text.strip_prefix(one)).map(|unit| format!("1{unit}"));
-    let (mut rest, mut seconds, mut last) = (one.as_deref().unwrap_or(text), 0.0, f64::INFINITY);
+    let mut rest = one.as_deref().unwrap_or(text);
+    let mut seconds = 0.0_f64;
+    let mut last = f64::INFINITY;
     while !rest.is_empty() {
         let (number, more) = rest.split_at(rest.find(|c| !is_number(c))?);
         let (unit, more) = more.split_at(more.find(is_number).unwrap_or(more.len()));
@@ -25,14 +27,17 @@ pub(super) fn read(text: &str) -> Option<Micros> {
         if factor >= last {
             return None;
         }
-        (rest, seconds, last) = (more, seconds + number.parse::<f64>().ok()? * factor, factor);
+        rest = more;
+        seconds += number.parse::<f64>().ok()? * factor;
+        last = factor;
     }
     (1.0..1e10).contains(&seconds).then(|| Micros::seconds(seconds.round() as u64))
 }
 
 /// Writes a time as a question has it, without parts of a second.
 pub fn write(span: Micros) -> String {
-    let (mut rest, mut text) = (span.0 / 1_000_000, String::new());
+    let mut rest = span.0 / 1_000_000;
+    let mut text = String::new();
     for (unit, seconds) in UNITS {
         if rest >= seconds {
             text.push_str(&format!("{}{unit}", rest / seconds));

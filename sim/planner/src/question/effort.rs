@@ -112,7 +112,8 @@ impl<'a> SearchEffort<'a> {
         if self.is_optional.get() && !self.allows(count + SHOWN * self.seeds_of_others) {
             return Err(Halt::Spent);
         }
-        let (watch, before) = (self.watch, f64::from(self.done.get()));
+        let watch = self.watch;
+        let before = f64::from(self.done.get());
         let all = f64::from(self.budget.min(20 + 5 * self.seeds + 2 * self.fresh_seeds))
             .max(before + f64::from(count + SHOWN));
         let tell = move |done: f64| watch(SearchProgress { done: before + done, left: all - before - done });

@@ -66,7 +66,8 @@ pub(super) fn choice_figures(
     (scenario, pools): (&Scenario, &[usize]),
     (targets, of_question): (&[Target], &[Target]),
 ) -> Option<ChoiceFigures> {
-    let (subject, figures) = (&simulations.subject, simulations.known(scenario));
+    let subject = &simulations.subject;
+    let figures = simulations.known(scenario);
     let first = figures.first()?;
     let demands = TargetSet::of_all(subject, pools, targets);
     let is_met =

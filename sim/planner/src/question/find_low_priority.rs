@@ -57,7 +57,8 @@ impl NodeSearch<'_, '_> {
             findings
                 .notes
                 .push("The nodes of today are too few for it, even if all are dedicated.".to_owned());
-            (all, dedicated) = (enough.nodes, enough.scenario);
+            all = enough.nodes;
+            dedicated = enough.scenario;
         }
         let mixed = sizing.with(NodeMix::DedicatedOf(all.clone()));
         let found = fewest(self.simulations, &mixed, &findings.targets, Some(&vec![1; all.len()]))?;

@@ -28,7 +28,8 @@ impl NodeSearch<'_, '_> {
         {
             return Ok(None);
         }
-        let (sizing, effort) = (Sizing::of_nodes(self.scenario, self.survey), self.simulations.effort);
+        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+        let effort = self.simulations.effort;
         let demands = TargetSet::of_pools(&self.simulations.subject, &sizing.pools, waits);
         let search = || {
             let mut best = None;
@@ -39,7 +40,8 @@ impl NodeSearch<'_, '_> {
                 let more = sizing.found(sizing.pools.iter().zip(&found.nodes).map(between).collect());
                 self.simulations.simulate(&more.scenario, 1)?;
                 if let Some(cost) = cost(self, &more).filter(|cost| *cost < least * SAVES) {
-                    (least, best) = (cost, Some(more));
+                    least = cost;
+                    best = Some(more);
                 }
             }
             let Some(best) = best else { return Ok(None) };
@@ -74,7 +76,10 @@ impl NodeSearch<'_, '_> {
                 let mut next = fixed.clone();
                 next[at] = fixed[at].saturating_add_signed(sign * (fixed[at] as i32 / 12).max(1));
                 match with(self, "more numbers of reserved or owned nodes", &next, &best.1.nodes)? {
-                    Some(other) if other.0 < best.0 => (best, fixed) = (other, next),
+                    Some(other) if other.0 < best.0 => {
+                        best = other;
+                        fixed = next;
+                    }
                     _ => break,
                 }
             }
@@ -134,14 +139,16 @@ impl NodeSearch<'_, '_> {
                 ));
             }
         }
-        let (effort, mut best) = (self.simulations.effort, None);
+        let effort = self.simulations.effort;
+        let mut best = None;
         let mut least = self.simulations.weekly_cost(&found.scenario);
         for (mix, near) in mixes {
             let search = || fewest(self.simulations, &sizing.with(mix), delays, Some(&near));
             let Some(other) = effort.optional("more low-priority nodes", search)?.flatten() else { continue };
             let cost = self.simulations.weekly_cost(&other.scenario);
             if cost < least {
-                (least, best) = (cost, Some(other));
+                least = cost;
+                best = Some(other);
             }
         }
         Ok(best)

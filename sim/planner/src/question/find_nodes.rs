@@ -216,7 +216,9 @@ impl NodeSearch<'_, '_> {
         let mut promised = Promise::Wait;
         if self.pays(&all, costs)? {
             findings.notes.push("This money pays for all nodes that shorten waits.".to_owned());
-            (findings.best, findings.less, findings.around) = (Some(all), enough.less, enough.around);
+            findings.best = Some(all);
+            findings.less = enough.less;
+            findings.around = enough.around;
         } else {
             self.simulations.best_so_far = None;
             let nodes: Vec<u32> = sizing.pools.iter().map(|pool| all.pools[*pool].max_nodes).collect();

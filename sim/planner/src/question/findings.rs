@@ -35,7 +35,8 @@ impl Findings {
     pub(super) fn take(&mut self, found: Found) {
         self.found = Some(found.clone());
         self.best = Some(found.scenario);
-        (self.less, self.around) = (found.less, found.around);
+        self.less = found.less;
+        self.around = found.around;
     }
 }
 
@@ -55,7 +56,8 @@ pub(super) fn promise(
     slack: Micros,
 ) -> Result<Vec<Target>, Halt> {
     simulations.simulate(scenario, simulations.effort.seeds)?;
-    let (subject, figures) = (&simulations.subject, simulations.known(scenario));
+    let subject = &simulations.subject;
+    let figures = simulations.known(scenario);
     let statistic = Statistic::P90;
     let with = |below| match of {
         Promise::Wait => TargetLimit::Wait { statistic, below },

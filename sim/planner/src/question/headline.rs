@@ -111,7 +111,8 @@ fn requested_vcpu(best: &Choice) -> u64 {
 
 /// What takes away from the promise: seeds that miss it, and evictions after the start.
 fn limits_of_promise(best: &Choice) -> String {
-    let (figures, mut text) = (&best.figures, String::new());
+    let figures = &best.figures;
+    let mut text = String::new();
     let Some(asked) = figures.asked.first() else { return text };
     if (figures.seeds - figures.met) as usize * ONE_IN > figures.seeds as usize {
         text.push_str(&format!(", but only {} of {} seeds keep the target", figures.met, figures.seeds));

@@ -66,7 +66,8 @@ struct JobKind<'a> {
 /// Scenarios with other sizes and pools, the most promising first, and the pools that must stay as they are.
 pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scenario>, Vec<String>) {
     let scenario = inquiry.scenario;
-    let (mut kinds, mut notes) = (Vec::new(), Vec::new());
+    let mut kinds = Vec::new();
+    let mut notes = Vec::new();
     for (number, pool) in scenario.pools.iter().enumerate().filter(|(_, pool)| !pool.is_paid) {
         match kinds_of(subject, inquiry, number) {
             Ok(more) => kinds.extend(more),
@@ -121,7 +122,8 @@ fn kinds_of<'a>(
     inquiry: &Inquiry<'a>,
     number: usize,
 ) -> Result<Vec<JobKind<'a>>, &'static str> {
-    let (scenario, jobs) = (inquiry.scenario, &subject.workload.jobs);
+    let scenario = inquiry.scenario;
+    let jobs = &subject.workload.jobs;
     let pool = &scenario.pools[number];
     let is_here = |job: &usize| subject.homes[*job] == number && jobs[*job].instances <= agreed::MEMBERS;
     let numbers: Vec<usize> = (0..jobs.len()).filter(is_here).collect();
@@ -163,7 +165,8 @@ fn kinds_of<'a>(
         let spans = numbers.iter().enumerate().map(|(at, job)| {
             (at, jobs[*job].submitted, jobs[*job].submitted.after(subject.runs(*job)).after(around))
         });
-        let (spans, jobs) = (Spans::of(spans), numbers.iter().map(|job| to_place[*job]).collect());
+        let spans = Spans::of(spans);
+        let jobs = numbers.iter().map(|job| to_place[*job]).collect();
         (!numbers.is_empty()).then_some(JobKind { pool: number, jobs, spans, offered })
     };
     Ok([(small, plain), (large, with_gpus)].into_iter().filter_map(kind).collect())
@@ -248,7 +251,8 @@ impl<'a> JobKind<'a> {
             Some((at, part(job.job, &sizes[at].1.size.capacity)))
         };
         let places: Vec<(usize, u64)> = self.jobs.iter().map(place).collect::<Option<_>>()?;
-        let (mut cost, mut used) = (0.0, Vec::new());
+        let mut cost = 0.0;
+        let mut used = Vec::new();
         for (at, (price, offer)) in sizes.into_iter().enumerate() {
             if places.iter().any(|(place, _)| *place == at) {
                 let busy = self.spans.busy(|job| if places[job].0 == at { places[job].1 } else { 0 });

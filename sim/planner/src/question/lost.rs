@@ -11,7 +11,8 @@ pub(super) fn is_lost(subject: &Subject<'_>, demand: &TargetSet, jobs: &[Simulat
     // A seed submits each job up to this much later than the workload says.
     let later = Micros::millis(subject.free.shake.0.saturating_add(subject.free.resolution.0));
     let waited = |number: usize| {
-        let (job, submitted) = (&jobs[number], subject.workload.jobs[number].submitted);
+        let job = &jobs[number];
+        let submitted = subject.workload.jobs[number].submitted;
         match (job.outcome.started, job.fate) {
             (Some(started), _) => started.since(submitted).min(Micros::millis(job.waits.total().0)),
             (None, Fate::Waiting) => now.since(submitted.after(later)),

@@ -60,10 +60,15 @@ pub(super) fn is_known(scenario: &Scenario) -> bool {
 pub(super) fn turn(scenario: &Scenario, pool: &mut PlannedPool) {
     let known = scenario.pools.iter().find(|pool| pool.tier == Tier::LowPriority);
     pool.tier = Tier::LowPriority;
-    (pool.evictions, pool.notice, pool.stock_outs) = known.map_or_else(
-        || (vec![Evictions::Exponential { mean: LIFE }], NOTICE, None),
-        |known| (known.evictions.clone(), known.notice, known.stock_outs),
-    );
+    if let Some(known) = known {
+        pool.evictions.clone_from(&known.evictions);
+        pool.notice = known.notice;
+        pool.stock_outs = known.stock_outs;
+    } else {
+        pool.evictions = vec![Evictions::Exponential { mean: LIFE }];
+        pool.notice = NOTICE;
+        pool.stock_outs = None;
+    }
 }
 
 /// Whether the VMs of a pool are evicted, and dedicated ones could stand in. A fallback must keep its name, and so its tier.
@@ -80,8 +85,10 @@ pub(super) fn make_dedicated(scenario: &mut Scenario, pool: usize) {
     let pool = &mut scenario.pools[pool];
     let old = std::mem::replace(&mut pool.name, name);
     pool.instead_of.get_or_insert(old);
-    (pool.tier, pool.evictions, pool.notice, pool.stock_outs) =
-        (Tier::Dedicated, Vec::new(), Millis(0), None);
+    pool.tier = Tier::Dedicated;
+    pool.evictions = Vec::new();
+    pool.notice = Millis(0);
+    pool.stock_outs = None;
 }
 
 /// Whether low-priority VMs of this pool's size are known to cost less than its own.

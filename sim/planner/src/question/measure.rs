@@ -77,7 +77,8 @@ impl Times {
 impl SimulationFigures {
     pub(super) fn of(subject: &Subject<'_>, outcome: &ClusterOutcome) -> SimulationFigures {
         let mut observed = Vec::with_capacity(outcome.jobs.len());
-        let (mut unfit, mut limits) = (BTreeMap::new(), BTreeMap::new());
+        let mut unfit = BTreeMap::new();
+        let mut limits = BTreeMap::new();
         for (number, (job, simulated)) in subject.workload.jobs.iter().zip(&outcome.jobs).enumerate() {
             if simulated.fate == Fate::Later || subject.leaves_out(number) {
                 continue;

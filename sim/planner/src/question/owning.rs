@@ -36,7 +36,8 @@ pub(super) fn owning(
     let of = |number: &usize| {
         let pool = Some(&layout.pools[*number]).filter(|pool| can_be_low_priority(pool))?;
         let rent = layout.size(&pool.size)?.dedicated.filter(|rent| *rent > 0)? as f64;
-        let (offer, first) = (inquiry.offer(&pool.size), &best.pools[*number]);
+        let offer = inquiry.offer(&pool.size);
+        let first = &best.pools[*number];
         let further = best.pools[layout.pools.len()..]
             .iter()
             .filter(|more| first.policy.fallbacks.contains(&more.name));

@@ -31,7 +31,8 @@ impl FromStr for Question {
     type Err = QuestionError;
 
     fn from_str(text: &str) -> Result<Question, QuestionError> {
-        let (mut ask, mut targets) = (Ask::Targets, Vec::new());
+        let mut ask = Ask::Targets;
+        let mut targets = Vec::new();
         for part in with_plain_commas(text).split(',').map(str::trim) {
             let refuse = |reason: &str| QuestionError { part: part.to_owned(), reason: reason.to_owned() };
             match read_part(part).map_err(refuse)? {

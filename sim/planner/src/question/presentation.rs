@@ -45,7 +45,9 @@ impl Presentation<'_> {
         let mut around =
             self.unbeaten(&mut simulations, &mut findings, &Sizing::of_nodes(&layout, &survey))?;
         notes.append(&mut findings.notes);
-        let (effort, targets, pools) = (simulations.effort, &findings.targets, &survey.pools);
+        let effort = simulations.effort;
+        let targets = &findings.targets;
+        let pools = &survey.pools;
         let few = effort.seeds_of_others;
         let best = self.choice(&mut simulations, (findings.best.as_ref(), pools), targets, effort.seeds)?;
         let one_less = self.choice(&mut simulations, (findings.less.as_ref(), pools), targets, few)?;
@@ -178,7 +180,8 @@ impl Presentation<'_> {
         findings: &Findings,
         survey: &Survey,
     ) -> Result<Vec<Choice>, AnswerError> {
-        let (effort, mut around) = (simulations.effort, Vec::new());
+        let effort = simulations.effort;
+        let mut around = Vec::new();
         for near in &findings.around {
             let seeds = if effort.allows(effort.seeds_of_others) { effort.seeds_of_others } else { 0 };
             let near = self.choice(simulations, (Some(near), &survey.pools), &findings.targets, seeds)?;

@@ -170,7 +170,8 @@ impl<'a> QuestionSearch<'a> {
         change: Option<AskedChange<'a>>,
         today: &Subject<'_>,
     ) -> (QuestionSearch<'a>, Vec<Scenario>, Vec<String>) {
-        let (mut targets, mut notes) = (question.targets.clone(), Vec::new());
+        let mut targets = question.targets.clone();
+        let mut notes = Vec::new();
         if question.ask == Ask::Buy && targets.is_empty() {
             notes
                 .push(format!("The target is {USUAL_TARGET}; `{question}, p95 wait < 10min` names another."));

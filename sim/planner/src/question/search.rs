@@ -93,7 +93,8 @@ pub(super) fn fewest(
             return Ok(Some(found));
         }
         for (bracket, _) in brackets.iter_mut().zip(holds).filter(|(_, holds)| !holds) {
-            (bracket.kept, bracket.step) = (None, 1);
+            bracket.kept = None;
+            bracket.step = 1;
             bracket.learn(false);
         }
     }
@@ -112,8 +113,8 @@ fn walk(
             return Ok(());
         }
         let nodes: Vec<u32> = brackets.iter().map(|bracket| bracket.next).collect();
-        let (scenario, asked): (_, Vec<_>) =
-            (sizing.scenario(&nodes), open.iter().map(|at| demands[*at].clone()).collect());
+        let scenario = sizing.scenario(&nodes);
+        let asked: Vec<TargetSet> = open.iter().map(|at| demands[*at].clone()).collect();
         let holds = if all_seeds {
             simulations.confirm(&scenario, &asked)?
         } else {
@@ -136,7 +137,8 @@ pub(super) fn lower_shared_quotas(
     let demands = TargetSet::of_pools(&simulations.subject, &sizing.pools, targets);
     let effort = simulations.effort;
     for at in 0..sizing.base.quotas.len() {
-        let (before, raised) = (sizing.base.quotas[at].vcpu, found.scenario.quotas[at].vcpu);
+        let before = sizing.base.quotas[at].vcpu;
+        let raised = found.scenario.quotas[at].vcpu;
         let scenario = &found.scenario;
         let counted = scenario.pools.iter().filter(|pool| counts(scenario, &scenario.quotas[at], pool));
         let sizes: Vec<u64> = counted.map(|pool| vcpu(scenario, pool)).collect();
@@ -150,7 +152,8 @@ pub(super) fn lower_shared_quotas(
             super::sizing::cover_teams(&mut scenario);
             scenario
         };
-        let (mut kept, mut missed) = (0, (raised - before) / step + 1);
+        let mut kept = 0;
+        let mut missed = (raised - before) / step + 1;
         effort.optional("lower quotas for pools that share them", || {
             while missed - kept > 1 {
                 let middle = kept + (missed - kept) / 2;
@@ -164,7 +167,8 @@ pub(super) fn lower_shared_quotas(
         })?;
         if kept > 0 {
             let less = (missed * step <= raised - before).then(|| with(missed));
-            (found.scenario, found.less) = (with(kept), less.or(found.less.take()));
+            found.scenario = with(kept);
+            found.less = less.or(found.less.take());
         }
     }
     Ok(())
@@ -190,7 +194,8 @@ pub(super) fn most(
     while bracket.is_open() {
         bracket.learn(simulations.probe(&sizing.scenario(&nodes(bracket.next)), demands)?[0]);
     }
-    (bracket.kept, bracket.step) = (None, (steps / 16).max(1));
+    bracket.kept = None;
+    bracket.step = (steps / 16).max(1);
     while bracket.is_open() && bracket.kept.is_none() {
         bracket.learn(simulations.confirm(&sizing.scenario(&nodes(bracket.next)), demands)?[0]);
     }

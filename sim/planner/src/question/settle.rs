@@ -23,7 +23,8 @@ impl NodeSearch<'_, '_> {
     /// Simulates the answer with fresh seeds, and gives it more nodes if it needs them.
     pub(super) fn settle(&mut self, findings: &mut Findings) -> Result<(), Halt> {
         if let Some(found) = findings.found.clone() {
-            let (pools, mix) = (found.pools.clone(), found.mix.clone());
+            let pools = found.pools.clone();
+            let mix = found.mix.clone();
             let sizing = Sizing { pools, mix, ..Sizing::of_nodes(self.scenario, self.survey) };
             let found = self.cheaper_neighbour(&sizing, found, &findings.targets)?;
             let found = grown(self.simulations, &sizing, found, &findings.targets)?;
@@ -39,7 +40,8 @@ impl NodeSearch<'_, '_> {
         mut found: Found,
         targets: &[Target],
     ) -> Result<Found, Halt> {
-        let (effort, simulations) = (self.simulations.effort, &mut *self.simulations);
+        let effort = self.simulations.effort;
+        let simulations = &mut *self.simulations;
         let demands = TargetSet::of_all(&simulations.subject, &sizing.pools, targets);
         let few = effort.seeds_of_others;
         for _ in 0..ROUNDS {
@@ -47,13 +49,15 @@ impl NodeSearch<'_, '_> {
                 break;
             }
             simulations.simulate(&found.scenario, few)?;
-            let (mut least, mut cheaper) = (simulations.cost_of_first(&found.scenario, few) * SAVES, None);
+            let mut least = simulations.cost_of_first(&found.scenario, few) * SAVES;
+            let mut cheaper = None;
             for steps in [1, 3] {
                 let more = sizing.found(sizing.moved(&found.nodes, |nodes| steps * Sizing::step(nodes)));
                 simulations.simulate(&more.scenario, few)?;
                 let cost = simulations.cost_of_first(&more.scenario, few);
                 if cost < least {
-                    (least, cheaper) = (cost, Some(more));
+                    least = cost;
+                    cheaper = Some(more);
                 }
             }
             match cheaper {
@@ -79,7 +83,9 @@ fn grown(
     }
     let demands = TargetSet::of_all(&simulations.subject, &sizing.pools, targets);
     let mut missed = misses(simulations, &found.scenario, &demands)?;
-    let (mut best, mut fewest, mut in_vain) = (found.clone(), missed.iter().sum::<usize>(), 0);
+    let mut best = found.clone();
+    let mut fewest = missed.iter().sum::<usize>();
+    let mut in_vain = 0;
     for round in 0..ROUNDS {
         let more = |(nodes, missed): (&u32, &usize)| {
             let step = if *missed > 0 { (nodes / 24).max(1) << (round / 2) } else { 0 };
@@ -94,7 +100,9 @@ fn grown(
         let all = missed.iter().sum::<usize>();
         // More nodes must not break a limit on costs.
         if all < fewest && missed.last() == Some(&0) {
-            (best, fewest, in_vain) = (found.clone(), all, 0);
+            best = found.clone();
+            fewest = all;
+            in_vain = 0;
         } else {
             in_vain += 1;
         }
@@ -109,7 +117,8 @@ fn misses(
     demands: &[TargetSet],
 ) -> Result<Vec<usize>, Halt> {
     simulations.with_fresh_seeds(scenario)?;
-    let (subject, figures) = (&simulations.subject, simulations.known(scenario));
+    let subject = &simulations.subject;
+    let figures = simulations.known(scenario);
     let missed = |demand: &TargetSet| figures.iter().filter(|seed| !demand.is_kept(subject, seed)).count();
     Ok(demands.iter().map(missed).collect())
 }

@@ -142,7 +142,8 @@ impl<'a> Simulations<'a> {
         let mut kept = Vec::new();
         for seeds in [3, 9, all] {
             self.simulate(scenario, seeds)?;
-            let (subject, figures) = (&self.subject, self.known(scenario));
+            let subject = &self.subject;
+            let figures = self.known(scenario);
             let is_kept = |demand: &TargetSet| {
                 let missed = figures.iter().filter(|simulation| !demand.is_kept(subject, simulation));
                 missed.count() <= may_miss

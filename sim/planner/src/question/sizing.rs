@@ -49,7 +49,8 @@ impl<'a> Sizing<'a> {
 
     /// The fewest nodes that a pool can do with, and as many as its jobs can use with any seed.
     pub(super) fn range(&self, at: usize) -> (u32, u32) {
-        let (least, used) = (self.survey.demands[self.pools[at]].least, self.survey.most_vms[self.pools[at]]);
+        let least = self.survey.demands[self.pools[at]].least;
+        let used = self.survey.most_vms[self.pools[at]];
         let top = |more: u32| (used + used / 2 + more).clamp(least, agreed::INSTANCES);
         match &self.mix {
             NodeMix::Alike | NodeMix::Ready | NodeMix::Dedicated => (least, top(0)),
@@ -90,7 +91,8 @@ impl<'a> Sizing<'a> {
                 around.push(near);
             }
         }
-        let (pools, mix) = (self.pools.clone(), self.mix.clone());
+        let pools = self.pools.clone();
+        let mix = self.mix.clone();
         Found { pools, mix, scenario: self.scenario(&nodes), less: moved(&|_| -1), around, nodes }
     }
 
@@ -131,14 +133,15 @@ impl<'a> Sizing<'a> {
     /// is returned.
     fn divide(&self, scenario: &mut Scenario, number: usize, fixed: u32, tier: Tier) -> Option<usize> {
         let whole = scenario.pools[number].clone();
-        let (name, fixed) = (whole.name.clone(), fixed.min(whole.max_nodes));
+        let name = whole.name.clone();
+        let fixed = fixed.min(whole.max_nodes);
         let instead_of = whole.instead_of.clone().or_else(|| Some(name.clone()));
         let mut rented =
             PlannedPool { min_nodes: 0, max_nodes: whole.max_nodes - fixed, is_paid: false, ..whole.clone() };
         if tier == Tier::LowPriority || whole.is_paid {
             let way = if tier == Tier::LowPriority { "low-priority" } else { "on-demand" };
-            (rented.name, rented.instead_of) =
-                (free_name(scenario, format!("{name}-{way}")), instead_of.clone());
+            rented.name = free_name(scenario, format!("{name}-{way}"));
+            rented.instead_of = instead_of.clone();
         }
         if tier == Tier::LowPriority {
             low_priority::turn(self.base, &mut rented);
@@ -150,9 +153,12 @@ impl<'a> Sizing<'a> {
         let mut first = PlannedPool { min_nodes: fixed, max_nodes: fixed, ..whole };
         if let Some(commitment) = self.survey.commitments[number].filter(|_| !first.is_paid) {
             first.name = free_name(scenario, format!("{name}-{}", commitment.kind));
-            (first.commitment, first.instead_of, first.stock_outs) = (Some(commitment), instead_of, None);
+            first.commitment = Some(commitment);
+            first.instead_of = instead_of;
+            first.stock_outs = None;
             if commitment.kind == CommitmentKind::Owned {
-                (first.is_paid, first.region) = (true, OWN_REGION.to_owned());
+                first.is_paid = true;
+                first.region = OWN_REGION.to_owned();
             }
         }
         let is_rented = rented.max_nodes > 0;
@@ -166,11 +172,13 @@ impl<'a> Sizing<'a> {
 
     /// Only the machines of today are paid for already. The price of further ones is spread over all of the pool.
     fn price_added_machines(&self, scenario: &mut Scenario, number: usize) {
-        let (today, pool) = (&self.base.pools[number], &mut scenario.pools[number]);
+        let today = &self.base.pools[number];
+        let pool = &mut scenario.pools[number];
         if today.is_paid && today.commitment.is_none() && pool.max_nodes > today.max_nodes {
             let given = self.survey.commitments[number].and_then(|commitment| commitment.hourly);
             let price = given.or_else(|| self.base.size(&pool.size)?.dedicated);
-            let (added, all) = (u64::from(pool.max_nodes - today.max_nodes), u64::from(pool.max_nodes));
+            let added = u64::from(pool.max_nodes - today.max_nodes);
+            let all = u64::from(pool.max_nodes);
             let hourly = price.map(|price| price * added / all);
             pool.commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly });
         }

@@ -42,7 +42,8 @@ pub(super) fn survey(
     targets: &[Target],
     effort: &SearchEffort<'_>,
 ) -> Result<Survey, Halt> {
-    let (free, tell) = (&subject.free, effort.begin(1)?);
+    let free = &subject.free;
+    let tell = effort.begin(1)?;
     let watch = |progress: SimulationProgress| tell(progress.done as f64 / progress.jobs.max(1) as f64);
     let outcome = simulate(subject.workload, free, free.seeds.first, &watch)?;
     if !outcome.is_complete {

@@ -59,9 +59,13 @@ impl Target {
         else {
             return false;
         };
-        let (mut jobs, mut soon, mut sum) = (0_u128, 0_u128, 0_u128);
+        let mut jobs = 0_u128;
+        let mut soon = 0_u128;
+        let mut sum = 0_u128;
         for wait in waits {
-            (jobs, soon, sum) = (jobs + 1, soon + u128::from(wait < below), sum + u128::from(wait.0));
+            jobs += 1;
+            soon += u128::from(wait < below);
+            sum += u128::from(wait.0);
         }
         let percent = match statistic {
             Statistic::Mean => return jobs > 0 && sum >= jobs * u128::from(below.0),

@@ -61,12 +61,10 @@ pub(super) fn supply(supply: &PoolSupply, begins: Option<WallMicros>) -> String 
 
 /// A bar whose parts have the classes `part0`, `part1` and so on. `whole` is the value of the full width.
 pub(super) fn bar(parts: &[f64], whole: f64) -> String {
-    let (mut svg, mut from) = (
-        String::from(
-            r#"<svg class="bar" viewBox="0 0 1000 10" preserveAspectRatio="none" aria-hidden="true">"#,
-        ),
-        0.0,
+    let mut svg = String::from(
+        r#"<svg class="bar" viewBox="0 0 1000 10" preserveAspectRatio="none" aria-hidden="true">"#,
     );
+    let mut from = 0.0;
     for (at, part) in parts.iter().enumerate() {
         let width = part / whole.max(f64::MIN_POSITIVE) * WIDTH;
         if width > 0.0 {

@@ -26,7 +26,8 @@ pub fn job_rows(
     workload: &Workload,
     outcome: &ClusterOutcome,
 ) -> io::Result<()> {
-    let (plan, scenario) = (cell(&case.name), &case.scenario);
+    let plan = cell(&case.name);
+    let scenario = &case.scenario;
     let later = shakes(scenario, outcome.seed);
     let seconds = |time: Millis| (time.0 as f64 / 1000.0).to_string();
     let moment = |at: Option<Micros>| at.map(|at| seconds(Millis(at.0 / 1000))).unwrap_or_default();

@@ -72,7 +72,8 @@ fn headings<const N: usize>(names: [&str; N]) -> Vec<String> {
 fn predicted_and_happened(test: &BackTest) -> String {
     let row = |pool: &crate::back_test::ComparedWaits| {
         let name = pool.pool.as_deref().map_or("all".to_owned(), escape);
-        let (was, is) = (&pool.happened, &pool.predicted);
+        let was = &pool.happened;
+        let is = &pool.predicted;
         let pairs = [(was.p50, is.p50), (was.p90, is.p90), (was.mean, is.mean)];
         let pairs = pairs.map(|(was, is)| format!("{} <small>predicted {}</small>", span(was), span(is)));
         [vec![name, number(pool.jobs as f64)], pairs.to_vec()].concat()

@@ -61,7 +61,8 @@ impl JobsPart {
     pub fn of(source: String, workload: &Workload) -> JobsPart {
         let date = |at: Option<Micros>| date(workload.begins, at?);
         let submitted = |job: Option<&crate::workload::WorkloadJob>| job.map(|job| job.submitted);
-        let (first, last) = (submitted(workload.jobs.first()), submitted(workload.jobs.last()));
+        let first = submitted(workload.jobs.first());
+        let last = submitted(workload.jobs.last());
         let RowCounts { used, repaired, left_out } = &workload.rows;
         let reasons = |rows: &BTreeMap<RowRule, Rows>| rows.iter().map(ReasonPart::of).collect();
         JobsPart {

@@ -40,7 +40,8 @@ fn changed(scenario: &Scenario, at: usize, more: bool) -> Option<Scenario> {
     }
     pool.min_nodes = pool.min_nodes.min(nodes);
     pool.max_nodes = nodes;
-    let (pool, size) = (scenario.pools.get(at)?, scenario.size(&scenario.pools[at].size)?);
+    let pool = scenario.pools.get(at)?;
+    let size = scenario.size(&scenario.pools[at].size)?;
     for quota in changed.quotas.iter_mut().filter(|quota| quota.counts(pool, size)) {
         let vcpu = u64::from(size.capacity.vcpu);
         quota.vcpu = if more { quota.vcpu + vcpu } else { quota.vcpu.saturating_sub(vcpu) };

@@ -65,7 +65,8 @@ impl<'a> MissingTimeLimits<'a> {
 
     /// The same with what limits would save, by the first seed of both simulations.
     pub fn saving(&self, without: &Simulated, with: &Simulated) -> Option<String> {
-        let (without, with) = (first(without, Figure::WaitMean)?, first(with, Figure::WaitMean)?);
+        let without = first(without, Figure::WaitMean)?;
+        let with = first(with, Figure::WaitMean)?;
         Some(format!(
             "{} With limits of twice their run times, the mean wait of the first seed would be {} instead of {}.",
             self.fact(),

@@ -24,7 +24,8 @@ impl FigureChange {
     ) -> Option<FigureChange> {
         let value = |simulation: &SimulationFigures| simulation.get(group)?.get(&figure).copied();
         let pairs = before.iter().zip(after).map(|(before, after)| {
-            let (before, after) = (value(before)?, value(after)?);
+            let before = value(before)?;
+            let after = value(after)?;
             Some(Measured { value: after.value - before.value, at_least: before.at_least || after.at_least })
         });
         let difference = SeedBand::of(pairs.collect::<Option<Vec<_>>>()?)?;

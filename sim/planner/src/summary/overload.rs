@@ -35,7 +35,8 @@ impl PoolLoad {
         scenario: &Scenario,
         outcome: &ClusterOutcome,
     ) -> Vec<PoolLoad> {
-        let (from, until) = (outcome.window.from.0, outcome.window.until.0);
+        let from = outcome.window.from.0;
+        let until = outcome.window.until.0;
         let mut loads = vec![PoolLoad { window: until - from, ..PoolLoad::default() }; scenario.pools.len()];
         let sizes: Vec<_> = scenario.pools.iter().map(|pool| scenario.size(&pool.size)).collect();
         for (job, simulated) in workload.jobs.iter().zip(&outcome.jobs) {

@@ -80,8 +80,11 @@ impl Generator {
     pub fn draw(&self, seed: u64) -> Result<Workload, GeneratorError> {
         self.check()?;
         let stream = |name| Random::stream(seed, name);
-        let (mut arrivals, mut runs, mut sizes) = (stream("arrivals"), stream("run times"), stream("sizes"));
-        let (mut teams, mut limits) = (stream("teams"), stream("limits"));
+        let mut arrivals = stream("arrivals");
+        let mut runs = stream("run times");
+        let mut sizes = stream("sizes");
+        let mut teams = stream("teams");
+        let mut limits = stream("limits");
         let mut jobs = Vec::new();
         let mut now = 0;
         while let Some(submitted) = self.next_arrival(now, &mut arrivals) {
@@ -170,7 +173,8 @@ impl RunTimes {
 /// A normally distributed number by the method of Box and Muller. The functions of `libm` give the same on every machine.
 fn normal(random: &mut Random) -> f64 {
     let mut uniform = || ((random.bits() >> 11) + 1) as f64 / (1u64 << 53) as f64;
-    let (radius, angle) = (uniform(), uniform());
+    let radius = uniform();
+    let angle = uniform();
     libm::sqrt(-2.0 * libm::log(radius)) * libm::cos(std::f64::consts::TAU * angle)
 }
 

@@ -97,11 +97,15 @@ pub fn read_spot(reader: impl BufRead) -> Result<SpotTraces, TraceError> {
 
 fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError> {
     let find = |name| table.header().find(&[name]);
-    let (name, from, until) = (find("trace"), find("starts"), find("ends"));
-    let (available, price) = (find("available"), find("usdperh"));
+    let name = find("trace");
+    let from = find("starts");
+    let until = find("ends");
+    let available = find("available");
+    let price = find("usdperh");
     let mut values = Values::new(None, table.separator());
     let mut row = Row::new();
-    let (mut traces, mut first) = (SpotTraces::default(), None);
+    let mut traces = SpotTraces::default();
+    let mut first = None;
     while table.next(&mut row)? {
         let cell =
             |column: Option<usize>| table.cell(&row, column.unwrap_or(usize::MAX)).map_err(RowRefusal::Trace);
@@ -111,7 +115,8 @@ fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError>
             if from < 0 || until <= from {
                 return Err(NO_SPAN.into());
             }
-            let (from, until) = (Micros(from.unsigned_abs()), Micros(until.unsigned_abs()));
+            let from = Micros(from.unsigned_abs());
+            let until = Micros(until.unsigned_abs());
             let name = cell(name)?.text;
             for (column, is_price) in [(available, false), (price, true)] {
                 if column.is_none() {

@@ -36,7 +36,8 @@ fn damaged_traces_are_read_or_refused() {
     let mut files: Vec<_> = seeds.read_dir().expect("the seeds").map(|file| file.unwrap().path()).collect();
     files.sort();
     assert!(files.len() >= 20, "{files:?}");
-    let (mut read_well, mut refused) = (0, 0);
+    let mut read_well = 0;
+    let mut refused = 0;
     for file in files {
         let text = std::fs::read(&file).unwrap();
         let mut random = Random::stream(1, &file.file_name().unwrap().to_string_lossy());

@@ -27,7 +27,8 @@ fn packing_is_as_good_as_published() {
         PolicyResult { policy, fills }
     });
     for outcome in &outcomes {
-        let (policy, ours) = (outcome.policy, outcome.mean(JUDGED_AT));
+        let policy = outcome.policy;
+        let ours = outcome.mean(JUDGED_AT);
         println!("{policy}: {ours:.2} %, {:.0} placements per second", outcome.rate());
         match expected.at(policy, JUDGED_AT) {
             Some(published) => {

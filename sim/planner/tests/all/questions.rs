@@ -24,7 +24,8 @@ const MINUTE: u64 = 60_000;
 
 /// Two and a half days of jobs that keep five nodes of 8 vCPU busy on average. Each third one is of team vision.
 fn jobs() -> Workload {
-    let (mut random, mut now) = (Random::new(4), 0);
+    let mut random = Random::new(4);
+    let mut now = 0;
     let jobs = (0..300).map(|number| {
         now += random.exponential(12 * MINUTE);
         let runs = random.exponential(60 * MINUTE).max(1);
@@ -62,7 +63,9 @@ fn cluster() -> Scenario {
         lend: None,
     };
     let pool = PlannedPool { min_nodes: 6, ..PlannedPool::new("main", &size.name, 6) };
-    let (sizes, pools, quotas) = (vec![size], vec![pool], vec![quota]);
+    let sizes = vec![size];
+    let pools = vec![pool];
+    let quotas = vec![quota];
     let seeds = Seeds { first: 1, count: 10 };
     Scenario { sizes, pools, quotas, seeds, shake: Millis(10 * MINUTE), ..Scenario::default() }
 }
@@ -77,7 +80,9 @@ fn trace(workload: &Workload) -> Jobs {
 
 /// A question about a cluster that has these pools.
 fn inquiry<'a>(scenario: &'a Scenario, jobs: &'a Jobs) -> Inquiry<'a> {
-    let (is_new, is_size_open, has_today) = (false, false, true);
+    let is_new = false;
+    let is_size_open = false;
+    let has_today = true;
     Inquiry { scenario, jobs, offers: &[], is_new, is_size_open, has_today, threads: 2, watch: &unwatched }
 }
 

@@ -51,9 +51,11 @@ fn scheduling(members: u32, takes: Millis) -> Scheduling {
 
 /// The reservations at this moment.
 fn reservations(course: &Simulation<Exact>) -> Vec<ReservedNodes> {
-    let (state, limits) = (course.state(), Limits { patience: Millis::NEVER, ..Limits::default() });
+    let state = course.state();
+    let limits = Limits { patience: Millis::NEVER, ..Limits::default() };
     let silent = BTreeSet::new();
-    let (now, wall) = (course.now(), state.wall());
+    let now = course.now();
+    let wall = state.wall();
     let situation = Situation { state, now, wall, silent: &silent, drain: DrainMode::No, limits: &limits };
     let pools = state.pools().map(|(id, _)| id).collect();
     plan::plan(&situation, &mut Index::of(state), &pools).kept
@@ -88,7 +90,8 @@ fn runs_start_no_later_than_their_reservation() {
         let simulations = (1..=20).map(|seed| simulate(seed, backfill));
         simulations.fold((0, 0), |(reserved, late), (more, later)| (reserved + more, late + later))
     };
-    let (easy, conservative) = (all(Backfill::Easy), all(Backfill::Conservative));
+    let easy = all(Backfill::Easy);
+    let conservative = all(Backfill::Conservative);
     println!(
         "reserved and late runs: {easy:?} with easy backfill, {conservative:?} with conservative backfill"
     );
@@ -115,7 +118,8 @@ fn throughput_recovers_after_a_surge() {
         let within = |at: &&Millis| (from * MINUTE..to * MINUTE).contains(&at.0);
         course.outside().ended.iter().filter(within).count()
     };
-    let (before, after) = (done(10, 20), done(26, 36));
+    let before = done(10, 20);
+    let after = done(26, 36);
     println!("{before} runs ended in ten minutes before the surge, {after} in ten minutes after it");
     assert!(after * 100 >= before * 95, "{after} runs ended after the surge, {before} before it");
 }

@@ -81,7 +81,8 @@ mod tests {
         let mut state = State::new();
         let cheap = PoolSettings { tier: Tier::LowPriority, ..settings("cheap", 1) };
         let pool = |settings| request(ClientCommand::ApplyPool(Box::new(settings)));
-        let (deadline, expected_time) = (Some(Millis(2000)), Some(Millis(1000)));
+        let deadline = Some(Millis(2000));
+        let expected_time = Some(Millis(1000));
         let scheduling = Scheduling { deadline, expected_time, ..Scheduling::default() };
         let run = Submit { pool: Some("cheap".into()), scheduling, ..submit("a", 1, part(1)) };
         let run = request(ClientCommand::Submit(Box::new(run)));

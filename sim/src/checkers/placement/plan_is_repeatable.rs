@@ -90,7 +90,9 @@ impl Checker for PlanIsRepeatable {
         let dirty: BTreeSet<_> = at.before.pools().map(|(id, _)| id).collect();
         // The leader planned at the time of this entry, not at that of the state before it.
         let now = at.after.now();
-        let (state, wall, limits) = (at.before, at.after.wall(), at.limits);
+        let state = at.before;
+        let wall = at.after.wall();
+        let limits = at.limits;
         let situation = Situation { state, now, wall, silent, drain: DrainMode::No, limits };
         let fresh = plan::plan(&situation, &mut index, &dirty);
         if !fresh.unfinished.is_empty() || fresh.commands.len() >= at.limits.placements_per_pass {
@@ -112,7 +114,8 @@ impl Checker for PlanIsRepeatable {
             }
             by_pool
         };
-        let (is, mut naive) = (all(&decided), all(&fresh.commands));
+        let is = all(&decided);
+        let mut naive = all(&fresh.commands);
         let is_limited = at.before.workspaces().any(|workspace| workspace.limits.max_running.is_some());
         for (pool, is) in is {
             let naive = naive.remove(&pool).unwrap_or_default();

@@ -115,7 +115,9 @@ fn quota_is_on_its_way(state: &State, pool: &Pool, now: Millis) -> bool {
 /// Finds a run if the waiting elements, without gangs, could never all fit on this many empty nodes.
 fn overflows(state: &State, id: PoolId, pool: &Pool, nodes: u64) -> Option<RunId> {
     let size = pool.capacity();
-    let (mut vcpu, mut memory, mut gpu) = (0, 0, 0);
+    let mut vcpu = 0;
+    let mut memory = 0;
+    let mut gpu = 0;
     let startable: u32 = waiting(state, id).map(|(_, run)| runs::startable(run)).sum();
     if startable > runs::running_allowance(state, pool.workspace) {
         // It is unknown which of them may run: only whether there is a node for any of them.

@@ -56,8 +56,8 @@ fn may_go(state: &State, pool: &Pool, waits: &Run, victim: Fence, now: Millis) -
     let size = pool.capacity();
     let takes = i128::from(attempt.resources.dominant_part(size));
     let needs = i128::from(waits.need.on(size).dominant_part(size));
-    let ((has, weight), (mine, own)) =
-        (share(state, pool, run.team(), -takes, now), share(state, pool, waits.team(), needs, now));
+    let (has, weight) = share(state, pool, run.team(), -takes, now);
+    let (mine, own) = share(state, pool, waits.team(), needs, now);
     if has * own >= mine * weight { Ok(()) } else { Err("its team has no more than its share") }
 }
 

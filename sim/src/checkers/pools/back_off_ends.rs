@@ -105,7 +105,8 @@ mod tests {
     #[test]
     fn pools_that_ask_for_the_same_back_off_together() {
         let mut back_off = BackOffEnds::default();
-        let (one, mut other) = (settings("a", 1), settings("b", 1));
+        let one = settings("a", 1);
+        let mut other = settings("b", 1);
         back_off.refused(&one, Scarcity::Family, Millis(500));
         assert!(!back_off.asks(&other, Millis(1499)) && back_off.asks(&other, Millis(1500)));
         other.size.family = "another".into();

@@ -27,7 +27,8 @@ impl FailingNodesAreSetAside {
     /// Notes a reported end. Returns the node that it proves to be the only one on which its run fails.
     fn ended(&mut self, report: &Report, at: &AppliedEntry<'_>) -> Option<NodeId> {
         let attempt = at.before.attempt(report.fence)?;
-        let (node, slot) = (attempt.node, attempt.slot);
+        let node = attempt.node;
+        let slot = attempt.slot;
         if report.end != End::Succeeded {
             self.streaks.entry(node).or_default().insert(slot);
             self.failed_on.entry(slot.run).or_default().insert(node);

@@ -211,7 +211,8 @@ impl Checker for PoolsKeepTheirBounds {
                 }
             }
             let relevant = |state: &State| state.nodes().filter(|(_, node)| node.pool == id).count() as u32;
-            let (was, is) = (relevant(at.before), relevant(at.after));
+            let was = relevant(at.before);
+            let is = relevant(at.after);
             if is > was && is > pool.settings.max_instances {
                 broken.push(format!(
                     "{id} grows to {is} nodes, and may have at most {}",

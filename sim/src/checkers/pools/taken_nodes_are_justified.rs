@@ -37,7 +37,8 @@ struct OtherNodes {
 /// Whether a pool may have more if a node goes than if it stays. Quota of nodes that are already leaving may
 /// be held for other pools: then that much less is available in the trees in which the nodes count.
 fn brings_more(pool: &PoolSettings, on_its_way: i64, stays: &NaiveQuota, goes: &NaiveQuota) -> bool {
-    let ([family, all], [family_then, all_then]) = (stays.available_in(pool), goes.available_in(pool));
+    let [family, all] = stays.available_in(pool);
+    let [family_then, all_then] = goes.available_in(pool);
     let binds = |now: i64, then: i64, other: i64| now < then && now - on_its_way < other;
     binds(family, family_then, all_then) || binds(all, all_then, family_then)
 }
@@ -62,7 +63,8 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
     let is_needed = |node: &NodeId, among: &BTreeSet<NodeId>| {
         let mut others = among.clone();
         others.remove(node);
-        let (with, without) = (without(&others), without(among));
+        let with = without(&others);
+        let without = without(among);
         if exact { nodes(&with) < nodes(&without) } else { brings_more(pool, on_its_way, &with, &without) }
     };
     // Reclaimed quota comes at once, so a drain does not replace it.
@@ -228,7 +230,8 @@ mod tests {
         let mut state = State::new();
         apply(&mut state, vec![team_pool("a", 2), team_pool("b", 4), team_pool("c", 8)]);
         let [small, large] = [PoolId(1), PoolId(3)].map(|pool| node(&mut state, pool));
-        let (key, allowance) = (key(Some("default"), Some("b")), Some(Allowance::limited(8)));
+        let key = key(Some("default"), Some("b"));
+        let allowance = Some(Allowance::limited(8));
         apply(
             &mut state,
             vec![request(limit(Some(12))), request(ClientCommand::SetQuota { key, allowance })],

@@ -131,8 +131,8 @@ fn available(state: &State, broken: &mut Vec<String>) {
     let ledger = NaiveQuota::of(state, |_| true);
     for (id, pool) in state.pools() {
         let vcpu = i64::from(pool.settings.size.capacity.vcpu);
-        let (is, naive) =
-            (state.quota().available(&account(pool), state.moment()), ledger.available(&pool.settings));
+        let is = state.quota().available(&account(pool), state.moment());
+        let naive = ledger.available(&pool.settings);
         if is != naive {
             broken.push(format!(
                 "{is} vCPU are available to {id} by the state, and {naive} by a recalculation over {}",
@@ -169,10 +169,12 @@ fn set_quota(command: &Command) -> Option<&QuotaKey> {
 impl QuotaIsKept {
     /// Adds up the spending of budgets: the use before an entry, for the time since the entry before.
     fn spend(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, broken: &mut Vec<String>) {
-        let (before, after) = (at.before, at.after);
+        let before = at.before;
+        let after = at.after;
         // A budget that is lifted and set again in one entry is a new one, even with the same values.
         let set: BTreeSet<&QuotaKey> = at.commands.iter().filter_map(set_quota).collect();
-        let (now, wall) = (after.now(), after.wall());
+        let now = after.now();
+        let wall = after.wall();
         let passed = now.since(before.now()).0;
         let mut spent = BTreeMap::new();
         let spending = |key: QuotaKey| Some((after.quota().spending(&key, after.moment())?, key));
@@ -180,7 +182,8 @@ impl QuotaIsKept {
         if budgets.is_empty() {
             return self.spent.clear();
         }
-        let (used, now_used) = (usage(before), usage(after));
+        let used = usage(before);
+        let now_used = usage(after);
         for (is, key) in budgets {
             let before_it = before.quota().allowance(&key).and_then(|allowance| allowance.budget);
             let known = self

@@ -14,7 +14,8 @@ use tidegate_scheduler::{Core, State};
 /// Compares a controller's index with its state.
 pub(crate) fn compare(core: &Core, problems: &mut Vec<String>) {
     let state: &State = core.state();
-    let (kept, whole) = (core.settled_index(), Index::of(state));
+    let kept = core.settled_index();
+    let whole = Index::of(state);
     let mut broken = walk(&kept, state);
     for (id, _) in state.pools() {
         if kept.queue(id) != whole.queue(id) || kept.pool_nodes(id) != whole.pool_nodes(id) {
@@ -96,7 +97,8 @@ fn walk(index: &Index, state: &State) -> Vec<String> {
     let mut broken = Vec::new();
     let mut sum = 0;
     for (id, _) in state.pools() {
-        let (says, is) = (by_index(index, id), by_walk(state, id));
+        let says = by_index(index, id);
+        let is = by_walk(state, id);
         sum += is.waiting.values().flatten().map(|(_, waiting)| u64::from(*waiting)).sum::<u64>();
         if says != is {
             broken.push(format!("the index of {id} has {says:?}, a walk over the state finds {is:?}"));

@@ -197,7 +197,8 @@ fn submitted(submit: &Submit, differs: &Difference, before: &State, after: &Stat
 type Moves = dyn Fn(Slot, &State, &State) -> Result<bool, String>;
 
 fn canceled(slot: Slot, before: &State, after: &State) -> Result<bool, String> {
-    let (was, is) = (before.element(slot), after.element(slot));
+    let was = before.element(slot);
+    let is = after.element(slot);
     let asked = |state: &State, fence| {
         state.attempt(fence).is_some_and(|attempt| attempt.stopping == Some(StopCause::Canceled))
     };
@@ -215,7 +216,8 @@ fn canceled(slot: Slot, before: &State, after: &State) -> Result<bool, String> {
 
 fn queued_again(slot: Slot, before: &State, after: &State) -> Result<bool, String> {
     let is_fresh = |tries: Tries| Tries { earlier: 0, ..tries } == Tries::default();
-    let (was, is) = (before.element(slot), after.element(slot));
+    let was = before.element(slot);
+    let is = after.element(slot);
     match (was, is) {
         (
             Some(ElementState::Ended(Ending::Failed | Ending::Canceled)),

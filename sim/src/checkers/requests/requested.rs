@@ -220,7 +220,8 @@ impl RequestedState {
             broken.push(format!("the state has {} runs, and clients requested {runs}", state.runs().len()));
         }
         for (key, register) in &self.allowances {
-            let (is, asked) = (state.quota().allowance(key), register.at(index).copied());
+            let is = state.quota().allowance(key);
+            let asked = register.at(index).copied();
             if is != asked {
                 broken.push(format!("{key} has the allowance {is:?}, and {asked:?} was requested"));
             }

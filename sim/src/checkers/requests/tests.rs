@@ -69,7 +69,8 @@ impl RequestHistory {
     ) -> Vec<String> {
         let before = self.apply(&entry(done.iter().map(|command| asked(None, command)).collect()));
         let mut broken = Vec::new();
-        let (index, after) = (self.state.applied(), self.state.fork());
+        let index = self.state.applied();
+        let after = self.state.fork();
         self.requests.request(index, key, command, &before, &after, &mut broken);
         broken
     }

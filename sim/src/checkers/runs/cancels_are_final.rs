@@ -15,7 +15,8 @@ pub(crate) struct CancelsAreFinal;
 
 fn cancel(state: &State, slot: Slot) -> Option<Command> {
     let run = state.run(slot.run)?;
-    let (workspace, name) = (state.workspace_name(run.workspace).to_owned(), run.name.to_string());
+    let workspace = state.workspace_name(run.workspace).to_owned();
+    let name = run.name.to_string();
     let which = RunSelector { workspace, run: name, element: Some(slot.element) };
     Some(Command::Client { key: None, command: ClientCommand::Cancel(which) })
 }

@@ -15,7 +15,8 @@ pub(crate) struct GraceIsGiven;
 
 /// Nodes and attempts that an entry reports as lost for such a cause.
 fn lost(commands: &[Command]) -> (BTreeSet<NodeId>, BTreeSet<Fence>) {
-    let (mut nodes, mut attempts) = (BTreeSet::new(), BTreeSet::new());
+    let mut nodes = BTreeSet::new();
+    let mut attempts = BTreeSet::new();
     for command in commands {
         match command {
             Command::Observed(Observation::NodeEvicted { node, notice }) if *notice == Millis(0) => {

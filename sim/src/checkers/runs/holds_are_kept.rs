@@ -170,7 +170,8 @@ mod tests {
 
     #[test]
     fn a_start_of_a_held_run_or_on_a_drained_node_is_found() {
-        let (workspace, reason) = (|| "default".to_owned(), String::new);
+        let workspace = || "default".to_owned();
+        let reason = String::new;
         let hold = |held| ClientCommand::Hold { workspace: workspace(), run: "a".into(), held };
         assert!(problems_after(hold(false)).is_empty());
         assert_eq!(problems_after(hold(true)).len(), 1);

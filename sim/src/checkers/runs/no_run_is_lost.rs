@@ -49,7 +49,9 @@ impl NoRunIsLost {
         let Some(run) = state.run(id) else {
             return problems.push(format!("S5 no run is lost: entry {index}: {id} is missing"));
         };
-        let (mut waiting, mut placed, mut ended) = (0, 0, 0);
+        let mut waiting = 0;
+        let mut placed = 0;
+        let mut ended = 0;
         for element in 0..count {
             match state.element(Slot { run: id, element }) {
                 Some(ElementState::Waiting(_)) => waiting += 1,

@@ -25,7 +25,8 @@ struct CheckpointedWork {
 
 impl CheckpointedWork {
     fn starts(&mut self, now: Millis) {
-        (self.started, self.since) = (now, now);
+        self.started = now;
+        self.since = now;
     }
 
     fn keeps(&mut self, content: ContentId, now: Millis) {

@@ -49,7 +49,8 @@ pub(super) fn draw(
 
 /// One request, or a hold or drain and usually its end.
 fn commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec<ClientCommand> {
-    let (workspace, run) = (submit.workspace.clone(), submit.name.clone());
+    let workspace = submit.workspace.clone();
+    let run = submit.name.clone();
     let reason = if random.flip() { "new disks".to_owned() } else { String::new() };
     let ends = random.below(8) > 0;
     let pair = |begin, end| if ends { vec![begin, end] } else { vec![begin] };
@@ -81,8 +82,8 @@ fn commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec<Clie
             pair(set, ClientCommand::DeleteSecret { workspace, name })
         }
         _ => {
-            let (workspace, pool) =
-                (DEFAULT_WORKSPACE.to_owned(), format!("pool-{}", random.below(mix.pools)));
+            let workspace = DEFAULT_WORKSPACE.to_owned();
+            let pool = format!("pool-{}", random.below(mix.pools));
             let resume = ClientCommand::ResumePool { workspace: workspace.clone(), pool: pool.clone() };
             pair(ClientCommand::DrainPool { workspace, pool, reason }, resume)
         }
@@ -110,7 +111,8 @@ fn asset(workspace: &str, bits: &[u8], changes_again: bool) -> Vec<ClientCommand
         4 => AssetChange::Create { labels: Labels::new() },
         5 => AssetChange::Append { definition: vec![bits[6] % 2], blobs: Vec::new(), labels: Labels::new() },
         6 => {
-            let (version, key) = ((bits[6] % 2 + 1).to_string(), "stage".to_owned());
+            let version = (bits[6] % 2 + 1).to_string();
+            let key = "stage".to_owned();
             AssetChange::Move { version, key, value: "1".to_owned(), others: None }
         }
         _ => AssetChange::Delete { version: version(bits[6]) },

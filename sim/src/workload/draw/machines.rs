@@ -17,7 +17,8 @@ const POOL: &str = "lab";
 const TOKEN: ContentId = ContentId([9; 32]);
 
 pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
-    let (mut random, sizes) = (Random::stream(seed, "machines"), Random::stream(seed, "sizes of machines"));
+    let mut random = Random::stream(seed, "machines");
+    let sizes = Random::stream(seed, "sizes of machines");
     if random.below(4) > 0 {
         return Vec::new();
     }
@@ -34,7 +35,8 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     }
     (0..60).for_each(|number| draw.run_on_machines(number));
     for _ in 0..6 {
-        let (at, node) = (draw.draw_moment(), NodeId(draw.random.between(1..=10)));
+        let at = draw.draw_moment();
+        let node = NodeId(draw.random.between(1..=10));
         let time = Millis(draw.random.scale(1..=20_000));
         draw.command(at, ClientCommand::DrainNodeWithin { node, reason: String::new(), time });
         let later = at.after(Micros(draw.random.exponential(30_000_000)));
@@ -46,7 +48,8 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
 impl Draw<'_> {
     fn machine_pool(&mut self, at: Micros) {
         let mut size = super::size(0, 0, 0);
-        (size.name, size.family) = (POOL.into(), POOL.into());
+        size.name = POOL.into();
+        size.family = POOL.into();
         let settings = PoolSettings {
             region: MACHINES_REGION.into(),
             order: self.order(),
@@ -70,7 +73,8 @@ impl Draw<'_> {
             memory_mib: self.one_of(&[4096, 8192, 32_768]).into(),
             gpu_milli: self.one_of(&[0, 0, 1000, 4000]),
         };
-        let (name, key) = (format!("m{number}"), ContentId([number; 32]));
+        let name = format!("m{number}");
+        let key = ContentId([number; 32]);
         let joining = JoiningMachine { token: TOKEN, name, key, capacity, labels: Labels::new() };
         let again = self.draw_moment();
         for at in [at, again] {

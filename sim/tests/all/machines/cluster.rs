@@ -243,7 +243,8 @@ impl MachineCluster {
                     self.engine.after(span, LeaseEvent::Controller { id, what });
                 }
                 Effect::SendPeer { to, message } => {
-                    let (from, far) = (SimulatedHost::Controller(id), SimulatedHost::Controller(to));
+                    let from = SimulatedHost::Controller(id);
+                    let far = SimulatedHost::Controller(to);
                     for at in self.network.toss(now, from, far).into_iter().flatten() {
                         let what = ControllerInput::Peer(message.clone());
                         self.engine.at(at, LeaseEvent::Controller { id: to, what });
@@ -272,7 +273,8 @@ impl MachineCluster {
     }
 
     pub(super) fn reach_machine(&mut self, node: NodeId, what: ToMachine) {
-        let (now, seed) = (self.now(), self.seed);
+        let now = self.now();
+        let seed = self.seed;
         let Some(machine) = self.machines.get_mut(&node) else { return };
         if let Some(missed) = &mut machine.asleep {
             return missed.push(what);

@@ -79,7 +79,9 @@ impl LeaseController {
     }
 
     pub(crate) fn crash(&mut self) {
-        (self.core, self.mailbox, self.wakes_at) = (None, None, None);
+        self.core = None;
+        self.mailbox = None;
+        self.wakes_at = None;
         self.links.clear();
         self.unsynced.clear();
     }

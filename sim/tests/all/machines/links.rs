@@ -16,10 +16,13 @@ impl MachineCluster {
     /// Makes missing links, breaks dead ones, and sends what waits. Called every second for a machine that is awake.
     pub(super) fn maintain_links(&mut self, node: NodeId) {
         for id in FOUNDERS {
-            let (here, far) = (SimulatedHost::Vm(node.0), SimulatedHost::Controller(id));
-            let (up, down) = (self.network.is_open(here, far), self.network.is_open(far, here));
+            let here = SimulatedHost::Vm(node.0);
+            let far = SimulatedHost::Controller(id);
+            let up = self.network.is_open(here, far);
+            let down = self.network.is_open(far, here);
             let controller = &self.controllers[&id];
-            let (is_up, life) = (controller.is_up(), controller.life);
+            let is_up = controller.is_up();
+            let life = controller.life;
             let Some(machine) = self.machines.get_mut(&node) else { return };
             let works = is_up && !machine.hangs;
             match machine.links.get_mut(&id) {
@@ -69,7 +72,8 @@ impl MachineCluster {
 
     fn send_waiting(&mut self, node: NodeId, id: u64) {
         let now = self.engine.now();
-        let (here, far) = (SimulatedHost::Vm(node.0), SimulatedHost::Controller(id));
+        let here = SimulatedHost::Vm(node.0);
+        let far = SimulatedHost::Controller(id);
         let link = self.machines.get_mut(&node).and_then(|machine| machine.links.get_mut(&id));
         let Some(TestLink { number: link, up, down, .. }) = link else { return };
         let link = *link;

@@ -22,8 +22,10 @@ impl PublishedResults {
     }
 
     fn read(table: &CsvRecords, pods: &str, name: Option<&str>) -> Result<PublishedResults> {
-        let (workload, policy) = (table.column("workload")?, table.column("policy")?);
-        let (arrived, mean) = (table.column("arrived_pct")?, table.column("gpu_alloc_pct_mean")?);
+        let workload = table.column("workload")?;
+        let policy = table.column("policy")?;
+        let arrived = table.column("arrived_pct")?;
+        let mean = table.column("gpu_alloc_pct_mean")?;
         let names = table.rows().map(|row| row.text(workload)).collect::<Result<BTreeSet<&str>>>()?;
         let chosen = match name {
             Some(name) => names.get(name).copied(),
@@ -37,7 +39,8 @@ impl PublishedResults {
         })?;
         let mut allocated = BTreeMap::new();
         for row in table.rows() {
-            let (at, percent) = (row.number::<u32>(arrived)?, row.number::<f64>(mean)?);
+            let at = row.number::<u32>(arrived)?;
+            let percent = row.number::<f64>(mean)?;
             if !(0.0..=100.0).contains(&percent) {
                 return Err(row.wrong(mean, "a share of the cluster is between 0 and 100 percent"));
             }

@@ -109,7 +109,8 @@ fn fill(
 ) -> Fill {
     let began = Instant::now();
     let mut fill = Fill::default();
-    let (mut arrived, mut allocated) = (0u64, 0u64);
+    let mut arrived = 0u64;
+    let mut allocated = 0u64;
     let percent = |milli: u64| milli as f64 * 100.0 / cluster.gpu_milli as f64;
     let mut looks = looks.iter().copied().peekable();
     for shape in arrivals {

@@ -29,8 +29,11 @@ impl TraceCluster {
     }
 
     fn read(list: &CsvRecords) -> Result<TraceCluster> {
-        let (sn, cpu, memory) = (list.column("sn")?, list.column("cpu_milli")?, list.column("memory_mib")?);
-        let (gpu, model) = (list.column("gpu")?, list.column("model")?);
+        let sn = list.column("sn")?;
+        let cpu = list.column("cpu_milli")?;
+        let memory = list.column("memory_mib")?;
+        let gpu = list.column("gpu")?;
+        let model = list.column("model")?;
         let mut models = BTreeMap::new();
         let mut nodes = BTreeMap::new();
         for row in list.rows() {
@@ -42,7 +45,8 @@ impl TraceCluster {
                     row.wrong(model, &format!("there may be up to {} models", GpuModel::COUNT))
                 })?),
             };
-            let (cpu, memory_mib) = (amount(row, cpu)?, amount(row, memory)?);
+            let cpu = amount(row, cpu)?;
+            let memory_mib = amount(row, memory)?;
             let room = FreeCapacity { cpu, memory_mib, gpus, model };
             if nodes.insert(row.text(sn)?, room).is_some() {
                 return Err(row.wrong(sn, "another node has the same name"));
@@ -79,8 +83,10 @@ impl Pods {
     }
 
     fn read(list: &CsvRecords, cluster: &TraceCluster) -> Result<Pods> {
-        let (cpu, memory) = (list.column("cpu_milli")?, list.column("memory_mib")?);
-        let (count, each) = (list.column("num_gpu")?, list.column("gpu_milli")?);
+        let cpu = list.column("cpu_milli")?;
+        let memory = list.column("memory_mib")?;
+        let count = list.column("num_gpu")?;
+        let each = list.column("gpu_milli")?;
         let spec = list.find("gpu_spec");
         let shape = |row: TableRow<'_>| -> Result<TaskShape> {
             Ok(TaskShape {

@@ -108,7 +108,8 @@ impl<'a> CommittedReplay<'a> {
             Some(at) if end.is_none_or(|end| at <= end) => {
                 self.now = self.now.max(at);
                 self.machine.advance(self.now);
-                let (job, request) = (self.next, &self.requests[self.next]);
+                let job = self.next;
+                let request = &self.requests[self.next];
                 self.queue.insert(job, request);
                 if let Some(passing) = &mut self.passing {
                     passing.insert(job, request);

@@ -83,12 +83,14 @@ pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison>
     expected.check_rules("semantics", &RULES)?;
     expected.check_definition("bounded_slowdown", "max(1,(wait+run)/max(run,10))")?;
     expected.check_definition("avg_flow", "wait+run")?;
-    let (processors, instants) = (expected.count("procs")?, Instants::of(expected)?);
+    let processors = expected.count("procs")?;
+    let instants = Instants::of(expected)?;
     let jobs = kept_rows(log::read(log)?, expected, processors)?;
     let mut rows = Vec::new();
     if expected.has("jobs_after_filter") {
         let published = f64::from(expected.count("jobs_after_filter")?);
-        let (policy, figure) = ("all".to_owned(), "jobs after the filter".to_owned());
+        let policy = "all".to_owned();
+        let figure = "jobs after the filter".to_owned();
         rows.push(ComparedFigure { policy, figure, published, ours: jobs.len() as f64, allowed: 0.0 });
     }
     for (at, row) in expected.list("table")?.iter().enumerate() {

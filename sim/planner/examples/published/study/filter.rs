@@ -68,7 +68,8 @@ impl FilterRule {
         match self {
             FilterRule::DropIf(conditions) => !conditions.iter().any(|condition| condition.is_met(row)),
             FilterRule::EitherProcessors => {
-                let (allocated, requested) = (row.get(ALLOCATED), row.get(REQUESTED));
+                let allocated = row.get(ALLOCATED);
+                let requested = row.get(REQUESTED);
                 let known = if requested > 0.0 { requested } else { allocated };
                 row.set(REQUESTED, known);
                 known > 0.0

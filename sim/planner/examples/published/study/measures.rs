@@ -61,9 +61,11 @@ impl Measures {
         outcomes: &[JobOutcome],
         processors: u32,
     ) -> Measures {
-        let (mut sums, mut work) = (Measures::default(), 0.0);
+        let mut sums = Measures::default();
+        let mut work = 0.0;
         let span = Span { warm_up: Micros(0), end: Micros(u64::MAX) };
-        let (mut last_start, mut last_end) = (Micros(0), Micros(0));
+        let mut last_start = Micros(0);
+        let mut last_end = Micros(0);
         for ((request, runs), outcome) in requests.iter().zip(runs).zip(outcomes) {
             let sample = Sample { submitted: request.submitted, runs: *runs, weight: 1, outcome: *outcome };
             let bounded = sample.bounded_slowdown(&span).value;

@@ -77,7 +77,8 @@ impl<'a> NumberedMachines<'a> {
 
     /// The first job that cannot start keeps its place during the pass; later ones start now or not at all.
     fn pass_easy(&mut self, now: Micros, machine: &mut ReferenceMachine) {
-        let (mut first, mut waiting) = (None, Vec::new());
+        let mut first = None;
+        let mut waiting = Vec::new();
         for job in std::mem::take(&mut self.queue) {
             self.take(now, job);
             if self.places[job].begin == now {

@@ -130,7 +130,9 @@ fn read_schedule(path: &Path) -> Result<BTreeMap<String, (f64, Vec<usize>)>> {
     let column = |name: &str| {
         header.iter().position(|known| known == name).ok_or_else(|| anyhow!("no column `{name}`"))
     };
-    let (name, start, machines) = (column("job_id")?, column("start_s")?, column("machines")?);
+    let name = column("job_id")?;
+    let start = column("start_s")?;
+    let machines = column("machines")?;
     let mut jobs = BTreeMap::new();
     for row in table.records() {
         let row = row?;

@@ -50,7 +50,8 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
 fn unended(plan: &PlanPart) -> Vec<String> {
     let count = |figure: Figure| plan.figure(figure).map_or(0.0, |band| band.p50);
     let name = escape(&plan.name);
-    let (waiting, running) = (count(Figure::StillWaiting), count(Figure::StillRunning));
+    let waiting = count(Figure::StillWaiting);
+    let running = count(Figure::StillRunning);
     let overload = plan.verdict.as_ref().and_then(|verdict| verdict.overload.as_ref());
     let mut text: Vec<String> =
         overload.iter().map(|text| format!("<b>{name}</b>: {}", escape(text))).collect();

@@ -10,7 +10,8 @@ pub(super) fn by_reason(report: &PlanReport) -> String {
     let costs = report.plans.iter().filter_map(|plan| plan.figure(Figure::CostPerWeek));
     let most = costs.map(|cost| cost.p50).fold(0.0, f64::max);
     let of_plan = |plan: &PlanPart| {
-        let (hours, costs) = (plan.weekly_hours()?, plan.weekly_costs());
+        let hours = plan.weekly_hours()?;
+        let costs = plan.weekly_costs();
         let part = |at: usize| {
             let cost = costs.as_ref().map(|costs| format!("<b>{}</b>", value(Unit::Dollars, costs[at])));
             format!(

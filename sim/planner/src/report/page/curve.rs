@@ -31,14 +31,17 @@ fn letter(at: usize) -> char {
 
 /// Waits are on a logarithmic axis, since a node less often multiplies them.
 fn chart(answer: &Answer, shows: &str) -> Option<String> {
-    let (points, period) = (&answer.curve, answer.cost_is_for());
+    let points = &answer.curve;
+    let period = answer.cost_is_for();
     let costs: Vec<f64> = points.iter().map(|point| point.cost_per_month).collect::<Option<_>>()?;
     let top = Some(costs.iter().copied().fold(0.0, f64::max) * ABOVE).filter(|top| *top > 0.0)?;
     let log = |seconds: f64| libm::log(seconds + 60.0);
     let waits = || points.iter().map(|point| point.wait_seconds);
-    let (longest, shortest) = (waits().reduce(f64::max)?, waits().reduce(f64::min)?);
+    let longest = waits().reduce(f64::max)?;
+    let shortest = waits().reduce(f64::min)?;
     let width = Some(log(longest) - log(shortest)).filter(|width| *width > 0.0)?;
-    let (mut path, mut dots) = (String::new(), String::new());
+    let mut path = String::new();
+    let mut dots = String::new();
     for (at, (point, cost)) in points.iter().zip(costs).enumerate() {
         let x = MARGIN + (100.0 - 2.0 * MARGIN) * (log(point.wait_seconds) - log(shortest)) / width;
         let y = 100.0 - 100.0 * cost / top;

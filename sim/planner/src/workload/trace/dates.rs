@@ -128,7 +128,10 @@ pub(crate) fn month(word: &str) -> Option<usize> {
 pub(crate) fn spelled(text: &str) -> Option<(Option<i32>, String)> {
     // LSF marks how it knows a time by a letter.
     const SKIPPED: [&str; 10] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun", "L", "E", "X"];
-    let (mut year, mut named, mut day, mut clock) = (None, None, None, String::new());
+    let mut year = None;
+    let mut named = None;
+    let mut day = None;
+    let mut clock = String::new();
     let words = text.split([' ', ',']).flat_map(|word| {
         let is_day = word.contains(char::is_alphabetic) && !word.contains(':');
         word.split(move |c| is_day && matches!(c, '-' | '/'))
@@ -157,7 +160,8 @@ fn calendar_day(text: &str, order: Option<DateOrder>) -> Result<Date, DateProble
     let (year, month, day) = if a.len() == 4 {
         (digits(a, 4)?, digits(b, 2)?, digits(c, 2)?)
     } else {
-        let (first, second) = (digits(a, 2)?, digits(b, 2)?);
+        let first = digits(a, 2)?;
+        let second = digits(b, 2)?;
         let year = if c.len() == 4 { digits(c, 4)? } else { return Err(DateProblem::NoDate) };
         match order {
             Some(DateOrder::DayFirst) => (year, second, first),
@@ -165,7 +169,8 @@ fn calendar_day(text: &str, order: Option<DateOrder>) -> Result<Date, DateProble
             None => return Err(DateProblem::Order),
         }
     };
-    let (month, day) = (u8::try_from(month).unwrap_or(0), u8::try_from(day).unwrap_or(0));
+    let month = u8::try_from(month).unwrap_or(0);
+    let day = u8::try_from(day).unwrap_or(0);
     let month = Month::try_from(month).map_err(|_| DateProblem::NoDate)?;
     Date::from_calendar_date(year.into(), month, day).map_err(|_| DateProblem::NoDate)
 }

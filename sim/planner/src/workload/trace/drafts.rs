@@ -220,13 +220,12 @@ impl Drafts {
             );
         }
         jobs.sort_by_key(|job| job.submitted);
-        let (begins, processors) = (self.begins, self.processors);
         Ok(Workload {
             jobs,
-            begins,
+            begins: self.begins,
             drawn_for: None,
             is_history: false,
-            processors,
+            processors: self.processors,
             rows: self.rows,
             notes: self.notes,
             reading: self.reading,
@@ -262,7 +261,8 @@ impl Drafts {
         {
             is_double[length..].fill(true);
         }
-        let (mut is_double, rows) = (is_double.into_iter(), &mut self.rows);
+        let mut is_double = is_double.into_iter();
+        let rows = &mut self.rows;
         self.drafts.retain(|draft| {
             let leaves = is_double.next() == Some(true);
             if leaves {

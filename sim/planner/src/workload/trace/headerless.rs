@@ -43,7 +43,8 @@ pub(crate) fn sacct_names(lines: &[Vec<u8>]) -> Result<Option<Vec<String>>, Trac
     if !is_job || !first.iter().any(|text| matches!(shape(text), ValueShape::Date | ValueShape::State)) {
         return Ok(None);
     }
-    let (width, line) = (first.len(), first.join("|"));
+    let width = first.len();
+    let line = first.join("|");
     rows.retain(|row| row.len() == width);
     let problem = "this looks like `sacct --noheader`, and its values do not tell which column is which; give the list \
                    of `sacct -o`, such as `--columns JobID,Submit,Start,Elapsed,NCPUS`";

@@ -190,7 +190,8 @@ impl HistoryJobs {
         line: u64,
         attempts: &[RecordedAttempt],
     ) -> Result<(u64, Option<TraceTime>), RowRefusal> {
-        let (mut known, mut open) = (0u64, None);
+        let mut known = 0u64;
+        let mut open = None;
         for attempt in attempts {
             let started = self.moment(line, "attempts.started", attempt.started.as_deref())?;
             let ended = self.moment(line, "attempts.ended", attempt.ended.as_deref())?;

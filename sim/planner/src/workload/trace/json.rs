@@ -80,7 +80,8 @@ type TakeRecord<'a> = dyn FnMut(u64, Map<String, Value>) -> Result<(), TraceErro
 
 /// Gives each record to `take` with its line. Several lists, pages of lists or records may follow one another.
 pub(crate) fn records(text: impl BufRead, take: &mut TakeRecord<'_>) -> Result<(), TraceError> {
-    let (line, room) = (Cell::new(1), Cell::new(MAX_RECORD));
+    let line = Cell::new(1);
+    let room = Cell::new(MAX_RECORD);
     let limited = RecordLimit { from: JsonText::new(text, &line), room: &room };
     let mut parser = serde_json::Deserializer::from_reader(limited);
     let mut found = FoundRecords { take, line: &line, room: &room, stopped: None };

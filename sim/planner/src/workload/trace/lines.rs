@@ -92,7 +92,8 @@ mod tests {
 
     fn lines(text: &[u8], buffer: usize) -> Vec<String> {
         let mut lines = Lines::new(BufReader::with_capacity(buffer, text));
-        let (mut found, mut line) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut line = Vec::new();
         while lines.take(&mut line).unwrap() {
             found.push(format!("{} {}", lines.number(), String::from_utf8_lossy(&line)));
         }

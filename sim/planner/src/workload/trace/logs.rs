@@ -51,7 +51,8 @@ pub(crate) fn read<R: BufRead>(
 ) -> Result<Workload, TraceError> {
     let mut reader = JobReader::new(system, options, b',');
     // The first line of the job whose values are being read.
-    let (mut line, mut open) = (Vec::new(), None);
+    let mut line = Vec::new();
+    let mut open = None;
     while lines.take(&mut line)? {
         let number = lines.number();
         match parse(&String::from_utf8_lossy(&line)) {
@@ -114,7 +115,8 @@ fn lsf_record(line: &str) -> LogLine {
         let after_list = |at: usize| at.checked_add(1)?.checked_add(words.get(at)?.parse().ok()?);
         let hosts = after_list(22)?;
         let end = after_list(hosts)?;
-        let (hosts, rest) = (words.get(hosts + 1..end)?, words.get(end..)?);
+        let hosts = words.get(hosts + 1..end)?;
+        let rest = words.get(end..)?;
         let first = FIRST.split(' ').zip(&words).filter(|(name, _)| *name != "-");
         let mut values: NamedValues = first.map(|(name, value)| named(name, value)).collect();
         values.extend([named("execHost", &hosts.join(":")), named("projectName", rest.get(24)?)]);

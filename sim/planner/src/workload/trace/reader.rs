@@ -147,7 +147,8 @@ impl<'a> JobReader<'a> {
     }
 
     pub(crate) fn put_at(&mut self, line: u64, at: usize, text: &str) -> Result<(), TraceError> {
-        let (column, text) = (&self.columns[at], text.trim());
+        let column = &self.columns[at];
+        let text = text.trim();
         let error =
             |problem| TraceError { column: Some(column.name.clone()), ..TraceError::at(line, problem) };
         match (column.meaning, column.list) {
@@ -198,7 +199,8 @@ impl<'a> JobReader<'a> {
         }
         self.values.check()?;
         self.drafts.notes = self.notes();
-        let (used, ignored) = (self.used(), self.ignored());
+        let used = self.used();
+        let ignored = self.ignored();
         let mut workload = self.drafts.finish()?;
         let cut = workload.rows.repaired.get(&CUT).map_or(0, |rows| rows.count);
         if cut * 2 > workload.jobs.len() as u64 {
@@ -206,7 +208,8 @@ impl<'a> JobReader<'a> {
                           `--columns time_limit=COLUMN:min`; `--columns time_limit=` reads no limit.";
             workload.notes.push(advice.to_owned());
         }
-        (workload.reading.columns_used, workload.reading.columns_ignored) = (used, ignored);
+        workload.reading.columns_used = used;
+        workload.reading.columns_ignored = ignored;
         workload.reading.vm_sizes = self.vm_sizes;
         Ok(workload)
     }

@@ -54,7 +54,8 @@ pub(crate) fn begins(lines: &[Vec<u8>]) -> bool {
 
 pub(crate) fn read<R: BufRead>(mut lines: Lines<R>, options: &TraceOptions) -> Result<Workload, TraceError> {
     let mut drafts = Drafts::new("a log in the Standard Workload Format", options);
-    let (mut line, mut header) = (Vec::new(), SwfHeader::default());
+    let mut line = Vec::new();
+    let mut header = SwfHeader::default();
     while lines.take(&mut line)? {
         let text = line.trim_ascii();
         if let Some(comment) = text.strip_prefix(b";") {
@@ -82,7 +83,8 @@ pub(crate) fn read<R: BufRead>(mut lines: Lines<R>, options: &TraceOptions) -> R
 /// Reads the rows of a log as they are, for studies that select and repair jobs by rules of their own.
 pub fn read_swf_rows(reader: impl BufRead) -> Result<Vec<[f64; COLUMNS]>, TraceError> {
     let mut lines = Lines::new(text::decode(reader)?.reader());
-    let (mut rows, mut line) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut line = Vec::new();
     while lines.take(&mut line)? {
         let text = line.trim_ascii();
         if !text.is_empty() && !text.starts_with(b";") {
@@ -169,8 +171,11 @@ fn draft(
     // By the numbers of the columns, as the format counts them.
     let column = |number: usize| row[number - 1];
     let micros = |seconds: f64| Micros((seconds * 1e6).round() as u64);
-    let (submitted, waited, limit) = (column(2), column(3), column(9));
-    let (used, asked) = (column(5), column(8));
+    let submitted = column(2);
+    let waited = column(3);
+    let limit = column(9);
+    let used = column(5);
+    let asked = column(8);
     let instances = size(used, asked, machine, rules)?;
     let runs = if rules == SwfRules::Zhang && column(4) < 0.0 { 10.0 } else { column(4) };
     if runs <= 0.0 {

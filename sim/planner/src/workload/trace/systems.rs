@@ -401,7 +401,8 @@ fn rusage(text: &str) -> Vec<(String, String)> {
 
 /// Counts the hosts and slots of `4*a:b:b`.
 fn hosts(text: &str) -> Vec<(String, String)> {
-    let (mut names, mut slots) = (BTreeSet::new(), 0u64);
+    let mut names = BTreeSet::new();
+    let mut slots = 0u64;
     for host in text.split(':') {
         let (count, name) = host.split_once('*').unwrap_or(("1", host));
         slots += u64::from(count.parse::<u32>().unwrap_or(1));

@@ -95,7 +95,8 @@ impl Scale {
         let mut per = Per::Job;
         let is_size = matches!(field, JobField::Cpus | JobField::Gpus | JobField::Memory);
         if let Some((word, found)) = PER.iter().find(|(word, _)| is_size && text.contains(word)) {
-            (text, per) = (text.replacen(word, "", 1), *found);
+            text = text.replacen(word, "", 1);
+            per = *found;
         }
         if text.is_empty() {
             return Some(Scale { unit: None, per });

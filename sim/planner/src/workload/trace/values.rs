@@ -210,7 +210,8 @@ pub(crate) fn clock(text: &str) -> Option<f64> {
         [minutes, seconds] => (0, minutes, seconds),
         _ => return None,
     };
-    let (minutes, seconds) = (minutes.parse::<u8>().ok()?, seconds.parse::<f64>().ok()?);
+    let minutes = minutes.parse::<u8>().ok()?;
+    let seconds = seconds.parse::<f64>().ok()?;
     let valid = minutes < 60 && (0.0..60.0).contains(&seconds);
     valid
         .then(|| f64::from(days) * 86_400.0 + f64::from(hours) * 3600.0 + f64::from(minutes) * 60.0 + seconds)

@@ -147,7 +147,8 @@ fn the_back_test_says_when_the_bill_was_another() {
     let scenario = scenario(1, PlannedPool { min_nodes: 1, ..on_demand(1) });
     let outcome = simulated(&workload(daily(3, HOUR)), &scenario, 1);
     let billed = |cost| {
-        let (from, until) = (Millis(DAY), Millis(4 * DAY));
+        let from = Millis(DAY);
+        let until = Millis(4 * DAY);
         RecordedNodes::Billed { pools: vec!["main".into()], from, until, hours: 72.0, cost }
             .compare(&scenario, &outcome)
     };
@@ -157,7 +158,8 @@ fn the_back_test_says_when_the_bill_was_another() {
         billed(75.0)
     );
     let late = simulated(&workload([job(2 * DAY, 1, HOUR)]), &scenario, 1);
-    let (from, until) = (Millis(DAY), Millis(4 * DAY));
+    let from = Millis(DAY);
+    let until = Millis(4 * DAY);
     let bill = RecordedNodes::Billed { pools: vec!["main".into()], from, until, hours: 72.0, cost: 72.0 };
     assert!(
         (bill.compare(&scenario, &late).node_hours.predicted - 72.0).abs() < 0.01,

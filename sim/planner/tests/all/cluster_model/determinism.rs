@@ -13,7 +13,8 @@ use tidegate_sim_base::Random;
 use super::{HOUR, MINUTE, job, pool, scenario, simulated, unwatched, workload};
 
 fn mixed() -> (Workload, Scenario) {
-    let (mut random, mut now) = (Random::stream(1, "mixed"), 0);
+    let mut random = Random::stream(1, "mixed");
+    let mut now = 0;
     let jobs = (0..3000).map(|_| {
         now += random.exponential(6 * MINUTE);
         let instances = if random.chance(100_000) { 4 } else { 1 };
@@ -85,7 +86,8 @@ fn a_larger_pool_has_the_same_vms_and_more() {
         let one = Scenario { length: Some(Millis(200 * HOUR)), ..scenario.clone() };
         simulated(&jobs, &one, 3)
     };
-    let (small, large) = (first(&scenario), first(&larger));
+    let small = first(&scenario);
+    let large = first(&larger);
     let early = |outcome: &ClusterOutcome| outcome.jobs[..5].to_vec();
     assert_eq!(early(&small), early(&large), "the first jobs find the same cluster");
     assert!(small.jobs != large.jobs);

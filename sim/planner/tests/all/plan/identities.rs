@@ -78,10 +78,13 @@ fn waits_and_use_add_up_at_any_time_of_the_simulation() {
                     let begin = outcome.started.unwrap_or(until);
                     (begin, outcome.ended.unwrap_or(until), job.processors().into())
                 };
-                let (mut busy, mut total, mut since) = (0, 0, Micros(0));
+                let mut busy = 0;
+                let mut total = 0;
+                let mut since = Micros(0);
                 for (at, change) in over_time(&jobs, held, &replay.outcomes) {
                     total += u128::from(at.since(since).0) * busy as u128;
-                    (busy, since) = (busy + change, at);
+                    busy += change;
+                    since = at;
                     assert!((0..=PROCESSORS.into()).contains(&busy), "{policy}: {busy} processors at {at}");
                 }
                 assert_eq!(replay.usage.total(until), total, "{policy}");

@@ -16,7 +16,8 @@ fn check(log: &str, expected: &str) -> Option<usize> {
     let comparison = compare(&data(log)?, &data(expected)?).expect("log and table can be read");
     println!("{} ({})", comparison.title, comparison.tolerance);
     for row in &comparison.rows {
-        let (policy, figure) = (&row.policy, &row.figure);
+        let policy = &row.policy;
+        let figure = &row.figure;
         println!("{policy}, {figure}: {} published, {} ours", row.published, row.ours);
         assert!(row.is_as_published(), "{policy}, {figure}: {} instead of {}", row.ours, row.published);
     }

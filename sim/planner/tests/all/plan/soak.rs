@@ -42,7 +42,9 @@ fn ten_servers_wait_as_erlang_c_says() {
     for (load, delayed, mean, p90) in
         [(80, 0.409_180, 0.204_590, 0.704_49), (95, 0.825_586, 1.651_171, 4.221_85)]
     {
-        let (mut late, mut means, mut nineties) = (Vec::new(), Vec::new(), Vec::new());
+        let mut late = Vec::new();
+        let mut means = Vec::new();
+        let mut nineties = Vec::new();
         // Waits at a high load vary much between seeds.
         for seed in 0..40 {
             let jobs = queue(seed, 10, load, exponential);
@@ -158,7 +160,8 @@ fn simulate_preemptive(
     let (requests, runs) = requests(jobs);
     let mut machine = ReferenceMachine::new(processors as u32, &requests, &runs, Micros(0));
     let none = BTreeSet::new();
-    let (left, counted) = (runs, Micros(0));
+    let left = runs;
+    let counted = Micros(0);
     let mut scheduler = Preemptive { processors, rank, left, counted, active: none.clone(), running: none };
     simulate(&mut machine, &requests, &mut scheduler, None);
     machine.into_outcomes().0

@@ -29,7 +29,8 @@ pub(crate) fn arrivals(
     interval: u64,
     mut runs: impl FnMut(&mut Random) -> u64,
 ) -> Vec<WorkloadJob> {
-    let (mut gaps, mut lengths) = (Random::stream(seed, "arrivals"), Random::stream(seed, "run times"));
+    let mut gaps = Random::stream(seed, "arrivals");
+    let mut lengths = Random::stream(seed, "run times");
     let mut at = 0;
     let mut next = || {
         at += gaps.exponential(interval);

@@ -36,7 +36,9 @@ fn needs(vcpu: u32, gpus: u32) -> Resources {
 
 fn offers() -> Vec<OfferedSize> {
     let offer = |(name, vcpu, gpus, cents): (&str, u32, u32, u64)| {
-        let (name, family, capacity) = (name.to_owned(), name[..1].to_owned(), needs(vcpu, gpus));
+        let family = name[..1].to_owned();
+        let name = name.to_owned();
+        let capacity = needs(vcpu, gpus);
         OfferedSize::new(PricedSize {
             name,
             family,
@@ -51,7 +53,8 @@ fn offers() -> Vec<OfferedSize> {
 
 /// Jobs of about an hour that come so many seconds apart, with what `kind` makes of their numbers.
 fn workload(seed: u64, (count, apart): (usize, u64), kind: impl Fn(usize) -> Resources) -> Workload {
-    let (mut random, mut now) = (Random::new(seed), 0);
+    let mut random = Random::new(seed);
+    let mut now = 0;
     let job = |number| {
         now += random.exponential(apart * 1000);
         WorkloadJob {
@@ -133,7 +136,8 @@ fn the_search_finds_the_cheapest_sizes_that_trying_everything_finds() {
     for (seed, (name, kind)) in (1..).zip(kinds) {
         let workload = workload(seed, (80, 1200), kind);
         let best = buy("what should we buy", &largest(), &trace(&workload), &offers()).best.expect("a plan");
-        let (found, least) = (cost(&run(&workload, &best.scenario, 1)), cheapest_of_all(&workload));
+        let found = cost(&run(&workload, &best.scenario, 1));
+        let least = cheapest_of_all(&workload);
         // One node more can save a boot by chance.
         assert!(
             found <= least + least / 200,
@@ -248,7 +252,8 @@ fn low_priority_nodes_on_which_runs_never_end_are_not_bought() {
     let pool = PlannedPool { tier: Tier::LowPriority, evictions, ..PlannedPool::new("spot", "c4", 3) };
     let mut today = Scenario { seeds: Seeds { first: 1, count: 1 }, ..scenario(vec![pool]) };
     today.sizes[1].low_priority = Some(1);
-    let (jobs, offers) = (trace(&workload), [OfferedSize::new(today.sizes[1].clone())]);
+    let jobs = trace(&workload);
+    let offers = [OfferedSize::new(today.sizes[1].clone())];
     let bought = buy("what should we buy", &today, &jobs, &offers);
     assert_eq!(bought.best.expect("a plan").nodes, "3 x c4");
     let question = "p90 wait < 1h".parse().expect("a question");

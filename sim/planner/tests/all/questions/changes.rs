@@ -27,7 +27,8 @@ fn the_table_and_the_sentence_have_the_figure_that_was_asked_for() {
 #[test]
 fn low_priority_nodes_are_counted_among_enough_nodes_if_today_has_too_few() {
     let answer = asked("how much low-priority, p90 delay < 2h", |scenario| {
-        (scenario.pools[0].min_nodes, scenario.pools[0].max_nodes) = (0, 2);
+        scenario.pools[0].min_nodes = 0;
+        scenario.pools[0].max_nodes = 2;
     });
     let nodes: u32 =
         answer.best.expect("more nodes keep it").scenario.pools.iter().map(|pool| pool.max_nodes).sum();
@@ -91,7 +92,8 @@ fn a_missing_low_priority_price_is_named_with_the_option_that_gives_it() {
         ("how much low-priority, p90 delay < 9h", Tier::Dedicated),
     ] {
         let answer = asked(question, |scenario| {
-            (scenario.sizes[0].low_priority, scenario.pools[0].tier) = (None, tier)
+            scenario.sizes[0].low_priority = None;
+            scenario.pools[0].tier = tier;
         });
         assert!(
             (answer.headline() + &answer.to_string())
@@ -102,8 +104,11 @@ fn a_missing_low_priority_price_is_named_with_the_option_that_gives_it() {
 
 #[test]
 fn a_change_of_one_pool_is_judged_by_its_own_runs() {
-    let (mut scenario, mut workload) = (cluster(), jobs());
-    (scenario.seeds.count, scenario.shake.0, scenario.quotas) = (1, 0, Vec::new());
+    let mut scenario = cluster();
+    let mut workload = jobs();
+    scenario.seeds.count = 1;
+    scenario.shake.0 = 0;
+    scenario.quotas = Vec::new();
     scenario.pools.push(PlannedPool::new("small", "Standard_D8s_v3", 1));
     workload.jobs.iter_mut().step_by(2).for_each(|job| job.pool = Some("small".into()));
     let sentence = ask("+3 nodes for pool small", &scenario, &workload).expect("an answer").sentence;

@@ -39,7 +39,8 @@ fn money_that_does_not_pay_for_the_work_is_too_little() {
 #[test]
 fn machines_that_are_paid_for_keep_any_limit_on_costs() {
     let mut scenario = cluster();
-    (scenario.pools[0].is_paid, scenario.seeds.count) = (true, 1);
+    scenario.pools[0].is_paid = true;
+    scenario.seeds.count = 1;
     let answer = ask("cost < 10/month", &scenario, &jobs()).expect("the question can be asked");
     assert_eq!(answer.best.expect("those of today").scenario.pools[0].max_nodes, 6);
 }

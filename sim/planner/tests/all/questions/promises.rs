@@ -26,7 +26,8 @@ fn kept(choice: &Choice, targets: &[Target], scenario: &Scenario) -> usize {
 
 #[test]
 fn an_answer_does_not_depend_on_the_number_of_threads() {
-    let (workload, scenario) = (jobs(), cluster());
+    let workload = jobs();
+    let scenario = cluster();
     let question = "p90 wait < 1h".parse().expect("a question");
     let [one, four] = [1, 4].map(|threads| {
         let answer = answer(&question, &Inquiry { threads, ..inquiry(&scenario, &trace(&workload)) });
@@ -37,7 +38,8 @@ fn an_answer_does_not_depend_on_the_number_of_threads() {
 
 #[test]
 fn a_stopped_search_keeps_what_it_has_found() {
-    let (workload, scenario) = (jobs(), cluster());
+    let workload = jobs();
+    let scenario = cluster();
     let question = "p90 wait < 1h".parse().expect("a question");
     let stops = |progress: SearchProgress| {
         if progress.done >= 8.0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -57,7 +59,8 @@ fn an_answer_has_no_month_that_its_nodes_cannot_cost() {
     workload.jobs.truncate(6);
     for (number, job) in (0..).zip(&mut workload.jobs) {
         job.submitted = Micros::seconds(number * 6 * 3600);
-        (job.runs, job.requested) = (Micros::seconds(3 * 86_400), None);
+        job.runs = Micros::seconds(3 * 86_400);
+        job.requested = None;
     }
     let scenario = Scenario { seeds: Seeds { first: 1, count: 2 }, ..cluster() };
     let answer = ask("p90 wait < 1h", &scenario, &workload).expect("an answer");

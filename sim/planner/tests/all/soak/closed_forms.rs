@@ -81,7 +81,8 @@ fn a_checkpoint_on_notice_loses_no_work() {
 #[test]
 fn a_gang_restarts_whole() {
     // VMs that wait for the eighth may be evicted too: then the boot begins again.
-    let (rate, boot) = (7.0 * 0.05, 0.25_f64);
+    let rate = 7.0 * 0.05;
+    let boot = 0.25_f64;
     let down = (rate * boot).exp_m1() / rate;
     let computed = restarts(10.0, 0.5, 8.0 * 0.05, down);
     let (took, _) = alone((2000, 8, 10), (20, 15 * MINUTE), every(HOUR / 2), Millis(0));
@@ -93,7 +94,8 @@ const UNIT: u64 = 1_000_000;
 
 /// Exponential jobs that arrive at random, `rate` per thousand mean service times.
 fn arrivals(seed: u64, (rate, count): (u64, usize)) -> Workload {
-    let (mut random, mut now) = (Random::stream(seed, "arrivals"), 0);
+    let mut random = Random::stream(seed, "arrivals");
+    let mut now = 0;
     let jobs = (0..count).map(|_| {
         now += random.exponential(1000 * UNIT / rate);
         job(now, 1, random.exponential(UNIT).max(1))

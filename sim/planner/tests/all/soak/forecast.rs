@@ -60,8 +60,8 @@ fn simulate(seed: u64, tally: &mut ForecastTally) {
         // Asked now and then once some runs have ended, each time about another part of the queue.
         if number >= 100 && number % 25 == 0 {
             let found = estimate(course.present(), run, EstimateEffort { futures: 20, steps: 20_000 });
-            let (p50, p90) =
-                (found.p50_ms.expect("the run is forecast to start"), found.p90_ms.expect("it starts"));
+            let p50 = found.p50_ms.expect("the run is forecast to start");
+            let p90 = found.p90_ms.expect("it starts");
             asked.extend((p50 > 0).then_some((run, course.now(), p50, p90)));
         }
     }

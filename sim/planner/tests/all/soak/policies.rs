@@ -90,7 +90,8 @@ fn bands(seed: u64, preemption: Preemption, jobs: usize) -> [f64; 2] {
     // The first runs found an empty cluster.
     for (run, is_urgent, earliest) in &submitted[jobs / 10..] {
         let (count, sum) = &mut waits[usize::from(!is_urgent)];
-        (*count, *sum) = (*count + 1, *sum + course.outside().ended[run].since(*earliest).0);
+        *count += 1;
+        *sum += course.outside().ended[run].since(*earliest).0;
     }
     waits.map(|(count, sum)| sum as f64 / count as f64 / UNIT as f64)
 }
@@ -136,8 +137,8 @@ fn gangs(seed: u64, alone: u32, backfill: Backfill, jobs: usize) -> (f64, f64) {
         }
         course.step().expect("a run is active");
     }
-    let (took, done) =
-        (course.now().0 as f64, course.outside().ended.keys().map(|run| work[run]).sum::<u64>());
+    let took = course.now().0 as f64;
+    let done = course.outside().ended.keys().map(|run| work[run]).sum::<u64>();
     (jobs as f64 * UNIT as f64 / took, done as f64 / 2.0 / took)
 }
 
@@ -158,7 +159,8 @@ fn gangs_without_backfill_end_as_often_as_queueing_theory_says() {
         is_as_computed("share of busy nodes", &utilisation, at_work);
     }
     // The same runs with backfill, where short runs may start before a waiting gang.
-    let (strict, passing) = (means(500_000, Backfill::None).0, means(500_000, Backfill::Easy).0);
+    let strict = means(500_000, Backfill::None).0;
+    let passing = means(500_000, Backfill::Easy).0;
     let more: Vec<f64> = passing.iter().zip(&strict).map(|(more, less)| more - less).collect();
     let (more, error) = mean(&more);
     println!("with backfill, {more:.6} +- {error:.6} more runs end");

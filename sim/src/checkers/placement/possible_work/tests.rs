@@ -111,7 +111,8 @@ fn a_pool_is_excused_as_long_as_it_has_a_reason() {
     cluster.start(1, 1, second);
     assert_eq!(cluster.after(30, &[]), None, "the pool may have two nodes");
     apply(&mut cluster.state, vec![request(pool("main", 3)), request(limit(None))]);
-    let (pool, coming) = (cluster.pool(0), NodeId(3));
+    let pool = cluster.pool(0);
+    let coming = NodeId(3);
     apply(&mut cluster.state, vec![Command::Plan(PlanCommand::RequestNode { pool })]);
     assert_eq!(cluster.after(30, &[]), None, "one node is on its way, and one element waits");
     let reason = "none left".to_owned();

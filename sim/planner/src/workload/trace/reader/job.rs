@@ -182,7 +182,8 @@ impl JobReader<'_> {
             if names_nodes || !self.row.text(VmSize).is_empty() || self.system.format == TraceFormat::AzureMl
             {
                 let needs = self.vm_size();
-                (draft.job.instances, draft.job.whole_node) = (count, needs.is_none());
+                draft.job.instances = count;
+                draft.job.whole_node = needs.is_none();
                 draft.job.needs = needs.unwrap_or_default();
                 draft.in_file = (WorkHours::of(&draft.job), draft.job.runs);
                 return Ok(());
@@ -208,7 +209,8 @@ impl JobReader<'_> {
         if cpus.fract() > 0.0 {
             draft.repair(PART_OF_CPU);
         }
-        (draft.job.instances, draft.job.needs) = (parts.count, parts.needs);
+        draft.job.instances = parts.count;
+        draft.job.needs = parts.needs;
         draft.in_file = (WorkHours { gpu: gpus, vcpu: cpus, node: 0.0 }, draft.job.runs);
         Ok(())
     }

@@ -81,7 +81,8 @@ fn sacct_is_read_in_its_usual_forms() {
         );
         let workload = jobs(&text);
         assert_eq!((workload.reading.format, seconds(&workload)), (SLURM.name, vec![60]));
-        let (job, needs) = (&workload.jobs[0], workload.jobs[0].needs);
+        let job = &workload.jobs[0];
+        let needs = workload.jobs[0].needs;
         (job.instances, needs.vcpu, needs.gpu_milli / 1000, needs.memory_mib)
     };
     assert_eq!(

@@ -23,7 +23,9 @@ impl Row {
     }
 
     pub(super) fn clear(&mut self, line: u64) {
-        (self.line, self.written, self.columns) = (line, 0, 0);
+        self.line = line;
+        self.written = 0;
+        self.columns = 0;
     }
 
     /// The bytes of a field without the spaces around it; empty if the row is too short.
@@ -67,7 +69,8 @@ impl Row {
             begin += word.len() + 1;
         }
         let word = |at: usize| words.get(at).map_or("", |(_, word)| *word);
-        let (mut columns, mut at) = (Vec::new(), 0);
+        let mut columns = Vec::new();
+        let mut at = 0;
         while at < words.len() && columns.len() < MAX_COLUMNS {
             let mut last = at;
             if word(at + 2).contains(':') && word(at + 1).parse::<u8>().is_ok() && month(word(at)).is_some() {

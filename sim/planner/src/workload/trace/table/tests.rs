@@ -3,7 +3,8 @@ use super::*;
 fn rows(text: &str) -> Result<Vec<String>, TraceError> {
     let known = |header: &Header| header.has(&["user"]) && header.has(&["runtime"]);
     let mut table = Table::open(Lines::new(text.as_bytes()), &known)?;
-    let (mut row, mut found) = (Row::new(), Vec::new());
+    let mut row = Row::new();
+    let mut found = Vec::new();
     while table.next(&mut row)? {
         let value = |name| table.cell(&row, table.header().find(&[name]).unwrap());
         found.push(format!("{} {} {}", row.line, value("user")?.text, value("runtime")?.text));
