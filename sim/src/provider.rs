@@ -52,7 +52,8 @@ impl ProviderLoop {
     pub fn reconcile(
         &mut self,
         now: Micros,
-        (core, committed): (&Core, &State),
+        core: &Core,
+        committed: &State,
         cloud: &mut Cloud,
         problems: &mut Vec<String>,
     ) -> Vec<(NodeId, ProviderEvent)> {

@@ -155,7 +155,7 @@ impl TreeWorld {
         self.decide();
         std::mem::take(&mut self.decided)
             .into_iter()
-            .for_each(|it| self.ask(ClientCommand::Tree(Box::new(it))));
+            .for_each(|command| self.ask(ClientCommand::Tree(Box::new(command))));
         let running: Vec<Fence> = self.state.attempts().map(|(fence, _)| fence).collect();
         running.into_iter().for_each(|fence| self.end(fence));
     }
@@ -184,7 +184,7 @@ impl TreeWorld {
             match graph.next(&self.state.child_states(parent, graph.needs.len())) {
                 None => {}
                 Some(TreeAction::Submit(positions)) => {
-                    positions.into_iter().for_each(|it| self.step(parent, it))
+                    positions.into_iter().for_each(|position| self.step(parent, position))
                 }
                 Some(TreeAction::Cancel(positions)) => {
                     self.decided.push(TreeCommand::Cancel { parent, revision, positions });

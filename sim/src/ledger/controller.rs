@@ -82,7 +82,7 @@ impl RentingController {
     }
 
     pub(super) fn reconcile(&mut self, now: Micros, cloud: &mut Cloud, problems: &mut Vec<String>) {
-        for (node, event) in self.provider.reconcile(now, (&self.core, self.core.state()), cloud, problems) {
+        for (node, event) in self.provider.reconcile(now, &self.core, self.core.state(), cloud, problems) {
             self.step(now, Input::Provider { node, event });
         }
     }

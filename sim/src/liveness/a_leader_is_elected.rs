@@ -25,9 +25,9 @@ impl LivenessDemand for ALeaderIsElected {
         self.since = (!leads).then(|| self.since.unwrap_or(world.now()));
         let standing = || {
             let core = world.healed_quorum.iter().filter_map(|id| world.controllers.get(id));
-            let each = core.map(|it| match &it.core {
+            let each = core.map(|controller| match &controller.core {
                 Some(core) => format!("{} in term {} follows {:?}", core.id(), core.term(), core.leader()),
-                None => format!("controller {} is {:?}", it.member.id, it.status),
+                None => format!("controller {} is {:?}", controller.member.id, controller.status),
             });
             each.collect::<Vec<_>>().join("; ")
         };

@@ -28,11 +28,11 @@ fn unsettled(state: &State, members: &Members, there: &BTreeSet<u64>) -> Option<
     if members.is_joint() {
         return Some(format!("joint consensus does not end: {members:?}"));
     }
-    let wish = |id: u64| state.controller(ControllerId(id)).map(|it| it.wish);
-    for (id, it) in state.controllers() {
+    let wish = |id: u64| state.controller(ControllerId(id)).map(|controller| controller.wish);
+    for (id, controller) in state.controllers() {
         let votes = members.voters.contains(&id.0);
         let follows = members.learners.contains(&id.0);
-        match it.wish {
+        match controller.wish {
             DesiredRole::Voter if !votes && !follows => {
                 return Some(format!("{id} should vote, and is not a member"));
             }
@@ -57,9 +57,9 @@ fn unsettled(state: &State, members: &Members, there: &BTreeSet<u64>) -> Option<
 
 /// Whether a leaving member could go: its successor votes, and the remaining voters have a majority.
 fn may_go(id: u64, state: &State, members: &Members, there: &BTreeSet<u64>) -> bool {
-    let awaited = |(other, it): (ControllerId, &tidegate_scheduler::controllers::Controller)| {
-        it.replaces == Some(ControllerId(id))
-            && it.wish == DesiredRole::Voter
+    let awaited = |(other, controller): (ControllerId, &tidegate_scheduler::controllers::Controller)| {
+        controller.replaces == Some(ControllerId(id))
+            && controller.wish == DesiredRole::Voter
             && !members.voters.contains(&other.0)
     };
     let left: BTreeSet<u64> = members.voters.iter().copied().filter(|voter| *voter != id).collect();
@@ -78,7 +78,11 @@ impl LivenessDemand for MembershipSettles {
     fn missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
         let newest = world.reference.index();
         let has_caught_up = |id: &u64| {
-            let core = world.controllers.get(id).filter(|it| it.is_up()).and_then(|it| it.core.as_ref());
+            let core = world
+                .controllers
+                .get(id)
+                .filter(|controller| controller.is_up())
+                .and_then(|controller| controller.core.as_ref());
             core.is_some_and(|core| core.state().applied() + CAUGHT_UP >= newest)
         };
         let there: BTreeSet<u64> = world.healed_quorum.iter().copied().filter(has_caught_up).collect();

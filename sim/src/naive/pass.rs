@@ -271,7 +271,7 @@ impl<'a> NaivePass<'a> {
                 free.extend(&new);
                 // Existing nodes come first, and otherwise the order stays: the last ones are reserved.
                 free.sort_by_key(|(free_at, node)| (*free_at, node.is_none()));
-                self.reservations.earliest(&free, (demand.members, &room), demand.time)
+                self.reservations.earliest(&free, demand.members, &room, demand.time)
             });
             let first =
                 found.min_by_key(|reservation| (reservation.from, Reverse(reservation.existing_nodes())));

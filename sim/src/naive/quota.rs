@@ -109,8 +109,11 @@ impl NaiveQuotaAccount {
             |level: usize| path[level + 1..].iter().filter(|below| below.charged() <= below.usable()).count();
         let is_exceeded = |level: &usize| {
             let account = path[*level];
-            let more =
-                if *level == 0 { Some(0) } else { account.allowance.and_then(|it| it.borrowing_limit) };
+            let more = if *level == 0 {
+                Some(0)
+            } else {
+                account.allowance.and_then(|allowance| allowance.borrowing_limit)
+            };
             more.is_some_and(|more| account.charged() > account.usable() + more as i64)
                 && path[level + 1..].iter().all(|below| below.charged() > below.keeps_back())
         };
@@ -195,7 +198,8 @@ impl NaiveQuota {
             account.allowance = Some(allowance);
             // Spending is taken from the state: a checker of its own judges it.
             let used = state.quota().spending(&key, state.moment());
-            let hours = |used: u64| used >= allowance.budget.map_or(u64::MAX, |it| it.vcpu_hours * 3_600_000);
+            let hours =
+                |used: u64| used >= allowance.budget.map_or(u64::MAX, |budget| budget.vcpu_hours * 3_600_000);
             account.is_used_up = used.is_some_and(|spending| hours(spending.used));
         }
         for (id, node) in state.nodes() {

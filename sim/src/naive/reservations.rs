@@ -55,7 +55,8 @@ impl NaiveReservations {
     pub(crate) fn earliest(
         &self,
         free: &[NodeAvailability],
-        (members, room): (u32, &dyn Fn(Option<NodeId>) -> u32),
+        members: u32,
+        room: &dyn Fn(Option<NodeId>) -> u32,
         time: Millis,
     ) -> Option<NaiveReservation> {
         let ends = self.0.iter().map(|reservation| reservation.to);
@@ -107,9 +108,9 @@ mod tests {
     #[test]
     fn the_last_nodes_that_are_free_in_time_are_reserved() {
         let mut reservations = NaiveReservations::default();
-        assert!(reservations.earliest(&free(&[(0, 1), (4, 2)]), (3, &|_| 1), Millis(1)).is_none());
+        assert!(reservations.earliest(&free(&[(0, 1), (4, 2)]), 3, &|_| 1, Millis(1)).is_none());
         let first =
-            reservations.earliest(&free(&[(0, 1), (0, 2), (4, 3), (4, 4), (9, 5)]), (3, &|_| 1), Millis(10));
+            reservations.earliest(&free(&[(0, 1), (0, 2), (4, 3), (4, 4), (9, 5)]), 3, &|_| 1, Millis(10));
         reservations.add(first.expect("enough nodes"));
         let barred = |time| reservations.nodes_to_avoid(Millis(time), Millis(0));
         assert_eq!(barred(4), [].into(), "such a run ends in time");
@@ -120,7 +121,7 @@ mod tests {
     fn without_known_ends_the_likeliest_nodes_are_reserved() {
         let mut reservations = NaiveReservations::default();
         let first = reservations
-            .earliest(&free(&[(u64::MAX, 1), (u64::MAX, 2)]), (1, &|_| 1), Millis(1))
+            .earliest(&free(&[(u64::MAX, 1), (u64::MAX, 2)]), 1, &|_| 1, Millis(1))
             .expect("a node");
         assert_eq!((first.from, first.existing_nodes()), (Millis::NEVER, 1));
         reservations.add(first);

@@ -59,7 +59,8 @@ impl TreePromises {
                 }),
                 What::Forgotten { runs } => {
                     let gone: Vec<_> = runs.iter().filter_map(|run| self.runs.remove(run)).collect();
-                    let is_missed = |run: &ModelledRun| run.parent.is_some_and(|it| after.run(it).is_some());
+                    let is_missed =
+                        |run: &ModelledRun| run.parent.is_some_and(|parent| after.run(parent).is_some());
                     gone.iter()
                         .any(|run| is_missed(run) && !run.is_refused)
                         .then_some("T7 children go with their parent")

@@ -186,9 +186,9 @@ impl SweepWorld {
         let Some(revision) = self.state.steered_revision(SWEEP) else { return };
         let phases: Vec<TrialPhase> = self.state.trials(SWEEP).into_iter().map(|(phase, _)| phase).collect();
         let curves: Vec<Curve> =
-            self.reports.iter().map(|it| Curve::new(self.rules.goal, it.clone())).collect();
+            self.reports.iter().map(|values| Curve::new(self.rules.goal, values.clone())).collect();
         let elapsed = self.state.now().since(self.state.run(SWEEP).map_or(Millis(0), |run| run.waits_since));
-        let cost = self.reports.iter().map(|it| it.len() as u64).sum();
+        let cost = self.reports.iter().map(|values| values.len() as u64).sum();
         let is_over = self.rules.max_cost.is_some_and(|most| cost >= most)
             || self.rules.timeout.is_some_and(|most| elapsed >= most);
         let parent = SWEEP;
@@ -244,26 +244,28 @@ impl SweepWorld {
     fn is_poor(&self, position: usize, &Poor { reports, .. }: &Poor) -> Option<bool> {
         let goal = self.rules.goal;
         let policy = self.rules.policy?;
-        let losses =
-            |all: &[f64]| Vec::from_iter(all.iter().filter(|it| !it.is_nan()).map(|it| goal.loss(*it)));
+        let losses = |all: &[f64]| {
+            Vec::from_iter(all.iter().filter(|value| !value.is_nan()).map(|value| goal.loss(*value)))
+        };
         let least = |all: &[f64]| losses(all).into_iter().fold(f64::INFINITY, f64::min);
         let peers: Vec<&[f64]> = self.reports.iter().filter_map(|all| all.get(..reports)).collect();
         let own = self.reports[position].get(..reports)?;
-        let best = peers.iter().map(|it| least(it)).fold(f64::INFINITY, f64::min);
+        let best = peers.iter().map(|peer| least(peer)).fold(f64::INFINITY, f64::min);
         let is_poor = match policy.rule {
             StoppingRule::SlackAmount(amount) => least(own) > best + amount,
             StoppingRule::SlackFactor(factor) => {
                 least(own) > (best * (1.0 + factor)).max(best / (1.0 + factor))
             }
             StoppingRule::Median => {
-                let valued = peers.iter().map(|it| losses(it)).filter(|it| !it.is_empty());
-                let mut means: Vec<f64> = valued.map(|it| it.iter().sum::<f64>() / it.len() as f64).collect();
+                let valued = peers.iter().map(|peer| losses(peer)).filter(|peer| !peer.is_empty());
+                let mut means: Vec<f64> =
+                    valued.map(|values| values.iter().sum::<f64>() / values.len() as f64).collect();
                 means.sort_by(f64::total_cmp);
                 least(own) > (means.get(means.len() / 2)? + means[(means.len() - 1) / 2]) / 2.0
             }
             StoppingRule::Truncation(percent) => {
                 let last = |all: &[f64]| least(&all[reports - 1..]);
-                let no_better = peers.iter().filter(|it| last(it) >= last(own)).count();
+                let no_better = peers.iter().filter(|peer| last(peer) >= last(own)).count();
                 no_better <= peers.len() * percent as usize / 100 || last(own).is_infinite()
             }
         };

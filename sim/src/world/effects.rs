@@ -101,10 +101,10 @@ impl SimulatedWorld {
 
     /// Now and then a driver notices that a peer is unreachable.
     fn note_unreachable(&mut self, from: u64, to: u64) {
-        let there = self.controllers.get(&to).is_some_and(|it| it.status != Status::Down);
+        let there = self.controllers.get(&to).is_some_and(|controller| controller.status != Status::Down);
         let open = self.network.is_open(SimulatedHost::Controller(from), SimulatedHost::Controller(to));
         if !(there && open) && self.random.chance(100_000) {
-            let Some(life) = self.controllers.get(&from).map(|it| it.life) else { return };
+            let Some(life) = self.controllers.get(&from).map(|controller| controller.life) else { return };
             let what = ToController::Input { life, input: Box::new(Input::PeerUnreachable { peer: to }) };
             self.engine.after(Micros::millis(2), ClusterEvent::Controller { to: from, what });
         }
@@ -138,7 +138,7 @@ impl SimulatedWorld {
         controller.looking = false;
         let (Some(provider), Some(core)) = (&mut controller.provider, &controller.core) else { return };
         let events =
-            provider.reconcile(now, (core, self.reference.state()), &mut self.cloud, &mut self.problems);
+            provider.reconcile(now, core, self.reference.state(), &mut self.cloud, &mut self.problems);
         let pause = if provider.has_answers() {
             Micros(LOOK_SOON.0 + self.random.exponential(ANSWER.0))
         } else {

@@ -23,8 +23,11 @@ impl SimulatedWorld {
                 self.note_fault(self.faults[at].kind);
             }
         }
-        let slowed =
-            self.controllers.values_mut().filter_map(|it| it.disk.take_was_slow().then_some(())).count();
+        let slowed = self
+            .controllers
+            .values_mut()
+            .filter_map(|controller| controller.disk.take_was_slow().then_some(()))
+            .count();
         (0..slowed).for_each(|_| self.note_fault(FaultKind::SlowDisk));
     }
 

@@ -62,7 +62,8 @@ impl SimulatedWorld {
 
     /// A random controller that is running.
     fn pick_running_controller(&self, random: &mut Random) -> Option<u64> {
-        let up: Vec<u64> = self.controllers.iter().filter(|(_, it)| it.is_up()).map(|(id, _)| *id).collect();
+        let up: Vec<u64> =
+            self.controllers.iter().filter(|(_, controller)| controller.is_up()).map(|(id, _)| *id).collect();
         random.pick(&up).copied()
     }
 
@@ -409,7 +410,9 @@ impl SimulatedWorld {
                 let all: Vec<u64> = self.controllers.keys().copied().collect();
                 all.into_iter().for_each(|id| self.slow(fault.number, id, 1));
             }
-            FaultKind::SlowDisk => self.controllers.values_mut().for_each(|it| it.disk.slow(1)),
+            FaultKind::SlowDisk => {
+                self.controllers.values_mut().for_each(|controller| controller.disk.slow(1))
+            }
             FaultKind::FullDisk => self.free_disks(),
             FaultKind::Speed => {
                 let all: Vec<u64> = self.controllers.keys().copied().collect();
@@ -424,13 +427,22 @@ impl SimulatedWorld {
 
     /// All disks have space again.
     pub(super) fn free_disks(&mut self) {
-        let full: Vec<u64> =
-            self.controllers.iter().filter(|(_, it)| it.disk_full).map(|(id, _)| *id).collect();
+        let full: Vec<u64> = self
+            .controllers
+            .iter()
+            .filter(|(_, controller)| controller.disk_full)
+            .map(|(id, _)| *id)
+            .collect();
         for id in full {
             if let Some(controller) = self.controllers.get_mut(&id) {
                 controller.disk_full = false;
             }
-            if let Some(life) = self.controllers.get(&id).filter(|it| it.is_there()).map(|it| it.life) {
+            if let Some(life) = self
+                .controllers
+                .get(&id)
+                .filter(|controller| controller.is_there())
+                .map(|controller| controller.life)
+            {
                 let input = Box::new(Input::Storage { pressure: None });
                 self.reach_controller(id, ToController::Input { life, input });
             }

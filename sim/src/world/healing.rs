@@ -43,7 +43,8 @@ impl SimulatedWorld {
             voters.is_empty() || voters.iter().filter(|id| quorum.contains(id)).count() * 2 > voters.len()
         };
         let decides = |members: &Members| majority(&members.voters) && majority(&members.outgoing);
-        let own = quorum.iter().filter_map(|id| self.controllers.get(id)).map(|it| &it.members);
+        let own =
+            quorum.iter().filter_map(|id| self.controllers.get(id)).map(|controller| &controller.members);
         decides(&self.members) && own.filter(|members| !members.voters.is_empty()).all(decides)
     }
 
@@ -88,7 +89,8 @@ impl SimulatedWorld {
         let pools: Vec<PoolSettings> = of_vms.map(|(_, pool)| pool.settings.clone()).collect();
         let limited = |key: &QuotaKey| state.quota().allowance(key).is_some();
         let keys: Vec<QuotaKey> = state.quota().keys().filter(limited).collect();
-        let workspaces: Vec<String> = state.workspaces().map(|it| it.name.to_string()).collect();
+        let workspaces: Vec<String> =
+            state.workspaces().map(|workspace| workspace.name.to_string()).collect();
         self.end_holds_and_drains();
         for settings in pools {
             let most = settings.max_instances.max(2);
@@ -128,7 +130,7 @@ impl SimulatedWorld {
     pub(crate) fn drain(&mut self, force: bool) {
         let ids: Vec<u64> = self.healed_quorum.iter().copied().collect();
         for id in ids {
-            if let Some(life) = self.controllers.get(&id).map(|it| it.life) {
+            if let Some(life) = self.controllers.get(&id).map(|controller| controller.life) {
                 let input = Box::new(Input::Drain { force });
                 self.reach_controller(id, ToController::Input { life, input });
             }

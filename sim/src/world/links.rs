@@ -101,7 +101,9 @@ impl SimulatedWorld {
 
     /// Sends a message to an agent, if it is connected.
     pub(super) fn send_worker(&mut self, id: u64, node: NodeId, message: ToWorker) {
-        let Some((vm, number)) = self.controllers.get(&id).and_then(|it| it.links.get(&node).copied()) else {
+        let Some((vm, number)) =
+            self.controllers.get(&id).and_then(|controller| controller.links.get(&node).copied())
+        else {
             return;
         };
         let link = self.vms.get_mut(&vm).and_then(|vm| vm.links.get_mut(&id));

@@ -38,9 +38,8 @@ impl SimulatedWorld {
                     self.members = members.clone();
                     self.note_replaced();
                 }
-                let entry = (*index, *term);
                 let recent = &self.recent_members;
-                committed_is_durable::check(&self.controllers, recent, entry, &mut self.problems);
+                committed_is_durable::check(&self.controllers, recent, *index, *term, &mut self.problems);
                 self.log.mix(&[*index, *term]);
             }
         }

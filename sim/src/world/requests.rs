@@ -99,12 +99,14 @@ impl SimulatedWorld {
 
     /// Chooses the controller to ask: the one that answered last, until it does not answer.
     fn controller_to_ask(&mut self, client: SimulatedHost) -> u64 {
-        let is_known = |it: &SimulatedController| !matches!(it.status, Status::Gone | Status::Refuses(_));
+        let is_known = |controller: &SimulatedController| {
+            !matches!(controller.status, Status::Gone | Status::Refuses(_))
+        };
         let there = |id: &u64| self.controllers.get(id).is_some_and(is_known);
         if let Some(last) = self.preferred.get(&client).copied().filter(there) {
             return last;
         }
-        let members = self.controllers.iter().filter(|(_, it)| is_known(it));
+        let members = self.controllers.iter().filter(|(_, controller)| is_known(controller));
         let known: Vec<u64> = members.map(|(id, _)| *id).collect();
         self.random.pick(&known).copied().unwrap_or(1)
     }

@@ -63,10 +63,10 @@ impl RecordedNodes {
         };
         let (happened, predicted) = match self {
             RecordedNodes::Billed { pools, from, until, hours, cost } => {
-                let simulated = (outcome.window.first_job, Millis(outcome.ended.0 / 1000));
+                let ended = Millis(outcome.ended.0 / 1000);
                 let billed = sum(&|plan, pool| {
                     if pools.contains(&plan.name) {
-                        existed(plan, pool, (*from, *until), simulated)
+                        existed(plan, pool, *from, *until, outcome.window.first_job, ended)
                     } else {
                         0.0
                     }
@@ -90,8 +90,10 @@ impl RecordedNodes {
 fn existed(
     plan: &PlannedPool,
     pool: &PoolOutcome,
-    (from, until): (Millis, Millis),
-    (first, ended): (Millis, Millis),
+    from: Millis,
+    until: Millis,
+    first: Millis,
+    ended: Millis,
 ) -> f64 {
     let simulated = pool.series.points().map(|(begins, [vms, ..])| {
         let begins = first.after(begins);

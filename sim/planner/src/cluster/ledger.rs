@@ -91,7 +91,8 @@ pub(super) struct JobAttempt {
 
 impl<'a> Ledger<'a> {
     pub(super) fn new(
-        (workload, scenario): (&'a Workload, &'a Scenario),
+        workload: &'a Workload,
+        scenario: &'a Scenario,
         teams: Teams<'a>,
         mut vms: Vms<'a>,
     ) -> Ledger<'a> {

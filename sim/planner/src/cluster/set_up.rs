@@ -32,7 +32,7 @@ pub(super) fn set_up(
     }
     for (number, plan) in scenario.pools.iter().enumerate() {
         let Some(size) = scenario.size(&plan.size) else { continue };
-        let settings = settings(scenario, (number, plan), size, &ledger.teams);
+        let settings = settings(scenario, number, plan, size, &ledger.teams);
         ask(&mut state, wall, ClientCommand::ApplyPool(Box::new(settings))).map_err(|refusal| {
             ScenarioError { field: format!("pools[{number}]"), reason: refusal.to_string() }
         })?;
@@ -64,7 +64,8 @@ fn ask(state: &mut State, wall: WallMicros, command: ClientCommand) -> Result<()
 
 fn settings(
     scenario: &Scenario,
-    (number, plan): (usize, &PlannedPool),
+    number: usize,
+    plan: &PlannedPool,
     size: &PricedSize,
     teams: &Teams<'_>,
 ) -> PoolSettings {

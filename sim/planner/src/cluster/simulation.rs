@@ -92,7 +92,8 @@ pub fn simulate(
 /// The same, but `None` as soon as `is_lost` says so of the jobs until a moment. It is asked a few dozen times.
 pub(crate) fn simulate_unless(
     workload: &Workload,
-    (scenario, seed): (&Scenario, u64),
+    scenario: &Scenario,
+    seed: u64,
     watch: Watch<'_>,
     is_lost: &dyn Fn(&[SimulatedJob], Micros) -> bool,
 ) -> Result<Option<ClusterOutcome>, SimulationError> {
@@ -122,7 +123,7 @@ impl<'a> ClusterSimulation<'a> {
     ) -> Result<ClusterSimulation<'a>, SimulationError> {
         let teams = Teams::of(workload, scenario);
         let vms = Vms::new(scenario, seed, teams.count());
-        let mut ledger = Ledger::new((workload, scenario), teams, vms);
+        let mut ledger = Ledger::new(workload, scenario, teams, vms);
         let state = set_up(scenario, &mut ledger, workload.begins.unwrap_or_default())?;
         // Runs are dropped after each round, not by the planner.
         let limits = Limits { retained_runs: u64::MAX, retention: Millis::NEVER, ..Limits::default() };

@@ -88,7 +88,8 @@ pub(super) struct Vms<'a> {
 impl<'a> PoolLedger<'a> {
     pub(super) fn new(
         scenario: &Scenario,
-        (plan, size): (&'a PlannedPool, &'a PricedSize),
+        plan: &'a PlannedPool,
+        size: &'a PricedSize,
         seed: u64,
         teams: usize,
     ) -> PoolLedger<'a> {
@@ -133,7 +134,7 @@ impl<'a> Vms<'a> {
     pub(super) fn new(scenario: &'a Scenario, seed: u64, teams: usize) -> Vms<'a> {
         let sized = scenario.pools.iter().filter_map(|plan| Some((plan, scenario.size(&plan.size)?)));
         Vms {
-            pools: sized.map(|sized| PoolLedger::new(scenario, sized, seed, teams)).collect(),
+            pools: sized.map(|(plan, size)| PoolLedger::new(scenario, plan, size, seed, teams)).collect(),
             vms: BTreeMap::new(),
             quotas: vec![(0, 0); scenario.quotas.len()],
         }

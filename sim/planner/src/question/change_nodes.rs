@@ -84,7 +84,7 @@ impl NodeSearch<'_, '_> {
         if !is_in_vain {
             self.simulations.with_fresh_seeds(&changed)?;
         }
-        findings.targets = promise(self.simulations, (&changed, &pools), Promise::Wait, Micros(0))?;
+        findings.targets = promise(self.simulations, &changed, &pools, Promise::Wait, Micros(0))?;
         if let ([pool], [target]) = (&*pools, &mut *findings.targets)
             && self.survey.pools != pools
         {

@@ -168,7 +168,7 @@ impl<'a> ChangedQuota<'a> {
                 .quotas
                 .iter()
                 .filter(is_low_priority)
-                .any(|other| other.family.as_ref().is_none_or(|it| it == family))
+                .any(|other| other.family.as_ref().is_none_or(|limited| limited == family))
         {
             findings.notes.push(format!(
                 "This is the quota of dedicated VMs. For the other tier ask \"{change:+} low-priority vcpu of {family}\"."

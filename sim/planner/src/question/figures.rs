@@ -63,8 +63,10 @@ pub struct AskedFigure {
 /// the times.
 pub(super) fn choice_figures(
     simulations: &Simulations<'_>,
-    (scenario, pools): (&Scenario, &[usize]),
-    (targets, of_question): (&[Target], &[Target]),
+    scenario: &Scenario,
+    pools: &[usize],
+    targets: &[Target],
+    of_question: &[Target],
 ) -> Option<ChoiceFigures> {
     let subject = &simulations.subject;
     let figures = simulations.known(scenario);
@@ -94,7 +96,7 @@ pub(super) fn choice_figures(
         p90_wait: times(|(waits, _)| pick(waits, Statistic::P90)),
         mean_wait: times(|(waits, _)| waits.mean),
         p90_delay: times(|(_, delays)| pick(delays, Statistic::P90)),
-        asked: asked(simulations, (scenario, pools), &[targets, of_question].concat()),
+        asked: asked(simulations, scenario, pools, &[targets, of_question].concat()),
         cost: costs.map(|costs| SeedBand { at_least: unpaid_work.is_much(), ..band(costs.into_iter()) }),
         nodes_needed: rate::nodes_needed(scenario, subject.window, |pool| {
             band(figures.iter().filter_map(|simulation| simulation.vm_hours.get(pool).copied())).p50
@@ -109,7 +111,8 @@ pub(super) fn choice_figures(
 /// The times that these targets limit. Targets that differ only in their pool or their limit share one.
 fn asked(
     simulations: &Simulations<'_>,
-    (scenario, pools): (&Scenario, &[usize]),
+    scenario: &Scenario,
+    pools: &[usize],
     targets: &[Target],
 ) -> Vec<AskedFigure> {
     let name = |target: &Target| {

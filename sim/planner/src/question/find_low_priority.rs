@@ -40,7 +40,7 @@ impl NodeSearch<'_, '_> {
         let mut all: Vec<u32> = sizing.pools.iter().map(nodes).collect();
         let mut dedicated = sizing.with(NodeMix::DedicatedOf(all.clone())).scenario(&all);
         if targets.is_empty() {
-            findings.targets = promise(self.simulations, (&dedicated, &sizing.pools), Promise::Delay, LATER)?;
+            findings.targets = promise(self.simulations, &dedicated, &sizing.pools, Promise::Delay, LATER)?;
             if findings.targets.len() < sizing.pools.len() {
                 findings.why_none = Some(obstacle::ENDLESS_WAIT.to_owned());
                 return Ok(findings);
@@ -50,7 +50,7 @@ impl NodeSearch<'_, '_> {
         if self.simulations.confirm(&dedicated, &demands)?.contains(&false) {
             let Some(enough) = fewest(self.simulations, &sizing, &findings.targets, None)? else {
                 let free = sizing.scenario(&sizing.top());
-                let missed = obstacle::missed(self.simulations, (&free, &sizing.pools), &findings.targets)?;
+                let missed = obstacle::missed(self.simulations, &free, &sizing.pools, &findings.targets)?;
                 findings.why_none = Some(format!("dedicated nodes alone do not keep it: {}", missed.0));
                 return Ok(findings);
             };

@@ -32,7 +32,7 @@ impl NodeSearch<'_, '_> {
     pub(super) fn enough(&mut self) -> Result<Findings, Halt> {
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
         let free = sizing.scenario(&sizing.top());
-        let targets = promise(self.simulations, (&free, &sizing.pools), Promise::Wait, AS_SOON)?;
+        let targets = promise(self.simulations, &free, &sizing.pools, Promise::Wait, AS_SOON)?;
         let mut findings = Findings { targets, ..Findings::default() };
         let is_promised = findings.targets.len() == sizing.pools.len();
         match if is_promised { fewest(self.simulations, &sizing, &findings.targets, None)? } else { None } {
@@ -90,7 +90,7 @@ impl NodeSearch<'_, '_> {
         findings.others.extend(dedicated.iter().map(|(dedicated, _)| dedicated.scenario.clone()));
         let mut ways: Vec<(Found, &[Target])> = dedicated.into_iter().filter(|_| self.buys).collect();
         match fewest(self.simulations, &sizing, waits, None)? {
-            Some(found) => self.add_ways((found, &mut ways), (waits, &delays, costs), &mut findings)?,
+            Some(found) => self.add_ways(found, &mut ways, waits, &delays, costs, &mut findings)?,
             None if ways.is_empty() => return self.kept_ready(waits, costs, findings),
             None => {
                 findings
@@ -114,8 +114,11 @@ impl NodeSearch<'_, '_> {
     /// Adds these nodes to the ways to keep the waits, and what may cost less than they do.
     fn add_ways<'t>(
         &mut self,
-        (mut found, ways): (Found, &mut Vec<(Found, &'t [Target])>),
-        (waits, delays, costs): (&'t [Target], &'t [Target], &[Target]),
+        mut found: Found,
+        ways: &mut Vec<(Found, &'t [Target])>,
+        waits: &'t [Target],
+        delays: &'t [Target],
+        costs: &[Target],
         findings: &mut Findings,
     ) -> Result<(), Halt> {
         lower_shared_quotas(
@@ -145,7 +148,7 @@ impl NodeSearch<'_, '_> {
     ) -> Result<Findings, Halt> {
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
         let free = sizing.scenario(&sizing.top());
-        let (why, is_boot) = obstacle::missed(self.simulations, (&free, &sizing.pools), waits)?;
+        let (why, is_boot) = obstacle::missed(self.simulations, &free, &sizing.pools, waits)?;
         match if is_boot {
             fewest(self.simulations, &sizing.with(NodeMix::Ready), waits, None)?
         } else {
@@ -255,7 +258,7 @@ impl NodeSearch<'_, '_> {
         }
         if let Some(best) = &findings.best {
             self.simulations.with_fresh_seeds(best)?;
-            let waits = promise(self.simulations, (best, &sizing.pools), promised, Micros(0))?;
+            let waits = promise(self.simulations, best, &sizing.pools, promised, Micros(0))?;
             findings.targets.extend(waits);
         }
         Ok(findings)

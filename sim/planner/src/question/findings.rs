@@ -51,7 +51,8 @@ pub(super) enum Promise {
 /// a whole minute, and then `slack`. A pool whose jobs wait without end promises nothing.
 pub(super) fn promise(
     simulations: &mut Simulations<'_>,
-    (scenario, pools): (&Scenario, &[usize]),
+    scenario: &Scenario,
+    pools: &[usize],
     of: Promise,
     slack: Micros,
 ) -> Result<Vec<Target>, Halt> {

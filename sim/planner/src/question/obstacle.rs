@@ -19,7 +19,8 @@ pub(super) const ENDLESS_WAIT: &str = "with any number of nodes, many jobs still
 /// The target that even unlimited nodes miss, and what jobs wait for then. Also tells whether that is the boot of VMs.
 pub(super) fn missed(
     simulations: &mut Simulations<'_>,
-    (free, pools): (&Scenario, &[usize]),
+    free: &Scenario,
+    pools: &[usize],
     targets: &[Target],
 ) -> Result<(String, bool), Halt> {
     let demands = TargetSet::of_pools(&simulations.subject, pools, targets);

@@ -30,7 +30,8 @@ pub struct Owning {
 pub(super) fn owning(
     inquiry: &Inquiry<'_>,
     simulations: &Simulations<'_>,
-    (layout, pools): (&Scenario, &[usize]),
+    layout: &Scenario,
+    pools: &[usize],
     best: &Scenario,
 ) -> Vec<Owning> {
     let of = |number: &usize| {

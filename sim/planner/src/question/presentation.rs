@@ -49,23 +49,23 @@ impl Presentation<'_> {
         let targets = &findings.targets;
         let pools = &survey.pools;
         let few = effort.seeds_of_others;
-        let best = self.choice(&mut simulations, (findings.best.as_ref(), pools), targets, effort.seeds)?;
-        let one_less = self.choice(&mut simulations, (findings.less.as_ref(), pools), targets, few)?;
+        let best = self.choice(&mut simulations, findings.best.as_ref(), pools, targets, effort.seeds)?;
+        let one_less = self.choice(&mut simulations, findings.less.as_ref(), pools, targets, few)?;
         let given = Some(self.inquiry.scenario).filter(|_| self.inquiry.has_today);
         let of_today = pools_in_question(&today.subject, &self.question.targets);
         let (same, of_today) =
             if given == Some(&layout) { (&mut simulations, pools) } else { (&mut today, &of_today) };
-        let today = self.choice(same, (given, of_today), targets, few)?;
+        let today = self.choice(same, given, of_today, targets, few)?;
         let mut others: Vec<Choice> = Vec::new();
         for other in &findings.others {
             let shown = [&best, &one_less, &today].into_iter().flatten().chain(&others);
             if shown.into_iter().all(|shown| shown.scenario != *other) {
-                others.extend(self.choice(&mut simulations, (Some(other), pools), targets, few)?);
+                others.extend(self.choice(&mut simulations, Some(other), pools, targets, few)?);
             }
         }
         for Contender { simulations, survey, findings, .. } in contenders.iter_mut().take(RUNNERS_UP) {
-            let found = (findings.best.as_ref(), &*survey.pools);
-            others.extend(self.choice(simulations, found, &findings.targets, 0)?);
+            let found = findings.best.as_ref();
+            others.extend(self.choice(simulations, found, &survey.pools, &findings.targets, 0)?);
         }
         if findings.around.is_empty() {
             around.extend([&one_less, &today].into_iter().flatten().chain(&others).cloned());
@@ -77,7 +77,7 @@ impl Presentation<'_> {
         notes.extend(effort.notes(self.is_complete));
         notes.extend(best.as_ref().and_then(outgrown));
         let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
-        let owning = advised.map(|best| owning(self.inquiry, &simulations, (&layout, pools), best));
+        let owning = advised.map(|best| owning(self.inquiry, &simulations, &layout, pools, best));
         let curve = best.as_ref().map(|best| curve(&simulations, best, &around, advised.is_some()));
         let idle_gpus = advised.and_then(|best| self.idle_gpus(best, &simulations));
         let mut answer = Answer {
@@ -115,7 +115,7 @@ impl Presentation<'_> {
         let pools = &sizing.survey.pools;
         let mut tested: Vec<Scenario> = Vec::new();
         loop {
-            let best = self.choice(simulations, (findings.best.as_ref(), pools), &findings.targets, 0)?;
+            let best = self.choice(simulations, findings.best.as_ref(), pools, &findings.targets, 0)?;
             let around = self.neighbours(simulations, findings, sizing.survey)?;
             let Some(best) = best.filter(|_| self.is_complete && !self.question.is_about_a_change()) else {
                 return Ok(around);
@@ -128,7 +128,7 @@ impl Presentation<'_> {
             // The few seeds of a neighbour may have been lucky.
             self.unless_stopped(simulations.with_fresh_seeds(&rival))?;
             let wins =
-                self.choice(simulations, (Some(&rival), pools), &findings.targets, 0)?.is_some_and(|rival| {
+                self.choice(simulations, Some(&rival), pools, &findings.targets, 0)?.is_some_and(|rival| {
                     rival.figures.met >= best.figures.met && beats(simulations, &rival, &best)
                 });
             tested.push(rival.clone());
@@ -184,7 +184,7 @@ impl Presentation<'_> {
         let mut around = Vec::new();
         for near in &findings.around {
             let seeds = if effort.allows(effort.seeds_of_others) { effort.seeds_of_others } else { 0 };
-            let near = self.choice(simulations, (Some(near), &survey.pools), &findings.targets, seeds)?;
+            let near = self.choice(simulations, Some(near), &survey.pools, &findings.targets, seeds)?;
             around.extend(near.map(|near| with_overload(near, survey)));
         }
         Ok(around)
@@ -194,7 +194,8 @@ impl Presentation<'_> {
     fn choice(
         &mut self,
         simulations: &mut Simulations<'_>,
-        (scenario, pools): (Option<&Scenario>, &[usize]),
+        scenario: Option<&Scenario>,
+        pools: &[usize],
         targets: &[Target],
         seeds: u32,
     ) -> Result<Option<Choice>, AnswerError> {
@@ -202,7 +203,7 @@ impl Presentation<'_> {
         if self.is_complete {
             self.unless_stopped(simulations.simulate(scenario, seeds).map(drop))?;
         }
-        let figures = choice_figures(simulations, (scenario, pools), (targets, &self.question.targets));
+        let figures = choice_figures(simulations, scenario, pools, targets, &self.question.targets);
         let change =
             ScenarioChange { before: self.inquiry.scenario, after: scenario, is_new: self.inquiry.is_new };
         let today = &self.inquiry.scenario.pools;

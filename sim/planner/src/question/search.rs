@@ -75,7 +75,7 @@ pub(super) fn fewest(
         NodeBracket { missed: least - 1, kept: None, next, step: step.max(1), top }
     };
     let mut brackets: Vec<NodeBracket> = (0..demands.len()).map(bracket).collect();
-    walk(simulations, sizing, (&demands, false), &mut brackets)?;
+    walk(simulations, sizing, &demands, false, &mut brackets)?;
     let must_all_keep = (simulations.effort.seeds as usize) < ONE_IN;
     for (at, bracket) in brackets.iter_mut().enumerate() {
         // If one seed may miss the targets, that can be the first one.
@@ -84,7 +84,7 @@ pub(super) fn fewest(
     }
     // Pools can take jobs and quota from each other, so their nodes must also keep the targets together.
     loop {
-        walk(simulations, sizing, (&demands, true), &mut brackets)?;
+        walk(simulations, sizing, &demands, true, &mut brackets)?;
         let Some(nodes) = brackets.iter().map(|bracket| bracket.kept).collect() else { return Ok(None) };
         let found = sizing.found(nodes);
         let holds = simulations.confirm(&found.scenario, &demands)?;
@@ -104,7 +104,8 @@ pub(super) fn fewest(
 fn walk(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
-    (demands, all_seeds): (&[TargetSet], bool),
+    demands: &[TargetSet],
+    all_seeds: bool,
     brackets: &mut [NodeBracket],
 ) -> Result<(), Halt> {
     loop {

@@ -80,8 +80,9 @@ impl<'a> Simulations<'a> {
                 parts.insert(progress.seed, progress.done as f64 / progress.jobs.max(1) as f64);
                 tell(parts.values().sum())
             };
-            let jobs = (&self.subject, self.draws);
-            let one = |number: u32| simulate_seed(jobs, (scenario, number), demands, &watch);
+            let subject = &self.subject;
+            let draws = self.draws;
+            let one = |number: u32| simulate_seed(subject, draws, scenario, number, demands, &watch);
             let simulated: Vec<_> = thread::scope(|scope| {
                 let threads: Vec<_> =
                     numbers.iter().map(|number| scope.spawn(move || one(*number))).collect();
@@ -160,8 +161,10 @@ impl<'a> Simulations<'a> {
 
 /// The figures of the seed with this number; `None` if it has lost all of these demands before its end.
 fn simulate_seed(
-    (first, draws): (&Subject<'_>, Option<&Jobs>),
-    (scenario, number): (&Scenario, u32),
+    first: &Subject<'_>,
+    draws: Option<&Jobs>,
+    scenario: &Scenario,
+    number: u32,
     demands: &[TargetSet],
     watch: &(dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync),
 ) -> Result<Option<SimulationFigures>, Halt> {
@@ -169,7 +172,7 @@ fn simulate_seed(
     let drawn = draws.filter(|_| number > 0).map(|jobs| jobs.of_seed(seed)).transpose()?;
     let drawn = drawn.as_deref().map(|workload| Subject::new(workload, &first.free, first.teams.clone()));
     let subject = drawn.as_ref().unwrap_or(first);
-    let outcome = simulate_unless(subject.workload, (scenario, seed), watch, &|jobs, now| {
+    let outcome = simulate_unless(subject.workload, scenario, seed, watch, &|jobs, now| {
         !demands.is_empty() && demands.iter().all(|demand| is_lost(subject, demand, jobs, now))
     })?;
     match outcome {

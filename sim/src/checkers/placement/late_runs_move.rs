@@ -29,7 +29,7 @@ fn is_late(run: &Run, now: Millis) -> bool {
 }
 
 /// Whether no run waits for a pool, and it can request a node for each element of the run.
-fn is_free_for(state: &State, run: &Run, (id, pool): (PoolId, &Pool), now: Millis) -> bool {
+fn is_free_for(state: &State, run: &Run, id: PoolId, pool: &Pool, now: Millis) -> bool {
     let has_failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
     pool.settings.tier == Tier::Dedicated
         && pool.workspace == run.workspace
@@ -45,7 +45,9 @@ fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
         state.pool(run.pool).is_some_and(|pool| pool.settings.tier == Tier::LowPriority && !pool.deleting)
     };
     let late = state.runs().iter().filter(|(_, run)| is_late(run, now) && is_cheap(run));
-    let place = |run: &Run| state.pools().find(|pool| is_free_for(state, run, *pool, now)).map(|(id, _)| id);
+    let place = |run: &Run| {
+        state.pools().find(|(id, pool)| is_free_for(state, run, *id, pool, now)).map(|(id, _)| id)
+    };
     late.filter_map(|(id, run)| Some((id, place(run)?))).collect()
 }
 

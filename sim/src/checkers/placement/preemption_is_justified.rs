@@ -83,7 +83,7 @@ fn judge(
         let run = state.attempt(*fence).map(|attempt| attempt.slot.run);
         let gang = run.and_then(|run| state.run(run)).filter(|run| runs::is_gang(run));
         let members: Vec<Fence> =
-            gang.iter().flat_map(|run| run.elements.placed()).map(|(_, it)| it).collect();
+            gang.iter().flat_map(|run| run.elements.placed()).map(|(_, member)| member).collect();
         members.into_iter().chain([*fence])
     };
     let demand = NaiveDemand::of(waits);

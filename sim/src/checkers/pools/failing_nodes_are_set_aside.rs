@@ -69,7 +69,7 @@ impl FailingNodesAreSetAside {
 }
 
 fn has_other_node(state: &State, id: NodeId, node: &Node) -> bool {
-    state.nodes().any(|(other, it)| other != id && it.pool == node.pool && it.is_ready())
+    state.nodes().any(|(other, peer)| other != id && peer.pool == node.pool && peer.is_ready())
 }
 
 impl Checker for FailingNodesAreSetAside {

@@ -117,7 +117,8 @@ fn granted(before: &State, after: &State, broken: &mut Vec<String>) {
     for (key, used) in usage(after) {
         let allowance = after.quota().allowance(&key).filter(|_| key.workspace.is_none());
         let more = used_before.get(&key).is_none_or(|was| *was < used);
-        if let Some(most) = allowance.and_then(|it| Some(it.nominal + it.borrowing_limit?))
+        if let Some(most) =
+            allowance.and_then(|allowance| Some(allowance.nominal + allowance.borrowing_limit?))
             && used > most
             && more
         {

@@ -19,7 +19,8 @@ fn holds(controllers: &BTreeMap<u64, SimulatedController>, members: &Members, in
 pub(crate) fn check(
     controllers: &BTreeMap<u64, SimulatedController>,
     members: &[Members],
-    (index, term): (u64, u64),
+    index: u64,
+    term: u64,
     problems: &mut Vec<String>,
 ) {
     if !members.iter().any(|members| holds(controllers, members, index, term)) {

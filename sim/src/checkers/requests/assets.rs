@@ -66,7 +66,9 @@ pub(super) fn is_done(
         }
         AssetChange::Move { version, key, value, .. } => {
             let all = now.into_iter().flat_map(|asset| asset.versions());
-            all.filter(|it| it.labels.get(key) == Some(value)).map(|it| &it.version).eq([version])
+            all.filter(|stored| stored.labels.get(key) == Some(value))
+                .map(|stored| &stored.version)
+                .eq([version])
         }
     };
     is_so && are_kept && others(before).eq(others(after))

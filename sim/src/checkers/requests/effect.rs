@@ -327,8 +327,10 @@ fn added(
     let controllers = replaces.into_iter().chain([id]).collect();
     differs.no_more_than(&Difference { controllers, ..Difference::default() })?;
     let wish = if voter { DesiredRole::Voter } else { DesiredRole::Learner };
-    let as_asked = after.controller(id).is_some_and(|it| it.wish == wish && it.replaces == replaces);
-    let goes = |old| after.controller(old).is_some_and(|it| it.wish == DesiredRole::Leaving);
+    let as_asked = after
+        .controller(id)
+        .is_some_and(|controller| controller.wish == wish && controller.replaces == replaces);
+    let goes = |old| after.controller(old).is_some_and(|controller| controller.wish == DesiredRole::Leaving);
     if as_asked && !before.has_left(id) && replaces.is_none_or(goes) {
         Ok(RequestEffect::Joins(id))
     } else {
@@ -338,7 +340,7 @@ fn added(
 
 fn removed(id: ControllerId, differs: &Difference, after: &State) -> Judged {
     differs.no_more_than(&Difference { controllers: [id].into(), ..Difference::default() })?;
-    match after.controller(id).is_some_and(|it| it.wish == DesiredRole::Leaving) {
+    match after.controller(id).is_some_and(|controller| controller.wish == DesiredRole::Leaving) {
         true => Ok(RequestEffect::Set),
         false if differs.is_none() => Ok(RequestEffect::Nothing),
         false => Err(format!("{id} should be leaving, and is {:?}", after.controller(id))),

@@ -52,7 +52,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
             find_pool(state, workspace, pool).is_none_or(|(_, pool)| pool.deleting)
         }
         ClientCommand::SetSecret { workspace, name, key, value } => {
-            may_refuse_secret((workspace, name), key, value, state)
+            may_refuse_secret(workspace, name, key, value, state)
         }
         ClientCommand::DeleteSecret { workspace, name } => state.secrets().get(workspace, name).is_none(),
         ClientCommand::Asset(_)
@@ -117,7 +117,7 @@ fn may_refuse_retry(which: &RunSelector, state: &State) -> bool {
     pool.is_none_or(|pool| pool.deleting) || run.is_some_and(held) || !any_selected(which, state, ended)
 }
 
-fn may_refuse_secret((workspace, name): (&str, &str), key: &[u8], value: &[u8], state: &State) -> bool {
+fn may_refuse_secret(workspace: &str, name: &str, key: &[u8], value: &[u8], state: &State) -> bool {
     let other_key = state.secrets().key().is_some_and(|known| known != key);
     let full = state.secrets().of(workspace).count() >= agreed::SECRETS;
     let large = value.len() > agreed::SECRET_BYTES;
@@ -166,12 +166,13 @@ pub(super) fn is_full(id: WorkspaceId, state: &State) -> bool {
 pub(super) fn is_odd(key: &QuotaKey, allowance: Option<&Allowance>) -> bool {
     let names = [&key.workspace, &key.team].into_iter().flatten();
     let lacks_workspace = key.team.is_some() && key.workspace.is_none();
-    let odd = |it: &Allowance| {
-        let vcpu_hours = it.budget.map(|budget| budget.vcpu_hours);
-        let amounts = [Some(it.nominal), it.borrowing_limit, it.lending_limit, vcpu_hours];
+    let odd = |allowance: &Allowance| {
+        let vcpu_hours = allowance.budget.map(|budget| budget.vcpu_hours);
+        let amounts =
+            [Some(allowance.nominal), allowance.borrowing_limit, allowance.lending_limit, vcpu_hours];
         amounts.into_iter().flatten().any(|amount| amount > agreed::VCPU)
-            || it.weight > agreed::WEIGHT
-            || (key.workspace.is_none() && it.lending_limit.is_some())
+            || allowance.weight > agreed::WEIGHT
+            || (key.workspace.is_none() && allowance.lending_limit.is_some())
     };
     lacks_workspace || names.into_iter().any(|name| !is_name(name)) || allowance.is_some_and(odd)
 }
@@ -259,6 +260,7 @@ fn may_refuse_pool(settings: &PoolSettings, state: &State) -> bool {
 
 /// Whether no voter would remain without this controller, or it does not exist.
 fn is_last_voter(id: ControllerId, state: &State) -> bool {
-    let others = state.controllers().any(|(other, it)| other != id && it.wish == DesiredRole::Voter);
+    let others =
+        state.controllers().any(|(other, controller)| other != id && controller.wish == DesiredRole::Voter);
     state.controller(id).is_none() || !others
 }

@@ -54,15 +54,16 @@ impl Checker for GraceIsGiven {
                 ));
             }
         }
-        for (fence, attempt) in at.after.attempts().filter(|(_, it)| it.stopping == Some(StopCause::Drained))
+        for (fence, attempt) in
+            at.after.attempts().filter(|(_, attempt)| attempt.stopping == Some(StopCause::Drained))
         {
-            if at.before.attempt(fence).is_some_and(|it| it.stopping.is_none()) {
+            if at.before.attempt(fence).is_some_and(|earlier| earlier.stopping.is_none()) {
                 coverage.mark(Mark::DrainDeadline);
                 let is_due = |node| {
                     at.after
                         .node(node)
-                        .and_then(|it| it.drain_deadline)
-                        .is_some_and(|it| it <= at.after.wall())
+                        .and_then(|node| node.drain_deadline)
+                        .is_some_and(|deadline| deadline <= at.after.wall())
                 };
                 if !at
                     .after

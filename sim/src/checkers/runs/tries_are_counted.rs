@@ -76,7 +76,8 @@ impl TriesAreCounted {
         let run = self.runs.get_mut(&slot.run)?;
         let RunTries { retries, is_gang, restarts, .. } = *run;
         run.restarts = is_gang && others;
-        if for_others || restarts || report.is_some_and(|it| matches!(it.end, End::GivenBack { .. })) {
+        if for_others || restarts || report.is_some_and(|report| matches!(report.end, End::GivenBack { .. }))
+        {
             return None;
         }
         let counted = self.counted(slot);

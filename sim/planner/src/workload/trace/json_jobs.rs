@@ -30,7 +30,7 @@ pub(crate) fn read(
     let mut jobs = None;
     records(text.reader(), &mut |line, record| {
         if record.contains_key("gap_seconds")
-            || record.get("metadata").is_some_and(|it| it.get("gap_seconds").is_some())
+            || record.get("metadata").is_some_and(|metadata| metadata.get("gap_seconds").is_some())
         {
             return Err(TraceError::at(line, spot::NO_JOBS));
         }
