@@ -152,11 +152,11 @@ impl Cloud {
             return Err(CloudError::StockOut);
         }
         if let Some(why) = self.scarce {
-            *match why {
-                CloudError::StockOut | CloudError::TimedOut => &mut self.tally.stocked_out,
-                CloudError::Quota => &mut self.tally.over_quota,
-                CloudError::Throttled => &mut self.tally.throttled,
-            } += 1;
+            match why {
+                CloudError::StockOut | CloudError::TimedOut => self.tally.stocked_out += 1,
+                CloudError::Quota => self.tally.over_quota += 1,
+                CloudError::Throttled => self.tally.throttled += 1,
+            }
             return Err(why);
         }
         if self.failed_rack.is_some_and(|rack| self.rack_number(node) == rack) {
@@ -229,7 +229,7 @@ impl Cloud {
         }
     }
 
-    /// Fails the rack of this node: its VMs disappear, and no new VM is made there until `light`.
+    /// Fails the rack of this node: its VMs disappear, and no new VM is made there until `repair_racks`.
     pub fn fail_rack(&mut self, now: Micros, node: NodeId) {
         let rack = self.rack_number(node);
         self.failed_rack = Some(rack);

@@ -60,7 +60,7 @@ impl ProviderLoop {
         for answer in std::mem::take(&mut self.answers) {
             self.reconciler.answer(core.cluster_now(), answer);
         }
-        // Now the reconciler and now the core is the first to give up a node.
+        // In every other pool, the reconciler gives up a booting node before the core does.
         let pool = |number: u32| RentingPool {
             zones: ZONES.map(str::to_owned).into(),
             boot_timeout: Millis(core.limits().boot_timeout.0 - 5_000 * u64::from(number % 2)),

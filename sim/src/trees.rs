@@ -137,7 +137,9 @@ impl TreeWorld {
             42..86 => self.start(id),
             _ => {
                 let running: Vec<Fence> = self.state.attempts().map(|(fence, _)| fence).collect();
-                self.random.pick(&running).copied().into_iter().for_each(|fence| self.end(fence));
+                if let Some(fence) = self.random.pick(&running).copied() {
+                    self.end(fence);
+                }
             }
         }
     }
@@ -204,8 +206,11 @@ impl TreeWorld {
     fn step(&mut self, parent: RunId, position: u32) {
         let draw = self.random.below(10);
         let job = self.job(draw == 0 && self.state.trees().ancestors(parent).count() < 3);
-        let ending = [(1, Ending::Completed), (2, Ending::Failed)].into_iter().find(|(at, _)| *at == draw);
-        let result = ending.map(|(_, ending)| RunResult::new(ending, ""));
+        let result = match draw {
+            1 => Some(RunResult::new(Ending::Completed, "")),
+            2 => Some(RunResult::new(Ending::Failed, "")),
+            _ => None,
+        };
         let record = StepRecord { position, ..StepRecord::default() };
         self.decided.push(TreeCommand::Step { parent, job, record, result });
     }

@@ -165,13 +165,13 @@ impl SimulatedWorld {
     /// Handles events up to a moment, or until a promise is broken.
     pub(crate) fn run_until(&mut self, end: Micros) {
         while self.problems.is_empty() {
-            let Some(events) = self.engine.next(end) else { return };
-            self.happen(events);
+            let Some(event) = self.engine.next(end) else { return };
+            self.happen(event);
         }
     }
 
-    fn happen(&mut self, events: ClusterEvent) {
-        match events {
+    fn happen(&mut self, event: ClusterEvent) {
+        match event {
             ClusterEvent::Controller { to, what } => self.reach_controller(to, what),
             ClusterEvent::Vm { vm, what } => self.reach_vm(vm, what),
             ClusterEvent::Cloud => self.advance_cloud(),

@@ -19,7 +19,7 @@ const PART: u64 = 20;
 const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
 /// There is no warm-up if more of the jobs would come in it, in percent.
 const MOST_JOBS: usize = 6;
-/// A sentence names no more models of GPU.
+/// The most models of GPU that one sentence names.
 const MOST_MODELS: usize = 4;
 
 /// Lets the cluster fill up before jobs are judged, unless that hides many jobs, or all of a team or pool.

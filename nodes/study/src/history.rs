@@ -28,7 +28,7 @@ use turnaround::Turnaround;
 
 /// Runs that the server lists at once.
 const PAGE: usize = 1000;
-/// A boot that no pool has seen yet.
+/// The boot time that is assumed for a pool without recorded boots.
 const USUAL_BOOT: Millis = Millis::seconds(60);
 
 /// What the server knows.
@@ -54,7 +54,7 @@ impl History {
         let pools = client.pools()?;
         let quotas = client.quotas()?;
         one_workspace(&pools.items)?;
-        // As in `usage` and `cost`.
+        // A run without a team counts for its pool's team, as in `tidegate usage` and `tidegate cost`.
         for job in workload.jobs.iter_mut().filter(|job| job.team.is_none()) {
             let pool = pools.items.iter().find(|pool| job.pool.as_deref() == Some(&pool.name));
             job.team = pool.and_then(|pool| pool.team.as_deref()).map(Into::into);

@@ -12,7 +12,7 @@ pub enum GpuMatch {
 /// Words that say how a chip is built in.
 const FORMS: [&str; 4] = ["SXM", "PCIE", "NVL", "HBM"];
 const BRANDS: [&str; 5] = ["NVIDIA", "TESLA", "GEFORCE", "QUADRO", "AMD"];
-/// Names end up in sentences.
+/// Longer names are cut, since reports quote them.
 const LONGEST: usize = 32;
 
 /// A name as the catalogue spells it: `nvidia_a100-sxm4-80gb` is `A100-80GB`. `|` separates alternatives.

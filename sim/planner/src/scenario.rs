@@ -37,7 +37,7 @@ pub struct Scenario {
     /// Everything happens at whole multiples of this time, and takes up to that much longer. The planner then decides less
     /// often, which makes long simulations of large clusters much faster. When absent, a millisecond.
     pub resolution: Millis,
-    /// When the simulation ends, counted from the begin of the workload; when absent, after the last job.
+    /// When the simulation ends, counted from the beginning of the workload; when absent, after the last job.
     pub length: Option<Millis>,
     /// Jobs that were submitted earlier than this are simulated but not judged; 0 when absent.
     pub warm_up: Millis,

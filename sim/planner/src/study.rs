@@ -159,7 +159,9 @@ pub fn simulate_cases(
         }
     };
     thread::scope(|scope| {
-        (1..threads.min(simulations)).for_each(|_| drop(scope.spawn(work)));
+        for _ in 1..threads.min(simulations) {
+            scope.spawn(work);
+        }
         work();
     });
     let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);

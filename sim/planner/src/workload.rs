@@ -49,7 +49,7 @@ pub struct Workload {
 pub struct WorkloadJob {
     /// The job's name or number in the trace.
     pub name: Arc<str>,
-    /// Since the begin of the workload.
+    /// Since the beginning of the workload.
     pub submitted: Micros,
     /// Instances of a distributed job: all of them start, or none.
     pub instances: u32,

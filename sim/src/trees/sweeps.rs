@@ -104,7 +104,9 @@ impl SweepWorld {
     }
 
     fn check(&mut self, holds: bool, promise: &str) {
-        self.broken.extend((!holds).then(|| format!("{promise}: entry {}", self.state.applied())));
+        if !holds {
+            self.broken.push(format!("{promise}: entry {}", self.state.applied()));
+        }
     }
 
     fn apply(&mut self, command: Command) {
@@ -165,11 +167,15 @@ impl SweepWorld {
             }
             (7..12, _) if !self.stale.is_empty() => {
                 self.may_exceed_concurrency = self.was_retried;
-                self.random.pick(&self.stale).cloned().into_iter().for_each(|command| self.send(command));
+                if let Some(command) = self.random.pick(&self.stale).cloned() {
+                    self.send(command);
+                }
             }
             (12..80, _) if !self.decided.is_empty() => {
                 self.random.shuffle(&mut self.decided);
-                self.decided.pop().into_iter().for_each(|command| self.send(command));
+                if let Some(command) = self.decided.pop() {
+                    self.send(command);
+                }
             }
             (12..80, _) => self.decide(),
             (80..94, Some((fence, _))) => self.end(fence),

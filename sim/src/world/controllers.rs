@@ -430,7 +430,10 @@ impl SimulatedWorld {
         let open = self.network.is_open(SimulatedHost::Controller(from), SimulatedHost::Controller(to));
         let there = self.controllers.get(&from).is_some_and(SimulatedController::is_up);
         let life = self.controllers.get(&to).filter(|to| to.is_up()).map(|to| to.life);
-        if let (true, true, Some(life)) = (open, there, life) {
+        if open
+            && there
+            && let Some(life) = life
+        {
             let input =
                 Box::new(Input::PeerSaid { peer: ControllerId(from), card: self.member_info_of(from) });
             let what = ToController::Input { life, input };
@@ -443,10 +446,10 @@ impl SimulatedWorld {
         let Some(leader) = self.leader() else { return };
         let ids: Vec<u64> = self.controllers.keys().copied().collect();
         let state = self.reference.state();
-        let known = |id: &u64| {
+        let is_outdated = |id: &u64| {
             state.controller(ControllerId(*id)).is_some_and(|known| known.card != self.member_info_of(*id))
         };
-        let unknown: Vec<u64> = ids.into_iter().filter(known).collect();
+        let unknown: Vec<u64> = ids.into_iter().filter(is_outdated).collect();
         unknown.into_iter().filter(|id| *id != leader).for_each(|id| self.send_card(id, leader));
     }
 

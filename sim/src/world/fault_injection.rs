@@ -13,7 +13,7 @@ use tidegate_scheduler::Input;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-/// Controllers have smaller numbers in every simulation.
+/// No simulation gives a controller an ID as high as this.
 const NUMBERS: u64 = 64;
 
 /// Whether a fault of this kind has taken effect as soon as it has hit a target. The others are counted where

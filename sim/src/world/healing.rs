@@ -13,7 +13,7 @@ use tidegate_scheduler::consensus::Members;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-/// The number of blocks that are never lifted.
+/// Stands for the number of the fault in blocks that are never lifted.
 const FOR_EVER: u32 = u32::MAX;
 
 impl SimulatedWorld {

@@ -80,11 +80,12 @@ impl SimulatedWorld {
     pub(super) fn controller_to_remove(&mut self, dice: u64) -> Option<ClientCommand> {
         let state = self.reference.state();
         let voters = state.controllers().filter(|(_, known)| known.wish == DesiredRole::Voter).count();
-        let stays = |(id, known): &(ControllerId, &tidegate_scheduler::controllers::Controller)| {
+        let may_leave = |(id, known): &(ControllerId, &tidegate_scheduler::controllers::Controller)| {
             known.wish == DesiredRole::Learner
                 || (known.wish == DesiredRole::Voter && voters > 2 && self.is_sound(id.0))
         };
-        let mut candidates: Vec<ControllerId> = state.controllers().filter(stays).map(|(id, _)| id).collect();
+        let mut candidates: Vec<ControllerId> =
+            state.controllers().filter(may_leave).map(|(id, _)| id).collect();
         if !self.all_sound() {
             candidates
                 .retain(|id| state.controller(*id).is_some_and(|known| known.wish == DesiredRole::Learner));

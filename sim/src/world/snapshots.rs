@@ -69,11 +69,9 @@ impl SimulatedWorld {
             return self.snapshot_failed(&stream);
         }
         let pause = controller.disk.transfer(stream.image.len());
+        let receiver = stream.to;
         let what = ToController::SnapshotStored { life: controller.life, stream: Box::new(stream) };
-        if let ToController::SnapshotStored { stream, .. } = &what {
-            let to = stream.to;
-            self.engine.after(pause, ClusterEvent::Controller { to, what });
-        }
+        self.engine.after(pause, ClusterEvent::Controller { to: receiver, what });
     }
 
     pub(super) fn snapshot_stored(&mut self, stream: SnapshotTransfer) {

@@ -25,7 +25,7 @@ impl<'a> Availability<'a> {
         Availability { steps, length, times, begins }
     }
 
-    /// The step in force at `now`, and when it began in the record.
+    /// The step in force at `now`, and the moment of the record that `now` falls on.
     fn step(&self, now: Millis) -> (usize, Millis) {
         let at = Millis((self.begins.0 + now.0) % self.length.0);
         (self.steps.partition_point(|step| step.from <= at) - 1, at)

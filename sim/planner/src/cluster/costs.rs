@@ -86,7 +86,7 @@ pub(super) fn divide<const N: usize>(whole: u64, weights: [u64; N]) -> [u64; N] 
     parts
 }
 
-/// The same for any number of parts. Without any weight, the first part gets all.
+/// Like [`divide`], for any number of parts. Without any weight, the first part gets all.
 pub(super) fn divide_all(whole: u64, weights: &[u64]) -> Vec<u64> {
     let all: u128 = weights.iter().map(|weight| u128::from(*weight)).sum();
     let mut before = 0;

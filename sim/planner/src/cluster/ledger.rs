@@ -400,7 +400,9 @@ impl DurationModel for Ledger<'_> {
                 }
             }
             What::Node { node, pool, change } => {
-                pool_number(pool).into_iter().for_each(|pool| self.vms.sees(*node, pool, change, now));
+                if let Some(pool) = pool_number(pool) {
+                    self.vms.sees(*node, pool, change, now);
+                }
             }
             _ => {}
         }

@@ -28,7 +28,7 @@ pub struct ClusterOutcome {
     pub teams: Vec<TeamOutcome>,
     /// The time that the costs are for.
     pub window: CostWindow,
-    /// The last moment of the simulation, counted from the begin of the workload.
+    /// The last moment of the simulation, counted from the beginning of the workload.
     pub ended: Micros,
     /// Whether the simulation came to its end. If not, it was stopped, and later jobs are missing.
     pub is_complete: bool,

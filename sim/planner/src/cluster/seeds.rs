@@ -45,7 +45,9 @@ pub fn simulate_seeds<T: Send>(
         }
     };
     thread::scope(|scope| {
-        (1..threads.min(seeds.len())).for_each(|_| drop(scope.spawn(work)));
+        for _ in 1..threads.min(seeds.len()) {
+            scope.spawn(work);
+        }
         work();
     });
     let mut simulated = simulated.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);

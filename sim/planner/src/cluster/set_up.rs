@@ -19,7 +19,7 @@ use super::ledger::{Ledger, pool_name};
 use super::teams::Teams;
 use crate::scenario::{PlannedPool, PricedSize, Scenario, ScenarioError};
 
-/// The state at the begin of a simulation.
+/// The state at the beginning of a simulation.
 pub(super) fn set_up(
     scenario: &Scenario,
     ledger: &mut Ledger<'_>,

@@ -65,9 +65,11 @@ struct ClusterSimulation<'a> {
     misfits: u64,
     /// Runs that have ended when the caller was last told.
     told: u64,
-    /// How many runs have ended, and when the last job came or ended.
-    headway: (u64, Millis),
-    /// For how long a simulation goes on without that.
+    /// How many runs had ended at the last step.
+    ended: u64,
+    /// When a job last came or ended.
+    last_progress: Millis,
+    /// For how long the simulation goes on after `last_progress`.
     endurance: Millis,
     seed: u64,
 }
@@ -89,7 +91,7 @@ pub fn simulate(
     simulation.finish(scenario.length.filter(|_| is_complete), is_complete)
 }
 
-/// The same, but `None` as soon as `is_lost` says so of the jobs until a moment. It is asked a few dozen times.
+/// Like [`simulate`], but returns `None` as soon as `is_lost` is true of the jobs so far. It is asked a few dozen times.
 pub(crate) fn simulate_unless(
     workload: &Workload,
     scenario: &Scenario,
@@ -136,7 +138,8 @@ impl<'a> ClusterSimulation<'a> {
             pools: vec![None; workload.jobs.len()],
             misfits: 0,
             told: 0,
-            headway: (0, Millis(0)),
+            ended: 0,
+            last_progress: Millis(0),
             endurance: Millis(longest.saturating_mul(LONGEST_RUNS).saturating_add(PATIENCE.0)),
             seed,
         })
@@ -158,7 +161,7 @@ impl<'a> ClusterSimulation<'a> {
             }
             let requests = self.requests(next);
             self.simulation.ask_at(next, requests);
-            self.headway.1 = next;
+            self.last_progress = next;
             self.count();
         }
     }
@@ -187,8 +190,9 @@ impl<'a> ClusterSimulation<'a> {
     fn count(&mut self) {
         let now = self.simulation.now();
         let ended = self.simulation.outside().ended;
-        if ended > self.headway.0 {
-            self.headway = (ended, now);
+        if ended > self.ended {
+            self.ended = ended;
+            self.last_progress = now;
         }
         self.counts.advance(now);
         self.counts.read(self.simulation.state());
@@ -232,7 +236,7 @@ impl<'a> ClusterSimulation<'a> {
             };
             return ledger.vms.pools.iter().all(at_rest);
         }
-        if self.simulation.now().since(self.headway.1) > self.endurance {
+        if self.simulation.now().since(self.last_progress) > self.endurance {
             return true;
         }
         self.simulation.now().since(ledger.last_change) > PATIENCE

@@ -93,10 +93,12 @@ impl PoolLimit<'_> {
         }
         let each = if job.whole_node { 1 } else { self.capacity.times(&job.needs) };
         let vms = u64::from(job.instances).div_ceil(each);
-        match () {
-            () if vms > u64::from(self.plan.max_nodes) => Err(Misfit::TooManyAtOnce),
-            () if vms > self.within_quota => Err(Misfit::BeyondQuota),
-            () => Ok(()),
+        if vms > u64::from(self.plan.max_nodes) {
+            Err(Misfit::TooManyAtOnce)
+        } else if vms > self.within_quota {
+            Err(Misfit::BeyondQuota)
+        } else {
+            Ok(())
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct PoolLedger<'a> {
     requested: u64,
     pub(super) refused: u64,
     pub(super) evictions: u64,
-    /// How long its VMs were paid for, counted from the begin and the end of each.
+    /// How long its VMs were paid for, counted from the beginning and the end of each.
     pub(super) billed: u64,
     /// By number of the team.
     pub(super) teams: Vec<TeamUse>,

@@ -24,7 +24,7 @@ const APART: u64 = 2;
 /// From the first submission of the bulk until the next one after its last would be due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CostWindow {
-    /// Counted from the begin of the workload.
+    /// Counted from the beginning of the workload.
     pub from: Millis,
     pub until: Millis,
     /// When the first job came, also if it is a stray; 0 for drawn jobs.

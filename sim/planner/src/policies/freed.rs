@@ -2,7 +2,7 @@
 
 use tidegate_sim_base::Micros;
 
-/// Times that have become free, each with its begin and with how many processors are free at most. Only those are kept
+/// Times that have become free, each with its beginning and with how many processors are free at most. Only those are kept
 /// that matter: a later one has more processors than all earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct FreedTimes(Vec<(Micros, u32)>);

@@ -42,7 +42,7 @@ impl FreeProfile {
         FreeProfile { free_now: processors.into(), groups: Vec::new() }
     }
 
-    /// Moves the begin of the profile to `now`.
+    /// Moves the beginning of the profile to `now`.
     pub fn advance(&mut self, now: Micros) {
         let mut passed = 0;
         for group in &mut self.groups {

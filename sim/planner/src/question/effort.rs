@@ -102,7 +102,7 @@ impl<'a> SearchEffort<'a> {
         self.done.get() + simulations <= self.budget
     }
 
-    /// No search ends with fewer simulations than this asks for, so none are wasted on its beginning.
+    /// Whether the budget pays for the shortest possible search. One that cannot finish should not begin.
     pub(super) fn has_room_for_a_search(&self) -> bool {
         self.allows(1 + self.seeds + SHOWN * self.seeds_of_others)
     }

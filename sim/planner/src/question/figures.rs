@@ -159,7 +159,7 @@ pub(super) fn binding(
     Some((pool, main_limit(of(pool))?))
 }
 
-/// The same in words.
+/// The result of [`binding`] in words.
 pub(super) fn binds(
     scenario: &Scenario,
     figures: &[SimulationFigures],

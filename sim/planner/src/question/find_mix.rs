@@ -96,11 +96,9 @@ impl NodeSearch<'_, '_> {
         }
         let price = self.survey.commitments[number].and_then(|commitment| commitment.hourly);
         let figures = self.simulations.known(&found.scenario).first();
-        let (Some(price), Some(figures), false) = (price, figures, self.is_fallback(number)) else {
-            return 0;
-        };
+        let (Some(price), Some(figures)) = (price, figures) else { return 0 };
         let pays = |used: &&f64| **used * rent as f64 >= price as f64 * NEARLY;
-        if can_be_low_priority(pool) {
+        if can_be_low_priority(pool) && !self.is_fallback(number) {
             figures.use_of_nodes[number].iter().filter(pays).count() as u32
         } else {
             0

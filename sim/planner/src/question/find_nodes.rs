@@ -35,7 +35,9 @@ impl NodeSearch<'_, '_> {
         let targets = promise(self.simulations, &free, &sizing.pools, Promise::Wait, AS_SOON)?;
         let mut findings = Findings { targets, ..Findings::default() };
         let is_promised = findings.targets.len() == sizing.pools.len();
-        match if is_promised { fewest(self.simulations, &sizing, &findings.targets, None)? } else { None } {
+        let found =
+            if is_promised { fewest(self.simulations, &sizing, &findings.targets, None)? } else { None };
+        match found {
             Some(found) => findings.take(found),
             None => {
                 findings.why_none = Some(obstacle::ENDLESS_WAIT.to_owned());
@@ -149,11 +151,9 @@ impl NodeSearch<'_, '_> {
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
         let free = sizing.scenario(&sizing.top());
         let (why, is_boot) = obstacle::missed(self.simulations, &free, &sizing.pools, waits)?;
-        match if is_boot {
-            fewest(self.simulations, &sizing.with(NodeMix::Ready), waits, None)?
-        } else {
-            None
-        } {
+        let ready =
+            if is_boot { fewest(self.simulations, &sizing.with(NodeMix::Ready), waits, None)? } else { None };
+        match ready {
             Some(ready) if self.pays(&ready.scenario, costs)? => {
                 findings.notes.push(format!(
                     "All nodes are kept ready, since otherwise, {why}. Fewer ready nodes, `headroom` or a longer idle time \

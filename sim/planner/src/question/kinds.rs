@@ -26,7 +26,7 @@ const MOST_SIZES: usize = 3;
 const FURTHER_POOL: f64 = 1.05;
 /// Sizes whose estimate is more than so many times the best one are not simulated.
 const DEARER: f64 = 1.5;
-/// No more sets of pools are simulated.
+/// The most sets of pools that are simulated.
 const MOST_LAYOUTS: usize = 6;
 
 /// Sizes for one kind of job, the cheapest first, each with the most nodes that its jobs use at once.
@@ -85,7 +85,7 @@ pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scen
     let mut ways = Vec::new();
     if inquiry.offers.iter().any(|offer| offer.commitment().is_some()) {
         ways.push(ranked(&|offer, pool| {
-            least(listed(offer, pool), offer.commitment().and_then(|c| c.hourly))
+            least(listed(offer, pool), offer.commitment().and_then(|commitment| commitment.hourly))
         }));
     }
     if low_priority::is_known(scenario) {
@@ -199,7 +199,8 @@ impl<'a> JobKind<'a> {
             let best =
                 held.min_by(|one, other| one.1.0.total_cmp(&other.1.0).then(one.0.len().cmp(&other.0.len())));
             let Some((best, _)) = best.filter(|_| tried.len() > before) else { break };
-            let places = 0..best.len() + usize::from(best.len() < MOST_SIZES * models.max(1));
+            let places =
+                if best.len() < MOST_SIZES * models.max(1) { 0..best.len() + 1 } else { 0..best.len() };
             let with = |place: usize, size: usize| {
                 best.iter()
                     .enumerate()

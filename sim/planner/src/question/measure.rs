@@ -106,7 +106,11 @@ impl SimulationFigures {
         SimulationFigures {
             largest: LargestRuns::of(&observed.iter().map(wait).collect::<Vec<_>>()),
             unpaid: outcome.unpaid_work(subject.workload),
-            unended: subject.free.length.map_or(outcome.jobs.iter().filter(is_open).count() as u64, |_| 0),
+            unended: if subject.free.length.is_some() {
+                0
+            } else {
+                outcome.jobs.iter().filter(is_open).count() as u64
+            },
             waits: times(subject, &observed, |job| job.wait),
             delays: times(subject, &observed, |job| job.delay),
             unfit,

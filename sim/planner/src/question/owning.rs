@@ -26,7 +26,7 @@ pub struct Owning {
     pub owning_pays_from: Option<f64>,
 }
 
-/// The same for each of these pools of `layout` that rents dedicated VMs at a known price, with the jobs as `best` runs them.
+/// An [`Owning`] for each of these pools of `layout` that rents dedicated VMs at a known price, with the jobs as `best` runs them.
 pub(super) fn owning(
     inquiry: &Inquiry<'_>,
     simulations: &Simulations<'_>,

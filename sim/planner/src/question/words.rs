@@ -54,7 +54,7 @@ pub(super) fn quota_in_words(quota: &PlannedQuota) -> String {
     format!("{} {tier}vCPU of {family}{team}{parts}", quota.limit())
 }
 
-/// What tells a time that a target limits from that of all runs, where there are several pools.
+/// With several pools, this ends the heading of a time that a target limits, which is judged pool by pool.
 const OF_SLOWEST: &str = ", slowest pool";
 
 /// The name of the time that the curve shows.
@@ -92,11 +92,8 @@ impl Answer {
         let mut times: Vec<&str> = top.figures.asked.iter().map(|asked| &*asked.name).collect();
         // Without evictions, a delay is the wait.
         let is_evicted = choices.iter().any(|(_, choice)| choice.figures.evictions.p95 > 0.0);
-        let usual: Vec<&str> = ["p90 wait", "p90 delay"]
-            .into_iter()
-            .take(1 + usize::from(is_evicted))
-            .filter(|name| !times.contains(name))
-            .collect();
+        let mut usual = if is_evicted { vec!["p90 wait", "p90 delay"] } else { vec!["p90 wait"] };
+        usual.retain(|name| !times.contains(name));
         let has_pools = choices.iter().any(|(_, choice)| choice.scenario.pools.len() > 1);
         let (of_asked, of_usual) = if has_pools { (OF_SLOWEST, ", all pools") } else { ("", "") };
         let mut headings = vec![String::new()];

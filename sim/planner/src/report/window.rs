@@ -14,7 +14,7 @@ pub struct WindowPart {
     /// Absent if the jobs have no dates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// Counted from the begin of the workload.
+    /// Counted from the beginning of the workload.
     pub from_seconds: f64,
     pub seconds: f64,
     pub weeks: f64,

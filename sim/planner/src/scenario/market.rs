@@ -19,7 +19,7 @@ impl Default for Spread {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StockOuts {
-    /// The mean time from the end of one to the begin of the next. Required.
+    /// The mean time from the end of one to the beginning of the next. Required.
     pub every: Millis,
     /// The mean time that one lasts. Required.
     pub lasts: Millis,

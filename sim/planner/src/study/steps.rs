@@ -30,7 +30,7 @@ fn in_words(pool: &PlannedPool, size: &PricedSize, more: bool) -> String {
     format!("{sign}{} vCPU of {}: one node {word} in pool {}", size.capacity.vcpu, size.family, pool.name)
 }
 
-/// `None` if the pool would have no node. Quotas that already leave room for the node stay as they are.
+/// `None` if the pool would have no node. Each quota of the pool changes by the node's vCPU.
 fn changed(scenario: &Scenario, at: usize, more: bool) -> Option<Scenario> {
     let mut changed = scenario.clone();
     let pool = &mut changed.pools[at];

@@ -9,7 +9,7 @@ use crate::scenario::Scenario;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct PoolSupply {
     pub pool: String,
-    /// When the lists begin, in seconds since the begin of the workload: with the first job.
+    /// When the lists begin, in seconds since the beginning of the workload: with the first job.
     pub from_seconds: f64,
     /// The time that each value is the average of, in seconds.
     pub every_seconds: f64,

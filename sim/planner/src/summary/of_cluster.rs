@@ -49,7 +49,9 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
     for (group, sums) in sums {
         let figures = all.entry(group.clone()).or_default();
         sums.write(figures);
-        waits.get(&group).into_iter().for_each(|waits| super::of_policy::write_waits(waits, figures));
+        if let Some(waits) = waits.get(&group) {
+            super::of_policy::write_waits(waits, figures);
+        }
     }
     write_costs(outcome, has_teams, &mut all);
     write_unpaid_work(outcome.unpaid_work(workload), &mut all);

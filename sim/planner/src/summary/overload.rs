@@ -15,10 +15,12 @@ pub(crate) fn is_batch(window: f64, mean_run_time: f64) -> bool {
 /// The jobs of a pool that came in the window. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PoolLoad {
-    /// Their number, and their work in milliseconds of VMs.
-    came: (f64, f64),
-    /// The same for those that still waited at the end of the window.
-    left: (f64, f64),
+    jobs: f64,
+    /// In milliseconds of VMs.
+    work: f64,
+    /// The jobs that still waited at the end of the window.
+    waiting_jobs: f64,
+    waiting_work: f64,
     /// The sum of the run times of all.
     runs: f64,
     /// The last time during which some job waited without a break.
@@ -53,11 +55,13 @@ impl PoolLoad {
                 None => (outcome.ended.0 / 1000).max(until),
             };
             let load = &mut loads[pool];
-            load.came = (load.came.0 + 1.0, load.came.1 + work);
+            load.jobs += 1.0;
+            load.work += work;
             load.runs += runs;
             load.is_cut_off |= simulated.outcome.started.is_none();
             if starts >= until {
-                load.left = (load.left.0 + 1.0, load.left.1 + work);
+                load.waiting_jobs += 1.0;
+                load.waiting_work += work;
             }
             let (since, ends) = load.queue;
             load.queue = if submitted > ends { (submitted, starts) } else { (since, ends.max(starts)) };
@@ -67,15 +71,15 @@ impl PoolLoad {
 
     /// How many nodes the work would keep busy throughout the window.
     pub(super) fn nodes(&self) -> f64 {
-        self.came.1 / self.window as f64
+        self.work / self.window as f64
     }
 
     /// The part of the work that still waits at the end of the window. It is 0 if that queue lasts for less than half a
     /// window, or if the jobs are a batch that gets done: a peak is no overload.
     pub(super) fn overload(&self) -> f64 {
         let lasts = self.queue.1.saturating_sub(self.queue.0) >= self.window / 2;
-        let is_large = self.left.0 > LEAST * self.came.0 && self.left.1 > LEAST * self.came.1;
-        let is_batch = is_batch(self.window as f64, self.runs / self.came.0);
-        if lasts && is_large && (self.is_cut_off || !is_batch) { self.left.1 / self.came.1 } else { 0.0 }
+        let is_large = self.waiting_jobs > LEAST * self.jobs && self.waiting_work > LEAST * self.work;
+        let is_batch = is_batch(self.window as f64, self.runs / self.jobs);
+        if lasts && is_large && (self.is_cut_off || !is_batch) { self.waiting_work / self.work } else { 0.0 }
     }
 }

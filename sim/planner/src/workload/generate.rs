@@ -181,13 +181,13 @@ fn normal(random: &mut Random) -> f64 {
 /// Picks by weight; `None` if there is nothing to pick.
 fn pick<'a, T>(from: &'a [(u32, T)], random: &mut Random) -> Option<&'a T> {
     let mut left = random.below(from.iter().map(|(weight, _)| u64::from(*weight)).sum());
-    from.iter().find_map(|(weight, item)| match left.checked_sub(u64::from(*weight)) {
-        Some(rest) => {
-            left = rest;
-            None
+    for (weight, item) in from {
+        if left < u64::from(*weight) {
+            return Some(item);
         }
-        None => Some(item),
-    })
+        left -= u64::from(*weight);
+    }
+    None
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub struct Series {
 /// A span of time with the same value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Since the begin of the trace.
+    /// Since the beginning of the trace.
     pub from: Micros,
     pub until: Micros,
     pub value: u64,

@@ -82,8 +82,9 @@ impl Checker for FailingNodesAreSetAside {
                     && at.after.set_aside_until(*node).is_some()
                 {
                     coverage.mark(Mark::NodeSetAside);
-                    let why = self.objection(*node, found, at);
-                    why.into_iter().for_each(|why| broken(format!("{node} is set aside, but {why}")));
+                    if let Some(why) = self.objection(*node, found, at) {
+                        broken(format!("{node} is set aside, but {why}"));
+                    }
                 }
             } else if let What::Ended { report, .. } | What::Requeued { report: Some(report), .. } =
                 &event.what

@@ -64,7 +64,7 @@ impl ExpectedFile {
         Ok(map.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))).collect())
     }
 
-    /// Checks that each rule below a key is one that is followed here. Rules are known by the begin of their names, and
+    /// Checks that each rule below a key is one that is followed here. Rules are known by the beginning of their names, and
     /// by words that their texts must have.
     pub(crate) fn check_rules(&self, key: &str, known: &[(&str, &[&str])]) -> Result<()> {
         for (name, text) in self.texts(key)? {

@@ -1,4 +1,4 @@
-//! Moments as traces write them: seconds since the begin of the log, seconds since 1970, or dates.
+//! Moments as traces write them: seconds since the beginning of the log, seconds since 1970, or dates.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use tidegate_sim_base::Micros;
 use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 
-/// A trace that counts from its own begin never reaches this many seconds, which are 31 years. Dates since 2001 do.
+/// A trace that counts from its own beginning never reaches this many seconds, which are 31 years. Dates since 2001 do.
 const FIRST_EPOCH: f64 = 1e9;
 /// More than this are milliseconds since 1970, and more than `FIRST_MICROS` microseconds.
 const FIRST_MILLIS: f64 = 1e11;
@@ -48,7 +48,7 @@ impl FromStr for DateOrder {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TraceTime {
-    /// Microseconds since the begin of the log.
+    /// Microseconds since the beginning of the log.
     Elapsed(i64),
     /// Microseconds since 1970.
     Date(i64),

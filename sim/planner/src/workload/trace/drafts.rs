@@ -42,7 +42,7 @@ pub(crate) enum Unended {
 /// One row that describes a job.
 pub(crate) struct Draft {
     pub(crate) line: u64,
-    /// `submitted` is set once the begin of the trace is known.
+    /// `submitted` is set once the beginning of the trace is known.
     pub(crate) job: WorkloadJob,
     pub(crate) submitted: TraceTime,
     pub(crate) unended: Option<Unended>,
@@ -321,7 +321,7 @@ impl Drafts {
         self.leave_out(NEVER_RAN, |draft| draft.job.runs == Micros(0));
     }
 
-    /// A job from before the watched time comes at its begin, with the work that it had left.
+    /// A job from before the watched time comes at its beginning, with the work that it had left.
     fn begin_when_watched(&mut self) {
         let Some(since) = self.since else { return };
         for draft in self.drafts.iter_mut().filter(|draft| draft.submitted < since) {

@@ -49,9 +49,9 @@ pub(crate) struct JobReader<'a> {
     with_whole_nodes: u64,
     /// The known VM sizes that jobs ran on.
     vm_sizes: BTreeSet<String>,
-    /// A moment that is a bare number cannot be a date of a spreadsheet.
+    /// Whether some moment was a bare number outside the range of a spreadsheet's dates.
     has_other_moments: bool,
-    /// A moment that is a bare number has a fraction.
+    /// Whether some moment was a bare number with a fraction.
     has_part_of_day: bool,
 }
 

@@ -46,7 +46,9 @@ fn separated(line: &[u8], separator: u8, row: &mut Row) -> Option<Layout> {
     let mut csv = ReaderBuilder::new().delimiter(separator).quoting(quoting).build();
     row.clear(0);
     row.feed(&mut csv, line)?;
-    row.feed(&mut csv, b"\n")?.then_some(())?;
+    if !row.feed(&mut csv, b"\n")? {
+        return None;
+    }
     csv.reset();
     Some(Layout::Separated(Box::new(csv)))
 }

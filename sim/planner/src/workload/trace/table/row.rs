@@ -76,15 +76,17 @@ impl Row {
             if word(at + 2).contains(':') && word(at + 1).parse::<u8>().is_ok() && month(word(at)).is_some() {
                 last += 2;
                 // The year comes only with the seconds.
-                last += usize::from(
-                    word(last).len() > 5 && word(last + 1).len() == 4 && word(last + 1).starts_with("20"),
-                );
-                last += usize::from(matches!(word(last + 1), "L" | "E" | "X"));
+                if word(last).len() > 5 && word(last + 1).len() == 4 && word(last + 1).starts_with("20") {
+                    last += 1;
+                }
+                if matches!(word(last + 1), "L" | "E" | "X") {
+                    last += 1;
+                }
             } else if word(at).parse::<f64>().is_ok() {
                 let unit = word(at + 1);
-                last += usize::from(
-                    matches!(unit, "second(s)" | "K" | "M" | "G" | "T") || unit.ends_with("bytes"),
-                );
+                if matches!(unit, "second(s)" | "K" | "M" | "G" | "T") || unit.ends_with("bytes") {
+                    last += 1;
+                }
             }
             columns.push(words[at].0.start..words[last].0.end);
             at = last + 1;
