@@ -199,11 +199,37 @@ fn with_units(
     Ok(found)
 }
 
-/// GPUs of each node as Slurm writes them: `gpu:2`, `gpu:a100:2`, `craynetwork:1,gpu`.
+/// GPUs of each node as Slurm writes them: `gpu:2`, `gpu:a100:2`, `craynetwork:1,gpu`, `gpu:2(IDX:0,3)`.
 fn gres(text: &str) -> f64 {
-    let gpus = text.split(',').filter_map(|part| {
-        part.trim().trim_start_matches("gres:").trim_start_matches("gres/").strip_prefix("gpu")
-    });
-    let count = |rest: &str| rest.rsplit([':', '=']).next().and_then(|count| count.parse::<u16>().ok());
-    gpus.fold(0.0, |sum, rest| sum + f64::from(count(rest).unwrap_or(1)))
+    let mut gpus = 0.0;
+    // Slurm writes `(null)` for an unknown model. Other parentheses list devices or sockets.
+    for part in text.replace("(null)", "").split(',') {
+        let part = part.split('(').next().unwrap_or_default().trim();
+        let resource = part.trim_start_matches("gres:").trim_start_matches("gres/");
+        let is_about_use = ["gpumem", "gpu_mem", "gpuutil"].iter().any(|name| resource.starts_with(*name));
+        if resource.starts_with("gpu") && !is_about_use {
+            let count = resource.rsplit([':', '=']).next().and_then(|count| count.parse::<u16>().ok());
+            gpus += f64::from(count.unwrap_or(1));
+        }
+    }
+    gpus
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn device_lists_and_gpu_memory_do_not_count_as_gpus() {
+        for text in [
+            "gpu:a100:2(IDX:0,3)",
+            "gpu:2(S:0-1)",
+            "gpu:(null):2(IDX:0-1)",
+            "gpu:2,gpumem:16000",
+            "gres/gpu=2",
+        ] {
+            assert_eq!(gres(text), 2.0, "{text}");
+        }
+        assert_eq!(gres("craynetwork:1,gpu"), 1.0);
+    }
 }
