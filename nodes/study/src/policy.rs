@@ -4,6 +4,7 @@ use crate::error::PlanError;
 use crate::file::tier;
 use crate::sizes::Sizes;
 use std::path::Path;
+use tidegate_api::read_region;
 use tidegate_planner::scenario::{PlannedPool, Scenario};
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{Document, PoolSpec, read_file};
@@ -25,7 +26,10 @@ pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
             }
             match known {
                 Some(at) => PlannedPool { size: name, ..changed.pools[at].clone() },
-                None => PlannedPool::new(spec.name.clone(), name, spec.max_instances()),
+                None => PlannedPool {
+                    region: region(&spec),
+                    ..PlannedPool::new(spec.name.clone(), name, spec.max_instances())
+                },
             }
         }
     };
@@ -36,6 +40,16 @@ pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
     }
     changed.check().map_err(|error| PlanError::Policy { path: file.to_owned(), error })?;
     Ok(changed)
+}
+
+/// The region whose quotas limit a new pool.
+fn region(spec: &PoolSpec) -> String {
+    match spec.rented() {
+        Some(rented) => rented.provider.clone(),
+        // The quotas of VMs do not count machines that join.
+        None if spec.machines().is_some() => String::new(),
+        None => read_region(spec.location.as_deref()),
+    }
 }
 
 /// What a provider does with the VMs stays as it was.
@@ -50,5 +64,26 @@ fn changed_pool(pool: PlannedPool, spec: &PoolSpec) -> PlannedPool {
         order: spec.order(),
         policy: spec.policy().clone(),
         ..pool
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_pool_counts_against_the_quotas_of_its_region() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("pool.yml");
+        let sizes = Sizes::new(None).unwrap();
+        for (line, expected) in
+            [("", "local"), ("location: East US", "eastus"), ("tidegate: {provider: cloud}", "cloud")]
+        {
+            let text =
+                format!("type: amlcompute\nname: new\nsize: Standard_D4s_v5\nmax_instances: 2\n{line}\n");
+            std::fs::write(&file, text).unwrap();
+            let scenario = with_pool_file(&Scenario::default(), &file, &sizes).unwrap();
+            assert_eq!(scenario.pools[0].region, expected);
+        }
     }
 }
