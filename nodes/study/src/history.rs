@@ -154,10 +154,11 @@ fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
         // An account of EC2 knows the prices of its region, and the catalogues lack the sizes of other clouds.
         let listed = listed.filter(|size| !Sizes::is_of_ec2(&size.name));
         let rented = |tier: Tier| {
-            if tier != tier_named(&pool.tier) {
-                return None;
-            }
-            let dollars = pool.rental.as_ref()?.hourly_price?;
+            // A pool knows only the price of its own tier.
+            let alike = pools.iter().filter(|other| size_name(other) == size_name(pool));
+            let dollars = alike
+                .filter(|other| tier_named(&other.tier) == tier)
+                .find_map(|other| other.rental.as_ref()?.hourly_price)?;
             Some((dollars * 1e6).round() as u64)
         };
         priced.push(PricedSize {
@@ -289,4 +290,32 @@ fn planned_quota(quota: &QuotaView) -> Option<PlannedQuota> {
         borrow: if is_team { allowance.borrowing_limit.unwrap_or(PlannedQuota::UNLIMITED) } else { 0 },
         lend: allowance.lending_limit.filter(|_| is_team),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn rented_pool(tier: &str, price: f64) -> PoolView {
+        let nodes = json!({ "coming": 0, "idle": 0, "running": 0, "unusable": 0, "leaving": 0 });
+        let spending = json!({ "hourly_cost": 0, "monthly_cost": 0 });
+        let rental = json!({ "hourly_price": price, "image": "ubuntu", "spending": spending });
+        let pool = json!({
+            "name": tier, "workspace": "default", "order": "fair", "location": "aws",
+            "size": "m5.large", "family": "m5", "tier": tier, "vcpu": 2, "memory_mib": 8192, "gpus": 0,
+            "min_instances": 0, "max_instances": 1, "idle_time_before_scale_down": 60, "nodes": nodes,
+            "open_runs": 0, "queued_elements": 0, "deleting": false, "boot_failures": 0, "rental": rental,
+        });
+        serde_json::from_value(pool).unwrap()
+    }
+
+    #[test]
+    fn a_size_that_is_rented_in_both_tiers_has_both_prices() {
+        let pools = [rented_pool("dedicated", 0.1), rented_pool("low_priority", 0.03)];
+        let sizes = priced_sizes(&pools, &Sizes::new(None).unwrap());
+        assert_eq!(sizes.len(), 1);
+        assert_eq!(sizes[0].dedicated, Some(100_000));
+        assert_eq!(sizes[0].low_priority, Some(30_000));
+    }
 }
