@@ -13,10 +13,8 @@ use tidegate_sim_base::Micros;
 pub(super) fn simulate(case: &Case, workload: &Workload, seed: u64) -> SimulationFigures {
     let SimulatedBy::Reference(policy) = case.by else { return SimulationFigures::new() };
     let scenario = &case.scenario;
-    let Some(node) = scenario.pools.first().and_then(|pool| scenario.size(&pool.size)) else {
-        return SimulationFigures::new();
-    };
     let has_gpus = workload.jobs.iter().any(|job| job.needs.gpu_milli > 0);
+    let Some(node) = typical_node(scenario, has_gpus) else { return SimulationFigures::new() };
     let options = PolicyOptions {
         processors: processors(scenario, has_gpus),
         warm_up: Micros::millis(scenario.warm_up.0),
@@ -31,6 +29,13 @@ pub(super) fn simulate(case: &Case, workload: &Workload, seed: u64) -> Simulatio
     };
     let jobs: Vec<WorkloadJob> = (0..).zip(&workload.jobs).map(on_processors).collect();
     of_policy(&jobs, &replay(&jobs, policy, &options))
+}
+
+/// The size that jobs are measured against: that of the first pool with processors, or else that of the first pool.
+fn typical_node(scenario: &Scenario, has_gpus: bool) -> Option<&PricedSize> {
+    let sizes: Vec<&PricedSize> =
+        scenario.pools.iter().filter_map(|pool| scenario.size(&pool.size)).collect();
+    sizes.iter().find(|size| of_node(size, has_gpus) > 0).or(sizes.first()).copied()
 }
 
 /// A processor is a GPU if any job needs one, otherwise a vCPU.
@@ -54,4 +59,46 @@ fn part_of(job: &WorkloadJob, node: &PricedSize, processors: u32) -> u32 {
     // What is rounded down in millionths must not be rounded up here.
     let exact = (millionths + 1).saturating_mul(processors.into()) / 1_000_000;
     u32::try_from(part.min(exact.max(1))).unwrap_or(u32::MAX).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policies::Policy;
+    use crate::scenario::PlannedPool;
+    use crate::study::{Jobs, StudyWorkload};
+    use crate::summary::{Figure, Group};
+
+    #[test]
+    fn jobs_take_all_their_gpus_although_the_first_pool_has_none() {
+        let resources = |gpu_milli| Resources { vcpu: 8, memory_mib: 1024, gpu_milli };
+        let mut scenario = Scenario::default();
+        for (name, gpu_milli) in [("cpu", 0), ("gpu", 4000)] {
+            scenario.pools.push(PlannedPool::new(name, name, 1));
+            scenario.sizes.push(PricedSize {
+                name: name.to_owned(),
+                family: name.to_owned(),
+                capacity: resources(gpu_milli),
+                dedicated: None,
+                low_priority: None,
+                gpu_model: None,
+            });
+        }
+        let job = WorkloadJob {
+            instances: 1,
+            needs: resources(4000),
+            runs: Micros::seconds(60),
+            ..WorkloadJob::default()
+        };
+        let workload = Workload { jobs: vec![job; 2], ..Workload::default() };
+        let jobs = Jobs { source: StudyWorkload::Trace(workload.clone().into()), load: 100 };
+        let case = Case {
+            name: String::new(),
+            by: SimulatedBy::Reference(Policy::FirstComeFirstServed),
+            scenario,
+            jobs,
+        };
+        let figures = simulate(&case, &workload, 1);
+        assert_eq!(figures[&Group::All][&Figure::WaitWorst].value, 60.0);
+    }
 }
