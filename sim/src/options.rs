@@ -72,7 +72,10 @@ pub fn parse_ranges(text: &str) -> Result<BTreeSet<u32>, RangeError> {
         let number = |text: &str| text.parse::<u32>().map_err(|_| RangeError::Malformed(part.to_owned()));
         let from = number(from)?;
         let to = number(to)?;
-        if to.saturating_sub(from) > 1_000_000 {
+        if to < from {
+            return Err(RangeError::Malformed(part.to_owned()));
+        }
+        if to - from > 1_000_000 {
             return Err(RangeError::TooLong(part.to_owned()));
         }
         numbers.extend(from..=to);
@@ -93,5 +96,10 @@ mod tests {
         let without = [FaultKind::Loss, FaultKind::Crash].into();
         let options = SimulationOptions { without, skip_faults: numbers, ..SimulationOptions::default() };
         assert_eq!(options.arguments(), " --without net.loss,process.crash --skip-faults 1-3,7,9-10");
+    }
+
+    #[test]
+    fn a_descending_range_is_refused() {
+        assert_eq!(parse_ranges("7-3"), Err(RangeError::Malformed("7-3".to_owned())));
     }
 }
