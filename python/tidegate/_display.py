@@ -71,7 +71,8 @@ class ProgressBar:
         """`done` is a fraction from 0 to 1, or `None` if it is not known."""
         if not self.is_shown or time.monotonic() < self._from or self._last == (text, done):
             return
-        self._last, text = (text, done), _text(text)
+        self._last = (text, done)
+        text = _text(text)
         if self._in_notebook:
             value = "" if done is None else f' value="{done:.3f}"'
             self._display({"text/html": f"<progress{value}></progress> {html.escape(text)}", "text/plain": text})

@@ -58,7 +58,10 @@ def _point(metric: Any) -> dict[str, object]:
 
 class StoreImport:
     def __init__(self, mlflow: Any, source: str, link: Link, bar: ProgressBar) -> None:
-        self._mlflow, self._link, self._bar, self._uri = mlflow, link, bar, source
+        self._mlflow = mlflow
+        self._link = link
+        self._bar = bar
+        self._uri = source
         self._report = ImportReport(experiments=0, runs=0, points=0, files=0, model_versions=0, problems=[])
         #: The id of the copy of each run and logged model.
         self._ids: dict[str, str] = {}
@@ -87,8 +90,10 @@ class StoreImport:
         return [item for page in pages for item in page]
 
     async def _ask(self, route: str, method: str = "POST", /, **fields: object) -> Any:
-        query, body = (fields, None) if method == "GET" else (None, {key: it for key, it in fields.items() if it is not None})
-        return await self._link.ask(method, f"/api/2.0/mlflow/{route}", query, body)
+        path = f"/api/2.0/mlflow/{route}"
+        if method == "GET":
+            return await self._link.ask(method, path, query=fields)
+        return await self._link.ask(method, path, body={key: value for key, value in fields.items() if value is not None})
 
     async def _search(self, route: str, items: str, method: str = "POST", /, **fields: object) -> list[Any]:
         pages = [await self._ask(f"{route}/search", method, **fields)]
@@ -117,9 +122,9 @@ class StoreImport:
         try:
             self._source = await self._read(self._mlflow.MlflowClient, self._uri, self._uri)
             experiments = await self._read_all(self._source.search_experiments)
-            if unknown := names - {it.name for it in experiments}:
+            if unknown := names - {experiment.name for experiment in experiments}:
                 raise UsageError(f"`experiments`: the store has no {sorted(unknown)}")
-            await self._copy_experiments([it for it in experiments if not names or it.name in names])
+            await self._copy_experiments([experiment for experiment in experiments if not names or experiment.name in names])
             with self._trying("the registered models"):
                 await self._copy_registry(is_whole=not names)
         except self._mlflow.MlflowException as error:
@@ -130,11 +135,14 @@ class StoreImport:
         return self._report
 
     async def _copy_experiments(self, experiments: list[Any]) -> None:
-        there = {it["name"]: it["experiment_id"] for it in await self._search("experiments", "experiments", view_type="ALL")}
+        there = {
+            experiment["name"]: experiment["experiment_id"]
+            for experiment in await self._search("experiments", "experiments", view_type="ALL")
+        }
         # A copy may have been moved or deleted since.
         copies = dict(experiment_ids=list(there.values()), filter=f"tags.`{ORIGIN}` LIKE '%'")
-        known = {_tags(it["data"])[ORIGIN]: it for it in await self._search("runs", "runs", run_view_type="ALL", **copies)}
-        models = {_tags(it["info"])[ORIGIN]: it["info"] for it in await self._search("logged-models", "models", **copies)}
+        known = {_tags(run["data"])[ORIGIN]: run for run in await self._search("runs", "runs", run_view_type="ALL", **copies)}
+        models = {_tags(model["info"])[ORIGIN]: model["info"] for model in await self._search("logged-models", "models", **copies)}
         runs: list[tuple[Any, Any]] = []
         logged = []
         # Runs name their parents and models, so all get their ids first.
@@ -151,7 +159,8 @@ class StoreImport:
                     tags = _pairs({ORIGIN: info.run_id})
                     copy = known.get(info.run_id) or (await self._ask("runs/create", **fields, tags=tags))["run"]
                     self._ids[info.run_id] = copy["info"]["run_id"]
-                    runs += [(run, copy)] if copy["info"]["lifecycle_stage"] == "active" else []
+                    if copy["info"]["lifecycle_stage"] == "active":
+                        runs.append((run, copy))
                 logged += [(model, target) for model in await self._logged_models(experiment)]
         for at, (model, target) in enumerate(logged):
             self._bar.show(f"logged model {at + 1} of {len(logged)}", at / len(logged))
@@ -181,7 +190,8 @@ class StoreImport:
         if copy["status"] == "LOGGED_MODEL_PENDING" and (files := await self._files(model.artifact_location))[1]:
             await self._copy_files(*files, f"{own}/artifacts")
             points = [{**_point(metric), "model_id": own} for metric in model.metrics or []]
-            await self._log(run, "metrics", points if run else [])
+            if run:
+                await self._log(run, "metrics", points)
             await self._ask(f"logged-models/{own}", "PATCH", status="LOGGED_MODEL_READY")
 
     async def _log(self, run: str | None, kind: str, items: list[Any]) -> None:
@@ -190,7 +200,8 @@ class StoreImport:
             await self._ask("runs/log-batch", run_id=run, **{kind: items[at : at + most]})
 
     async def _copy_run(self, run: Any, copy: Any) -> None:
-        info, own = run.info, copy["info"]["run_id"]
+        info = run.info
+        own = copy["info"]["run_id"]
         name = f"run {info.run_name} ({info.run_id})"
         tags = {key: value for key, value in run.data.tags.items() if key not in (ORIGIN, COPIED)}
         for key in [key for key in tags if key.startswith("mlflow.")]:
@@ -217,10 +228,12 @@ class StoreImport:
         with self._trying(f"the artifacts of {name}"):
             await self._copy_files(repository, files, f"{own}/artifacts")
         as_json = self._mlflow.utils.proto_json_utils.message_to_json
-        if datasets := [json.loads(as_json(it.to_proto())) for it in getattr(run.inputs, "dataset_inputs", [])]:
+        if datasets := [json.loads(as_json(dataset.to_proto())) for dataset in getattr(run.inputs, "dataset_inputs", [])]:
             await self._ask("runs/log-inputs", run_id=own, datasets=datasets)
         outputs = getattr(getattr(run, "outputs", None), "model_outputs", [])
-        if models := [{"model_id": self._ids[it.model_id], "step": it.step} for it in outputs if it.model_id in self._ids]:
+        if models := [
+            {"model_id": self._ids[output.model_id], "step": output.step} for output in outputs if output.model_id in self._ids
+        ]:
             await self._ask("runs/outputs", run_id=own, models=models)
         self._report["runs"] += 1
         if len(self._report["problems"]) == problems:
@@ -230,7 +243,8 @@ class StoreImport:
         """MLflow's reader of the artifacts at a URI, and the path and size of each."""
         address = urlparse(uri)
         path = Path(unquote(address.path))
-        is_local, tail = address.scheme in ("", "file"), path.parts[-4 if path.parent.name.startswith("m-") else -3 :]
+        is_local = address.scheme in ("", "file")
+        tail = path.parts[-4 if path.parent.name.startswith("m-") else -3 :]
         moved = [place for root in self._roots if (place := root.joinpath(*tail)).is_dir()]
         if moved and (address.scheme == "mlflow-artifacts" or (is_local and not path.exists())):
             uri = moved[0].as_uri()
@@ -247,8 +261,10 @@ class StoreImport:
         folders = [None]
         while folders:
             for entry in await self._read(repository.list_artifacts, folders.pop()):
-                folders += [entry.path] if entry.is_dir else []
-                files |= {} if entry.is_dir else {entry.path: entry.file_size}
+                if entry.is_dir:
+                    folders.append(entry.path)
+                else:
+                    files[entry.path] = entry.file_size
         return repository, files
 
     def _without_files(self, root: Path) -> tuple[Any, dict[str, int]]:
@@ -268,13 +284,13 @@ class StoreImport:
         self._incomplete.remove(target)
 
     async def _copy_registry(self, is_whole: bool) -> None:
-        there = {it["name"]: it for it in await self._search("registered-models", "registered_models", "GET")}
+        there = {model["name"]: model for model in await self._search("registered-models", "registered_models", "GET")}
         present = await self._search("model-versions", "model_versions", "GET")
-        known = {_tags(it).get(ORIGIN): it for it in present}
-        foreign = {it["name"] for it in present} - {it["name"] for it in present if ORIGIN in _tags(it)}
-        versions = sorted(await self._read_all(self._source.search_model_versions), key=lambda it: int(it.version))
+        known = {_tags(version).get(ORIGIN): version for version in present}
+        foreign = {version["name"] for version in present} - {version["name"] for version in present if ORIGIN in _tags(version)}
+        versions = sorted(await self._read_all(self._source.search_model_versions), key=lambda version: int(version.version))
         for model in await self._read_all(self._source.search_registered_models):
-            own = [it for it in versions if it.name == model.name and (is_whole or it.run_id in self._ids)]
+            own = [version for version in versions if version.name == model.name and (is_whole or version.run_id in self._ids)]
             with self._trying(f"model {model.name}"):
                 if own and model.name in foreign:
                     raise FileExistsError("a model here has this name, and would get another `latest`; rename one and import again")
@@ -282,7 +298,7 @@ class StoreImport:
                     await self._ask(
                         "registered-models/create", name=model.name, description=model.description, tags=_pairs(model.tags)
                     )
-                taken = [it["alias"] for it in there.get(model.name, {}).get("aliases", [])]
+                taken = [entry["alias"] for entry in there.get(model.name, {}).get("aliases", [])]
                 for version in own:
                     self._bar.show(f"model {model.name}:{version.version}")
                     with self._trying(f"model {model.name}:{version.version}"):
@@ -294,7 +310,8 @@ class StoreImport:
                                 await self._ask("registered-models/alias", name=model.name, alias=alias, version=number)
 
     async def _copy_version(self, version: Any, origin: str) -> Any:
-        name, loose = version.name, None
+        name = version.name
+        loose = None
         uri = await self._read(self._source.get_model_version_download_uri, name, version.version)
         found = re.search(rf"^(?:runs|models):/({ITEM_ID})(/.*|$)|/({ITEM_ID})/artifacts(/.*|$)", uri)
         if found and (item := self._ids.get(found[1] or found[3])):
@@ -310,9 +327,10 @@ class StoreImport:
         tags = _pairs({**version.tags, ORIGIN: origin})
         fields = dict(name=name, source=source, run_id=self._ids.get(version.run_id), description=version.description, tags=tags)
         # Programs name versions by number, so the numbers of deleted ones are used up.
-        while int((copy := (await self._ask("model-versions/create", **fields))["model_version"])["version"]) < int(
-            version.version
-        ):
+        while True:
+            copy = (await self._ask("model-versions/create", **fields))["model_version"]
+            if int(copy["version"]) >= int(version.version):
+                break
             await self._ask("model-versions/delete", "DELETE", name=name, version=copy["version"])
         if loose:
             await self._link.send("DELETE", f"{ARTIFACTS}/{loose}", body={})

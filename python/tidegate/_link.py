@@ -24,8 +24,9 @@ from .errors import Refused, Unreachable, UsageError
 
 #: Seconds for which servers are tried that have never accepted a connection: probably none is running.
 START_SECONDS = 3
-#: Seconds that one of several servers may take to answer, and the only one. They double with each round.
-ANSWER_SECONDS, ANSWER_SECONDS_ALONE = 5, 60
+#: Seconds that a server may take to answer: if there are others to try, and if there are none. They double with each round.
+ANSWER_SECONDS = 5
+ANSWER_SECONDS_ALONE = 60
 #: The server sends something at least this often in a stream of events.
 KEEP_ALIVE_SECONDS = 15
 
@@ -42,7 +43,7 @@ def segment(name: str) -> str:
 
 
 class Link:
-    """The way to one cluster. Threads and tasks may share it."""
+    """The connection to one cluster. Threads and tasks may share it."""
 
     #: The URLs and tokens of the servers of `up` that were stopped.
     stopped: ClassVar[set[tuple[str, str | None]]] = set()
@@ -56,10 +57,13 @@ class Link:
         workspace: str | None,
         retry_for: float,
     ) -> None:
-        self.mode, self.retry_for = mode, retry_for
+        self.mode = mode
+        self.retry_for = retry_for
         self.workspace = workspace or os.environ.get("TIDEGATE_WORKSPACE")
         self.servers: list[str] = []
-        self._token, self._at, self._had_contact = token, 0, False
+        self._token = token
+        self._at = 0
+        self._had_contact = False
         self._options = [f"--{key}={value}" for key, value in [("server", server), ("context", context)] if value]
         self._environment = dict(os.environ) | ({"TIDEGATE_TOKEN": token} if token else {})
         self._context: str | None = None
@@ -112,7 +116,8 @@ class Link:
         return url, {"Authorization": f"Bearer {self._token}"}, trust(self._authority) if url.startswith("https:") else None
 
     def _http(self) -> Any:
-        owner, (made_for, http) = (self.mode.owner(), self._authority), self._pool
+        owner = (self.mode.owner(), self._authority)
+        made_for, http = self._pool
         if made_for != owner:
             # Loading this machine's certificates takes long. A context without any trusts no server.
             is_plain = all(url.startswith("http://") for url in self.servers)
@@ -124,7 +129,8 @@ class Link:
         return http
 
     async def close(self) -> None:
-        (made_for, http), self._pool = self._pool, (None, None)
+        made_for, http = self._pool
+        self._pool = (None, None)
         if made_for == (self.mode.owner(), self._authority):
             await self.mode.close(http)
 
@@ -153,12 +159,18 @@ class Link:
         given = {"workspace": self.workspace, **(query or {})}
         params: Any = {key: value for key, value in given.items() if value is not None}
         path = path if path.startswith(("/api/", "/openapi.json")) else "/api/v1" + path
-        failing_since, refusals, is_reported, is_renewed = None, 0, False, False
+        failing_since = None
+        refusals = 0
+        is_reported = False
+        is_renewed = False
         for tries in itertools.count(1):
-            at, count = self._at, len(self.servers)
-            server, rounds = self.servers[at % count], min((tries - 1) // count, 6)
+            at = self._at
+            count = len(self.servers)
+            server = self.servers[at % count]
+            rounds = min((tries - 1) // count, 6)
             seconds = (ANSWER_SECONDS if count > 1 else ANSWER_SECONDS_ALONE) * 2**rounds
-            sent.update({"Tidegate-Controllers": "?", **self._restored} if self._learns else {})
+            if self._learns:
+                sent.update({"Tidegate-Controllers": "?", **self._restored})
             http = self._http()
             source = self.mode.file(content) if isinstance(content, Path) else content
             timeout = httpx.Timeout(3 * seconds, connect=ANSWER_SECONDS, read=seconds + held)
@@ -185,14 +197,18 @@ class Link:
                 refusal = _refusal(server, response, answer)
                 # Such a server takes no more changes, but another one may.
                 is_closed = response.status_code == 507 or (refusal.kind == "unavailable" and method != "GET")
-                refusals += is_closed
+                if is_closed:
+                    refusals += 1
                 is_temporary = response.status_code in (502, 504) or "Retry-After" in response.headers
                 if refusals >= count or not (is_closed or is_temporary):
                     raise refusal
                 reason = str(refusal)
                 with suppress(ValueError):
-                    pause = float(response.headers.get("Retry-After", 1)) if response.status_code == 429 else pause
-            self._at = at + 1 if self._at == at else self._at
+                    if response.status_code == 429:
+                        pause = float(response.headers.get("Retry-After", 1))
+            # Another thread may have moved on to the next server already.
+            if self._at == at:
+                self._at = at + 1
             failing_since = failing_since or time.monotonic()
             if tries % count == 0:
                 failing = time.monotonic() - failing_since
@@ -209,9 +225,11 @@ class Link:
     async def invoke(self, path: str, body: bytes, headers: Mapping[str, str]) -> AsyncGenerator[bytes, None]:
         """The pieces of a model's answer. Only a request that has reached no controller goes to the next one."""
         await self.variables()
-        sent, timeout = {"Authorization": f"Bearer {self._token}", **headers}, httpx.Timeout(None, connect=ANSWER_SECONDS)
+        sent = {"Authorization": f"Bearer {self._token}", **headers}
+        timeout = httpx.Timeout(None, connect=ANSWER_SECONDS)
         for left in reversed(range(len(self.servers))):
-            server, http = self.servers[self._at % len(self.servers)], self._http()
+            server = self.servers[self._at % len(self.servers)]
+            http = self._http()
             try:
                 response = await self._send_once(
                     http, http.build_request("POST", server + path, content=body, headers=sent, timeout=timeout)
@@ -275,10 +293,12 @@ class Link:
 
     async def events(self, path: str, query: Mapping[str, object]) -> AsyncGenerator[tuple[str, Any], None]:
         """The kinds and data of server-sent events, up to `end`. A stream that breaks off goes on after its last event."""
-        headers, empty = {"Accept": "text/event-stream"}, 0
+        headers = {"Accept": "text/event-stream"}
+        empty = 0
         while empty < 20:
             response, _ = await self.send("GET", path, query, headers=headers, held=KEEP_ALIVE_SECONDS, read=False)
-            rest, empty = b"", empty + 1
+            rest = b""
+            empty = empty + 1
             with suppress(httpx.TransportError):
                 async with aclosing(self._body(response)) as pieces:
                     async for piece in pieces:

@@ -80,13 +80,15 @@ async def _run(
     ):
         given.write(stdin)
         given.seek(0)
-        command, variables = [program(), "--output=json", *arguments], {**environment, "NO_COLOR": "1", "TERM": "xterm"}
+        command = [program(), "--output=json", *arguments]
+        variables = {**environment, "NO_COLOR": "1", "TERM": "xterm"}
         variables["TIDEGATE_ERROR_FILE"] = reported.name
         try:
             process = subprocess.Popen(command, stdin=given, stdout=printed, stderr=stderr, cwd=folder, env=variables)
         except OSError as error:
             raise UsageError(f"cannot start {command[0]}: {error}") from error
-        said, pause = b"", 0.001
+        said = b""
+        pause = 0.001
         try:
             while True:
                 code = process.poll()
@@ -97,7 +99,8 @@ async def _run(
                 if frame := _visible(said.rpartition(b"\n")[2]):
                     drawn = re.search("[█░]+", frame)
                     bar.show(re.sub(" *[█░]+", "", frame), drawn[0].count("█") / len(drawn[0]) if drawn else None)
-                await mode.sleep(pause := min(pause * 1.2, 0.1))
+                pause = min(pause * 1.2, 0.1)
+                await mode.sleep(pause)
         finally:
             process.kill()
             process.wait()

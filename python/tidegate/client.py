@@ -45,7 +45,8 @@ class Calls(DataCalls[Mode]):
         `retry_for` seconds while no controller answers.
         """
         if not server and not context and self._started:
-            server, token = self._started[-1][0], token or self._started[-1][1]
+            server = self._started[-1][0]
+            token = token or self._started[-1][1]
             workspace = workspace or "default"
         self._link = Link(self._mode, server, token, context, workspace, retry_for)
 

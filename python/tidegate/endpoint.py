@@ -24,7 +24,10 @@ class Endpoint(HasCalls[Mode]):
     """The handle of an endpoint, from `client.deploy` or `client.endpoint`."""
 
     def __init__(self, mode: Mode, link: Link, name: str, key: str | None = None) -> None:
-        self._mode, self._link, self._path, self._scoring_path = mode, link, f"/endpoints/{segment(name)}", ""
+        self._mode = mode
+        self._link = link
+        self._path = f"/endpoints/{segment(name)}"
+        self._scoring_path = ""
         self.name = name
         #: The key that `client.deploy` has made for other callers. This handle uses the client's token.
         self.key = key
@@ -36,7 +39,8 @@ class Endpoint(HasCalls[Mode]):
         if not self._scoring_path:
             self._scoring_path = (await self._link.ask("GET", f"{self._path}/status"))["scoring_path"]
         headers = {"Content-Type": "application/octet-stream" if isinstance(request, bytes) else "application/json"}
-        headers |= {"azureml-model-deployment": deployment} if deployment else {}
+        if deployment:
+            headers["azureml-model-deployment"] = deployment
         body = request if isinstance(request, bytes) else json.dumps(request).encode()
         async with aclosing(self._link.invoke(self._scoring_path, body, headers)) as pieces:
             async for piece in pieces:
@@ -70,7 +74,7 @@ class Endpoint(HasCalls[Mode]):
         """Percent of the requests by deployment, and of the copies. `None` leaves one as it is."""
         given = {"traffic": traffic, "mirror_traffic": mirror}
         return await self._link.ask(
-            "POST", f"{self._path}/traffic", body={key: dict(it) for key, it in given.items() if it is not None}
+            "POST", f"{self._path}/traffic", body={key: dict(shares) for key, shares in given.items() if shares is not None}
         )
 
     @call

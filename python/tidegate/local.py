@@ -26,7 +26,8 @@ class LocalServer(Client):
                 "`data` is the current directory, which `submit` would upload with the server's token; name a folder in it"
             )
         self._is_kept = data is not None
-        executable, scratch = program(), Path(tempfile.mkdtemp(prefix="tidegate-"))
+        executable = program()
+        scratch = Path(tempfile.mkdtemp(prefix="tidegate-"))
         #: The server's data folder.
         self.data = scratch / "data" if data is None else Path(data).absolute()
         given = {"data": self.data, "config": config, "controllers": controllers, "http": "127.0.0.1:0", "on-sigterm": "stop"}
@@ -42,7 +43,8 @@ class LocalServer(Client):
         path = os.pathsep.join([os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)])
         #: What the server prints. The file is removed at `stop`.
         self.log = scratch / "server.log"
-        self._owner, self._address = os.getpid(), ("", "")
+        self._owner = os.getpid()
+        self._address = ("", "")
         with self.log.open("ab") as written, self.log.open(errors="replace") as said:
             # In its own session, Ctrl-C in the terminal or notebook does not reach the server.
             self._guard = subprocess.Popen(

@@ -35,7 +35,9 @@ class Run(HasCalls[Mode]):
 
     def __init__(self, mode: Mode, link: Link, name: str) -> None:
         self._mode: Mode = mode
-        self._link, self._path, self.name = link, f"/runs/{segment(name)}", name
+        self._link = link
+        self._path = f"/runs/{segment(name)}"
+        self.name = name
 
     def __repr__(self) -> str:
         return f"<tidegate.Run {self.name}>"
@@ -108,7 +110,8 @@ class Run(HasCalls[Mode]):
         return status
 
     async def _progress(self, status: RunStatus) -> tuple[str, float | None]:
-        text, elements = f"run {self.name} is {status['state']}", status["elements"]
+        text = f"run {self.name} is {status['state']}"
+        elements = status["elements"]
         ended = elements["completed"] + elements["failed"] + elements["canceled"]
         if status["state"] == "Queued":
             text += "".join(f": {reason['text']}" for reason in (await self._ask("GET", "/explain"))["reasons"][:1])
@@ -118,16 +121,21 @@ class Run(HasCalls[Mode]):
         return (f"{text}: {told['message']}" if told.get("message") else text), told.get("done")
 
     async def _failure(self, status: RunStatus) -> str:
-        text, element = f"run {self.name}: {status['state']}", None
-        text += f" ({status['result']})" if status.get("result") else ""
+        text = f"run {self.name}: {status['state']}"
+        element = None
+        if status.get("result"):
+            text += f" ({status['result']})"
         try:
             if status.get("is_pipeline"):
                 failed_steps = list((await self._steps("Failed")).values())[:3]
-                return "\n".join([text, *[await it._failure(await it._ask("GET", "/wait", timeout_s=0)) for it in failed_steps]])
+                return "\n".join(
+                    [text, *[await step._failure(await step._ask("GET", "/wait", timeout_s=0)) for step in failed_steps]]
+                )
             if status["count"] > 1 and (failed := (await self._ask("GET", "/elements", state="Failed", limit=1))["items"]):
                 element = failed[0]["element"]
                 text += f"\n{status['elements']['failed']} of {status['count']} have failed, such as element {element}"
-                text += f" ({failed[0]['result']})" if failed[0].get("result") else ""
+                if failed[0].get("result"):
+                    text += f" ({failed[0]['result']})"
             _, last = await self._link.send("GET", self._path + "/logs", {"stream": "stderr", "tail": 20, "element": element})
         except (Refused, Unreachable) as error:
             return f"{text}\nits log cannot be read: {error}"
@@ -193,7 +201,8 @@ class Run(HasCalls[Mode]):
 
     async def _follow_steps(self, stream: LogStream, tail: int | None) -> AsyncGenerator[tuple[str, str], None]:
         """One step after the other, each below its name."""
-        seen, has_ended = list[str](), False
+        seen = list[str]()
+        has_ended = False
         while not has_ended:
             has_ended = (await self._ask("GET", "/wait", timeout_s=1))["state"] in ENDED
             for name, step in (await self._steps("Running", *ENDED)).items():
@@ -247,8 +256,10 @@ class Run(HasCalls[Mode]):
         return await self._steps()
 
     async def _steps(self, *states: str) -> dict[str, "Run[Mode]"]:
-        begun = [it for it in await self._link.table(self._path + "/tree", "") if it["depth"] == 1 and {"step", "name"} <= set(it)]
-        return {it["step"]: Run(self._mode, self._link, it["name"]) for it in begun if not states or it.get("state") in states}
+        begun = [
+            row for row in await self._link.table(self._path + "/tree", "") if row["depth"] == 1 and {"step", "name"} <= set(row)
+        ]
+        return {row["step"]: Run(self._mode, self._link, row["name"]) for row in begun if not states or row.get("state") in states}
 
     @call
     async def trials(

@@ -76,14 +76,19 @@ class TrackingCalls(HasCalls[Mode]):
     @call
     async def runs_frame(self, **filters: Unpack[RunFilters]) -> "DataFrame":
         """One row for each run. Columns are named as in conditions: `params.lr`, `metrics.loss`, `min(metrics.loss)`."""
-        pandas, rows = _package("pandas"), []
+        pandas = _package("pandas")
+        rows = []
         first = "label id name job element array_value parent experiment user status started ended".split()
         for run in await self._tracked(filters):
             row = {key: value for key, value in run.items() if key in first}
             row |= {f"params.{key}": value for key, value in run["params"].items()}
             row |= {f"tags.{key}": value for key, value in run["tags"].items()}
-            for key, it in run["metrics"].items():
-                row |= {f"metrics.{key}": it["last"], f"min(metrics.{key})": it["min"], f"max(metrics.{key})": it["max"]}
+            for key, metric in run["metrics"].items():
+                row |= {
+                    f"metrics.{key}": metric["last"],
+                    f"min(metrics.{key})": metric["min"],
+                    f"max(metrics.{key})": metric["max"],
+                }
             rows.append(row)
         frame = pandas.DataFrame(rows, columns=first + sorted({key for row in rows for key in row} - set(first)))
         for column in frame:
@@ -99,7 +104,8 @@ class TrackingCalls(HasCalls[Mode]):
     @call
     async def metrics_frame(self, *runs: str | Run[Any], keys: str | Iterable[str] = ()) -> "DataFrame":
         """One row for every point of these runs. A job comes with its elements and nested runs."""
-        pandas, names = _package("pandas"), [run.name if isinstance(run, Run) else run for run in runs]
+        pandas = _package("pandas")
+        names = [run.name if isinstance(run, Run) else run for run in runs]
         page = await self._link.program(["run", "metrics", *_each("key", keys), "--", *names]) if names else {"items": []}
         rows = [
             (run["label"], run["name"], key, point["step"], point["time_ms"], float(point["value"]), point["attempt"])

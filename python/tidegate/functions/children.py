@@ -18,7 +18,8 @@ from .inside import Here
 from .jobs import CallOptions
 
 #: Seconds between two offers of a loan. The server forgets a wait after three.
-SHORTEST_PAUSE, LONGEST_PAUSE = 0.2, 1.0
+SHORTEST_PAUSE = 0.2
+LONGEST_PAUSE = 1.0
 
 DEADLOCK = (
     "it needs nodes or quota that are held by runs which wait for their calls, so it could never start; "
@@ -59,7 +60,8 @@ class ParentClient(Client):
     def for_child(self, options: CallOptions) -> tuple[dict[str, Any], CallOptions]:
         """The keys that a call's job gets from this run, and its options with the paths of this node."""
         given: dict[str, Any] = dict(options)
-        environment, code = options.get("environment"), options.get("code")
+        environment = options.get("environment")
+        code = options.get("code")
         if environment and (copy := modules.copy_of_environment(environment)):
             given["environment"] = copy
         elif environment and modules.is_environment_path(environment) and not os.path.exists(environment):

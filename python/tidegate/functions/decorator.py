@@ -26,7 +26,8 @@ class Function(Generic[P, T]):
 
     def __init__(self, function: Callable[P, T], options: CallOptions) -> None:
         functools.update_wrapper(self, function)
-        self._function, self._options = function, options
+        self._function = function
+        self._options = options
         if not Here.is_node:
             from .jobs import check_options
             from .modules import add_environment
@@ -92,7 +93,8 @@ class Function(Generic[P, T]):
             # A run has at least one element.
             return cast("CallMap[T]", [])
         calls = cast("CallMap[T]", self._submit(arguments, is_map=True))
-        calls.return_exceptions, calls.order_outputs = return_exceptions, order_outputs
+        calls.return_exceptions = return_exceptions
+        calls.order_outputs = order_outputs
         # On a node, `map` has always given a list, which a function may return or add to.
         return cast("CallMap[T]", list(calls)) if Here.is_node else calls
 

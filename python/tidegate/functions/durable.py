@@ -36,7 +36,9 @@ WATCHERS = 8
 
 
 def _inputs(requests: Sequence[Request]) -> dict[str, Part]:
-    bodies, index, at = [request.seal() for request in requests], bytearray(), len(requests) * INDEX_ENTRY.size
+    bodies = [request.seal() for request in requests]
+    index = bytearray()
+    at = len(requests) * INDEX_ENTRY.size
     for body in bodies:
         index += INDEX_ENTRY.pack(at, len(body))
         at += len(body)
@@ -52,13 +54,16 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
     if building.get():
         raise UsageError(f"in a pipeline, `{name_of(function)}(...)` adds a step; `remote`, `spawn` and `map` would run it now")
     check_options(options, *([] if is_map else ["max_concurrent"]))
-    packed, own = pack_function(function), modules.snapshot()
+    packed = pack_function(function)
+    own = modules.snapshot()
     if is_map and isinstance(body := packed.pickled[0], bytes):
         # Each call would have its own copy.
         packed.pickled = packed.add(body), packed.pickled[1]
     requests = [Request(own, function, packed, args, kwargs) for args, kwargs in calls]
-    client, name = options.get("client") or _default_client(), options.get("name") or new_name(name_of(function))
-    count, held = len(requests) if is_map else None, None
+    client = options.get("client") or _default_client()
+    name = options.get("name") or new_name(name_of(function))
+    count = len(requests) if is_map else None
+    held = None
     inherited: dict[str, Any] = {}
     if isinstance(client, children.ParentClient):
         inherited, options = client.for_child(options)
@@ -84,7 +89,8 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
         submission = Submission(name, start())
     elif inherited:
         # The parent would wait for a held child for ever if this process were killed.
-        (submission := Submission(name)).later(futures, None, start)
+        submission = Submission(name)
+        submission.later(futures, None, start)
     else:
         # This refuses wrong options at once, and stores `code` and the environment as they are now.
         job, given = prepare(client, options, "echo 'this run only keeps the files of a call that waits' >&2; exit 1", {})
@@ -95,7 +101,8 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
             held = client.submit(job, **{**given, "name": held_name, "count": count, "hold": True, "after": None})
         finally:
             log.removeFilter(quiet)
-        (submission := Submission(name)).later(futures, held, start)
+        submission = Submission(name)
+        submission.later(futures, held, start)
     return CallMap(submission, len(requests)) if is_map else Call(submission)
 
 
@@ -122,12 +129,14 @@ def _download(run: Run, file: str, element: int | None) -> IO[bytes]:
 
 
 def _exception(run: Run, state: str, element: int | None = None) -> BaseException | None:
-    """Of a call that has ended."""
+    """The exception of a call that has ended, or `None` if it has completed."""
     subject = f"the call {run.name}" if element is None else f"call {element} of {run.name}"
     if state == "Canceled" and children.is_deadlocked(run):
         return CallFailed(f"{subject} was given up: {children.DEADLOCK}")
+    if state == "Canceled":
+        return CancelledError(f"{subject} was cancelled")
     if state != "Failed":
-        return CancelledError(f"{subject} was cancelled") if state == "Canceled" else None
+        return None
     try:
         return load_exception(whole(_download(run, ERROR_FILE, element)), run.name)
     except Refused as error:
@@ -165,7 +174,9 @@ def _find(name: str, client: Client | None, is_map: bool) -> tuple[Submission, i
 class _Handle:
     def __init__(self, submission: Submission) -> None:
         super().__init__()
-        self._submission, self.name, self._pid = submission, submission.name, os.getpid()
+        self._submission = submission
+        self.name = submission.name
+        self._pid = os.getpid()
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(f"{self!r} is not pickled; pass its `name` for `from_name`, or its results, such as `list(calls)` of a map")
@@ -187,6 +198,7 @@ class Call(_Handle, Future[T]):
 
     def __init__(self, submission: Submission, state: str = "Queued") -> None:
         super().__init__(submission)
+        # Both are wrapped in a tuple once they are known, since the exception and the result can be `None`.
         self._end: tuple[BaseException | None] | None = None
         self._value: tuple[T] | None = None
         self._settling = threading.Lock()
@@ -294,17 +306,19 @@ class Call(_Handle, Future[T]):
             query = {"until": "changed", "state": "Queued", "timeout_s": 5}
             while finish(self.run._link.ask("GET", f"/runs/{self.name}/wait", query, held=5))["state"] == "Queued":
                 if (reasons := "; ".join(reason["text"] for reason in self.run.explain()["reasons"])) not in ("", told):
-                    log.warning("the call %s is queued: %s", self.name, told := reasons)
+                    log.warning("the call %s is queued: %s", self.name, reasons)
+                    told = reasons
             self.run.watch(check=False)
         return self.result()
 
 
 class _Watchers:
-    """Look at the runs of calls in turn."""
+    """Threads that poll the runs of unfinished calls in turn."""
 
     def __init__(self) -> None:
         self._calls: deque[Call[Any]] = deque()
-        self._lock, self._count = threading.Lock(), 0
+        self._lock = threading.Lock()
+        self._count = 0
 
     def add(self, call: Call[Any]) -> None:
         with self._lock:
@@ -319,13 +333,15 @@ class _Watchers:
                 if not self._calls:
                     self._count -= 1
                     return
-                call, others = self._calls.popleft(), len(self._calls)
+                call = self._calls.popleft()
+                others = len(self._calls)
             try:
                 if call._has_run and not call._end:
                     if call._is_awaited():
                         children.note_poll(call.run)
                     # Among many calls, one that is slow must not hide those that have ended.
-                    query, link = {"timeout_s": 0 if others else 1}, call.run._link
+                    query = {"timeout_s": 0 if others else 1}
+                    link = call.run._link
                     call._note(finish(link.ask("GET", f"/runs/{call.name}/wait", query, held=1, retry_for=0))["state"])
             except Unreachable as error:
                 # Otherwise a later look decides, however long the cluster is away.
@@ -350,7 +366,8 @@ class CallMap(_Handle, Generic[T]):
     def __init__(self, submission: Submission, count: int) -> None:
         super().__init__(submission)
         self._count = count
-        self.return_exceptions, self.order_outputs = False, True
+        self.return_exceptions = False
+        self.order_outputs = True
 
     @staticmethod
     def from_name(name: str, client: Client | None = None, *, return_exceptions: bool = False) -> "CallMap[Any]":
@@ -367,7 +384,10 @@ class CallMap(_Handle, Generic[T]):
 
     def _ended(self, wanted: range, in_order: bool) -> Iterator[tuple[int, str]]:
         """Elements and their states, as they end."""
-        first, given, seen, pause = wanted.start, set[int](), None, 0.01
+        first = wanted.start
+        given = set[int]()
+        seen = None
+        pause = 0.01
         while first < wanted.stop:
             counts = self.run.status()["elements"]
             cursor: int | str | None = first if counts != seen else None

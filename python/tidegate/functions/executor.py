@@ -39,7 +39,8 @@ KEPT_OUTPUT = 1 << 20
 #: Seconds after which the user is told why no interpreter runs.
 QUIET_SECONDS = 3
 #: Without `idle_timeout`: seconds without a call after which an interpreter ends, and the same while other runs wait for its pool.
-IDLE_SECONDS, GIVE_WAY_SECONDS = 300, 3
+IDLE_SECONDS = 300
+GIVE_WAY_SECONDS = 3
 
 
 class CallFuture(Future[T]):
@@ -47,12 +48,15 @@ class CallFuture(Future[T]):
 
     #: The name of the run that has the call, once one has.
     run: str | None = None
-    _request, _output = b"", ("", "")
+    _request = b""
+    _output = ("", "")
     _is_unwanted = False
 
     def __init__(self, name: str, number: int, pid: int) -> None:
         super().__init__()
-        self.name, self._number, self._pid = name, number, pid
+        self.name = name
+        self._number = number
+        self._pid = pid
         self._parts: list[Part] = []
 
     def result(self, timeout: float | None = None) -> T:
@@ -139,23 +143,37 @@ class Executor(concurrent.futures.Executor):
             if number is not None and number <= 0:
                 raise ValueError(f"{name} must be greater than 0")
         self._most_calls = max_tasks_per_child or sys.maxsize
-        self._client, self._options = options.get("client") or Client(), options
-        self._idle_timeout, self._echo, self._pid = IDLE_SECONDS if idle_timeout is None else idle_timeout, echo, os.getpid()
+        self._client = options.get("client") or Client()
+        self._options = options
+        self._idle_timeout = IDLE_SECONDS if idle_timeout is None else idle_timeout
+        self._echo = echo
+        self._pid = os.getpid()
         self._initializer = initializer, tuple(initargs)
         self._initial_parts = pack_initializer(initializer, self._initializer[1]) if initializer else []
         # The job has only the digest, so that those who can read or enter the run cannot send it calls.
         self._key = secrets.token_bytes(32)
-        self._name, self._pinned_job = new_name(options.get("name") or "executor"), dict[str, Any]()
-        self._pool, self._gives_way, self._looked_at = "", idle_timeout is None, 0.0
-        self._run_numbers, self._call_numbers = itertools.count(1), itertools.count(1)
-        self._modules, self._lock, self._first_lock = LoadedModules(), threading.RLock(), threading.Lock()
+        self._name = new_name(options.get("name") or "executor")
+        self._pinned_job = dict[str, Any]()
+        self._pool = ""
+        self._gives_way = idle_timeout is None
+        self._looked_at = 0.0
+        self._run_numbers = itertools.count(1)
+        self._call_numbers = itertools.count(1)
+        self._modules = LoadedModules()
+        self._lock = threading.RLock()
+        self._first_lock = threading.Lock()
         self._queue: deque[CallFuture[Any]] = deque()
         self._unfinished: set[CallFuture[Any]] = set()
-        # Those that take calls; of them, those that sleep although they have room; and all whose runs may not have ended.
+        #: The interpreters that take calls.
         self._interpreters: list[Interpreter] = []
+        #: Those of them that have room for a call, and sleep until one is queued.
         self._hungry: set[Interpreter] = set()
+        #: All interpreters whose runs may not have ended.
         self._threads: list[Interpreter] = []
-        self._lost, self._is_closed, self._told, self._told_at = 0, False, "", time.monotonic()
+        self._lost = 0
+        self._is_closed = False
+        self._told = ""
+        self._told_at = time.monotonic()
         #: The most interpreters at a time; `None` until the first call has shown the pool.
         self.max_workers = max_workers
         # The server refuses here what no node can ever meet.
@@ -182,7 +200,8 @@ class Executor(concurrent.futures.Executor):
                 fitting = _capacity(self._client.request("GET", f"/pools/{details['pool']}"), details["need"])
                 self.max_workers = self.max_workers or min(max(fitting, 1), MOST_WORKERS)
                 self._pool = details["pool"]
-                self._pinned_job, self._told_at = dict(details["job"]), time.monotonic()
+                self._pinned_job = dict(details["job"])
+                self._told_at = time.monotonic()
                 self._add_interpreter(run)
         return self.max_workers or 1
 
@@ -229,7 +248,8 @@ class Executor(concurrent.futures.Executor):
         with self._lock:
             self._unfinished.discard(call)
             if not call.cancelled():
-                call._request, call._parts = b"", []
+                call._request = b""
+                call._parts = []
             if self._is_closed and not self._unfinished:
                 self._wake_all()
 
@@ -259,7 +279,8 @@ class Executor(concurrent.futures.Executor):
                 # Python 3.12 starts no thread while the program ends. The interpreters that are there take the calls.
                 if not self._interpreters:
                     log.warning("calls of %s fail: %s; use `with`, or call `shutdown()`", self._name, error)
-                    failed, self._queue = self._queue, deque()
+                    failed = self._queue
+                    self._queue = deque()
                     _fail(failed, error)
                 break
 
@@ -288,7 +309,8 @@ class Executor(concurrent.futures.Executor):
     def _take_back(self, call: CallFuture[Any]) -> None:
         """Queues a call that an interpreter has taken ahead, but not begun. It can be cancelled again."""
         with call._condition:
-            call._state, call.run = "PENDING", None
+            call._state = "PENDING"
+            call.run = None
         if call._is_unwanted and call.cancel():
             call._begin()
         else:
@@ -317,11 +339,14 @@ class Executor(concurrent.futures.Executor):
             interpreter.has_left = True
             self._interpreters.remove(interpreter)
             self._hungry.discard(interpreter)
-            self._lost += problem is not None
+            if problem is not None:
+                self._lost += 1
             if not self._interpreters:
-                self._lost, self._told_at = 0, time.monotonic()
+                self._lost = 0
+                self._told_at = time.monotonic()
                 if problem:
-                    failed, self._queue = list(self._queue), deque()
+                    failed = list(self._queue)
+                    self._queue = deque()
             elif isinstance(problem, CallFailed | Refused) and any(other.is_attached for other in self._interpreters):
                 log.warning("the executor continues with one interpreter less: %s", problem)
             if self._queue:
@@ -380,7 +405,8 @@ class Executor(concurrent.futures.Executor):
         """
         if buffersize is not None and buffersize < 1:
             raise ValueError("buffersize must be None or > 0")
-        deadline, packed = None if timeout is None else time.monotonic() + timeout, pack_function(fn)
+        deadline = None if timeout is None else time.monotonic() + timeout
+        packed = pack_function(fn)
         later = (self._submit(fn, packed, args, {}) for args in zip(*iterables, strict=False))
         calls = deque(itertools.islice(later, buffersize))
 
@@ -408,7 +434,9 @@ class Executor(concurrent.futures.Executor):
 
     def _join(self, threads: list[Interpreter]) -> None:
         # The callback of a future may have led here.
-        for thread in threads if threading.current_thread() not in threads else ():
+        if threading.current_thread() in threads:
+            return
+        for thread in threads:
             thread.join()
 
     def terminate_workers(self) -> None:
@@ -417,7 +445,9 @@ class Executor(concurrent.futures.Executor):
             return
         self._cancel_waiting()
         with self._lock:
-            threads, begun, self._queue = self._threads, self._queue, deque()
+            threads = self._threads
+            begun = self._queue
+            self._queue = deque()
             for interpreter in list(self._interpreters):
                 interpreter.is_terminated = True
                 interpreter.wake()

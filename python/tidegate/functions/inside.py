@@ -85,7 +85,8 @@ class Finished(Future[T]):
 
     def __init__(self, function: Callable[..., T], args: Iterable[Any], kwargs: Mapping[str, Any]) -> None:
         super().__init__()
-        outer, Here.checkpoint = Here.checkpoint, None
+        outer = Here.checkpoint
+        Here.checkpoint = None
         try:
             given = {name: _value(value) for name, value in kwargs.items()}
             self.set_result(awaited(function(*map(_value, args), **given)))

@@ -29,28 +29,33 @@ ENTER_SECONDS = 90
 class Interpreter(threading.Thread):
     def __init__(self, executor: "Executor", run: Run | None) -> None:
         super().__init__(name="tidegate-interpreter", daemon=True)
-        self._executor, self.its_run = executor, run
+        self._executor = executor
+        self.its_run = run
         #: The calls that it was sent, in their order.
         self.calls: dict[int, CallFuture[object]] = {}
         self.is_attached = self.is_terminated = self.has_left = False
         self.used_at = time.monotonic()
-        self._bell = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._wakeup = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._forget()
 
     def wake(self) -> None:
-        os.eventfd_write(self._bell, 1)
+        os.eventfd_write(self._wakeup, 1)
 
     def _forget(self) -> None:
         """Gives back its calls, since the process that had them is gone."""
-        calls, self.calls = self.calls, {}
+        calls = self.calls
+        self.calls = {}
         if calls and self._died is None and not self.has_left:
             first = next(iter(calls.values()))
             log.warning("%s has lost its node or reached its `time=`, so a call of %s starts again", first.run, first.name)
         self._executor._give_back(list(calls.values()))
-        self._stream, self._session, self._room = wire.Stream(), bytes(16), 1
+        self._stream = wire.Stream()
+        self._session = bytes(16)
+        self._room = 1
         self._parts: dict[str, int] = {}
         self._died: int | None = None
-        self.answers, self._said_bye = 0, False
+        self.answers = 0
+        self._said_bye = False
         self._decoders = {kind: codecs.getincrementaldecoder("utf-8")("replace") for kind in (wire.STDOUT, wire.STDERR)}
 
     def run(self) -> None:
@@ -73,7 +78,7 @@ class Interpreter(threading.Thread):
         finally:
             for call in self.calls.values():
                 call.set_exception(problem or CallFailed(f"the call of {call.name} was cancelled with its interpreter"))
-            os.close(self._bell)
+            os.close(self._wakeup)
 
     def _end(self, run: Run) -> None:
         """Returns when its processes are gone."""
@@ -86,7 +91,8 @@ class Interpreter(threading.Thread):
 
     def _attend(self, run: Run) -> bool:
         """Connects, again and again. True when the run has ended, False when it is not needed any more."""
-        client, state = self._executor._client, run.status()["state"]
+        client = self._executor._client
+        state = run.status()["state"]
         refused_since = None
         while state not in ENDED:
             if self._executor._dismisses(self):
@@ -100,10 +106,11 @@ class Interpreter(threading.Thread):
                 continue
             try:
                 self._converse(Command(client, run.name, ["sh", "-c", start_command("attach", wire.HELLO.size)]))
-            except _Local as error:
+            except _LocalDiskError as error:
                 raise CallFailed(f"a result cannot be kept: {error}; set TMPDIR to a folder with more room") from error
             except OSError as error:
-                refused_since = time.monotonic() if self.is_attached or not refused_since else refused_since
+                if self.is_attached or not refused_since:
+                    refused_since = time.monotonic()
                 if time.monotonic() - refused_since > ENTER_SECONDS:
                     raise CallFailed(f"the interpreter {run.name} cannot be reached: {error}") from error
                 time.sleep(min(0.02 + (time.monotonic() - refused_since) / 4, 1))
@@ -120,7 +127,9 @@ class Interpreter(threading.Thread):
         if self._session == bytes(16) or run.status()["state"] == "Canceled":
             raise failure(f"the interpreter {run.name} has ended", run)
         # A call that is cut off, as by the time limit, gets one whole life of an interpreter.
-        number = self._died if self._died is not None else None if self.answers else next(iter(self.calls), None)
+        number = self._died
+        if number is None and not self.answers:
+            number = next(iter(self.calls), None)
         if number in self.calls:
             call = self.calls[number]
             stderr = None if self._died is None else call.stderr()
@@ -129,8 +138,9 @@ class Interpreter(threading.Thread):
         self._forget()
 
     def _converse(self, command: Command) -> None:
-        poll, welcome = select.poll(), bytearray()
-        poll.register(self._bell, select.POLLIN)
+        poll = select.poll()
+        welcome = bytearray()
+        poll.register(self._wakeup, select.POLLIN)
         with command.socket:
             command.write(wire.HELLO.pack(self._executor._key, self._session, self._stream.received))
             while not self.is_terminated and (self.is_attached or not self._executor._dismisses(self)):
@@ -140,15 +150,17 @@ class Interpreter(threading.Thread):
                     self._send(command)
                 poll.register(command.socket, select.POLLIN if command.flush() else select.POLLIN | select.POLLOUT)
                 for file, _ in poll.poll(1000):
-                    if file == self._bell:
-                        os.eventfd_read(self._bell)
+                    if file == self._wakeup:
+                        os.eventfd_read(self._wakeup)
                 data = command.read()
                 if not self.is_attached and len(welcome := welcome + data) >= wire.WELCOME.size:
                     session, received = wire.WELCOME.unpack_from(welcome)
                     if session != self._session:
                         self._forget()
                     self._stream.resume(received)
-                    self._session, self.is_attached, data = session, True, welcome[wire.WELCOME.size :]
+                    self._session = session
+                    self.is_attached = True
+                    data = welcome[wire.WELCOME.size :]
                 if self.is_attached and data:
                     self._receive(data)
 
@@ -185,10 +197,12 @@ class Interpreter(threading.Thread):
         try:
             messages = self._stream.receive(data)
         except OSError as error:
-            raise _Local(error) from error
+            raise _LocalDiskError(error) from error
         for kind, number, body in messages:
             if kind in (wire.RESULT, wire.RAISED):
-                call, self.answers, self.used_at = self.calls.pop(number), self.answers + 1, time.monotonic()
+                call = self.calls.pop(number)
+                self.answers = self.answers + 1
+                self.used_at = time.monotonic()
                 try:
                     if kind == wire.RAISED:
                         raise load_exception(wire.whole(body), str(call.run))
@@ -213,5 +227,5 @@ class Interpreter(threading.Thread):
                 self._died = number
 
 
-class _Local(Exception):
+class _LocalDiskError(Exception):
     """An error of this machine's disk, for which a new connection is no remedy."""

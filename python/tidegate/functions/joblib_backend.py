@@ -28,7 +28,8 @@ def _register(joblib: Any) -> None:
                 from .executor import check_executor_options
 
                 check_executor_options(options)
-            self._options, self._executors = {"idle_timeout": IDLE_SECONDS, **options}, dict[int, Any]()
+            self._options = {"idle_timeout": IDLE_SECONDS, **options}
+            self._executors = dict[int, Any]()
 
         def _executor(self, n_jobs: int) -> Any:
             from .executor import Executor
@@ -51,7 +52,8 @@ def _register(joblib: Any) -> None:
             return n_jobs if n_jobs and n_jobs > 0 else max(self._executor(-1)._start(), 2)
 
         def configure(self, n_jobs: int | None = 1, parallel: Any = None, **_: Any) -> int:
-            self.parallel, count = parallel, self.effective_n_jobs(n_jobs)
+            self.parallel = parallel
+            count = self.effective_n_jobs(n_jobs)
             self._current = self._executor(max(n_jobs or -1, -1)) if count > 1 else None
             return count
 
@@ -60,7 +62,8 @@ def _register(joblib: Any) -> None:
                 future = self._current.submit(func)  # type: ignore[union-attr]
             except Exception as error:
                 # joblib submits in callbacks too, where nobody would see the exception.
-                (future := Future()).set_exception(error)
+                future = Future()
+                future.set_exception(error)
             if callback:
                 future.add_done_callback(callback)
             return future

@@ -51,7 +51,8 @@ def _own_folder() -> Path:
 @functools.cache
 def _origin(name: str, file: str) -> tuple[Path, Path] | None:
     """Of a module of the user: its folder of `sys.path`, and its outermost package or else its file."""
-    path, names = Path(file).absolute(), name.split(".")
+    path = Path(file).absolute()
+    names = name.split(".")
     module = path.parent if path.stem == "__init__" else path
     if names[0] in ("tidegate", "cloudpickle", "__main__") or module.name.partition(".")[0] != names[-1]:
         return None
@@ -202,6 +203,7 @@ class LoadedModules:
             # A reload gives a module a new `__spec__`.
             if all(getattr(sys.modules.get(name), "__spec__", None) is spec for name, spec in specs.items()):
                 return part
-        count, specs = len(sys.modules), {name: getattr(sys.modules.get(name), "__spec__", None) for name in _imported()}
+        count = len(sys.modules)
+        specs = {name: getattr(sys.modules.get(name), "__spec__", None) for name in _imported()}
         self._state = count, specs, snapshot()
         return self._state[2]

@@ -30,7 +30,8 @@ from .pickling import PartReader, name_of, unpack
 from .script import Script
 
 #: The files of a call that is a run, below `outputs/`.
-RESULT_FILE, ERROR_FILE = "result.pickle", "error.pickle"
+RESULT_FILE = "result.pickle"
+ERROR_FILE = "error.pickle"
 #: The file of calls begins with the start and the length of each.
 INDEX_ENTRY = struct.Struct("<QQ")
 
@@ -96,12 +97,13 @@ def _describe(error: BaseException) -> bytes:
         error.strerror = f"{error.strerror} on the node (`code='.'` gives calls a copy of your folder)"
         error.args = (error.errno, error.strerror)
     pickled = None
-    for form in (error, _WithoutConstructor(error)) if isinstance(error, Exception) else ():
-        with suppress(Exception):
-            copy = pickle.loads(candidate := cloudpickle.dumps(form))
-            pickled = candidate
-            if str(copy) == str(error):
-                break
+    if isinstance(error, Exception):
+        for form in (error, _WithoutConstructor(error)):
+            with suppress(Exception):
+                copy = pickle.loads(candidate := cloudpickle.dumps(form))
+                pickled = candidate
+                if str(copy) == str(error):
+                    break
     frames = error.__traceback__
     while frames and frames.tb_frame.f_globals.get("__package__") == __package__:
         frames = frames.tb_next
@@ -113,8 +115,12 @@ class Caller:
     """Executes calls in this process."""
 
     def __init__(self, read_part: PartReader) -> None:
-        self._read_part, self._modules, self._folder = read_part, "", tempfile.mkdtemp(prefix="modules-")
-        self._pid, self._script, self._initializer = os.getpid(), Script(self._folder), ""
+        self._read_part = read_part
+        self._modules = ""
+        self._folder = tempfile.mkdtemp(prefix="modules-")
+        self._pid = os.getpid()
+        self._script = Script(self._folder)
+        self._initializer = ""
         faulthandler.enable()
         sys.path[1:1] = [self._folder, os.getcwd()]
         # With these a call can make calls. Packages that are installed on the node come first.
@@ -132,13 +138,15 @@ class Caller:
                 if path.exists():
                     if path.read_bytes() == archive.read(name):
                         continue
-                    has_changed, self._initializer = True, ""
+                    has_changed = True
+                    self._initializer = ""
                     path.unlink()
                     Path(importlib.util.cache_from_source(str(path))).unlink(missing_ok=True)
                 archive.extract(name, self._folder)
-        for name, module in list(sys.modules.items()) if has_changed else ():
-            if str(getattr(module, "__dict__", {}).get("__file__")).startswith(self._folder):
-                del sys.modules[name]
+        if has_changed:
+            for name, module in list(sys.modules.items()):
+                if str(getattr(module, "__dict__", {}).get("__file__")).startswith(self._folder):
+                    del sys.modules[name]
         importlib.invalidate_caches()
         self._modules = digest
 
@@ -201,9 +209,10 @@ def run_one() -> None:
     start, length = INDEX_ENTRY.unpack_from(calls, int(os.environ.get("TIDEGATE_ARRAY_INDEX", "0")) * INDEX_ENTRY.size)
     Here.checkpoint = os.path.join(os.environ["TIDEGATE_CHECKPOINT_DIR"], "state.pickle")
     caller = Caller(read_part)
-    for name, path in os.environ.items() if given("function") else ():
-        if name.startswith("AZURE_ML_INPUT_module_"):
-            shutil.unpack_archive(path, caller._folder, "zip")
+    if given("function"):
+        for name, path in os.environ.items():
+            if name.startswith("AZURE_ML_INPUT_module_"):
+                shutil.unpack_archive(path, caller._folder, "zip")
     failure = caller.call(calls[start : start + length], write)
     if failure or Here.is_stopping:
         (outputs / RESULT_FILE).unlink(missing_ok=True)
@@ -219,7 +228,8 @@ class _Answer:
     """Takes a pickle: a short one in memory, a long one in a file."""
 
     def __init__(self, path: str) -> None:
-        self.short, self._path = b"", path
+        self.short = b""
+        self._path = path
         self.file: IO[bytes] | None = None
 
     def write(self, data: bytes) -> None:
@@ -241,7 +251,8 @@ class _Answer:
 
 def serve(supervisor: socket.socket, folder: str) -> None:
     """Executes calls until the supervisor closes the socket. An answer without a body is in the file `answer`."""
-    caller, requests = Caller(lambda digest: _mapped(f"{folder}/{digest}")), supervisor.makefile("rb")
+    caller = Caller(lambda digest: _mapped(f"{folder}/{digest}"))
+    requests = supervisor.makefile("rb")
     while header := requests.read(wire.HEADER.size):
         _, number, length = wire.HEADER.unpack(header)
         answer = _Answer(f"{folder}/answer")

@@ -19,7 +19,8 @@ import cloudpickle
 from ..errors import UsageError
 
 #: Bytes, and items of a container, from which a value is a part.
-LARGE_BYTES, LARGE_ITEMS = 64 << 10, 4096
+LARGE_BYTES = 64 << 10
+LARGE_ITEMS = 4096
 #: The most bytes that a function may bring along in its global variables and its closure.
 FUNCTION_LIMIT = 512 << 20
 
@@ -50,7 +51,8 @@ class Part:
     _known: ClassVar["weakref.WeakValueDictionary[str, Part]"] = weakref.WeakValueDictionary()
 
     def __init__(self, digest: str, data: bytes) -> None:
-        self.digest, self.data = digest, data
+        self.digest = digest
+        self.data = data
 
     @classmethod
     def of(cls, data: bytes | memoryview) -> "Part":
@@ -68,14 +70,15 @@ class Packed:
         buffers: list[str] = []
 
         def stays_inside(buffer: pickle.PickleBuffer) -> bool:
-            if is_small := buffer.raw().nbytes < LARGE_BYTES:
-                return is_small
+            if buffer.raw().nbytes < LARGE_BYTES:
+                return True
             buffers.append(self.add(buffer.raw()))
             return False
 
         file = io.BytesIO()
         pickler = (kind or _Pickler)(file, 5, buffer_callback=stays_inside)
-        pickler.packed, pickler.seen = self, {}
+        pickler.packed = self
+        pickler.seen = {}
         pickler.dump(value)
         body = file.getvalue()
         self.pickled: Pickled = (body if len(body) < LARGE_BYTES else self.add(body), buffers)
@@ -178,7 +181,9 @@ def unpack(pickled: Pickled, read_part: PartReader, script: list[Any], results: 
     """The value, with `results` in place of its futures. `script` gets the functions and classes of the script that are in it."""
     body, buffers = pickled
     unpickler = _Unpickler(io.BytesIO(body if isinstance(body, bytes) else read_part(body)), buffers=map(read_part, buffers))
-    unpickler.read_part, unpickler.results, unpickler.loaded = read_part, results, {}
+    unpickler.read_part = read_part
+    unpickler.results = results
+    unpickler.loaded = {}
     value = unpickler.load()
     made: dict[int, Any] = unpickler.memo.copy()
     script += [item for item in made.values() if issubclass(type(item), (type, FunctionType)) and item.__module__ == "__main__"]
@@ -253,7 +258,8 @@ class Request:
             named = [(f"argument {at}", value) for at, value in enumerate(args, 1)]
             named += [(f"the argument `{name}`", value) for name, value in kwargs.items()]
             raise _refusal(error, function, iter(named)) from error
-        self.name, self.futures = name_of(function), arguments.futures
+        self.name = name_of(function)
+        self.futures = arguments.futures
         self.parts = [modules, *packed.parts, *arguments.parts]
         self._fields = modules.digest, packed.pickled, arguments.pickled
 

@@ -22,9 +22,11 @@ class Script:
         Here.is_node = True
         Here.modules = modules
         vars(sys.modules["tidegate"])["Executor"] = NodeExecutor
-        self._main, self._named = vars(sys.modules["__main__"]), dict[str, Any]()
+        self._main = vars(sys.modules["__main__"])
+        self._named = dict[str, Any]()
         #: The global variables of the initializer, and the attributes that it has given to classes.
-        self._kept, self._attributes = dict[str, Any](), list[tuple[type, str, object]]()
+        self._kept = dict[str, Any]()
+        self._attributes = list[tuple[type, str, object]]()
         prepare = multiprocessing.spawn.get_preparation_data
         multiprocessing.spawn.get_preparation_data = lambda name: {**prepare(name), "tidegate": self}
         multiprocessing.reduction.ForkingPickler.reducer_override = self._by_name  # type: ignore[method-assign, assignment]
@@ -76,7 +78,8 @@ class Script:
             self._attributes = [(kind, name, vars(kind).get(name)) for kind, name, _ in self._attributes]
 
     def initialize(self, items: list[Any], initializer: Callable[[], object]) -> None:
-        self._kept, self._attributes = {}, []
+        self._kept = {}
+        self._attributes = []
         before = [(item, dict(vars(item))) for item in items if isinstance(item, type)]
         with self.calling(items):
             initializer()

@@ -10,14 +10,15 @@ import sys
 import time
 from collections import deque
 from contextlib import suppress
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 from . import node, wire
 
 #: Seconds for which an interpreter waits for an executor that is gone.
 LINGER = 120
 #: Seconds of work that an interpreter takes ahead, and the most calls.
-AHEAD, MOST_CALLS = 0.02, 512
+AHEAD = 0.02
+MOST_CALLS = 512
 #: Calls that wait behind one that takes this long go back to the executor, for other interpreters.
 PATIENCE = 0.05
 #: While more calls wait, results are gathered for this long.
@@ -44,44 +45,65 @@ def main(folder: str, key_digest: str) -> None:
     node.serve(theirs, folder)
 
 
+class _Attachment(NamedTuple):
+    """The process that the executor has started in this run."""
+
+    relay: socket.socket
+    stdin: int
+    stdout: int
+
+
 class Supervisor:
     def __init__(self, folder: str, key_digest: str, pid: int, child: socket.socket, pipes: dict[int, int]) -> None:
-        self._folder, self._key_digest, self._pid, self._pipes = folder, key_digest, pid, pipes
-        self._child, self._answers = child, child.makefile("rb")
+        self._folder = folder
+        self._key_digest = key_digest
+        self._pid = pid
+        self._pipes = pipes
+        self._child = child
+        self._answers = child.makefile("rb")
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(f"{folder}/socket")
         self._listener.listen()
-        self._session, self._stream = os.urandom(16), wire.Stream(folder)
-        #: The process that the executor has started in this run, and its input and output.
-        self._link: tuple[socket.socket, int, int] | None = None
+        self._session = os.urandom(16)
+        self._stream = wire.Stream(folder)
+        self._link: _Attachment | None = None
         self._calls: deque[tuple[int, bytes]] = deque()
-        self._current, self._part, self._room, self._mean = 0, "", 1, AHEAD
+        self._current = 0
+        self._part = ""
+        self._room = 1
+        self._mean = AHEAD
         self._began = self._left = self._flushed = time.monotonic()
         #: How the child has ended.
         self._status: int | None = None
 
     def run(self) -> NoReturn:
-        child, listener = self._child.fileno(), self._listener.fileno()
+        child = self._child.fileno()
+        listener = self._listener.fileno()
         while self._link or time.monotonic() - self._left < LINGER:
             self._dispatch()
             is_gathering = bool(self._calls and self._current) and time.monotonic() - self._flushed < GATHER
             blocked = [] if is_gathering else self._flush()
             watched = [listener, *([] if self._stream.is_full else self._pipes)]
-            watched += ([child] if self._status is None else []) + ([self._link[1]] if self._link else [])
-            ready = select.select(watched, blocked, [], GATHER if is_gathering else PATIENCE if self._calls else 5)[0]
+            if self._status is None:
+                watched.append(child)
+            if self._link:
+                watched.append(self._link.stdin)
+            timeout = PATIENCE if self._calls else 5
+            ready = select.select(watched, blocked, [], GATHER if is_gathering else timeout)[0]
             if child in ready:
                 self._take_answer()
             elif not self._pipes.keys().isdisjoint(ready):
                 self._pass_output()
-            if self._link and self._link[1] in ready:
-                self._read(self._link[1])
+            if self._link and self._link.stdin in ready:
+                self._read(self._link.stdin)
             if listener in ready:
                 self._accept()
         print(f"tidegate: the executor has been gone for {LINGER} s, so this interpreter ends", file=sys.stderr)
         sys.exit(1)
 
     def _accept(self) -> None:
-        relay, files = self._listener.accept()[0], list[int]()
+        relay = self._listener.accept()[0]
+        files = list[int]()
         relay.settimeout(5)
         with suppress(OSError):
             hello, files, _, _ = socket.recv_fds(relay, wire.HELLO.size, 2)
@@ -92,7 +114,7 @@ class Supervisor:
                 self._stream.resume(received if session == self._session else 0)
                 for file in files:
                     os.set_blocking(file, False)
-                self._link = relay, files[0], files[1]
+                self._link = _Attachment(relay, files[0], files[1])
                 return
             relay.sendall(b"this interpreter takes calls only from the executor that has started it")
         relay.close()
@@ -101,19 +123,20 @@ class Supervisor:
 
     def _detach(self) -> None:
         if self._link:
-            self._link[0].close()
-            os.close(self._link[1])
-            os.close(self._link[2])
-            self._link, self._left = None, time.monotonic()
+            self._link.relay.close()
+            os.close(self._link.stdin)
+            os.close(self._link.stdout)
+            self._link = None
+            self._left = time.monotonic()
 
     def _flush(self) -> list[int]:
-        """Returns the output if it takes no more."""
+        """Sends what it can. Returns the descriptor to wait for if the pipe is full."""
         while self._link and (data := self._stream.unsent(1 << 16)):
             self._flushed = time.monotonic()
             try:
-                self._stream.advance(os.write(self._link[2], data))
+                self._stream.advance(os.write(self._link.stdout, data))
             except BlockingIOError:
-                return [self._link[2]]
+                return [self._link.stdout]
             except ConnectionError:
                 self._detach()
         return []
@@ -160,7 +183,7 @@ class Supervisor:
             self._stream.send(wire.ROOM, room)
 
     def _take_answer(self) -> None:
-        header = body = b""
+        header = b""
         with suppress(ConnectionError):
             header = self._answers.read(wire.HEADER.size)
         kind, number, length = wire.HEADER.unpack(header.ljust(wire.HEADER.size, b"\0"))
@@ -175,6 +198,7 @@ class Supervisor:
             self._stream.send(wire.DIED, self._current)
             return
         self._mean += (time.monotonic() - self._began - self._mean) / 4
+        # Rounded down to a power of two, so that the offer seldom changes.
         self._offer(min(1 << max(int(AHEAD / self._mean).bit_length() - 1, 0), MOST_CALLS))
         self._stream.send(kind, number, body or open(f"{self._folder}/answer", "rb"))
         if not body:

@@ -21,7 +21,8 @@ class Submission(Future[Run]):
 
     def __init__(self, name: str, run: Run | None = None) -> None:
         super().__init__()
-        self.name, self._pid = name, os.getpid()
+        self.name = name
+        self._pid = os.getpid()
         if run:
             self.set_result(run)
 

@@ -22,7 +22,8 @@ from ..errors import Refused
 #: Seconds after which a controller counts as gone. It sends a ping every five.
 SILENCE = 20
 #: The most bytes of a message that a controller takes, and of one that it may send.
-MOST_SENT, MOST_RECEIVED = 256 << 10, 16 << 20
+MOST_SENT = 256 << 10
+MOST_RECEIVED = 16 << 20
 
 # At the level DEBUG, the library would write the token and the executor's key to the program's log.
 _log = logging.getLogger("tidegate.websocket")
@@ -40,7 +41,8 @@ def _open(client: Client, run: str) -> tuple[socket.socket, ClientProtocol]:
         if tls:
             tls.set_alpn_protocols(["http/1.1"])
             connection = tls.wrap_socket(connection, server_hostname=url.host)
-        (request := protocol.connect()).headers.update(headers)
+        request = protocol.connect()
+        request.headers.update(headers)
         protocol.send_request(request)
         connection.sendall(b"".join(protocol.data_to_send()))
         while protocol.state is State.CONNECTING and not protocol.handshake_exc and (data := connection.recv(1 << 16)):
@@ -63,8 +65,12 @@ class Command:
     def __init__(self, client: Client, run: str, words: list[str]) -> None:
         self.socket, self._protocol = _open(client, run)
         self.socket.setblocking(False)
-        self._message, self._outbox, self._stderr = list[Frame](), bytearray(), b""
-        self._window, self._heard, self._end = 0, time.monotonic(), ""
+        self._message = list[Frame]()
+        self._outbox = bytearray()
+        self._stderr = b""
+        self._window = 0
+        self._heard = time.monotonic()
+        self._end = ""
         self._protocol.send_text(json.dumps({"start": {"command": words}}).encode())
 
     @property

@@ -41,11 +41,14 @@ class Stream:
 
     def __init__(self, folder: str | None = None) -> None:
         self.received = 0
-        self._folder, self._acknowledged = folder, 0
+        self._folder = folder
+        self._acknowledged = 0
         self._inbox = bytearray()
         self._arriving: IO[bytes] | None = None
         # `_kept` begins at byte `_confirmed` of the stream, and its first `_sent` bytes were sent.
-        self._kept, self._confirmed, self._sent = bytearray(), 0, 0
+        self._kept = bytearray()
+        self._confirmed = 0
+        self._sent = 0
         self._waiting: deque[tuple[int, int, IO[bytes]]] = deque()
 
     @property
@@ -88,7 +91,8 @@ class Stream:
 
     def receive(self, data: bytes | bytearray) -> list[tuple[int, int, Body]]:
         """The messages that are complete with these bytes."""
-        inbox, at = self._inbox, 0
+        inbox = self._inbox
+        at = 0
         messages: list[tuple[int, int, Body]] = []
         inbox += data
         self.received += len(data)
@@ -98,7 +102,8 @@ class Stream:
                 raise ValueError(f"a message claims {length} bytes, and may have {PIECE}")
             if (end := at + HEADER.size + length) > len(inbox):
                 break
-            body, at = bytes(inbox[end - length : end]), end
+            body = bytes(inbox[end - length : end])
+            at = end
             if kind == ACK:
                 self._confirm(number)
             elif kind == MORE or self._arriving:

@@ -50,16 +50,23 @@ class _StepPickler(_Pickler):
 
     def __init__(self, graph: Graph, names: dict[int, str], inputs: dict[str, Any], needs: set[str], *args: Any, **how: Any):
         super().__init__(*args, **how)
-        self._graph, self._names, self._inputs, self._needs = graph, names, inputs, needs
+        self._graph = graph
+        self._names = names
+        self._inputs = inputs
+        self._needs = needs
 
     def _given(self, value: object, title: str = "") -> _Made:
         title = title or self._names.get(id(value), "in_function")
         if isinstance(value, Item):
             return _Made(operator.getitem, self._given(value._whole, title), value._key)
-        name, port, number = f"arg_{title}", self._graph.port(value), 1
+        name = f"arg_{title}"
+        port = self._graph.port(value)
+        number = 1
         while name in self._inputs:
-            name = f"arg_{title}_{(number := number + 1)}"
-        self._inputs[name], kind = self._graph.input(name, port), "string" if isinstance(port, str) else "path"
+            number += 1
+            name = f"arg_{title}_{number}"
+        self._inputs[name] = self._graph.input(name, port)
+        kind = "string" if isinstance(port, str) else "path"
         if isinstance(port, Port):
             kind = port._kind if port._modules is None else "result"
             self._needs.update(port._modules or ())
@@ -85,7 +92,8 @@ class _StepPickler(_Pickler):
         if isinstance(value, CodeType):
             self._needs.update(step.argval for step in dis.get_instructions(value) if step.opname == "IMPORT_NAME")
             # Lines count from the function's start, so that an edit above it changes nothing.
-            file = f"<{value.co_name} {zlib.crc32((source := _source(value)).encode()):x}>"
+            source = _source(value)
+            file = f"<{value.co_name} {zlib.crc32(source.encode()):x}>"
             rebuild, fields = super().reducer_override(value.replace(co_filename=file, co_firstlineno=1))
             return node.with_source, (_Made(rebuild, *fields), source)
         if isinstance(value, FunctionType):
@@ -124,10 +132,13 @@ def _imports(source: bytes) -> Iterator[str]:
 def _own_modules(needs: set[str]) -> dict[str, Part]:
     """An input for each of these modules and packages of the user, and all that they import. Others must not spoil the reuse."""
     modules._warn_of_edits()
-    known, files = modules._sources(), dict[str, bytes]()
-    names, searched = {name.partition(".")[0] for name in needs}, {"", "__main__"}
+    known = modules._sources()
+    files = dict[str, bytes]()
+    names = {name.partition(".")[0] for name in needs}
+    searched = {"", "__main__"}
     while names := names - searched:
-        searched.add(name := names.pop())
+        name = names.pop()
+        searched.add(name)
         # A function may import a package only when it is called, so this process need not have loaded it.
         found = modules.importable_sources(name)
         found |= {file: path for file, path in known.items() if file.partition(os.sep)[0].partition(".")[0] == name}
@@ -179,19 +190,21 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
     # The options are keys of the step. Only a function of a module keeps its decorator, since it is pickled by that name.
     while isinstance(function, Function) and not isinstance(function.__reduce_ex__(5), str):
         function = function._function
-    title, signature = name_of(function), inspect.signature(function)
+    title = name_of(function)
+    signature = inspect.signature(function)
     written = {name: kind.type for name, kind in annotations(function).items() if isinstance(kind, Output)}
     if "result" in written:
         raise TypeError(f"the output `result` of {title} is what it returns; give the parameter another name")
     try:
-        call = signature.replace(parameters=[it for it in signature.parameters.values() if it.name not in written]).bind(
-            *args, **kwargs
-        )
+        passed = [parameter for parameter in signature.parameters.values() if parameter.name not in written]
+        call = signature.replace(parameters=passed).bind(*args, **kwargs)
     except TypeError as error:
         raise TypeError(f"{title}(): {error}") from None
     call.apply_defaults()
     given = {name: _with_inputs(value) for name, value in call.arguments.items()}
-    inputs, needs, names = dict[str, Any](), set[str](), dict[int, str]()
+    inputs = dict[str, Any]()
+    needs = set[str]()
+    names = dict[int, str]()
     for name in filter(str.isascii, given):
         names |= {id(item): name for item in _within(given[name]) if isinstance(item, Promise | Input | str)}
         if signature.parameters[name].kind not in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD):
@@ -205,7 +218,8 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
     parts["function"] = parts.pop("calls")
     inputs |= {name: {"type": "uri_file", "path": part} for name, part in parts.items()}
     keys = {"command": start_command("call", title), "inputs": inputs, "tidegate": {"keep_files": "10Gi"}}
-    keys |= {"code": graph.input("code", Input(checked_directory(code)))["path"]} if (code := options.get("code")) else {}
+    if code := options.get("code"):
+        keys["code"] = graph.input("code", Input(checked_directory(code)))["path"]
     options = {
         "cpus": None if isinstance(gpus := options.get("gpus"), Promise) or gpus else 1,
         **options,

@@ -106,7 +106,9 @@ class Graph:
         if isinstance(value, Input):
             is_address = isinstance(value.path, str) and re.match(r"\w+:", value.path)
             path = value.path if is_address else Path(value.path).absolute()
-            kind = value.type or (None if is_address else "uri_file" if os.path.isfile(path) else "uri_folder")
+            kind = value.type
+            if not kind and not is_address:
+                kind = "uri_file" if os.path.isfile(path) else "uri_folder"
             return {key: item for key, item in dict(type=kind, path=path, mode=value.mode).items() if item}
         if not isinstance(value, int | float | str):
             raise TypeError(f"input `{name}` is a {type(value).__name__}; give a number, a text, a Path or the output of a step")
@@ -119,11 +121,11 @@ class Graph:
             raise UsageError(f"two steps have the name {name}; give each its own")
         number = 1
         while name in self.jobs:
-            name = f"{start}_{(number := number + 1)}"
+            number += 1
+            name = f"{start}_{number}"
         frames = traceback.walk_stack(inspect.currentframe())
-        frame, line = next(
-            it for it in frames if not it[0].f_code.co_filename.startswith(os.path.join(Path(__file__).parents[1], ""))
-        )
+        package = os.path.join(Path(__file__).parents[1], "")
+        frame, line = next((frame, line) for frame, line in frames if not frame.f_code.co_filename.startswith(package))
         self.places[f"jobs.{name}"] = f"{frame.f_code.co_filename}:{line}"
         written = {output: {} if "component" in keys else {"type": kind} for output, (kind, _) in outputs.items()}
         self.jobs[name] = keys | {"outputs": written}
@@ -151,7 +153,8 @@ class Component(Configurable):
     """A component. In a pipeline, a call with its inputs as keywords adds a step."""
 
     def __init__(self, source: str | Path, name: str, definition: Mapping[str, Any]) -> None:
-        self._source, self.name = source, name
+        self._source = source
+        self.name = name
         self.inputs: dict[str, Any] = definition.get("inputs") or {}
         self.outputs: dict[str, Any] = definition.get("outputs") or {}
 
@@ -185,7 +188,8 @@ class PipelineJob:
     """A pipeline with the values of its inputs, for `Client.submit`."""
 
     def __init__(self, keys: dict[str, Any], places: dict[str, str]) -> None:
-        self._keys, self._places = keys, places
+        self._keys = keys
+        self._places = places
 
     def _json(self, files: Path, locate: Callable[[Path], str]) -> Any:
         """The keys of the file. What functions need is written to `files`."""
@@ -236,29 +240,39 @@ class PipelineJob:
         return path
 
 
+def _input_type(value: object) -> str | None:
+    """The type of the pipeline's input for an argument, or `None` if the argument stays a Python value."""
+    if isinstance(value, Port):
+        return value._kind
+    if isinstance(value, Input):
+        return "path"
+    return LITERALS.get(type(value))
+
+
 class Pipeline(Configurable):
     """A function that makes a pipeline. A call gives a `PipelineJob`, and within another pipeline a `Step`."""
 
     def __init__(self, function: Callable[..., object], keys: Mapping[str, Any]) -> None:
         functools.update_wrapper(self, function)
-        self._function, self._keys, self.name = function, keys, function.__name__.strip("<>")
+        self._function = function
+        self._keys = keys
+        self.name = function.__name__.strip("<>")
 
     def __call__(self, *args: object, **kwargs: object) -> Any:
-        outer, graph, call = building.get(), Graph(), inspect.signature(self._function).bind(*args, **kwargs)
-        if self._options if outer is None else set(self._options) - {"name", "pool"}:
+        outer = building.get()
+        graph = Graph()
+        call = inspect.signature(self._function).bind(*args, **kwargs)
+        allowed = set() if outer is None else {"name", "pool"}
+        if set(self._options) - allowed:
             raise UsageError(f"pipeline {self.name} takes only `name` and `pool`, as a step; give others to its steps or `submit`")
         call.apply_defaults()
-        given, declared = {}, {}
+        given = {}
+        declared = {}
         for name, wanted in annotations(self._function).items():
             value = (outer or graph).port(self._checked(name, call.arguments[name], wanted))
-            if (
-                kind := value._kind
-                if isinstance(value, Port)
-                else "path"
-                if isinstance(value, Input)
-                else LITERALS.get(type(value))
-            ):
-                given[name], declared[name] = (outer or graph).input(name, value), {"type": kind}
+            if kind := _input_type(value):
+                given[name] = (outer or graph).input(name, value)
+                declared[name] = {"type": kind}
                 call.arguments[name] = Port(graph, f"inputs.{name}", kind, value._modules if isinstance(value, Port) else None)
         token = building.set(graph)
         try:
@@ -292,8 +306,11 @@ class Pipeline(Configurable):
         """Makes what the function has returned the outputs of the pipeline."""
         if isinstance(returned, Outputs):
             returned = returned._ports_by_name()
-        named = returned if isinstance(returned, Mapping) else {} if returned is None else {"result": returned}
-        for name, port in (ports := {name: graph.port(value) for name, value in named.items()}).items():
+        if returned is None:
+            return {}
+        named = returned if isinstance(returned, Mapping) else {"result": returned}
+        ports = {name: graph.port(value) for name, value in named.items()}
+        for name, port in ports.items():
             if not isinstance(port, Port) or port._keys is None or "path" in port._keys:
                 raise UsageError(
                     f"pipeline {self.name} returns {port!r}; return a step's output, or a dictionary of different ones"

@@ -55,7 +55,8 @@ class Item(Promise):
     """A part of a function's result. The step that gets it loads the whole, and takes the part."""
 
     def __init__(self, whole: Promise, key: object) -> None:
-        self._whole, self._key = whole, key
+        self._whole = whole
+        self._key = key
 
     def __repr__(self) -> str:
         return f"item {self._key!r} of {self._whole!r}"
@@ -68,7 +69,11 @@ class Port(Promise):
     """An input of a pipeline, or an output of a step. `_modules` are those that a function's result may need; else `None`."""
 
     def __init__(self, graph: object, path: str, kind: str, modules: set[str] | None = None, keys: Any = None) -> None:
-        self._graph, self._path, self._kind, self._modules, self._keys = graph, path, kind, modules, keys
+        self._graph = graph
+        self._path = path
+        self._kind = kind
+        self._modules = modules
+        self._keys = keys
         self._expression = "${{parent." + path + "}}"
 
     def __repr__(self) -> str:
