@@ -25,7 +25,7 @@ pub type CloudAccounts = BTreeMap<String, Arc<CloudAccount>>;
 
 const HOURS_A_MONTH: f64 = 730.0;
 
-/// An account. To make one asks nobody.
+/// An account with a cloud. Creating it sends no request.
 pub struct CloudAccount {
     pub settings: AccountSettings,
     pub(crate) cloud: Box<dyn RentingCloud>,
@@ -60,7 +60,7 @@ impl CloudAccount {
         }
     }
 
-    /// What has exactly this owner's tag, whatever the cloud makes of its filter.
+    /// The VMs with exactly this owner's tag. They are filtered here too, since a cloud's filter may match more.
     pub fn list(&self, owner: &str, with_leftovers: bool) -> CloudResult<Vec<ListedVm>> {
         let all = self.cloud.list(Some(owner), with_leftovers)?;
         Ok(all.into_iter().filter(|tagged| tagged.owner == owner).map(|tagged| tagged.vm).collect())
@@ -134,7 +134,9 @@ impl CloudAccount {
             self.offers.set(Some(known.clone()));
         }
         let FetchedOffers { mut all, configured } = known;
-        self.settings.prices.as_ref().map_or(Ok(()), |file| price_from_file(&mut all, file))?;
+        if let Some(file) = &self.settings.prices {
+            price_from_file(&mut all, file)?;
+        }
         for offer in all.iter_mut().filter(|offer| offer.size.hourly_price_micros == 0) {
             let own = configured.iter().find(|own| own.size.name.eq_ignore_ascii_case(&offer.size.name));
             offer.size.hourly_price_micros = own.map_or(0, |own| own.size.hourly_price_micros);

@@ -101,7 +101,8 @@ impl Azure {
 
     /// A `VirtualMachine`. Azure makes its network card and address in the same call, and gives its disk the VM's tags.
     fn body(&self, order: &VmOrder) -> CloudResult<Value> {
-        let (settings, name) = (&self.api.settings, order.name());
+        let settings = &self.api.settings;
+        let name = order.name();
         let tags = order.all_tags();
         let mut address = json!({"primary": true, "subnet": {"id": self.subnet()}});
         if order.public_ip {
@@ -209,17 +210,17 @@ impl RentingCloud for Azure {
             let Some(state) = state(vm, statuses.get(&text(&vm["id"]).to_lowercase()).copied()) else {
                 continue;
             };
-            let mut tagged = TaggedVm::of(text(&vm["name"]), state, |key| vm["tags"][key].as_str());
-            tagged.iter_mut().for_each(|tagged| tagged.vm.zone = text(&vm["zones"][0]).to_owned());
-            found.extend(tagged);
+            if let Some(mut tagged) = TaggedVm::of(text(&vm["name"]), state, |key| vm["tags"][key].as_str()) {
+                tagged.vm.zone = text(&vm["zones"][0]).to_owned();
+                found.push(tagged);
+            }
         }
-        for (kind, version, user) in LEFTOVERS.into_iter().filter(|_| with_leftovers) {
-            for item in self
-                .api
-                .all(&self.api.in_group(kind), version)?
-                .iter()
-                .filter(|item| item.pointer(user).is_none_or(Value::is_null))
-            {
+        if !with_leftovers {
+            return Ok(found);
+        }
+        for (kind, version, user) in LEFTOVERS {
+            let all = self.api.all(&self.api.in_group(kind), version)?;
+            for item in all.iter().filter(|item| item.pointer(user).is_none_or(Value::is_null)) {
                 let id = format!("{kind}/{}", text(&item["name"]));
                 found.extend(TaggedVm::of(&id, VmState::Leftover, |key| item["tags"][key].as_str()));
             }

@@ -131,8 +131,8 @@ impl CloudAccount {
                     && limit.family.as_ref().is_none_or(|family| *family == pool.size.family)
             };
             let least = limits.iter().filter(binds).min_by_key(|limit| limit.vcpu)?;
-            let (vcpu, family) =
-                (u64::from(pool.size.capacity.vcpu), least.family.as_deref().unwrap_or("all families"));
+            let vcpu = u64::from(pool.size.capacity.vcpu);
+            let family = least.family.as_deref().unwrap_or("all families");
             let text = format!(
                 "pool {} can have {} of its {} VMs: each has {vcpu} vCPU, and the {} quota of {family} is {}; ask the cloud for more",
                 pool.name,

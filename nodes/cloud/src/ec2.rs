@@ -56,7 +56,8 @@ fn tagged(item: &XmlNode, id: &str, state: VmState) -> Option<TaggedVm> {
 }
 
 fn placed(instance: &XmlNode, vm: ListedVm) -> ListedVm {
-    let (zone, address) = (instance.text("placement/availabilityZone"), instance.text("privateIpAddress"));
+    let zone = instance.text("placement/availabilityZone");
+    let address = instance.text("privateIpAddress");
     ListedVm { zone: zone.to_owned(), address: address.to_owned(), ..vm }
 }
 
@@ -193,17 +194,19 @@ impl RentingCloud for Ec2 {
                     "stopped" => VmState::Stopped,
                     _ => VmState::Live,
                 };
-                found.extend(
-                    tagged(instance, "instanceId", state)
-                        .map(|it| TaggedVm { vm: placed(instance, it.vm), ..it }),
-                );
+                if let Some(TaggedVm { owner, vm }) = tagged(instance, "instanceId", state) {
+                    found.push(TaggedVm { owner, vm: placed(instance, vm) });
+                }
             }
+        }
+        if !with_leftovers {
+            return Ok(found);
         }
         let kinds = [
             ("DescribeVolumes", "volumeSet", "volumeId"),
             ("DescribeNetworkInterfaces", "networkInterfaceSet", "networkInterfaceId"),
         ];
-        for (action, set, id) in kinds.into_iter().filter(|_| with_leftovers) {
+        for (action, set, id) in kinds {
             let unused = self.api.all(action, filters(&[ours, ("status", "available")]), set)?;
             found.extend(unused.iter().filter_map(|item| tagged(item, id, VmState::Leftover)));
         }

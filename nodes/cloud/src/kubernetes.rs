@@ -52,7 +52,8 @@ impl Kubernetes {
 
     /// Waits until a machine has taken the Pod. Otherwise the Pod is deleted, and that is a stock-out.
     fn await_machine(&self, name: &str) -> CloudResult<()> {
-        let (began, limit) = (Instant::now(), self.settings.schedule_timeout.unwrap_or(30));
+        let began = Instant::now();
+        let limit = self.settings.schedule_timeout.unwrap_or(30);
         let longest_pause = Duration::from_millis(self.settings.pacing().list_busy.0);
         loop {
             let pod = self.pod(name)?;

@@ -34,11 +34,8 @@ impl NoticeSource {
     /// A function that asks once, and returns how long the VM stays if it has notice.
     pub fn asker(self) -> impl FnMut() -> CloudResult<Option<Duration>> {
         // Azure may take two minutes for its first answer.
-        let http = CloudHttp::new(Duration::from_secs(if matches!(self, NoticeSource::Azure { .. }) {
-            130
-        } else {
-            2
-        }));
+        let timeout_s = if matches!(self, NoticeSource::Azure { .. }) { 130 } else { 2 };
+        let http = CloudHttp::new(Duration::from_secs(timeout_s));
         let mut name = None;
         move || {
             let end = match &self {

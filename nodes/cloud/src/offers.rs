@@ -79,7 +79,8 @@ pub(crate) fn set_price(sizes: &mut [SizeOffer], name: &str, tier: Tier, dollars
 pub(crate) fn price_from_file(sizes: &mut [SizeOffer], path: &Path) -> CloudResult<()> {
     let file = read_small(path)?;
     for offer in &mut *sizes {
-        (offer.size.hourly_price_micros, offer.low_priority_price) = (0, 0);
+        offer.size.hourly_price_micros = 0;
+        offer.low_priority_price = 0;
     }
     for (number, line) in (1..).zip(file.trim_start_matches('\u{feff}').lines()) {
         let wrong = |what: String| refused(format!("{}:{number}: {what}", path.display()));

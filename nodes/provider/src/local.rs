@@ -79,8 +79,8 @@ pub struct LocalConfig {
     pub disk_reserve: u64,
 }
 
-/// Variables that begin so, and these, say where packages for the environments of runs come from.
-const OF_PACKAGES: [&str; 13] = [
+/// Prefixes of the variables that say where packages for the environments of runs come from.
+const PACKAGE_VARIABLES: [&str; 13] = [
     "PIP_",
     "UV_",
     "CONDA",
@@ -97,7 +97,7 @@ const OF_PACKAGES: [&str; 13] = [
 ];
 
 impl LocalConfig {
-    /// The default settings: `PROGRAM agent run --config FOLDER/NUMBER/agent.toml`, 10 s for the agent to leave, 5 s
+    /// The default settings: `PROGRAM worker run --config FOLDER/NUMBER/worker.toml`, 10 s for the agent to leave, 5 s
     /// for the keeper, and 64 MiB of disk.
     pub fn new(folder: impl Into<PathBuf>, program: impl Into<PathBuf>, prepare: PrepareNode) -> LocalConfig {
         let environment = [
@@ -125,7 +125,7 @@ impl LocalConfig {
         ];
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
         let of_packages =
-            names.filter(|name| OF_PACKAGES.iter().any(|beginning| name.starts_with(beginning)));
+            names.filter(|name| PACKAGE_VARIABLES.iter().any(|beginning| name.starts_with(beginning)));
         LocalConfig {
             folder: folder.into(),
             program: program.into(),
@@ -308,7 +308,8 @@ impl LocalProvider {
             node.step(&self.context, &mut process_table, now);
             events.extend(node.state_event().map(|event| (*id, event)));
         }
-        let (context, evictions) = (&self.context, &mut self.evictions);
+        let context = &self.context;
+        let evictions = &mut self.evictions;
         self.nodes.retain(|id, node| {
             let stays = !node.is_gone() || (node.is_final() && wanted.contains(id));
             if !stays {
@@ -395,7 +396,8 @@ impl LocalNodeContext {
     fn check_disk(&self) -> Result<(), BootError> {
         let disk = rustix::fs::statvfs(&self.folder)
             .map_err(BootError::io("read the free disk space of", &self.folder))?;
-        let (free, reserve) = (disk.f_bavail.saturating_mul(disk.f_frsize), self.disk_reserve);
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        let reserve = self.disk_reserve;
         if free < reserve {
             return Err(BootError::DiskFull { folder: self.folder.clone(), free, reserve });
         }

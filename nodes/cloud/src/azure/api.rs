@@ -31,7 +31,8 @@ pub(super) struct ArmApi {
 
 /// A `CloudError`, or the `error` of an operation.
 fn failure(status: u16, error: &Value, wait: Millis) -> CallFailure {
-    let (code, message) = (text(&error["code"]), text(&error["message"]));
+    let code = text(&error["code"]);
+    let message = text(&error["message"]);
     // A validation wraps the error that the request itself would get.
     if let ("InvalidTemplateDeployment", Some(cause)) = (code, items(&error["details"]).first()) {
         return failure(status, cause, wait);
@@ -182,7 +183,8 @@ impl ArmApi {
 
     /// The items of all pages.
     pub(super) fn all(&self, path: &str, version: &str) -> CloudResult<Vec<Value>> {
-        let (mut all, mut url) = (Vec::new(), self.url(path, version));
+        let mut all = Vec::new();
+        let mut url = self.url(path, version);
         for _ in 0..MAX_PAGES {
             let page = checked(self.send("GET", &url, "")?)?.json()?;
             all.extend_from_slice(items(
@@ -227,7 +229,8 @@ impl ArmApi {
     /// An answer of 201 means "accepted". Only the operation tells whether there was a host.
     pub(super) fn await_operation(&self, accepted: &CloudResponse) -> CloudResult<()> {
         let Some(url) = accepted.header("Azure-AsyncOperation") else { return Ok(()) };
-        let (began, usual) = (Instant::now(), self.settings.pacing().list_busy);
+        let began = Instant::now();
+        let usual = self.settings.pacing().list_busy;
         let mut wait = retry_after(accepted);
         while began.elapsed() < OPERATION {
             thread::sleep(Duration::from_millis(wait.unwrap_or(usual).clamp(usual, Millis::seconds(60)).0));

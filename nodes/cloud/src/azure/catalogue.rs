@@ -49,7 +49,8 @@ pub(super) fn price(api: &ArmApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
     for _ in 0..MAX_PAGES {
         let page = api.fetch(&url)?.json()?;
         for item in items(&page["Items"]) {
-            let (product, sku) = (text(&item["productName"]), text(&item["skuName"]));
+            let product = text(&item["productName"]);
+            let sku = text(&item["skuName"]);
             // "Low Priority" is the price of Azure Batch.
             if !product.contains("Windows")
                 && !product.replace(' ', "").contains("CloudServices")

@@ -221,7 +221,8 @@ impl AwsApi {
         mut parameters: Parameters,
         set: &str,
     ) -> CloudResult<Vec<XmlNode>> {
-        let (mut all, given) = (Vec::new(), parameters.len());
+        let mut all = Vec::new();
+        let given = parameters.len();
         for _ in 0..MAX_PAGES {
             let page = self.ec2(action, &parameters)?;
             all.extend(page.items(set).cloned());
@@ -247,10 +248,8 @@ impl AwsApi {
             let response = self.post(service, "application/x-amz-json-1.1", target, &body.to_string())?;
             if !response.is_ok() {
                 let error = response.json().unwrap_or_default();
-                let (code, message) = (
-                    text(&error["__type"]).rsplit('#').next(),
-                    error.get("message").or(error.get("Message")),
-                );
+                let code = text(&error["__type"]).rsplit('#').next();
+                let message = error.get("message").or(error.get("Message"));
                 return Err(failure(
                     target,
                     response.status,

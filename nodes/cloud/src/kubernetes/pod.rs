@@ -167,14 +167,17 @@ fn fill(mut pod: Value, settings: &AccountSettings, order: &VmOrder) -> CloudRes
         pod["spec"]["priorityClassName"] = json!(class);
     }
     // Tools that check a manifest want it to have a name.
-    pod["metadata"].as_object_mut().and_then(|metadata| metadata.remove("name"));
+    if let Some(metadata) = pod["metadata"].as_object_mut() {
+        metadata.remove("name");
+    }
     merge(&mut pod, own, "")?;
     Ok(pod)
 }
 
 fn container(size: &PodSize, order: &VmOrder, grace: u64) -> CloudResult<Value> {
     let memory = format!("{}Mi", size.offer(&order.size)?.size.capacity.memory_mib);
-    let (mut amounts, mut env) = (json!({"cpu": size.cpus, "memory": memory}), Vec::new());
+    let mut amounts = json!({"cpu": size.cpus, "memory": memory});
+    let mut env = Vec::new();
     match size.gpus {
         // CUDA's images ask NVIDIA's runtime for all GPUs of the machine.
         0 => env.push(json!({"name": env_vars::NVIDIA_VISIBLE_DEVICES, "value": "void"})),
@@ -224,8 +227,9 @@ fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
 
 /// What the kubelet says of a Pod and of its containers that do not run, in lines.
 pub(super) fn troubles(pod: &Value) -> String {
-    let states = containers(pod)
-        .flat_map(|it| ["waiting", "terminated"].map(|state| (text(&it["name"]), &it["state"][state])));
+    let states = containers(pod).flat_map(|container| {
+        ["waiting", "terminated"].map(|state| (text(&container["name"]), &container["state"][state]))
+    });
     let told = states
         .chain([("Pod", &pod["status"])])
         .filter(|(_, state)| !["", "Completed"].contains(&text(&state["reason"])));
@@ -236,7 +240,8 @@ pub(super) fn troubles(pod: &Value) -> String {
 }
 
 pub(super) fn as_vm(pod: &Value) -> Option<TaggedVm> {
-    let (metadata, status) = (&pod["metadata"], &pod["status"]);
+    let metadata = &pod["metadata"];
+    let status = &pod["status"];
     // A sidecar keeps a Pod running after its agent has ended.
     let has_ended = |container: &Value| {
         CANNOT_START.contains(&text(&container["state"]["waiting"]["reason"])) && status["phase"] == "Pending"

@@ -28,7 +28,8 @@ fn sizes_are_found_in_any_case_and_returned_in_azures_spelling() {
     let catalogue = Catalogue::builtin();
     let size = catalogue.find("STANDARD_ds3_V2").unwrap();
     assert_eq!((size.name.as_str(), size.family.as_str()), ("Standard_DS3_v2", "standardDSv2Family"));
-    let (vcpu, memory_mib) = (4, 14 * 1024);
+    let vcpu = 4;
+    let memory_mib = 14 * 1024;
     assert_eq!(size.capacity, Resources { vcpu, memory_mib, gpu_milli: 0 });
     assert_eq!(size.hourly_price_micros, 293_000);
     let gpus = catalogue.find("Standard_NC24rs_v3").unwrap();
@@ -48,7 +49,8 @@ fn low_priority_prices_are_known_for_some_sizes() {
 #[test]
 fn capacity_counts_only_usable_vcpus_and_rounds_partial_gpus_up() {
     let capacity = |name: &str| Catalogue::builtin().find(name).unwrap().capacity;
-    let (memory_mib, gpu_milli) = (128 * 1024, 0);
+    let memory_mib = 128 * 1024;
+    let gpu_milli = 0;
     assert_eq!(capacity("Standard_E16-4as_v5"), Resources { vcpu: 4, memory_mib, gpu_milli });
     assert_eq!(capacity("Standard_E16as_v5"), Resources { vcpu: 16, memory_mib, gpu_milli });
     assert_eq!(capacity("Standard_M416-208s_v2").vcpu, 208);

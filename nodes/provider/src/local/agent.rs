@@ -89,7 +89,8 @@ impl AgentCommand {
         if let Some(record) = folder.pid_record()
             && record.boot == process_table::boot_id()?
         {
-            let (pid, started) = (record.pid, record.started);
+            let pid = record.pid;
+            let started = record.started;
             if let Some(agent) = AgentProcess::open(ProcessId { pid, started })? {
                 return Ok(Some(agent));
             }

@@ -25,9 +25,9 @@ const SUFFIX: &str = ".evicted";
 pub(super) struct PlannedEviction {
     due: Instant,
     notice: Duration,
-    /// If set, all nodes of this pool are evicted together with this one.
-    pool: Option<String>,
-    own_pool: String,
+    pool: String,
+    /// Whether all nodes of the pool are evicted together with this one.
+    whole_pool: bool,
 }
 
 /// The planned evictions of all nodes.
@@ -51,13 +51,10 @@ impl EvictionPlan {
             None => lifetime.saturating_add(settings.boot_delay()),
         };
         let Some(due) = now.checked_add(left) else { return };
-        let own_pool = format!("{}/{}", pool.workspace, pool.name);
+        let pool = format!("{}/{}", pool.workspace, pool.name);
         let whole_pool = random_fraction(settings.seed ^ 2, node.0) < settings.pool_eviction_share;
         let notice = settings.eviction_notice();
-        self.0.insert(
-            node,
-            PlannedEviction { due, notice, pool: whole_pool.then(|| own_pool.clone()), own_pool },
-        );
+        self.0.insert(node, PlannedEviction { due, notice, pool, whole_pool });
     }
 
     /// Removes and returns the nodes that are evicted now, with the notice for each.
@@ -65,7 +62,7 @@ impl EvictionPlan {
         let due: Vec<PlannedEviction> =
             self.0.values().filter(|eviction| eviction.due <= now).cloned().collect();
         let hit = |eviction: &PlannedEviction| {
-            let together = due.iter().filter(|other| other.pool.as_ref() == Some(&eviction.own_pool));
+            let together = due.iter().filter(|other| other.whole_pool && other.pool == eviction.pool);
             let own = (eviction.due <= now).then_some(eviction.notice);
             together.map(|other| other.notice).chain(own).min()
         };

@@ -88,7 +88,8 @@ impl LocalNodeFolder {
     /// Whether the whole data folder was copied, with this node's folder in it. The processes recorded here then belong
     /// to another server.
     pub(super) fn is_copy(&self) -> io::Result<bool> {
-        let (id, boot) = (self.id()?, process_table::boot_id()?);
+        let id = self.id()?;
+        let boot = process_table::boot_id()?;
         let text = fs::read_to_string(self.path.join("prepared")).unwrap_or_default();
         if let Some((made_as, made_in)) = text.trim().split_once(' ')
             && made_as != id

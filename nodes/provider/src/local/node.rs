@@ -233,7 +233,8 @@ impl LocalNode {
             LocalNodePhase::Running { agent, since, deaths } => match agent.ended() {
                 Ok(None) => {}
                 Ok(Some(how)) => {
-                    let (deaths, life) = (*deaths, now.saturating_duration_since(*since));
+                    let deaths = *deaths;
+                    let life = now.saturating_duration_since(*since);
                     self.died(deaths, life, &format!("the agent ended ({how})"), context, now);
                 }
                 Err(error) => {
@@ -274,7 +275,8 @@ impl LocalNode {
         tracing::warn!(folder = %self.folder.path().display(), "{how}");
         match deaths.pause_after(life, &RESTARTS) {
             _ if deaths.exits() >= MAX_DEATHS => {
-                let (count, log) = (deaths.exits(), self.folder.log_tail());
+                let count = deaths.exits();
+                let log = self.folder.log_tail();
                 let reason = format!(
                     "{how}; this happened {count} times in quick succession; its log ends with: {log}"
                 );

@@ -207,7 +207,8 @@ mod tests {
         let process = |pid, parent, session, node: Option<&str>, run_of: Option<&str>, groups: &str| {
             let id = ProcessId { pid, started: 1 };
             let stat = ProcessStat { id, parent, session, ended: false };
-            let (node, run_of) = (node.map(str::to_owned), run_of.map(str::to_owned));
+            let node = node.map(str::to_owned);
+            let run_of = run_of.map(str::to_owned);
             let groups = groups.to_owned();
             (pid, ProcessInfo { stat, node, run_of, groups })
         };
