@@ -241,3 +241,9 @@ def test_a_sweep_has_its_trials_and_a_best_one(client):
     assert [trial["value"] for trial in sweep.trials()] == [3, 2, 1]
     assert sweep.best()["values"] == {"x": 3}
     assert sweep.read("outputs/x") == b"3\n"
+
+
+def test_a_request_keeps_the_query_in_its_path(client):
+    run = client.submit("true", count=3, hold=True)
+    assert client.request("POST", f"/runs/{run.name}/cancel?element=1")["elements"] == 1
+    assert run.cancel()["elements"] == 2

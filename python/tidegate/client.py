@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
 from pathlib import Path
 from typing import Any, ClassVar, NoReturn
+from urllib.parse import parse_qs
 
 from typing_extensions import Self, Unpack
 
@@ -215,7 +216,10 @@ class Calls(DataCalls[Mode]):
     @call
     async def request(self, method: str, path: str, /, body: object = None, **query: object) -> Any:
         """Any route of the REST API, below `/api/v1`, with fail-over and an idempotency key. Returns the JSON of the answer."""
-        return await self._link.ask(method.upper(), path, query, body)
+        # httpx would drop a query in the path, and a request about one element would then hit the whole run.
+        path, _, written = path.partition("?")
+        given = {key: value for key, value in query.items() if value is not None}
+        return await self._link.ask(method.upper(), path, {**parse_qs(written, keep_blank_values=True), **given}, body)
 
     @call
     async def command(self, *arguments: str, folder: Folder = None) -> Any:
