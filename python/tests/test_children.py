@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import tidegate
+from tidegate.functions import modules
 
 
 @pytest.fixture
@@ -77,3 +78,12 @@ def test_a_deadlock_that_no_loan_ends_is_an_error(client, bare_python):
     inner = tidegate.function(abs, pool="called")
     with pytest.raises(tidegate.CallFailed, match="could never start"):
         tidegate.function(lambda: inner.remote(1), python=bare_python, pool="callers").remote()
+
+
+@pytest.mark.parametrize("name", ["requirements.txt", "requirements.in"])
+def test_a_list_of_packages_travels_with_the_modules(folder, monkeypatch, name):
+    monkeypatch.setattr(modules, "_environments", set())
+    (folder / name).write_text("numpy")
+    tidegate.function(abs, environment=name)
+    assert modules.is_environment_path(name)
+    assert folder / name in modules._sources().values()

@@ -89,11 +89,11 @@ _environments: set[str] = set()
 
 
 def is_environment_path(environment: str | os.PathLike[str]) -> bool:
-    return not isinstance(environment, str) or bool(re.search(r"^[./]|(\.(txt|ya?ml|toml|lock)|Dockerfile)$", environment))
+    return not isinstance(environment, str) or bool(re.search(r"^[./]|(\.(txt|in|ya?ml|toml|lock)|Dockerfile)$", environment))
 
 
 def add_environment(environment: object) -> None:
-    if isinstance(environment, str | os.PathLike) and Path(environment).suffix in (".txt", ".yml", ".yaml"):
+    if isinstance(environment, str | os.PathLike) and Path(environment).suffix in (".txt", ".in", ".yml", ".yaml"):
         _environments.add(os.fspath(environment))
 
 
