@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 import tidegate
+from tidegate.endpoint import option_words
 
 SCRIPT = """
 import json
@@ -36,3 +37,7 @@ def test_a_model_is_deployed_asked_and_deleted(client: tidegate.LocalServer, fol
     assert client.endpoint("twice").invoke({"x": 3}, deployment="default") == {"twice": 6}
     endpoint.delete()
     assert not client.endpoints()
+
+
+def test_a_path_can_be_a_value_in_a_dictionary_of_options(folder):
+    assert option_words("env", {"CACHE": folder}) == [f"--env=CACHE={folder}"]

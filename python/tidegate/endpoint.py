@@ -3,6 +3,7 @@
 import json
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
+from pathlib import PurePath
 from typing import Any
 
 from ._link import Link, segment
@@ -16,7 +17,7 @@ def option_words(keyword: str, value: object) -> list[str]:
     if value is None or isinstance(value, bool):
         return [option] if value else []
     if isinstance(value, Mapping):
-        return [f"{option}={key}={item if isinstance(item, str) else json.dumps(item)}" for key, item in value.items()]
+        return [f"{option}={key}={item if isinstance(item, str | PurePath) else json.dumps(item)}" for key, item in value.items()]
     return [f"{option}={item}" for item in (value if isinstance(value, (list, tuple)) else [value])]
 
 
