@@ -331,7 +331,7 @@ impl AccountSettings {
                 (!have.contains(&self.kind)).then(|| format!("kind {kind} has no key `{key}`"))
             } else {
                 need.contains(&self.kind)
-                    .then(|| format!("kind {kind} needs the key `{key}`; see docs/{page}.md"))
+                    .then(|| format!("kind {kind} needs the key `{key}`; see docs/reference/{page}.md"))
             }
         })
     }
@@ -363,7 +363,11 @@ mod tests {
         let pods = "kind = 'kubernetes'\nnamespace = 'n'\ntemplate = 't'\ncredentials = 'service_account'\nsizes.s = {cpus = 1, memory = '1Gi'}\n";
         check("pods", pods).unwrap();
         for (name, text, said) in [
-            ("aws", "kind = 'ec2'\nregion = 'us-east-1'".to_owned(), "needs the key `credentials`"),
+            (
+                "aws",
+                "kind = 'ec2'\nregion = 'us-east-1'".to_owned(),
+                "needs the key `credentials`; see docs/reference/clouds.md",
+            ),
             ("aws", format!("{ec2}subnet = 'a/b'"), "has no key `subnet`"),
             ("aws", format!("{ec2}endpoint = 'http://example.org'"), "https://"),
             ("aws", format!("{ec2}max_hourly_cost = -1"), "from 0"),
