@@ -20,6 +20,8 @@ const LOG_MAX_BYTES: u64 = 16 << 20;
 /// How much of the log's end is quoted in an error.
 const TAIL_BYTES: u64 = 2048;
 const TAIL_LINES: usize = 5;
+/// A longer notice in the file `evict` is cut to this, since adding it to the present time could overflow.
+const LONGEST_NOTICE: Duration = Duration::from_secs(365 * 86_400);
 
 #[derive(Clone, Debug)]
 pub(super) struct LocalNodeFolder {
@@ -78,7 +80,7 @@ impl LocalNodeFolder {
         fs::remove_file(file).ok()?;
         let mut words = text.split_whitespace();
         let seconds = words.next().and_then(|word| word.parse().ok()).unwrap_or(0);
-        Some((Duration::from_secs(seconds), words.next() == Some("all")))
+        Some((Duration::from_secs(seconds).min(LONGEST_NOTICE), words.next() == Some("all")))
     }
 
     pub(super) fn set_prepared(&self) -> io::Result<()> {
@@ -193,6 +195,13 @@ mod tests {
         assert_eq!((mode(folder.path.clone()), mode(folder.path.join("pid"))), (0o700, 0o600));
         fs::write(folder.path.join("pid"), "torn").unwrap();
         assert_eq!(folder.pid_record(), None);
+    }
+
+    #[test]
+    fn an_endless_eviction_notice_is_cut() {
+        let (_root, folder) = folder();
+        fs::write(folder.path.join("evict"), format!("{} all", u64::MAX)).unwrap();
+        assert_eq!(folder.take_eviction_order(), Some((LONGEST_NOTICE, true)));
     }
 
     #[test]
