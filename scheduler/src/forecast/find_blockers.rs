@@ -78,12 +78,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     let coming = present.index.pool_nodes(found.pool).map_or(0, |nodes| nodes.coming().len() as u64);
     // Limits on growth matter only if the run needs more nodes than are already booting for it.
     let mut of_growth = Vec::new();
-    let needs_nodes = of_nodes.iter().any(|reason| {
-        matches!(
-            reason,
-            Blocker::Capacity { .. } | Blocker::Gang { .. } | Blocker::Domain { .. } | Blocker::Kept { .. }
-        )
-    });
+    let needs_nodes = of_nodes.iter().any(is_lack_of_nodes);
     if (ahead > 0 || coming < lacks) && (needs_nodes || !may_not_start) {
         growth_limits(&state, present.moment(), found.pool, pool, lacks, &mut of_growth);
         delay_retries(&mut of_growth, found.gang_at().since(present.now()));
@@ -448,6 +443,13 @@ pub(super) fn growth_limits(
         let retry_in_ms = scarce.retry_at.since(now.time).0;
         reasons.push(Blocker::Scarce { region, family, error, retry_in_ms });
     }
+}
+
+fn is_lack_of_nodes(reason: &Blocker) -> bool {
+    matches!(
+        reason,
+        Blocker::Capacity { .. } | Blocker::Gang { .. } | Blocker::Domain { .. } | Blocker::Kept { .. }
+    )
 }
 
 fn failed_boot(pool: &Pool, now: Millis) -> Option<Blocker> {
