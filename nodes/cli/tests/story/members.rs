@@ -208,6 +208,23 @@ fn controllers_join_lead_and_leave() {
 }
 
 #[test]
+fn the_token_of_a_user_is_not_saved_beside_a_bundle() {
+    let home = StoryHome::new();
+    let at = ports(1);
+    home.run(&format!("controller init --out b {}", at[0])).ok();
+    let token = fs::read_to_string(home.path().join("b/c1.token")).unwrap();
+    let c1 = MemberProcess::start(&home, "c1", at[0], Some("b/c1.join"));
+    let run = |token: &str, line: &str| {
+        home.run(&format!("{line} --token {} --server {}", token.trim(), c1.server))
+    };
+    let ann = run(&token, "user create ann --role owner").ok().trim().to_owned();
+    let added = run(&ann, "controller add --out c2.join");
+    assert!(added.code == 0 && added.err.contains("needs the server's token"), "{added:?}");
+    assert!(home.path().join("c2.join").exists());
+    assert!(!home.path().join("c2.token").exists());
+}
+
+#[test]
 fn a_machine_can_leave_after_the_only_controller_was_replaced() {
     let home = StoryHome::new();
     let at = ports(2);

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use tidegate_api::{ControllerRole, ControllerView, Invite};
 use tidegate_client::{Client, new_key};
 use tidegate_controller::{BundleFile, JoinBundle};
+use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::controllers::Missing;
 
 #[derive(Debug, Args)]
@@ -50,6 +51,8 @@ struct InvitedController {
 impl ControllerAddArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let path = self.out;
+        // The new controller takes the token beside its bundle for the server's, so a user's token would outlive that user.
+        let has_server_token = client.whoami()?.name == SERVER_USER;
         // Create the file first: if that fails, no controller is added to the cluster.
         let file = BundleFile::make(&path).map_err(anyhow::Error::from)?;
         let wanted = Invite { voter: !self.learner, replaces: self.replaces };
@@ -62,8 +65,14 @@ impl ControllerAddArgs {
             )
         };
         file.write(&bundle).with_context(lost)?;
-        if let Some(token) = client.token() {
-            tidegate_server::token::save(&tidegate_server::token_path(&path), token)?;
+        let token_path = tidegate_server::token_path(&path);
+        match client.token().filter(|_| has_server_token) {
+            Some(token) => tidegate_server::token::save(&token_path, token)?,
+            None => note(format_args!(
+                "the new controller needs the server's token, not yours: copy the file `token` from the data directory of \
+                 another controller to {}",
+                token_path.display()
+            )),
         }
         note(format_args!(
             "controller c{} is let in; on its machine: tidegate controller run --config controller.toml --join {}",
