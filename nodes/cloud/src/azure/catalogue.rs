@@ -73,9 +73,34 @@ pub(super) fn price(api: &ArmApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
     Err(uncertain(format!("it has more than {MAX_PAGES} pages")))
 }
 
+/// The id becomes the path of a request with the account's credentials, so it must not name anything else.
+fn is_image_id(id: &str) -> bool {
+    let id = id.to_lowercase();
+    let parts: Vec<&str> = id.trim_end_matches('/').split('/').skip(1).collect();
+    let is_name = |part: &str| {
+        !matches!(part, "" | "." | "..")
+            && part.chars().all(|letter| letter.is_alphanumeric() || "-_.()".contains(letter))
+    };
+    let ["subscriptions", _, "resourcegroups", _, "providers", "microsoft.compute", resource @ ..] =
+        parts.as_slice()
+    else {
+        return false;
+    };
+    let is_image = matches!(
+        resource,
+        ["images", _] | ["galleries", _, "images", _] | ["galleries", _, "images", _, "versions", _]
+    );
+    is_image && parts.iter().copied().all(is_name)
+}
+
 pub(super) fn image(api: &ArmApi, named: &str, driver: ImageDriver) -> CloudResult<CloudImage> {
     let named = if named.is_empty() { default_image(driver)? } else { named };
     if named.starts_with("/subscriptions/") {
+        if !is_image_id(named) {
+            return Err(refused(format!(
+                "`{named}` is not the resource id of a managed image or of an image in a gallery"
+            )));
+        }
         let version = if named.to_lowercase().contains("/galleries/") { "2024-03-03" } else { COMPUTE };
         api.call("GET", named, version, "")?;
     }
@@ -121,4 +146,24 @@ pub(super) fn limits(api: &ArmApi) -> CloudResult<Vec<CloudLimit>> {
         Some(CloudLimit { family, tier, vcpu: usage["limit"].as_u64()? })
     };
     Ok(api.all(&in_region(api, "usages"), COMPUTE)?.iter().filter_map(limit).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_image_id;
+
+    #[test]
+    fn only_the_id_of_an_image_is_looked_up() {
+        let id = |rest: &str| {
+            format!("/subscriptions/1/resourceGroups/lab_(1)/providers/Microsoft.Compute/{rest}")
+        };
+        for right in ["images/a", "galleries/g/images/a", "galleries/g/images/a/versions/1.0.2"] {
+            assert!(is_image_id(&id(right)), "{right}");
+        }
+        for wrong in
+            ["disks/a", "images/..", "images/%2e%2e", "images/a?b=", "images/a#", "images/a/../b", "images/"]
+        {
+            assert!(!is_image_id(&id(wrong)), "{wrong}");
+        }
+    }
 }
