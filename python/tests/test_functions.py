@@ -92,6 +92,13 @@ assert not (second.done() or second.running() or second.stdout())
     assert not client.runs(text="-waits-")
 
 
+def test_a_generator_of_dependencies_holds_for_every_call(remote):
+    dependent = remote(abs).options(after=(name for name in ["absent"]))
+    for _ in range(2):
+        with pytest.raises(tidegate.Refused, match="absent"):
+            dependent.spawn(1)
+
+
 def test_a_call_that_waits_for_a_future_fails_with_it_or_is_cancelled(remote):
     first = concurrent.futures.Future()
     with pytest.raises(tidegate.Refused, match="no pool named absent"):

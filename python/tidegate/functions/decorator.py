@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
-from .inside import Here, building, sendable
+from .inside import Here, building, reusable, sendable
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -27,7 +27,7 @@ class Function(Generic[P, T]):
     def __init__(self, function: Callable[P, T], options: CallOptions) -> None:
         functools.update_wrapper(self, function)
         self._function = function
-        self._options = options
+        self._options: CallOptions = reusable(options)
         if not Here.is_node:
             from .jobs import check_options
             from .modules import add_environment
@@ -105,4 +105,5 @@ def function(target: Callable[P, T], /, **options: Unpack[CallOptions]) -> Funct
 def function(**options: Unpack[CallOptions]) -> Callable[[Callable[P, T]], Function[P, T]]: ...
 def function(target: Any = None, /, **options: Unpack[CallOptions]) -> Any:
     """Gives a function `remote`, `spawn` and `map`, which make each call a run with these options."""
+    options = reusable(options)
     return Function(target, options) if target is not None else lambda target: Function(target, options)

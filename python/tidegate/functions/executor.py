@@ -23,7 +23,7 @@ from ..client import Client
 from ..errors import CallFailed, Refused, Unreachable, UsageError
 from ..run import Run
 from ..types import NeedView, PoolView
-from .inside import NodeExecutor
+from .inside import NodeExecutor, reusable
 from .interpreter import Interpreter
 from .jobs import CallOptions, check_options, new_name, prepare, start_command
 from .modules import LoadedModules
@@ -144,7 +144,7 @@ class Executor(concurrent.futures.Executor):
                 raise ValueError(f"{name} must be greater than 0")
         self._most_calls = max_tasks_per_child or sys.maxsize
         self._client = options.get("client") or Client()
-        self._options = options
+        self._options: CallOptions = reusable(options)
         self._idle_timeout = IDLE_SECONDS if idle_timeout is None else idle_timeout
         self._echo = echo
         self._pid = os.getpid()

@@ -106,6 +106,11 @@ RUNTIME = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
 BUNDLED = "bundled"
 
 
+def reusable(options: Mapping[str, Any]) -> Any:
+    """The options for any number of runs. The first run would use up an iterator, so it becomes a list."""
+    return {name: list(value) if isinstance(value, Iterator) else value for name, value in options.items()}
+
+
 def sendable(options: Mapping[str, Any]) -> dict[str, Any]:
     """The options for a node. Clients and runs have a token, which it must not get, so runs become their names."""
     kept = {name: value for name, value in options.items() if name != "client" and value is not None}
@@ -132,7 +137,7 @@ class NodeExecutor(Executor):
 
     def __init__(self, max_workers: int | None = None, initializer: Any = None, initargs: Any = (), **options: Any) -> None:
         self.max_workers = max_workers
-        self._options: Any = {name: value for name, value in options.items() if name not in OF_WORKERS}
+        self._options: Any = {name: value for name, value in reusable(options).items() if name not in OF_WORKERS}
         self._is_inline = not any(options.get(name) for name in NEEDS)
         self._initializer = initializer and functools.partial(initializer, *initargs)
         self._calls: list[Future[Any]] = []

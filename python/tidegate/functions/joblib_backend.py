@@ -14,7 +14,7 @@ IDLE_SECONDS = 10
 def _register(joblib: Any) -> None:
     from concurrent.futures import Future
 
-    from .inside import Here
+    from .inside import Here, reusable
 
     made = weakref.WeakSet[Any]()
 
@@ -28,7 +28,7 @@ def _register(joblib: Any) -> None:
                 from .executor import check_executor_options
 
                 check_executor_options(options)
-            self._options = {"idle_timeout": IDLE_SECONDS, **options}
+            self._options = {"idle_timeout": IDLE_SECONDS, **reusable(options)}
             self._executors = dict[int, Any]()
 
         def _executor(self, n_jobs: int) -> Any:
