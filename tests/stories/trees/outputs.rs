@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use tidegate_tests::{CommandResult, TestCluster};
+use tidegate_tests::{CommandResult, TestCluster, wait};
 
 use super::submit;
 use crate::data::{configured, printed, typed};
@@ -141,4 +141,18 @@ fn a_pipeline_fails_if_a_file_that_is_its_output_was_not_written() -> Result<()>
         assert!(result.contains(why), "{result}");
     }
     Ok(())
+}
+
+#[test]
+fn an_incomplete_output_keeps_no_other_from_being_published() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let job = json!({
+        "command": "echo 1 > ${{outputs.whole}}/a",
+        "outputs": {"absent": {"type": "uri_file"}, "whole": {"type": "uri_folder", "name": "rows"}},
+        "tidegate": {"array": "4"},
+    });
+    printed(&cluster, &format!("submit {} --wait", cluster.job(&job.to_string())?))?;
+    let store = || printed(&cluster, "datastore show workspaceblobstore -o json");
+    wait::until_value("the incomplete output to be noted", store, |shown| shown.contains("did not write"))?;
+    printed(&cluster, "data show rows:1").map(drop)
 }

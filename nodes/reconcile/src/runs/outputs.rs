@@ -145,15 +145,20 @@ impl RunOutputs {
         Ok(files.tree.digest())
     }
 
+    /// The stored tree of one of the outputs in [`Self::names`].
+    pub(crate) async fn digest(&self, app: &Services, output: Option<&str>) -> ReconcileResult<Digest> {
+        match self.only_tree(output)? {
+            Some(digest) => Ok(digest),
+            None => self.store(app, &self.files(app, output).await?).await,
+        }
+    }
+
     /// The result of the whole run: the logs of its first part, and the stored files of each output.
     pub(crate) async fn result(&self, app: &Services) -> ReconcileResult<Artifacts> {
         let mut result = self.parts.first().map(|part| part.artifacts.clone()).unwrap_or_default();
         result.named.clear();
         for output in self.names() {
-            let digest = match self.only_tree(output)? {
-                Some(digest) => digest,
-                None => self.store(app, &self.files(app, output).await?).await?,
-            };
+            let digest = self.digest(app, output).await?;
             match output {
                 Some(name) => result.named.push((name.to_owned(), digest)),
                 None => result.default = Some(digest),

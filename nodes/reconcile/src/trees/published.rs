@@ -3,10 +3,10 @@
 //! Runs are taken in the order of their ends. The change that adds a run's files also notes the run, so the next leader goes on
 //! from there.
 
-use super::results::{output_of, results_of};
 use crate::assets::{added, command, data, models, owners};
 use crate::error::{ReconcileResult, internal, not_found};
 use crate::runs::history;
+use crate::runs::outputs::{OutputScope, RunOutputs};
 use crate::services::Services;
 use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::{ReconcileRounds, Reconciliation, run_subject};
@@ -111,12 +111,13 @@ async fn publish(app: &Services, workspace: &str, index: u64, id: RunId) -> Reco
     let job = CommandJob::from_json_bytes(&body).map_err(internal)?;
     let user = app.read(move |core| core.state().owner(id).to_owned()).await?;
     let caller = Requester { user, from: format!("run {run}") };
-    let result = results_of(app, vec![id]).await?.pop().unwrap_or_default();
+    let stored = RunOutputs::of(app, id, OutputScope::default()).await?;
     let mut parts = Vec::new();
     let mut problems = Vec::new();
     for (name, output) in &job.outputs {
-        let tree = output_of(&result, Some(name));
+        let is_kept = stored.names().contains(&Some(name.as_str()));
         let done = async {
+            let tree = if is_kept { Some(stored.digest(app, Some(name.as_str())).await?) } else { None };
             if let Some(path) = output.path.as_deref().and_then(DataAddress::own_path) {
                 let tree =
                     app.admission.whole_tree(tree.ok_or_else(|| not_found("it was not kept"))?).await?;
