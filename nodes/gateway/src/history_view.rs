@@ -32,11 +32,14 @@ pub(crate) async fn query<T: Send + 'static>(
     blocking(move || read(&history)).await
 }
 
-/// The index by which people know an element.
+/// The indices by which people know the elements of a run.
+pub(crate) fn indices_of(history: &RunHistory, run: RunId) -> Result<ArrayIndices, ApiError> {
+    let job = history.body(run)?.map(|body| serde_json::from_slice(&body)).transpose().map_err(internal)?;
+    Ok(ArrayIndices::of_job(&job.unwrap_or_default()))
+}
+
 fn index_of(history: &RunHistory, slot: Slot) -> Result<u32, ApiError> {
-    let job =
-        history.body(slot.run)?.map(|body| serde_json::from_slice(&body)).transpose().map_err(internal)?;
-    Ok(ArrayIndices::of_job(&job.unwrap_or_default()).index(slot.element))
+    Ok(indices_of(history, slot.run)?.index(slot.element))
 }
 
 /// Notes on what happened to a run while it was queued, oldest first.
@@ -60,7 +63,10 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
                 What::Moved { pool, .. } => lines.push(format!("moved to pool {pool} ({at})")),
                 What::Preempted { slot, by, .. } => {
                     let name = history.run(by)?.map_or_else(|| by.to_string(), |row| row.submit.name);
-                    let subject = if slot.element == 0 {
+                    let is_array = history
+                        .run(run)?
+                        .is_some_and(|row| row.submit.count > 1 && row.submit.scheduling.gang.is_none());
+                    let subject = if slot.element == 0 && !is_array {
                         "the run".to_owned()
                     } else {
                         format!("element {}", index_of(history, slot)?)

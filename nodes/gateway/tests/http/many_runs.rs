@@ -96,3 +96,16 @@ fn changes_and_events_tell_of_one_workspace() {
     assert_eq!(server.get("/events?workspace=lab").json()["items"], json!([]));
     assert_eq!(server.get("/events?kind=held").json()["items"][0]["run"], "a");
 }
+
+#[test]
+fn events_name_elements_by_their_indices() {
+    let server = TestGateway::with_pool();
+    let mut job = job();
+    job["tidegate"] = json!({"array": "10-13"});
+    assert_eq!(server.post("/runs", &json!({"name": "a", "job": job})).status, 201);
+    assert_eq!(server.post("/runs/a/cancel", &json!({})).status, 200);
+    assert_eq!(server.post("/runs/a/elements:retry", &json!({"elements": [1]})).json()["elements"], 1);
+    let events = server.get("/events?run=a&kind=retried,canceled").json();
+    assert_eq!(events["items"][0]["text"], "queued again (element 11)");
+    assert_eq!(events["items"][1]["text"], "elements 10 to 13 cancelled in the queue");
+}

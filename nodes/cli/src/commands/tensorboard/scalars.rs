@@ -1,6 +1,7 @@
 //! Writes the metrics of a run, of its elements and of its nested runs as event files.
 
 use super::append;
+use crate::array_index::indices_of;
 use crate::commands::run::tracked::{SHORT_ID, is_own, is_unknown_run, runs_of};
 use crate::error::CliError;
 use anyhow::Context as _;
@@ -8,6 +9,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use tidegate_api::{MetricPoint, TrackedRun};
 use tidegate_client::Client;
+use tidegate_spec::ArrayIndices;
 use tidegate_store::event_files::EventScalar;
 
 pub(super) struct ScalarWriter {
@@ -18,6 +20,8 @@ pub(super) struct ScalarWriter {
     folder: PathBuf,
     /// By the id of a tracked run and the key of a metric.
     written: HashMap<(String, String), WrittenPoints>,
+    /// By the name of an array.
+    indices: HashMap<String, ArrayIndices>,
 }
 
 #[derive(Default)]
@@ -55,13 +59,14 @@ impl ScalarWriter {
         let client = client.clone();
         let name = name.to_owned();
         let folder = folder.to_owned();
-        Ok(Self { client, name, is_job, folder, written: HashMap::new() })
+        Ok(Self { client, name, is_job, folder, written: HashMap::new(), indices: HashMap::new() })
     }
 
     /// Writes the new points. Returns whether no more can come.
     pub(super) fn update(&mut self) -> Result<bool, CliError> {
         let is_over = self.is_job && self.client.run_status(&self.name)?.state.is_over();
         for run in runs_of(&self.client, &self.name)? {
+            let shown_name = self.shown_name(&run)?;
             for (key, metric) in &run.metrics {
                 let written = self.written.entry((run.id.clone(), key.clone())).or_default();
                 let summary = Some((metric.count, metric.step));
@@ -70,20 +75,24 @@ impl ScalarWriter {
                 }
                 let records = written.records(key, self.client.metric_points(&run.id, key, None)?);
                 written.summary = summary;
-                append(&self.folder, &self.shown_name(&run), &records)
-                    .context("cannot write an event file")?;
+                append(&self.folder, &shown_name, &records).context("cannot write an event file")?;
             }
         }
         Ok(is_over)
     }
 
-    fn shown_name(&self, run: &TrackedRun) -> PathBuf {
+    fn shown_name(&mut self, run: &TrackedRun) -> Result<PathBuf, CliError> {
         let mut name = PathBuf::from(run.job.as_deref().unwrap_or_default());
-        name.extend(run.element.map(|element| element.to_string()));
+        if let (Some(job), Some(element)) = (&run.job, run.element) {
+            if !self.indices.contains_key(job) {
+                self.indices.insert(job.clone(), indices_of(&self.client, job)?);
+            }
+            name.push(self.indices[job].index(element).to_string());
+        }
         if !is_own(run) {
             let own: String = run.name.replace('/', "_").chars().take(50).collect();
             name.push(format!("{own} ({:.SHORT_ID$})", run.id));
         }
-        name
+        Ok(name)
     }
 }

@@ -9,13 +9,16 @@ use crate::run_watch::run_of;
 use crate::{history_view, live_view};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use tidegate_api::{EventView, Page, Timestamp};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::ReleaseReason;
 use tidegate_scheduler::event::{Event, NodeChange, What};
 use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::time::Millis;
-use tidegate_store::{EventFilter, HistoryCursor};
+use tidegate_spec::ArrayIndices;
+use tidegate_store::{EventFilter, HistoryCursor, RunHistory};
 use utoipa::IntoParams;
 
 /// The most events that one request looks at.
@@ -71,19 +74,23 @@ pub(crate) async fn list(
     let state = app.read(|core| core.state().fork()).await?;
     let limit = limit.unwrap_or(100).clamp(1, 1000);
     let page = history_view::query(&app, move |history| {
-        let mut items = Vec::new();
+        let mut events = Vec::new();
         let mut examined = 0;
         let next = history.scan_events(filter, cursor, |event| {
-            let wanted = view(&state, &event, only.as_deref()).filter(|view| {
-                kind.as_ref().is_none_or(|kinds| kinds.split(',').any(|kind| kind == view.kind))
-                    && pool
-                        .as_ref()
-                        .is_none_or(|pool| view.pool.as_ref().is_some_and(|of| of.eq_ignore_ascii_case(pool)))
-            });
-            items.extend(wanted);
+            let is_wanted =
+                view(&state, &event, only.as_deref(), &ArrayIndices::default()).is_some_and(|view| {
+                    kind.as_ref().is_none_or(|kinds| kinds.split(',').any(|kind| kind == view.kind))
+                        && pool.as_ref().is_none_or(|pool| {
+                            view.pool.as_ref().is_some_and(|of| of.eq_ignore_ascii_case(pool))
+                        })
+                });
+            if is_wanted {
+                events.push(event);
+            }
             examined += 1;
-            items.len() < limit && examined < MAX_EXAMINED
+            events.len() < limit && examined < MAX_EXAMINED
         })?;
+        let items = views(history, &state, &events)?;
         Ok(Page { items, next_cursor: next.map(|next| next.to_string()) })
     });
     Ok(HttpResponse::Ok().json(page.await?))
@@ -102,14 +109,33 @@ pub(super) fn name_of(state: &State, run: RunId) -> String {
     state.run(run).map_or_else(|| "(removed)".to_owned(), |run| run.name.to_string())
 }
 
-fn view(state: &State, event: &Event, only: Option<&str>) -> Option<EventView> {
+/// Only its job has the indices of an array, so they are read once for each array on the page.
+fn views(history: &RunHistory, state: &State, events: &[Event]) -> ApiResult<Vec<EventView>> {
+    let mut arrays: BTreeMap<RunId, ArrayIndices> = BTreeMap::new();
+    let mut items = Vec::new();
+    for event in events {
+        let array =
+            run_of(&event.what).filter(|id| state.run(*id).is_some_and(|run| run.elements.count() > 1));
+        let indices = match array {
+            Some(id) => match arrays.entry(id) {
+                Entry::Occupied(known) => known.get().clone(),
+                Entry::Vacant(new) => new.insert(history_view::indices_of(history, id)?).clone(),
+            },
+            None => ArrayIndices::default(),
+        };
+        items.extend(view(state, event, None, &indices));
+    }
+    Ok(items)
+}
+
+fn view(state: &State, event: &Event, only: Option<&str>, indices: &ArrayIndices) -> Option<EventView> {
     let (workspace, run, node, pool, (kind, text)) = if let What::Node { node, pool, change } = &event.what {
         (workspace_of_node(state, *node, pool), None, Some(*node), Some(pool.clone()), of_node(change))
     } else {
         let run = state.run(run_of(&event.what)?)?;
         let node = if let What::Incomplete { node, .. } = event.what { Some(node) } else { None };
         let pool = state.pool(run.pool).map(|pool| pool.settings.name.clone());
-        let words = of_run(state, &event.what, run.elements.count())?;
+        let words = of_run(state, &event.what, run.elements.count(), indices)?;
         (Some(state.workspace_name(run.workspace)), Some(run.name.to_string()), node, pool, words)
     };
     let at = Timestamp::of(event.wall);
@@ -124,17 +150,20 @@ fn view(state: &State, event: &Event, only: Option<&str>) -> Option<EventView> {
     })
 }
 
-fn of_run(state: &State, what: &What, count: u32) -> Option<(&'static str, String)> {
+fn of_run(state: &State, what: &What, count: u32, indices: &ArrayIndices) -> Option<(&'static str, String)> {
     let of = |element: Option<u32>| {
-        element.filter(|_| count > 1).map_or(String::new(), |element| format!(" (element {element})"))
+        element
+            .filter(|_| count > 1)
+            .map_or(String::new(), |element| format!(" (element {})", indices.index(element)))
     };
     Some(match what {
         What::Canceled { from, to, .. } if to - from == 1 => {
             ("canceled", format!("cancelled{}", of(Some(*from))))
         }
-        What::Canceled { from, to, .. } => {
-            ("canceled", format!("elements {from} to {} cancelled in the queue", to - 1))
-        }
+        What::Canceled { from, to, .. } => (
+            "canceled",
+            format!("elements {} to {} cancelled in the queue", indices.index(*from), indices.index(to - 1)),
+        ),
         What::CancelRequested { element, .. } => {
             ("cancel_requested", format!("asked to cancel{}", of(*element)))
         }
