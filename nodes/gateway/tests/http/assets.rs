@@ -68,3 +68,13 @@ fn a_refused_deletion_of_a_batch_deployment_keeps_it_as_the_default() {
     assert_eq!(server.delete("/batch-deployments/e.d/versions/1").status, 204);
     assert_eq!(defaults(), json!({}));
 }
+
+#[test]
+fn a_batch_endpoint_keeps_a_default_that_is_not_deployed_yet() {
+    let server = TestGateway::start();
+    let defaults = json!({"deployment_name": "next"});
+    for definition in [json!({"defaults": defaults}), json!({"description": "changed"})] {
+        assert_eq!(server.put("/batch-endpoints/e", &json!({"definition": definition})).status, 201);
+    }
+    assert_eq!(server.get("/batch-endpoints/e/versions/latest").json()["definition"]["defaults"], defaults);
+}

@@ -235,7 +235,8 @@ fn complete_defaults(
     purpose: SubmitPurpose,
 ) -> ApiResult<()> {
     if defaults.is_null() || defaults.as_object().is_some_and(|keys| keys.is_empty()) {
-        *defaults = json!({"deployment_name": endpoint.chosen()});
+        let current = endpoint.definition_of(&endpoint.key).unwrap_or_default();
+        *defaults = json!({"deployment_name": current["defaults"]["deployment_name"]});
         return Ok(());
     }
     if !defaults.is_object() {
