@@ -8,15 +8,20 @@ use crate::routes::parameters::Bytes;
 use actix_web::http::header;
 use actix_web::{HttpResponse, post, web};
 use std::io::{self, BufWriter, Write};
+use std::time::Duration;
 use tidegate_controller::{NoBackup, TransferError};
 use tidegate_scheduler::access::Act;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::version;
 use tidegate_store::MAX_PRESENT;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{Semaphore, mpsc};
 
 const DIGEST_BYTES: usize = 32;
 const CHUNK_BYTES: usize = 128 << 10;
+/// A client that reads nothing for so long loses its turn.
+const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Each backup under way has a copy of the state in memory, and one of history on the disk. Further ones wait.
 static UNDER_WAY: Semaphore = Semaphore::const_new(2);
@@ -48,14 +53,15 @@ pub(crate) async fn create(app: web::Data<App>, caller: Caller, body: web::Paylo
     tracing::info!(user = caller.user(), entry = source.subject.entry, "a backup is sent");
 
     let (chunks, body) = mpsc::channel(4);
-    // The task is not awaited: it ends with the backup, or when the client disconnects.
+    let runtime = Handle::current();
+    let writer = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), patience: PATIENCE };
+    // The task is not awaited: it ends with the backup, or when the client disconnects or stops reading.
     drop(web::block(move || {
         let _turn = turn;
-        if let Err(error) =
-            source.send(&present, BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(chunks.clone())))
-        {
+        if let Err(error) = source.send(&present, BufWriter::with_capacity(CHUNK_BYTES, writer)) {
             tracing::warn!(%error, "a backup was cut short");
-            drop(chunks.blocking_send(Err(error)));
+            // Waiting for the client here would hold the turn.
+            drop(runtime.spawn(async move { drop(chunks.send(Err(error)).await) }));
         }
     }));
     Ok(HttpResponse::Ok()
@@ -75,12 +81,25 @@ pub(crate) async fn take_over(app: web::Data<App>, caller: Caller) -> ApiResult 
 }
 
 /// Writes a response's body from a blocking thread.
-struct ChunkWriter(mpsc::Sender<io::Result<web::Bytes>>);
+struct ChunkWriter {
+    chunks: mpsc::Sender<io::Result<web::Bytes>>,
+    runtime: Handle,
+    patience: Duration,
+}
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = self.0.blocking_send(Ok(web::Bytes::copy_from_slice(bytes)));
-        sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the client has disconnected"))
+        let sending = self.chunks.send_timeout(Ok(web::Bytes::copy_from_slice(bytes)), self.patience);
+        let sent = self.runtime.block_on(sending);
+        match sent {
+            Ok(()) => Ok(bytes.len()),
+            Err(SendTimeoutError::Closed(_)) => Err(io::Error::other("the client has disconnected")),
+            Err(SendTimeoutError::Timeout(_)) => {
+                // A buffer around this writer writes once more when it is dropped.
+                self.patience = Duration::ZERO;
+                Err(io::Error::other("the client has stopped reading"))
+            }
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -98,5 +117,22 @@ impl From<NoBackup> for ApiError {
             NoBackup::Copy(TransferError::History(error)) => error.into(),
             NoBackup::Copy(error) => internal(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_stops_reading_ends_its_backup() {
+        let (chunks, _unread) = mpsc::channel(1);
+        let mut writer =
+            ChunkWriter { chunks, runtime: Handle::current(), patience: Duration::from_millis(1) };
+        let writing = tokio::task::spawn_blocking(move || {
+            writer.write_all(b"first").unwrap();
+            writer.write_all(b"second").unwrap_err()
+        });
+        assert_eq!(writing.await.unwrap().to_string(), "the client has stopped reading");
     }
 }
