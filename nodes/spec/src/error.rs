@@ -246,7 +246,7 @@ impl fmt::Display for SpecError {
         if file.is_some() || line.is_some() {
             f.write_str(" ")?;
         }
-        if let Some(key) = key {
+        if let Some(key) = key.as_ref().filter(|key| !key.is_empty()) {
             write!(f, "{key}: ")?;
         }
         self.0.problem.fmt(f)
@@ -365,5 +365,18 @@ fn alternative(kind: &str) -> &'static str {
             "supported kinds: jobs (command, pipeline, sweep, automl, parallel, spark), components, pools, compute instances, \
              environments, data, datastores, models, schedules, quotas, and online and batch endpoints and deployments"
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_whole_document_names_no_key() {
+        let mut error = SpecError::at_key("a", SpecProblem::Contradiction { what: "refused".to_owned() });
+        assert_eq!(error.to_string(), "a: refused");
+        error.0.location.key = Some(String::new());
+        assert_eq!(error.to_string(), "refused");
     }
 }
