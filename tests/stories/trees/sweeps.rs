@@ -296,3 +296,11 @@ fn the_end_of_a_sweep_names_a_stopped_trial_that_was_better() -> Result<()> {
     assert_eq!(ended(&cluster, "s", "Completed")?["best"]["name"], "s-2");
     assert_says(&cluster, "s", "the stopped trial s-1 was better, with loss 1")
 }
+
+#[test]
+fn a_sweep_without_a_value_quotes_its_first_failed_trial() -> Result<()> {
+    let cluster = server()?;
+    submit(&cluster, "s", &grid("echo column $x is ambiguous >&2; exit 1", &[1, 2]))?;
+    ended(&cluster, "s", "Failed")?;
+    assert_says(&cluster, "s", "it ended with: column 1 is ambiguous")
+}

@@ -8,14 +8,14 @@ pub(crate) mod words;
 use super::models;
 use super::pipeline::{OpenPipeline, plan_of_run, send};
 use crate::error::{ReconcileResult, internal};
-use crate::runs::costs;
+use crate::runs::{costs, history};
 use crate::services::Services;
 use facts::{SweepSnapshot, TrialCurves};
 use start::TrialStarter;
 use std::time::Duration;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::{RunResult, TreeCommand, TrialVerdict};
-use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::tree::sweep::{SweepAction, SweepFacts, SweepLimit, TrialPhase};
 use tidegate_spec::SweepSettings;
@@ -157,6 +157,9 @@ async fn result(
     let Some(best) = now.best(sweep, &values).filter(is_usable) else {
         let lack = now.lack(app, sweep, &values).await?;
         why.insert(0, lack.unwrap_or_else(|| format!("no trial has completed with a value of `{metric}`")));
+        if let Some(trial) = failed.and_then(|at| now.runs[at]) {
+            why.extend(failure_of(app, trial).await?);
+        }
         return Ok(RunResult::new(Ending::Failed, why.join("; ")));
     };
     let value = words::number(values[best as usize].score);
@@ -184,4 +187,13 @@ async fn result(
         parent.results([best as usize].into()).await?.into_values().next().unwrap_or_default();
     let artifacts = Artifacts { default, named, ..Artifacts::default() }.encode();
     Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })
+}
+
+/// If no trial has a value, all have usually failed for one reason, which the last line of the first one's errors gives.
+async fn failure_of(app: &Services, trial: RunId) -> ReconcileResult<Option<String>> {
+    let Some(last) = history::attempts(app, Slot { run: trial, element: 0 }).await?.pop() else {
+        return Ok(None);
+    };
+    let why = last.last_error(app).await.or_else(|| last.result());
+    Ok(why.map(|why| format!("it ended with: {why}")))
 }
