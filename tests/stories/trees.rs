@@ -54,6 +54,8 @@ fn a_pipeline_fails_at_its_time_limit_and_stops_its_steps() -> Result<()> {
     assert_eq!(cluster.wait_for_end_of("p")?, "Failed");
     assert_eq!(cluster.state("p-slow")?, "Canceled");
     let result = cluster.run("p")?["result"].to_string();
+    let explained = said(&cluster, "run explain p")?;
+    assert!(explained.contains("reached its time limit"), "{explained}");
     for part in ["reached its time limit of 1", "step slow had to be stopped; step last did not start"] {
         assert!(result.contains(part), "{result}");
     }

@@ -5,12 +5,14 @@ use super::reuse;
 use super::sweep::facts::SweepSnapshot;
 use super::sweep::words;
 use crate::error::{ReconcileError, ReconcileFault, ReconcileResult};
+use crate::runs::history;
 use crate::runs::states::run_state;
 use crate::services::Services;
 use std::collections::BTreeSet;
 use tidegate_api::RunState;
 use tidegate_scheduler::forecast::holding_run;
-use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::ids::{RunId, Slot};
+use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::{Core, Refusal, State};
 
 /// So many steps say why they were not reused.
@@ -32,6 +34,10 @@ pub async fn explain(app: &Services, state: &State, id: RunId) -> ReconcileResul
     let Some(run) = state.run(id) else { return Ok(told) };
     told.notes.extend(trees.step(id).and_then(reuse::note));
     let has_steps = !run.has_pool() && trees.children(id).next().is_some();
+    if has_steps && run.ending() == Some(Ending::Failed) {
+        let attempts = history::attempts(app, Slot { run: id, element: 0 }).await?;
+        told.notes.extend(attempts.last().and_then(history::HistoryAttempt::result));
+    }
     let plan = if has_steps { Some(plan_of_run(app, id).await?) } else { None };
     if let Some((sweep, _)) = plan.as_ref().and_then(|plan| plan.sweep()).filter(|_| run.ended.is_none()) {
         let now = SweepSnapshot::take(app, id).await?;
