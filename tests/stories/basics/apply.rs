@@ -108,3 +108,19 @@ fn a_missing_asset_is_excused_only_by_the_file_that_brings_it() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_refusal_says_that_the_secrets_of_a_batch_ai_file_were_stored() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let job = json!({"name": "train", "properties": {
+        "nodeCount": 1,
+        "cluster": {"id": "absent"},
+        "customToolkitSettings": {"commandLine": "true"},
+        "secrets": [{"name": "KEY", "value": "open sesame"}],
+    }});
+    let file = cluster.home().write("job.json", job.to_string())?.display().to_string();
+    let refused = cluster.tidegate(["apply", &file])?.ended_with(3)?;
+    assert!(refused.stderr.contains("only the secrets and datastores above were stored"), "{refused}");
+    assert!(!refused.stderr.contains("nothing was changed"), "{refused}");
+    Ok(())
+}

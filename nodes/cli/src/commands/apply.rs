@@ -17,6 +17,10 @@ use std::path::PathBuf;
 use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 
+const NOTHING_CHANGED: &str = "nothing was changed";
+/// The server cannot check a file of Batch AI without its secrets and datastores.
+const NEEDS_STORED: &str = "only the secrets and datastores above were stored";
+
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
     /// Files and directories to apply
@@ -56,7 +60,7 @@ impl ApplyArgs {
         for Skipped { file, reason } in &skipped {
             note(format_args!("skipped {file}: {reason}"));
         }
-        fail_on(errors, global)?;
+        fail_on(errors, NOTHING_CHANGED, global)?;
         if items.is_empty() {
             let text = "no file of a pool, an environment or a job was found; `--recursive` also looks into directories within";
             return Err(CliError::Usage(text.to_owned()));
@@ -64,10 +68,13 @@ impl ApplyArgs {
         let items = order::by_dependencies(items)?;
         let client = global.client()?;
         let coming: Vec<(AssetKind, &str)> = items.iter().filter_map(ApplyItem::asset).collect();
+        let mut changes = NOTHING_CHANGED;
         for item in &items {
-            super::batch_ai::store_needs(&item.path, &coming, &client, self.dry_run)?;
+            if super::batch_ai::store_needs(&item.path, &coming, &client, self.dry_run)? {
+                changes = NEEDS_STORED;
+            }
         }
-        let previews = check(&items, self.dry_run, &client, global)?;
+        let previews = check(&items, self.dry_run, changes, &client, global)?;
         let mut applied = Applied { dry_run: self.dry_run, items: Vec::new(), skipped };
         let done = items.iter().zip(previews).try_for_each(|(item, preview)| {
             let is_needed = !self.dry_run && preview.result != ItemResult::Unchanged;
@@ -93,6 +100,7 @@ impl ApplyArgs {
 fn check(
     items: &[ApplyItem],
     is_dry_run: bool,
+    changes: &str,
     client: &Client,
     global: &GlobalOptions,
 ) -> Result<Vec<ItemReport>, CliError> {
@@ -107,13 +115,13 @@ fn check(
             Err(error) => return Err(error),
         }
     }
-    fail_on(errors, global).map(|()| previews)
+    fail_on(errors, changes, global).map(|()| previews)
 }
 
-/// Reports all errors at once. The last one decides the exit code.
-fn fail_on(mut errors: Vec<CliError>, global: &GlobalOptions) -> Result<(), CliError> {
+/// Reports all errors at once. The last one decides the exit code. `changes` says what was changed so far.
+fn fail_on(mut errors: Vec<CliError>, changes: &str, global: &GlobalOptions) -> Result<(), CliError> {
     let Some(last) = errors.pop() else { return Ok(()) };
-    note("nothing was changed, because not all files can be applied");
+    note(format_args!("{changes}, because not all files can be applied"));
     errors.iter().for_each(|error| error.print_in(global.workspace.as_deref()));
     Err(last)
 }

@@ -9,13 +9,13 @@ use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{BatchAiNeeds, DatastoreSpec};
 
 /// The server cannot check the file before this. Nothing that exists is replaced, but the secrets of this file.
-/// Other files bring the assets that are `coming`.
+/// Other files bring the assets that are `coming`. Returns whether anything was stored.
 pub(super) fn store_needs(
     file: &Path,
     coming: &[(AssetKind, &str)],
     client: &Client,
     is_dry_run: bool,
-) -> Result<(), CliError> {
+) -> Result<bool, CliError> {
     let BatchAiNeeds { secrets, login, datastores } = BatchAiNeeds::of_file(file)?;
     let done = if is_dry_run { "is not stored by a dry run, so the check may miss it" } else { "is stored" };
     let store = |(name, value): (String, String)| -> Result<(), CliError> {
@@ -25,6 +25,7 @@ pub(super) fn store_needs(
         note(format_args!("the secret {name} {done}"));
         Ok(())
     };
+    let mut has_needs = !secrets.is_empty();
     for (name, mut definition) in datastores {
         if coming.contains(&(AssetKind::DATASTORE, name.as_str())) {
             continue;
@@ -42,6 +43,7 @@ pub(super) fn store_needs(
             note(format_args!("a datastore named {name}, of any type, can take the place of Azure's storage"))
         };
         client.dry_run_asset(AssetKind::DATASTORE, &name, &put).inspect_err(advise)?;
+        has_needs = true;
         keys.into_iter().try_for_each(store)?;
         if !is_dry_run {
             client.put_asset(AssetKind::DATASTORE, &name, &put)?;
@@ -52,7 +54,12 @@ pub(super) fn store_needs(
         Some((name, _)) if client.secrets()?.items.iter().any(|secret| secret.name == name) => {
             note(format_args!("the workspace's secret {name} takes the place of the registry's password"));
         }
-        login => login.into_iter().try_for_each(store)?,
+        Some(login) => {
+            has_needs = true;
+            store(login)?;
+        }
+        None => {}
     }
-    secrets.into_iter().try_for_each(store)
+    secrets.into_iter().try_for_each(store)?;
+    Ok(has_needs && !is_dry_run)
 }
