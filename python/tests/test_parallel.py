@@ -65,6 +65,14 @@ def test_a_directory_that_cannot_be_listed_is_reported(tmp_path: Path, error: in
     assert ended.returncode == exit_code
 
 
+def test_a_link_to_a_directory_is_reported(tmp_path: Path) -> None:
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in/linked").symlink_to(tmp_path)
+    variables = {**os.environ, "PYTHONPATH": str(REPOSITORY / "nodes/admission/programs")}
+    notes = subprocess.check_output([sys.executable, "-B", "-c", UNLISTED], cwd=tmp_path, env=variables, text=True)
+    assert "the files in linked are skipped" in notes
+
+
 FAULTS = """
 import os, time
 def run(paths):

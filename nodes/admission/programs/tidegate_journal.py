@@ -27,9 +27,15 @@ def segments(folder: Path) -> Iterator[tuple[Path, dict[str, Any], int]]:
         number += 1
 
 
-def files_below(folder: Path, on_error: Callable[[OSError], None] | None = None) -> Iterator[Path]:
+def files_below(
+    folder: Path, on_error: Callable[[OSError], None] | None = None, on_link: Callable[[Path], None] | None = None
+) -> Iterator[Path]:
+    """`on_link` gets each link to a directory, since those are not followed."""
     for parent, folders, files in os.walk(folder, onerror=on_error):
         folders.sort()
+        for name in folders:
+            if on_link and os.path.islink(Path(parent, name)):
+                on_link(Path(parent, name))
         yield from (Path(parent, name) for name in sorted(files))
 
 

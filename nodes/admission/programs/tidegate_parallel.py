@@ -80,7 +80,14 @@ class Plan:
     def list_files(self) -> list[Path]:
         if (self.root / "MLTable").is_file():
             return table_files(self.root)
-        return list(files_below(self.root, self.report_unlisted)) if self.root.is_dir() else [self.root]
+        if not self.root.is_dir():
+            return [self.root]
+        links: list[Path] = []
+        files = list(files_below(self.root, self.report_unlisted, links.append))
+        if links:
+            more = f" and {len(links) - 1} more" if len(links) > 1 else ""
+            self.notes.append(f"links to directories are not followed, so the files in {self.name(links[0])}{more} are skipped")
+        return files
 
     def report_unlisted(self, error: OSError) -> None:
         """A closed directory, such as `lost+found`, is only noted. Any other error would hide items that should be scored."""
