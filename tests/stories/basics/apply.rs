@@ -114,6 +114,7 @@ fn a_refusal_says_that_the_secrets_of_a_batch_ai_file_were_stored() -> Result<()
     let cluster = TestCluster::up()?;
     let job = json!({"name": "train", "properties": {
         "nodeCount": 1,
+        "stdOutErrPathPrefix": "$AZ_BATCHAI_MOUNT_ROOT/logs",
         "cluster": {"id": "absent"},
         "customToolkitSettings": {"commandLine": "true"},
         "secrets": [{"name": "KEY", "value": "open sesame"}],

@@ -146,13 +146,15 @@ fn a_pipeline_fails_if_a_file_that_is_its_output_was_not_written() -> Result<()>
 #[test]
 fn an_incomplete_output_keeps_no_other_from_being_published() -> Result<()> {
     let cluster = TestCluster::up()?;
+    // Each link stays inside its own part of `broken`, but together they lead out of it.
     let job = json!({
-        "command": "echo 1 > ${{outputs.whole}}/a",
-        "outputs": {"absent": {"type": "uri_file"}, "whole": {"type": "uri_folder", "name": "rows"}},
-        "tidegate": {"array": "4"},
+        "command": "echo 1 > ${{outputs.whole}}/a; cd ${{outputs.broken}}; \
+            case $AZUREML_CR_NODE_RANK in 0) ln -s . a;; *) mkdir a; ln -s a/.. b;; esac",
+        "outputs": {"broken": {"type": "uri_folder"}, "whole": {"type": "uri_folder", "name": "rows"}},
+        "resources": {"instance_count": 2},
     });
     printed(&cluster, &format!("submit {} --wait", cluster.job(&job.to_string())?))?;
     let store = || printed(&cluster, "datastore show workspaceblobstore -o json");
-    wait::until_value("the incomplete output to be noted", store, |shown| shown.contains("did not write"))?;
+    wait::until_value("the incomplete output to be noted", store, |shown| shown.contains("be combined"))?;
     printed(&cluster, "data show rows:1").map(drop)
 }
