@@ -26,6 +26,7 @@ pub(super) struct RequestSlots {
 pub(super) struct SlotsPhase {
     is_ready: bool,
     is_stopping: bool,
+    has_had_request: bool,
 }
 
 impl SlotsPhase {
@@ -80,6 +81,8 @@ impl RequestSlots {
 
     pub(super) fn count(self: &Arc<Self>) -> CountedRequest {
         self.meter().add(1);
+        // The first load is reported at once: if this request ends the server, the leader must know that it had started well.
+        self.phase.send_if_modified(|phase| !std::mem::replace(&mut phase.has_had_request, true));
         CountedRequest(self.clone())
     }
 
@@ -102,7 +105,7 @@ impl RequestSlots {
     }
 
     pub(super) fn report(&self) -> InstanceReport {
-        let SlotsPhase { is_ready, is_stopping } = *self.phase.borrow();
+        let SlotsPhase { is_ready, is_stopping, .. } = *self.phase.borrow();
         let mut meter = self.meter();
         meter.add(0);
         let now = meter.since;
