@@ -485,6 +485,7 @@ class StatusView(TypedDict):
     controller: int
     controllers: list[ControllerView]
     data: str
+    drain_persists: NotRequired[bool]
     draining: bool
     ended_runs: int
     environments: NotRequired[list[str] | None]
