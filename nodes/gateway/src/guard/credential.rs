@@ -26,7 +26,7 @@ impl CallerCredential {
         CallerCredential::Bearer(authorization.map(str::to_owned))
     }
 
-    /// The user whom the credential stands for, if it is still valid. For a run or an endpoint, that is the owner.
+    /// The user that the credential stands for, if it is still valid. For a run or an endpoint, that is the owner.
     pub(crate) async fn user(&self, app: &App) -> ApiResult<String> {
         match self {
             CallerCredential::Bearer(authorization) => {

@@ -112,7 +112,7 @@ pub(super) fn get<T>(
     .optional()
 }
 
-/// When and by whom a value is written.
+/// The time and the writer of a value.
 pub(super) struct ValueStamp {
     /// The log entry.
     pub(super) index: u64,
