@@ -234,7 +234,7 @@ fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String,
         }
         if let Some(component) = place.get("component") {
             place = component;
-            way = way + "component.";
+            way += "component.";
         }
         let Some(step) = place["jobs"].get(name) else {
             let adds = |key| all.iter().any(|other| other.contains(&format!("jobs.{name}.{key}=")));
