@@ -58,6 +58,7 @@ fn every_way_to_an_output_has_the_files_of_all_instances() -> Result<()> {
         assert_eq!(files(&cluster, &format!("{name}/steps/write/named/o"))?, whole);
         assert_eq!(files(&cluster, &format!("{name}/steps/write/named/one"))?, "one:0\n");
     }
+    assert_eq!(files(&cluster, "fresh/steps/write/instance-1/named/o")?, "part1:1 rows:1 same:s\n");
     assert_eq!(at_address(&cluster, "fresh-write")?.succeeded()?.stdout, whole);
     let registered = typed(&cluster, "model register m --run fresh-write --output-name o")?.succeeded()?;
     assert!(registered.stderr.contains("`rows.instance-1`"), "{registered}");

@@ -225,6 +225,16 @@ impl RunDownloadArgs {
             let folder = folder.join("steps").join(step);
             let of_step = RunDownloadArgs { name: run, element: None, attempt: None, ..self.clone() };
             found.extend(of_step.find(client, &details, &folder)?);
+            // Scripts that were written for 0.2.0 read the files of the other instances from these directories.
+            let instances = if details.gang.is_some() { details.summary.count } else { 1 };
+            for instance in 1..instances {
+                let of_instance = RunDownloadArgs { element: Some(instance), ..of_step.clone() };
+                found.extend(of_instance.find(
+                    client,
+                    &details,
+                    &folder.join(format!("instance-{instance}")),
+                )?);
+            }
         }
         Ok(found)
     }
