@@ -33,10 +33,10 @@ pub mod users;
 pub mod webhooks;
 pub mod workspaces;
 
-use crate::command::ClusterDrain;
+use crate::command::{ClusterDrain, Outcome};
 use crate::controllers::{Controller, ControllerCard, DesiredRole};
 pub use crate::ids::DEFAULT_WORKSPACE;
-use crate::ids::{ControllerId, Fence, NodeId, PoolId, RunId, WorkspaceId};
+use crate::ids::{ControllerId, Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
 use crate::job::{AttemptSettings, JobSettings};
 use crate::machine;
 use crate::page_map::PageMap;
@@ -138,6 +138,11 @@ impl State {
     /// The machine version: the formats and rules in force.
     pub fn version(&self) -> u32 {
         self.version
+    }
+
+    /// What the request with this idempotency key achieved, if it succeeded in the last 24 hours.
+    pub fn outcome_of(&self, key: RequestKey) -> Option<&Outcome> {
+        self.keys.outcome(key)
     }
 
     /// All controllers, including those that are joining or leaving.

@@ -98,6 +98,12 @@ impl App {
         self.controller.ask_leader(Some(key.request()), command).await.map_err(ApiError::from)
     }
 
+    /// The outcome of an earlier request with this key. A handler whose commands depend on the state asks for it first,
+    /// because that request has changed the state.
+    pub(crate) async fn earlier_outcome(&self, key: IdempotencyKey) -> Result<Option<Outcome>, ApiError> {
+        self.read(move |core| core.state().outcome_of(key.request()).cloned()).await
+    }
+
     /// Refuses a user who lacks a role in a workspace.
     pub(crate) fn require(&self, caller: &Caller, role: AccessRole, workspace: &str) -> Result<(), ApiError> {
         let need = RouteNeed::InWorkspace(role);

@@ -85,6 +85,11 @@ impl IdempotencyKey {
         self.0
     }
 
+    /// A key that only a request for the same `action` can have, so that knowing the key is enough to recognise a repeat.
+    pub(crate) fn about(self, action: &str) -> IdempotencyKey {
+        IdempotencyKey::of(&[&self.0.0[..], action.as_bytes()].concat())
+    }
+
     /// The key for one of several commands that the request consists of.
     pub(crate) fn part(self, position: usize) -> IdempotencyKey {
         match position {

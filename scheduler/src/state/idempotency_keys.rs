@@ -40,6 +40,11 @@ impl IdempotencyKeys {
         self.answers.get(&key).is_some()
     }
 
+    /// What the request with this key achieved, if it succeeded.
+    pub fn outcome(&self, key: RequestKey) -> Option<&Outcome> {
+        self.answers.get(&key)?.answer.as_ref().ok()
+    }
+
     /// Keeps the reply to a request with a key.
     pub fn remember(&mut self, key: RequestKey, digest: u64, now: Millis, answer: KeyedReply) {
         if mutants::is(Mutant::ForgetKeys) {

@@ -241,5 +241,28 @@ fn a_local_file_keeps_its_name_for_a_command_and_for_the_script_that_replaces_it
     let line = format!("deploy chat --script {}", cluster.home().write("src/score.py", script)?.display());
     assert!(said(&cluster, &line)?.stderr.contains("per_instance: 64 -> (not set)"));
     assert_eq!(invoke()?, "one");
+
+    // A client repeats a rollback whose answer it has not got.
+    said(&cluster, "deploy chat --env EXTRA=1")?;
+    let deployment = shown(&cluster)?["name"].take();
+    let rollback =
+        format!("POST /api/v1/deployments/chat.{}/rollback", deployment.as_str().unwrap_or_default());
+    for _ in 0..2 {
+        assert_eq!(cluster.caller()?.send_with(&rollback, &[("Idempotency-Key", "once")], b"")?.status, 200);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_repeated_deletion_spares_a_new_endpoint_of_the_same_name() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let delete =
+        || cluster.caller()?.send_with("DELETE /api/v1/endpoints/chat", &[("Idempotency-Key", "once")], b"");
+    deploy(&cluster, "chat")?;
+    assert_eq!(delete()?.status, 204);
+    assert_eq!(delete()?.status, 204);
+    deploy(&cluster, "chat --deployment second")?;
+    assert_eq!(delete()?.status, 204);
+    assert_eq!(cluster.json(["endpoint", "invoke", "chat", "--path", "/a", "--body", "{}"])?["path"], "/a");
     Ok(())
 }

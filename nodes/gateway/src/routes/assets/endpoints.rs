@@ -120,6 +120,11 @@ pub(crate) async fn remove(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
+    let key = key.about(&format!("delete endpoint {}/{name}", scope.name()));
+    // A repeated request must leave alone an endpoint that has got the same name since.
+    if app.earlier_outcome(key).await?.is_some() {
+        return Ok(HttpResponse::NoContent().finish());
+    }
     let (table, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
     for deployment in table.deployments_of(&endpoint).filter(|deployment| !deployment.stored.is_deleted()) {
         let mark = command(deployment.stored.key.clone(), label(DELETED, Some(String::new())));

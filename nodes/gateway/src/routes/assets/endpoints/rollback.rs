@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tidegate_api::{EndpointStatus, MODEL_PROPERTY};
 use tidegate_reconcile::assets::{added, command, owners};
 use tidegate_reconcile::schedules::stored::user_created;
-use tidegate_reconcile::serving::stored::CLEARED;
+use tidegate_reconcile::serving::stored::{CLEARED, StoredDeployment};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::DeploymentKind;
 use tidegate_scheduler::command::AssetChange;
@@ -36,6 +36,26 @@ pub(crate) async fn roll_back(
     let asset = endpoint.deployment_key(name);
     let found = table.deployments.get(&asset).filter(|found| !found.stored.is_deleted());
     let stored = &found.ok_or_else(|| Refusal::unknown_asset(&asset, None))?.stored;
+    let key = key.about(&format!("roll back {}/{}", asset.workspace, asset.name));
+    let outcome = match app.earlier_outcome(key).await? {
+        Some(outcome) => outcome,
+        None => {
+            let put = put_former(&app, &caller, name, stored)?;
+            app.ask(&caller, key, command(asset.clone(), put)).await?
+        }
+    };
+    let (version, _) = added(outcome)?;
+    owners::sign(&app, &caller, &asset, &version).await?;
+    if stored.ledger.failure.is_some() {
+        let cleared = label(CLEARED, Some(stored.ledger.failed_at.to_string()));
+        app.ask(&caller, key.part(1), command(asset.clone(), cleared)).await?;
+    }
+    DeploymentKind.after_put(AssetCall { app: &app, caller: &caller, asset: &asset }, key).await?;
+    status::answer(&app, &scope, of).await
+}
+
+/// The change that makes the former version the newest one.
+fn put_former(app: &App, caller: &Caller, name: &str, stored: &StoredDeployment) -> ApiResult<AssetChange> {
     let former = stored.former().and_then(|former| stored.asset.version(&former.version));
     let former = former
         .ok_or_else(|| conflict(format!("deployment {name} has no earlier version that has worked")))?;
@@ -50,13 +70,5 @@ pub(crate) async fn roll_back(
         keys["model"] = format!("azureml:{model}").into();
     }
     let definition = serde_json::to_vec(&keys).map_err(internal)?;
-    let put = AssetChange::Put { version: None, definition, blobs: former.blobs.clone() };
-    let (version, _) = added(app.ask(&caller, key, command(asset.clone(), put)).await?)?;
-    owners::sign(&app, &caller, &asset, &version).await?;
-    if stored.ledger.failure.is_some() {
-        let cleared = label(CLEARED, Some(stored.ledger.failed_at.to_string()));
-        app.ask(&caller, key.part(1), command(asset.clone(), cleared)).await?;
-    }
-    DeploymentKind.after_put(AssetCall { app: &app, caller: &caller, asset: &asset }, key).await?;
-    status::answer(&app, &scope, of).await
+    Ok(AssetChange::Put { version: None, definition, blobs: former.blobs.clone() })
 }
