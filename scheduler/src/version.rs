@@ -155,6 +155,9 @@ pub const LEAST_MACHINES: u32 = 4;
 /// From this version on every controller decrypts the variables of a submitter's shell for nodes.
 pub const SHELL_VARIABLES: u32 = 4;
 
+/// From this version on every controller can rank the trials of a sweep by their last value.
+pub const LAST_SCORES: u32 = 4;
+
 /// From this version on workspaces have schedules.
 pub const SCHEDULES: u32 = 3;
 

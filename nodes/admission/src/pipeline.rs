@@ -17,6 +17,8 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
+use tidegate_scheduler::tree::sweep::TrialScore;
+use tidegate_scheduler::version::LAST_SCORES;
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{
     CommandJob, CompiledPipeline, DataAddress, DataKind, PipelineBody, PipelineDocument, PipelinePlan,
@@ -128,6 +130,7 @@ impl Submissions<'_> {
             // There may be thousands of steps, and this thread serves other requests too.
             tokio::task::yield_now().await;
             check_names(&compiled, position, parent, &state)?;
+            check_score(&compiled.plan.steps[position], state.version())?;
             warnings.extend(taken_versions(&compiled.plan.steps[position], parent, &state));
             // No run has the parent's name yet, so nothing is taken from an earlier submission.
             let request = CommandRequest {
@@ -222,6 +225,18 @@ fn cost_is_not_counted(step: &PlannedStep, trial: &Submit, state: &State) -> Opt
     let why =
         "`limits.max_cost` counts only rented VMs, and the pool of the trials has none; set `limits.timeout`";
     (!is_rented).then(|| why.to_owned())
+}
+
+/// Refuses `score: last` while the leader may be of a release that would rank trials by their best value instead.
+fn check_score(step: &PlannedStep, machine_version: u32) -> Result<(), AdmissionError> {
+    let ranks_by_last = step.sweep.as_ref().is_some_and(|sweep| sweep.rules.score == TrialScore::Last);
+    if ranks_by_last && machine_version < LAST_SCORES {
+        let why = format!(
+            "`objective.score: last` needs machine version {LAST_SCORES}; upgrade all controllers first"
+        );
+        return Err(AdmissionError::new(AdmissionFault::Definition(why), "job"));
+    }
+    Ok(())
 }
 
 /// Refuses a step whose run or whose models could not get their names.
