@@ -5,6 +5,7 @@ mod answer;
 mod cors;
 mod exchange;
 mod headers;
+mod multipart;
 mod openai;
 pub(crate) mod proxy;
 mod samples;

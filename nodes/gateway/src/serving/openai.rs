@@ -2,11 +2,11 @@
 
 use super::access::ServedAddress;
 use super::headers::text;
+use super::multipart::{boundary_of, model_in_form};
 use super::proxy::AdmittedCall;
 use crate::app::blocking;
 use crate::problem::{ApiError, ApiResult, bad_request, rewrite};
 use actix_web::{HttpResponse, web};
-use memchr::memmem;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_reconcile::serving::table::RoutedEndpoint;
@@ -94,24 +94,6 @@ async fn wanted_model(call: &mut AdmittedCall<'_>, limit: u64) -> ApiResult<Opti
     if is_small { search() } else { blocking(search).await }
 }
 
-fn boundary_of(content_type: &str) -> Option<&str> {
-    let mut parameters = content_type.strip_prefix("multipart/form-data")?.split(';');
-    Some(parameters.find_map(|parameter| parameter.trim().strip_prefix("boundary="))?.trim_matches('"'))
-}
-
-fn model_in_form<'a>(body: &'a [u8], boundary: &str) -> Option<&'a str> {
-    let delimiter = format!("\r\n--{boundary}");
-    let mut start = 0;
-    memmem::find_iter(body, &delimiter).find_map(|end| {
-        let part = &body[start..end];
-        start = end;
-        let (head, value) = str::from_utf8(part).ok()?.split_once("\r\n\r\n")?;
-        let mut names =
-            head.split([';', '\n']).filter_map(|parameter| parameter.trim().strip_prefix("name="));
-        names.any(|name| name.trim_matches('"') == "model").then_some(value)
-    })
-}
-
 /// Gives Tidegate's own errors the form in which OpenAI's clients look for the message.
 pub(super) fn reword_error(response: HttpResponse) -> HttpResponse {
     rewrite(response, |_, problem| {
@@ -123,18 +105,4 @@ pub(super) fn reword_error(response: HttpResponse) -> HttpResponse {
         let code = problem.word().replace('-', "_");
         json!({"error": {"message": problem.detail, "type": kind, "param": problem.key, "code": code}})
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_model_of_a_form_is_its_whole_field_of_that_name() {
-        let form = b"--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"model\"\r\n\r\n; name=model\r\n\r\nx\r\n\
-            --b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nspeech\r\n--b";
-        let boundary = boundary_of("multipart/form-data; boundary=\"b\"").unwrap();
-        assert_eq!(model_in_form(form, boundary), Some("speech"));
-        assert!((0..form.len()).all(|end| model_in_form(&form[..end], boundary).is_none()));
-    }
 }

@@ -1,0 +1,19 @@
+//! Reads any text as the content type of a request in its first line, and any bytes after it as the body.
+
+#![no_main]
+
+// The module needs nothing else of its crate, which takes long to compile.
+#[path = "../../nodes/gateway/src/serving/multipart.rs"]
+mod multipart;
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| {
+    let Some(end) = memchr::memchr(b'\n', bytes) else { return };
+    let content_type = String::from_utf8_lossy(&bytes[..end]);
+    if let Some(boundary) = multipart::boundary_of(&content_type)
+        && let Some(model) = multipart::model_in_form(&bytes[end + 1..], boundary)
+    {
+        assert!(model.len() < bytes.len());
+    }
+});
