@@ -97,6 +97,9 @@ fn the_output_of_an_array_has_a_directory_for_each_element() -> Result<()> {
     assert_eq!(passed_on(&cluster, "single", &array("5"))?, "5/o:5\n");
     assert!(at_address(&cluster, "fresh-write[1]")?.stderr.contains("its indices are 3,7"));
 
+    printed(&cluster, &format!("submit {} --name alone --wait", cluster.job(&array("5").to_string())?))?;
+    assert_eq!(at_address(&cluster, "alone")?.succeeded()?.stdout, "o:5\n");
+
     typed(&cluster, &format!("submit {} --name half --wait", cluster.job(&array("8-9").to_string())?))?;
     let refused = at_address(&cluster, "half")?;
     assert!(refused.stderr.contains("only 1 of the 2 elements"), "{refused}");

@@ -57,6 +57,7 @@ pub struct WholeOutput {
 impl RunOutputs {
     /// A run that is no longer in history has no outputs.
     pub async fn of(app: &Services, run: RunId, scope: OutputScope) -> ReconcileResult<RunOutputs> {
+        let is_step = app.read(move |core| core.state().trees().parent(run).is_some()).await?;
         history::query(app, move |history| {
             let Some((row, body)) = history.run(run)?.zip(history.body(run)?) else {
                 return Ok(RunOutputs::default());
@@ -72,8 +73,10 @@ impl RunOutputs {
                 }
             };
             let submit = row.submit;
-            let has_elements =
-                submit.scheduling.gang.is_none() && (submit.count > 1 || !job["tidegate"]["array"].is_null());
+            // The next step must find directories however many elements there are. Any other array of one is a plain run,
+            // as it is for `run download`.
+            let is_array_step = is_step && !job["tidegate"]["array"].is_null();
+            let has_elements = submit.scheduling.gang.is_none() && (submit.count > 1 || is_array_step);
             // A reused step has the combined result already, and the shards of a parallel step write one directory together.
             let is_combined =
                 rows.iter().any(|row| row.node == NodeId::NONE) || !job["outputs"][SHARDS].is_null();
