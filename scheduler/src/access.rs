@@ -1,5 +1,12 @@
 //! Users, and the roles that say what each may do.
 
+pub mod principal;
+mod report;
+mod tokens;
+
+pub use report::{AccessReport, REFUSED_ACTION, RefusedRequest};
+pub use tokens::{DEFAULT_TOKEN, NamedToken};
+
 use crate::ids::ContentId;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
@@ -108,7 +115,7 @@ impl fmt::Display for Roles {
 /// A person or a program that sends requests.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct User {
-    /// Digest of the user's token.
+    /// Digest of the user's default token.
     pub token: ContentId,
     pub roles: Roles,
     pub created: WallMicros,
@@ -120,6 +127,10 @@ pub struct User {
     /// See [`User::home`]. An empty set stands for all workspaces in which the user has a role.
     #[serde(default)]
     pub(crate) home: BTreeSet<String>,
+    #[serde(default)]
+    pub(crate) last_used: Option<WallMicros>,
+    #[serde(default)]
+    pub(crate) tokens: BTreeMap<String, NamedToken>,
 }
 
 impl User {
@@ -133,7 +144,7 @@ impl User {
 /// The user who sent a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requester {
-    /// The name of the authenticated user.
+    /// The authenticated user, as a [`principal`].
     pub user: String,
     /// The address that the request came from.
     pub from: String,
@@ -162,7 +173,7 @@ pub enum UserChange {
         /// `None` takes the role away.
         role: Option<AccessRole>,
     },
-    /// Replaces a user's token, which revokes the previous one.
+    /// Replaces a user's default token, which revokes the previous one.
     SetToken {
         name: String,
         token: ContentId,
@@ -189,6 +200,19 @@ pub enum UserChange {
         /// Digest of the token.
         token: ContentId,
     },
+    /// Gives a user one more [`NamedToken`].
+    AddToken {
+        name: String,
+        token_name: String,
+        token: ContentId,
+        /// How long the token is valid, or [`Millis::NEVER`].
+        lifetime: Millis,
+        ceiling: AccessRole,
+    },
+    RevokeToken {
+        name: String,
+        token_name: String,
+    },
 }
 
 impl UserChange {
@@ -200,6 +224,8 @@ impl UserChange {
             | UserChange::SetToken { name, .. }
             | UserChange::SetRate { name, .. }
             | UserChange::SetUnixUser { name, .. }
+            | UserChange::AddToken { name, .. }
+            | UserChange::RevokeToken { name, .. }
             | UserChange::Remove { name } => name,
             UserChange::RevokeServerToken { .. } => SERVER_USER,
         }

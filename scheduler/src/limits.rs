@@ -135,6 +135,8 @@ pub mod agreed {
     pub const USAGE_KEPT: Millis = Millis::seconds(762 * 24 * 3600);
     /// The maximum number of users of a cluster.
     pub const USERS: usize = 10_000;
+    /// The maximum number of named tokens of a user.
+    pub const TOKENS_OF_USER: usize = 50;
     /// The maximum number of labels of a machine, or of those that a run requires.
     pub const LABELS: usize = 64;
     /// The longest name or value of a label, in bytes.

@@ -143,6 +143,10 @@ pub enum Refusal {
     UnknownUser(String),
     #[error("another user has this token{hint}", hint = self.ending())]
     TokenInUse,
+    #[error("user {user} has a token named {token} already{hint}", hint = self.ending())]
+    TokenExists { user: String, token: String },
+    #[error("user {user} has no token named {token}{hint}", hint = self.ending())]
+    UnknownToken { user: String, token: String },
     #[error("the cluster would have no owner without {0}{hint}", hint = self.ending())]
     LastOwner(String),
     #[error("the cluster's authority is being renewed already{hint}", hint = self.ending())]

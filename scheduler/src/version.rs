@@ -59,6 +59,15 @@ pub const POOL_ORIGINS: u32 = 4;
 /// From this version on the tokens of users can expire.
 pub const TOKEN_EXPIRY: u32 = 3;
 
+/// From this version on users have [named tokens](crate::access::NamedToken).
+pub const NAMED_TOKENS: u32 = 4;
+
+/// From this version on controllers [report](crate::access::AccessReport) used tokens and refused requests.
+pub const ACCESS_REPORTS: u32 = 4;
+
+/// From this version on a workspace can be limited in stored bytes.
+pub const STORAGE_LIMITS: u32 = 4;
+
 /// From this version on each user has idempotency keys of its own.
 pub const KEYS_OF_USERS: u32 = 3;
 

@@ -269,6 +269,8 @@ impl From<Refusal> for ApiError {
             NotYours { .. } | NotYoursToEnter { .. } => (403, "not-yours", "The run belongs to another user"),
             UserExists(_) => (409, "user-exists", "The user exists"),
             UnknownUser(_) => (404, "unknown-user", "There is no such user"),
+            TokenExists { .. } => (409, "token-exists", "The name of the token is taken"),
+            UnknownToken { .. } => (404, "unknown-token", "There is no such token"),
             TokenInUse => (409, "token-in-use", "The token is taken"),
             BadUnixUser(_) => (400, "bad-name", "The name is not usable"),
             NotTheOwner { what, .. } => (403, ownership_word(what), "It belongs to another user"),

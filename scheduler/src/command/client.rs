@@ -6,7 +6,7 @@ use super::rental::RentalCommand;
 use super::settings::{PoolSettings, QuotaKey, RunLimits};
 use super::tree::{LoanOffer, TreeCommand};
 use super::webhook::WebhookCommand;
-use crate::access::{Act, Requester, UserChange};
+use crate::access::{AccessReport, Act, Requester, UserChange};
 use crate::allowance::Allowance;
 use crate::authority::NewAuthority;
 use crate::ids::{ContentId, ControllerId, NodeId, RunId};
@@ -208,6 +208,19 @@ pub enum ClientCommand {
     },
     /// Drains the cluster under this leader and later ones, or ends that drain. A second drain never weakens the first.
     SetDrain(Option<ClusterDrain>),
+    /// Notes the last use of tokens, and adds refused requests to the audit log. Each controller sends this itself.
+    ReportAccess(Box<AccessReport>),
+    /// Sets or lifts the limit on the bytes that a workspace stores.
+    LimitStorage {
+        /// Created if it does not exist.
+        workspace: String,
+        max_bytes: Option<u64>,
+    },
+    /// Says how much a workspace with such a limit stores. The server sends this itself.
+    ReportStorage {
+        workspace: String,
+        bytes: u64,
+    },
 }
 
 /// A drain that is part of the state, unlike that of a server that is stopping.
@@ -282,6 +295,9 @@ impl ClientCommand {
             | ClientCommand::Rental(_)
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
+            | ClientCommand::ReportAccess(_)
+            | ClientCommand::LimitStorage { .. }
+            | ClientCommand::ReportStorage { .. }
             | ClientCommand::Track(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }

@@ -54,6 +54,10 @@ impl ClientCommand {
             ClientCommand::SetDrain(_) => version::STORED_DRAINS,
             ClientCommand::Configure(_) => version::CONFIGURATION,
             ClientCommand::Webhook(_) => version::WEBHOOKS,
+            ClientCommand::ReportAccess(_) => version::ACCESS_REPORTS,
+            ClientCommand::LimitStorage { .. } | ClientCommand::ReportStorage { .. } => {
+                version::STORAGE_LIMITS
+            }
             ClientCommand::Track(_) => version::TRACKING,
             ClientCommand::AddJoinToken { token, .. } if matches!(token.admits, Admits::Successor { .. }) => {
                 version::SUCCESSOR_TOKENS
@@ -68,14 +72,28 @@ impl ClientCommand {
             ClientCommand::TakeOver | ClientCommand::Act(Act::CreateBackup) => version::BACKUPS,
             // All controllers must be able to read the command inside, too.
             ClientCommand::Requested(request) => request.command.since().max(version::USERS),
-            ClientCommand::ChangeUser(
-                UserChange::Add { lifetime: Some(_), .. } | UserChange::SetToken { lifetime: Some(_), .. },
-            ) => version::TOKEN_EXPIRY,
-            ClientCommand::ChangeUser(_) | ClientCommand::Act(_) => version::USERS,
+            ClientCommand::ChangeUser(change) => user_change_since(change),
+            ClientCommand::Act(_) => version::USERS,
             ClientCommand::RenewAuthority(_) | ClientCommand::EndAuthorityRenewal { .. } => {
                 version::AUTHORITY_RENEWAL
             }
         }
+    }
+}
+
+fn user_change_since(change: &UserChange) -> u32 {
+    match change {
+        UserChange::AddToken { .. } | UserChange::RevokeToken { .. } => version::NAMED_TOKENS,
+        UserChange::Add { lifetime: Some(_), .. } | UserChange::SetToken { lifetime: Some(_), .. } => {
+            version::TOKEN_EXPIRY
+        }
+        UserChange::Add { .. }
+        | UserChange::SetToken { .. }
+        | UserChange::SetRole { .. }
+        | UserChange::SetRate { .. }
+        | UserChange::SetUnixUser { .. }
+        | UserChange::Remove { .. }
+        | UserChange::RevokeServerToken { .. } => version::USERS,
     }
 }
 

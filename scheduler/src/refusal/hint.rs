@@ -1,6 +1,7 @@
 //! What a user can do about each refusal.
 
 use super::Refusal;
+use crate::access::principal;
 use crate::action::{Hint, UserAction};
 use crate::ids::DEFAULT_WORKSPACE;
 
@@ -79,7 +80,11 @@ impl Refusal {
             Self::NotAllowed { user, .. } if user.contains(crate::access::FORMER) => {
                 Hint::plain("this user was deleted, so its runs have no rights; submit the job again")
             }
+            Self::NotAllowed { user, role, .. } if principal::split(user).1 < *role => {
+                Hint::plain("the token is restricted to a smaller role; use another token")
+            }
             Self::NotAllowed { user, role, workspace } => {
+                let user = principal::user_of(user);
                 // The request has probably named no workspace.
                 let other = match workspace.as_deref() {
                     Some(DEFAULT_WORKSPACE) => "; if you mean another workspace, name it with `--workspace`",
@@ -122,6 +127,8 @@ impl Refusal {
                 "leave the version out to get the next one"
             }
             Self::OtherSecretsKey => "try again",
+            Self::TokenExists { .. } => "choose another name, or revoke that token first",
+            Self::UnknownToken { .. } => "`tidegate user tokens list` shows them",
             Self::TokenInUse => "try again, and a new one is made",
             Self::AuthorityNotStored(_) => "try again in a few seconds",
             _ => return None,

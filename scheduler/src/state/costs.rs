@@ -6,6 +6,7 @@ pub(super) use clock::BookedOutage;
 
 use super::State;
 use super::runs::Attempt;
+use crate::access::principal;
 use crate::allowance::Period;
 use crate::command::PoolSettings;
 use crate::ids::{Fence, NodeId, PoolId, RunId};
@@ -231,7 +232,7 @@ impl State {
             workspace: settings.workspace.as_str().into(),
             pool: settings.name.as_str().into(),
             team: team.or(settings.team.as_deref()).unwrap_or_default().into(),
-            user: run.map_or("", |run| self.owner(run)).into(),
+            user: run.map_or("", |run| principal::user_of(self.owner(run))).into(),
         })
     }
 

@@ -1,5 +1,6 @@
 //! Secrets of workspaces. Their values are encrypted before they reach the core, which cannot read them.
 
+use crate::access::principal;
 use crate::limits::agreed;
 use crate::refusal::{OwnedThing, Refusal, check_limit};
 use crate::time::WallMicros;
@@ -103,7 +104,7 @@ impl Secrets {
     /// Refuses a contributor's change of another user's secret.
     pub(crate) fn check_owner(&self, user: &str, workspace: &str, name: &str) -> Result<(), Refusal> {
         match self.get(workspace, name).and_then(|secret| secret.owner.clone()) {
-            Some(owner) if owner != user => Err(Refusal::NotTheOwner {
+            Some(owner) if !principal::covers(user, &owner) => Err(Refusal::NotTheOwner {
                 what: Box::new(OwnedThing::Secret { name: name.to_owned() }),
                 owner,
                 workspace: workspace.to_owned(),

@@ -3,6 +3,7 @@
 use super::State;
 use super::quota::Now;
 use super::runs::Attempt;
+use crate::access::principal;
 use crate::allowance::Period;
 use crate::ids::WorkspaceId;
 use crate::limits::agreed;
@@ -117,7 +118,7 @@ impl State {
                 month,
                 workspace: run.workspace,
                 team: team.into(),
-                user: self.owner(attempt.slot.run).into(),
+                user: principal::user_of(self.owner(attempt.slot.run)).into(),
             };
             let used = Used {
                 attempts: u64::from(to == end),

@@ -1,6 +1,8 @@
 //! Users and their tokens, of which the state knows only digests.
 
-use crate::access::{AccessRole, Roles, SERVER_USER, User, UserChange};
+mod tokens;
+
+use crate::access::{AccessRole, NamedToken, Roles, SERVER_USER, User, UserChange, principal};
 use crate::ids::{ContentId, Fence};
 use crate::limits::agreed;
 use crate::refusal::{Refusal, check_limit};
@@ -43,9 +45,22 @@ impl Users {
         self.by_name.get(name)
     }
 
+    /// The user behind a [`principal`]. The principal may have smaller [roles](Self::roles) than this user.
+    pub fn account(&self, principal: &str) -> Option<&User> {
+        self.get(principal::user_of(principal))
+    }
+
+    /// All roles with which a [`principal`] acts.
+    pub fn roles(&self, principal: &str) -> Roles {
+        let (user, ceiling) = principal::split(principal);
+        let granted = self.get(user).into_iter().flat_map(|user| &user.roles.workspaces);
+        let workspaces = granted.map(|(workspace, role)| (workspace.clone(), ceiling.min(*role))).collect();
+        Roles { cluster: self.role(principal, None), workspaces }
+    }
+
     /// The Unix user under which the runs of a user execute; `None`: that of the node's agent.
     pub fn unix_user(&self, name: &str) -> Option<&str> {
-        self.unix_users.get(name).map(String::as_str)
+        self.unix_users.get(principal::user_of(name)).map(String::as_str)
     }
 
     /// Whether the server token with this digest was revoked.
@@ -60,11 +75,11 @@ impl Users {
             && Arc::ptr_eq(&self.unix_users, &other.unix_users)
     }
 
-    /// The role of a user in a workspace, or for the whole cluster.
+    /// The role of a [`principal`] in a workspace, or for the whole cluster.
     pub fn role(&self, name: &str, workspace: Option<&str>) -> Option<AccessRole> {
-        match name {
-            SERVER_USER => Some(AccessRole::Owner),
-            name => self.get(name)?.roles.within(workspace),
+        match principal::split(name) {
+            (SERVER_USER, ceiling) => Some(ceiling),
+            (user, ceiling) => Some(self.get(user)?.roles.within(workspace)?.min(ceiling)),
         }
     }
 
@@ -140,6 +155,8 @@ impl Users {
                     requests_per_second: *requests_per_second,
                     expires: expiry(wall, *lifetime),
                     home: BTreeSet::new(),
+                    last_used: None,
+                    tokens: BTreeMap::new(),
                 };
                 let added = self.add(name, user);
                 let added = added.and_then(|()| match unix_user {
@@ -155,14 +172,13 @@ impl Users {
                 self.keep_an_owner(name, |user| user.roles.set(workspace.as_deref(), *role))
             }
             UserChange::SetToken { name, token, lifetime } => {
-                self.check_token(token)?;
-                let user = self.user_mut(name)?;
-                user.token = *token;
-                if lifetime.is_some() {
-                    user.expires = expiry(wall, *lifetime);
-                }
-                Ok(())
+                self.replace_token(name, token, *lifetime, wall)
             }
+            UserChange::AddToken { name, token_name, token, lifetime, ceiling } => {
+                let token = NamedToken::new(*token, wall, expiry(wall, Some(*lifetime)), *ceiling);
+                self.add_token(name, token_name, token)
+            }
+            UserChange::RevokeToken { name, token_name } => self.revoke_token(name, token_name),
             UserChange::SetRate { name, requests_per_second } => {
                 self.user_mut(name)?.requests_per_second = *requests_per_second;
                 Ok(())
@@ -220,7 +236,7 @@ impl Users {
 
     /// Two users with one token could not be told apart.
     fn check_token(&self, token: &ContentId) -> Result<(), Refusal> {
-        if self.by_name.values().any(|user| user.token == *token) { Err(Refusal::TokenInUse) } else { Ok(()) }
+        if self.with_token(token).is_some() { Err(Refusal::TokenInUse) } else { Ok(()) }
     }
 
     fn user_mut(&mut self, name: &str) -> Result<&mut User, Refusal> {

@@ -1,6 +1,9 @@
-//! Workspaces: tenants with limits on their runs.
+//! Workspaces: tenants with limits on their runs and on what they store.
 
-use crate::command::RunLimits;
+use super::State;
+use super::names::check_name;
+use crate::command::{Outcome, RunLimits};
+use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
 /// A tenant of the cluster.
@@ -12,11 +15,54 @@ pub struct Workspace {
     pub running: u32,
     /// Runs that have not ended.
     pub open: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageLimit>,
+}
+
+/// How much a workspace may store on the controllers. The core knows no files, so the server measures them, and refuses what
+/// would add to a full workspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageLimit {
+    pub max_bytes: u64,
+    /// The last measurement that was reported.
+    pub used_bytes: u64,
+}
+
+impl StorageLimit {
+    pub fn is_reached(self) -> bool {
+        self.used_bytes >= self.max_bytes
+    }
 }
 
 impl Workspace {
     /// How many more elements may run.
     pub fn room(&self) -> u32 {
         self.limits.max_running.map_or(u32::MAX, |most| most.saturating_sub(self.running))
+    }
+}
+
+impl State {
+    /// The storage limit of a workspace, if it has one.
+    pub fn storage_limit(&self, workspace: &str) -> Option<StorageLimit> {
+        self.workspace_of(self.workspace(workspace)?)?.storage
+    }
+
+    pub(super) fn limit_storage(&mut self, name: &str, max_bytes: Option<u64>) -> Result<Outcome, Refusal> {
+        check_name("workspace", name)?;
+        let id = self.workspace_or_new(name);
+        if let Some(workspace) = self.workspaces.get_mut(&id) {
+            let used_bytes = workspace.storage.map_or(0, |limit| limit.used_bytes);
+            workspace.storage = max_bytes.map(|max_bytes| StorageLimit { max_bytes, used_bytes });
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn note_storage(&mut self, name: &str, bytes: u64) -> Outcome {
+        if let Some(limit) =
+            self.workspace(name).and_then(|id| self.workspaces.get_mut(&id)?.storage.as_mut())
+        {
+            limit.used_bytes = bytes;
+        }
+        Outcome::Done
     }
 }

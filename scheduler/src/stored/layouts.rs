@@ -70,6 +70,8 @@ layout!(Pool always {
 layout!(User always { token, roles, created, requests_per_second } then {
     expires if expires.is_some(),
     home if !home.is_empty(),
+    last_used if last_used.is_some(),
+    tokens if !tokens.is_empty(),
 });
 
 layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain, address, attempts, incarnation } then {

@@ -1,7 +1,7 @@
 //! Describes changes for the audit log.
 
 use super::{ApplyContext, State};
-use crate::access::{Act, Requester, Roles, SERVER_USER, UserChange};
+use crate::access::{AccessRole, Act, Requester, Roles, SERVER_USER, UserChange};
 use crate::allowance::Allowance;
 use crate::command::{
     AssetChange, AssetCommand, ClientCommand, ConfigCommand, Outcome, RentalCommand, RunLimits,
@@ -117,6 +117,9 @@ impl State {
             | ClientCommand::Rental(_)
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
+            | ClientCommand::ReportAccess(_)
+            | ClientCommand::LimitStorage { .. }
+            | ClientCommand::ReportStorage { .. }
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
             | ClientCommand::Lend(_)
@@ -155,6 +158,8 @@ impl State {
             UserChange::SetToken { .. }
             | UserChange::SetRate { .. }
             | UserChange::SetUnixUser { .. }
+            | UserChange::AddToken { .. }
+            | UserChange::RevokeToken { .. }
             | UserChange::Remove { .. }
             | UserChange::RevokeServerToken { .. } => {
                 let scopes = self.users.get(name).into_iter().flat_map(|user| user.roles.scopes());
@@ -215,6 +220,11 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::Configure(command) => describe_configuration(command),
         ClientCommand::Webhook(_) => cluster("webhook.report", String::new()),
         ClientCommand::Tree(_) | ClientCommand::Lend(_) => cluster("run.steer", String::new()),
+        ClientCommand::ReportAccess(_) => cluster("access.report", String::new()),
+        ClientCommand::ReportStorage { workspace, .. } => of("workspace.report", workspace, ""),
+        ClientCommand::LimitStorage { workspace, max_bytes } => {
+            of("workspace.set", workspace, &format!("max_storage_bytes={}", or_none(*max_bytes)))
+        }
         ClientCommand::Track(_) => cluster("tracking.log", String::new()),
         ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
         ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
@@ -248,20 +258,26 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::RenewAuthority(_) => cluster("authority.renew", String::new()),
         ClientCommand::EndAuthorityRenewal { .. } => cluster("authority.end-renewal", String::new()),
         ClientCommand::ChangeUser(change) => describe_user_change(change),
-        ClientCommand::Act(Act::EnterRun { workspace, run, program }) => {
-            of("run.exec", workspace, &format!("{run}: {program}"))
-        }
-        ClientCommand::Act(Act::TransferLeadership { to }) => cluster("controller.lead", to.clone()),
-        ClientCommand::Act(Act::DeleteVms { provider, cluster: of }) => {
-            cluster("provider.delete-vms", format!("{provider}: {of}"))
-        }
-        ClientCommand::Act(Act::CreateBackup) => cluster("backup.create", String::new()),
+        ClientCommand::Act(act) => describe_act(act),
         ClientCommand::SetDrain(Some(_)) => cluster("cluster.drain", String::new()),
         ClientCommand::SetDrain(None) => cluster("cluster.resume", String::new()),
         ClientCommand::TakeOver => cluster("cluster.take-over", String::new()),
-        ClientCommand::Act(Act::DrainCluster { ends: false }) => cluster("cluster.drain", String::new()),
-        ClientCommand::Act(Act::DrainCluster { ends: true }) => cluster("cluster.resume", String::new()),
         ClientCommand::Requested(request) => summary(&request.command),
+    }
+}
+
+fn describe_act(act: &Act) -> Description {
+    match act {
+        Act::EnterRun { workspace, run, program } => {
+            in_workspace("run.exec", workspace, &format!("{run}: {program}"))
+        }
+        Act::TransferLeadership { to } => in_cluster("controller.lead", to.clone()),
+        Act::DeleteVms { provider, cluster } => {
+            in_cluster("provider.delete-vms", format!("{provider}: {cluster}"))
+        }
+        Act::CreateBackup => in_cluster("backup.create", String::new()),
+        Act::DrainCluster { ends: false } => in_cluster("cluster.drain", String::new()),
+        Act::DrainCluster { ends: true } => in_cluster("cluster.resume", String::new()),
     }
 }
 
@@ -374,6 +390,11 @@ fn describe_user_change(change: &UserChange) -> Description {
         UserChange::SetRate { requests_per_second, .. } => {
             (None, requests_per_second.map_or_else(none, |rate| rate.to_string()))
         }
+        UserChange::AddToken { token_name, ceiling: AccessRole::Owner, .. }
+        | UserChange::RevokeToken { token_name, .. } => (None, token_name.clone()),
+        UserChange::AddToken { token_name, ceiling, .. } => {
+            (None, format!("{token_name}, at most {ceiling}"))
+        }
         UserChange::SetUnixUser { unix_user, .. } => (None, unix_user.clone().unwrap_or_else(none)),
         UserChange::SetToken { .. } | UserChange::Remove { .. } | UserChange::RevokeServerToken { .. } => {
             (None, String::new())
@@ -390,6 +411,8 @@ fn user_action(change: &UserChange) -> &'static str {
         UserChange::SetRole { role: Some(_), .. } => "user.grant",
         UserChange::SetRole { role: None, .. } => "user.revoke",
         UserChange::SetToken { .. } => "user.token",
+        UserChange::AddToken { .. } => "user.create-token",
+        UserChange::RevokeToken { .. } => "user.revoke-token",
         UserChange::SetRate { .. } => "user.limit",
         UserChange::SetUnixUser { .. } => "user.map",
         UserChange::Remove { .. } | UserChange::RevokeServerToken { .. } => "user.delete",

@@ -1,7 +1,7 @@
 //! Checks that a user may request a change.
 
 use super::State;
-use crate::access::{AccessRole, Act, SERVER_USER, UserChange};
+use crate::access::{AccessRole, Act, SERVER_USER, UserChange, principal};
 use crate::asset::AssetKey;
 use crate::command::{AssetChange, ClientCommand, RentalCommand, UserRequest};
 use crate::ids::{ContentId, Fence, NodeId, RunId};
@@ -93,7 +93,9 @@ impl State {
         let owner = own_run.and_then(|name| self.find_run(workspace?, name)).map(|(id, _)| self.owner(id));
         match owner {
             _ if granted >= Some(role) => Ok(()),
-            Some(owner) if granted >= Some(AccessRole::Contributor) && owner == user => Ok(()),
+            Some(owner) if granted >= Some(AccessRole::Contributor) && principal::covers(user, owner) => {
+                Ok(())
+            }
             Some(owner) if granted >= Some(AccessRole::Contributor) => Err(Refusal::NotYours {
                 run: own_run.unwrap_or_default().to_owned(),
                 owner: owner.to_owned(),
@@ -117,7 +119,8 @@ impl State {
     /// entering another user's run then needs an operator of the whole cluster.
     fn check_unix_user_access(&self, user: &str, workspace: &str, run: &str) -> Result<(), Refusal> {
         let found = self.find_run(workspace, run).map(|(id, _)| (id, self.owner(id)));
-        let others = found.filter(|(id, owner)| *owner != user && self.has_unix_user(owner, Some(*id)));
+        let others = found
+            .filter(|(id, owner)| !principal::covers(user, owner) && self.has_unix_user(owner, Some(*id)));
         let others = others.map(|(_, owner)| owner);
         // A user who may not enter any run here gets the refusal about the missing role instead.
         let may_enter_own_runs = self.users.role(user, Some(workspace)) >= Some(AccessRole::Contributor);
@@ -132,10 +135,13 @@ impl State {
     /// Whether a user's attempts execute as a separate Unix user; `run` limits the question to one run. An attempt keeps
     /// the Unix user with which it started, even after the mapping is removed.
     pub(super) fn has_unix_user(&self, owner: &str, run: Option<RunId>) -> bool {
+        let owner = principal::user_of(owner);
         let has_attempt_up_to = |last: &Fence| {
             let earlier =
                 self.attempts().take_while(|(fence, _)| fence <= last).map(|(_, attempt)| attempt.slot.run);
-            earlier.filter(|id| run.is_none_or(|run| run == *id)).any(|id| self.owner(id) == owner)
+            earlier
+                .filter(|id| run.is_none_or(|run| run == *id))
+                .any(|id| principal::user_of(self.owner(id)) == owner)
         };
         self.users.unix_user(owner).is_some() || self.users.unmapped.get(owner).is_some_and(has_attempt_up_to)
     }
@@ -158,10 +164,14 @@ impl State {
             {
                 Ok(())
             }
-            UserChange::SetToken { name, .. } | UserChange::Remove { name } => {
-                self.users.check_manages(user, name)
+            UserChange::AddToken { name, .. } | UserChange::RevokeToken { name, .. } if name == user => {
+                Ok(())
             }
+            UserChange::SetToken { name, .. }
+            | UserChange::RevokeToken { name, .. }
+            | UserChange::Remove { name } => self.users.check_manages(user, name),
             UserChange::Add { .. }
+            | UserChange::AddToken { .. }
             | UserChange::SetRate { .. }
             | UserChange::SetUnixUser { .. }
             | UserChange::RevokeServerToken { .. } => owns(None),
@@ -222,6 +232,7 @@ impl State {
             ClientCommand::AddJoinToken { token, .. } => right_for_token(Some(token)),
             ClientCommand::RemoveJoinToken { id } => right_for_token(self.machines.token(id)),
             ClientCommand::SetWorkspace { .. }
+            | ClientCommand::LimitStorage { .. }
             | ClientCommand::SetQuota { .. }
             | ClientCommand::SetDrain(_)
             | ClientCommand::Act(Act::DrainCluster { .. }) => cluster(AccessRole::Operator),
@@ -231,6 +242,8 @@ impl State {
             | ClientCommand::ChangeUser(_)
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
+            | ClientCommand::ReportAccess(_)
+            | ClientCommand::ReportStorage { .. }
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
             | ClientCommand::Lend(_)

@@ -3,7 +3,7 @@
 use super::client::CommandReply;
 use super::submit::SubmittedAs;
 use super::{ApplyContext, IndexUpdate, State};
-use crate::access::{AccessRole, SERVER_USER};
+use crate::access::{AccessRole, SERVER_USER, principal};
 use crate::command::{Outcome, RunResult, StepRecord, TreeCommand};
 use crate::event::{Ending, What};
 use crate::ids::{Fence, RunId};
@@ -35,7 +35,7 @@ impl State {
         let user = settings.owner.as_deref().unwrap_or(SERVER_USER);
         // The child executes with the rights of the parent's owner. Only an owner of the cluster could obtain those rights
         // anyway.
-        if user != owner && self.users.role(user, None) != Some(AccessRole::Owner) {
+        if !principal::covers(user, owner) && self.users.role(user, None) != Some(AccessRole::Owner) {
             return bad(format!("its parent {name} belongs to {owner}; submit it as {owner}"));
         }
         if self.has_steps(parent) {

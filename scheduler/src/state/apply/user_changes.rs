@@ -1,7 +1,10 @@
 //! Applies changes of users, with what follows for their homes, their roles and the things that they own.
 
 use super::{ApplyContext, State, audit};
-use crate::access::{FORMER, SERVER_USER, User, UserChange};
+use crate::access::{
+    AccessReport, AccessRole, FORMER, REFUSED_ACTION, RefusedRequest, Requester, SERVER_USER, User,
+    UserChange, principal,
+};
 use crate::command::{ClientCommand, Outcome};
 use crate::event::What;
 use crate::refusal::Refusal;
@@ -39,16 +42,25 @@ impl State {
     /// therefore be compared by name. Every table that stores an owner must be updated here.
     fn rename_former_owner(&mut self, name: &str, unix_user: Option<&str>, context: &mut ApplyContext<'_>) {
         let former = format!("{name}{FORMER}{}", self.applied);
-        self.settings.rename_owner(name, &former);
-        self.assets.rename_owner(name, &former, self.applied);
-        self.secrets.rename_owner(name, &former);
+        // A reader owns nothing.
+        for ceiling in [AccessRole::Contributor, AccessRole::Operator, AccessRole::Owner] {
+            let from = principal::restricted(name, ceiling);
+            let to = principal::restricted(&former, ceiling);
+            self.settings.rename_owner(&from, &to);
+            self.assets.rename_owner(&from, &to, self.applied);
+            self.secrets.rename_owner(&from, &to);
+            context.event(What::OwnerRenamed { from, to });
+        }
         self.usage.rename_owner(name, &former);
         self.rentals.ledger.rename_owner(name, &former);
         self.users.rename_owner(name, &former, unix_user);
-        let with_runs: BTreeSet<&str> =
-            self.settings.iter().filter_map(|(_, settings)| settings.owner.as_deref()).collect();
+        let with_runs: BTreeSet<&str> = self
+            .settings
+            .iter()
+            .filter_map(|(_, settings)| settings.owner.as_deref())
+            .map(principal::user_of)
+            .collect();
         self.users.retain_unix_users(&|owner| !owner.contains(FORMER) || with_runs.contains(owner));
-        context.event(What::OwnerRenamed { from: name.to_owned(), to: former });
     }
 
     /// A new role adds its workspace to the home only if the requester manages the user.
@@ -73,10 +85,27 @@ impl State {
         Ok(())
     }
 
+    pub(super) fn note_access(&mut self, report: &AccessReport, context: &mut ApplyContext<'_>) -> Outcome {
+        for (user, digest) in &report.used {
+            self.users.note_use(user, digest, self.wall);
+        }
+        for RefusedRequest { by: Requester { user, from }, workspace, what } in report.refused.clone() {
+            context.event(What::Requested {
+                user,
+                from,
+                action: REFUSED_ACTION.to_owned(),
+                workspace,
+                target: what,
+            });
+        }
+        Outcome::Done
+    }
+
     fn note_unmapped(&mut self, owner: &str) {
         let mut unmapped = (*self.users.unmapped).clone();
         unmapped.retain(|name, _| self.has_unix_user(name, None));
-        let own = self.attempts().filter(|(_, attempt)| self.owner(attempt.slot.run) == owner);
+        let own =
+            self.attempts().filter(|(_, attempt)| principal::user_of(self.owner(attempt.slot.run)) == owner);
         unmapped.extend(own.last().map(|(last, _)| (owner.to_owned(), last)));
         self.users.unmapped = unmapped.into();
     }

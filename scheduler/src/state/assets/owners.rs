@@ -1,6 +1,7 @@
 //! The rule of ownership, for assets of all kinds.
 
 use super::{Asset, AssetVersion, Assets};
+use crate::access::principal;
 use crate::asset::{AUTHOR, AssetKey, AssetKind, LATEST, Labels, OWNER, Ownership};
 use crate::command::{AssetChange, AssetCommand, Outcome};
 use crate::refusal::{OwnedThing, Refusal};
@@ -65,11 +66,13 @@ impl Assets {
         let asset = self.find(key);
         // As in earlier releases, all contributors may change an asset without an owner, except in a registry.
         let owner = self.owner(key).or(key.kind.is_registry.then_some("another user"));
-        if owner == Some(user) || asset.is_some_and(|asset| asset.already_has(change)) {
+        if owner.is_some_and(|owner| principal::covers(user, owner))
+            || asset.is_some_and(|asset| asset.already_has(change))
+        {
             return Ok(());
         }
         let check = |name: &str, holder: Option<&str>| match holder {
-            Some(holder) if holder != user => Err(Refusal::NotTheOwner {
+            Some(holder) if !principal::covers(user, holder) => Err(Refusal::NotTheOwner {
                 what: Box::new(OwnedThing::Asset { kind: key.kind, name: format!("{name:.600}") }),
                 owner: holder.to_owned(),
                 workspace: key.workspace.clone(),

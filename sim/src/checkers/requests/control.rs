@@ -43,6 +43,9 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::Rental(_)
         | ClientCommand::Configure(_)
         | ClientCommand::Webhook(_)
+        | ClientCommand::ReportAccess(_)
+        | ClientCommand::LimitStorage { .. }
+        | ClientCommand::ReportStorage { .. }
         | ClientCommand::Track(_)
         | ClientCommand::Tree(_)
         | ClientCommand::Lend(_)

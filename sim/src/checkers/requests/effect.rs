@@ -71,6 +71,9 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::Rental(_)
         | ClientCommand::Configure(_)
         | ClientCommand::Webhook(_)
+        | ClientCommand::ReportAccess(_)
+        | ClientCommand::LimitStorage { .. }
+        | ClientCommand::ReportStorage { .. }
         | ClientCommand::Track(_)
         | ClientCommand::Tree(_)
         | ClientCommand::Lend(_)

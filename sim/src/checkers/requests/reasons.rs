@@ -59,6 +59,9 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::Rental(_)
         | ClientCommand::Configure(_)
         | ClientCommand::Webhook(_)
+        | ClientCommand::ReportAccess(_)
+        | ClientCommand::LimitStorage { .. }
+        | ClientCommand::ReportStorage { .. }
         | ClientCommand::Track(_)
         | ClientCommand::Tree(_)
         | ClientCommand::Lend(_)

@@ -72,6 +72,9 @@ impl HoldsAreKept {
             | ClientCommand::Rental(_)
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
+            | ClientCommand::ReportAccess(_)
+            | ClientCommand::LimitStorage { .. }
+            | ClientCommand::ReportStorage { .. }
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
             | ClientCommand::Lend(_)

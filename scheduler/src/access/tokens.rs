@@ -1,0 +1,59 @@
+//! The tokens that a user has beside the default one.
+
+use super::{AccessRole, User};
+use crate::ids::ContentId;
+use crate::time::WallMicros;
+use serde::{Deserialize, Serialize};
+
+/// The name under which lists show [`User::token`]. No named token can have it.
+pub const DEFAULT_TOKEN: &str = "default";
+
+/// A token for one purpose, such as a laptop or a CI system.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedToken {
+    pub digest: ContentId,
+    pub created: WallMicros,
+    /// The token's own expiry. [`User::expiry_of`] may be earlier.
+    pub expires: Option<WallMicros>,
+    pub last_used: Option<WallMicros>,
+    /// The highest role with which the token acts. [`AccessRole::Owner`] restricts nothing.
+    pub ceiling: AccessRole,
+}
+
+impl NamedToken {
+    pub(crate) fn new(
+        digest: ContentId,
+        created: WallMicros,
+        expires: Option<WallMicros>,
+        ceiling: AccessRole,
+    ) -> NamedToken {
+        NamedToken { digest, created, expires, last_used: None, ceiling }
+    }
+
+    /// Whether the token may create or replace tokens of its user. Those would outlive its expiry and its revocation.
+    pub fn may_create_tokens(&self) -> bool {
+        false
+    }
+}
+
+impl User {
+    /// The user's named tokens, including those that have expired.
+    pub fn tokens(&self) -> impl Iterator<Item = (&str, &NamedToken)> {
+        self.tokens.iter().map(|(name, token)| (name.as_str(), token))
+    }
+
+    /// The named token with this digest, and its name.
+    pub fn named_token(&self, digest: &ContentId) -> Option<(&str, &NamedToken)> {
+        self.tokens().find(|(_, token)| token.digest == *digest)
+    }
+
+    /// When a named token expires. None outlasts the default token, whose expiry is how an owner limits a user's stay.
+    pub fn expiry_of(&self, token: &NamedToken) -> Option<WallMicros> {
+        [token.expires, self.expires].into_iter().flatten().min()
+    }
+
+    /// When the default token was last used.
+    pub fn last_used(&self) -> Option<WallMicros> {
+        self.last_used
+    }
+}

@@ -1,0 +1,82 @@
+//! Finds, adds, replaces and revokes the tokens of users.
+
+use super::{Users, expiry};
+use crate::access::{DEFAULT_TOKEN, NamedToken, User};
+use crate::ids::ContentId;
+use crate::limits::agreed;
+use crate::refusal::{Refusal, check_limit};
+use crate::state::names::check_name;
+use crate::time::{Millis, WallMicros};
+
+impl Users {
+    /// The user who has a token with this digest, which may have expired.
+    pub fn with_token(&self, digest: &ContentId) -> Option<(&str, &User)> {
+        self.iter().find(|(_, user)| user.token == *digest || user.named_token(digest).is_some())
+    }
+
+    pub(super) fn replace_token(
+        &mut self,
+        name: &str,
+        token: &ContentId,
+        lifetime: Option<Millis>,
+        wall: WallMicros,
+    ) -> Result<(), Refusal> {
+        self.check_token(token)?;
+        let user = self.user_mut(name)?;
+        user.token = *token;
+        user.last_used = None;
+        if lifetime.is_some() {
+            // A later expiry must not bring back the named tokens that the former one has ended.
+            user.drop_expired_tokens(wall);
+            user.expires = expiry(wall, lifetime);
+        }
+        Ok(())
+    }
+
+    /// An expired token is kept until its user gets another one, so that a request with it is told what is wrong.
+    pub(super) fn add_token(
+        &mut self,
+        name: &str,
+        token_name: &str,
+        token: NamedToken,
+    ) -> Result<(), Refusal> {
+        check_name("name of a token", token_name)?;
+        self.check_token(&token.digest)?;
+        let user = self.user_mut(name)?;
+        let mut changed = user.clone();
+        changed.drop_expired_tokens(token.created);
+        if token_name == DEFAULT_TOKEN || changed.tokens.insert(token_name.to_owned(), token).is_some() {
+            return Err(Refusal::TokenExists { user: name.to_owned(), token: token_name.to_owned() });
+        }
+        check_limit(
+            "the number of tokens of a user",
+            changed.tokens.len() as u64,
+            agreed::TOKENS_OF_USER as u64,
+        )?;
+        *user = changed;
+        Ok(())
+    }
+
+    pub(super) fn revoke_token(&mut self, name: &str, token_name: &str) -> Result<(), Refusal> {
+        let unknown = || Refusal::UnknownToken { user: name.to_owned(), token: format!("{token_name:.300}") };
+        self.user_mut(name)?.tokens.remove(token_name).map(drop).ok_or_else(unknown)
+    }
+
+    /// Does nothing if the token has been revoked since its use.
+    pub(crate) fn note_use(&mut self, name: &str, digest: &ContentId, wall: WallMicros) {
+        let Ok(user) = self.user_mut(name) else { return };
+        if user.token == *digest {
+            user.last_used = Some(wall);
+        } else if let Some(token) = user.tokens.values_mut().find(|token| token.digest == *digest) {
+            token.last_used = Some(wall);
+        }
+    }
+}
+
+impl User {
+    pub(super) fn drop_expired_tokens(&mut self, wall: WallMicros) {
+        let mut tokens = std::mem::take(&mut self.tokens);
+        tokens.retain(|_, token| self.expiry_of(token).is_none_or(|expires| expires > wall));
+        self.tokens = tokens;
+    }
+}
