@@ -98,7 +98,9 @@ pub use status::{
     AuthorityView, BuildTool, LocalPreparationView, MachineView, MemberView, PreparationView, RenewalView,
     StatusView,
 };
-pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
+pub use submit::{
+    BatchAnswer, BatchItem, BatchSubmit, JobCopy, MissingBlobs, ResubmitRequest, SubmitAnswer, SubmitRequest,
+};
 pub use times::{Timestamp, format_wall};
 pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
 pub use user::session::{SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView};

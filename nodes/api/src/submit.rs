@@ -28,6 +28,32 @@ pub struct SubmitRequest {
     pub workspace: Option<String>,
 }
 
+/// The job of a run, in the form in which it can be submitted again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobCopy {
+    /// The command job, or the whole document of a pipeline or sweep. Passwords in URLs are hidden.
+    #[schema(value_type = Object)]
+    pub job: serde_json::Value,
+    /// The number of elements, if the run is an array.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u32>,
+    /// What the copy lacks, in words for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// How a new run differs from the run whose job it gets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResubmitRequest {
+    /// The name of the new run. If absent, the server generates one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Changes as for `tidegate submit --set`, such as `inputs.rate=0.1`. The value `null` removes a key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<String>,
+}
+
 /// A run that was queued and is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SubmitAnswer {

@@ -11,8 +11,4 @@ pub(crate) enum InvalidArgument {
     Word { word: String, expected: &'static str },
     #[error("the name of the run is missing")]
     NoRun,
-    #[error("`{0}` has an empty part")]
-    EmptyKeyPart(String),
-    #[error("the value before `{0}` is not a map")]
-    NoMap(String),
 }

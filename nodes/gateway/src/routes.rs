@@ -79,11 +79,11 @@ fn by_role() -> Vec<Route> {
             schedules::statuses, schedules::status,
             endpoints::status::list, endpoints::status::show,
             tree::tree, runs::trials::list,
-            runs::artifacts::list,
+            runs::artifacts::list, runs::resubmit::show_job,
             assets::data::lineage, assets::data::files::list, assets::data::files::content,
         ],
         InWorkspace(Contributor) => [
-            runs::lend::lend,
+            runs::lend::lend, runs::resubmit::resubmit, runs::resubmit::dry_run,
             change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
             control::delete, exec::exec, secrets::put, secrets::delete, secrets::store_shell, pools::dry_run, models::set,
             tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,

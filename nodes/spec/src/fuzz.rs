@@ -39,5 +39,6 @@ pub fn fuzz_read(bytes: &[u8]) {
     if let Ok(job) = CommandJob::from_json_bytes(bytes) {
         drop(rest_body(&job));
         drop(unsupported(&job));
+        drop(job.with_changes(&job.command.lines().map(str::to_owned).collect::<Vec<_>>()));
     }
 }

@@ -71,6 +71,7 @@ pub use foreign::Converted;
 pub use fuzz::fuzz_read;
 pub use ignored::{ignored, ignored_pool};
 pub use image_name::ImageName;
+pub use job::changes;
 pub use job::mltable::{TABLE_FILE, TableError, table_files};
 pub use job::spark::is_spark;
 pub use job::{

@@ -26,7 +26,7 @@ use after::AfterArg;
 pub(crate) use automl::AutoMlArgs;
 pub(super) use build::EnvironmentBuildArgs;
 pub(super) use buildable::require as require_environment;
-pub(super) use change::{scalar, set as set_key, set_all, variable};
+pub(super) use change::{set_all, variable};
 use change::{with_changes, with_labels, with_variables};
 pub(super) use command_line::{command_line, is_shell_line, variable_as_text};
 pub(super) use environment::named as named_environment;
@@ -49,8 +49,7 @@ use crate::upload::{gather_files_as, note_code, preview_files, send_files};
 use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tidegate_api::{ChildView, SubmitAnswer, SubmitRequest, friendly_name};
-use tidegate_os::env_vars::TIDEGATE_SHELL;
+use tidegate_api::{ChildView, JobCopy, SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_spec::{
     CommandJob, PipelineDocument, SbatchCall, SpecError, ignored, inputs_from_addresses, is_batch_script,
     unsupported,
@@ -191,25 +190,16 @@ impl SubmitArgs {
     ) -> Result<(), CliError> {
         // Errors in the job are reported without a server.
         let folder = source.map_or(Path::new("."), JobSource::folder);
-        let job = match source
-            .map(|source| source.read_with(data_inputs::declared(&self.input, &self.set)))
-            .transpose()?
-        {
-            Some(SourceJob::Pipeline(document)) => {
-                return self.submit_pipeline(*document, folder, format, global);
-            }
-            Some(SourceJob::Command(job)) => Some(self.with_options(*job)?),
-            None => None,
-        };
-        let client = client_for(job.as_ref().map(|checked| &checked.job), global)?;
-        let (CheckedJob { mut job, without_effect }, count) = match (job, &self.like) {
-            (Some(job), _) => (job, None),
-            (None, Some(run)) => {
-                let (job, count) = job_from_run(run, &client)?;
-                (self.with_options(job)?, count)
-            }
+        let (job, count) = match (source, &self.like) {
+            (Some(source), _) => (source.read_with(data_inputs::declared(&self.input, &self.set))?, None),
+            (None, Some(run)) => job_from_run(run, &global.client()?)?,
             (None, None) => return Err(CliError::Usage(NO_JOB.to_owned())),
         };
+        let CheckedJob { mut job, without_effect } = match job {
+            SourceJob::Pipeline(document) => return self.submit_pipeline(*document, folder, format, global),
+            SourceJob::Command(job) => self.with_options(*job)?,
+        };
+        let client = client_for(&job, global)?;
         let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         if let Some(run) = &self.from_checkpoint {
             crate::checkpoint::begin_from(&client, run, &mut job, count)?;
@@ -426,8 +416,8 @@ fn note_page(format: OutputFormat, client: &Client, name: &str, job: &CommandJob
     }
 }
 
-fn client_for(job: Option<&CommandJob>, global: &GlobalOptions) -> Result<Client, CliError> {
-    let parent = job.and_then(|job| job.parent_job_name.as_deref());
+fn client_for(job: &CommandJob, global: &GlobalOptions) -> Result<Client, CliError> {
+    let parent = job.parent_job_name.as_deref();
     global.client_for_child_of(parent).map_err(|error| outside_inputs::or_without_server(error, job))
 }
 
@@ -447,27 +437,15 @@ fn send(
 }
 
 /// The job of a run, and the number of its elements if it is an array.
-fn job_from_run(name: &str, client: &Client) -> Result<(CommandJob, Option<u32>), CliError> {
+fn job_from_run(name: &str, client: &Client) -> Result<(SourceJob, Option<u32>), CliError> {
     let mut name = name.to_owned();
     resolve_name(client, &mut name, NameUse::Read)?;
-    let run = client.run(&name, None)?;
-    if PipelineDocument::is_pipeline(&run.job) {
-        let (kind, parts) =
-            if PipelineDocument::is_sweep(&run.job) { ("sweep", "trials") } else { ("pipeline", "steps") };
-        return Err(CliError::Usage(format!(
-            "run {name} is a {kind}; submit its file again, which reuses the {parts} that have not changed"
-        )));
-    }
-    let mut job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;
-    if job.environment_variables.contains_key(TIDEGATE_SHELL) && client.whoami()?.name != run.summary.owner {
-        job.environment_variables.shift_remove(TIDEGATE_SHELL);
-        note(format_args!("warning: the run does not get the shell variables of {}", run.summary.owner));
-    }
-    job.tidegate.code_times = run.settings.code_times.clone();
-    job.tidegate.keep_files = run.settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
-    if let Some(timeout) = run.settings.timeout {
-        job.limits.get_or_insert_default().timeout = Some(timeout);
-    }
-    let count = Some(run.summary.count).filter(|count| *count > 1 && run.gang.is_none());
+    let JobCopy { job, count, warnings } = client.job_copy(&name)?;
+    warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+    let job = if PipelineDocument::is_pipeline(&job) {
+        SourceJob::Pipeline(Box::new(PipelineDocument::from_json(job)))
+    } else {
+        SourceJob::Command(Box::new(CommandJob::from_json(&job)?))
+    };
     Ok((job, count))
 }

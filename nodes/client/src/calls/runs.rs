@@ -6,10 +6,11 @@ use crate::request::{present, segment};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tidegate_api::{
-    ChildView, ElementView, Explanation, KeepAnswer, KeepRequest, OutputList, Page, Preview, RunChange,
-    RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, SweepView, Touched, TrialsQuery,
+    ChildView, ElementView, Explanation, JobCopy, KeepAnswer, KeepRequest, OutputList, Page, Preview,
+    RunChange, RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, SweepView, Touched,
+    TrialsQuery,
 };
-use tidegate_spec::JOB_KEYS;
+use tidegate_spec::{JOB_KEYS, PipelineDocument};
 
 /// Which runs are listed. The fields are the query parameters of `GET /runs`.
 #[derive(Debug, Clone, Default)]
@@ -69,6 +70,25 @@ impl Client {
     /// The details of a run as the server has sent them, with the keys of later releases.
     pub fn run_json(&self, name: &str) -> Result<Value, ClientError> {
         self.get(&format!("/runs/{}", segment(name)), &[])
+    }
+
+    /// The job of a run, in the form in which it can be submitted again.
+    pub fn job_copy(&self, name: &str) -> Result<JobCopy, ClientError> {
+        match self.get(&format!("/runs/{}/job", segment(name)), &[]) {
+            // Servers of earlier releases lack the route, but the details of their runs have a whole command job.
+            Err(ClientError::Refused(mut problem)) if problem.status == 404 => {
+                let run = self.run(name, None)?;
+                if PipelineDocument::is_pipeline(&run.job) {
+                    problem.detail = format!(
+                        "this server cannot copy the pipeline or sweep {name}; submit its file again"
+                    );
+                    return Err(ClientError::Refused(problem));
+                }
+                let count = Some(run.summary.count).filter(|count| *count > 1 && run.gang.is_none());
+                Ok(JobCopy { job: run.job, count, warnings: Vec::new() })
+            }
+            answer => answer,
+        }
     }
 
     /// Why a run waits.

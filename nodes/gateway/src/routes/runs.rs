@@ -16,6 +16,7 @@ pub(crate) mod logs;
 pub(crate) mod many;
 pub(crate) mod outputs;
 mod pipeline_preview;
+pub(crate) mod resubmit;
 mod retry;
 pub(crate) mod show;
 pub(crate) mod submit;

@@ -18,6 +18,7 @@ mod many_runs;
 mod models;
 mod owners;
 mod request_log;
+mod resubmit;
 mod roles;
 mod route_table;
 mod runs;

@@ -2,7 +2,7 @@
 
 use super::cost::{dollars, spending};
 use crate::commands::cluster::status::nodes;
-use crate::commands::submit::{scalar, set_all};
+use crate::commands::submit::set_all;
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note, try_deleting};
@@ -165,7 +165,7 @@ pub(crate) fn spec_of(pool: &PoolView) -> Result<PoolSpec, CliError> {
 /// The pool is checked after the last change, since some keys belong together.
 fn with_changes(pool: &PoolSpec, changes: &[String]) -> Result<PoolSpec, CliError> {
     let mut value = serde_json::to_value(pool).map_err(anyhow::Error::from)?;
-    set_all(&mut value, changes, scalar)?;
+    set_all(&mut value, changes)?;
     PoolSpec::from_json(&value)
         .map_err(|error| CliError::Usage(format!("--set {}: {error}", changes.join(" --set "))))
 }

@@ -1,7 +1,6 @@
 //! `tidegate batch-endpoint invoke` submits the job of a deployment, as `tidegate submit` submits a file.
 
 use super::SubmitArgs;
-use super::change::scalar;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
@@ -9,6 +8,7 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_spec::changes::scalar;
 use tidegate_spec::{DataPath, PipelineDocument, read_keys};
 
 const LITERAL_TYPES: [&str; 4] = ["string", "integer", "number", "boolean"];

@@ -1,6 +1,5 @@
 //! The options of `tidegate submit` that stand for keys of a job: resources, limits, and the elements of an array.
 
-use super::change::set;
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
 use crate::output::note;
@@ -9,6 +8,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use tidegate_spec::changes::set;
 use tidegate_spec::{
     CommandJob, FILE_LIMIT, MemorySize, PipelineDocument, SlurmOption, clock_time, parse_duration,
 };

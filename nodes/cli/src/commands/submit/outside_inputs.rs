@@ -29,8 +29,8 @@ pub(super) fn check(client: &Client, job: &CommandJob) -> Result<(), CliError> {
 }
 
 /// Without a server, an input from an address is the error that a user can do most about.
-pub(super) fn or_without_server(error: CliError, job: Option<&CommandJob>) -> CliError {
-    let inputs = job.map(inputs_from_addresses).unwrap_or_default();
+pub(super) fn or_without_server(error: CliError, job: &CommandJob) -> CliError {
+    let inputs = inputs_from_addresses(job);
     if inputs.is_empty() {
         error
     } else {

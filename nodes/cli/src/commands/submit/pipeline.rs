@@ -1,6 +1,6 @@
 //! `tidegate submit` of a pipeline or a sweep.
 
-use super::change::{mentions, scalar, set, set_all, set_entry, with_labels, with_variables};
+use super::change::{set_all, with_labels, with_variables};
 use super::git_commit::record_commit;
 use super::{SubmitArgs, dry_run, run_warnings, send};
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -14,6 +14,7 @@ use std::path::Path;
 use tidegate_api::{SubmitRequest, friendly_name};
 use tidegate_client::{Client, ClientError, Upload};
 use tidegate_scheduler::asset::AssetKind;
+use tidegate_spec::changes::{mentions, set, set_entry};
 use tidegate_spec::{CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecProblem, nearest};
 
 /// At most this many different environments of steps are compared with what the server can make.
@@ -31,11 +32,13 @@ impl SubmitArgs {
         let is_sweep = PipelineDocument::is_sweep(&document.json);
         let changed =
             if is_sweep { self.change_sweep(&mut document) } else { self.change_pipeline(&mut document) }?;
-        let upload = gather(&mut document, folder)?;
+        // A copy keeps the commit of its original.
+        let gather_files = if self.like.is_some() { gather_pipeline } else { gather };
+        let upload = gather_files(&mut document, folder)?;
         let client = global.client_for_child_of(document.json["parent_job_name"].as_str())?;
         let CompiledPipeline { mut head, plan, warnings, .. } = compile(&document, &client)?;
         // Without a file, the options have made the sweep. AutoML brings packages of its own.
-        if is_sweep && (self.environment.is_some() || self.file.is_none()) {
+        if is_sweep && (self.environment.is_some() || self.file.is_none() && self.like.is_none()) {
             for trial in &plan.steps {
                 super::buildable::require(&client, &trial.job, self.dry_run)?;
             }
@@ -129,7 +132,7 @@ impl SubmitArgs {
         let mut changed = super::data_inputs::set_inputs(&mut document.json, &self.input)?;
         for change in &self.set {
             let change = in_document(&document.json, change, &self.set)?;
-            set_all(&mut document.json, std::slice::from_ref(&change), scalar)?;
+            set_all(&mut document.json, std::slice::from_ref(&change))?;
             changed.extend(change.split_once('=').map(|(key, _)| key.to_owned()));
         }
         // The inputs of a component are checked against those that it declares.
@@ -185,7 +188,7 @@ impl SubmitArgs {
                 .map_err(|what| CliError::Usage(format!("--require: {what}")))?;
         }
         super::data_inputs::set_inputs(&mut document.json, &self.input)?;
-        set_all(&mut document.json, &self.set, scalar)?;
+        set_all(&mut document.json, &self.set)?;
         self.add_after(document)?;
         Ok(self.set.iter().filter_map(|change| Some(change.split_once('=')?.0.to_owned())).collect())
     }

@@ -7,6 +7,7 @@ use crate::history_view;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
+use crate::routes::runs::resubmit::document_of;
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -261,10 +262,8 @@ pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> Api
     });
     let (row, body) = history_view::run(app, found.await??).await?;
     let mut job: Value = serde_json::from_slice(&body).map_err(internal)?;
-    if let Some(address) = job["document"].as_str() {
-        let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
-        let stored = stored.ok_or_else(|| internal(format!("the pipeline {address} is not stored")))?;
-        job = serde_json::from_slice(&stored).map_err(internal)?;
+    if let Some(document) = document_of(app, &job).await? {
+        job = document;
     } else if row.submit.count > 1
         && row.submit.scheduling.gang.is_none()
         && job["tidegate"]["array"].is_null()

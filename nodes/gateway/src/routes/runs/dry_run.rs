@@ -31,13 +31,21 @@ pub(crate) async fn dry_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    let request = scope.of_run(request.into_inner().0);
+    predict(&app, &caller, key, scope.of_run(request.into_inner().0)).await
+}
+
+pub(super) async fn predict(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    request: SubmitRequest,
+) -> ApiResult {
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
     let AdmittedJob { mut job, mut warnings, plan } =
-        admit_request(&app, &caller, &submissions, request, &|| key.run_name(0)).await?;
+        admit_request(app, caller, &submissions, request, &|| key.run_name(0)).await?;
     if let Some(plan) = plan {
-        let Some(trials) = preview::as_array(&app, &submissions, (&job, &plan), &mut warnings).await? else {
-            let preview = pipeline_preview::preview(&app, &submissions, *job, &plan, warnings).await?;
+        let Some(trials) = preview::as_array(app, &submissions, (&job, &plan), &mut warnings).await? else {
+            let preview = pipeline_preview::preview(app, &submissions, *job, &plan, warnings).await?;
             return Ok(HttpResponse::Ok().json(preview));
         };
         job = trials;
@@ -48,7 +56,7 @@ pub(crate) async fn dry_run(
     let preview = blocking(move || forecast::dry_run_job(fork, *job)).await?;
     let state = app.read(|core| core.state().fork()).await?;
     Ok(HttpResponse::Ok().json(Preview {
-        price: price_in(&app, &state, &workspace, &preview.pool, account, &preview.price),
+        price: price_in(app, &state, &workspace, &preview.pool, account, &preview.price),
         pool: preview.pool,
         known: preview.known,
         stops: preview.stops,

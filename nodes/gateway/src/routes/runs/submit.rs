@@ -30,13 +30,24 @@ pub(crate) async fn submit_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    let request = scope.of_run(request.into_inner().0);
+    submit(&app, &caller, key, scope.of_run(request.into_inner().0), Vec::new()).await
+}
+
+/// Admits and queues a run. `warnings` are added to those of admission.
+pub(super) async fn submit(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    request: SubmitRequest,
+    warnings: Vec<String>,
+) -> ApiResult {
     let workspace = request.workspace.as_deref().unwrap_or_default();
     let parent = request.job["parent_job_name"].as_str();
-    run_token::check_below(&app, &caller, workspace, parent, true).await?;
+    run_token::check_below(app, caller, workspace, parent, true).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
-    let admitted = admit_request(&app, &caller, &submissions, request, &|| key.run_name(0)).await?;
-    let answer = queue_run(&app, &caller, key, admitted).await?;
+    let mut admitted = admit_request(app, caller, &submissions, request, &|| key.run_name(0)).await?;
+    admitted.warnings.extend(warnings);
+    let answer = queue_run(app, caller, key, admitted).await?;
     let mut response = if answer.known { HttpResponse::Ok() } else { HttpResponse::Created() };
     Ok(response.insert_header(("Location", answer.url.clone())).json(answer))
 }

@@ -4,7 +4,7 @@ use super::view;
 use crate::commands::assets::file::{AssetFile, folder_of, print_warnings, require_readable};
 use crate::commands::assets::kind::KindCommands;
 use crate::commands::assets::subcommands::{AssetAction, ParsedAction, parse_as};
-use crate::commands::submit::{scalar, set_all};
+use crate::commands::submit::set_all;
 use crate::error::CliError;
 use crate::file_argument::FileArgument;
 use crate::global_options::GlobalOptions;
@@ -149,7 +149,7 @@ impl AssetAction for DeploymentSubcommand {
                 let folder = folder_of(&file);
                 let mut spec = DeploymentSpec::from_file(&file)?;
                 if !set.is_empty() {
-                    set_all(&mut spec.keys, &set, scalar)?;
+                    set_all(&mut spec.keys, &set)?;
                     spec = DeploymentSpec::from_json(&spec.keys, Some(folder))
                         .map_err(|error| CliError::Usage(format!("--set: {error}")))?;
                 }

@@ -3,7 +3,7 @@
 use super::DeployArgs;
 use crate::commands::assets::endpoint::changes::settings_of;
 use crate::commands::submit::{
-    command_line, is_shell_line, named_environment, scalar, set_all, set_key, variable, variable_as_text,
+    command_line, is_shell_line, named_environment, set_all, variable, variable_as_text,
 };
 use crate::duration::for_server;
 use crate::error::CliError;
@@ -11,6 +11,7 @@ use crate::output::note;
 use serde_json::{Value, json};
 use std::path::Path;
 use tidegate_os::env_vars::TIDEGATE_PORT;
+use tidegate_spec::changes;
 
 const CONCURRENCY: &str = "request_settings.max_concurrent_requests_per_instance";
 /// Servers of language models batch their requests, and queue those for which they have no room.
@@ -22,7 +23,7 @@ fn set(keys: &mut Value, key: &str, value: Value) -> Result<(), CliError> {
     if value.is_null() && is_absent {
         return Ok(());
     }
-    set_key(keys, key, value).map_err(|what| CliError::Usage(format!("{key}: {what}")))
+    changes::set(keys, key, value).map_err(|what| CliError::Usage(format!("{key}: {what}")))
 }
 
 impl DeployArgs {
@@ -83,7 +84,7 @@ impl DeployArgs {
             let (name, value) = variable(typed)?;
             keys["environment_variables"][name] = value.into();
         }
-        set_all(&mut keys, &self.set, scalar)?;
+        set_all(&mut keys, &self.set)?;
         Ok(keys)
     }
 

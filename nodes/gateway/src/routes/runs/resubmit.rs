@@ -1,0 +1,166 @@
+//! Copies the job of a run, and submits it again with changes.
+
+use super::dry_run::predict;
+use super::submit::submit;
+use crate::app::{App, blocking};
+use crate::caller::Caller;
+use crate::history_view;
+use crate::idempotency_key::IdempotencyKey;
+use crate::live_view::{self, LiveRun};
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiError, ApiResult, bad_request, bad_spec, internal};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::{HttpResponse, get, post, web};
+use serde_json::{Value, json};
+use tidegate_api::{JobCopy, Preview, ResubmitRequest, RunSettings, SubmitAnswer, SubmitRequest};
+use tidegate_os::env_vars::TIDEGATE_SHELL;
+use tidegate_spec::changes::{JobChangeError, set_all};
+use tidegate_spec::{CommandJob, PipelineDocument, hide_passwords_in};
+use tidegate_store::Digest;
+
+/// Returns the job of a run, in the form in which it can be submitted again.
+#[utoipa::path(operation_id = "get_job_of_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
+    (status = 200, description = "The job", body = JobCopy),
+))]
+#[get("/api/v1/runs/{name}/job")]
+pub(crate) async fn show_job(
+    app: web::Data<App>,
+    caller: Caller,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    Ok(HttpResponse::Ok().json(copy_of(&app, &caller, &scope, &name).await?))
+}
+
+/// Submits the job of a run again, as a new run of the caller.
+#[utoipa::path(operation_id = "resubmit_run", tag = "runs", params(("name" = String, Path, description = "The run to copy"), WorkspaceQuery),
+    request_body = ResubmitRequest, responses(
+    (status = 201, description = "The new run is queued", body = SubmitAnswer),
+    (status = 200, description = "The same run was already submitted", body = SubmitAnswer),
+))]
+#[post("/api/v1/runs/{name}/resubmit")]
+pub(crate) async fn resubmit(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+    wanted: JsonBody<ResubmitRequest>,
+) -> ApiResult {
+    let copy = copy_of(&app, &caller, &scope, &name).await?;
+    let warnings = copy.warnings.clone();
+    let request = changed_request(copy, wanted.into_inner().0).await?;
+    submit(&app, &caller, key, scope.of_run(request), warnings).await
+}
+
+/// Predicts what would happen if the job of a run were submitted again. Nothing is queued.
+#[utoipa::path(operation_id = "dry_run_resubmission", tag = "runs", params(("name" = String, Path, description = "The run to copy"), WorkspaceQuery),
+    request_body = ResubmitRequest, responses(
+    (status = 200, description = "The new run would be accepted", body = Preview),
+))]
+#[post("/api/v1/runs/{name}/resubmit/dry-run")]
+pub(crate) async fn dry_run(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+    wanted: JsonBody<ResubmitRequest>,
+) -> ApiResult {
+    let copy = copy_of(&app, &caller, &scope, &name).await?;
+    let request = changed_request(copy, wanted.into_inner().0).await?;
+    predict(&app, &caller, key, scope.of_run(request)).await
+}
+
+async fn changed_request(copy: JobCopy, wanted: ResubmitRequest) -> ApiResult<SubmitRequest> {
+    let ResubmitRequest { name, changes } = wanted;
+    let JobCopy { job, count, .. } = copy;
+    let job = blocking(move || with_changes(job, &changes).map_err(wrong_change)).await?;
+    let count = count.filter(|_| job["tidegate"]["array"].is_null());
+    Ok(SubmitRequest { name, job, count, experiment: None, workspace: None })
+}
+
+fn with_changes(mut job: Value, changes: &[String]) -> Result<Value, JobChangeError> {
+    if PipelineDocument::is_pipeline(&job) {
+        set_all(&mut job, changes)?;
+        return Ok(job);
+    }
+    let changed = CommandJob::from_json(&job).map_err(JobChangeError::Job)?.with_changes(changes)?;
+    Ok(json!(changed))
+}
+
+fn wrong_change(error: JobChangeError) -> ApiError {
+    match error {
+        JobChangeError::Job(error) => bad_spec("job.", &[error]),
+        JobChangeError::Key { .. } | JobChangeError::Unused { .. } => {
+            bad_request(error.to_string()).at("changes")
+        }
+    }
+}
+
+async fn copy_of(app: &App, caller: &Caller, scope: &WorkspaceQuery, name: &str) -> ApiResult<JobCopy> {
+    let run = live_view::run(app, scope.name(), name.to_owned()).await?;
+    let (_, body) = history_view::run(app, run.id).await?;
+    let mut copy = if run.settings.tree.has_steps {
+        copy_pipeline(app, &run, &body).await?
+    } else {
+        copy_command(caller, &run, &body)?
+    };
+    // Also in a copy that never leaves the server: a changed command could print them.
+    hide_passwords_in(&mut copy.job);
+    Ok(copy)
+}
+
+/// The stored job, with the settings that only the core keeps.
+fn copy_command(caller: &Caller, run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
+    let mut job = CommandJob::from_json_bytes(body).map_err(internal)?;
+    let mut warnings = Vec::new();
+    if caller.user() != run.owner && job.environment_variables.shift_remove(TIDEGATE_SHELL).is_some() {
+        warnings.push(format!("the run does not get the shell variables of {}", run.owner));
+    }
+    let settings = RunSettings::from(&run.settings);
+    job.tidegate.code_times =
+        run.settings.attempts.code_times.map(|blob| format!("blob:{}", Digest::from(blob)));
+    job.tidegate.keep_files = settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
+    if let Some(timeout) = settings.timeout {
+        job.limits.get_or_insert_default().timeout = Some(timeout);
+    }
+    if run.settings.survives_silence {
+        job.tidegate.on_disconnect = Some(tidegate_spec::OnDisconnect::Continue);
+    }
+    let count = (run.count > 1 && run.gang.is_none()).then_some(run.count);
+    Ok(JobCopy { job: json!(job), count, warnings })
+}
+
+/// The document as it was submitted. Like the copy of a command job, it has no name and no parent, and is not held.
+async fn copy_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
+    let shown: Value = serde_json::from_slice(body).map_err(internal)?;
+    let Some(Value::Object(mut keys)) = document_of(app, &shown).await? else {
+        let name = &run.name;
+        return Err(bad_request(match &run.parent {
+            Some(parent) => {
+                format!("run {name} is a step without a job of its own; submit its pipeline {parent} again")
+            }
+            None => {
+                format!("an earlier release has stored run {name} without its file; submit that file again")
+            }
+        }));
+    };
+    keys.retain(|key, _| key != "name" && key != "parent_job_name");
+    if let Some(Value::Object(settings)) = keys.get_mut("tidegate") {
+        settings.retain(|key, _| key != "hold");
+    }
+    // The request may have named another experiment than the document.
+    if let Some(experiment) = shown.get("experiment_name") {
+        keys.insert("experiment_name".to_owned(), experiment.clone());
+    }
+    Ok(JobCopy { job: keys.into(), count: None, warnings: Vec::new() })
+}
+
+/// The document that the body of a pipeline or sweep refers to. `None` for any other body.
+pub(crate) async fn document_of(app: &App, body: &Value) -> ApiResult<Option<Value>> {
+    let Some(address) = body["document"].as_str() else { return Ok(None) };
+    let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
+    let stored = stored.ok_or_else(|| internal(format!("the pipeline {address} is not stored")))?;
+    blocking(move || serde_json::from_slice::<Value>(&stored).map(Some).map_err(internal)).await
+}

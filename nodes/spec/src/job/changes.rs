@@ -1,0 +1,182 @@
+//! Changes of the form `KEY=VALUE`, as `--set` and the portal give them. They arrive as text, so a number keeps its spelling.
+
+use serde_json::{Number, Value};
+use thiserror::Error;
+
+use super::CommandJob;
+use crate::error::SpecError;
+use crate::literal::Literal;
+
+/// Each part nests a map, and the code that reads maps is recursive.
+const MAX_KEY_PARTS: usize = 64;
+
+/// Why a dotted key cannot be set.
+#[derive(Debug, Error)]
+pub enum KeyPathError {
+    #[error("give KEY=VALUE")]
+    NoValue,
+    #[error("`{0}` has an empty part")]
+    EmptyPart(String),
+    #[error("the value before `{0}` is not a map")]
+    NoMap(String),
+    #[error("a key has at most {MAX_KEY_PARTS} parts")]
+    TooDeep,
+    #[error("give `inputs.NAME` or `command`, of which this key has become a part")]
+    PartOfCommand,
+}
+
+/// Why changes cannot be applied to a job.
+#[derive(Debug, Error)]
+pub enum JobChangeError {
+    #[error("{change}: {why}")]
+    Key { change: String, why: KeyPathError },
+    #[error(
+        "{kind}s.{name}: the job has no {kind} `{name}`, and its command uses none; existing {kind}s: {existing}"
+    )]
+    Unused { kind: &'static str, name: String, existing: String },
+    /// The changed job is not valid.
+    #[error(transparent)]
+    Job(SpecError),
+}
+
+impl CommandJob {
+    /// A copy of the job with these changes, each as `KEY=VALUE`.
+    pub fn with_changes(&self, changes: &[String]) -> Result<CommandJob, JobChangeError> {
+        changed(self, changes, scalar).or_else(|refusal| {
+            // If the types do not fit, try all values as text, and then as numbers in any spelling.
+            let others: [fn(&str) -> Value; 2] = [text, json];
+            others.into_iter().find_map(|read| changed(self, changes, read).ok()).ok_or(refusal)
+        })
+    }
+}
+
+fn changed(
+    job: &CommandJob,
+    changes: &[String],
+    read: fn(&str) -> Value,
+) -> Result<CommandJob, JobChangeError> {
+    let mut value = serde_json::json!(job);
+    set_each(&mut value, changes, read)?;
+    let changed = CommandJob::from_json(&value).map_err(JobChangeError::Job)?;
+    let inputs = unused("input", job.inputs.keys(), changed.inputs.keys(), &changed.command);
+    match inputs.or_else(|| unused("output", job.outputs.keys(), changed.outputs.keys(), &changed.command)) {
+        Some(error) => Err(error),
+        None => Ok(changed),
+    }
+}
+
+/// Applies each `KEY=VALUE` to any document. The caller checks the result.
+pub fn set_all(value: &mut Value, changes: &[String]) -> Result<(), JobChangeError> {
+    set_each(value, changes, scalar)
+}
+
+fn set_each(value: &mut Value, changes: &[String], read: fn(&str) -> Value) -> Result<(), JobChangeError> {
+    changes.iter().try_for_each(|change| {
+        let pair = change.split_once('=').ok_or(KeyPathError::NoValue);
+        pair.and_then(|(key, new)| set(value, key, read(new)))
+            .map_err(|why| JobChangeError::Key { change: change.clone(), why })
+    })
+}
+
+/// Finds an input or output that the changes have added although the command does not use it: its name
+/// is probably misspelt.
+fn unused<'a>(
+    kind: &'static str,
+    before: impl Iterator<Item = &'a String>,
+    mut after: impl Iterator<Item = &'a String>,
+    command: &str,
+) -> Option<JobChangeError> {
+    let before: Vec<&str> = before.map(String::as_str).collect();
+    let added = after.find(|name| !before.contains(&name.as_str()) && !mentions(command, kind, name))?;
+    let existing = if before.is_empty() { "none".to_owned() } else { before.join(", ") };
+    Some(JobChangeError::Unused { kind, name: added.clone(), existing })
+}
+
+/// Whether a command uses an `input` or `output`, by an expression or by its variable.
+pub fn mentions(command: &str, kind: &str, name: &str) -> bool {
+    let has = |name: String| {
+        let mut ends = command.match_indices(&name).map(|(at, _)| &command[at + name.len()..]);
+        ends.any(|rest| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_'))
+    };
+    has(format!("{kind}s.{name}")) || has(format!("AZURE_ML_{}_{name}", kind.to_uppercase()))
+}
+
+/// Converts the value of a change: JSON if it is valid, otherwise text. A number stays text if it would be written
+/// differently: `6063e25` may be a commit, and `3.10` a version.
+pub fn scalar(typed: &str) -> Value {
+    match json(typed) {
+        Value::Number(number) if !reads_as_typed(&number, typed) => Value::from(typed),
+        value => value,
+    }
+}
+
+fn reads_as_typed(number: &Number, typed: &str) -> bool {
+    let literal = match (number.as_i64(), number.as_f64()) {
+        (Some(whole), _) => Literal::Int(whole),
+        (None, Some(fraction)) if number.is_f64() => Literal::Float(fraction),
+        _ => return false,
+    };
+    literal.to_text() == typed
+}
+
+fn json(typed: &str) -> Value {
+    serde_json::from_str(typed).unwrap_or_else(|_| Value::from(typed))
+}
+
+fn text(typed: &str) -> Value {
+    match json(typed) {
+        Value::Number(_) | Value::Bool(_) => Value::from(typed),
+        value => value,
+    }
+}
+
+/// Adds an entry to the map at the dotted key `map`. The entry's name may contain dots, as that of a label does.
+pub fn set_entry(value: &mut Value, map: &str, name: &str, new: Value) -> Result<(), KeyPathError> {
+    let mut entries = match value.pointer(&format!("/{}", map.replace('.', "/"))) {
+        Some(Value::Object(entries)) => entries.clone(),
+        None | Some(Value::Null) => serde_json::Map::new(),
+        Some(_) => return Err(KeyPathError::NoMap(name.to_owned())),
+    };
+    entries.insert(name.to_owned(), new);
+    set(value, map, Value::Object(entries))
+}
+
+/// Sets a dotted key, and creates the maps on the way to it.
+pub fn set(value: &mut Value, key: &str, new: Value) -> Result<(), KeyPathError> {
+    if key.split('.').count() > MAX_KEY_PARTS {
+        return Err(KeyPathError::TooDeep);
+    }
+    // A Spark job has become a command job, and the keys of its `conf` have dots.
+    let is_spark = value["distribution"]["type"] == "spark";
+    let top = key.split('.').next().unwrap_or_default();
+    if is_spark && ["entry", "args", "py_files", "jars", "files", "archives"].contains(&top) {
+        return Err(KeyPathError::PartOfCommand);
+    }
+    let moved = (is_spark && top == "conf").then_some("distribution");
+    let depth = key.find("conf.spark.").map_or(usize::MAX, |at| key[..at].matches('.').count() + 2);
+    let mut place = value;
+    let mut parts = moved.into_iter().chain(key.splitn(depth, '.')).peekable();
+    while let Some(part) = parts.next() {
+        if part.is_empty() {
+            return Err(KeyPathError::EmptyPart(key.to_owned()));
+        }
+        // Optional keys without a value are null here.
+        if place.is_null() {
+            *place = Value::Object(serde_json::Map::new());
+        }
+        let Some(map) = place.as_object_mut() else {
+            return Err(KeyPathError::NoMap(part.to_owned()));
+        };
+        if parts.peek().is_none() {
+            // Null removes the key.
+            if new.is_null() {
+                map.remove(part);
+            } else {
+                map.insert(part.to_owned(), new);
+            }
+            return Ok(());
+        }
+        place = map.entry(part).or_insert(Value::Null);
+    }
+    Err(KeyPathError::EmptyPart(key.to_owned()))
+}
