@@ -17,8 +17,9 @@ pub struct ModelDefinition {
     /// `custom_model`, `mlflow_model` or `triton_model`. By default the first, or the second for a run's directory with `MLmodel`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// The address of an uploaded directory, `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH` or `runs:/RUN/PATH`. Answers have the
-    /// address of the version's own copy, or none if MLflow's API has registered files that are stored elsewhere.
+    /// The address of an uploaded directory, `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH`, `runs:/RUN/PATH`, or a logged model as
+    /// `models:/m-ID`. Answers have the address of the version's own copy, or none if MLflow's API has registered files that
+    /// are stored elsewhere.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// The model is the only file of that directory, and jobs get the path of the file.

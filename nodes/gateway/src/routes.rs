@@ -79,7 +79,7 @@ fn by_role() -> Vec<Route> {
             schedules::statuses, schedules::status,
             endpoints::status::list, endpoints::status::show,
             tree::tree, runs::trials::list,
-            runs::artifacts::list, runs::resubmit::show_job,
+            runs::artifacts::list, runs::artifacts::show_file, runs::resubmit::show_job, models::show_file,
             assets::data::lineage, assets::data::files::list, assets::data::files::content,
         ],
         InWorkspace(Contributor) => [

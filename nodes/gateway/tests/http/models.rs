@@ -52,6 +52,21 @@ fn own_file(server: &TestGateway) -> String {
 }
 
 #[test]
+fn artifacts_and_models_are_listed_and_read_like_outputs() {
+    let server = TestGateway::start();
+    let (version, _) = logged(&server);
+    let artifacts = format!("/tracked-runs/{}/artifacts/artifacts", version["run_id"].as_str().unwrap());
+    ask(&server, "POST model-versions/create", version);
+    assert_eq!(server.get(&artifacts).json()[0]["path"], "model");
+    assert_eq!(server.get("/models/m/versions/1/files/").json()[0]["path"], "data");
+    for directory in [format!("{artifacts}/model"), "/models/m/versions/latest/files".to_owned()] {
+        let file = server.get(&format!("{directory}/data/weights"));
+        assert_eq!((file.text.as_str(), file.kind.as_str()), ("first", "application/octet-stream"));
+        assert_eq!(server.get(&format!("{directory}/absent")).status, 404);
+    }
+}
+
+#[test]
 fn a_version_keeps_its_bytes_until_it_is_deleted() {
     let server = TestGateway::start();
     let (version, file) = logged(&server);

@@ -6,15 +6,17 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
-use crate::problem::{ApiResult, bad_request};
+use crate::problem::{ApiResult, bad_request, not_found};
 use crate::routes::parameters::WorkspaceQuery;
-use actix_web::{HttpResponse, post, web};
+use crate::routes::runs::outputs::file_or_entries;
+use actix_web::{HttpResponse, get, post, web};
 use serde_json::Value;
 use tidegate_admission::model::{self, ALIAS};
 use tidegate_admission::{AdmissionError, CheckedDefinition, SubmitPurpose, check_model};
 use tidegate_api::{AssetPut, AssetView, ModelChange, ModelDefinition};
 use tidegate_reconcile::assets::models::{complete, labels};
 use tidegate_reconcile::assets::{command, owners};
+use tidegate_reconcile::runs::outputs;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST, ModelKind};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::AssetVersion;
@@ -81,6 +83,31 @@ pub(crate) async fn set(
     }
     Ok(HttpResponse::Ok()
         .json(app.read(move |core| find(&ModelKind, core.state(), &asset, &version)).await??))
+}
+
+/// Returns a file of a version of a model. Without a file's path, lists its content, as for outputs.
+#[utoipa::path(operation_id = "get_file_of_model", tag = "models", params(
+    ("name" = String, Path, description = "The model"),
+    ("version" = String, Path, description = "The version, an alias, or `latest`"),
+    ("path" = String, Path, description = "The path of a file, or nothing"), WorkspaceQuery), responses(
+    (status = 200, description = "The file's content, or the list of entries", content(
+        (crate::routes::parameters::Bytes = "application/octet-stream"), (crate::routes::parameters::Text = "application/json"))),
+))]
+#[get("/api/v1/models/{name}/versions/{version}/files/{path:.*}")]
+pub(crate) async fn show_file(
+    app: web::Data<App>,
+    at: web::Path<(String, String, String)>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let (name, version, path) = at.into_inner();
+    let asset = AssetKey::new(&scope.name(), AssetKind::MODEL, &name);
+    let assets = app.read(|core| core.state().assets().clone()).await?;
+    let (_, found) = locate(&assets, &asset, &version)?;
+    let what = format!("model {name}:{}", found.version);
+    let digest = model::stored(found)?.path.and_then(|address| address.strip_prefix("tree:")?.parse().ok());
+    let digest = digest.ok_or_else(|| not_found(format!("the files of {what} are not stored here")))?;
+    let (tree, _memory) = outputs::tree(&app, digest).await?;
+    file_or_entries(&app, &tree, &path, &what).await
 }
 
 pub(crate) fn check_alias(alias: &str) -> ApiResult<()> {

@@ -1,9 +1,10 @@
 //! The artifacts and logged models of a tracked run as folders, which clients download as they do outputs.
 
+use super::outputs::file_or_entries;
 use super::tracked::find;
 use crate::app::App;
 use crate::history_view;
-use crate::problem::ApiResult;
+use crate::problem::{ApiResult, not_found};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
@@ -52,6 +53,33 @@ pub(crate) async fn list(
         items.push(OutputView { name, tree: digest.to_string(), files: count, bytes });
     }
     Ok(HttpResponse::Ok().json(Page::whole(items)))
+}
+
+/// Returns a file that a run has logged. Without a file's path, lists the content of a directory, as for outputs.
+#[utoipa::path(operation_id = "get_artifact_of_run", tag = "tracking", params(
+    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"),
+    ("path" = String, Path, description = "`artifacts` or `models/NAME`, then the path of a file in it"), WorkspaceQuery,
+), responses(
+    (status = 200, description = "The file's content, or the list of entries", content(
+        (crate::routes::parameters::Bytes = "application/octet-stream"), (crate::routes::parameters::Text = "application/json"))),
+))]
+#[get("/api/v1/tracked-runs/{name}/artifacts/{path:.*}")]
+pub(crate) async fn show_file(
+    app: web::Data<App>,
+    at: web::Path<(String, String)>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let (name, path) = at.into_inner();
+    let workspace = scope.name();
+    let run = find(&app, &workspace, &name).await?;
+    for (folder, files) in history_view::query(&app, move |history| folders(history, &workspace, run)).await?
+    {
+        if let Some(inner) = format!("{path}/").strip_prefix(&format!("{folder}/")) {
+            return file_or_entries(&app, &tree_of(files)?, inner, &format!("`{folder}` of run {name}"))
+                .await;
+        }
+    }
+    Err(not_found(format!("run {name} has logged nothing at `{path}`")))
 }
 
 fn folders(

@@ -12,7 +12,7 @@ use tidegate_api::{OutputList, OutputView};
 use tidegate_reconcile::runs::checkpoints::RunCheckpoints;
 use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, not_stored};
 use tidegate_scheduler::ids::Slot;
-use tidegate_store::TreeKind;
+use tidegate_store::{FolderTree, TreeKind};
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -103,23 +103,27 @@ pub(crate) async fn file(
         )));
     };
     let whole = outputs.files(&app, known).await?;
-    let tree = &whole.tree;
-    let file = file.trim_end_matches('/');
-    if file.is_empty() {
+    file_or_entries(&app, &whole.tree, file, &format!("output {output} of run {run}")).await
+}
+
+/// A file of a directory, or all its entries if the path is empty. Errors call the directory `what`.
+pub(crate) async fn file_or_entries(app: &App, tree: &FolderTree, path: &str, what: &str) -> ApiResult {
+    let path = path.trim_end_matches('/');
+    if path.is_empty() {
         return Ok(HttpResponse::Ok().json(tree.entries()));
     }
-    let content = match tree.get(file) {
+    let content = match tree.get(path) {
         Some(TreeKind::File { digest, .. }) => *digest,
         Some(TreeKind::Dir) => {
-            return Err(problem::not_found(format!("`{file}` of {output} is a directory")));
+            return Err(problem::not_found(format!("`{path}` of {what} is a directory")));
         }
         Some(TreeKind::Symlink { target }) => {
-            return Err(problem::not_found(format!("`{file}` of {output} is a link to `{target}`")));
+            return Err(problem::not_found(format!("`{path}` of {what} is a link to `{target}`")));
         }
-        None => return Err(problem::not_found(format!("output {output} of run {run} has no file `{file}`"))),
+        None => return Err(problem::not_found(format!("{what} has no file `{path}`"))),
     };
-    let opened = blob_body(&app, content, 0).await?;
-    let Some((length, body)) = opened else { return Err(not_stored(&app, content).into()) };
+    let opened = blob_body(app, content, 0).await?;
+    let Some((length, body)) = opened else { return Err(not_stored(app, content).into()) };
     Ok(HttpResponse::Ok().content_type("application/octet-stream").no_chunking(length).streaming(body))
 }
 

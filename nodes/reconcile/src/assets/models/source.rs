@@ -27,7 +27,7 @@ pub(crate) async fn fill(
     model: &mut ModelDefinition,
 ) -> ReconcileResult<()> {
     let source = model.path.clone().ok_or_else(|| invalid("a model needs a `path`"))?;
-    if source.starts_with("runs:/") {
+    if source.starts_with("runs:/") || source.starts_with("models:/m-") {
         return from_artifacts(app, caller, workspace, &source, model).await;
     }
     let Some(rest) = source.strip_prefix("azureml://jobs/") else { return Ok(()) };
