@@ -42,7 +42,7 @@ pub use asset::data::{
 };
 pub use asset::endpoint::{
     DEPLOYMENT_HEADER, DEPLOYMENT_TAG, DeploymentFailure, DeploymentState, DeploymentStatus, EndpointKey,
-    EndpointStatus, InstanceView, TrafficChange,
+    EndpointStatus, ExampleRequest, InstanceView, TrafficChange,
 };
 pub use asset::schedule::{
     ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,

@@ -77,7 +77,7 @@ fn by_role() -> Vec<Route> {
             show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
             outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
             schedules::statuses, schedules::status,
-            endpoints::status::list, endpoints::status::show,
+            endpoints::status::list, endpoints::status::show, endpoints::series::show, endpoints::example::show,
             tree::tree, runs::trials::list,
             runs::artifacts::list, runs::artifacts::show_file, runs::resubmit::show_job, models::show_file,
             assets::data::lineage, assets::data::files::list, assets::data::files::content,

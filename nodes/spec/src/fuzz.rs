@@ -18,6 +18,7 @@ pub fn fuzz_read(bytes: &[u8]) {
     {
         drop((rest_body(&document), document.findings()));
     }
+    drop(crate::example_request(&|name| (name == "MLmodel").then(|| String::from_utf8_lossy(bytes).into())));
     drop(crate::table_files(bytes.to_vec(), &["a.csv", "b/ü.csv"]));
     if let Ok(json) = serde_json::from_slice::<serde_json::Value>(bytes) {
         // Each registered component is the document itself, so that it may name itself.

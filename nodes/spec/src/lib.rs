@@ -113,8 +113,8 @@ pub use rest::{
 pub use schedule::{ScheduleAction, ScheduleFacts, ScheduleFile, ScheduledRun, Trigger};
 pub use secret::{MissingSecret, fill_secrets, split_at_secrets};
 pub use serving::{
-    CollectorSpec, DeploymentSpec, EndpointSpec, ModelPlace, ProbeSpec, RequestLimits, TrafficShares,
-    is_serving_name, read_conda_text,
+    CollectorSpec, DeploymentSpec, EXAMPLE_FILE_BYTES, EXAMPLE_FILES, EndpointSpec, ModelPlace, ProbeSpec,
+    RequestLimits, TrafficShares, example_request, is_serving_name, read_conda_text,
 };
 pub use size::{MemorySize, NotAMemorySize};
 pub use slurm::{

@@ -1,10 +1,12 @@
 //! Files of online endpoints and their deployments. The server reads the same keys from JSON.
 
 mod deployment;
+mod example;
 mod reading;
 mod settings;
 
 pub use deployment::{DeploymentSpec, ModelPlace};
+pub use example::{EXAMPLE_FILE_BYTES, EXAMPLE_FILES, example_request};
 pub use settings::{CollectorSpec, ProbeSpec, RequestLimits};
 
 use std::collections::BTreeMap;

@@ -117,6 +117,14 @@ pub struct DeploymentFailure {
     pub at: Option<Timestamp>,
 }
 
+/// A request with which to try a deployment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ExampleRequest {
+    /// The JSON as text. Absent unless the deployment serves an MLflow model that has an input example or a signature.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body: Option<String>,
+}
+
 /// A change of an endpoint's traffic. What is absent stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -1,7 +1,9 @@
 //! What endpoints and deployments have beyond other assets: an owner, traffic, keys, and a deletion that waits for requests.
 
 pub(crate) mod apply;
+pub(crate) mod example;
 pub(crate) mod rollback;
+pub(crate) mod series;
 pub(crate) mod status;
 
 use crate::app::App;

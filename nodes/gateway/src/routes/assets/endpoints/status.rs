@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use tidegate_api::{
     DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, MODEL_PROPERTY, Page, StallSubject,
 };
-use tidegate_reconcile::serving::meters::{LATENCY_BOUNDS, RequestCounts};
+use tidegate_reconcile::serving::meters::{LATENCY_BOUNDS, RequestCounts, is_error};
 use tidegate_reconcile::serving::stored::StoredEndpoint;
 use tidegate_reconcile::serving::table::{RoutedDeployment, RoutedInstance, RoutingTable};
 use tidegate_scheduler::Refusal;
@@ -202,6 +202,6 @@ pub(crate) fn metrics(table: &RoutingTable) -> String {
 }
 
 fn errors(counts: &RequestCounts) -> u64 {
-    let failed = counts.by_status.iter().filter(|(status, _)| matches!(status, 429 | 500..));
+    let failed = counts.by_status.iter().filter(|(status, _)| is_error(**status));
     failed.map(|(_, count)| count).sum()
 }
