@@ -50,7 +50,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 35] = [
+const MEASUREMENTS: &[(&str, Measure)] = &[
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -78,6 +78,7 @@ const MEASUREMENTS: [(&str, Measure); 35] = [
     ("memory_queued_array", memory::array),
     ("run_lists", run_lists::measure),
     ("portal", run_lists::portal::measure),
+    ("portal_experiments", run_lists::portal::experiments),
     ("tracking_api", tracking::api),
     ("tracking_beside_array", tracking::beside_array),
     ("small_files", small_files::measure),

@@ -20,6 +20,7 @@ const NODES: usize = 10_000;
 const AGENTS: usize = 1_000;
 const PORTAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../nodes/portal");
 const SCRIPT: &str = "node_modules/.tests/budgets.mjs";
+const EXPERIMENT_SCRIPT: &str = "node_modules/.tests/large-experiment.mjs";
 const CONNECTED: Duration = Duration::from_secs(600);
 
 /// Name, unit and limit.
@@ -34,6 +35,13 @@ const BUDGETS: [(&str, &str, f64); 10] = [
     ("log_memory", "MB", 150.0),
     ("hidden_connections", "connections", 1.0),
     ("hidden_timers", "timers", 1.0),
+];
+
+const EXPERIMENT_BUDGETS: [(&str, &str, f64); 4] = [
+    ("sort_30000", "ms", 500.0),
+    ("sort_30000_request", "ms", 500.0),
+    ("curves_10_million", "ms", 1000.0),
+    ("curves_10_million_request", "ms", 1000.0),
 ];
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
@@ -56,19 +64,38 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     let job = json!({"command": "train", "compute": "azureml:lab", "resources": {"cpus": 1}});
     connection.post("/runs", &json!({ "name": "wide", "job": job, "count": AGENTS / 2 }))?;
 
+    let figures = measure_in_browser(&server, SCRIPT, &BUDGETS)?;
+    let figures = figures.into_iter().map(|figure| figure.with("runs", RUNS).with("nodes", NODES));
+    report.add("portal", figures.collect(), None)
+}
+
+/// `nodes/portal/tests/large-experiment.ts` logs the runs, and measures.
+pub(crate) fn experiments(report: &mut BenchReport) -> Result<()> {
+    report.title("The portal in Chromium, with 30,000 tracked runs and ten curves of 1,000,000 points");
+    if !Path::new(PORTAL).join(EXPERIMENT_SCRIPT).exists() {
+        report.skipped("portal_experiments", "its script is not built; use `make bench`");
+        return Ok(());
+    }
+    let figures = measure_in_browser(&MeasuredServer::start()?, EXPERIMENT_SCRIPT, &EXPERIMENT_BUDGETS)?;
+    report.add("portal_experiments", figures, None)
+}
+
+fn measure_in_browser(
+    server: &MeasuredServer,
+    script: &str,
+    budgets: &[(&str, &'static str, f64)],
+) -> Result<Vec<BenchFigure>> {
     let mut node = Command::new("node");
     node.current_dir(PORTAL)
-        .arg(SCRIPT)
+        .arg(script)
         .arg(server.cluster.url())
         .env("TIDEGATE_TOKEN", server.cluster.token()?);
     let output = node.output().context("cannot run node")?;
-    anyhow::ensure!(output.status.success(), "{SCRIPT}: {}", String::from_utf8_lossy(&output.stderr));
+    anyhow::ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     let measured: Value = serde_json::from_slice(&output.stdout)?;
     let figure = |(name, unit, limit): (&str, &'static str, f64)| {
         let value = measured[name].as_f64().with_context(|| format!("{name} was not measured"))?;
-        let figure =
-            BenchFigure::new(format!("portal_{name}"), value, unit).target(FigureBound::Below(limit));
-        Ok(figure.with("runs", RUNS).with("nodes", NODES))
+        Ok(BenchFigure::new(format!("portal_{name}"), value, unit).target(FigureBound::Below(limit)))
     };
-    report.add("portal", BUDGETS.into_iter().map(figure).collect::<Result<_>>()?, None)
+    budgets.iter().copied().map(figure).collect()
 }
