@@ -102,6 +102,9 @@ pub use submit::{
     BatchAnswer, BatchItem, BatchSubmit, JobCopy, MissingBlobs, ResubmitRequest, SubmitAnswer, SubmitRequest,
 };
 pub use times::{Timestamp, format_wall};
+pub use tracking::experiment::{
+    AttemptMark, CurveBucket, ExperimentView, LoggedKey, MetricCurve, TrackedRunKeys,
+};
 pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
 pub use user::session::{SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView};
 pub use user::{

@@ -133,6 +133,9 @@ pub struct RunSummary {
     /// `true` while a client holds the run: none of its queued elements starts until the run is released.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
+    /// `true` for a trial that its sweep has stopped, by its policy or at a limit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped_early: bool,
     /// Number of elements: 1 for a run that is neither an array nor distributed.
     pub count: u32,
     /// Number of elements by state.

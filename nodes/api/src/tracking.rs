@@ -1,5 +1,7 @@
 //! What runs measured: parameters, tags and metrics, of jobs and of runs that were logged from elsewhere.
 
+pub(crate) mod experiment;
+
 use crate::Timestamp;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -42,6 +44,9 @@ pub struct TrackedRun {
     /// The name of the job that it belongs to. Absent if it was logged from elsewhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
+    /// `true` for the run of that job or element itself, as opposed to one that its program has started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_job: bool,
     /// The element of the job, if that is an array.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub element: Option<u32>,
@@ -52,6 +57,9 @@ pub struct TrackedRun {
     pub user: String,
     /// `SCHEDULED`, `RUNNING`, `FINISHED`, `FAILED` or `KILLED`.
     pub status: String,
+    /// `true` for a trial that its sweep has stopped, by its policy or at a limit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped_early: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

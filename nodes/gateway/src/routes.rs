@@ -76,6 +76,7 @@ fn by_role() -> Vec<Route> {
         InWorkspace(Reader) => [
             show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
             outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
+            tracked::curves::list, tracked::experiments::list, tracked::experiments::keys,
             schedules::statuses, schedules::status,
             endpoints::status::list, endpoints::status::show, endpoints::series::show, endpoints::example::show,
             tree::tree, runs::trials::list,

@@ -15,6 +15,9 @@ pub struct ChildView {
     /// Its name in its pipeline. Absent for a run that was submitted with `parent_job_name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<String>,
+    /// `true` for a trial of a sweep. Its `step` is its number.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_trial: bool,
     /// The name of its parent.
     pub parent: String,
     /// 1 for a child, 2 for a child's child, and so on.
@@ -28,15 +31,24 @@ pub struct ChildView {
     /// `true` while the run is held.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
+    /// `true` for a trial that its sweep has stopped, by its policy or at a limit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped_early: bool,
     /// The pool that the run is queued or placed in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// When its first command started.
+    /// When its last attempt started. For a run with several elements or with steps, as `run_started_at`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
-    /// When the run ended.
+    /// When that attempt or run ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
+    /// When its first command started: `started_at` in the list of runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_started_at: Option<Timestamp>,
+    /// When the run ended: `ended_at` in the list of runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_ended_at: Option<Timestamp>,
     /// How the run ended, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,

@@ -1,5 +1,7 @@
 //! MLflow's tracking and artifact API, and the typed routes beside it.
 
+mod experiments;
+
 use crate::cluster::{GatewayCluster, submit, wait_for};
 use crate::harness::{TOKEN, TestGateway};
 use crate::models::{FILES, ask, send};

@@ -5,6 +5,7 @@ use crate::runs::states;
 use crate::services::Services;
 use crate::trees::explain::UnknownName;
 use tidegate_api::{BandName, ElementCounts, RunState};
+use tidegate_scheduler::command::TrialVerdict;
 use tidegate_scheduler::ids::{Fence, RunId, Slot};
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::message::{End, Phase, Progress};
@@ -26,6 +27,7 @@ pub struct LiveRun {
     pub parent: Option<String>,
     pub state: RunState,
     pub held: bool,
+    pub stopped_early: bool,
     pub count: u32,
     pub elements: ElementCounts,
     pub need: Need,
@@ -53,6 +55,14 @@ pub struct LiveRun {
     pub submitted: WallMicros,
     /// Start of the earliest command that still runs, if its agent has reported it. For a pipeline, of its first step.
     pub started: Option<WallMicros>,
+}
+
+/// Whether a run is a trial that its sweep has stopped, by its policy or at a limit.
+pub fn is_stopped_trial(core: &Core, id: RunId) -> bool {
+    let verdict = core.state().trees().trial(id).and_then(|trial| trial.verdict.as_ref());
+    let was_cut_short = |run| matches!(states::run_state(core, run), RunState::Canceled | RunState::Failed);
+    matches!(verdict, Some(TrialVerdict::Poor(_) | TrialVerdict::OverLimit(_)))
+        && core.state().run(id).is_some_and(was_cut_short)
 }
 
 impl LiveRun {
@@ -92,6 +102,7 @@ impl LiveRun {
             parent: state.trees().parent(id).and_then(|parent| Some(state.run(parent)?.name.to_string())),
             state: run_state,
             held: run.elements.is_held() && run.ended.is_none(),
+            stopped_early: is_stopped_trial(core, id),
             count: run.elements.count(),
             elements: states::counts(elements),
             need: run.need,

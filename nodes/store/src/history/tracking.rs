@@ -4,9 +4,11 @@
 //! of the log, so all come to the same rows and the same verdicts. The controller that sent a batch waits for its own.
 
 mod audit;
+mod curve;
 mod filter;
 mod item;
 mod order;
+mod overview;
 mod points;
 mod read;
 mod request;
@@ -18,9 +20,11 @@ mod write;
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use curve::{AttemptOnset, BucketedCurve, CurveWindow, PointBucket};
 pub use filter::{FilterError, KeyKind, SearchFilter, SearchKey, SearchSchema, SearchValue};
 pub use item::{DEFAULT_EXPERIMENT, ItemKind, TrackedItem, TrackedJob, job_of_run_id, job_run_id};
 pub use order::SearchOrder;
+pub use overview::{ExperimentRow, KeyUse, LoggedKeys};
 pub use points::{LoggedPoint, PointSummary};
 pub use request::{
     NewItem, TextValue, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, TrackingVerdict,

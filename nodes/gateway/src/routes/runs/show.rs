@@ -223,6 +223,7 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         owner: run.owner.clone(),
         state: run.state,
         held: run.held,
+        stopped_early: run.stopped_early,
         count: run.count,
         elements: run.elements,
         progress: run.progress.as_ref().filter(|_| !run.state.is_over()).map(|progress| ProgressView {

@@ -1,5 +1,8 @@
 //! Routes for what runs measured, in Tidegate's own terms. Programs log by [MLflow's API](crate::routes::mlflow).
 
+pub(crate) mod curves;
+pub(crate) mod experiments;
+
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
@@ -14,13 +17,14 @@ use serde::Deserialize;
 use tidegate_api::{
     MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, Page, Timestamp, TrackedRun,
 };
+use tidegate_reconcile::runs::live::is_stopped_trial;
 use tidegate_reconcile::runs::tracking::{self, run_key};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{
-    FilterError, ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem,
-    TrackingChange, ValueKind,
+    ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem, TrackingChange,
+    ValueKind,
 };
 use utoipa::IntoParams;
 
@@ -60,12 +64,16 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery
         None => matching(&app, workspace, &query).await?,
     };
     let jobs: Vec<_> = runs.iter().map(|run| run.job.as_ref().map(|job| job.run)).collect();
-    let owners = app.read(|core| {
-        jobs.into_iter().map(|job| Some(core.state().owner(job?).to_owned())).collect::<Vec<_>>()
+    let facts = app.read(|core| {
+        let of_job = |job| TrackedJobFacts {
+            owner: core.state().owner(job).to_owned(),
+            stopped_early: is_stopped_trial(core, job),
+        };
+        jobs.into_iter().map(|job| job.map(of_job)).collect::<Vec<_>>()
     });
-    let owners = owners.await?;
+    let facts = facts.await?;
     let found = runs.len();
-    let items = history_view::query(&app, |history| views_of_page(history, runs, owners)).await?;
+    let items = history_view::query(&app, |history| views_of_page(history, runs, facts)).await?;
     if items.len() < found {
         if query.runs.is_some() {
             let detail =
@@ -78,17 +86,23 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery
     Ok(HttpResponse::Ok().json(Page::<TrackedRun> { items, next_cursor }))
 }
 
+/// What only the core knows of the job that a run belongs to.
+struct TrackedJobFacts {
+    owner: String,
+    stopped_early: bool,
+}
+
 /// The first runs, up to the one that fills a page.
 fn views_of_page(
     history: &RunHistory,
     runs: Vec<TrackedItem>,
-    owners: Vec<Option<String>>,
+    jobs: Vec<Option<TrackedJobFacts>>,
 ) -> ApiResult<Vec<TrackedRun>> {
     let mut views = Vec::new();
     let mut bytes = 0;
-    for (run, owner) in runs.into_iter().zip(owners) {
+    for (run, job) in runs.into_iter().zip(jobs) {
         for (run, values) in history.with_values(vec![run])? {
-            let shown = view(run, &values, owner.clone());
+            let shown = view(run, &values, job.as_ref());
             bytes += serde_json::to_vec(&shown).map_err(problem::internal)?.len();
             views.push(shown);
         }
@@ -135,24 +149,31 @@ async fn matching(
         }
         None => None,
     };
-    let scope = RunScope {
-        workspace,
-        experiment_name: query.experiment.clone(),
-        job,
-        is_deleted: Some(false),
-        with_silent_jobs: true,
-        ..RunScope::default()
-    };
-    let wrong = |key| move |error: FilterError| problem::bad_request(error.to_string()).at(key);
-    let filter = query.filter.as_deref().unwrap_or_default();
-    let filter = SearchFilter::parse(filter, &RUN_SCHEMA).map_err(wrong("filter"))?;
-    let order =
-        SearchOrder::parse(query.order_by.as_deref().as_slice(), &RUN_SCHEMA).map_err(wrong("order_by"))?;
+    let scope = RunScope { job, ..listed_runs(workspace, query.experiment.clone()) };
+    let filter = parse_filter(query.filter.as_deref())?;
+    let order = SearchOrder::parse(query.order_by.as_deref().as_slice(), &RUN_SCHEMA)
+        .map_err(|error| problem::bad_request(error.to_string()).at("order_by"))?;
     history_view::query(app, move |history| {
         let (runs, next) = history.search_runs(&scope, &filter, &order, (skipped, limit))?;
         Ok((runs, next.map(|next| next.to_string())))
     })
     .await
+}
+
+/// Lists have every job, even one that has logged nothing, and no deleted run.
+fn listed_runs(workspace: String, experiment_name: Option<String>) -> RunScope {
+    RunScope {
+        workspace,
+        experiment_name,
+        is_deleted: Some(false),
+        with_silent_jobs: true,
+        ..RunScope::default()
+    }
+}
+
+fn parse_filter(text: Option<&str>) -> ApiResult<SearchFilter> {
+    SearchFilter::parse(text.unwrap_or_default(), &RUN_SCHEMA)
+        .map_err(|error| problem::bad_request(error.to_string()).at("filter"))
 }
 
 pub(super) async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
@@ -169,8 +190,12 @@ fn in_own_terms(problem: ApiError, name: &str) -> ApiError {
     }
 }
 
-fn view(run: TrackedItem, values: &ItemValues, owner_of_job: Option<String>) -> TrackedRun {
-    let time = |millis: i64| Timestamp::of(WallMicros(u64::try_from(millis).ok()?.saturating_mul(1000)));
+fn time(millis: i64) -> Option<Timestamp> {
+    Timestamp::of(WallMicros(u64::try_from(millis).ok()?.saturating_mul(1000)))
+}
+
+fn view(run: TrackedItem, values: &ItemValues, job: Option<&TrackedJobFacts>) -> TrackedRun {
+    let is_job = run.job.as_ref().is_some_and(|job| job.fence.is_none());
     let summaries = values.metrics.iter().map(|(key, all)| {
         let [last, min, max] = [all.last.value, all.min, all.max].map(MetricValue);
         (key.clone(), MetricSummary { last, min, max, step: all.last.step, count: all.count })
@@ -182,7 +207,9 @@ fn view(run: TrackedItem, values: &ItemValues, owner_of_job: Option<String>) -> 
         element: run.job.as_ref().and_then(|job| job.element),
         job: run.job.map(|job| job.name),
         parent: values.text(ValueKind::Tag, "mlflow.parentRunId").map(str::to_owned),
-        user: owner_of_job.unwrap_or(run.owner),
+        is_job,
+        user: job.map_or(run.owner, |job| job.owner.clone()),
+        stopped_early: is_job && job.is_some_and(|job| job.stopped_early),
         status: run.status,
         started: time(run.started),
         ended: run.ended.and_then(time),

@@ -74,6 +74,7 @@ fn walk(
             parent: name(parent).unwrap_or_default(),
             reused_from: record.reused_from,
             not_reused: record.why_run,
+            is_trial: run.is_some_and(|run| state.trees().trial(run).is_some()),
             step,
             depth,
             needs,
@@ -121,6 +122,8 @@ async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiRe
         // Retrying a step that was refused removes its run.
         let Some((live, (row, attempt))) = live.zip(row) else { continue };
         let mut run = summary(&live, &row);
+        view.run_started_at.clone_from(&run.started_at);
+        view.run_ended_at.clone_from(&run.ended_at);
         // The time of the last attempt, without the pause before a retry.
         if run.count == 1 && !run.pool.is_empty() {
             let last = row.report.as_ref().filter(|_| run.state.is_over());
@@ -133,6 +136,7 @@ async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiRe
         }
         view.state = Some(run.state);
         view.held = run.held;
+        view.stopped_early = run.stopped_early;
         view.result = run.result;
         view.cost = cost;
         view.started_at = run.started_at;

@@ -4,8 +4,8 @@ use tidegate_scheduler::version::LASTING_RESULTS;
 
 use super::*;
 use crate::tracking::{
-    ItemKind, ItemValues, LoggedPoint, NewItem, StoredFile, TrackedItem, TrackingAuthor, TrackingChange,
-    TrackingRefusal, TrackingRequest, TrackingVerdict, ValueKind, job_run_id,
+    AttemptOnset, CurveWindow, ItemKind, ItemValues, LoggedPoint, NewItem, StoredFile, TrackedItem,
+    TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, TrackingVerdict, ValueKind, job_run_id,
 };
 
 impl HistoryFixture {
@@ -90,6 +90,10 @@ fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_noth
     let points: Vec<_> = points.iter().map(|(point, attempt)| (point.value, *attempt)).collect();
     assert_eq!(points, [(9.0, 1), (8.0, 1), (7.0, 2)]);
     assert_eq!(fixture.history().points(&item, "loss", true).unwrap().len(), 6);
+    let window = CurveWindow { by_time: false, range: 0..=9, buckets: 10 };
+    let curve = fixture.history().curve(&item, "loss", &window).unwrap();
+    assert_eq!(curve.buckets.iter().map(|bucket| bucket.max).collect::<Vec<_>>(), [9.0, 8.0, 7.0]);
+    assert_eq!(curve.attempts, [AttemptOnset { attempt: 2, x: 2 }]);
     let summary = values.metrics[0].1;
     assert_eq!((summary.last.value, summary.min, summary.max, summary.count), (7.0, 7.0, 9.0, 3));
     assert_eq!(values.text(ValueKind::Param, "lr"), Some("0.2"));

@@ -1,7 +1,7 @@
 //! The points of metrics: packed into rows, stored once however often they are sent, and replaced by later attempts.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use rusqlite::{Connection, OptionalExtension};
 use serde::{Deserialize, Serialize};
@@ -82,11 +82,11 @@ impl PointSummary {
 }
 
 /// The first and last step and time of some points.
-struct PointBounds {
-    first_step: i64,
-    last_step: i64,
-    first_time: i64,
-    last_time: i64,
+pub(super) struct PointBounds {
+    pub(super) first_step: i64,
+    pub(super) last_step: i64,
+    pub(super) first_time: i64,
+    pub(super) last_time: i64,
 }
 
 fn bounds(points: impl Iterator<Item = LoggedPoint>) -> PointBounds {
@@ -101,29 +101,73 @@ fn bounds(points: impl Iterator<Item = LoggedPoint>) -> PointBounds {
     bounds
 }
 
-/// The points of a metric that count, each with its attempt, in no order. A later attempt replaces earlier ones from its
-/// first step on. Attempt 0 is a user, who neither replaces nor is replaced.
+/// The points that one attempt has logged of one metric.
+pub(super) struct AttemptPoints {
+    item: i64,
+    metric: i64,
+    pub(super) attempt: u32,
+    /// Includes the points that were replaced.
+    pub(super) bounds: PointBounds,
+    replaced_from: Option<i64>,
+}
+
+impl AttemptPoints {
+    /// The attempts that have logged a metric, the newest first. A later attempt replaces earlier ones from its first step on.
+    /// Attempt 0 is a user, who neither replaces nor is replaced.
+    pub(super) fn list(
+        db: &Connection,
+        item: i64,
+        metric: i64,
+        with_replaced: bool,
+    ) -> rusqlite::Result<Vec<AttemptPoints>> {
+        let mut query = db.prepare_cached(
+            "SELECT attempt, min(first_step), max(last_step), min(first_time), max(last_time) FROM tracked_points
+             WHERE item = ?1 AND metric = ?2 GROUP BY attempt ORDER BY attempt DESC",
+        )?;
+        let mut rows = query.query((item, metric))?;
+        let mut attempts: Vec<AttemptPoints> = Vec::new();
+        while let Some(row) = rows.next()? {
+            let attempt: u32 = row.get(0)?;
+            let bounds = PointBounds {
+                first_step: row.get(1)?,
+                last_step: row.get(2)?,
+                first_time: row.get(3)?,
+                last_time: row.get(4)?,
+            };
+            let first_later_step = attempts.iter().map(|later| later.bounds.first_step).min();
+            let replaced_from = first_later_step.filter(|_| !with_replaced && attempt != 0);
+            attempts.push(AttemptPoints { item, metric, attempt, bounds, replaced_from });
+        }
+        Ok(attempts)
+    }
+
+    /// Visits the points that count, row by row in the order of time.
+    pub(super) fn visit(&self, db: &Connection, mut visit: impl FnMut(LoggedPoint)) -> rusqlite::Result<()> {
+        let mut query = db.prepare_cached(
+            "SELECT data FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3 ORDER BY last_time",
+        )?;
+        let mut rows = query.query((self.item, self.metric, self.attempt))?;
+        while let Some(row) = rows.next()? {
+            for point in unpacked(row.get_ref(0)?.as_blob()?) {
+                if self.replaced_from.is_none_or(|from| point.step < from) {
+                    visit(point);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The points of a metric that count, each with its attempt, in no order.
 pub(super) fn counting(
     db: &Connection,
     item: i64,
     metric: i64,
     with_replaced: bool,
 ) -> rusqlite::Result<Vec<(LoggedPoint, u32)>> {
-    let mut attempts: BTreeMap<u32, Vec<LoggedPoint>> = BTreeMap::new();
-    let mut query =
-        db.prepare_cached("SELECT attempt, data FROM tracked_points WHERE item = ?1 AND metric = ?2")?;
-    let mut rows = query.query((item, metric))?;
-    while let Some(row) = rows.next()? {
-        attempts.entry(row.get(0)?).or_default().extend(unpacked(row.get_ref(1)?.as_blob()?));
-    }
     let mut all = Vec::new();
-    let mut replaced_from = None::<i64>;
-    for (attempt, points) in attempts.into_iter().rev() {
-        let counts = |point: &&LoggedPoint| {
-            with_replaced || attempt == 0 || replaced_from.is_none_or(|from| point.step < from)
-        };
-        all.extend(points.iter().filter(counts).map(|point| (*point, attempt)));
-        replaced_from = points.iter().map(|point| point.step).chain(replaced_from).min();
+    for points in AttemptPoints::list(db, item, metric, with_replaced)? {
+        points.visit(db, |point| all.push((point, points.attempt)))?;
     }
     Ok(all)
 }

@@ -105,6 +105,22 @@ impl RunHistory {
         order: &SearchOrder,
         (offset, size): (usize, usize),
     ) -> Result<(Vec<TrackedItem>, Option<usize>), HistoryError> {
+        let (runs, count) = self.search_and_count_runs(scope, filter, order, (offset, size))?;
+        let end = offset.saturating_add(size);
+        Ok((runs, (count > end).then_some(end)))
+    }
+
+    /// The same page as [`search_runs`](Self::search_runs), with the number of all runs that match.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn search_and_count_runs(
+        &self,
+        scope: &RunScope,
+        filter: &SearchFilter,
+        order: &SearchOrder,
+        (offset, size): (usize, usize),
+    ) -> Result<(Vec<TrackedItem>, usize), HistoryError> {
         let mut keys = order.keys();
         let end = offset.saturating_add(size);
         keys.extend(filter.keys().into_iter().filter(|key| !order.keys().contains(key)));
@@ -138,7 +154,7 @@ impl RunHistory {
             let page = found.drain(..).skip(offset).take(size);
             let page =
                 page.map(|run| run.item.map_or_else(|| item::run_in_row(db, run.row), |item| Ok(*item)));
-            Ok((page.collect::<Result<_, _>>()?, (count > end).then_some(end)))
+            Ok((page.collect::<Result<_, _>>()?, count))
         })
     }
 }

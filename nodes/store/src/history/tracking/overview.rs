@@ -1,0 +1,101 @@
+//! What there is to search: the experiments of a workspace, and the keys that their runs have logged.
+
+use std::collections::BTreeMap;
+
+use super::{ItemValues, TrackedItem, ValueKind};
+use crate::cancellation;
+use crate::history::{HistoryError, RunHistory};
+
+/// The most keys of one kind that are collected.
+const MAX_KEYS: usize = 5000;
+
+/// An experiment is known from its row, or from jobs that name it and have logged nothing.
+const EXPERIMENTS: &str = "
+    SELECT name, max(id), sum(runs), max(newest) FROM (
+        SELECT x.name AS name, x.key AS id, count(t.id) AS runs, max(t.started) AS newest FROM tracked x
+        LEFT JOIN tracked t ON t.workspace = x.workspace AND t.kind = 1 AND t.experiment = x.key AND NOT t.deleted
+        WHERE x.workspace = ?1 AND x.kind = 0 AND NOT x.deleted GROUP BY x.id
+        UNION ALL
+        SELECT r.experiment, NULL, count(*), max(coalesce(r.started, r.submitted)) / 1000 FROM runs r
+        WHERE r.workspace = ?1 AND NOT EXISTS (SELECT 1 FROM tracked t WHERE t.job = r.run AND t.fence IS NULL)
+        GROUP BY r.experiment
+    ) GROUP BY name ORDER BY max(newest) DESC, name";
+
+/// An experiment with the number of its jobs and tracked runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExperimentRow {
+    pub name: String,
+    /// Its id in MLflow's API. An experiment of jobs has none until one of them logs.
+    pub id: Option<String>,
+    pub runs: u64,
+    /// When its newest run began, in milliseconds since 1970.
+    pub newest: Option<i64>,
+}
+
+/// How some runs use one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyUse {
+    /// The number of runs that have it.
+    pub runs: u64,
+    /// The value that all of those have; `None` if they differ.
+    pub common_value: Option<String>,
+}
+
+/// The keys that some runs have logged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LoggedKeys {
+    pub metrics: BTreeMap<String, KeyUse>,
+    pub params: BTreeMap<String, KeyUse>,
+    pub tags: BTreeMap<String, KeyUse>,
+}
+
+/// Both fail only when the database cannot be read.
+impl RunHistory {
+    /// The experiments of a workspace, the one with the newest run first.
+    pub fn experiments_with_counts(&self, workspace: &str) -> Result<Vec<ExperimentRow>, HistoryError> {
+        self.read_at_once(|db| {
+            db.prepare_cached(EXPERIMENTS)?
+                .query_map([workspace], |row| {
+                    Ok(ExperimentRow {
+                        name: row.get(0)?,
+                        id: row.get(1)?,
+                        runs: row.get(2)?,
+                        newest: row.get(3)?,
+                    })
+                })?
+                .collect()
+        })
+    }
+
+    /// The keys of these runs, up to 5,000 of each kind.
+    pub fn logged_keys(&self, runs: &[TrackedItem]) -> Result<LoggedKeys, HistoryError> {
+        self.read_at_once(|db| {
+            let mut keys = LoggedKeys::default();
+            for run in runs {
+                cancellation::check()?;
+                let values = ItemValues::read(db, run.id)?;
+                for (key, summary) in &values.metrics {
+                    count_use(&mut keys.metrics, key, &summary.last.value.to_string());
+                }
+                for (key, value) in values.texts(ValueKind::Param) {
+                    count_use(&mut keys.params, key, value);
+                }
+                for (key, value) in values.texts(ValueKind::Tag) {
+                    count_use(&mut keys.tags, key, value);
+                }
+            }
+            Ok(keys)
+        })
+    }
+}
+
+fn count_use(keys: &mut BTreeMap<String, KeyUse>, key: &str, value: &str) {
+    if let Some(known) = keys.get_mut(key) {
+        known.runs += 1;
+        if known.common_value.as_deref() != Some(value) {
+            known.common_value = None;
+        }
+    } else if keys.len() < MAX_KEYS {
+        keys.insert(key.to_owned(), KeyUse { runs: 1, common_value: Some(value.to_owned()) });
+    }
+}
