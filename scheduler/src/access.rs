@@ -1,9 +1,11 @@
 //! Users, and the roles that say what each may do.
 
+mod people;
 pub mod principal;
 mod report;
 mod tokens;
 
+pub use people::{AFTER_SIGN_IN, GroupRights, NewSignIn, Person, PersonId, SignIn};
 pub use report::{AccessReport, REFUSED_ACTION, RefusedRequest};
 pub use tokens::{DEFAULT_TOKEN, NamedToken};
 
@@ -131,12 +133,32 @@ pub struct User {
     pub(crate) last_used: Option<WallMicros>,
     #[serde(default)]
     pub(crate) tokens: BTreeMap<String, NamedToken>,
+    #[serde(default)]
+    pub(crate) person: Option<Person>,
 }
 
 impl User {
+    pub(crate) fn new(token: ContentId, roles: Roles, created: WallMicros) -> User {
+        User {
+            token,
+            roles,
+            created,
+            requests_per_second: None,
+            expires: None,
+            home: BTreeSet::new(),
+            last_used: None,
+            tokens: BTreeMap::new(),
+            person: None,
+        }
+    }
+
     /// The user's home workspaces. An owner of all of them can replace the user's token and delete the user. A role granted
     /// by the owner of another workspace does not extend the home, and revoking the last role does not clear it.
+    /// A person has no home, because groups can give roles anywhere.
     pub fn home(&self) -> BTreeSet<String> {
+        if self.person.is_some() {
+            return BTreeSet::new();
+        }
         if self.home.is_empty() { self.roles.workspaces.keys().cloned().collect() } else { self.home.clone() }
     }
 }
@@ -213,6 +235,22 @@ pub enum UserChange {
         name: String,
         token_name: String,
     },
+    SignIn(Box<NewSignIn>),
+    /// Stores the issuer's answer to the renewal of a [`SignIn`].
+    RenewSignIn {
+        name: String,
+        token_name: String,
+        #[serde(with = "serde_bytes")]
+        refresh_token: Vec<u8>,
+        /// `None` if the issuer has replaced the refresh token, but has not confirmed the person.
+        lifetime: Option<Millis>,
+    },
+    /// Replaces the roles and teams of a person whose groups have changed.
+    SetGroupRights {
+        name: String,
+        person: Box<PersonId>,
+        rights: GroupRights,
+    },
 }
 
 impl UserChange {
@@ -226,7 +264,10 @@ impl UserChange {
             | UserChange::SetUnixUser { name, .. }
             | UserChange::AddToken { name, .. }
             | UserChange::RevokeToken { name, .. }
+            | UserChange::RenewSignIn { name, .. }
+            | UserChange::SetGroupRights { name, .. }
             | UserChange::Remove { name } => name,
+            UserChange::SignIn(new) => &new.name,
             UserChange::RevokeServerToken { .. } => SERVER_USER,
         }
     }

@@ -137,6 +137,8 @@ pub mod agreed {
     pub const USERS: usize = 10_000;
     /// The maximum number of named tokens of a user.
     pub const TOKENS_OF_USER: usize = 50;
+    /// The maximum number of sign-ins of a person.
+    pub const SIGN_INS_OF_PERSON: usize = 20;
     /// The maximum number of labels of a machine, or of those that a run requires.
     pub const LABELS: usize = 64;
     /// The longest name or value of a label, in bytes.

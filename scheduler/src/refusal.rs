@@ -147,6 +147,10 @@ pub enum Refusal {
     TokenExists { user: String, token: String },
     #[error("user {user} has no token named {token}{hint}", hint = self.ending())]
     UnknownToken { user: String, token: String },
+    #[error("user {0} signs in at the issuer, and so has no default token and no roles but those of groups{hint}", hint = self.ending())]
+    SignsInAtIssuer(String),
+    #[error("in this workspace, user {user} works only for these teams: {own}{hint}", hint = self.ending())]
+    OtherTeam { user: String, own: String },
     #[error("the cluster would have no owner without {0}{hint}", hint = self.ending())]
     LastOwner(String),
     #[error("the cluster's authority is being renewed already{hint}", hint = self.ending())]

@@ -62,6 +62,9 @@ pub const TOKEN_EXPIRY: u32 = 3;
 /// From this version on users have [named tokens](crate::access::NamedToken).
 pub const NAMED_TOKENS: u32 = 4;
 
+/// From this version on [people](crate::access::Person) sign in at an issuer.
+pub const SIGN_INS: u32 = 4;
+
 /// From this version on controllers [report](crate::access::AccessReport) used tokens and refused requests.
 pub const ACCESS_REPORTS: u32 = 4;
 

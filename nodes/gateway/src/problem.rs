@@ -271,6 +271,8 @@ impl From<Refusal> for ApiError {
             UnknownUser(_) => (404, "unknown-user", "There is no such user"),
             TokenExists { .. } => (409, "token-exists", "The name of the token is taken"),
             UnknownToken { .. } => (404, "unknown-token", "There is no such token"),
+            SignsInAtIssuer(_) => (409, "signs-in-at-issuer", "The issuer manages the user"),
+            OtherTeam { .. } => (403, "other-team", "The user is not in the team"),
             TokenInUse => (409, "token-in-use", "The token is taken"),
             BadUnixUser(_) => (400, "bad-name", "The name is not usable"),
             NotTheOwner { what, .. } => (403, ownership_word(what), "It belongs to another user"),

@@ -1,6 +1,6 @@
 //! The tokens that a user has beside the default one.
 
-use super::{AccessRole, User};
+use super::{AccessRole, SignIn, User};
 use crate::ids::ContentId;
 use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ pub struct NamedToken {
     pub last_used: Option<WallMicros>,
     /// The highest role with which the token acts. [`AccessRole::Owner`] restricts nothing.
     pub ceiling: AccessRole,
+    pub sign_in: Option<SignIn>,
 }
 
 impl NamedToken {
@@ -27,12 +28,12 @@ impl NamedToken {
         expires: Option<WallMicros>,
         ceiling: AccessRole,
     ) -> NamedToken {
-        NamedToken { digest, created, expires, last_used: None, ceiling }
+        NamedToken { digest, created, expires, last_used: None, ceiling, sign_in: None }
     }
 
     /// Whether the token may create or replace tokens of its user. Those would outlive its expiry and its revocation.
     pub fn may_create_tokens(&self) -> bool {
-        false
+        self.sign_in.is_some()
     }
 }
 

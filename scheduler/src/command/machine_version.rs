@@ -84,6 +84,9 @@ impl ClientCommand {
 fn user_change_since(change: &UserChange) -> u32 {
     match change {
         UserChange::AddToken { .. } | UserChange::RevokeToken { .. } => version::NAMED_TOKENS,
+        UserChange::SignIn(_) | UserChange::RenewSignIn { .. } | UserChange::SetGroupRights { .. } => {
+            version::SIGN_INS
+        }
         UserChange::Add { lifetime: Some(_), .. } | UserChange::SetToken { lifetime: Some(_), .. } => {
             version::TOKEN_EXPIRY
         }

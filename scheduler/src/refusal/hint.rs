@@ -129,6 +129,8 @@ impl Refusal {
             Self::OtherSecretsKey => "try again",
             Self::TokenExists { .. } => "choose another name, or revoke that token first",
             Self::UnknownToken { .. } => "`tidegate user tokens list` shows them",
+            Self::SignsInAtIssuer(_) => "change the groups or `sign_in.roles`, or create a named token",
+            Self::OtherTeam { .. } => "name one of them, and a pool that belongs to no other team",
             Self::TokenInUse => "try again, and a new one is made",
             Self::AuthorityNotStored(_) => "try again in a few seconds",
             _ => return None,

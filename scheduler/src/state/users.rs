@@ -1,5 +1,6 @@
 //! Users and their tokens, of which the state knows only digests.
 
+mod people;
 mod tokens;
 
 use crate::access::{AccessRole, NamedToken, Roles, SERVER_USER, User, UserChange, principal};
@@ -149,14 +150,9 @@ impl Users {
             UserChange::Add { name, token, roles, requests_per_second, unix_user, lifetime } => {
                 let before = self.clone();
                 let user = User {
-                    token: *token,
-                    roles: roles.clone(),
-                    created: wall,
                     requests_per_second: *requests_per_second,
                     expires: expiry(wall, *lifetime),
-                    home: BTreeSet::new(),
-                    last_used: None,
-                    tokens: BTreeMap::new(),
+                    ..User::new(*token, roles.clone(), wall)
                 };
                 let added = self.add(name, user);
                 let added = added.and_then(|()| match unix_user {
@@ -166,6 +162,7 @@ impl Users {
                 added.inspect_err(|_| *self = before)
             }
             UserChange::SetRole { name, workspace, role } => {
+                self.check_local(name)?;
                 if let Some(workspace) = workspace.as_deref() {
                     check_name("workspace", workspace)?;
                 }
@@ -179,6 +176,13 @@ impl Users {
                 self.add_token(name, token_name, token)
             }
             UserChange::RevokeToken { name, token_name } => self.revoke_token(name, token_name),
+            UserChange::SignIn(new) => self.sign_in(new, wall),
+            UserChange::RenewSignIn { name, token_name, refresh_token, lifetime } => {
+                self.renew_sign_in(name, token_name, refresh_token, *lifetime, wall)
+            }
+            UserChange::SetGroupRights { name, person, rights } => {
+                self.set_group_rights(name, person, rights)
+            }
             UserChange::SetRate { name, requests_per_second } => {
                 self.user_mut(name)?.requests_per_second = *requests_per_second;
                 Ok(())
@@ -258,8 +262,11 @@ impl Users {
         Ok(())
     }
 
+    /// Only local users count, since they get in while the issuer is down.
     fn has_owner(&self) -> bool {
-        self.by_name.values().any(|user| user.roles.cluster == Some(AccessRole::Owner))
+        self.by_name
+            .values()
+            .any(|user| user.person().is_none() && user.roles.cluster == Some(AccessRole::Owner))
     }
 }
 

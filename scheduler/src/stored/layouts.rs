@@ -72,6 +72,7 @@ layout!(User always { token, roles, created, requests_per_second } then {
     home if !home.is_empty(),
     last_used if last_used.is_some(),
     tokens if !tokens.is_empty(),
+    person if person.is_some(),
 });
 
 layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain, address, attempts, incarnation } then {

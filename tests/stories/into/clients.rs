@@ -19,16 +19,16 @@ const HOST_KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAA
 const BROKEN: i32 = 255;
 
 /// A person who knows only one of the controllers.
-struct Person<'a> {
+struct PersonAtClient<'a> {
     replicas: &'a Replicas,
     controller: usize,
     ssh_config: PathBuf,
 }
 
-impl Person<'_> {
-    fn at(replicas: &Replicas, controller: usize) -> Result<Person<'_>> {
+impl PersonAtClient<'_> {
+    fn at(replicas: &Replicas, controller: usize) -> Result<PersonAtClient<'_>> {
         let ssh_config = replicas.home().path().join(format!("ssh_config_{controller}"));
-        let person = Person { replicas, controller, ssh_config };
+        let person = PersonAtClient { replicas, controller, ssh_config };
         person.tidegate(&["ssh-config", "--path", person.config()?])?;
         // The person's own file follows. No host that is taken for a real one is ever reached.
         let known = replicas.home().write("known_hosts", format!("tidegate-inside+0 {HOST_KEY}\n"))?;
@@ -97,7 +97,7 @@ fn start_run(replicas: &Replicas) -> Result<()> {
     })
 }
 
-fn ssh_programs_work(person: &Person<'_>) -> Result<()> {
+fn ssh_programs_work(person: &PersonAtClient<'_>) -> Result<()> {
     let (home, config) = (person.replicas.home(), person.config()?);
     assert_eq!(person.ssh("echo $MODEL in $TIDEGATE_RUN")?, "a b in inside\n");
     person.output("ssh", &["-F", config, HOST, "exit 9"], 9)?;
@@ -136,7 +136,7 @@ fn ssh_programs_work(person: &Person<'_>) -> Result<()> {
     same("cp-back")
 }
 
-fn it_is_as_with_sshd(person: &Person<'_>) -> Result<()> {
+fn it_is_as_with_sshd(person: &PersonAtClient<'_>) -> Result<()> {
     let printed = |line: &str| -> Result<String> {
         Ok(String::from_utf8(person.output("sh", &["-c", line], 0)?.stdout)?)
     };
@@ -171,18 +171,18 @@ fn people_enter_a_run_over_any_controller_and_after_the_leader_is_lost() -> Resu
     start_run(&replicas)?;
     let leader = replicas.leader()?;
     let follower = (leader.at + 1) % 3;
-    ssh_programs_work(&Person::at(&replicas, follower)?)?;
-    it_is_as_with_sshd(&Person::at(&replicas, follower)?)?;
+    ssh_programs_work(&PersonAtClient::at(&replicas, follower)?)?;
+    it_is_as_with_sshd(&PersonAtClient::at(&replicas, follower)?)?;
 
     // The connection of one person goes over the leader, which is killed.
     let program = tidegate_tests::tidegate_binary()?;
     let line = "echo $$ > left; exec sleep 100000";
-    let cut = Person::at(&replicas, leader.at)?
+    let cut = PersonAtClient::at(&replicas, leader.at)?
         .command(&program.to_string_lossy(), &["run", "exec", RUN, "--", "sh", "-c", line])
         .stderr(Stdio::piped())
         .spawn()?;
     let process = wait::until("the command to start", || {
-        let process = Person::at(&replicas, follower)?.ssh("cat left 2>/dev/null; true")?;
+        let process = PersonAtClient::at(&replicas, follower)?.ssh("cat left 2>/dev/null; true")?;
         Ok(Some(process.trim().to_owned()).filter(|process| !process.is_empty()))
     })?;
     replicas.kill(leader.at)?;
@@ -193,6 +193,6 @@ fn people_enter_a_run_over_any_controller_and_after_the_leader_is_lost() -> Resu
     let process = Path::new("/proc").join(process);
     wait::until("the command to be ended with its connection", || Ok((!process.exists()).then_some(())))?;
 
-    assert_eq!(Person::at(&replicas, follower)?.ssh("echo again")?, "again\n");
+    assert_eq!(PersonAtClient::at(&replicas, follower)?.ssh("echo again")?, "again\n");
     replicas.finish()
 }

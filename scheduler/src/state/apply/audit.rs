@@ -1,7 +1,7 @@
 //! Describes changes for the audit log.
 
 use super::{ApplyContext, State};
-use crate::access::{AccessRole, Act, Requester, Roles, SERVER_USER, UserChange};
+use crate::access::{AccessRole, Act, GroupRights, Requester, Roles, SERVER_USER, UserChange};
 use crate::allowance::Allowance;
 use crate::command::{
     AssetChange, AssetCommand, ClientCommand, ConfigCommand, Outcome, RentalCommand, RunLimits,
@@ -144,7 +144,9 @@ impl State {
     fn describe_in_each_scope(&self, change: &UserChange, plain: Description) -> Vec<Description> {
         let name = change.name();
         let described: Vec<Description> = match change {
-            UserChange::SetRole { .. } => Vec::new(),
+            UserChange::SetRole { .. } | UserChange::RenewSignIn { .. } => Vec::new(),
+            UserChange::SignIn(new) => self.describe_group_rights(name, &new.rights, &plain),
+            UserChange::SetGroupRights { rights, .. } => self.describe_group_rights(name, rights, &plain),
             UserChange::Add { roles, unix_user, .. } => {
                 let in_scope = |scope: Option<&str>| {
                     let mut here = Roles::default();
@@ -167,6 +169,23 @@ impl State {
             }
         };
         if described.is_empty() { vec![plain] } else { described }
+    }
+
+    /// Tells each workspace in which a person had or gets a role what that role is now.
+    fn describe_group_rights(
+        &self,
+        name: &str,
+        rights: &GroupRights,
+        plain: &Description,
+    ) -> Vec<Description> {
+        let former = self.users.get(name).into_iter().flat_map(|user| user.roles.scopes());
+        let scopes: BTreeSet<Option<&str>> = former.chain(rights.roles.scopes()).collect();
+        let in_scope = |scope: Option<&str>| {
+            let teams = scope.and_then(|workspace| rights.teams.get(workspace));
+            let teams = teams.map(|teams| format!(" teams={}", teams.join(","))).unwrap_or_default();
+            plain.clone().within(scope).with(&format!("role={}{teams}", or_none(rights.roles.within(scope))))
+        };
+        scopes.into_iter().map(in_scope).collect()
     }
 }
 
@@ -396,9 +415,12 @@ fn describe_user_change(change: &UserChange) -> Description {
             (None, format!("{token_name}, at most {ceiling}"))
         }
         UserChange::SetUnixUser { unix_user, .. } => (None, unix_user.clone().unwrap_or_else(none)),
-        UserChange::SetToken { .. } | UserChange::Remove { .. } | UserChange::RevokeServerToken { .. } => {
-            (None, String::new())
-        }
+        UserChange::SignIn(new) => (None, new.token_name.clone()),
+        UserChange::RenewSignIn { .. }
+        | UserChange::SetGroupRights { .. }
+        | UserChange::SetToken { .. }
+        | UserChange::Remove { .. }
+        | UserChange::RevokeServerToken { .. } => (None, String::new()),
     };
     let name = change.name();
     let target = if given.is_empty() { name.to_owned() } else { format!("{name}: {given}") };
@@ -413,6 +435,9 @@ fn user_action(change: &UserChange) -> &'static str {
         UserChange::SetToken { .. } => "user.token",
         UserChange::AddToken { .. } => "user.create-token",
         UserChange::RevokeToken { .. } => "user.revoke-token",
+        UserChange::SignIn(_) => "user.sign-in",
+        UserChange::RenewSignIn { .. } => "user.renew-sign-in",
+        UserChange::SetGroupRights { .. } => "user.groups",
         UserChange::SetRate { .. } => "user.limit",
         UserChange::SetUnixUser { .. } => "user.map",
         UserChange::Remove { .. } | UserChange::RevokeServerToken { .. } => "user.delete",

@@ -5,6 +5,7 @@ use crate::access::{AccessRole, Act, SERVER_USER, UserChange, principal};
 use crate::asset::AssetKey;
 use crate::command::{AssetChange, ClientCommand, RentalCommand, UserRequest};
 use crate::ids::{ContentId, Fence, NodeId, RunId};
+use crate::job::RunSetting;
 use crate::machine::{Admits, JoinToken};
 use crate::refusal::Refusal;
 use crate::state::users::expiry;
@@ -44,6 +45,13 @@ impl State {
         }
         if let Some(right) = self.required_right(&request.command) {
             self.check_role(user, right)?;
+        }
+        if let ClientCommand::SetRun { workspace, settings, .. } = &request.command {
+            for setting in settings {
+                if let RunSetting::Team(team) = setting {
+                    self.users.check_team(user, workspace, team.as_deref())?;
+                }
+            }
         }
         if self.version < version::OWNERS {
             return Ok(());
@@ -158,6 +166,10 @@ impl State {
             }
             UserChange::Add { unix_user: Some(_), .. } => owns(None),
             UserChange::Add { roles, .. } if roles.highest().is_some() => roles.scopes().try_for_each(owns),
+            // Only a controller makes these, from the issuer's answer.
+            UserChange::SignIn(_) | UserChange::RenewSignIn { .. } | UserChange::SetGroupRights { .. } => {
+                Ok(())
+            }
             UserChange::SetRole { workspace, .. } => owns(workspace.as_deref()),
             UserChange::SetToken { name, token, lifetime }
                 if name == user && !self.extends_expiry(name, token, *lifetime) =>

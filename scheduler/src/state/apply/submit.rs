@@ -35,9 +35,16 @@ impl State {
     ) -> CommandReply {
         check_name(BrokenRule::RunName.text(), &submit.name)?;
         check_name("workspace", &submit.workspace)?;
+        let mut submit = Cow::Borrowed(submit);
         if let Some(team) = &submit.scheduling.team {
             check_name("team", team)?;
+            self.check_owners_team(settings, &submit.workspace, team)?;
+        } else if let Some(owner) = &settings.owner
+            && let Some(team) = self.users.teams(owner, &submit.workspace).first()
+        {
+            submit.to_mut().scheduling.team = Some(team.clone());
         }
+        let submit = &*submit;
         if let Some(workspace) = self.workspace(&submit.workspace) {
             return self.submit_to(workspace, submit, settings, SubmittedAs::Run, context);
         }
@@ -99,7 +106,7 @@ impl State {
             (None, Some(serverless)) => {
                 self.serverless_pools(workspace, submit, serverless, &settings.other_accounts, context)?
             }
-            _ => (self.pool_for(workspace, submit)?, Vec::new()),
+            _ => (self.permitted_pool(workspace, submit, settings)?, Vec::new()),
         };
         let terms = terms(submit, after, require);
         let run = self.runs.add(new_run(submit, workspace, pool_id, terms, self.now, context));
@@ -117,6 +124,24 @@ impl State {
             self.hold(&submit.workspace, &submit.name, true, context)?;
         }
         Ok(Outcome::Submitted { run, known: false })
+    }
+
+    fn check_owners_team(&self, settings: &JobSettings, workspace: &str, team: &str) -> Result<(), Refusal> {
+        settings.owner.as_ref().map_or(Ok(()), |owner| self.users.check_team(owner, workspace, Some(team)))
+    }
+
+    /// A pool spends the quota of its team, so the members of other teams cannot use it.
+    fn permitted_pool(
+        &self,
+        workspace: WorkspaceId,
+        submit: &Submit,
+        settings: &JobSettings,
+    ) -> Result<PoolId, Refusal> {
+        let id = self.pool_for(workspace, submit)?;
+        if let Some(team) = self.pools.get(&id).and_then(|pool| pool.settings.team.as_ref()) {
+            self.check_owners_team(settings, &submit.workspace, team)?;
+        }
+        Ok(id)
     }
 
     /// Refuses a run that requires labels in a pool whose nodes have none.

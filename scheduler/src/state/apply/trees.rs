@@ -87,6 +87,9 @@ impl State {
         let team = &mut submit.scheduling.team;
         if let Some(team) = team.as_ref() {
             check_name("team", team)?;
+            if team != above.team() {
+                self.users.check_team(self.owner(parent), &submit.workspace, Some(team))?;
+            }
         }
         if team.is_none() && !above.team().is_empty() {
             *team = Some(above.team().to_owned());

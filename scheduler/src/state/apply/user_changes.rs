@@ -26,7 +26,8 @@ impl State {
         if loses_unix_user && self.version >= version::FORMER_UNIX_USERS {
             self.note_unmapped(name);
         }
-        if matches!(change, UserChange::Add { .. }) && self.version >= version::OWNERS {
+        let is_new = before.get(name).is_none() && self.users.get(name).is_some();
+        if is_new && self.version >= version::OWNERS {
             self.rename_former_owner(name, before.unix_user(name), context);
         }
         if self.version >= version::HOME_WORKSPACES {

@@ -11,7 +11,8 @@ use crate::time::{Millis, WallMicros};
 impl Users {
     /// The user who has a token with this digest, which may have expired.
     pub fn with_token(&self, digest: &ContentId) -> Option<(&str, &User)> {
-        self.iter().find(|(_, user)| user.token == *digest || user.named_token(digest).is_some())
+        let is_default = |user: &User| user.token == *digest && user.person().is_none();
+        self.iter().find(|(_, user)| is_default(user) || user.named_token(digest).is_some())
     }
 
     pub(super) fn replace_token(
@@ -21,6 +22,7 @@ impl Users {
         lifetime: Option<Millis>,
         wall: WallMicros,
     ) -> Result<(), Refusal> {
+        self.check_local(name)?;
         self.check_token(token)?;
         let user = self.user_mut(name)?;
         user.token = *token;
@@ -50,7 +52,7 @@ impl Users {
         }
         check_limit(
             "the number of tokens of a user",
-            changed.tokens.len() as u64,
+            changed.tokens.values().filter(|token| token.sign_in.is_none()).count() as u64,
             agreed::TOKENS_OF_USER as u64,
         )?;
         *user = changed;
@@ -76,7 +78,11 @@ impl Users {
 impl User {
     pub(super) fn drop_expired_tokens(&mut self, wall: WallMicros) {
         let mut tokens = std::mem::take(&mut self.tokens);
-        tokens.retain(|_, token| self.expiry_of(token).is_none_or(|expires| expires > wall));
+        tokens.retain(|_, token| match &token.sign_in {
+            // It is renewed when the issuer answers again.
+            Some(sign_in) => sign_in.ends > wall,
+            None => self.expiry_of(token).is_none_or(|expires| expires > wall),
+        });
         self.tokens = tokens;
     }
 }

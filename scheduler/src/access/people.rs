@@ -1,0 +1,92 @@
+//! Users who sign in at an OpenID Connect issuer.
+//!
+//! A person has no default token. Each sign-in is a [`NamedToken`](super::NamedToken) whose expiry the leader moves on while
+//! the issuer confirms it. [`User::expires`] is [`AFTER_SIGN_IN`] after the latest sign-in, and so ends all tokens.
+
+use super::{AccessRole, Roles, User};
+use crate::ids::ContentId;
+use crate::time::{Millis, WallMicros};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How long a person's tokens last after the latest sign-in. A renewal needs no person, so it does not count.
+pub const AFTER_SIGN_IN: Millis = Millis::seconds(30 * 24 * 3600);
+
+/// Who a person is. The user's name is only a label.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PersonId {
+    pub issuer: String,
+    pub subject: String,
+}
+
+/// What a user has who signs in at an issuer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Person {
+    pub id: PersonId,
+    /// As in [`GroupRights`].
+    pub teams: BTreeMap<String, Vec<String>>,
+}
+
+/// What a person's groups give.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupRights {
+    pub roles: Roles,
+    /// The person's teams, by workspace. The first is the default.
+    pub teams: BTreeMap<String, Vec<String>>,
+}
+
+impl GroupRights {
+    /// Adds what one more group gives. The higher role counts.
+    pub fn add(&mut self, role: AccessRole, workspace: Option<&str>, team: Option<&str>) {
+        let held = workspace.map_or(self.roles.cluster, |name| self.roles.workspaces.get(name).copied());
+        self.roles.set(workspace, held.max(Some(role)));
+        if let Some((workspace, team)) = workspace.zip(team) {
+            let teams = self.teams.entry(workspace.to_owned()).or_default();
+            if !teams.iter().any(|known| known == team) {
+                teams.push(team.to_owned());
+            }
+        }
+    }
+}
+
+/// What makes a token a sign-in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignIn {
+    /// The issuer's refresh token, encrypted. It is empty if the issuer gave none.
+    #[serde(with = "serde_bytes")]
+    pub refresh_token: Vec<u8>,
+    /// When the issuer last confirmed the sign-in.
+    pub confirmed: WallMicros,
+    /// No renewal reaches beyond this time.
+    pub ends: WallMicros,
+}
+
+/// A sign-in that the issuer has just confirmed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewSignIn {
+    /// The person's user, which is created if it is new.
+    pub name: String,
+    pub person: PersonId,
+    pub rights: GroupRights,
+    pub token_name: String,
+    pub token: ContentId,
+    /// As in [`SignIn`].
+    #[serde(with = "serde_bytes")]
+    pub refresh_token: Vec<u8>,
+    /// How long the token is valid without a renewal.
+    pub lifetime: Millis,
+    /// How long it is valid with renewals.
+    pub longest: Millis,
+}
+
+impl User {
+    /// `None` for a local user, who was created by an owner.
+    pub fn person(&self) -> Option<&Person> {
+        self.person.as_ref()
+    }
+
+    /// Whether the user is a person with exactly these roles and teams.
+    pub fn has_rights(&self, rights: &GroupRights) -> bool {
+        self.roles == rights.roles && self.person().is_some_and(|person| person.teams == rights.teams)
+    }
+}

@@ -1,0 +1,159 @@
+//! Signs people in, renews their sign-ins, and keeps them to their teams.
+
+use super::{Users, unknown};
+use crate::access::{
+    AFTER_SIGN_IN, AccessRole, GroupRights, NamedToken, NewSignIn, Person, PersonId, Roles, SERVER_USER,
+    SignIn, User, principal,
+};
+use crate::ids::ContentId;
+use crate::limits::agreed;
+use crate::refusal::Refusal;
+use crate::state::names::check_name;
+use crate::time::{Millis, WallMicros};
+
+/// Stands in place of a person's default token.
+const NO_TOKEN: ContentId = ContentId([0; 32]);
+
+impl GroupRights {
+    /// # Errors
+    /// The first name that no workspace or team can have.
+    pub fn check_names(&self) -> Result<(), Refusal> {
+        self.roles.workspaces.keys().try_for_each(|workspace| check_name("workspace", workspace))?;
+        self.teams.values().flatten().try_for_each(|team| check_name("team", team))
+    }
+}
+
+impl Users {
+    /// The user of a person who has signed in before.
+    pub fn of_person(&self, id: &PersonId) -> Option<(&str, &User)> {
+        self.iter().find(|(_, user)| user.person().is_some_and(|person| person.id == *id))
+    }
+
+    /// A free name for a new person, made from the name or address that the issuer knows.
+    pub fn free_name(&self, claimed: &str) -> String {
+        let local = claimed.split('@').next().unwrap_or_default();
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+        let plain = format!("{local:.64}").to_ascii_lowercase().replace(|letter| !is_plain(letter), "-");
+        let stem =
+            Some(plain.trim_matches(['-', '_', '.'])).filter(|stem| !stem.is_empty()).unwrap_or("user");
+        let mut name = stem.to_owned();
+        let mut number = 1;
+        while !self.is_free(&name) {
+            number += 1;
+            name = format!("{stem}-{number}");
+        }
+        name
+    }
+
+    /// People may choose their names at the issuer, so a name must not bring the Unix user of a deleted user with it.
+    fn is_free(&self, name: &str) -> bool {
+        name != SERVER_USER && self.get(name).is_none() && self.unix_user(name).is_none()
+    }
+
+    /// The teams of a [`principal`] in a workspace. The first is the default.
+    pub fn teams(&self, principal: &str, workspace: &str) -> &[String] {
+        let person = self.account(principal).and_then(User::person);
+        person.and_then(|person| person.teams.get(workspace)).map_or(&[], Vec::as_slice)
+    }
+
+    /// Refuses a member of teams who wants to work for another team, or for none. Operators work for any.
+    pub(crate) fn check_team(
+        &self,
+        principal: &str,
+        workspace: &str,
+        team: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let own = self.teams(principal, workspace);
+        if own.is_empty()
+            || own.iter().any(|own| Some(own.as_str()) == team)
+            || self.role(principal, Some(workspace)) >= Some(AccessRole::Operator)
+        {
+            return Ok(());
+        }
+        Err(Refusal::OtherTeam { user: principal::user_of(principal).to_owned(), own: own.join(", ") })
+    }
+
+    /// Refuses a change that the issuer's next answer would undo, or that would let a person in without the issuer.
+    pub(super) fn check_local(&self, name: &str) -> Result<(), Refusal> {
+        match self.get(name).and_then(User::person) {
+            Some(_) => Err(Refusal::SignsInAtIssuer(name.to_owned())),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn sign_in(&mut self, new: &NewSignIn, wall: WallMicros) -> Result<(), Refusal> {
+        check_name("name of a token", &new.token_name)?;
+        new.rights.check_names()?;
+        self.check_token(&new.token)?;
+        match self.of_person(&new.person) {
+            Some((name, _)) if name == new.name => {}
+            None if self.is_free(&new.name) => {
+                let person = Some(Person { id: new.person.clone(), teams: new.rights.teams.clone() });
+                self.add(&new.name, User { person, ..User::new(NO_TOKEN, Roles::default(), wall) })?;
+            }
+            Some(_) | None => return Err(Refusal::UserExists(new.name.clone())),
+        }
+        self.set_group_rights(&new.name, &new.person, &new.rights)?;
+        let user = self.user_mut(&new.name)?;
+        // The later expiry must not bring back the tokens that have ended.
+        user.drop_expired_tokens(wall);
+        user.expires = Some(wall.after(AFTER_SIGN_IN));
+        user.make_room_for_sign_in();
+        let expires = wall.after(new.lifetime.min(new.longest));
+        let ends = if new.refresh_token.is_empty() { expires } else { wall.after(new.longest) };
+        let sign_in = Some(SignIn { refresh_token: new.refresh_token.clone(), confirmed: wall, ends });
+        let token =
+            NamedToken { sign_in, ..NamedToken::new(new.token, wall, Some(expires), AccessRole::Owner) };
+        user.tokens.insert(new.token_name.clone(), token);
+        Ok(())
+    }
+
+    pub(super) fn set_group_rights(
+        &mut self,
+        name: &str,
+        id: &PersonId,
+        rights: &GroupRights,
+    ) -> Result<(), Refusal> {
+        rights.check_names()?;
+        let user = self.user_mut(name)?;
+        let person = user.person.as_mut().filter(|person| person.id == *id).ok_or_else(|| unknown(name))?;
+        person.teams.clone_from(&rights.teams);
+        user.roles.clone_from(&rights.roles);
+        Ok(())
+    }
+
+    pub(super) fn renew_sign_in(
+        &mut self,
+        name: &str,
+        token_name: &str,
+        refresh_token: &[u8],
+        lifetime: Option<Millis>,
+        wall: WallMicros,
+    ) -> Result<(), Refusal> {
+        let Some(NamedToken { sign_in: Some(sign_in), expires, .. }) =
+            self.user_mut(name)?.tokens.get_mut(token_name)
+        else {
+            return Err(Refusal::UnknownToken { user: name.to_owned(), token: token_name.to_owned() });
+        };
+        sign_in.refresh_token = refresh_token.to_vec();
+        if let Some(lifetime) = lifetime {
+            sign_in.confirmed = wall;
+            *expires = Some(wall.after(lifetime).min(sign_in.ends));
+        }
+        Ok(())
+    }
+}
+
+impl User {
+    /// At the limit, the sign-in that was unused for longest ends. A refusal could lock the person out.
+    fn make_room_for_sign_in(&mut self) {
+        let sign_ins = || self.tokens().filter(|(_, token)| token.sign_in.is_some());
+        if sign_ins().count() < agreed::SIGN_INS_OF_PERSON {
+            return;
+        }
+        let idlest = sign_ins().min_by_key(|(_, token)| token.last_used.unwrap_or(token.created));
+        if let Some(name) = idlest.map(|(name, _)| name.to_owned()) {
+            self.tokens.remove(&name);
+        }
+    }
+}
