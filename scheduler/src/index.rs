@@ -4,6 +4,7 @@ mod demands;
 mod needs;
 mod nodes;
 mod queue;
+mod team_order;
 
 pub(crate) use demands::{DemandBounds, DemandClass, Demands};
 pub(crate) use needs::NeedCounts;
@@ -12,6 +13,7 @@ pub(crate) use nodes::{Nodes, TakenCapacity};
 pub use queue::{Queue, Rank, Ranked, ShapeQueue};
 
 use crate::ids::{NodeId, PoolId, RunId};
+use crate::page_map::PageMap;
 use crate::state::State;
 use crate::state::apply::IndexUpdate;
 use crate::state::pools::Pool;
@@ -25,7 +27,7 @@ pub struct Index {
     queues: BTreeMap<PoolId, Queue>,
     nodes: Nodes,
     /// Runs with a deadline that have not ended.
-    runs_with_deadline: BTreeSet<RunId>,
+    runs_with_deadline: PageMap<RunId, ()>,
     /// Pools that changed since they were last planned.
     dirty: BTreeSet<PoolId>,
 }
@@ -41,13 +43,27 @@ impl Index {
     /// Builds an index in which only these runs wait.
     pub fn with(state: &State, runs: impl Iterator<Item = RunId>) -> Index {
         let mut index = Index::default();
-        let runs = runs.map(IndexUpdate::Run);
+        runs.for_each(|run| index.refresh(IndexUpdate::Run(run), state));
+        index.with_nodes(state)
+    }
+
+    /// A copy without the nodes. It shares the memory of the queues, so their length does not matter.
+    pub(crate) fn fork_queues(&self) -> Index {
+        Index {
+            queues: self.queues.clone(),
+            runs_with_deadline: self.runs_with_deadline.clone(),
+            ..Index::default()
+        }
+    }
+
+    /// Adds all nodes to an index that has none, and marks all pools.
+    pub(crate) fn with_nodes(mut self, state: &State) -> Index {
         let nodes = state.nodes().map(|(id, _)| IndexUpdate::Node(id));
         let pools = state.pools().map(|(id, _)| IndexUpdate::Pool(id));
-        for touched in runs.chain(nodes).chain(pools) {
-            index.refresh(touched, state);
+        for touched in nodes.chain(pools) {
+            self.refresh(touched, state);
         }
-        index
+        self
     }
 
     /// Updates the index for something that an entry changed.
@@ -56,7 +72,7 @@ impl Index {
             IndexUpdate::Run(id) => {
                 let run = state.run(id);
                 if run.is_some_and(Run::is_timed) {
-                    self.runs_with_deadline.insert(id)
+                    self.runs_with_deadline.insert(id, ())
                 } else {
                     self.runs_with_deadline.remove(&id)
                 };
@@ -81,6 +97,12 @@ impl Index {
             }
             IndexUpdate::Moved(run, from) => {
                 self.remove_from_queue(run, from, state);
+                self.refresh(IndexUpdate::Run(run), state);
+            }
+            IndexUpdate::Settings(run, former) => {
+                // The same entry may have moved the run, so it can be in any queue.
+                self.queues.values_mut().for_each(|queue| queue.remove_by_demand(run, former));
+                self.queues.retain(|_, queue| !queue.is_empty());
                 self.refresh(IndexUpdate::Run(run), state);
             }
             IndexUpdate::Controllers => {}
@@ -144,8 +166,11 @@ impl Index {
     /// The open runs with a deadline. The starting point rotates with `now`, so a caller that takes only the first few
     /// eventually sees them all.
     pub fn runs_with_deadline(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
-        let first = RunId(now.0 % (self.runs_with_deadline.last().map_or(0, |run| run.0) + 1));
-        self.runs_with_deadline.range(first..).chain(self.runs_with_deadline.range(..first)).copied()
+        let first = RunId(now.0 % (self.runs_with_deadline.last().map_or(0, |(run, ())| run.0) + 1));
+        self.runs_with_deadline
+            .range(first..)
+            .chain(self.runs_with_deadline.range(..first))
+            .map(|(run, ())| run)
     }
 
     pub(crate) fn nodes(&self) -> &Nodes {

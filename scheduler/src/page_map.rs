@@ -1,7 +1,7 @@
 //! An ordered map whose pages are shared between forks.
 //!
-//! A fork copies only the table of pages, which has one pointer for up to 64 entries. A write copies the one page
-//! that it changes, if a fork shares it. Keys that only grow, such as ids, leave full pages behind.
+//! A fork copies one pointer. While a fork exists, the first write copies the table of pages, which has one pointer for up
+//! to 64 entries, and a write copies the page that it changes. Keys that only grow, such as ids, leave full pages behind.
 
 use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
@@ -26,15 +26,33 @@ impl<A: Ord + Copy, B: Ord + Copy> Key for (A, B) {}
 /// An ordered map that is cheap to fork. No page is ever empty.
 #[derive(Clone, Debug)]
 pub struct PageMap<K, V> {
+    /// `None` until the first insertion, because many maps stay empty.
+    table: Option<Arc<PageTable<K, V>>>,
+    len: usize,
+}
+
+type SharedPage<K, V> = Arc<Vec<(K, V)>>;
+
+#[derive(Clone, Debug)]
+struct PageTable<K, V> {
     /// The first key of each page, stored contiguously so that a lookup touches only one page.
     first_keys: Vec<K>,
-    pages: Vec<Arc<Vec<(K, V)>>>,
-    len: usize,
+    pages: Vec<SharedPage<K, V>>,
 }
 
 impl<K, V> Default for PageMap<K, V> {
     fn default() -> Self {
-        PageMap { first_keys: Vec::new(), pages: Vec::new(), len: 0 }
+        PageMap { table: None, len: 0 }
+    }
+}
+
+impl<K, V> PageMap<K, V> {
+    fn first_keys(&self) -> &[K] {
+        self.table.as_ref().map_or(&[], |table| &table.first_keys)
+    }
+
+    fn pages(&self) -> &[SharedPage<K, V>] {
+        self.table.as_ref().map_or(&[], |table| &table.pages)
     }
 }
 
@@ -51,14 +69,14 @@ impl<K: Key, V: Clone> PageMap<K, V> {
 
     /// The page on which `key` is, or would be inserted.
     fn page_of(&self, key: &K) -> usize {
-        self.first_keys.partition_point(|first| *first <= *key).saturating_sub(1)
+        self.first_keys().partition_point(|first| *first <= *key).saturating_sub(1)
     }
 
     fn locate(&self, key: &K) -> Option<(usize, usize)> {
         let page = self.page_of(key);
-        let entries = self.pages.get(page)?;
+        let entries = self.pages().get(page)?;
         let distance =
-            key.distance(&self.first_keys[page]).and_then(|distance| usize::try_from(distance).ok());
+            key.distance(&self.first_keys()[page]).and_then(|distance| usize::try_from(distance).ok());
         let likely = distance.filter(|at| entries.get(*at).is_some_and(|entry| entry.0 == *key));
         // The binary search is only the fallback, because each of its steps may miss the cache.
         let at = likely.or_else(|| entries.binary_search_by(|entry| entry.0.cmp(key)).ok())?;
@@ -67,7 +85,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
 
     /// The value of `key`.
     pub fn get(&self, key: &K) -> Option<&V> {
-        self.locate(key).map(|(page, at)| &self.pages[page][at].1)
+        self.locate(key).map(|(page, at)| &self.pages()[page][at].1)
     }
 
     /// Whether `key` has a value.
@@ -75,35 +93,41 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         self.locate(key).is_some()
     }
 
+    fn table_mut(&mut self) -> &mut PageTable<K, V> {
+        let empty = || Arc::new(PageTable { first_keys: Vec::new(), pages: Vec::new() });
+        Arc::make_mut(self.table.get_or_insert_with(empty))
+    }
+
     /// Mutable access to the value of `key`. Copies the page if a fork shares it.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let (page, at) = self.locate(key)?;
-        Some(&mut Arc::make_mut(&mut self.pages[page])[at].1)
+        Some(&mut Arc::make_mut(&mut self.table_mut().pages[page])[at].1)
     }
 
     /// Sets the value of `key` and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        if self.pages.is_empty() {
-            self.first_keys.push(key.clone());
-            self.pages.push(Arc::new(vec![(key, value)]));
+        let index = self.page_of(&key);
+        let table = self.table_mut();
+        if table.pages.is_empty() {
+            table.first_keys.push(key.clone());
+            table.pages.push(Arc::new(vec![(key, value)]));
             self.len = 1;
             return None;
         }
-        let index = self.page_of(&key);
-        let last_page = index + 1 == self.pages.len();
-        let page = Arc::make_mut(&mut self.pages[index]);
+        let last_page = index + 1 == table.pages.len();
+        let page = Arc::make_mut(&mut table.pages[index]);
         match page.binary_search_by(|entry| entry.0.cmp(&key)) {
             Ok(at) => return Some(std::mem::replace(&mut page[at].1, value)),
             Err(at) if page.len() < PAGE_SIZE => {
                 page.insert(at, (key, value));
-                self.first_keys[index] = page[0].0.clone();
+                table.first_keys[index] = page[0].0.clone();
             }
             Err(at) if at == PAGE_SIZE && last_page => {
-                self.first_keys.push(key.clone());
+                table.first_keys.push(key.clone());
                 // More keys will follow, so the page gets its full size at once.
                 let mut page = Vec::with_capacity(PAGE_SIZE);
                 page.push((key, value));
-                self.pages.push(Arc::new(page));
+                table.pages.push(Arc::new(page));
             }
             Err(at) => {
                 let mut upper = page.split_off(PAGE_SIZE / 2);
@@ -111,9 +135,9 @@ impl<K: Key, V: Clone> PageMap<K, V> {
                     Some(above) => upper.insert(above, (key, value)),
                     None => page.insert(at, (key, value)),
                 }
-                self.first_keys[index] = page[0].0.clone();
-                self.first_keys.insert(index + 1, upper[0].0.clone());
-                self.pages.insert(index + 1, Arc::new(upper));
+                table.first_keys[index] = page[0].0.clone();
+                table.first_keys.insert(index + 1, upper[0].0.clone());
+                table.pages.insert(index + 1, Arc::new(upper));
             }
         }
         self.len += 1;
@@ -123,27 +147,40 @@ impl<K: Key, V: Clone> PageMap<K, V> {
     /// Removes `key` and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let (index, at) = self.locate(key)?;
-        let page = Arc::make_mut(&mut self.pages[index]);
+        let table = self.table_mut();
+        let page = Arc::make_mut(&mut table.pages[index]);
         let (_, value) = page.remove(at);
         match page.first() {
-            Some((first, _)) => self.first_keys[index] = first.clone(),
+            Some((first, _)) => table.first_keys[index] = first.clone(),
             None => {
-                self.first_keys.remove(index);
-                self.pages.remove(index);
+                table.first_keys.remove(index);
+                table.pages.remove(index);
             }
         }
         self.len -= 1;
         Some(value)
     }
 
+    /// Removes the entry with the lowest key and returns it.
+    pub(crate) fn pop_first(&mut self) -> Option<(K, V)> {
+        let key = self.first_keys().first()?.clone();
+        self.remove(&key).map(|value| (key, value))
+    }
+
+    /// The first entry with a key above this one.
+    pub(crate) fn after(&self, key: &K) -> Option<&(K, V)> {
+        let mut pages = self.pages().iter().skip(self.page_of(key));
+        pages.find_map(|page| page.get(page.partition_point(|(known, _)| known <= key)))
+    }
+
     /// All entries in key order. Unlike `iter`, this does not copy the keys.
     pub fn entries(&self) -> impl Iterator<Item = &(K, V)> {
-        self.pages.iter().flat_map(|page| page.iter())
+        self.pages().iter().flat_map(|page| page.iter())
     }
 
     /// The entries from `first` on, in order.
     pub fn entries_from(&self, first: K) -> impl Iterator<Item = &(K, V)> {
-        let pages = self.pages.iter().skip(self.page_of(&first));
+        let pages = self.pages().iter().skip(self.page_of(&first));
         pages.flat_map(|page| page.iter()).skip_while(move |(key, _)| *key < first)
     }
 }
@@ -151,7 +188,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
 impl<K: Key + Copy, V: Clone> PageMap<K, V> {
     /// All entries in the order of their keys.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (K, &V)> {
-        self.pages.iter().flat_map(|page| page.iter().map(|(key, value)| (*key, value)))
+        self.pages().iter().flat_map(|page| page.iter().map(|(key, value)| (*key, value)))
     }
 
     /// The entries with keys in `range`, in order.
@@ -161,7 +198,7 @@ impl<K: Key + Copy, V: Clone> PageMap<K, V> {
             Bound::Unbounded => 0,
         };
         let end = range.end_bound().cloned();
-        self.pages[start.min(self.pages.len())..]
+        self.pages()[start.min(self.pages().len())..]
             .iter()
             .flat_map(|page| page.iter().map(|(key, value)| (*key, value)))
             .take_while(move |(key, _)| match end {
@@ -174,22 +211,22 @@ impl<K: Key + Copy, V: Clone> PageMap<K, V> {
 
     /// The entry with the highest key up to and including this one.
     pub fn at_or_before(&self, key: K) -> Option<(K, &V)> {
-        let entries = self.pages.get(self.page_of(&key))?;
+        let entries = self.pages().get(self.page_of(&key))?;
         let at = entries.partition_point(|(known, _)| *known <= key).checked_sub(1)?;
         entries.get(at).map(|(key, value)| (*key, value))
     }
 
     /// The entry with the highest key.
     pub fn last(&self) -> Option<(K, &V)> {
-        self.pages.last().and_then(|page| page.last()).map(|(key, value)| (*key, value))
+        self.pages().last().and_then(|page| page.last()).map(|(key, value)| (*key, value))
     }
 }
 
 impl<K: PartialEq, V: PartialEq> PartialEq for PageMap<K, V> {
     /// Compares the entries. Page boundaries do not matter.
     fn eq(&self, other: &Self) -> bool {
-        let own_entries = self.pages.iter().flat_map(|page| page.iter());
-        let other_entries = other.pages.iter().flat_map(|page| page.iter());
+        let own_entries = self.pages().iter().flat_map(|page| page.iter());
+        let other_entries = other.pages().iter().flat_map(|page| page.iter());
         self.len == other.len && own_entries.eq(other_entries)
     }
 }
@@ -197,7 +234,7 @@ impl<K: PartialEq, V: PartialEq> PartialEq for PageMap<K, V> {
 impl<K: Serialize, V: Serialize> Serialize for PageMap<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut seq = serializer.serialize_seq(Some(self.len))?;
-        for entry in self.pages.iter().flat_map(|page| page.iter()) {
+        for entry in self.pages().iter().flat_map(|page| page.iter()) {
             seq.serialize_element(entry)?;
         }
         seq.end()

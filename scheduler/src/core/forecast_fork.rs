@@ -10,6 +10,7 @@ impl Fork {
         let starts_nothing = core.leader_status().is_draining || core.state().is_standby();
         Fork {
             state: core.state().fork(),
+            queues: core.index().fork_queues(),
             now: core.cluster_now(),
             wall: core.moment.wall,
             silent: core.watch().silent().clone(),

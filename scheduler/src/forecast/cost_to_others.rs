@@ -9,7 +9,6 @@ use crate::command::Outcome;
 use crate::event::What;
 use crate::ids::RunId;
 use crate::index::Rank;
-use crate::state::State;
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +46,7 @@ impl CostToOthers {
 /// Compares two futures, with and without the changes.
 pub(super) fn cost_to_others(present: &IndexedFork, id: RunId, changes: &[Change]) -> CostToOthers {
     let state = present.state();
-    let compared = first_waiting(state, id, changes);
+    let compared = first_waiting(present, id, changes);
     let (stopped, with) = follow(present, id, changes, &compared);
     let name = |run: &RunId| state.run(*run).map(|run| run.name.to_string());
     let stops = stopped.iter().filter_map(name).collect();
@@ -64,18 +63,17 @@ pub(super) fn cost_to_others(present: &IndexedFork, id: RunId, changes: &[Change
 }
 
 /// The first runs that wait for the pool in which the run would be.
-fn first_waiting(state: &State, id: RunId, changes: &[Change]) -> BTreeSet<RunId> {
+fn first_waiting(present: &IndexedFork, id: RunId, changes: &[Change]) -> BTreeSet<RunId> {
+    let state = present.state();
     let Some(run) = state.run(id) else { return BTreeSet::new() };
     let other = changes.iter().find_map(|change| match change {
         Change::Instead(instead) => state.find_pool(run.workspace, instead.pool.as_ref()?),
         _ => None,
     });
     let pool = other.map_or(run.pool, |(pool, _)| pool);
-    let Some(order) = state.pool(pool).map(|pool| pool.settings.order) else { return BTreeSet::new() };
-    let waits = state.runs().iter().filter(|(other, run)| {
-        *other != id && run.ended.is_none() && run.pool == pool && run.startable() > 0
-    });
-    let mut ranks: Vec<Rank> = waits.map(|(id, run)| Rank::of(id, run, order)).collect();
+    let Some(queue) = present.index.queue(pool) else { return BTreeSet::new() };
+    let heads = queue.orders().flat_map(|(_, order)| order.runs().take(COMPARED + 1));
+    let mut ranks: Vec<Rank> = heads.map(|(rank, _)| rank).filter(|rank| rank.run() != id).collect();
     ranks.sort_unstable();
     ranks.iter().take(COMPARED).map(Rank::run).collect()
 }

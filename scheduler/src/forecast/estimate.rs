@@ -25,7 +25,7 @@ pub struct EstimateEffort {
 }
 
 impl EstimateEffort {
-    /// An effort that suits an interactive request. A long queue gets fewer futures, since each one copies it.
+    /// An effort that suits an interactive request. A long queue gets fewer futures, since each one copies its page tables.
     pub fn for_people(present: &IndexedFork) -> EstimateEffort {
         let runs = present.state().runs().len() as u64;
         EstimateEffort { futures: (2_000_000 / (runs + 1)).clamp(3, 20) as u32, steps: 20_000 }
@@ -92,7 +92,6 @@ pub(super) fn estimate_with(
     let mut started = Vec::new();
     let mut unsure = None;
     let mut futures = 0;
-    let far = present.position(run).far;
     let each = effort.steps / u64::from(effort.futures.max(1));
     let known = durations.clone();
     for seed in 1..=u64::from(effort.futures) {
@@ -102,10 +101,6 @@ pub(super) fn estimate_with(
         let mut simulation = Simulation::from(present.clone(), known.seeded(seed));
         match follow(&mut simulation, run, steps) {
             FutureResult::Started(after) => started.push(after),
-            // Not all runs that come first were simulated.
-            FutureResult::NotStarted(UnknownStart::Never) if far => {
-                unsure = Some(UnknownStart::Far { not_before_ms: simulation.elapsed().0 })
-            }
             FutureResult::NotStarted(why) => unsure = Some(why),
         }
         let is_enough = matches!(unsure, Some(UnknownStart::Far { .. })) && started.is_empty() && seed >= 2;
@@ -115,12 +110,8 @@ pub(super) fn estimate_with(
             break;
         }
     }
-    let doubtful = match unsure {
-        Some(UnknownStart::Ends) => true,
-        // The events until then may have nothing to do with this run.
-        Some(UnknownStart::Far { .. }) => !far,
-        _ => false,
-    };
+    // The events until the end of a forecast may have nothing to do with this run.
+    let doubtful = matches!(unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
     if started.is_empty() && doubtful && !could_start(present, run, effort.steps / 4) {
         unsure = Some(UnknownStart::Never);
     }

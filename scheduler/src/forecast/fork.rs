@@ -1,7 +1,7 @@
 //! A copy of the cluster for forecasts: made in a moment, and usable on any thread.
 
 use super::boot_times::BootTimes;
-use super::queue_position::{self, QueuePosition, WaitingRun};
+use super::queue_position::{self, QueuePosition};
 use crate::command::{ClientCommand, Command, Entry, Outcome, PoolSettings};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, Rank};
@@ -19,6 +19,8 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug)]
 pub struct Fork {
     pub(crate) state: State,
+    /// The index without its nodes, until an [`IndexedFork`] takes it.
+    pub(crate) queues: Index,
     pub(crate) now: Millis,
     pub(crate) wall: WallMicros,
     pub(crate) silent: BTreeSet<NodeId>,
@@ -28,12 +30,13 @@ pub struct Fork {
 }
 
 impl Fork {
-    /// A fork of a state alone, at the moment of its last entry.
+    /// A fork of a state alone, at the moment of its last entry. It reads all runs.
     pub fn of_state(state: &State, limits: Limits) -> Fork {
         Fork {
             now: state.now(),
             wall: state.wall(),
             state: state.fork(),
+            queues: Index::of(state).fork_queues(),
             silent: BTreeSet::new(),
             drain: DrainMode::No,
             limits,
@@ -54,7 +57,7 @@ impl Fork {
     }
 
     pub(super) fn situation(&self) -> Situation<'_> {
-        let Fork { state, now, wall, silent, drain, limits, boots: _ } = self;
+        let Fork { state, now, wall, silent, drain, limits, queues: _, boots: _ } = self;
         Situation { state, now: *now, wall: *wall, silent, drain: *drain, limits }
     }
 
@@ -63,14 +66,14 @@ impl Fork {
         let commands = vec![Command::Client { key: None, command }];
         let entry = Entry { now: self.now, wall: self.wall, commands };
         let mut changes = self.state.apply(self.state.applied() + 1, &entry);
+        for touched in &changes.touched {
+            self.queues.refresh(*touched, &self.state);
+        }
         changes.replies.pop().map_or(Err(Refusal::Uncertain), |(_, answer)| answer)
     }
 }
 
-/// Only the first runs of a long queue are simulated, since later ones rarely start before them.
-const QUEUE: usize = 50_000;
-
-/// A fork with its index, from which futures start. The index takes long to make if many runs wait.
+/// A fork with its index, from which futures start. Making one reads all nodes, but not the queued runs.
 #[derive(Clone, Debug)]
 pub struct IndexedFork {
     pub(super) fork: Fork,
@@ -83,44 +86,16 @@ pub struct IndexedFork {
 
 impl IndexedFork {
     /// Makes the index of a fork.
-    pub fn of(fork: Fork) -> IndexedFork {
-        IndexedFork { index: Index::of(&fork.state), fork, position: None, holds: BTreeSet::new() }
+    pub fn of(mut fork: Fork) -> IndexedFork {
+        let index = std::mem::take(&mut fork.queues).with_nodes(&fork.state);
+        IndexedFork { index, fork, position: None, holds: BTreeSet::new() }
     }
 
-    /// For forecasts about one run: of a very long queue only the first runs are indexed.
+    /// For forecasts about one run: its position in the queue also follows the shares of teams.
     pub fn around(fork: Fork, id: RunId) -> IndexedFork {
-        let state = &fork.state;
-        let Some(run) = state.run(id) else { return IndexedFork::of(fork) };
-        let rank = |id, run: &Run| {
-            Some(Rank::of(id, run, state.pool(run.pool)?.settings.order)).filter(|_| run.startable() > 0)
-        };
-        let own = rank(id, run);
-        let mut queue = Vec::new();
-        let mut of_pool = Vec::new();
-        let capacity = state.pool(run.pool).map(|pool| *pool.capacity()).unwrap_or_default();
-        for (other, waits) in state.runs().iter().filter(|(_, run)| run.ended.is_none()) {
-            let Some(rank) = rank(other, waits) else { continue };
-            queue.push(rank);
-            if waits.pool == run.pool {
-                let (starts, elements) = match waits.gang() {
-                    Some(_) => (1, waits.elements.count()),
-                    None => (waits.startable().into(), 1),
-                };
-                let part = waits.need.on(&capacity).dominant_part(&capacity) * u64::from(elements);
-                of_pool.push(WaitingRun { rank, team: waits.team(), starts, part });
-            }
-        }
-        let mut position = match (own, state.pool(run.pool)) {
-            (Some(own), Some(pool)) => queue_position::position(&fork.situation(), pool, of_pool, own),
-            _ => QueuePosition::default(),
-        };
-        if queue.len() > QUEUE {
-            let (_, last, _) = queue.select_nth_unstable(QUEUE);
-            position.far = own.is_some_and(|own| own >= *last);
-            queue.truncate(QUEUE);
-        }
-        let index = Index::with(state, queue.iter().map(Rank::run));
-        IndexedFork { index, fork, position: Some((id, position)), holds: BTreeSet::new() }
+        let present = IndexedFork::of(fork);
+        let position = queue_position::position(&present.fork.situation(), &present.index, id);
+        IndexedFork { position: Some((id, position.unwrap_or_default())), ..present }
     }
 
     pub(super) fn position(&self, id: RunId) -> QueuePosition {
@@ -132,7 +107,7 @@ impl IndexedFork {
             let order = self.state().pool(run.pool)?.settings.order;
             let queue = self.index.queue(run.pool)?;
             let (ahead, waiting) = queue.position(Rank::of(id, run, order));
-            Some(QueuePosition { ahead, waiting, ..QueuePosition::default() })
+            Some(QueuePosition { ahead, waiting, by_share: false })
         });
         found.unwrap_or_default()
     }

@@ -109,7 +109,7 @@ pub(super) fn estimate_range(
     let is_unknown = !durations.unknown.is_empty() || durations.guessed_domain;
     let could_start = estimate.p50_ms.is_some()
         || matches!(estimate.unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
-    if is_unknown && could_start && !present.position(run).far {
+    if is_unknown && could_start {
         durations.unknown.clear();
         let search = RangeSearch { present, run, effort, durations: &durations };
         if let Some(range) = search.range() {

@@ -66,7 +66,7 @@ impl<'a> SuggestionSearch<'a> {
     pub(super) fn new(present: &'a IndexedFork, id: RunId, submitted: bool) -> Option<SuggestionSearch<'a>> {
         let run = present.state().run(id)?;
         let pool = present.state().pool(run.pool)?;
-        // Each try copies the queue.
+        // Each try copies the page tables of the queue.
         let tries = (20_000_000 / (present.index.waiting_runs() + 1)).clamp(8, TRIES);
         Some(SuggestionSearch { present, id, run, pool, submitted, tries })
     }

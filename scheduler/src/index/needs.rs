@@ -1,12 +1,14 @@
 //! Counts the waiting elements outside gangs by need, which is enough to compute how many nodes they require.
 
+use crate::page_map::{Key, PageMap};
 use crate::resources::{Need, Resources};
-use std::collections::BTreeMap;
+
+impl Key for Need {}
 
 /// Elements by need, with their sums.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct NeedCounts {
-    by_need: BTreeMap<Need, u64>,
+    by_need: PageMap<Need, u64>,
     elements: u64,
     /// The vCPU, memory and GPUs of all that need part of a node.
     sums: [u128; 3],
@@ -19,12 +21,12 @@ fn amounts(resources: &Resources) -> [u128; 3] {
 impl NeedCounts {
     /// Adds `more` elements with this need, or removes some if it is negative.
     pub(crate) fn add(&mut self, need: Need, more: i64) {
-        let count = self.by_need.entry(need).or_default();
+        let count = self.of(&need);
         debug_assert!(count.checked_add_signed(more).is_some(), "more elements leave than were waiting");
-        *count = count.saturating_add_signed(more);
-        if *count == 0 {
-            self.by_need.remove(&need);
-        }
+        match count.saturating_add_signed(more) {
+            0 => self.by_need.remove(&need),
+            count => self.by_need.insert(need, count),
+        };
         self.elements = self.elements.saturating_add_signed(more);
         for (sum, amount) in self.sums.iter_mut().zip(amounts(&need.on(&Resources::default()))) {
             *sum = sum.saturating_add_signed(amount as i128 * i128::from(more));
@@ -42,7 +44,7 @@ impl NeedCounts {
 
     /// The elements that are not in `gone`, the largest need first.
     pub(crate) fn without<'a>(&'a self, gone: &'a NeedCounts) -> impl Iterator<Item = (Need, u64)> + 'a {
-        let left = self.by_need.iter().rev().map(|(need, count)| (*need, count - gone.of(need)));
+        let left = self.by_need.iter().rev().map(|(need, count)| (need, count - gone.of(&need)));
         left.filter(|(_, count)| *count > 0)
     }
 

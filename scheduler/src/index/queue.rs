@@ -1,15 +1,17 @@
-//! The queue of one pool: by team and demand, and within these by rank.
+//! The queue of one pool: by team and demand, and within these by rank. Like the state, it shares its memory with forks.
 
 use super::demands::{self, DemandBounds, DemandClass, Demands};
 use super::needs::NeedCounts;
+use super::team_order::TeamOrder;
 use crate::command::QueueOrder;
 use crate::demand::Demand;
 use crate::ids::RunId;
 use crate::packing::kd_tree::KdTree;
+use crate::page_map::{Key, PageMap};
 use crate::state::runs::{Band, Run};
 use crate::time::Millis;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::collections::BTreeMap;
 
 /// One point of priority counts as much as this much waiting time.
 const PRIORITY_POINT: Millis = Millis::seconds(360);
@@ -47,6 +49,10 @@ impl Rank {
     }
 }
 
+impl Key for Rank {}
+
+impl Key for Demand {}
+
 /// What the queue knows of a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct QueuedRun {
@@ -56,23 +62,29 @@ struct QueuedRun {
     rises_at: Millis,
 }
 
+impl QueuedRun {
+    /// Setting this removes a run.
+    const GONE: QueuedRun = QueuedRun { waiting: 0, queued: Millis::NEVER, rises_at: Millis::NEVER };
+}
+
 /// Runs by rank, each with the number of its elements that may start.
 #[derive(Clone, Debug)]
 pub struct Ranked<'a> {
     shape: &'a ShapeQueue,
-    first: Option<(Rank, u32)>,
-    /// The remaining runs. The iterator is created lazily.
-    others: Option<btree_map::Iter<'a, Rank, QueuedRun>>,
+    /// The run that was returned last.
+    previous: Option<Rank>,
 }
 
 impl Iterator for Ranked<'_> {
     type Item = (Rank, u32);
 
     fn next(&mut self) -> Option<(Rank, u32)> {
-        self.first.take().or_else(|| {
-            let others = self.others.get_or_insert_with(|| self.shape.others.iter());
-            others.next().map(|(rank, run)| (*rank, run.waiting))
-        })
+        let (rank, run) = match &self.previous {
+            None => self.shape.first.as_ref()?,
+            Some(previous) => self.shape.others.after(previous)?,
+        };
+        self.previous = Some(*rank);
+        Some((*rank, run.waiting))
     }
 }
 
@@ -81,7 +93,7 @@ impl Iterator for Ranked<'_> {
 pub struct ShapeQueue {
     /// The first run is stored inline, since a pass usually reads no other, and many demands have only one run.
     first: Option<(Rank, QueuedRun)>,
-    others: BTreeMap<Rank, QueuedRun>,
+    others: PageMap<Rank, QueuedRun>,
     waiting: u64,
     /// How many runs there are of each band.
     bands: [u32; 3],
@@ -90,7 +102,7 @@ pub struct ShapeQueue {
 impl ShapeQueue {
     /// The runs by rank, each with the number of its elements that may start.
     pub fn runs(&self) -> Ranked<'_> {
-        Ranked { shape: self, first: self.first.map(|(rank, run)| (rank, run.waiting)), others: None }
+        Ranked { shape: self, previous: None }
     }
 
     /// The first run of each band that can rise, with the moment at which it does.
@@ -99,7 +111,7 @@ impl ShapeQueue {
         let heads = bands.filter_map(|band| {
             self.first.filter(|(rank, _)| rank.band.0 == band).or_else(|| {
                 let before = Rank { band: Reverse(band), key: i64::MIN, run: RunId(0) };
-                self.others.range(before..).next().map(|(rank, run)| (*rank, *run))
+                self.others.after(&before).copied()
             })
         });
         heads.map(|(rank, run)| (rank.run, run.rises_at))
@@ -140,7 +152,9 @@ impl ShapeQueue {
             Some((first, known)) if *first == rank => Some(std::mem::replace(known, run)),
             Some((first, _)) if *first < rank => self.others.insert(rank, run),
             first => {
-                self.others.extend(first.replace((rank, run)));
+                if let Some((displaced, known)) = first.replace((rank, run)) {
+                    self.others.insert(displaced, known);
+                }
                 None
             }
         };
@@ -152,9 +166,10 @@ impl ShapeQueue {
 /// The waiting runs of one team.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct TeamQueue {
-    shapes: BTreeMap<Demand, ShapeQueue>,
+    shapes: PageMap<Demand, ShapeQueue>,
     /// The same demands, for searches.
     trees: BTreeMap<DemandClass, KdTree<DemandBounds>>,
+    order: TeamOrder,
 }
 
 impl TeamQueue {
@@ -178,7 +193,7 @@ impl TeamQueue {
 pub struct Queue {
     teams: BTreeMap<Box<str>, TeamQueue>,
     /// Runs that were evicted as often as they allow.
-    evicted_too_often: BTreeSet<RunId>,
+    evicted_too_often: PageMap<RunId, ()>,
     singles: NeedCounts,
     waiting: u64,
     runs: u64,
@@ -196,31 +211,51 @@ impl Queue {
 
     fn put(&mut self, id: RunId, run: &Run, order: QueueOrder, waiting: u32) {
         if waiting > 0 && run.is_tired() {
-            self.evicted_too_often.insert(id)
+            self.evicted_too_often.insert(id, ())
         } else {
             self.evicted_too_often.remove(&id)
         };
-        let team = run.team();
-        if waiting > 0 && !self.teams.contains_key(team) {
-            self.teams.insert(team.into(), TeamQueue::default());
-        }
-        let Some(of_team) = self.teams.get_mut(team) else { return };
         let demand = run.demand();
-        let shape = match of_team.shapes.entry(demand) {
-            btree_map::Entry::Vacant(_) if waiting == 0 => return,
-            entry => entry.or_default(),
-        };
-        let had_waiting = shape.waiting;
-        let had_runs = shape.len();
-        let had_bounds = shape.bounds(demand);
         let rank = Rank::of(id, run, order);
         // Remove the entries that the run had before it was promoted.
         let mut band = Band::of(run.priority);
         while order == QueueOrder::Fair && band < run.band {
-            shape.remove(Rank { band: Reverse(band), ..rank });
+            self.set_entry(run.team(), demand, Rank { band: Reverse(band), ..rank }, QueuedRun::GONE);
             band = band.higher();
         }
-        shape.set(rank, QueuedRun { waiting, queued: run.queued, rises_at: run.rises_at(order) });
+        let queued = QueuedRun { waiting, queued: run.queued, rises_at: run.rises_at(order) };
+        self.set_entry(run.team(), demand, rank, queued);
+    }
+
+    /// Removes a run that had this demand, whatever its team and rank were.
+    pub(super) fn remove_by_demand(&mut self, id: RunId, demand: Demand) {
+        let mut entries = Vec::new();
+        for (team, of_team) in &self.teams {
+            let Some(shape) = of_team.shapes.get(&demand) else { continue };
+            let own = shape.first.iter().chain(shape.others.entries()).filter(|(rank, _)| rank.run == id);
+            entries.extend(own.map(|(rank, _)| (team.clone(), *rank)));
+        }
+        for (team, rank) in entries {
+            self.set_entry(&team, demand, rank, QueuedRun::GONE);
+        }
+        self.evicted_too_often.remove(&id);
+    }
+
+    fn set_entry(&mut self, team: &str, demand: Demand, rank: Rank, run: QueuedRun) {
+        let waiting = run.waiting;
+        if waiting > 0 && !self.teams.contains_key(team) {
+            self.teams.insert(team.into(), TeamQueue::default());
+        }
+        let Some(of_team) = self.teams.get_mut(team) else { return };
+        if waiting > 0 && !of_team.shapes.contains(&demand) {
+            of_team.shapes.insert(demand, ShapeQueue::default());
+        }
+        let Some(shape) = of_team.shapes.get_mut(&demand) else { return };
+        let had_waiting = shape.waiting;
+        let had_runs = shape.len();
+        let had_bounds = shape.bounds(demand);
+        shape.set(rank, run);
+        of_team.order.set(rank, if demand.members > 1 { waiting.min(1) } else { waiting });
         self.waiting = self.waiting + shape.waiting - had_waiting;
         self.runs = self.runs + shape.len() - had_runs;
         if demand.members == 1 && shape.waiting != had_waiting {
@@ -237,7 +272,7 @@ impl Queue {
 
     /// Runs that were evicted as often as they allow: they should move to a dedicated pool.
     pub fn evicted_too_often(&self) -> impl Iterator<Item = RunId> + '_ {
-        self.evicted_too_often.iter().copied()
+        self.evicted_too_often.iter().map(|(run, ())| run)
     }
 
     /// The teams with elements that may start.
@@ -248,7 +283,7 @@ impl Queue {
     /// The teams and demands, each with its queue. There may be as many as there are runs.
     pub fn shapes(&self) -> impl Iterator<Item = (&str, &Demand, &ShapeQueue)> {
         self.teams.iter().flat_map(|(team, of_team)| {
-            of_team.shapes.iter().map(move |(demand, shape)| (&**team, demand, shape))
+            of_team.shapes.entries().map(move |(demand, shape)| (&**team, demand, shape))
         })
     }
 
@@ -288,18 +323,13 @@ impl Queue {
     /// How many elements come before this rank, and how many there are in total, whatever their team and demand. A
     /// gang counts as one.
     pub fn position(&self, rank: Rank) -> (u64, u64) {
-        let mut ahead = 0;
-        let mut total = 0;
-        for (_, demand, shape) in self.shapes() {
-            for (other, waiting) in shape.runs() {
-                let count = if demand.members > 1 { 1 } else { u64::from(waiting) };
-                total += count;
-                if other < rank {
-                    ahead += count;
-                }
-            }
-        }
-        (ahead, total)
+        let ahead = self.orders().map(|(_, order)| order.starts_before(rank)).sum();
+        (ahead, self.orders().map(|(_, order)| order.starts()).sum())
+    }
+
+    /// The teams, each with its runs by rank.
+    pub(crate) fn orders(&self) -> impl Iterator<Item = (&str, &TeamOrder)> {
+        self.teams.iter().map(|(team, of_team)| (&**team, &of_team.order))
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -1,7 +1,10 @@
 //! A k-d tree whose branches know the bounds of their items, so that a search skips whole branches.
 //!
 //! It is a binary trie over the interleaved bits of the items' amounts. So similar items share a branch, nothing is ever
-//! rebalanced, and the same items make the same tree in whatever order they came.
+//! rebalanced, and the same items make the same tree in whatever order they came. Copies of a tree share the branches
+//! that neither has changed.
+
+use std::sync::Arc;
 
 /// The place of an item in a tree; see [`interleaved`] for its first word.
 pub(crate) type KdKey = [u64; 6];
@@ -36,7 +39,7 @@ pub(crate) struct KdTree<B>(Option<KdBranch<B>>);
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KdBranch<B> {
     pub(crate) bounds: B,
-    fork: Option<Box<KdFork<B>>>,
+    fork: Option<Arc<KdFork<B>>>,
 }
 
 /// Two branches whose keys are equal before `bit`, and differ there.
@@ -104,6 +107,7 @@ impl<B: KdBounds> KdBranch<B> {
     fn insert(&mut self, item: B, key: &KdKey, bit: u32) {
         match &mut self.fork {
             Some(fork) if fork.bit < bit => {
+                let fork = Arc::make_mut(fork);
                 fork.sides[side(key, fork.bit)].insert(item, key, bit);
                 self.bounds = fork.bounds();
             }
@@ -112,14 +116,14 @@ impl<B: KdBounds> KdBranch<B> {
                 let old = KdBranch { bounds: self.bounds, fork: self.fork.take() };
                 let new = KdBranch { bounds: item, fork: None };
                 let fork = KdFork { bit, sides: if side(key, bit) == 0 { [new, old] } else { [old, new] } };
-                *self = KdBranch { bounds: fork.bounds(), fork: Some(Box::new(fork)) };
+                *self = KdBranch { bounds: fork.bounds(), fork: Some(Arc::new(fork)) };
             }
         }
     }
 
     /// Removes an item below this branch. Returns whether the branch is that item, which the caller must remove.
     fn remove(&mut self, key: &KdKey) -> bool {
-        let Some(fork) = &mut self.fork else {
+        let Some(fork) = self.fork.as_mut().map(Arc::make_mut) else {
             debug_assert_eq!(self.bounds.key(), *key, "only an item of the tree can be removed");
             return true;
         };

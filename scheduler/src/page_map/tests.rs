@@ -56,6 +56,10 @@ proptest! {
             prop_assert!(map.iter().eq(model.iter().map(|(key, value)| (*key, value))));
             prop_assert!(map.range(100..300).eq(model.range(100..300).map(|(key, value)| (*key, value))));
             prop_assert!(map.range(..=77).eq(model.range(..=77).map(|(key, value)| (*key, value))));
+            for key in (0..600).step_by(7) {
+                prop_assert_eq!(map.after(&key).map(|(key, value)| (key, value)), model.range(key + 1..).next());
+            }
+            prop_assert_eq!(map.clone().pop_first(), model.clone().pop_first());
             let bytes = rmp_serde::to_vec(&map).unwrap();
             prop_assert_eq!(rmp_serde::from_slice::<PageMap<u16, u32>>(&bytes).unwrap(), map);
         }
@@ -68,5 +72,5 @@ fn growing_keys_leave_full_pages() {
     for key in 0..6400u16 {
         map.insert(key, ());
     }
-    assert_eq!(map.pages.len(), 100);
+    assert_eq!(map.pages().len(), 100);
 }

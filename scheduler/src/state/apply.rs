@@ -62,6 +62,8 @@ pub struct Changes {
 pub enum IndexUpdate {
     /// Its waiting elements changed.
     Run(RunId),
+    /// Its priority, team or demand changed. It had this demand before.
+    Settings(RunId, crate::demand::Demand),
     /// Its phase or free capacity changed.
     Node(NodeId),
     /// Its settings changed.

@@ -5,6 +5,7 @@ use tidegate_scheduler::command::{
     ClientCommand, Command, Entry, Observation, PlanCommand, PoolSettings, QueueOrder, QuotaKey, RunLimits,
     Scheduling, Submit,
 };
+use tidegate_scheduler::forecast::{self, Blocker, Fork, IndexedFork};
 use tidegate_scheduler::ids::{ContentId, NodeId, PoolId, RunId};
 use tidegate_scheduler::index::Index;
 use tidegate_scheduler::plan::{self, DrainMode, Plan, Situation};
@@ -142,5 +143,21 @@ fn a_queue_of_forty_times_as_many_unlike_runs_costs_less_than_three_times_the_st
     for obstacle in [Reservation, UnknownTimes, ConservativeBackfill, Quota, RunningLimit, FullFallback] {
         let (short, long) = (steps(obstacle, 500), steps(obstacle, 20_000));
         assert!(long < 3 * short, "{obstacle:?}: {short} steps behind 500 runs, {long} behind 20,000");
+    }
+}
+
+#[test]
+fn every_run_of_a_long_queue_has_its_exact_position() {
+    let mut state = busy_pool(Obstacle::Reservation);
+    let queued = 52_000;
+    let waiting = (0..queued).map(|number| submit(format!("run-{number}"), (4, 1 + number % 3), None, 1));
+    apply(&mut state, Millis(1), waiting.collect());
+    let id = |ahead: u64| RunId(u64::from(NODES) + ahead + 1);
+    let mut present = IndexedFork::around(Fork::of_state(&state, Limits::default()), id(queued - 1));
+    for ahead in [1, queued / 2 - 1, queued / 2, queued - 2, queued - 1] {
+        assert_eq!(
+            forecast::reasons(&mut present, id(ahead))[0],
+            Blocker::Queue { pool: "main".into(), ahead }
+        );
     }
 }

@@ -70,16 +70,12 @@ impl State {
             }
         }
         check_change(run, &terms)?;
+        context.touch(IndexUpdate::Settings(id, run.demand()));
         if priority != run.priority {
             run.priority = priority;
             run.band = Band::of(priority);
         }
         run.terms = (terms != RunExtras::default()).then(|| Box::new(terms));
-        // The index finds a run by these settings, so it could not remove the old entry. Rebuild the queue instead. A run
-        // that has ended in this same log entry may still be in it.
-        if run.ended.is_none_or(|ended| ended == self.now) {
-            context.touch(IndexUpdate::Order(run.pool));
-        }
         if let Some(limit) = time_limit {
             self.settings.change(id, |settings| settings.attempts.time_limit = Some(limit));
             for (_, fence) in run.elements.placed() {

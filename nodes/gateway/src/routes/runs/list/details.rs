@@ -14,8 +14,6 @@ use tidegate_scheduler::ids::RunId;
 const COMMAND_CHARACTERS: usize = 200;
 /// The reasons of this many runs are looked for in one request.
 const MAX_EXPLAINED: usize = 100;
-/// Of more open runs than this, `IndexedFork::around` may index only a part, and counts all only for its own run.
-const MAX_INDEXED: usize = 50_000;
 
 pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
     let ids: Vec<RunId> = runs.iter().map(|(id, _)| *id).collect();
@@ -48,8 +46,6 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     let (ids, waiting): (Vec<RunId>, Vec<&mut RunSummary>) = waiting.map(|(id, run)| (*id, run)).unzip();
     let Some(&first) = ids.first() else { return Ok(()) };
     let fork = app.read(forecast_fork).await?;
-    let all = fork.state().runs();
-    let is_capped = all.len() - all.count_ended() > MAX_INDEXED;
     let reasons = blocking(move || {
         let mut present = IndexedFork::around(fork, first);
         let of_run = |id| {
@@ -69,10 +65,9 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
         let telling = reasons
             .iter()
             .rfind(|reason| !matches!(reason, Blocker::Capacity { .. } | Blocker::Queue { .. }));
-        run.wait_reason = telling.or(reasons.first()).map(|reason| match reason {
-            Blocker::Queue { .. } if is_capped => format!("at least {reason}"),
-            _ => forecast::in_workspace(&reason.to_string(), &run.workspace),
-        });
+        run.wait_reason = telling
+            .or(reasons.first())
+            .map(|reason| forecast::in_workspace(&reason.to_string(), &run.workspace));
     }
     Ok(())
 }

@@ -1,0 +1,46 @@
+//! The waiting runs of a team by rank, whatever their demands. It tells a run's position in the queue.
+
+use super::Rank;
+use crate::page_map::PageMap;
+
+/// Runs by rank, each with its number of starts: one for a gang, and otherwise one for each element that may start.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct TeamOrder {
+    runs: PageMap<Rank, u32>,
+    starts: u64,
+}
+
+impl TeamOrder {
+    /// Sets the starts of a run; a run without any is removed.
+    pub(super) fn set(&mut self, rank: Rank, starts: u32) {
+        let before = if starts > 0 { self.runs.insert(rank, starts) } else { self.runs.remove(&rank) };
+        self.starts = self.starts + u64::from(starts) - before.map_or(0, u64::from);
+    }
+
+    /// The runs with their starts, beginning with the one that is next.
+    pub(crate) fn runs(&self) -> impl DoubleEndedIterator<Item = (Rank, u64)> {
+        self.runs.iter().map(|(rank, starts)| (rank, u64::from(*starts)))
+    }
+
+    /// The starts of all runs.
+    pub(crate) fn starts(&self) -> u64 {
+        self.starts
+    }
+
+    /// The starts before a rank. It counts from both ends, because users mostly ask about the newest and the oldest runs.
+    pub(crate) fn starts_before(&self, rank: Rank) -> u64 {
+        let mut runs = self.runs();
+        let mut before = 0;
+        let mut behind = 0;
+        loop {
+            match runs.next() {
+                Some((other, starts)) if other < rank => before += starts,
+                _ => return before,
+            }
+            match runs.next_back() {
+                Some((other, starts)) if other >= rank => behind += starts,
+                _ => return self.starts - behind,
+            }
+        }
+    }
+}
