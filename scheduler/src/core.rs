@@ -21,6 +21,7 @@ mod pending_reads;
 mod proposing;
 mod snapshot_schedule;
 mod snapshots;
+mod stalls;
 mod version;
 
 use crate::command::Command;

@@ -9,6 +9,7 @@ pub use crate::job::Ending;
 use crate::job::RunSetting;
 use crate::message::Report;
 use crate::policy::Band;
+use crate::stall::SpentTime;
 use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 
@@ -199,6 +200,12 @@ pub enum What {
     OwnerRenamed {
         from: String,
         to: String,
+    },
+    /// Precedes the end of an attempt that has saved a checkpoint or has stalled.
+    Spent {
+        slot: Slot,
+        fence: Fence,
+        time: SpentTime,
     },
 }
 

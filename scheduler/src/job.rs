@@ -7,6 +7,7 @@ use crate::ids::{ContentId, FNV_OFFSET, PoolId, fnv1a};
 use crate::machine::{Labels, requirement_hash};
 use crate::policy::{Gang, Serverless};
 use crate::resources::{Need, Resources};
+use crate::stall::StallRules;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +78,9 @@ pub struct JobSettings {
     /// those of a submission.
     #[serde(default)]
     pub suitable_pools: Vec<PoolId>,
+    /// Each of these replaces the pool's rule of the same kind.
+    #[serde(default)]
+    pub stall_rules: Option<Box<StallRules>>,
 }
 
 impl JobSettings {

@@ -54,7 +54,7 @@
 //! | names | stability |
 //! |---|---|
 //! | [`Core`], [`Member`], [`Loaded`], [`Limits`], [`Input`], [`Effect`], [`Outcome`], [`Refusal`] | stable within a major version; minor versions may add variants to enums |
-//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`gpus`], [`allowance`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
+//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`stall`], [`gpus`], [`allowance`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
 //! | [`consensus::Restored`], [`consensus::Persist`], [`consensus::ConsensusError`] | data on disk: the same |
 //! | [`State`] and what its methods return, [`forecast::Fork`], [`forecast::explain`], [`forecast::dry_run`] | the same |
 //! | [`plan`], [`packing`], [`index`], [`demand`], [`duration`], [`record`], [`rental`], [`tree`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`sorting`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
@@ -98,6 +98,7 @@ pub mod rental;
 pub mod resources;
 pub mod serving;
 pub mod sorting;
+pub mod stall;
 pub mod state;
 pub mod stored;
 pub mod time;

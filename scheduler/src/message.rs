@@ -4,6 +4,7 @@ use crate::gpus::Devices;
 use crate::ids::{ContentId, Fence, Slot};
 use crate::job::{AttemptSettings, OnDisconnect, ResumeFrom};
 use crate::resources::Resources;
+use crate::stall::StallReport;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +39,11 @@ pub enum ToWorker {
     TimeLimit { fence: Fence, limit: Millis },
     /// Precedes `Renewed` with the same `sent`: the attempts that are valid under that lease. Only these may be thawed.
     Valid { sent: Millis, fences: Vec<Fence> },
+    /// The times of the [rules](crate::stall::StallRules) that apply to a running attempt. Idle GPUs are reported only if
+    /// they have a time.
+    StallTimes { fence: Fence, no_progress: Option<Millis>, idle_gpus: Option<Millis> },
+    /// The attempt, and all of its gang, has just become stalled: take its stacks.
+    Stalled { fence: Fence },
 }
 
 /// One attempt of an element, as its agent gets it.
@@ -111,6 +117,8 @@ pub enum StopCause {
     Drained,
     /// Its pool or account has reached a monthly limit that is a cap.
     Capped,
+    /// It has made no progress, or left its GPUs idle, for as long as a rule allows.
+    Stalled,
 }
 
 impl StopCause {
@@ -172,6 +180,8 @@ pub enum FromWorker {
         /// The time until the VM is gone.
         notice: Millis,
     },
+    /// All stalls on the node. Sent after each `Attach`, even if there is none, and whenever one begins or ends.
+    Stalls(Vec<StallReport>),
 }
 
 /// A run's progress, as its program reports it.
@@ -238,6 +248,8 @@ pub enum End {
     /// The worker handed the attempt back although nothing failed, so it counts against no retry limit. Workers report this
     /// only from machine version [`REFUSED_STARTS`](crate::version::REFUSED_STARTS) on.
     GivenBack { reason: String },
+    /// A [rule](crate::stall::StallRule) stopped it. The core puts this in place of the end that the agent reports.
+    Stalled { reason: String },
 }
 
 impl End {
@@ -259,6 +271,7 @@ impl std::fmt::Display for End {
             End::CannotStart { reason } => write!(f, "could not start: {reason}"),
             End::System { reason } => write!(f, "system failure: {reason}"),
             End::GivenBack { reason } => write!(f, "given back: {reason}"),
+            End::Stalled { reason } => write!(f, "stalled: {reason}"),
         }
     }
 }

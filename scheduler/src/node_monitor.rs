@@ -22,6 +22,10 @@ pub struct NodeMonitor {
     /// Nodes that `expire` has already returned as lost or overdue.
     reported: BTreeSet<NodeId>,
     attached: BTreeSet<NodeId>,
+    /// Nodes that have reported their stalls since they last connected.
+    stalls_known: BTreeSet<NodeId>,
+    /// Nodes whose latest report to this leader names a stall.
+    with_stalls: BTreeSet<NodeId>,
 }
 
 /// Nodes that reached a timeout.
@@ -72,6 +76,22 @@ impl NodeMonitor {
         self.attached.contains(&node)
     }
 
+    /// Records that a node has connected, and has yet to report its stalls.
+    pub(crate) fn await_stalls(&mut self, node: NodeId) {
+        self.stalls_known.remove(&node);
+    }
+
+    /// Records that a node has reported its stalls. Returns whether its previous report named any.
+    pub(crate) fn stalls_reported(&mut self, node: NodeId, has_stalls: bool) -> bool {
+        self.stalls_known.insert(node);
+        if has_stalls { !self.with_stalls.insert(node) } else { self.with_stalls.remove(&node) }
+    }
+
+    /// Whether this leader would have heard if a stall on the node had ended.
+    pub(crate) fn knows_stalls(&self, node: NodeId) -> bool {
+        self.stalls_known.contains(&node) && !self.silent.contains(&node)
+    }
+
     /// Records the phase of an attempt.
     pub fn set_phase(&mut self, fence: Fence, seen: ObservedPhase) {
         self.attempts.change(fence, |attempt| attempt.phase = Some(seen));
@@ -109,6 +129,8 @@ impl NodeMonitor {
         self.silent.retain(|node| state.node(*node).is_some());
         self.reported.retain(|node| state.node(*node).is_some());
         self.attached.retain(|node| state.node(*node).is_some());
+        self.stalls_known.retain(|node| self.heard.contains_key(node));
+        self.with_stalls.retain(|node| self.heard.contains_key(node));
     }
 
     /// Drops the observations of one attempt.

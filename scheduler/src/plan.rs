@@ -34,6 +34,7 @@ mod run_moves;
 mod running_limit;
 mod scale;
 mod serverless_pools;
+pub(crate) mod stalls;
 mod team_share;
 mod topology;
 mod unplaced;

@@ -26,6 +26,7 @@ pub mod secrets;
 mod settings;
 pub mod snapshot;
 pub mod spans;
+mod stalls;
 pub mod trees;
 pub mod typical;
 pub mod usage;
@@ -112,6 +113,11 @@ pub struct State {
     pub(crate) locality: locality::Locality,
     #[serde(default)]
     pub(crate) drain: Option<ClusterDrain>,
+    /// The attempts for which an agent has ever reported a stall.
+    #[serde(default)]
+    pub(crate) stalls: PageMap<Fence, stalls::AttemptStalls>,
+    #[serde(default)]
+    pub(crate) outcomes: PageMap<PoolId, failures::RecentOutcomes>,
 }
 
 impl State {

@@ -196,6 +196,12 @@ pub const FINAL_REVOCATIONS: u32 = 4;
 /// From this version on an asset that has used the highest version number gets no more automatic numbers.
 pub const UNIQUE_ASSET_NUMBERS: u32 = 4;
 
+/// From this version on the state knows which attempts are stalled, and jobs and pools have [rules](crate::stall) for them.
+pub const STALLS: u32 = 4;
+
+/// From this version on a node is quarantined if unrelated runs fail or stall there far more often than elsewhere.
+pub const FAILURE_RATES: u32 = 4;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 4;
 

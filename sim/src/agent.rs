@@ -180,7 +180,7 @@ impl SimulatedAgent {
             // Each attempt gets a stop message of its own.
             ToWorker::Evicted { .. } => Vec::new(),
             // Simulated commands have no time limit.
-            ToWorker::TimeLimit { .. } => Vec::new(),
+            ToWorker::TimeLimit { .. } | ToWorker::StallTimes { .. } | ToWorker::Stalled { .. } => Vec::new(),
             ToWorker::CheckpointKept { fence, content: kept } => {
                 let saved = self.attempts.get_mut(&fence).and_then(|attempt| attempt.saved.as_mut());
                 if let Some(saved) = saved.filter(|saved| content(fence, saved.number) == kept) {

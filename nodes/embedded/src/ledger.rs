@@ -328,6 +328,6 @@ fn result_of(ending: Ending, report: &Report) -> ElementResult {
         End::CannotStart { reason } => WorkFailure::Error(reason.clone()),
         End::TimedOut => WorkFailure::TimedOut,
         End::System { reason } | End::GivenBack { reason } => WorkFailure::Lost(reason.clone()),
-        End::Stopped => WorkFailure::Lost(report.end.to_string()),
+        End::Stopped | End::Stalled { .. } => WorkFailure::Lost(report.end.to_string()),
     })
 }

@@ -80,6 +80,7 @@ pub(crate) fn run_of(what: &What) -> Option<RunId> {
         | What::Requeued { slot, .. }
         | What::Abandoned { slot, .. }
         | What::Checkpointed { slot, .. }
+        | What::Spent { slot, .. }
         | What::Preempted { slot, .. } => Some(slot.run),
         What::Forgotten { .. }
         | What::Requested { .. }

@@ -59,6 +59,9 @@ pub const DATASTORES_PROTOCOL: u32 = 6;
 /// From this protocol version on, an agent reads `Assignment::resume`, and keeps checkpoints in datastores.
 pub const CHECKPOINTS_PROTOCOL: u32 = 7;
 
+/// From this protocol version of a link on, both ends read the messages about stalls.
+pub const STALLS_PROTOCOL: u32 = 7;
+
 /// Precedes a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but take this for a comment.
 pub const CONTROLLER_URL: &str = "# url ";
 

@@ -209,6 +209,7 @@ impl Attempts {
             ToWorker::Renewed { sent, lost_after } => self.on_renewed(sent, lost_after),
             ToWorker::Valid { sent, fences } => self.valid = (sent, fences),
             ToWorker::TimeLimit { fence, limit } => self.on_time_limit(fence, limit),
+            ToWorker::StallTimes { .. } | ToWorker::Stalled { .. } => {}
             // Handled above, for any controller.
             ToWorker::Attach { .. } => {}
         }

@@ -12,6 +12,7 @@ use crate::authority::NewAuthority;
 use crate::ids::{ContentId, ControllerId, NodeId, RunId};
 use crate::job::{Job, RunSetting, Submit};
 use crate::machine::{JoinToken, JoiningMachine};
+use crate::stall::StallRules;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
@@ -208,6 +209,12 @@ pub enum ClientCommand {
     },
     /// Drains the cluster under this leader and later ones, or ends that drain. A second drain never weakens the first.
     SetDrain(Option<ClusterDrain>),
+    /// Replaces a pool's rules for stalled runs. They also apply to the runs that have started already.
+    SetStallRules {
+        workspace: String,
+        pool: String,
+        rules: Box<StallRules>,
+    },
     /// Notes the last use of tokens, and adds refused requests to the audit log. Each controller sends this itself.
     ReportAccess(Box<AccessReport>),
     /// Sets or lifts the limit on the bytes that a workspace stores.
@@ -276,6 +283,7 @@ impl ClientCommand {
             | ClientCommand::TakeOver
             | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
+            | ClientCommand::SetStallRules { .. }
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. }

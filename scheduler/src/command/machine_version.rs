@@ -20,6 +20,8 @@ impl ClientCommand {
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. } => version::FIRST,
+            ClientCommand::SubmitJob(job) if job.settings.stall_rules.is_some() => version::STALLS,
+            ClientCommand::SetStallRules { .. } => version::STALLS,
             ClientCommand::SubmitJob(job) if job.settings.spread.is_some() => version::NODE_SPREAD,
             ClientCommand::SubmitJob(job) if job.settings.least_machine.is_some() => version::LEAST_MACHINES,
             ClientCommand::SubmitJob(job) if !job.settings.other_accounts.is_empty() => {

@@ -4,6 +4,7 @@ use crate::controllers::ControllerCard;
 use crate::ids::{ContentId, ControllerId, Fence, NodeId};
 use crate::message::Report;
 use crate::policy::Scarcity;
+use crate::stall::StallReport;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -104,5 +105,10 @@ pub enum Observation {
     Outage {
         /// The part of that time that the cluster's time lacks.
         span: Millis,
+    },
+    /// All stalls on a node, after one has begun or ended.
+    Stalls {
+        node: NodeId,
+        stalls: Vec<StallReport>,
     },
 }

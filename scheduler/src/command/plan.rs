@@ -82,6 +82,10 @@ pub enum PlanCommand {
     Vacate {
         node: NodeId,
     },
+    /// Stops an attempt, and the rest of its gang, because a [rule](crate::stall::StallRule) is due.
+    StopStalled {
+        fence: Fence,
+    },
 }
 
 /// The node and the GPUs for a member of a gang.

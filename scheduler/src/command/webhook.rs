@@ -15,10 +15,11 @@ pub struct WebhookEvent {
 
 impl WebhookEvent {
     /// All kinds of events. They are stored and sent by these names.
-    pub const KINDS: [&str; 6] = [
+    pub const KINDS: [&str; 7] = [
         "run.completed",
         "run.failed",
         "run.canceled",
+        "run.stalled",
         "pool.cannot_grow",
         "node.set_aside",
         "budget.reached",

@@ -36,7 +36,10 @@ impl Core {
             Input::SnapshotSent { to, delivered } => self.consensus.snapshot_sent(to, delivered),
             Input::Transfer { to } => self.transfer(to),
             Input::WorkerConnected { .. } | Input::Worker { .. } if self.state.is_standby() => {}
-            Input::WorkerConnected { node } => self.ask_to_attach(node),
+            Input::WorkerConnected { node } => {
+                self.watch.await_stalls(node);
+                self.ask_to_attach(node);
+            }
             Input::Worker { node, message } => self.on_worker(node, message),
             Input::WorkerCertified { node, authority } => self.on_certified(node, authority),
             // The lease counts from the last message, so the end of a connection changes nothing.
@@ -98,6 +101,7 @@ impl Core {
                 }
                 self.observe(Observation::Ended { node, report });
             }
+            FromWorker::Stalls(stalls) => self.on_stalls(node, stalls),
             FromWorker::Health { problem, clock } => self.on_health(node, problem, clock),
             FromWorker::Evicted { notice } => {
                 // A notice of 0 would mean that the VM is gone, but it has just sent this message.
@@ -173,14 +177,15 @@ impl Core {
             }
             None => self.watch.set_phase(fence, ObservedPhase { phase, at }),
         }
-        // The limit may have changed while the attempt was prepared, or while its node was away.
-        if phase == Phase::Running
-            && stop.is_none()
-            && let Some(attempt) = self.state.attempt(fence)
-            && let Some(limit) = self.state.attempt_settings(attempt.slot.run).time_limit
-        {
+        let running = self.state.attempt(fence).filter(|_| phase == Phase::Running && stop.is_none());
+        let Some(run) = running.map(|attempt| attempt.slot.run) else { return };
+        // The limit and the rules may have changed while the attempt was prepared, or while its node was away.
+        if let Some(limit) = self.state.attempt_settings(run).time_limit {
             self.effects
                 .push_back(Effect::SendWorker { node, message: ToWorker::TimeLimit { fence, limit } });
+        }
+        if !self.state.stall_rules(run).is_empty() {
+            self.effects.push_back(Effect::SendWorker { node, message: self.state.stall_times(fence, run) });
         }
     }
 }

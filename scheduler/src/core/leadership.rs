@@ -118,7 +118,8 @@ impl Core {
             return;
         };
         // This process stood still, so messages from agents may be unread.
-        if now.since(leading.next_watch) > self.limits.lease {
+        let was_paused = now.since(leading.next_watch) > self.limits.lease;
+        if was_paused {
             self.watch.trust_all(now);
         }
         leading.next_watch = now.after(self.limits.watch_every);
@@ -129,6 +130,9 @@ impl Core {
         let expired = self.watch.expire(&self.state, now, cluster_now, &limits);
         self.propose_end_of_long_leases();
         self.watch.forget_gone(&self.state);
+        if !was_paused {
+            self.propose_stall_stops();
+        }
         for node in expired.silent {
             // Waiting runs may need other nodes instead.
             if let Some(node) = self.state.node(node) {

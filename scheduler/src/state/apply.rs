@@ -23,6 +23,7 @@ mod rentals;
 mod rights;
 mod run_changes;
 mod serverless;
+mod stalls;
 mod submit;
 mod trees;
 mod unequal_machines;

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// How many attempts of an element have ended, by cause.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct Tries {
     /// The program failed.
     pub user: u16,
@@ -22,18 +22,17 @@ pub struct Tries {
     /// It was stopped for another run.
     pub preempted: u16,
     /// Attempts that count against no limit: those before a client's retry, and postponed, drained and refused ones.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default)]
     pub earlier: u32,
-}
-
-fn is_zero(number: &u32) -> bool {
-    *number == 0
+    /// A rule restarted it because it stood still.
+    #[serde(default)]
+    pub stalled: u16,
 }
 
 impl Tries {
     /// The number of the next attempt, from 1.
     pub fn next_attempt(&self) -> u32 {
-        let all = [self.user, self.system, self.evicted, self.preempted];
+        let all = [self.user, self.system, self.evicted, self.preempted, self.stalled];
         all.into_iter().map(u32::from).sum::<u32>().saturating_add(self.earlier).saturating_add(1)
     }
 }

@@ -1,4 +1,9 @@
-//! What the state remembers of ended attempts: for each run and for each node.
+//! What the state remembers of ended attempts: for each run, for each node and for each pool.
+
+mod rates;
+
+pub(crate) use rates::{AttemptOutcome, RecentOutcomes};
+pub use rates::{FailureRate, NodeIncident, OutcomeKind, QuarantineEvidence};
 
 use crate::ids::{NodeId, Slot};
 use crate::time::Millis;
@@ -27,4 +32,7 @@ pub(crate) struct FailingNode {
     pub(crate) times: u32,
     /// When the quarantine ends; `None` if the node is not quarantined.
     pub(crate) until: Option<Millis>,
+    /// Set while it is quarantined for its rate of failures, and not for a streak.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) evidence: Option<Box<QuarantineEvidence>>,
 }

@@ -7,6 +7,7 @@ use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::resources::{Need, Resources};
+use crate::stall::StallRules;
 use crate::state::quota::{Account, DecayingUse};
 use crate::state::spans::Durations;
 use crate::state::typical::Typical;
@@ -69,6 +70,9 @@ pub struct Pool {
     /// The API that has created the pool, if that API deletes its pools together with something else.
     #[serde(default)]
     pub origin: Option<String>,
+    /// The rules for runs that have none of their own.
+    #[serde(default)]
+    pub stall_rules: StallRules,
 }
 
 impl Pool {
@@ -92,6 +96,7 @@ impl Pool {
             last_end: Millis::default(),
             sizes: None,
             origin: None,
+            stall_rules: StallRules::default(),
         }
     }
 

@@ -175,7 +175,11 @@ impl State {
     }
 
     /// Whether a rented VM should be released because it was revoked, or fails a health check and no client has drained it.
+    /// So should any provider's node that is quarantined for its rate of failures.
     pub(crate) fn is_broken_vm(&self, node: NodeId) -> bool {
+        if self.quarantine_evidence(node).is_some() && !self.is_own_machine(node) {
+            return true;
+        }
         let machine = self.machines.node(node).filter(|_| self.rentals.vm(node).is_some());
         machine.is_some_and(|machine| {
             machine.is_revoked || (machine.problem.is_some() && machine.drained.is_none())

@@ -135,7 +135,6 @@ impl State {
             return;
         }
         let Some(run) = self.runs.get(id) else { return };
-        let workspace = self.workspace_name(run.workspace).to_owned();
         let reason = events.iter().rev().take(8).find_map(|event| match &event.what {
             What::Ended { slot, ending: Ending::Failed, report, .. } if slot.run == id => {
                 Some(report.end.to_string())
@@ -153,8 +152,15 @@ impl State {
             Ending::Failed => "run.failed",
             Ending::Canceled => "run.canceled",
         };
+        self.notify_of_run(id, kind, &reason);
+    }
+
+    /// Queues an event about a run for the webhooks of its workspace.
+    pub(super) fn notify_of_run(&mut self, id: RunId, kind: &str, reason: &str) {
+        let Some(run) = self.runs.get(id) else { return };
+        let workspace = self.workspace_name(run.workspace).to_owned();
         let pool = self.pools.get(&run.pool).map_or("", |pool| &pool.settings.name);
-        let data = [("run", &*run.name), ("owner", self.owner(id)), ("pool", pool), ("reason", &reason)];
+        let data = [("run", &*run.name), ("owner", self.owner(id)), ("pool", pool), ("reason", reason)];
         let event = WebhookEvent::new(kind, &data);
         self.webhooks.enqueue(&workspace, event, self.wall);
     }

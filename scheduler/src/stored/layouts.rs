@@ -8,7 +8,7 @@ use crate::access::User;
 use crate::job::JobSettings;
 use crate::message::{Assignment, ResumeOrder};
 use crate::state::State;
-use crate::state::elements::Elements;
+use crate::state::elements::{Elements, Tries};
 use crate::state::failures::PastAttempts;
 use crate::state::nodes::Node;
 use crate::state::pools::Pool;
@@ -56,6 +56,8 @@ layout!(State always {
     trees if !trees.is_empty(),
     locality if !locality.is_empty(),
     drain if drain.is_some(),
+    stalls if !stalls.is_empty(),
+    outcomes if !outcomes.is_empty(),
 });
 
 layout!(Pool always {
@@ -65,6 +67,7 @@ layout!(Pool always {
     last_end if last_end.0 != 0,
     sizes if sizes.is_some(),
     origin if origin.is_some(),
+    stall_rules if !stall_rules.is_empty(),
 });
 
 layout!(User always { token, roles, created, requests_per_second } then {
@@ -93,6 +96,11 @@ layout!(Elements always { count, next, cut, returned, placed, ended, completed, 
     held if *held,
 });
 
+layout!(Tries always { user, system, evicted, preempted } then {
+    earlier if *earlier != 0,
+    stalled if *stalled != 0,
+});
+
 layout!(JobSettings always { owner, keep_until, require, survives_silence } then {
     starts_held if *starts_held,
     attempts if !attempts.is_empty(),
@@ -102,6 +110,7 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     least_machine if least_machine.is_some(),
     other_accounts if !other_accounts.is_empty(),
     suitable_pools if !suitable_pools.is_empty(),
+    stall_rules if stall_rules.is_some(),
 });
 
 layout!(Assignment always {

@@ -254,6 +254,8 @@ impl ManualCluster {
             ToWorker::Evicted { .. }
             | ToWorker::CheckpointKept { .. }
             | ToWorker::TimeLimit { .. }
+            | ToWorker::StallTimes { .. }
+            | ToWorker::Stalled { .. }
             | ToWorker::Valid { .. } => {}
             ToWorker::Acknowledge { fence } => {
                 worker.ended.remove(&fence);

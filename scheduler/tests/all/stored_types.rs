@@ -20,6 +20,8 @@ use tidegate_scheduler::message::{End, StopCause};
 use tidegate_scheduler::policy::{Backfill, Preemption, Scarcity, Topology};
 use tidegate_scheduler::refusal::OwnedThing;
 use tidegate_scheduler::resources::{Need, Tier};
+use tidegate_scheduler::stall::{StallAction, StallKind};
+use tidegate_scheduler::state::failures::OutcomeKind;
 use tidegate_scheduler::state::nodes::{Draining, NodePhase};
 use tidegate_scheduler::state::quota::Period;
 use tidegate_scheduler::state::runs::Band;
@@ -48,6 +50,7 @@ fn stored_types() -> Registry {
     trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange, OwnedThing);
     trace!(NodeChange, Outcome, Refusal, ResumeFrom, RunSetting, Admits, RentalCommand);
     trace!(ConfigCommand, WebhookCommand, tidegate_scheduler::command::TrialVerdict, TreeCommand);
+    trace!(StallKind, StallAction, OutcomeKind);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);
     for name in UNSEEN {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::ids::{ContentId, Fence, NodeId};
 use tidegate_scheduler::job::AttemptSettings;
-use tidegate_scheduler::message::{End, FromWorker, Report, ResumeOrder, ToWorker};
+use tidegate_scheduler::message::{End, FromWorker, Report, ResumeOrder, StopCause, ToWorker};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::CommandJob;
 use tidegate_transport::close::CloseCode;
@@ -18,7 +18,7 @@ use tidegate_transport::error::LinkSendError;
 use tidegate_transport::link::{Link, MessageClass};
 use tidegate_wire::Digest;
 use tidegate_wire::node::{
-    ATTEMPT_SETTINGS_PROTOCOL, CHECKPOINTS_PROTOCOL, DATASTORES_PROTOCOL, FromNode, ToNode,
+    ATTEMPT_SETTINGS_PROTOCOL, CHECKPOINTS_PROTOCOL, DATASTORES_PROTOCOL, FromNode, STALLS_PROTOCOL, ToNode,
 };
 use tokio::sync::oneshot;
 
@@ -109,6 +109,15 @@ impl Handler<SendToNode> for NodeLinkActor {
                     return tracing::warn!(node = %self.node, %fence, "the agent is too old to change a time limit");
                 }
                 ToWorker::Valid { .. } => return,
+                _ => {}
+            }
+        }
+        if self.link.protocol() < STALLS_PROTOCOL {
+            match &mut message {
+                ToWorker::StallTimes { fence, .. } | ToWorker::Stalled { fence } => {
+                    return tracing::warn!(node = %self.node, %fence, "the agent is too old to detect stalls");
+                }
+                ToWorker::Stop { cause: cause @ StopCause::Stalled, .. } => *cause = StopCause::Preempted,
                 _ => {}
             }
         }

@@ -196,6 +196,7 @@ pub fn exit_code(end: &End) -> Option<i32> {
         | End::Stopped
         | End::CannotStart { .. }
         | End::System { .. }
+        | End::Stalled { .. }
         | End::GivenBack { .. } => None,
     }
 }

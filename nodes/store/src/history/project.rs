@@ -67,7 +67,7 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
             at.event(Some(*run), None, event)
         }
         What::Checkpointed { slot, content, fence: _ } => at.checkpointed(*slot, *content),
-        What::Preempted { slot, .. } => at.event(Some(slot.run), None, event),
+        What::Preempted { slot, .. } | What::Spent { slot, .. } => at.event(Some(slot.run), None, event),
         What::Incomplete { run, node, .. } => at.event(Some(*run), Some(*node), event),
         What::Moved { run, pool } => {
             at.moved(*run, pool)?;

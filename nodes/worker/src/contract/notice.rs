@@ -22,6 +22,8 @@ pub(crate) enum NoticeReason {
     Leaving,
     /// No leader is heard, and the run has `on_disconnect: stop` or may soon start elsewhere.
     Disconnected,
+    /// A rule for stalls or idle GPUs stops the run.
+    Stalled,
 }
 
 /// The content of a notice file.
@@ -42,15 +44,18 @@ impl NoticeReason {
             NoticeReason::Superseded => "superseded",
             NoticeReason::Leaving => "leaving",
             NoticeReason::Disconnected => "disconnected",
+            NoticeReason::Stalled => "stalled",
         }
     }
 
     /// Whether another attempt continues where this one stops, however its command ends.
     pub(crate) fn will_be_resumed(self) -> bool {
         match self {
-            NoticeReason::Evicted | NoticeReason::Preempted | NoticeReason::Gang | NoticeReason::Leaving => {
-                true
-            }
+            NoticeReason::Evicted
+            | NoticeReason::Preempted
+            | NoticeReason::Gang
+            | NoticeReason::Leaving
+            | NoticeReason::Stalled => true,
             NoticeReason::Canceled | NoticeReason::Superseded | NoticeReason::Disconnected => false,
         }
     }
@@ -65,6 +70,7 @@ impl From<StopCause> for NoticeReason {
             StopCause::Evicted => NoticeReason::Evicted,
             StopCause::Preempted | StopCause::Postponed => NoticeReason::Preempted,
             StopCause::GangBroken => NoticeReason::Gang,
+            StopCause::Stalled => NoticeReason::Stalled,
         }
     }
 }

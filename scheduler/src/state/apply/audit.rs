@@ -131,6 +131,7 @@ impl State {
             | ClientCommand::TakeOver
             | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
+            | ClientCommand::SetStallRules { .. }
             | ClientCommand::JoinMachine(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
@@ -249,6 +250,7 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
         ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
         ClientCommand::SetPoolOrigin { workspace, pool, .. } => of("pool.origin", workspace, pool),
+        ClientCommand::SetStallRules { workspace, pool, .. } => of("pool.stall-rules", workspace, pool),
         ClientCommand::SetSecret { workspace, name, .. } => of("secret.set", workspace, name),
         ClientCommand::DeleteSecret { workspace, name } => of("secret.delete", workspace, name),
         ClientCommand::Asset(command) => describe_asset(command),

@@ -38,6 +38,9 @@ impl State {
             ClientCommand::DeletePool { workspace, pool, force } => {
                 self.delete_pool(workspace, pool, *force, context)
             }
+            ClientCommand::SetStallRules { workspace: of, pool, rules } => {
+                self.set_stall_rules(of, pool, **rules, context)
+            }
             ClientCommand::SetPoolOrigin { workspace, pool, origin } => {
                 self.set_origin(workspace, pool, origin)
             }

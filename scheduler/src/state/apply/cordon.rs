@@ -130,7 +130,7 @@ impl State {
     }
 
     /// The number of a pool that is not being deleted.
-    fn open_pool(&self, workspace: &str, name: &str) -> Result<PoolId, Refusal> {
+    pub(super) fn open_pool(&self, workspace: &str, name: &str) -> Result<PoolId, Refusal> {
         let found = self.workspace(workspace).and_then(|workspace| self.find_pool(workspace, name));
         match found {
             Some((_, pool)) if pool.deleting => Err(Refusal::PoolDeleting(name.to_owned())),

@@ -1,17 +1,21 @@
 //! Quarantines a node if runs fail there but succeed elsewhere.
 //!
+//! There are two kinds of evidence. A high [rate of failures](crate::state::failures) takes long to establish, and leads
+//! to a long quarantine. A streak of failures leads quickly to a short one.
+//!
 //! A broken program fails on every node, and a flaky one also fails where it has succeeded, so neither counts against a
 //! node. The evidence is reviewed whenever an attempt of an affected run ends. Since users' programs can trigger a
 //! quarantine, it is temporary, and covers at most a third of a pool.
 
 use super::{ApplyContext, State};
-use crate::ids::{NodeId, RunId, Slot};
-use crate::message::End;
+use crate::ids::{FNV_OFFSET, NodeId, RunId, Slot, fnv1a};
+use crate::message::{End, Report};
 use crate::mutants::{self, Mutant};
-use crate::state::failures::FailingNode;
+use crate::state::failures::{AttemptOutcome, FailingNode, OutcomeKind, QuarantineEvidence};
 use crate::state::runs::Attempt;
 use crate::time::Millis;
 use crate::version;
+use std::collections::BTreeSet;
 
 /// This many elements must fail on a node, with no success between them.
 const FAILURES: usize = 3;
@@ -21,6 +25,12 @@ const REMEMBERED: usize = 32;
 /// the node.
 const FIRST_QUARANTINE: Millis = Millis::seconds(300);
 const DOUBLINGS: u32 = 8;
+/// The length of a quarantine for a high rate of failures.
+const LONG_QUARANTINE_DAYS: u64 = 7;
+/// Only the first elements of an array count for the rate, so that it does not crowd out all other runs.
+const COUNTED_ELEMENTS: u32 = 16;
+/// The failure of a gang on more nodes says too little about any one of them.
+const LARGEST_GANG: usize = 256;
 
 impl State {
     /// When the quarantine of a node ends; `None` if it is not quarantined.
@@ -28,7 +38,106 @@ impl State {
         self.failing.get(&node)?.until
     }
 
-    /// Updates the evidence when an attempt ends. `reported` is `None` if the attempt was lost or never started.
+    /// Why a node is quarantined for its rate of failures; `None` if it is not.
+    pub fn quarantine_evidence(&self, node: NodeId) -> Option<&QuarantineEvidence> {
+        self.failing.get(&node)?.evidence.as_deref()
+    }
+
+    /// Remembers how an attempt is ending. Returns its nodes if it has failed or stalled.
+    pub(super) fn record_outcome(&mut self, report: &Report) -> Option<Vec<NodeId>> {
+        let attempt = self.attempt(report.fence).filter(|_| self.version >= version::FAILURE_RATES)?;
+        let slot = attempt.slot;
+        let run = self.run(slot.run)?;
+        let element = match run.gang() {
+            // The first member to end speaks for its gang.
+            Some(_) if run.elements.counts().placed == run.elements.count() => 0,
+            None if slot.element < COUNTED_ELEMENTS => slot.element,
+            Some(_) | None => return None,
+        };
+        let kind = self.outcome_kind(attempt, report)?;
+        let nodes: BTreeSet<NodeId> =
+            self.members_with(report.fence).map(|(_, member)| member.node).collect();
+        if nodes.len() > LARGEST_GANG {
+            return None;
+        }
+        let outcome = AttemptOutcome {
+            slot: Slot { element, ..slot },
+            root: self.trees.ancestors(slot.run).last().unwrap_or(slot.run),
+            owner: fnv1a(FNV_OFFSET, self.owner(slot.run).as_bytes()),
+            nodes: nodes.into_iter().collect(),
+            kind,
+            ended: self.wall,
+        };
+        let suspects = (kind != OutcomeKind::Succeeded).then(|| outcome.nodes.clone());
+        let pool = run.pool;
+        let pool_size = self.pool(pool)?.nodes;
+        if !self.outcomes.contains(&pool) {
+            self.outcomes.insert(pool, Default::default());
+        }
+        self.outcomes.get_mut(&pool)?.add(outcome, pool_size);
+        suspects
+    }
+
+    /// What an end says about the node; `None` if it has a cause of its own, such as a time limit or a preemption.
+    fn outcome_kind(&self, attempt: &Attempt, report: &Report) -> Option<OutcomeKind> {
+        if report.end == End::Succeeded {
+            return Some(OutcomeKind::Succeeded);
+        }
+        if self.stalled_since(report.fence).is_some() {
+            return Some(OutcomeKind::Stalled);
+        }
+        let has_failed = matches!(
+            report.end,
+            End::Exited { .. } | End::Signaled { out_of_memory: false, .. } | End::System { .. }
+        );
+        (has_failed && attempt.stopping.is_none() && !self.is_refused_start(attempt.node, report))
+            .then_some(OutcomeKind::Failed)
+    }
+
+    /// Quarantines a node if unrelated runs fail or stall there far more often than elsewhere.
+    pub(super) fn review_failure_rate(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> Option<()> {
+        let pool = self.node(id)?.pool;
+        let name = |run: RunId| self.run(run).map_or_else(|| run.to_string(), |run| run.name.to_string());
+        let evidence = self.outcomes.get(&pool)?.evidence_against(id, &name)?;
+        // A short quarantine may become a long one.
+        if self.set_aside_until(id).is_none() && !self.may_quarantine(id) {
+            return None;
+        }
+        let reason = if self.is_own_machine(id) {
+            format!("quarantined for {LONG_QUARANTINE_DAYS} days: {evidence}")
+        } else {
+            format!("quarantined until it is replaced: {evidence}")
+        };
+        self.cordon(id, false, &reason, context);
+        // These failures are explained now, so they must not count against the other nodes of their gangs.
+        self.outcomes.get_mut(&pool)?.forget(id);
+        let until = Some(self.now.after(Millis::seconds(LONG_QUARANTINE_DAYS * 86_400)));
+        self.failing
+            .insert(id, FailingNode { until, evidence: Some(Box::new(evidence)), ..FailingNode::default() });
+        Some(())
+    }
+
+    /// How many nodes of a node's pool may be quarantined at once.
+    fn most_quarantined(&self, id: NodeId) -> usize {
+        let in_pool =
+            self.node(id).and_then(|node| self.pool(node.pool)).map_or(0, |pool| pool.nodes as usize);
+        (in_pool / 3).clamp(1, REMEMBERED - 1)
+    }
+
+    /// Whether a node is in use, and its pool can spare it.
+    fn may_quarantine(&self, id: NodeId) -> bool {
+        let Some(node) = self.node(id).filter(|node| node.is_ready()) else { return false };
+        let is_of_pool = |other: NodeId| self.nodes.get(&other).is_some_and(|other| other.pool == node.pool);
+        let is_quarantined =
+            |(other, failing): &(NodeId, &FailingNode)| failing.until.is_some() && is_of_pool(*other);
+        self.failing.iter().filter(is_quarantined).count() < self.most_quarantined(id)
+            && self
+                .nodes()
+                .any(|(other_id, other)| other_id != id && other.pool == node.pool && other.is_ready())
+            && !mutants::is(Mutant::KeepBadNode)
+    }
+
+    /// Updates the streaks when an attempt ends. `reported` is `None` if the attempt was lost or never started.
     pub(super) fn update_quarantines(
         &mut self,
         attempt: &Attempt,
@@ -41,6 +150,8 @@ impl State {
         match reported {
             Some(End::Succeeded) => self.note_success(attempt, context),
             Some(End::Stopped | End::GivenBack { .. }) => {}
+            // Its next attempt should try another node.
+            Some(End::Stalled { .. }) => self.avoid_node(attempt),
             Some(_) if attempt.stopping.is_none() => self.note_failure(attempt),
             Some(_) | None => {}
         }
@@ -57,20 +168,27 @@ impl State {
             past.own_failures += u32::from(had_failed);
             past.works_elsewhere = !past.failed_on.is_empty() && (past.works_elsewhere || !had_failed);
         }
-        if self.failing.remove(&attempt.node).is_some_and(|failing| failing.until.is_some()) {
+        // A success ends a streak, but does not refute a high rate of failures.
+        if self.quarantine_evidence(attempt.node).is_none()
+            && self.failing.remove(&attempt.node).is_some_and(|failing| failing.until.is_some())
+        {
             self.lift_quarantine(attempt.node, context);
         }
     }
 
-    fn note_failure(&mut self, attempt: &Attempt) {
+    fn avoid_node(&mut self, attempt: &Attempt) {
         let Some(run) = self.runs.get_mut(attempt.slot.run) else { return };
         let failed_on = &mut run.terms.get_or_insert_default().past.failed_on;
         failed_on.retain(|node| self.nodes.contains(node));
         if failed_on.len() < REMEMBERED {
             failed_on.insert(attempt.node);
         }
+    }
+
+    fn note_failure(&mut self, attempt: &Attempt) {
+        self.avoid_node(attempt);
         // Members of a gang fail together, whichever node is the cause.
-        if run.gang().is_some() {
+        if self.run(attempt.slot.run).is_none_or(|run| run.gang().is_some()) {
             return;
         }
         let mut failing = self.failing.remove(&attempt.node).unwrap_or_default();
@@ -85,9 +203,10 @@ impl State {
 
     /// Begins or ends the quarantine of a node according to the current evidence.
     fn review_quarantine(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
-        let Some((node, failing)) = self.nodes.get(&id).zip(self.failing.get(&id)) else { return };
-        let in_pool = self.pools.get(&node.pool).map_or(0, |pool| pool.nodes as usize);
-        let most = (in_pool / 3).clamp(1, REMEMBERED - 1);
+        let Some(failing) = self.failing.get(&id).filter(|failing| failing.evidence.is_none()) else {
+            return;
+        };
+        let most = self.most_quarantined(id);
         let counts = |(slot, lasted): &&(Slot, Millis)| {
             self.works_elsewhere(slot.run, *lasted, most) || mutants::is(Mutant::BlameAnyNode)
         };
@@ -99,17 +218,7 @@ impl State {
             }
             return;
         }
-        let is_of_pool = |other: NodeId| self.nodes.get(&other).is_some_and(|other| other.pool == node.pool);
-        let is_quarantined =
-            |(other, failing): &(NodeId, &FailingNode)| failing.until.is_some() && is_of_pool(*other);
-        if node.is_ready()
-            && self.failing.iter().filter(is_quarantined).count() < most
-            && self
-                .nodes
-                .iter()
-                .any(|(other_id, other)| other_id != id && other.pool == node.pool && other.is_ready())
-            && !mutants::is(Mutant::KeepBadNode)
-        {
+        if self.may_quarantine(id) {
             self.quarantine(id, &evidence, context);
         }
     }
@@ -151,7 +260,7 @@ impl State {
         }
     }
 
-    /// Ends an expired quarantine. One more failure quarantines the node again.
+    /// Ends an expired quarantine. After a streak, one more failure quarantines the node again.
     pub(super) fn end_expired_quarantine(
         &mut self,
         id: NodeId,

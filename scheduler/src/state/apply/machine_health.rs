@@ -30,6 +30,8 @@ impl State {
                     self.node_failed(id, problem, context);
                 }
             }
+            // A check that passes now and then does not refute a high rate of failures.
+            Some(_) if self.quarantine_evidence(id).is_some() => {}
             // No client has drained the node, so cordon it afresh: that lifts the cordon or updates its reason.
             Some(NodePhase::Cordoned { with_pool: false, .. }) if !is_drained => {
                 self.end_cordon(id, context);

@@ -42,6 +42,7 @@ impl State {
             Observation::Checkpointed { fence, content } => self.store_checkpoint(*fence, *content, context),
             Observation::NodeFailed { node, reason } => self.node_failed(*node, reason, context),
             Observation::Outage { span } => self.book_outage(*span),
+            Observation::Stalls { node, stalls } => self.stalls_reported(*node, stalls, context),
             Observation::NodeLost { node } => self.node_lost(*node, context),
             Observation::NodeGone { node } => self.node_gone(*node, context),
             Observation::Ended { node, report } => self.attempt_ended(*node, report, context),
@@ -221,6 +222,7 @@ impl State {
         // Any change of phase supersedes a quarantine. Otherwise its expiry would also end a client's drain, for example.
         if let Some(failing) = self.failing.get_mut(&id) {
             failing.until = None;
+            failing.evidence = None;
         }
         let before = node.stage();
         let served = node.serves();
@@ -258,6 +260,7 @@ impl State {
             debug_assert!(self.nodes().all(|(_, node)| node.pool != id), "{id} is dropped before its nodes");
             self.pools.remove(&id);
             self.drained_pools.remove(&id);
+            self.outcomes.remove(&id);
             self.machines.remove_pool(id);
             self.rentals.pools.remove(&id);
             context.touch(IndexUpdate::Pool(id));

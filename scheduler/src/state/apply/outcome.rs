@@ -8,6 +8,7 @@ use crate::message::{End, Report, StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::state::elements::{ElementState, Tries};
 use crate::state::runs::{Attempt, Run};
+use crate::state::stalls::StallStop;
 use crate::version;
 
 /// What happens to an element whose attempt ended.
@@ -18,11 +19,18 @@ pub(super) enum AttemptVerdict {
 
 /// Each kind of failure has its own limit. A failure of the program uses up one of the run's retries. Failures of the
 /// system and evictions have fixed limits. A preempted or drained element is always queued again, and so is one
-/// that an unhealthy machine has refused, or a worker has given back.
-fn verdict(run: &Run, attempt: &Attempt, end: &End, is_refused: bool, version: u32) -> AttemptVerdict {
+/// that an unhealthy machine has refused, or a worker has given back. For a stalled one, its rule has decided.
+fn verdict(
+    run: &Run,
+    attempt: &Attempt,
+    end: &End,
+    stop: Option<&StallStop>,
+    is_refused: bool,
+    version: u32,
+) -> AttemptVerdict {
     let canceled = (run.cancel_requested || attempt.stopping == Some(StopCause::Canceled))
         && !mutants::is(Mutant::RequeueCanceled);
-    let Tries { user, system, evicted, preempted, earlier } = attempt.tries;
+    let Tries { user, system, evicted, preempted, earlier, stalled } = attempt.tries;
     let tries = attempt.tries;
     let for_free = || AttemptVerdict::Requeued(Tries { earlier: earlier.saturating_add(1), ..tries });
     match (end, attempt.stopping) {
@@ -40,6 +48,10 @@ fn verdict(run: &Run, attempt: &Attempt, end: &End, is_refused: bool, version: u
             let earlier = earlier.saturating_add(u32::from(version >= version::PAST_ATTEMPTS));
             AttemptVerdict::Requeued(Tries { earlier, ..tries })
         }
+        (_, Some(StopCause::Stalled)) if stop.is_some_and(|stop| stop.restarts) => {
+            AttemptVerdict::Requeued(Tries { stalled: stalled.saturating_add(1), ..tries })
+        }
+        (_, Some(StopCause::Stalled)) | (End::Stalled { .. }, _) => AttemptVerdict::Ended(Ending::Failed),
         _ if is_refused => for_free(),
         (End::GivenBack { .. }, _) => for_free(),
         (End::Stopped | End::System { .. }, _) if system + 1 < agreed::SYSTEM_TRIES => {
@@ -67,6 +79,10 @@ enum EndSource<'a> {
 impl State {
     /// Accepts the report on an attempt's end. Elements get results only here.
     pub(super) fn accept_report(&mut self, report: &Report, context: &mut ApplyContext<'_>) {
+        let stop = self.stall_stop(report.fence).filter(|_| report.end != End::Succeeded);
+        let stalled =
+            stop.map(|stop| Report { end: End::Stalled { reason: stop.reason.clone() }, ..report.clone() });
+        let report = stalled.as_ref().unwrap_or(report);
         self.finish_attempt(report.fence, &report.end, EndSource::Reported(report), context);
     }
 
@@ -88,9 +104,16 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) {
         let unsaved = self.bill_attempt(fence);
+        let stop = self.stall_stop(fence).cloned();
+        let suspects = match source {
+            EndSource::Reported(report) => self.record_outcome(report).unwrap_or_default(),
+            EndSource::Lost(_) => Vec::new(),
+        };
+        self.close_stalls(fence, context);
         let Some(attempt) = self.remove_attempt(fence, context) else { return };
-        let is_interrupted = matches!(end, End::Stopped | End::System { .. } | End::GivenBack { .. })
-            && attempt.stopping != Some(StopCause::Canceled);
+        let is_interrupted =
+            matches!(end, End::Stopped | End::System { .. } | End::GivenBack { .. } | End::Stalled { .. })
+                && attempt.stopping != Some(StopCause::Canceled);
         if let Some(unsaved) = unsaved.filter(|_| is_interrupted) {
             self.lose_work(&attempt, unsaved);
         }
@@ -101,7 +124,7 @@ impl State {
         let Some(run) = self.runs.get(slot.run) else { return };
         let is_refused =
             matches!(source, EndSource::Reported(report) if self.is_refused_start(attempt.node, report));
-        let verdict = verdict(run, &attempt, end, is_refused, self.version);
+        let verdict = verdict(run, &attempt, end, stop.as_ref(), is_refused, self.version);
         let verdict =
             if run.gang().is_some() { self.settle_gang_member(slot, verdict, context) } else { verdict };
         match verdict {
@@ -109,6 +132,10 @@ impl State {
             AttemptVerdict::Requeued(_)
                 if matches!(source, EndSource::Lost(_)) && mutants::is(Mutant::LoseElement) => {}
             AttemptVerdict::Requeued(tries) => self.requeue_element(&attempt, fence, tries, source, context),
+        }
+        self.review_gang_stall(slot.run, context);
+        for node in suspects {
+            self.review_failure_rate(node, context);
         }
         self.update_quarantines(
             &attempt,

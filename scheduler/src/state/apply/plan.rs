@@ -40,6 +40,7 @@ impl State {
             PlanCommand::RaiseVersion { to } => self.raise_version(*to),
             PlanCommand::Forget { runs } => self.forget(runs, context),
             PlanCommand::Vacate { node } => self.vacate(*node, context).is_some(),
+            PlanCommand::StopStalled { fence } => self.stop_stalled(*fence, context).is_some(),
         }
     }
 

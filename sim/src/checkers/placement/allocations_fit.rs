@@ -157,6 +157,7 @@ impl Checker for AllocationsFit {
                 | What::ReportedLate { .. }
                 | What::Tracked(_)
                 | What::OwnerRenamed { .. }
+                | What::Spent { .. }
                 | What::Concluded { .. }
                 | What::Moved { .. }
                 | What::Incomplete { .. }

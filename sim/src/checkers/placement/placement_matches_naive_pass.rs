@@ -50,6 +50,7 @@ fn decided(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDeque<Pla
             | PlanCommand::ForgetController { .. }
             | PlanCommand::Promote { .. }
             | PlanCommand::RaiseVersion { .. }
+            | PlanCommand::StopStalled { .. }
             | PlanCommand::Vacate { .. }
             | PlanCommand::Forget { .. } => {}
         }

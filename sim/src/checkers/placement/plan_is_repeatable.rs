@@ -38,7 +38,8 @@ fn pool_of(command: &PlanCommand, state: &State) -> Option<PoolId> {
         | PlanCommand::Forget { .. }
         | PlanCommand::Promote { .. }
         | PlanCommand::ForgetController { .. }
-        | PlanCommand::RaiseVersion { .. } => None,
+        | PlanCommand::RaiseVersion { .. }
+        | PlanCommand::StopStalled { .. } => None,
     }
 }
 
@@ -70,7 +71,8 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::Vacate { .. }
         | PlanCommand::Promote { .. }
         | PlanCommand::ForgetController { .. }
-        | PlanCommand::RaiseVersion { .. } => DecisionDeadline::Elsewhere,
+        | PlanCommand::RaiseVersion { .. }
+        | PlanCommand::StopStalled { .. } => DecisionDeadline::Elsewhere,
     }
 }
 

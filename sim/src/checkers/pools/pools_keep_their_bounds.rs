@@ -65,6 +65,7 @@ fn decided(commands: &[Command], state: &State) -> BTreeMap<PoolId, PoolDecision
             | PlanCommand::ForgetController { .. }
             | PlanCommand::Promote { .. }
             | PlanCommand::RaiseVersion { .. }
+            | PlanCommand::StopStalled { .. }
             | PlanCommand::Vacate { .. }
             | PlanCommand::Forget { .. } => {}
         }

@@ -76,6 +76,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::TakeOver
         | ClientCommand::SetDrain(_)
         | ClientCommand::SetPoolOrigin { .. }
+        | ClientCommand::SetStallRules { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => return Err(judged_elsewhere(command)),
     };

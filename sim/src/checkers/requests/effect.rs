@@ -88,6 +88,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::TakeOver
         | ClientCommand::SetDrain(_)
         | ClientCommand::SetPoolOrigin { .. }
+        | ClientCommand::SetStallRules { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => control::judge(command, &differs, before, after),
     }

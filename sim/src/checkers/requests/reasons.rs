@@ -83,6 +83,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::TakeOver
         | ClientCommand::SetDrain(_)
         | ClientCommand::SetPoolOrigin { .. }
+        | ClientCommand::SetStallRules { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => true,
     }

@@ -165,6 +165,7 @@ impl DependenciesAreKept {
             | What::ReportedLate { .. }
             | What::Tracked(_)
             | What::OwnerRenamed { .. }
+            | What::Spent { .. }
             | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }

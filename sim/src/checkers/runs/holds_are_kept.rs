@@ -92,6 +92,7 @@ impl HoldsAreKept {
             | ClientCommand::TakeOver
             | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
+            | ClientCommand::SetStallRules { .. }
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. } => {}
         }

@@ -108,6 +108,7 @@ impl Checker for OneAttemptIsAccepted {
                 | What::ReportedLate { .. }
                 | What::Tracked(_)
                 | What::OwnerRenamed { .. }
+                | What::Spent { .. }
                 | What::Concluded { .. }
                 | What::Moved { .. }
                 | What::Incomplete { .. }

@@ -208,6 +208,7 @@ impl StatesFollowTheGraph {
             | What::ReportedLate { .. }
             | What::Tracked(_)
             | What::OwnerRenamed { .. }
+            | What::Spent { .. }
             | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }

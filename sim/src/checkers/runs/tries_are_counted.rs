@@ -46,7 +46,7 @@ fn is_of_the_program(report: Option<&Report>) -> Option<bool> {
     match report.map(|report| &report.end) {
         None | Some(End::System { .. } | End::Stopped) => Some(false),
         Some(End::Exited { .. } | End::Signaled { .. } | End::TimedOut) => Some(true),
-        Some(End::Succeeded | End::CannotStart { .. } | End::GivenBack { .. }) => None,
+        Some(End::Succeeded | End::CannotStart { .. } | End::GivenBack { .. } | End::Stalled { .. }) => None,
     }
 }
 
@@ -183,6 +183,7 @@ impl TriesAreCounted {
             | What::ReportedLate { .. }
             | What::Tracked(_)
             | What::OwnerRenamed { .. }
+            | What::Spent { .. }
             | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }

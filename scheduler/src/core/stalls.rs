@@ -1,0 +1,31 @@
+//! Logs the stalls that agents report, and proposes the stops that are due.
+
+use super::Core;
+use crate::command::{Command, Observation};
+use crate::ids::NodeId;
+use crate::plan;
+use crate::stall::StallReport;
+use crate::version;
+
+impl Core {
+    pub(super) fn on_stalls(&mut self, node: NodeId, mut stalls: Vec<StallReport>) {
+        let Some(known) = self.state.node(node).filter(|_| self.state.version() >= version::STALLS) else {
+            return;
+        };
+        // A node may report only on its own attempts, each of which can stand still in two ways.
+        stalls.retain(|stall| known.attempts.contains(&stall.fence));
+        stalls.truncate(2 * known.attempts.len());
+        // The previous report may not have reached the state yet. Most reports are empty, and need no entry.
+        let had_stalls = self.watch.stalls_reported(node, !stalls.is_empty());
+        if had_stalls || !stalls.is_empty() || self.state.has_stalls_on(node) {
+            self.observe(Observation::Stalls { node, stalls });
+        }
+    }
+
+    /// A stop is queued behind the reports that have arrived, so `apply` refuses it if one of them ends the stall.
+    pub(super) fn propose_stall_stops(&mut self) {
+        for stop in plan::stalls::due_stops(&self.state, &self.watch, self.cluster_now()) {
+            self.enqueue_once(Command::Plan(stop));
+        }
+    }
+}

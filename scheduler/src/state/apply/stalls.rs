@@ -1,0 +1,151 @@
+//! Applies what agents report about stalls, and the stops that rules decide.
+
+use super::client::CommandReply;
+use super::{ApplyContext, State};
+use crate::command::Outcome;
+use crate::duration;
+use crate::event::What;
+use crate::ids::{Fence, NodeId, RunId};
+use crate::message::{StopCause, ToWorker};
+use crate::stall::{SpentTime, StallKind, StallReport, StallRules};
+use crate::state::stalls::{StallStop, Standstill};
+use crate::time::Millis;
+use crate::version;
+
+impl State {
+    pub(super) fn set_stall_rules(
+        &mut self,
+        workspace: &str,
+        name: &str,
+        rules: StallRules,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        let id = self.open_pool(workspace, name)?;
+        if let Some(pool) = self.pools.get_mut(&id) {
+            pool.stall_rules = rules;
+        }
+        for (node, _) in self.nodes().filter(|(_, node)| node.pool == id) {
+            for (fence, attempt) in self.attempts_on(node) {
+                context.send(node, self.stall_times(fence, attempt.slot.run));
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Replaces what is known about the stalls on a node. An attempt that is stopping keeps its stall until it ends.
+    pub(super) fn stalls_reported(
+        &mut self,
+        node: NodeId,
+        reports: &[StallReport],
+        context: &mut ApplyContext<'_>,
+    ) {
+        let mut changed = Vec::new();
+        for fence in self.fences_on(node) {
+            let Some(attempt) = self.attempt(fence).filter(|attempt| attempt.stopping.is_none()) else {
+                continue;
+            };
+            // A parent has a reason to be quiet while its children work.
+            let is_excused = self.trees.open_children(attempt.slot.run) > 0;
+            let since = |kind: StallKind| {
+                let report = reports.iter().find(|report| report.fence == fence && report.kind == kind)?;
+                (!is_excused).then(|| self.now.since(report.quiet).max(attempt.placed))
+            };
+            let last_progress = since(StallKind::NoProgress);
+            let no_progress = last_progress.or(since(StallKind::Silent));
+            let reported = Standstill { no_progress, idle_gpus: since(StallKind::IdleGpus) };
+            if reported != Standstill::default() || self.stalls.contains(&fence) {
+                let mut stalls = self.stalls.remove(&fence).unwrap_or_default();
+                stalls.reported = reported;
+                stalls.had_advanced = last_progress.is_some();
+                self.stalls.insert(fence, stalls);
+                changed.push(fence);
+            }
+        }
+        for fence in changed {
+            self.confirm_stalls(fence, context);
+        }
+    }
+
+    /// What the reports on all members of an attempt's gang have in common.
+    fn common_standstill(&self, fence: Fence) -> Standstill {
+        let members = || self.members_with(fence).map(|(member, _)| self.stalls.get(&member));
+        let latest = |since: fn(Standstill) -> Option<Millis>| {
+            members().try_fold(Millis(0), |latest, stalls| Some(latest.max(since(stalls?.reported)?)))
+        };
+        let no_progress = latest(|reported| reported.no_progress);
+        Standstill {
+            no_progress: no_progress.filter(|_| members().flatten().any(|stalls| stalls.had_advanced)),
+            idle_gpus: latest(|reported| reported.idle_gpus),
+        }
+    }
+
+    /// Begins or ends the stall of an attempt and its gang, according to the reports.
+    fn confirm_stalls(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<()> {
+        let run = self.attempt(fence).filter(|attempt| attempt.stopping.is_none())?.slot.run;
+        let before = self.stalls.get(&fence)?.confirmed;
+        let confirmed = Some(self.common_standstill(fence)).filter(|confirmed| *confirmed != before)?;
+        if let Some(since) = confirmed.no_progress.filter(|_| before.no_progress.is_none()) {
+            self.notify_stall(run, since);
+        }
+        let members: Vec<_> =
+            self.members_with(fence).map(|(member, attempt)| (member, attempt.node, attempt.saved)).collect();
+        for (member, node, saved) in members {
+            let Some(stalls) = self.stalls.get_mut(&member) else { continue };
+            if stalls.confirmed.no_progress.is_some() && confirmed.no_progress.is_none() {
+                (stalls.past, stalls.past_since_save) = stalls.lengths(saved, self.now);
+                stalls.resumed = self.now;
+            } else if stalls.confirmed.no_progress.is_none() && confirmed.no_progress.is_some() {
+                stalls.noticed = self.now;
+                context.send(node, ToWorker::Stalled { fence: member });
+            }
+            stalls.confirmed = confirmed;
+        }
+        Some(())
+    }
+
+    /// Tells webhooks of a stall, unless another element of the run is stalled already.
+    fn notify_stall(&mut self, run: RunId, since: Millis) {
+        let is_of_run = |fence| self.attempt(fence).is_some_and(|attempt| attempt.slot.run == run);
+        if !self.webhooks.is_empty() && !self.stalled_attempts().any(|(fence, _)| is_of_run(fence)) {
+            let reason = format!("no progress for {}", duration::span_in_words(self.now.since(since).0));
+            self.notify_of_run(run, "run.stalled", &reason);
+        }
+    }
+
+    /// Looks at a gang again after a member has ended, which may have been the only one that still advanced.
+    pub(super) fn review_gang_stall(&mut self, id: RunId, context: &mut ApplyContext<'_>) -> Option<()> {
+        let (_, first) = self.run(id).filter(|run| run.gang().is_some())?.elements.placed().next()?;
+        // A stall does not end just because the only member that printed has ended.
+        self.stalled_since(first).is_none().then(|| self.confirm_stalls(first, context))?
+    }
+
+    /// Asks an attempt and its gang to stop, if a rule is still due.
+    pub(super) fn stop_stalled(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<()> {
+        let stop = self.due_stop(fence, self.now)?;
+for member in self.members_with(fence).map(|(member, _)| member).collect::<Vec<_>>() {
+            if let Some(stalls) = self.stalls.get_mut(&member) {
+                stalls.stop = Some(stop.clone());
+                self.ask_to_stop(member, StopCause::Stalled, context);
+            }
+        }
+        Some(())
+    }
+
+    /// The decision by which a rule is stopping an attempt. A cancel overrides it.
+    pub(super) fn stall_stop(&self, fence: Fence) -> Option<&StallStop> {
+        let stop = self.stalls.get(&fence)?.stop.as_ref()?;
+        (self.attempt(fence)?.stopping == Some(StopCause::Stalled)).then_some(stop)
+    }
+
+    /// Hands the stalls of an attempt that is ending over to history.
+    pub(super) fn close_stalls(&mut self, fence: Fence, context: &mut ApplyContext<'_>) {
+        let time = self.spent(fence, self.now);
+        if self.version >= version::STALLS
+            && time != SpentTime::default()
+            && let Some(attempt) = self.attempt(fence)
+        {
+            context.event(What::Spent { slot: attempt.slot, fence, time });
+        }
+        self.stalls.remove(&fence);
+    }
+}

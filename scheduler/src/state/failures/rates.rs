@@ -1,0 +1,209 @@
+//! Finds a node on which unrelated runs fail or stall far more often than on the rest of its pool.
+//!
+//! The test asks how likely the node's latest failures would be on a healthy node. Each failure is rated by the worst of three
+//! records elsewhere: that of all attempts, of the same owner, and of gangs of a similar size. A program that fails everywhere
+//! therefore weighs nothing. One that has only ever run on this node cannot be rated, so few failures of one owner count.
+
+use crate::ids::{NodeId, RunId, Slot};
+use crate::page_map::PageMap;
+use crate::time::WallMicros;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// How many of a node's latest attempts are weighed. A pool remembers as many for each node, within the next two limits.
+const WINDOW: usize = 32;
+const FEWEST_REMEMBERED: usize = 256;
+const MOST_REMEMBERED: usize = 4096;
+/// So many unrelated runs must have failed on a node.
+const FEWEST_INCIDENTS: usize = 5;
+/// So many runs of one owner count although they have not succeeded elsewhere.
+const UNPROVEN_PER_OWNER: usize = 2;
+
+/// The probability 1, in fixed point.
+const CERTAIN: u128 = 1 << 64;
+/// Failures that are less likely than this are no accident. It is so low because every failure of every node is tested.
+const NO_ACCIDENT: u128 = CERTAIN / 10_000_000;
+/// What must remain of the evidence without the gangs that also had one particular other node.
+const NOT_THE_NEIGHBOUR: u128 = CERTAIN / 1000;
+
+/// What the end of an attempt says about its nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OutcomeKind {
+    Succeeded,
+    Failed,
+    Stalled,
+}
+
+/// How an attempt of an element, or of a whole gang, has ended.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AttemptOutcome {
+    pub(crate) slot: Slot,
+    /// The top of its tree of runs. The trials of a sweep are related, and so are the steps of a pipeline.
+    pub(crate) root: RunId,
+    /// A hash of the owner's name.
+    pub(crate) owner: u64,
+    /// In ascending order.
+    pub(crate) nodes: Vec<NodeId>,
+    pub(crate) kind: OutcomeKind,
+    pub(crate) ended: WallMicros,
+}
+
+impl AttemptOutcome {
+    fn ran_on(&self, node: NodeId) -> bool {
+        self.nodes.binary_search(&node).is_ok()
+    }
+
+    fn is_failure(&self) -> bool {
+        self.kind != OutcomeKind::Succeeded
+    }
+}
+
+/// How many of some attempts have failed or stalled. A gang counts once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureRate {
+    pub failures: u32,
+    pub attempts: u32,
+}
+
+impl FailureRate {
+    fn of<'a>(outcomes: impl Iterator<Item = &'a AttemptOutcome>) -> FailureRate {
+        outcomes.fold(FailureRate::default(), |rate, outcome| FailureRate {
+            failures: rate.failures + u32::from(outcome.is_failure()),
+            attempts: rate.attempts + 1,
+        })
+    }
+
+    /// Multiplies a probability by that of one more failure. By Laplace's rule of succession, a short record proves little.
+    fn times(self, chance: u128) -> u128 {
+        chance * u128::from(self.failures + 1) / u128::from(self.attempts + 2)
+    }
+}
+
+/// A failure that counts against a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeIncident {
+    /// The name of the run.
+    pub run: String,
+    /// Whether it stalled, rather than failed.
+    pub has_stalled: bool,
+    pub ended: WallMicros,
+}
+
+/// Why a node is quarantined for its rate of failures.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuarantineEvidence {
+    /// Failures of unrelated runs, the latest first.
+    pub incidents: Vec<NodeIncident>,
+    /// The attempts on the node since the earliest incident.
+    pub here: FailureRate,
+    /// The recent attempts on the rest of the pool.
+    pub elsewhere: FailureRate,
+}
+
+impl std::fmt::Display for QuarantineEvidence {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let QuarantineEvidence { incidents, here, elsewhere } = self;
+        let runs: Vec<&str> =
+            incidents.iter().take(FEWEST_INCIDENTS).map(|incident| incident.run.as_str()).collect();
+        write!(f, "{} of its last {} attempts failed or stalled, ", here.failures, here.attempts)?;
+        write!(f, "against {} of {} on other nodes; ", elsewhere.failures, elsewhere.attempts)?;
+        write!(f, "the runs include {}", runs.join(", "))
+    }
+}
+
+/// The latest outcomes in a pool, numbered in their order.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RecentOutcomes(PageMap<u64, AttemptOutcome>);
+
+impl RecentOutcomes {
+    pub(crate) fn add(&mut self, outcome: AttemptOutcome, pool_size: u32) {
+        self.0.insert(self.0.last().map_or(0, |(number, _)| number + 1), outcome);
+        while self.0.len() > (pool_size as usize * WINDOW).clamp(FEWEST_REMEMBERED, MOST_REMEMBERED) {
+            let Some((oldest, _)) = self.0.iter().next() else { return };
+            self.0.remove(&oldest);
+        }
+    }
+
+    /// Drops the outcomes in which a node took part.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        let of_node = self.0.iter().filter(|(_, outcome)| outcome.ran_on(node));
+        for number in of_node.map(|(number, _)| number).collect::<Vec<_>>() {
+            self.0.remove(&number);
+        }
+    }
+
+    /// The evidence against a node, if it suffices. `name` gives the name of a run.
+    pub(crate) fn evidence_against(
+        &self,
+        node: NodeId,
+        name: &dyn Fn(RunId) -> String,
+    ) -> Option<QuarantineEvidence> {
+        let latest = || self.0.iter().rev().map(|(_, outcome)| outcome);
+        let here: Vec<_> = latest().filter(|outcome| outcome.ran_on(node)).take(WINDOW).collect();
+        if here.iter().filter(|outcome| outcome.is_failure()).count() < FEWEST_INCIDENTS {
+            return None;
+        }
+        let elsewhere: Vec<_> = latest().filter(|outcome| !outcome.ran_on(node)).collect();
+        let (span, incidents) = unlikely_failures(&here, &elsewhere, FEWEST_INCIDENTS, NO_ACCIDENT)?;
+        // A healthy node fails as often as a bad one with which it shares its gangs.
+        let neighbours: BTreeSet<NodeId> =
+            incidents.iter().flat_map(|incident| &incident.nodes).copied().collect();
+        for neighbour in neighbours.into_iter().filter(|neighbour| *neighbour != node) {
+            let apart: Vec<_> = here.iter().copied().filter(|outcome| !outcome.ran_on(neighbour)).collect();
+            unlikely_failures(&apart, &elsewhere, 2, NOT_THE_NEIGHBOUR)?;
+        }
+        let describe = |incident: &AttemptOutcome| NodeIncident {
+            run: name(incident.slot.run),
+            has_stalled: incident.kind == OutcomeKind::Stalled,
+            ended: incident.ended,
+        };
+        Some(QuarantineEvidence {
+            incidents: incidents.into_iter().map(describe).collect(),
+            here: FailureRate::of(here.into_iter().take(span)),
+            elsewhere: FailureRate::of(elsewhere.into_iter()),
+        })
+    }
+}
+
+/// Goes back through a node's outcomes until it has found at least `fewest` failures of unrelated runs that together are less
+/// likely than `limit`. Returns how many outcomes that took, and those failures.
+fn unlikely_failures<'a>(
+    here: &[&'a AttemptOutcome],
+    elsewhere: &[&'a AttemptOutcome],
+    fewest: usize,
+    limit: u128,
+) -> Option<(usize, Vec<&'a AttemptOutcome>)> {
+    let mut incidents: Vec<&AttemptOutcome> = Vec::new();
+    let mut unproven_owners = Vec::new();
+    let mut successes = 0;
+    // The product of the incidents' probabilities, times the number of ways to mix them with the successes.
+    let mut chance = CERTAIN;
+    for (position, outcome) in here.iter().copied().enumerate() {
+        let counted = incidents.len() as u128;
+        if !outcome.is_failure() {
+            successes += 1;
+            chance = chance * (counted + successes) / successes;
+            continue;
+        }
+        if incidents.iter().any(|incident| incident.root == outcome.root) {
+            continue;
+        }
+        if !elsewhere.iter().any(|other| other.slot == outcome.slot && !other.is_failure()) {
+            if unproven_owners.iter().filter(|owner| **owner == outcome.owner).count() >= UNPROVEN_PER_OWNER {
+                continue;
+            }
+            unproven_owners.push(outcome.owner);
+        }
+        let known = || elsewhere.iter().chain(&incidents).copied();
+        let of_all = FailureRate::of(known());
+        let of_owner = FailureRate::of(known().filter(|other| other.owner == outcome.owner));
+        let of_size = FailureRate::of(known().filter(|other| other.nodes.len() * 2 > outcome.nodes.len()));
+        chance = of_all.times(chance).max(of_owner.times(chance)).max(of_size.times(chance));
+        chance = chance * (counted + 1 + successes) / (counted + 1);
+        incidents.push(outcome);
+        if incidents.len() >= fewest && chance < limit {
+            return Some((position + 1, incidents));
+        }
+    }
+    None
+}

@@ -1,0 +1,161 @@
+//! Which attempts stand still, and which rule is due for them.
+//!
+//! The members of a gang wait for each other, and often only one of them prints. So a gang stands still only if all its
+//! members do, and then since the latest sign of life of any of them.
+
+use super::State;
+use super::runs::Attempt;
+use crate::duration;
+use crate::ids::{Fence, NodeId, RunId};
+use crate::message::ToWorker;
+use crate::stall::{SpentTime, StallAction, StallRule, StallRules};
+use crate::time::{Millis, WallMicros};
+use serde::{Deserialize, Serialize};
+
+/// A stalled run is stopped no sooner than this, since the end of one rank destroys the stacks of the others.
+const TIME_FOR_STACKS: Millis = Millis::seconds(10);
+
+/// Since when an attempt has stood still, in each of the two ways.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Standstill {
+    pub(super) no_progress: Option<Millis>,
+    pub(super) idle_gpus: Option<Millis>,
+}
+
+/// The present and past stalls of an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AttemptStalls {
+    /// What its own agent says.
+    pub(super) reported: Standstill,
+    /// Whether it had advanced before it fell quiet.
+    pub(super) had_advanced: bool,
+    /// What follows from the reports on all members of its gang.
+    pub(super) confirmed: Standstill,
+    /// When its latest stall was confirmed.
+    pub(super) noticed: Millis,
+    /// When its last stall ended.
+    pub(super) resumed: Millis,
+    /// The length of the stalls that have ended, and the part of it after the last checkpoint before `resumed`.
+    pub(super) past: Millis,
+    pub(super) past_since_save: Millis,
+    pub(super) stop: Option<StallStop>,
+}
+
+/// The decision to stop an attempt. It is stored, since the rule may change before the attempt has ended.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StallStop {
+    pub(super) restarts: bool,
+    pub(super) reason: String,
+}
+
+impl AttemptStalls {
+    /// The length of all stalls until `now`, and the part of it after the checkpoint at `saved`.
+    pub(super) fn lengths(&self, saved: Millis, now: Millis) -> (Millis, Millis) {
+        let began = self.confirmed.no_progress.unwrap_or(now).max(self.resumed);
+        let past_since_save = if saved < self.resumed { self.past_since_save } else { Millis(0) };
+        (self.past.after(now.since(began)), past_since_save.after(now.since(began.max(saved))))
+    }
+}
+
+impl State {
+    /// When a stalled attempt last advanced; `None` if it is not stalled.
+    pub fn stalled_since(&self, fence: Fence) -> Option<WallMicros> {
+        Some(self.wall_of(self.stalls.get(&fence)?.confirmed.no_progress?))
+    }
+
+    /// Since when the GPUs of an attempt have been idle. It is known only after the time of a rule for idle GPUs.
+    pub fn gpus_idle_since(&self, fence: Fence) -> Option<WallMicros> {
+        Some(self.wall_of(self.stalls.get(&fence)?.confirmed.idle_gpus?))
+    }
+
+    /// All stalled attempts, each with the time when it last advanced.
+    pub fn stalled_attempts(&self) -> impl Iterator<Item = (Fence, WallMicros)> {
+        self.stalls.iter().filter_map(|(fence, _)| Some((fence, self.stalled_since(fence)?)))
+    }
+
+    /// The last checkpoint and the stalls of a running attempt, until `now` in the cluster's time.
+    pub fn spent(&self, fence: Fence, now: Millis) -> SpentTime {
+        let Some(attempt) = self.attempt(fence) else { return SpentTime::default() };
+        let lengths = self.stalls.get(&fence).map(|stalls| stalls.lengths(attempt.saved, now.max(self.now)));
+        let (stalled, stalled_since_save) = lengths.unwrap_or_default();
+        let saved = (attempt.saved > attempt.placed).then(|| self.wall_of(attempt.saved));
+        SpentTime { saved, stalled, stalled_since_save }
+    }
+
+    fn wall_of(&self, past: Millis) -> WallMicros {
+        self.wall.before(self.now.since(past))
+    }
+
+    /// The rules that apply to a run: its own, and otherwise those of its pool.
+    pub fn stall_rules(&self, run: RunId) -> StallRules {
+        let own = self.own_stall_rules(run);
+        let pool = self.run(run).and_then(|run| self.pool(run.pool));
+        let of_pool = pool.map(|pool| pool.stall_rules).unwrap_or_default();
+        StallRules {
+            no_progress: own.no_progress.or(of_pool.no_progress),
+            idle_gpus: own.idle_gpus.or(of_pool.idle_gpus),
+        }
+    }
+
+    fn own_stall_rules(&self, run: RunId) -> StallRules {
+        self.settings(run).and_then(|settings| settings.stall_rules.as_deref().copied()).unwrap_or_default()
+    }
+
+    /// The message that tells an agent the times of a run's rules.
+    pub(crate) fn stall_times(&self, fence: Fence, run: RunId) -> ToWorker {
+        let rules = self.stall_rules(run);
+        let time = |rule: Option<StallRule>| rule.map(|rule| rule.after);
+        ToWorker::StallTimes { fence, no_progress: time(rules.no_progress), idle_gpus: time(rules.idle_gpus) }
+    }
+
+    /// The attempts for which a stall was ever reported.
+    pub(crate) fn attempts_with_stalls(&self) -> impl Iterator<Item = Fence> {
+        self.stalls.iter().map(|(fence, _)| fence)
+    }
+
+    /// Whether the latest report of a node names any stall.
+    pub(crate) fn has_stalls_on(&self, node: NodeId) -> bool {
+        let mut known = self.attempts_on(node).filter_map(|(fence, _)| self.stalls.get(&fence));
+        known.any(|stalls| stalls.reported != Standstill::default())
+    }
+
+    /// The running members of an attempt's gang by rank, or else the attempt alone.
+    pub(crate) fn members_with(&self, fence: Fence) -> impl Iterator<Item = (Fence, &Attempt)> {
+        let run = self.attempt(fence).and_then(|attempt| self.run(attempt.slot.run));
+        let gang = run.filter(|run| run.gang().is_some());
+        let members = gang.into_iter().flat_map(|run| run.elements.placed()).map(|(_, member)| member);
+        members
+            .chain(gang.is_none().then_some(fence))
+            .filter_map(|member| Some((member, self.attempt(member)?)))
+    }
+
+    /// How an attempt is to be stopped, if a rule is due. If both are, the one for progress decides.
+    pub(crate) fn due_stop(&self, fence: Fence, now: Millis) -> Option<StallStop> {
+        // A gang starts again anyway if one of its members is stopping.
+        if self.members_with(fence).any(|(_, member)| member.stopping.is_some()) {
+            return None;
+        }
+        let attempt = self.attempt(fence)?;
+        let since =
+            self.stalls.get(&fence).filter(|stalls| stalls.noticed.after(TIME_FOR_STACKS) <= now)?.confirmed;
+        let rules = self.stall_rules(attempt.slot.run);
+        let own = self.own_stall_rules(attempt.slot.run);
+        let decide = |rule: Option<StallRule>, since: Option<Millis>, what: &str, key: &str, is_own: bool| {
+            let lasted = now.since(since?);
+            let rule = rule.filter(|rule| rule.action != StallAction::Report && lasted >= rule.after)?;
+            let restarts = rule.action == StallAction::Restart && attempt.tries.stalled < rule.max_restarts;
+            let is_used_up = rule.action == StallAction::Restart && !restarts;
+            let reason = format!(
+                "{what} for {} (`{key}` of the {}){}",
+                duration::span_in_words(lasted.0),
+                if is_own { "job" } else { "pool" },
+                if is_used_up { ", and `max_restarts` is reached" } else { "" },
+            );
+            Some(StallStop { restarts, reason })
+        };
+        decide(rules.no_progress, since.no_progress, "no progress", "on_stall", own.no_progress.is_some())
+            .or_else(|| {
+                decide(rules.idle_gpus, since.idle_gpus, "idle GPUs", "on_idle_gpus", own.idle_gpus.is_some())
+            })
+    }
+}
