@@ -103,8 +103,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.reconciler }} reconciler at {{ $labels.instance }} has panicked or ended."
-      - alert: TidegateReconcilerStalled
-        expr: tidegate_reconciler_stalls > 0
+      - alert: TidegateReconcilerBlocked
+        expr: tidegate_reconciler_blockages > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -111,6 +111,6 @@ pub use user::{
     AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
     UserTokenCreate, UserView,
 };
-pub use vitals::{DiskView, NodeVitalsView, ReconcilerView, StallSubject, StallView, VitalsView};
+pub use vitals::{BlockageSubject, BlockageView, DiskView, NodeVitalsView, ReconcilerView, VitalsView};
 pub use webhook::{WebhookDefinition, WebhookFormat, WebhookStatus, WebhookTest};
 pub use workspace::{WorkspaceLimits, WorkspaceView};

@@ -66,7 +66,7 @@ pub struct VitalsView {
     pub reconcilers: Vec<ReconcilerView>,
     /// What they have not been able to move for a minute or more, the oldest first.
     #[serde(default)]
-    pub stalls: Vec<StallView>,
+    pub blockages: Vec<BlockageView>,
 }
 
 /// One of a controller's background loops, such as the one that submits the runs of schedules.
@@ -87,11 +87,11 @@ pub struct ReconcilerView {
 /// Work that a reconciler keeps trying without success.
 // The leader also sends this to its followers, by position. So a new field comes last, with a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct StallView {
+pub struct BlockageView {
     /// The reconciler's name.
     pub reconciler: String,
     /// What is held up. Absent if it is all the work of the reconciler.
-    pub subject: Option<StallSubject>,
+    pub subject: Option<BlockageSubject>,
     /// For how long it has made no progress.
     pub seconds: u64,
     /// Why the last try has failed.
@@ -100,7 +100,7 @@ pub struct StallView {
 
 /// A run or an asset that a reconciler works on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-pub struct StallSubject {
+pub struct BlockageSubject {
     /// The workspace that has it.
     pub workspace: String,
     /// `run`, or a kind of asset such as `deployment`.
@@ -109,15 +109,15 @@ pub struct StallSubject {
     pub name: String,
 }
 
-impl StallSubject {
+impl BlockageSubject {
     /// The run with this name.
-    pub fn run(workspace: &str, name: &str) -> StallSubject {
-        StallSubject { workspace: workspace.to_owned(), kind: "run".to_owned(), name: name.to_owned() }
+    pub fn run(workspace: &str, name: &str) -> BlockageSubject {
+        BlockageSubject { workspace: workspace.to_owned(), kind: "run".to_owned(), name: name.to_owned() }
     }
 
     /// The asset with this key.
-    pub fn asset(key: &AssetKey) -> StallSubject {
-        StallSubject {
+    pub fn asset(key: &AssetKey) -> BlockageSubject {
+        BlockageSubject {
             workspace: key.workspace.clone(),
             kind: key.kind.name.to_owned(),
             name: key.name.clone(),
@@ -125,7 +125,7 @@ impl StallSubject {
     }
 }
 
-impl fmt::Display for StallSubject {
+impl fmt::Display for BlockageSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind, self.name)?;
         if self.workspace != DEFAULT_WORKSPACE {
@@ -135,7 +135,7 @@ impl fmt::Display for StallSubject {
     }
 }
 
-impl fmt::Display for StallView {
+impl fmt::Display for BlockageView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the `{}` reconciler has made no progress", self.reconciler)?;
         if let Some(subject) = &self.subject {

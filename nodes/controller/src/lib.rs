@@ -57,7 +57,7 @@ pub use links::enter::NotEntered;
 pub use links::live_log::{LiveLog, LogPiece, LogUnavailable};
 pub use links::network::{NetworkError, stored_authority};
 pub use membership::{Membership, MembershipError, read as membership};
-pub use process::stalls::{PendingEntry, PendingWork};
+pub use process::blockages::{PendingEntry, PendingWork};
 pub use process::{ProcessView, set_commit};
 pub use program_digest::program_digest;
 pub use rentals::on_thread;

@@ -1,15 +1,15 @@
 //! What the processes of this controller and of the leader say about themselves, beside their cores.
 
-pub(crate) mod stalls;
+pub(crate) mod blockages;
 
 use crate::vitals::EventCounters;
+use blockages::PendingWork;
 use serde::{Deserialize, Serialize};
-use stalls::PendingWork;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
-use tidegate_api::StallView;
+use tidegate_api::BlockageView;
 use tokio::sync::watch;
 
 /// What a controller's process says about itself.
@@ -26,13 +26,13 @@ pub struct ProcessView {
     /// The commit that the program was built from, if it is known.
     #[serde(default)]
     pub commit: Option<String>,
-    /// The oldest stalls of its reconcilers.
+    /// The oldest blockages of its reconcilers.
     #[serde(default)]
-    pub stalls: Vec<StallView>,
+    pub blockages: Vec<BlockageView>,
 }
 
 /// A follower gets the leader's view before each read, in one frame.
-const SHARED_STALLS: usize = 100;
+const SHARED_BLOCKAGES: usize = 100;
 
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
@@ -72,7 +72,7 @@ impl Process {
             environments,
             shortage,
             commit: COMMIT.get().map(|commit| (*commit).to_owned()),
-            stalls: self.pending.stalls().into_iter().take(SHARED_STALLS).collect(),
+            blockages: self.pending.blockages().into_iter().take(SHARED_BLOCKAGES).collect(),
         }
     }
 }

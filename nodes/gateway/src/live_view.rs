@@ -5,7 +5,7 @@ use crate::history_view::{self, HistoryAttempt};
 use crate::problem::ApiError;
 use crate::unused;
 use crate::vocabulary::{self, gpus};
-use tidegate_api::{AfterView, ElementCounts, NeedView, RunState, RunStatus, StallSubject};
+use tidegate_api::{AfterView, BlockageSubject, ElementCounts, NeedView, RunState, RunStatus};
 pub(crate) use tidegate_reconcile::runs::history::accepted;
 pub(crate) use tidegate_reconcile::runs::live::{LiveRun, element, run, running_since};
 use tidegate_reconcile::runs::outputs::clash_notes;
@@ -142,13 +142,13 @@ pub(crate) async fn status(
             status.result = last.result_by(|end| run.result(end));
         }
     }
-    status.notes.extend(stall_notes(app, &run.workspace, &run.name));
+    status.notes.extend(blockage_notes(app, &run.workspace, &run.name));
     Ok((run.id, status))
 }
 
 /// Why the leader has made no progress on a run for a minute or more.
-pub(crate) fn stall_notes(app: &App, workspace: &str, name: &str) -> Vec<String> {
-    let warnings = app.controller.stall_warnings(&StallSubject::run(workspace, name));
+pub(crate) fn blockage_notes(app: &App, workspace: &str, name: &str) -> Vec<String> {
+    let warnings = app.controller.blockage_warnings(&BlockageSubject::run(workspace, name));
     warnings.into_iter().map(|warning| format!("warning: {warning}")).collect()
 }
 

@@ -2,6 +2,7 @@
 //! `tests/` cover that.
 
 mod assets;
+mod blockages;
 mod capacity;
 mod cluster;
 mod content;
@@ -28,7 +29,6 @@ mod sessions;
 mod several;
 mod shares;
 mod soak;
-mod stalls;
 mod starting;
 mod static_pools;
 mod tracking;

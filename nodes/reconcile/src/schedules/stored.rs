@@ -5,7 +5,7 @@ use crate::runs::states::run_state;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tidegate_api::{
-    RunState, ScheduleDefinition, ScheduleStatus, ScheduledTime, StallSubject, SubmitRequest, format_wall,
+    BlockageSubject, RunState, ScheduleDefinition, ScheduleStatus, ScheduledTime, SubmitRequest, format_wall,
 };
 use tidegate_controller::Controller;
 use tidegate_scheduler::access::Requester;
@@ -124,7 +124,7 @@ impl StoredSchedule {
             unusable: self.unusable(controller),
             next_times: next.map(|time| self.trigger.local_text(time)).collect(),
             last_times: self.records.iter().cloned().map(view).collect(),
-            warnings: controller.stall_warnings(&StallSubject::asset(&self.key)),
+            warnings: controller.blockage_warnings(&BlockageSubject::asset(&self.key)),
         }
     }
 }

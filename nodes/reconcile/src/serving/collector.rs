@@ -12,7 +12,7 @@ use crate::supervision::reconciliation::ReconcileRounds;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tidegate_admission::{SubmitPurpose, check_data};
-use tidegate_api::{AssetPut, StallSubject, format_wall};
+use tidegate_api::{AssetPut, BlockageSubject, format_wall};
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::asset::{AUTHOR, AssetKey, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset};
@@ -37,7 +37,7 @@ pub(crate) async fn keep_storing(app: &Services, monitor: &LoopMonitor) {
             let length = lines.len();
             // The lines stay in the buffer until they are stored.
             let work = Box::pin(store(app, &key, lines, depth));
-            if rounds.attempt(Some(StallSubject::asset(&key)), work).await.is_none() {
+            if rounds.attempt(Some(BlockageSubject::asset(&key)), work).await.is_none() {
                 sleep(Duration::from_millis(rand::random_range(0..3000))).await;
                 continue;
             }

@@ -11,7 +11,7 @@ use crate::supervision::reconciliation::ReconcileRounds;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_api::StallSubject;
+use tidegate_api::BlockageSubject;
 use tidegate_controller::Controller;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
@@ -214,7 +214,7 @@ impl Serving {
         while let Ok(table) = self.refresh(controller).await {
             for (key, why) in &table.unreadable {
                 let read = Box::pin(std::future::ready(Err(internal(why))));
-                rounds.attempt::<()>(Some(StallSubject::asset(key)), read).await;
+                rounds.attempt::<()>(Some(BlockageSubject::asset(key)), read).await;
             }
             rounds.end_round();
             tokio::time::sleep(if table.is_empty() { LOOK_EVERY * 10 } else { LOOK_EVERY }).await;

@@ -9,7 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
-use tidegate_api::StallSubject;
+use tidegate_api::BlockageSubject;
 use tidegate_controller::PendingEntry;
 use tidegate_os::restarts::Restarts;
 use tidegate_scheduler::Core;
@@ -25,7 +25,7 @@ const LOGGED_AFTER: Duration = Duration::from_secs(5);
 /// Remembers failed tries. Its warning goes away with the next success, or when it is dropped.
 pub(crate) struct Reconciliation<'a> {
     monitor: &'a LoopMonitor,
-    subject: Option<StallSubject>,
+    subject: Option<BlockageSubject>,
     span: Span,
     /// From the start of a try until one succeeds.
     pending: Option<PendingEntry>,
@@ -36,9 +36,9 @@ pub(crate) struct Reconciliation<'a> {
 
 impl<'a> Reconciliation<'a> {
     /// Without a subject, it stands for all the work of the loop.
-    pub(crate) fn new(monitor: &'a LoopMonitor, subject: Option<StallSubject>) -> Self {
+    pub(crate) fn new(monitor: &'a LoopMonitor, subject: Option<BlockageSubject>) -> Self {
         let span = match &subject {
-            Some(StallSubject { workspace, kind, name }) => {
+            Some(BlockageSubject { workspace, kind, name }) => {
                 tracing::error_span!("reconcile", %workspace, %kind, %name)
             }
             None => Span::none(),
@@ -55,7 +55,7 @@ impl<'a> Reconciliation<'a> {
     }
 
     pub(crate) fn of_asset(monitor: &'a LoopMonitor, key: &AssetKey) -> Self {
-        Reconciliation::new(monitor, Some(StallSubject::asset(key)))
+        Reconciliation::new(monitor, Some(BlockageSubject::asset(key)))
     }
 
     /// `None` means that the caller has to try again later. For some time after a panic, `work` is not even begun.
@@ -112,8 +112,8 @@ impl<'a> Reconciliation<'a> {
 /// For a loop that goes through its work in rounds: carries each failing reconciliation from one round to the next.
 pub(crate) struct ReconcileRounds<'a> {
     monitor: &'a LoopMonitor,
-    failed_before: BTreeMap<Option<StallSubject>, Reconciliation<'a>>,
-    failed_now: BTreeMap<Option<StallSubject>, Reconciliation<'a>>,
+    failed_before: BTreeMap<Option<BlockageSubject>, Reconciliation<'a>>,
+    failed_now: BTreeMap<Option<BlockageSubject>, Reconciliation<'a>>,
 }
 
 impl<'a> ReconcileRounds<'a> {
@@ -124,7 +124,7 @@ impl<'a> ReconcileRounds<'a> {
     /// `None` means that the next round has to try again.
     pub(crate) async fn attempt<T>(
         &mut self,
-        subject: Option<StallSubject>,
+        subject: Option<BlockageSubject>,
         work: LocalBoxFuture<'_, ReconcileResult<T>>,
     ) -> Option<T> {
         let known = self.failed_before.remove(&subject);
@@ -143,10 +143,10 @@ impl<'a> ReconcileRounds<'a> {
 }
 
 /// A run that the state no longer has goes by its id.
-pub(crate) async fn run_subject(app: &Services, id: RunId) -> ReconcileResult<StallSubject> {
+pub(crate) async fn run_subject(app: &Services, id: RunId) -> ReconcileResult<BlockageSubject> {
     let find = move |core: &Core| match core.state().run(id) {
-        Some(run) => StallSubject::run(core.state().workspace_name(run.workspace), &run.name),
-        None => StallSubject::run(DEFAULT_WORKSPACE, &id.to_string()),
+        Some(run) => BlockageSubject::run(core.state().workspace_name(run.workspace), &run.name),
+        None => BlockageSubject::run(DEFAULT_WORKSPACE, &id.to_string()),
     };
     app.read(find).await
 }

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
-use tidegate_api::StallSubject;
+use tidegate_api::BlockageSubject;
 use tidegate_controller::PendingWork;
 use tokio::time::{Instant, advance, sleep, timeout};
 
@@ -19,8 +19,8 @@ fn monitor() -> LoopMonitor {
     ReconcilerHealth::new(PendingWork::default()).register("pipelines")
 }
 
-fn run(name: &str) -> Option<StallSubject> {
-    Some(StallSubject::run("default", name))
+fn run(name: &str) -> Option<BlockageSubject> {
+    Some(BlockageSubject::run("default", name))
 }
 
 fn failing() -> LocalBoxFuture<'static, ReconcileResult<()>> {
@@ -28,7 +28,7 @@ fn failing() -> LocalBoxFuture<'static, ReconcileResult<()>> {
 }
 
 fn warnings(monitor: &LoopMonitor) -> Vec<String> {
-    monitor.pending.stalls().iter().map(ToString::to_string).collect()
+    monitor.pending.blockages().iter().map(ToString::to_string).collect()
 }
 
 #[test]
@@ -117,6 +117,6 @@ async fn rounds_keep_the_warnings_of_what_they_still_try() {
         rounds.end_round();
         advance(HALF_A_MINUTE).await;
     }
-    let subjects: Vec<_> = monitor.pending.stalls().into_iter().map(|stall| stall.subject).collect();
+    let subjects: Vec<_> = monitor.pending.blockages().into_iter().map(|blockage| blockage.subject).collect();
     assert_eq!(subjects, [run("stays")]);
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tidegate_admission::{OwnDatastore, SubmitPurpose, check_model};
-use tidegate_api::{AssetPut, StallSubject};
+use tidegate_api::{AssetPut, BlockageSubject};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::ids::RunId;
@@ -47,7 +47,7 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
 }
 
 struct UnpublishedRun {
-    subject: StallSubject,
+    subject: BlockageSubject,
     id: RunId,
     /// The index of the log entry with which it ended.
     index: u64,
@@ -71,7 +71,7 @@ async fn next_runs(app: &Services, seen: &mut BTreeMap<String, u64>) -> Reconcil
 
 async fn next_run(app: &Services, workspace: &str) -> ReconcileResult<Option<UnpublishedRun>> {
     let Some((index, id)) = app.admission.next_to_publish(workspace).await? else { return Ok(None) };
-    let subject = StallSubject { workspace: workspace.to_owned(), ..run_subject(app, id).await? };
+    let subject = BlockageSubject { workspace: workspace.to_owned(), ..run_subject(app, id).await? };
     Ok(Some(UnpublishedRun { subject, id, index }))
 }
 

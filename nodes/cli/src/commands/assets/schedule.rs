@@ -200,7 +200,7 @@ fn list(all: &[ScheduleStatus]) -> String {
         reasons.extend(status.warnings.iter().map(|warning| format!("\nwarning: {warning}")));
         let state = match last {
             _ if status.paused => "paused",
-            _ if !status.warnings.is_empty() => "stalled",
+            _ if !status.warnings.is_empty() => "blocked",
             _ if status.next_times.is_empty() => "ended",
             _ if status.unusable.is_some() => "failing",
             Some(last) if last.was_refused() => "failing",
@@ -238,13 +238,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_shows_a_stall_with_its_reason() {
+    fn the_list_shows_a_blockage_with_its_reason() {
         let status = json!({
             "name": "tick", "workspace": "default", "owner": "ada", "paused": false,
             "next_times": ["2030-01-01T00:00:00Z"], "last_times": [], "warnings": ["the disk is full"],
         });
         let text = list(&[serde_json::from_value(status).unwrap()]);
-        assert!(text.contains("tick  stalled") && text.ends_with("\nwarning: the disk is full"), "{text}");
+        assert!(text.contains("tick  blocked") && text.ends_with("\nwarning: the disk is full"), "{text}");
     }
 
     #[test]

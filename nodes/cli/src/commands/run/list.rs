@@ -131,7 +131,7 @@ impl RunListArgs {
     }
 }
 
-/// Explains the first held run and the first stalled one. Many stalls usually have one cause.
+/// Explains the first held run and the first blocked one. Many blockages usually have one cause.
 fn note_obstacles(runs: &[RunSummary], client: &Client) {
     if let Some(held) = runs.iter().find(|run| run.held) {
         let release = format!("tidegate run release {}{}", held.name, client.workspace_option());
@@ -180,7 +180,7 @@ pub(crate) fn note_next_page(cursor: &Option<String>) {
 /// The state of the run, with its progress if it reports one.
 fn state(run: &RunSummary) -> String {
     match &run.progress {
-        _ if !run.warnings.is_empty() => format!("{} (stalled)", run.state),
+        _ if !run.warnings.is_empty() => format!("{} (blocked)", run.state),
         Some(progress) => format!("{} {:.0}%", run.state, progress.done * 100.0),
         None if run.held => format!("{} (held)", run.state),
         None => run.state.to_string(),

@@ -27,7 +27,7 @@ const FAMILIES: [(&str, &str); 34] = [
     ("events_total", "Events that this controller has applied as the leader"),
     ("reconciler_up", "Whether a reconciler runs, rather than waiting to be restarted"),
     ("reconciler_failures_total", "Panics and unexpected ends of a reconciler"),
-    ("reconciler_stalls", "Runs and assets on which a reconciler has made no progress for a minute"),
+    ("reconciler_blockages", "Runs and assets on which a reconciler has made no progress for a minute"),
     ("refusing", "Whether new runs are refused for lack of disk space"),
     ("draining", "Whether the whole cluster is drained"),
     ("controller_up", "Whether the leader hears a controller"),
@@ -107,10 +107,10 @@ impl MetricSeries {
     fn add_reconcilers(&mut self, vitals: &VitalsView) {
         for reconciler in &vitals.reconcilers {
             let labels = [("reconciler", &*reconciler.name)];
-            let stalls = vitals.stalls.iter().filter(|stall| stall.reconciler == reconciler.name);
+            let blockages = vitals.blockages.iter().filter(|blockage| blockage.reconciler == reconciler.name);
             self.add("reconciler_up", &labels, reconciler.up.into());
             self.add("reconciler_failures_total", &labels, reconciler.failures as f64);
-            self.add("reconciler_stalls", &labels, stalls.count() as f64);
+            self.add("reconciler_blockages", &labels, blockages.count() as f64);
         }
     }
 

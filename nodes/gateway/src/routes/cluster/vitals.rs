@@ -54,7 +54,7 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         config_differences: super::configuration::view(app).await?.differences,
         failing_webhooks: failing.map(|(key, queue)| webhooks::view(key, queue)).collect(),
         reconcilers: app.health.views(),
-        stalls: app.controller.pending_work().stalls(),
+        blockages: app.controller.pending_work().blockages(),
         clock: unix_seconds(SystemTime::now()),
         ..cluster
     })

@@ -1,7 +1,7 @@
 //! Explains why a run waits.
 
 use crate::app::{App, blocking};
-use crate::live_view::stall_notes;
+use crate::live_view::blockage_notes;
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
 use crate::vocabulary;
@@ -53,7 +53,7 @@ pub(crate) async fn explain(
         Err(unknown) => return Err(unknown.problem(&app).await.into()),
     };
     let TreeExplanation { holder, mut notes } = trees::explain::explain(&app, fork.state(), id).await?;
-    notes.extend(stall_notes(&app, &scope.name(), &name));
+    notes.extend(blockage_notes(&app, &scope.name(), &name));
     let (id, held_up_by, summary) =
         holder.map_or((id, None, summary), |(run, name, summary)| (run, Some(name), summary));
     let has_share = waits_for_plain_share(fork.state(), id);

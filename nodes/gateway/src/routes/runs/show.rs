@@ -83,7 +83,7 @@ pub(crate) async fn show(
     let reuse = app.read(move |core| core.state().trees().step(slot.run).and_then(trees::reuse::note));
     details.notes.extend(reuse.await?);
     details.notes.extend(live_view::storage_note(&app, run.state));
-    details.notes.extend(live_view::stall_notes(&app, &run.workspace, &run.name));
+    details.notes.extend(live_view::blockage_notes(&app, &run.workspace, &run.name));
     details.notes.extend(unused::notes(&app, &run).await?);
     if let ElementPosition::Placed { fence, node, .. } = position
         && let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence.to_string())

@@ -7,8 +7,8 @@ use tidegate_api::{ReconcilerView, VitalsView};
 const CHECK: &str = "reconcilers";
 /// A reconciler that runs again is named for so long after its last failure.
 const REMEMBERED_SECONDS: u64 = 3600;
-/// Many stalls usually have one cause, so only the oldest are named.
-const NAMED_STALLS: usize = 5;
+/// Many blockages usually have one cause, so only the oldest are named.
+const NAMED_BLOCKAGES: usize = 5;
 
 pub(super) fn findings(vitals: &VitalsView) -> Vec<DoctorFinding> {
     let controller = vitals.controller;
@@ -20,12 +20,12 @@ pub(super) fn findings(vitals: &VitalsView) -> Vec<DoctorFinding> {
         text: format!("c{controller}: {text}"),
         remedy: remedy.to_owned(),
     };
-    for stall in vitals.stalls.iter().take(NAMED_STALLS) {
-        found.push(warning(stall.to_string(), "remove that cause; the work then continues by itself"));
+    for blockage in vitals.blockages.iter().take(NAMED_BLOCKAGES) {
+        found.push(warning(blockage.to_string(), "remove that cause; the work then continues by itself"));
     }
-    if vitals.stalls.len() > NAMED_STALLS {
-        let text = format!("{} runs and assets are held up in all", vitals.stalls.len());
-        found.push(warning(text, "`GET /api/v1/vitals` there lists them under `stalls`"));
+    if vitals.blockages.len() > NAMED_BLOCKAGES {
+        let text = format!("{} runs and assets are held up in all", vitals.blockages.len());
+        found.push(warning(text, "`GET /api/v1/vitals` there lists them under `blockages`"));
     }
     found
 }

@@ -8,7 +8,7 @@ use actix_web::{HttpResponse, get, web};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use tidegate_api::{
-    DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, MODEL_PROPERTY, Page, StallSubject,
+    BlockageSubject, DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, MODEL_PROPERTY, Page,
 };
 use tidegate_reconcile::serving::meters::{LATENCY_BOUNDS, RequestCounts, is_error};
 use tidegate_reconcile::serving::stored::StoredEndpoint;
@@ -97,7 +97,7 @@ fn deployment(app: &App, routed: &RoutedDeployment) -> DeploymentStatus {
         })
     };
     let serving = stored.serving();
-    let mut warnings = app.controller.stall_warnings(&StallSubject::asset(&stored.key));
+    let mut warnings = app.controller.blockage_warnings(&BlockageSubject::asset(&stored.key));
     warnings.extend(shared_node_warning(routed));
     DeploymentStatus {
         name: stored.name.clone(),

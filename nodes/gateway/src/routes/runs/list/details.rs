@@ -5,7 +5,7 @@ use crate::history_view;
 use crate::problem::ApiError;
 use crate::routes::runs::explain::forecast_fork;
 use serde_json::{Value, json};
-use tidegate_api::{RunState, RunSummary, StallSubject};
+use tidegate_api::{BlockageSubject, RunState, RunSummary};
 use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::trees::pipeline::plan_of_run;
 use tidegate_scheduler::forecast::{self, Blocker, IndexedFork};
@@ -37,7 +37,7 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
         };
     }
     for (_, run) in runs.iter_mut() {
-        run.warnings = app.controller.stall_warnings(&StallSubject::run(&run.workspace, &run.name));
+        run.warnings = app.controller.blockage_warnings(&BlockageSubject::run(&run.workspace, &run.name));
     }
     let waits = |run: &RunSummary| {
         run.elements.queued > 0 || run.children.is_some_and(|children| children.queued > 0)
