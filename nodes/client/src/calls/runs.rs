@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tidegate_api::{
     ChildView, ElementView, Explanation, JobCopy, KeepAnswer, KeepRequest, OutputList, Page, Preview,
-    RunChange, RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, SweepView, Touched,
+    RunChange, RunCounts, RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, SweepView, Touched,
     TrialsQuery,
 };
 use tidegate_spec::{JOB_KEYS, PipelineDocument};
@@ -31,6 +31,23 @@ pub struct RunSelection {
     pub details: bool,
     /// Also lists steps and other children.
     pub children: bool,
+}
+
+impl RunSelection {
+    fn filter(&self) -> Vec<(&'static str, String)> {
+        let RunSelection { states, since, experiment, pool, text, tag, owner, mine, children, details: _ } = self.clone();
+        present([
+            ("state", (!states.is_empty()).then(|| states.join(","))),
+            ("since", since),
+            ("experiment", experiment),
+            ("pool", pool),
+            ("text", text),
+            ("tag", tag),
+            ("owner", owner),
+            ("children", children.then(|| "true".to_owned())),
+            ("mine", mine.then(|| "true".to_owned())),
+        ])
+    }
 }
 
 fn of_element(element: Option<u32>) -> Vec<(&'static str, String)> {
@@ -149,22 +166,13 @@ impl Client {
         limit: usize,
         cursor: Option<String>,
     ) -> Result<Page<RunSummary>, ClientError> {
-        let RunSelection { states, since, experiment, pool, text, tag, owner, mine, details, children } =
-            which.clone();
-        let mut query = present([
+        let details = which.details;
+        let mut query = which.filter();
+        query.extend(present([
             ("limit", Some(limit.to_string())),
-            ("state", (!states.is_empty()).then(|| states.join(","))),
-            ("since", since),
-            ("experiment", experiment),
-            ("pool", pool),
-            ("text", text),
-            ("tag", tag),
-            ("owner", owner),
             ("details", details.then(|| "true".to_owned())),
-            ("children", children.then(|| "true".to_owned())),
-            ("mine", mine.then(|| "true".to_owned())),
             ("cursor", cursor),
-        ]);
+        ]));
         match self.get("/runs", &query) {
             // Servers of earlier releases refuse `details`. A request that is wrong otherwise is refused again.
             Err(ClientError::Refused(problem)) if details && problem.status == 400 => {
@@ -172,6 +180,17 @@ impl Client {
                 self.get("/runs", &query)
             }
             answer => answer,
+        }
+    }
+
+    /// Counts runs up to `limit`; `None` if the server has an earlier release, which cannot.
+    pub fn count_runs(&self, which: &RunSelection, limit: u64) -> Result<Option<u64>, ClientError> {
+        let mut query = which.filter();
+        query.push(("limit", limit.to_string()));
+        match self.get("/runs:counts", &query) {
+            Ok(RunCounts { total, .. }) => Ok(Some(total)),
+            Err(ClientError::Refused(problem)) if matches!(problem.status, 400 | 404) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 

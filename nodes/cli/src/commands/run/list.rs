@@ -12,10 +12,8 @@ use tidegate_client::{Client, ClientError, RunSelection};
 
 /// Runs that are listed without `--limit`.
 const LIMIT: usize = 50;
-/// Runs per request when they are only counted.
-const PAGE: usize = 1000;
 /// More runs than this are not counted.
-const COUNTED: usize = 5000;
+const COUNTED: u64 = 5000;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunListArgs {
@@ -120,12 +118,14 @@ impl RunListArgs {
             }
         }
         note_obstacles(&page.items, client);
-        if let Some(next) = page.next_cursor {
+        if page.next_cursor.is_some() {
             let shown = page.items.len();
-            note(match count_after(client, &RunSelection { details: false, ..filters }, next)? {
-                Some(more) => format!("{shown} of {} shown; --limit shows more", shown + more),
-                None => format!("{shown} of more than {COUNTED} shown; --limit shows more"),
-            });
+            let of_all = match client.count_runs(&filters, COUNTED + 1)? {
+                Some(total @ ..=COUNTED) => format!(" of {total}"),
+                Some(_) => format!(" of more than {COUNTED}"),
+                None => String::new(),
+            };
+            note(format_args!("{shown}{of_all} shown; --limit shows more"));
         }
         Ok(())
     }
@@ -140,21 +140,6 @@ fn note_obstacles(runs: &[RunSummary], client: &Client) {
     if let Some(warning) = runs.iter().find_map(|run| run.warnings.first()) {
         note(format_args!("warning: {warning}"));
     }
-}
-
-/// How many runs follow after this position; `None` if they are more than `COUNTED`.
-fn count_after(client: &Client, filters: &RunSelection, cursor: String) -> Result<Option<usize>, CliError> {
-    let mut count = 0;
-    let mut next = Some(cursor);
-    while let Some(cursor) = next {
-        if count >= COUNTED {
-            return Ok(None);
-        }
-        let page = client.runs(filters, PAGE, Some(cursor))?;
-        count += page.items.len();
-        next = page.next_cursor;
-    }
-    Ok(Some(count))
 }
 
 /// The items of all pages. `get` fetches the page at a cursor.

@@ -16,13 +16,11 @@ use run_search::RunSearch;
 use selection::{RunFilterQuery, SelectedRuns};
 use serde::Deserialize;
 use std::str::FromStr;
-use tidegate_api::{Page, RunSummary};
+use tidegate_api::{Page, RunState, RunSummary};
 use tidegate_scheduler::ids::RunId;
 use tidegate_store::{HistoryCursor, RunFilter, RunRow};
 use utoipa::IntoParams;
 
-/// Rows that are read at once to find those of one owner.
-const OWNER_ROWS: usize = 1000;
 const NEWEST_FIRST: &str = "-submitted";
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -57,8 +55,8 @@ pub(crate) async fn list(
     let Page { items: mut found, next_cursor } = if sort == NEWEST_FIRST && filter.is_searchable() {
         newest(&app, &caller, &filter, cursor, limit).await?
     } else {
-        let selected = SelectedRuns::find(&app, &caller, &filter).await?.in_states(&filter.states()?);
-        sorted(&app, selected, sort.to_owned(), cursor, limit).await?
+        let selected = SelectedRuns::find(&app, &caller, &filter).await?;
+        sorted(&app, selected, filter.states()?, sort.to_owned(), cursor, limit).await?
     };
     if query.details {
         details::add(&app, &mut found).await?;
@@ -70,21 +68,22 @@ pub(crate) async fn list(
 async fn sorted(
     app: &App,
     selected: SelectedRuns,
+    states: Vec<RunState>,
     sort: String,
     cursor: Option<&str>,
     limit: usize,
 ) -> ApiResult<Page<(RunId, RunSummary)>> {
     let skipped = usize::try_from(parameters::cursor(cursor)?.unwrap_or(0)).unwrap_or(usize::MAX);
-    let next_cursor = Some(skipped.saturating_add(limit)).filter(|next| *next < selected.runs.len());
-    let rows = history_view::query(app, move |history| {
-        let ids: Vec<RunId> =
-            selected.sorted(history, &sort)?.into_iter().skip(skipped).take(limit).collect();
-        Ok(history.runs_among(&ids, &RunFilter::default(), limit as u32)?.items)
+    let end = skipped.saturating_add(limit);
+    let page = history_view::query(app, move |history| {
+        // One run more than requested shows whether there is a next page.
+        let ids = selected.sorted(history, &states, &sort, end.saturating_add(1))?;
+        let next_cursor = (ids.len() > end).then(|| end.to_string());
+        let ids: Vec<RunId> = ids.into_iter().skip(skipped).take(limit).collect();
+        Ok((history.runs_among(&ids, &RunFilter::default(), limit as u32)?.items, next_cursor))
     });
-    Ok(Page {
-        items: with_states(app, rows.await?).await?,
-        next_cursor: next_cursor.map(|next| next.to_string()),
-    })
+    let (rows, next_cursor) = page.await?;
+    Ok(Page { items: with_states(app, rows).await?, next_cursor })
 }
 
 async fn newest(
@@ -98,20 +97,15 @@ async fn newest(
     let wanted = query.states()?;
     let cursor = cursor.map(HistoryCursor::from_str).transpose();
     let mut next = cursor.map_err(|error| problem::bad_request(error.to_string()))?;
-    let search = RunSearch::new(app, query.filter(app).await?, &wanted, query.children).await?;
+    let search = RunSearch::new(app, query.filter(app).await?, &wanted, owner, query.children).await?;
     let mut found = Vec::new();
     // One run more than requested shows whether there is a next page.
     while found.len() <= limit {
         let missing = limit + 1 - found.len();
-        // History does not know the owners, so many rows may belong to others.
-        let rows = search.rows(next, if owner.is_some() { OWNER_ROWS } else { missing }).await?;
+        let rows = search.rows(next, missing).await?;
         let runs = with_states(app, rows.items).await?;
         // States can have changed since the search.
-        let is_wanted = |(_, run): &(RunId, RunSummary)| {
-            (wanted.is_empty() || wanted.contains(&run.state))
-                && owner.is_none_or(|owner| *owner == run.owner)
-        };
-        found.extend(runs.into_iter().filter(is_wanted));
+        found.extend(runs.into_iter().filter(|(_, run)| wanted.is_empty() || wanted.contains(&run.state)));
         next = rows.next;
         if next.is_none() {
             break;
@@ -144,7 +138,6 @@ async fn with_states(app: &App, rows: Vec<RunRow>) -> Result<Vec<(RunId, RunSumm
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_api::RunState;
     use tidegate_scheduler::time::WallMicros;
 
     #[test]

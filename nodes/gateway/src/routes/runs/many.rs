@@ -1,7 +1,9 @@
 //! Counts, cancels and retries many runs in one request.
 
 use super::list::selection::{RunFilterQuery, SelectedRuns};
-use crate::app::App;
+use crate::app::{App, blocking};
+use serde::Deserialize;
+use utoipa::IntoParams;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::live_view;
@@ -20,8 +22,15 @@ const MAX_CHOSEN: usize = 10_000;
 /// Commands that are under way together share entries of the log.
 const AT_ONCE: usize = 256;
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct RunCountQuery {
+    /// Counts from the newest run, and stops when `total` reaches this number. Without it, all runs are counted.
+    limit: Option<u64>,
+}
+
 /// Counts the runs that fit a filter, by state.
-#[utoipa::path(operation_id = "count_runs", tag = "runs", params(RunFilterQuery), responses(
+#[utoipa::path(operation_id = "count_runs", tag = "runs", params(RunFilterQuery, RunCountQuery), responses(
     (status = 200, description = "The numbers", body = RunCounts),
 ))]
 #[get("/api/v1/runs:counts")]
@@ -29,16 +38,25 @@ pub(crate) async fn counts(
     app: web::Data<App>,
     caller: Caller,
     query: web::Query<RunFilterQuery>,
+    options: web::Query<RunCountQuery>,
 ) -> ApiResult {
     let wanted = query.states()?;
-    let mut states = BTreeMap::new();
-    for (_, state) in SelectedRuns::find(&app, &caller, &query).await?.runs {
-        *states.entry(state).or_insert(0u64) += 1;
-    }
-    let total =
-        states.iter().filter(|(state, _)| wanted.is_empty() || wanted.contains(state)).map(|(_, n)| n).sum();
-    let states = states.into_iter().map(|(state, count)| (state.to_string(), count)).collect();
-    Ok(HttpResponse::Ok().json(RunCounts { total, states }))
+    let limit = options.limit.unwrap_or(u64::MAX);
+    let selected = SelectedRuns::find(&app, &caller, &query).await?;
+    let counted = blocking(move || {
+        let mut total = 0;
+        let mut states = BTreeMap::new();
+        for (_, state) in selected.in_states(&[]) {
+            if total == limit {
+                break;
+            }
+            *states.entry(state).or_insert(0u64) += 1;
+            total += u64::from(wanted.is_empty() || wanted.contains(&state));
+        }
+        let states = states.into_iter().map(|(state, count)| (state.to_string(), count)).collect();
+        ApiResult::Ok(RunCounts { total, states })
+    });
+    Ok(HttpResponse::Ok().json(counted.await?))
 }
 
 /// Cancels runs of one workspace: those with the given names, or all that fit the filter.
@@ -122,8 +140,10 @@ async fn selectors(
         }
         (None, Some(expected)) => {
             query.workspace = Some(workspace.clone());
-            let SelectedRuns { runs, state } =
-                SelectedRuns::find(app, caller, &query).await?.in_states(&query.states()?);
+            let wanted = query.states()?;
+            let selected = SelectedRuns::find(app, caller, &query).await?;
+            let state = selected.state.fork();
+            let runs: Vec<_> = blocking(move || ApiResult::Ok(selected.in_states(&wanted).collect())).await?;
             if runs.len() as u64 != expected {
                 let detail =
                     format!("{} runs fit the filter now, not {expected}; nothing was changed", runs.len());

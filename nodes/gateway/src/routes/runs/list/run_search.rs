@@ -8,10 +8,9 @@ use crate::vocabulary::run_state;
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use tidegate_api::RunState;
-use tidegate_scheduler::Core;
+use tidegate_scheduler::{Core, State};
 use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::state::trees::Trees;
 use tidegate_store::{HistoryCursor, HistoryPage, RunFilter, RunHistory, RunRow};
 
 /// Placed runs whose state is read from the core at once.
@@ -24,15 +23,30 @@ pub(super) struct RunSearch<'a> {
     states: &'a [RunState],
     /// Runs with an attempt on a node and parents that have begun, newest first. Only for states of runs that have not ended.
     placed: Vec<RunId>,
-    /// Identifies the child runs to leave out; `None` if children are listed too.
-    trees: Option<Trees>,
+    conditions: StateConditions,
+}
+
+/// The conditions of a search that history does not know.
+#[derive(Clone)]
+struct StateConditions {
+    state: State,
+    owner: Option<String>,
+    has_children: bool,
+}
+
+impl StateConditions {
+    fn leave_out(&self, filter: &RunFilter, run: RunId) -> bool {
+        self.owner.as_ref().is_some_and(|owner| owner != self.state.owner(run))
+            || (!self.has_children && is_hidden_child(&self.state, filter, run))
+            // Nothing is known about a run that was submitted after the search began.
+            || self.state.run(run).is_none()
+    }
 }
 
 /// A child that is no step may have another experiment than its parent, so a list of one experiment has it.
-pub(super) fn is_left_out(trees: Option<&Trees>, filter: &RunFilter, run: RunId) -> bool {
-    trees.is_some_and(|trees| {
-        trees.step(run).is_some() || (filter.experiment.is_none() && trees.parent(run).is_some())
-    })
+pub(super) fn is_hidden_child(state: &State, filter: &RunFilter, run: RunId) -> bool {
+    let trees = state.trees();
+    trees.parent(run).is_some() && (filter.experiment.is_none() || trees.step(run).is_some())
 }
 
 /// A parent need not have the pool, the name or the tags of its children.
@@ -52,17 +66,20 @@ impl<'a> RunSearch<'a> {
         app: &'a App,
         filter: RunFilter,
         states: &'a [RunState],
+        owner: Option<&str>,
         with_children: bool,
     ) -> Result<RunSearch<'a>, ApiError> {
-        let finds_children = with_children || finds_children(&filter);
-        let trees =
-            if finds_children { None } else { Some(app.read(|core| core.state().trees().clone()).await?) };
+        let conditions = StateConditions {
+            state: app.read(|core| core.state().fork()).await?,
+            owner: owner.map(str::to_owned),
+            has_children: with_children || finds_children(&filter),
+        };
         let mut placed: Vec<RunId> =
             if states.iter().all(|state| state.is_over()) { Vec::new() } else { app.read(begun).await? };
         placed.sort_unstable_by(|a, b| b.cmp(a));
         placed.dedup();
-        placed.retain(|run| !is_left_out(trees.as_ref(), &filter, *run));
-        Ok(RunSearch { app, filter, states, placed, trees })
+        placed.retain(|run| !conditions.leave_out(&filter, *run));
+        Ok(RunSearch { app, filter, states, placed, conditions })
     }
 
     /// The next rows that can be in one of the requested states.
@@ -91,9 +108,9 @@ impl<'a> RunSearch<'a> {
         let states = self.states.iter().filter(|state| !needs_attempt(state));
         let filter = RunFilter { endings: states.map(ending).collect(), ..self.filter.clone() };
         let placed: HashSet<RunId> = self.placed.iter().copied().collect();
-        let trees = self.trees.clone();
+        let conditions = self.conditions.clone();
         let read = move |history: &RunHistory| {
-            let except = |run| placed.contains(&run) || is_left_out(trees.as_ref(), &filter, run);
+            let except = |run| placed.contains(&run) || conditions.leave_out(&filter, run);
             Ok(history.runs_except(except, &filter, from, limit)?)
         };
         history_view::query(self.app, read).await

@@ -1,7 +1,7 @@
-//! Finds all runs that fit a filter, to count, sort or change them. It reads every run that history lets through, so the list of
-//! the newest runs does without it.
+//! Finds all runs that fit a filter, to count, sort or change them. It reads them from a fork of the state, and asks history only
+//! for the conditions that the state does not know.
 
-use super::run_search::{begun, finds_children, is_left_out};
+use super::run_search::{begun, finds_children, is_hidden_child};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
@@ -10,11 +10,12 @@ use crate::routes::parameters;
 use crate::routes::pools::recorded_name;
 use crate::vocabulary::{ending_state, run_state};
 use serde::Deserialize;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::str::FromStr;
 use tidegate_api::RunState;
 use tidegate_controller::wall;
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::{Core, State};
 use tidegate_store::{RunFilter, RunHistory};
 use utoipa::IntoParams;
@@ -99,53 +100,80 @@ impl RunFilterQuery {
     }
 }
 
-/// The runs that fit all conditions but the states, the newest first, and the state in which they were found.
+/// The runs that fit all conditions but the states. They are read lazily, so call its methods on a thread that may block.
 pub(crate) struct SelectedRuns {
-    pub(crate) runs: Vec<(RunId, RunState)>,
+    /// The state in which the runs are found.
     pub(crate) state: State,
+    placed: BTreeMap<RunId, RunState>,
+    /// The runs that history lets through, the newest first; `None` if the state knows all conditions.
+    candidates: Option<Vec<RunId>>,
+    filter: RunFilter,
+    owner: Option<String>,
+    team: Option<String>,
+    has_children: bool,
 }
 
 impl SelectedRuns {
     pub(crate) async fn find(app: &App, caller: &Caller, query: &RunFilterQuery) -> ApiResult<SelectedRuns> {
         let filter = query.filter(app).await?;
         let owner = query.owner(caller).map(str::to_owned);
-        let query = query.clone();
+        let RunFilterQuery { names, team, children, .. } = query.clone();
+        let has_children = children || names.is_some() || finds_children(&filter);
         let (state, placed) = app.read(|core| (core.state().fork(), states_of_placed(core))).await?;
         history_view::query(app, move |history| {
-            let ids = match &query.names {
-                Some(names) => named(history, &state, names, &filter)?,
-                None => history.matching_runs(&filter)?,
+            let candidates = match &names {
+                Some(names) => Some(named(history, &state, names, &filter)?),
+                None if needs_history(&filter) => Some(history.matching_runs(&filter)?),
+                None => None,
             };
-            let has_children = query.children || query.names.is_some() || finds_children(&filter);
-            let trees = (!has_children).then(|| state.trees());
-            let fitting = |id: RunId| {
-                let run = state.run(id).filter(|_| !is_left_out(trees, &filter, id))?;
-                let of_pool = || state.pool(run.pool)?.settings.team.as_deref();
-                let fits = owner.as_ref().is_none_or(|owner| owner == state.owner(id))
-                    && query.team.as_deref().is_none_or(|team| team == run.team() || Some(team) == of_pool());
-                let waiting = if run.cancel_requested { RunState::CancelRequested } else { RunState::Queued };
-                let now = run.ending().map(ending_state).or_else(|| placed.get(&id).copied());
-                fits.then_some((id, now.unwrap_or(waiting)))
-            };
-            let runs = ids.into_iter().filter_map(fitting).collect();
-            Ok(SelectedRuns { runs, state })
+            Ok(SelectedRuns { state, placed, candidates, filter, owner, team, has_children })
         })
         .await
     }
 
-    pub(crate) fn in_states(mut self, wanted: &[RunState]) -> SelectedRuns {
-        self.runs.retain(|(_, state)| wanted.is_empty() || wanted.contains(state));
-        self
+    /// The runs in one of these states, the newest first. An empty list stands for all states.
+    pub(crate) fn in_states(&self, wanted: &[RunState]) -> impl DoubleEndedIterator<Item = (RunId, RunState)> {
+        let runs: Box<dyn DoubleEndedIterator<Item = (RunId, &Run)>> = match &self.candidates {
+            Some(ids) => Box::new(ids.iter().filter_map(|id| Some((*id, self.state.run(*id)?)))),
+            None => Box::new(self.state.runs().iter().rev()),
+        };
+        let workspace = self.filter.workspace.as_deref().map(|name| self.state.workspace(name));
+        runs.filter(move |(id, run)| workspace.is_none_or(|only| only == Some(run.workspace)) && self.fits(*id, run))
+            .map(|(id, run)| (id, self.state_of(id, run)))
+            .filter(move |(_, state)| wanted.is_empty() || wanted.contains(state))
     }
 
-    /// Sorts by the parameter `sort`. Runs without the value come last, and equal ones stay in their order.
-    pub(super) fn sorted(mut self, history: &RunHistory, sort: &str) -> ApiResult<Vec<RunId>> {
+    fn fits(&self, id: RunId, run: &Run) -> bool {
+        let SelectedRuns { state, filter, .. } = self;
+        let team_of_pool = || state.pool(run.pool)?.settings.team.as_deref();
+        filter.submitted_from.is_none_or(|from| run.submitted >= from)
+            && filter.submitted_before.is_none_or(|before| run.submitted < before)
+            && self.owner.as_ref().is_none_or(|owner| owner == state.owner(id))
+            && self.team.as_deref().is_none_or(|team| team == run.team() || Some(team) == team_of_pool())
+            && (self.has_children || !is_hidden_child(state, filter, id))
+    }
+
+    fn state_of(&self, id: RunId, run: &Run) -> RunState {
+        let waiting = if run.cancel_requested { RunState::CancelRequested } else { RunState::Queued };
+        run.ending().map(ending_state).or_else(|| self.placed.get(&id).copied()).unwrap_or(waiting)
+    }
+
+    /// The first `count` runs in these states by the parameter `sort`. Runs without the value come last, and of equal ones the
+    /// newest comes first.
+    pub(super) fn sorted(
+        &self,
+        history: &RunHistory,
+        states: &[RunState],
+        sort: &str,
+        count: usize,
+    ) -> ApiResult<Vec<RunId>> {
+        let runs = || self.in_states(states).map(|(id, _)| id);
         let (key, descends) = sort.strip_prefix('-').map_or((sort, false), |key| (key, true));
         let amounts: HashMap<RunId, u64> = match key {
-            "submitted" => self.runs.iter().map(|(id, _)| (*id, id.0)).collect(),
+            "submitted" if descends => return Ok(runs().take(count).collect()),
+            "submitted" => return Ok(runs().rev().take(count).collect()),
             "name" => {
-                let mut names: Vec<_> =
-                    self.runs.iter().filter_map(|(id, _)| Some((&self.state.run(*id)?.name, *id))).collect();
+                let mut names: Vec<_> = runs().filter_map(|id| Some((&self.state.run(id)?.name, id))).collect();
                 names.sort_unstable();
                 names.into_iter().map(|(_, id)| id).zip(0..).collect()
             }
@@ -165,16 +193,24 @@ impl SelectedRuns {
                 return Err(bad_request(detail).at("sort"));
             }
         };
-        self.runs.sort_by_cached_key(|(id, _)| {
+        let mut runs: Vec<RunId> = runs().collect();
+        runs.sort_by_cached_key(|id| {
             let amount = amounts.get(id).map(|amount| if descends { u64::MAX - amount } else { *amount });
             (amount.is_none(), amount)
         });
-        Ok(self.runs.into_iter().map(|(id, _)| id).collect())
+        runs.truncate(count);
+        Ok(runs)
     }
 }
 
+/// Whether a filter has conditions that [`SelectedRuns`] does not check in the state.
+fn needs_history(filter: &RunFilter) -> bool {
+    let others = RunFilter { workspace: None, submitted_from: None, submitted_before: None, ..filter.clone() };
+    others != RunFilter::default()
+}
+
 /// Only the core knows the states of runs that have begun.
-fn states_of_placed(core: &Core) -> HashMap<RunId, RunState> {
+fn states_of_placed(core: &Core) -> BTreeMap<RunId, RunState> {
     let placed: HashSet<RunId> = begun(core).into_iter().collect();
     placed.into_iter().filter_map(|id| Some((id, run_state(core, core.state().run(id)?)))).collect()
 }
