@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use tidegate_api::{Explanation, RunState};
 use tidegate_client::Client;
 
+/// Most runs have started by then, and need no explanation.
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// A run that should start by itself is not explained before this time.
 const QUIET_PERIOD: Duration = Duration::from_secs(4);
 /// The pause between two explanations grows up to this, since each takes work of the server.
@@ -17,6 +19,7 @@ pub(crate) fn explain_wait(client: &Client, name: &str) {
     let name = name.to_owned();
     std::thread::spawn(move || {
         let submitted = Instant::now();
+        std::thread::sleep(FIRST_PAUSE);
         let is_sweep = crate::follow::trials::is_sweep(&client, &name);
         let mut reported = ReportedReason::default();
         let mut state = RunState::Queued;
@@ -26,6 +29,8 @@ pub(crate) fn explain_wait(client: &Client, name: &str) {
             let is_busy = || is_sweep && has_running_trials(&client, &name);
             if (state == RunState::Queued || is_pipeline)
                 && !is_busy()
+                // The estimate takes simulations, so ask for it only if there is something to print.
+                && client.wait_reasons(&name).is_ok_and(|reasons| reported.new_reasons(&reasons).is_some())
                 && let Ok(explanation) = client.explain_run(&name)
                 // Trials may have started meanwhile.
                 && !is_busy()
@@ -57,14 +62,13 @@ fn has_running_trials(client: &Client, sweep: &str) -> bool {
 #[derive(Default)]
 struct ReportedReason(String);
 
+fn without_numbers(text: &str) -> String {
+    text.chars().filter(|c| !c.is_ascii_digit()).collect()
+}
+
 impl ReportedReason {
-    /// The text to print, if the reason is new and the run will not start in a moment.
-    fn next(
-        &mut self,
-        explanation: &Explanation,
-        waited: Duration,
-        workspace_option: &str,
-    ) -> Option<String> {
+    /// The reasons why the run waits, unless they were printed last.
+    fn new_reasons(&self, explanation: &Explanation) -> Option<String> {
         let advice = &explanation.advice;
         if (explanation.state != RunState::Queued && explanation.held_up_by.is_none())
             || advice.reasons.is_empty()
@@ -73,13 +77,23 @@ impl ReportedReason {
         }
         // The first reason can stay while the one behind it changes.
         let reasons: Vec<&str> = advice.reasons.iter().map(|reason| &*reason.text).collect();
-        let reasons = reasons.join("; ");
+        Some(reasons.join("; ")).filter(|reasons| without_numbers(reasons) != self.0)
+    }
+
+    /// The text to print, if the reason is new and the run will not start in a moment.
+    fn next(
+        &mut self,
+        explanation: &Explanation,
+        waited: Duration,
+        workspace_option: &str,
+    ) -> Option<String> {
+        let reasons = self.new_reasons(explanation)?;
+        let advice = &explanation.advice;
         let starts_by_itself = advice.estimate.as_ref().is_some_and(|estimate| estimate.p50_ms.is_some());
-        let without_numbers: String = reasons.chars().filter(|c| !c.is_ascii_digit()).collect();
-        if without_numbers == self.0 || (starts_by_itself && waited < QUIET_PERIOD) {
+        if starts_by_itself && waited < QUIET_PERIOD {
             return None;
         }
-        self.0 = without_numbers;
+        self.0 = without_numbers(&reasons);
         let when = advice.estimate.as_ref().map(|estimate| format!("; {}", estimate.text));
         let name = explanation.held_up_by.as_ref().unwrap_or(&explanation.name);
         Some(format!(

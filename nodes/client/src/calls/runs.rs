@@ -113,6 +113,15 @@ impl Client {
         self.get(&format!("/runs/{}/explain", segment(name)), &[])
     }
 
+    /// Why a run waits, without the estimate and the suggestions, for which the server simulates the cluster.
+    pub fn wait_reasons(&self, name: &str) -> Result<Explanation, ClientError> {
+        match self.get(&format!("/runs/{}/explain", segment(name)), &[("reasons_only", "true".to_owned())]) {
+            // Servers of earlier releases refuse the parameter.
+            Err(ClientError::Refused(problem)) if problem.status == 400 => self.explain_run(name),
+            answer => answer,
+        }
+    }
+
     /// All runs and steps below a run, each before its children.
     pub fn run_tree(&self, name: &str) -> Result<Vec<ChildView>, ClientError> {
         let mut all = Vec::new();

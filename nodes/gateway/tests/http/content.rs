@@ -206,6 +206,9 @@ fn a_workspace_refuses_runs_above_its_limit() {
     assert!(
         reasons["reasons"].as_array().unwrap().iter().any(|r| r["details"]["reason"] == "workspace_limit")
     );
+    let brief = server.get("/runs/a/explain?reasons_only=true").json();
+    assert_eq!(brief["reasons"][0], reasons["reasons"][0]);
+    assert!(brief["estimate"].is_null() && reasons["estimate"].is_object(), "{brief}");
     assert_eq!(server.get("/workspaces").json()["items"][0]["open"], 1);
     assert_eq!(server.put("/workspaces/default", &json!({"max_opne": 1})).problem(), "bad-request");
     let lifted = server.put("/workspaces/default", &json!({})).json();

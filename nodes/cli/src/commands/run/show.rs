@@ -162,7 +162,7 @@ fn show_tracked(format: OutputFormat, client: &Client, run: &TrackedRun) -> Resu
 
 /// The reasons why a run waits, as a paragraph.
 fn why_it_waits(client: &Client, name: &str) -> Result<String, CliError> {
-    let explanation = client.explain_run(name)?;
+    let explanation = client.wait_reasons(name)?;
     let who = explanation.held_up_by.map_or("it".to_owned(), |run| format!("run {run}"));
     let lines: String =
         explanation.advice.reasons.iter().map(|reason| format!("\n  - {}", reason.text)).collect();

@@ -6,11 +6,13 @@ use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
 use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
+use serde::Deserialize;
+use utoipa::IntoParams;
 use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
 use tidegate_reconcile::trees;
 use tidegate_reconcile::trees::explain::{TreeExplanation, UnknownName};
-use tidegate_scheduler::forecast::{self, Advice, Blocker, Change, Fork, Suggestion, in_workspace};
+use tidegate_scheduler::forecast::{self, Advice, Blocker, Change, Fork, IndexedFork, Suggestion, in_workspace};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::{SERVERLESS, plain_share};
@@ -20,16 +22,25 @@ use tidegate_scheduler::{Core, State};
 const PLAIN_SHARE: &str = "a run without `--cpus`, `--memory` or `--gpus` reserves a quarter of the machine, so four run at a time; \
     runs that name smaller amounts fit more";
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ExplainQuery {
+    /// Leaves out position, estimate and suggestions, so that nothing is simulated.
+    #[serde(default)]
+    reasons_only: bool,
+}
+
 /// Explains why a run waits, when it should start, and what would start it sooner.
 ///
 /// For a parent, this is about the run below it that holds it up. Every suggestion was tried on a copy of the cluster, where the run did start.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ExplainQuery, WorkspaceQuery), responses(
     (status = 200, description = "Reasons, estimate and suggestions", body = Explanation),
 ))]
 #[get("/api/v1/runs/{name}/explain")]
 pub(crate) async fn explain(
     app: web::Data<App>,
     name: web::Path<String>,
+    query: web::Query<ExplainQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let workspace = scope.name();
@@ -57,13 +68,21 @@ pub(crate) async fn explain(
     let (id, held_up_by, summary) =
         holder.map_or((id, None, summary), |(run, name, summary)| (run, Some(name), summary));
     let has_share = waits_for_plain_share(fork.state(), id);
-    let mut advice = blocking(move || Ok::<Advice, ApiError>(forecast::explain(fork, id))).await?;
+    let mut advice = blocking(move || Ok::<Advice, ApiError>(advise(fork, id, &query))).await?;
     if has_share {
         notes.push(PLAIN_SHARE.to_owned());
         advice.suggestions.retain(|suggestion| !suggestion.changes.iter().any(only_overbooks));
     }
     let advice = view(&advice, &scope.name());
     Ok(HttpResponse::Ok().json(Explanation { name, state, summary, held_up_by, notes, advice }))
+}
+
+fn advise(fork: Fork, run: RunId, query: &ExplainQuery) -> Advice {
+    if query.reasons_only {
+        Advice { reasons: forecast::reasons(&mut IndexedFork::around(fork, run), run), ..Advice::default() }
+    } else {
+        forecast::explain(fork, run)
+    }
 }
 
 fn waits_for_plain_share(state: &State, run: RunId) -> bool {

@@ -107,7 +107,7 @@ pub(super) fn waiting(
 ) -> Option<String> {
     let queued = deployment.instances.iter().find(|instance| instance.state == "Queued")?;
     let reasons: Vec<String> =
-        client.explain_run(&queued.run).ok()?.advice.reasons.into_iter().map(|reason| reason.text).collect();
+        client.wait_reasons(&queued.run).ok()?.advice.reasons.into_iter().map(|reason| reason.text).collect();
     if reasons.is_empty() {
         return None;
     }

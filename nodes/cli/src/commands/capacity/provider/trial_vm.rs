@@ -133,7 +133,7 @@ fn run_on(client: &Client, pool: &str, job: Value) -> Result<Option<String>, Cli
         }
         // Without a node on its way the run would wait for ever.
         if state == RunState::Queued && view.nodes.coming + view.nodes.idle + view.nodes.running == 0 {
-            let reasons = client.explain_run(&run)?.advice.reasons;
+            let reasons = client.wait_reasons(&run)?.advice.reasons;
             let reasons: Vec<String> = reasons.into_iter().map(|reason| reason.text).collect();
             return Ok(Some(reasons.join("; ")));
         }
