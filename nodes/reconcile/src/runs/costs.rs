@@ -1,7 +1,7 @@
 //! What runs have cost on rented VMs.
 
 use crate::error::ReconcileResult;
-use crate::services::Services;
+use crate::services::{Services, blocking};
 use tidegate_api::CostView;
 use tidegate_controller::wall;
 use tidegate_scheduler::State;
@@ -20,11 +20,11 @@ pub async fn of_runs(app: &Services, runs: Vec<RunId>) -> ReconcileResult<Vec<Op
         };
         runs.into_iter().map(|run| sum(run).map(view)).collect()
     };
-    if app.controller.accounts().is_empty() {
-        return app.read(move |core| sums(core.state(), core.state().rentals().ledger())).await;
-    }
     let state = app.read(|core| core.state().fork()).await?;
-    Ok(sums(&state, &state.ledger_at(wall())))
+    if app.controller.accounts().is_empty() {
+        return blocking(move || Ok(sums(&state, state.rentals().ledger()))).await;
+    }
+    blocking(move || Ok(sums(&state, &state.ledger_at(wall())))).await
 }
 
 pub async fn of_run(app: &Services, run: RunId) -> ReconcileResult<Option<CostView>> {

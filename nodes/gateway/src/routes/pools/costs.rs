@@ -1,7 +1,6 @@
 //! Reports what rented VMs have cost.
 
-use crate::app::App;
-use crate::history_view;
+use crate::app::{App, blocking};
 use crate::problem::{ApiResult, bad_request};
 use actix_web::{HttpResponse, get, web};
 use std::cmp::Reverse;
@@ -44,13 +43,24 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<CostQuery>) ->
         }
     };
     let state = app.read(|core| core.state().fork()).await?;
-    let mut rows = rows(&state, by, &period, workspace.as_deref());
-    if by == CostGroup::Experiment {
-        rows = history_view::query(&app, move |history| by_experiment(history, rows)).await?;
-    }
+    let history = match by {
+        CostGroup::Experiment => Some(app.controller.complete_history().await?),
+        _ => None,
+    };
+    let costs = blocking(move || {
+        let mut rows = rows(&state, by, &period, workspace.as_deref());
+        if let Some(history) = history {
+            rows = by_experiment(&history, rows)?;
+        }
+        ApiResult::Ok(summarize(rows, by, period, limit.unwrap_or(100).clamp(1, 10_000)))
+    });
+    Ok(HttpResponse::Ok().json(costs.await?))
+}
+
+/// The total of all rows, with the latest days or the dearest groups.
+fn summarize(mut rows: Vec<(RowKey, CostParts)>, by: CostGroup, period: String, limit: usize) -> CostReport {
     let mut total = CostParts::default();
     rows.iter().for_each(|(_, parts)| total += *parts);
-    let limit = limit.unwrap_or(100).clamp(1, 10_000);
     let omitted = rows.len().saturating_sub(limit);
     if by == CostGroup::Day {
         rows.drain(..omitted);
@@ -62,7 +72,7 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<CostQuery>) ->
         .into_iter()
         .map(|((workspace, name), parts)| CostRow { workspace, name, cost: view(parts) })
         .collect();
-    Ok(HttpResponse::Ok().json(CostReport { period, items, omitted: omitted as u64, total: view(total) }))
+    CostReport { period, items, omitted: omitted as u64, total: view(total) }
 }
 
 /// A workspace, if the group has one, and a name.

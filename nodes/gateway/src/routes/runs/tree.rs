@@ -1,7 +1,7 @@
 //! Lists the runs and steps below a run.
 
 use super::show::summary;
-use crate::app::App;
+use crate::app::{App, blocking};
 use crate::history_view;
 use crate::live_view::{self, LiveRun};
 use crate::problem::ApiResult;
@@ -46,28 +46,42 @@ pub(crate) async fn tree(
     let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
     let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
     let state = app.read(|core| core.state().fork()).await?;
+    let fork = state.fork();
+    let parents = blocking(move || {
+        let runs = fork.descendants(root).into_iter().chain([root]);
+        ApiResult::Ok(runs.filter(|run| fork.has_steps(*run)).collect::<Vec<_>>())
+    });
     let mut plans = BTreeMap::new();
-    for run in state.descendants(root).into_iter().chain([root]).filter(|run| state.has_steps(*run)) {
+    for run in parents.await? {
         plans.insert(run, plan_of_run(&app, run).await?);
     }
-    let mut all = Vec::new();
-    walk(&state, &plans, root, 1, &mut all);
-    let next_cursor = (all.len().saturating_sub(skipped) > limit).then(|| (skipped + limit).to_string());
-    let mut page: Vec<_> = all.into_iter().skip(skipped).take(limit).collect();
+    let end = skipped.saturating_add(limit);
+    let page = blocking(move || {
+        let mut first = Vec::new();
+        // One item more than requested shows whether there is a next page.
+        walk(&state, &plans, root, 1, end.saturating_add(1), &mut first);
+        let next_cursor = (first.len() > end).then(|| end.to_string());
+        ApiResult::Ok((first.into_iter().skip(skipped).take(limit).collect::<Vec<_>>(), next_cursor))
+    });
+    let (mut page, next_cursor) = page.await?;
     add_states(&app, &mut page).await?;
     Ok(HttpResponse::Ok().json(Page { items: page.into_iter().map(|(_, view)| view).collect(), next_cursor }))
 }
 
-/// Adds all that is below a parent, with what the tree itself knows.
+/// Adds what is below a parent, with what the tree itself knows, until there are `most` items.
 fn walk(
     state: &State,
     plans: &BTreeMap<RunId, Arc<PipelinePlan>>,
     parent: RunId,
     depth: u32,
+    most: usize,
     all: &mut Vec<(Option<RunId>, ChildView)>,
 ) {
     let name = |run| state.run(run).map(|run| run.name.to_string());
     let mut add = |run: Option<RunId>, step, needs| {
+        if all.len() == most {
+            return;
+        }
         let record = run.and_then(|run| state.trees().step(run)).cloned().unwrap_or_default();
         let view = ChildView {
             name: run.and_then(name),
@@ -82,12 +96,12 @@ fn walk(
         };
         all.push((run, view));
         if let Some(run) = run {
-            walk(state, plans, run, depth + 1, all);
+            walk(state, plans, run, depth + 1, most, all);
         }
     };
     let Some(plan) = plans.get(&parent).filter(|plan| !plan.is_sweep) else {
         let number = |trial| Some((state.trees().step(trial)?.position + 1).to_string());
-        for child in state.trees().children(parent) {
+        for child in state.trees().children(parent).take(most) {
             add(Some(child), number(child), Vec::new());
         }
         return;
