@@ -1,8 +1,8 @@
 //! Reads the CPU time and memory of processes.
 
-use std::fs;
+use std::{fs, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 /// CPU time of this process so far, in microseconds.
 pub(crate) fn own_micros() -> u64 {
@@ -12,6 +12,18 @@ pub(crate) fn own_micros() -> u64 {
 /// CPU time of the children that this process has waited for, in microseconds.
 pub(crate) fn children_micros() -> u64 {
     used(libc::RUSAGE_CHILDREN)
+}
+
+/// CPU time of another process so far, without the rounding to hundredths of a second that [`ProcessCpu`] has.
+pub(crate) fn exact_time(pid: i32) -> Result<Duration> {
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: both pointers are valid during the calls.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid, &mut clock) == 0 && libc::clock_gettime(clock, &mut time) == 0
+    };
+    ensure!(is_read, "cannot read the CPU clock of process {pid}");
+    Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
 fn used(who: libc::c_int) -> u64 {

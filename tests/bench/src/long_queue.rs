@@ -1,5 +1,7 @@
 //! What a short run costs the controller behind a long queue of runs that all differ.
 
+pub(crate) mod commands;
+
 use std::ops::Range;
 
 use anyhow::{Result, ensure};
@@ -23,11 +25,8 @@ const WEEK: u64 = 7 * 24 * 3600;
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title("Short runs, one after another, behind queued runs that differ in memory and time limit");
-    let server = MeasuredServer::start()?;
-    server.warm_node()?;
+    let server = occupied_server()?;
     let connection = server.connect();
-    // It keeps the queued runs, which need all vCPUs, from starting. The short ones are backfilled.
-    connection.post("/runs", &run("long".into(), "sleep 86400", (1, 64), WEEK))?;
     queue(&connection, 0..10_000)?;
     let short = controller_micros(&server, 10_000)?;
     queue(&connection, 10_000..100_000)?;
@@ -38,6 +37,16 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         BenchFigure::new("behind_unlike_ratio", long / short, "x of 10,000").target(FigureBound::Below(2.0)),
     ];
     report.add("behind_unlike", figures, None)
+}
+
+/// A server whose only node executes a long run.
+fn occupied_server() -> Result<MeasuredServer> {
+    let server = MeasuredServer::start()?;
+    server.warm_node()?;
+    let connection = server.connect();
+    // It keeps the queued runs, which need all vCPUs, from starting. The short ones are backfilled.
+    connection.post("/runs", &run("long".into(), "sleep 86400", (1, 64), WEEK))?;
+    Ok(server)
 }
 
 fn run(name: String, command: &str, (cpus, memory_mib): (u32, u64), seconds: u64) -> Value {
@@ -53,7 +62,7 @@ fn queue(connection: &Connection, numbers: Range<u64>) -> Result<()> {
         run(format!("queued-{number}"), "/bin/true", (64, memory), seconds)
     };
     for first in numbers.clone().step_by(BATCH as usize) {
-        let runs: Vec<Value> = (first..first + BATCH).map(queued).collect();
+        let runs: Vec<Value> = (first..numbers.end.min(first + BATCH)).map(queued).collect();
         connection.post("/runs:batch", &json!({ "runs": runs }))?;
     }
     let queued = connection.get("/status")?["queued_elements"].clone();

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use serde_json::json;
 
 use crate::{
     job,
@@ -20,17 +19,22 @@ pub(crate) fn array(report: &mut BenchReport) -> Result<()> {
     report.title("One array of 10,000 runs of /bin/true with one vCPU each, on one node with 64 vCPUs");
     let server = MeasuredServer::start()?;
     server.warm_node()?;
-    let connection = server.connect();
-    let array = json!({ "name": "array", "job": job::smallest("/bin/true"), "count": RUNS });
-    let ((elapsed, used), machine) = MachineSpeed::around(|| {
-        let (began, before) = (Instant::now(), server.used()?);
-        connection.post("/runs", &array)?;
-        let ended = connection.wait_for_end("array")?;
-        let elapsed = began.elapsed();
-        ensure!(ended["elements"]["completed"] == RUNS, "not all runs completed: {ended}");
-        Ok((elapsed, server.used()?.since(before)))
-    })?;
+    let ((elapsed, used), machine) = MachineSpeed::around(|| run_array(&server))?;
     report.add("array_10000", figures("array_10000", elapsed, used, true), Some(&machine))
+}
+
+/// The duration of `tidegate submit --count 10000 --wait`, and the server's CPU time for it.
+pub(crate) fn run_array(server: &MeasuredServer) -> Result<(Duration, CpuUsage)> {
+    let file = server.cluster.job(&job::smallest("/bin/true").to_string())?;
+    let before = server.used()?;
+    let began = Instant::now();
+    let submit = ["submit", &file, "--name", "array", "--count", &RUNS.to_string(), "--wait"];
+    server.cluster.tidegate(submit)?.succeeded()?;
+    let elapsed = began.elapsed();
+    let used = server.used()?.since(before);
+    let ended = server.connect().wait_for_end("array")?;
+    ensure!(ended["elements"]["completed"] == RUNS, "not all runs completed: {ended}");
+    Ok((elapsed, used))
 }
 
 /// The figures for a load of [`RUNS`] runs.

@@ -35,7 +35,8 @@ pub struct RunSelection {
 
 impl RunSelection {
     fn filter(&self) -> Vec<(&'static str, String)> {
-        let RunSelection { states, since, experiment, pool, text, tag, owner, mine, children, details: _ } = self.clone();
+        let RunSelection { states, since, experiment, pool, text, tag, owner, mine, children, details: _ } =
+            self.clone();
         present([
             ("state", (!states.is_empty()).then(|| states.join(","))),
             ("since", since),

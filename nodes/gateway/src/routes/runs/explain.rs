@@ -7,17 +7,19 @@ use crate::routes::parameters::WorkspaceQuery;
 use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
-use utoipa::IntoParams;
 use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
 use tidegate_reconcile::trees;
 use tidegate_reconcile::trees::explain::{TreeExplanation, UnknownName};
-use tidegate_scheduler::forecast::{self, Advice, Blocker, Change, Fork, IndexedFork, Suggestion, in_workspace};
+use tidegate_scheduler::forecast::{
+    self, Advice, Blocker, Change, Fork, IndexedFork, Suggestion, in_workspace,
+};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::{SERVERLESS, plain_share};
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::{Core, State};
+use utoipa::IntoParams;
 
 const PLAIN_SHARE: &str = "a run without `--cpus`, `--memory` or `--gpus` reserves a quarter of the machine, so four run at a time; \
     runs that name smaller amounts fit more";

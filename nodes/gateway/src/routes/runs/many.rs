@@ -2,8 +2,6 @@
 
 use super::list::selection::{RunFilterQuery, SelectedRuns};
 use crate::app::{App, blocking};
-use serde::Deserialize;
-use utoipa::IntoParams;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::live_view;
@@ -12,11 +10,13 @@ use crate::problem::{ApiError, ApiResult, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, post, web};
 use futures_util::{StreamExt, stream};
+use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{ChosenElements, ChosenRuns, RefusedRun, RunCounts, TouchedRuns};
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::{ClientCommand, RunSelector};
 use tidegate_scheduler::ids::RunId;
+use utoipa::IntoParams;
 
 const MAX_CHOSEN: usize = 10_000;
 /// Commands that are under way together share entries of the log.

@@ -8,9 +8,9 @@ use crate::vocabulary::run_state;
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use tidegate_api::RunState;
-use tidegate_scheduler::{Core, State};
 use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::{Core, State};
 use tidegate_store::{HistoryCursor, HistoryPage, RunFilter, RunHistory, RunRow};
 
 /// Placed runs whose state is read from the core at once.

@@ -132,15 +132,20 @@ impl SelectedRuns {
     }
 
     /// The runs in one of these states, the newest first. An empty list stands for all states.
-    pub(crate) fn in_states(&self, wanted: &[RunState]) -> impl DoubleEndedIterator<Item = (RunId, RunState)> {
+    pub(crate) fn in_states(
+        &self,
+        wanted: &[RunState],
+    ) -> impl DoubleEndedIterator<Item = (RunId, RunState)> {
         let runs: Box<dyn DoubleEndedIterator<Item = (RunId, &Run)>> = match &self.candidates {
             Some(ids) => Box::new(ids.iter().filter_map(|id| Some((*id, self.state.run(*id)?)))),
             None => Box::new(self.state.runs().iter().rev()),
         };
         let workspace = self.filter.workspace.as_deref().map(|name| self.state.workspace(name));
-        runs.filter(move |(id, run)| workspace.is_none_or(|only| only == Some(run.workspace)) && self.fits(*id, run))
-            .map(|(id, run)| (id, self.state_of(id, run)))
-            .filter(move |(_, state)| wanted.is_empty() || wanted.contains(state))
+        runs.filter(move |(id, run)| {
+            workspace.is_none_or(|only| only == Some(run.workspace)) && self.fits(*id, run)
+        })
+        .map(|(id, run)| (id, self.state_of(id, run)))
+        .filter(move |(_, state)| wanted.is_empty() || wanted.contains(state))
     }
 
     fn fits(&self, id: RunId, run: &Run) -> bool {
@@ -173,7 +178,8 @@ impl SelectedRuns {
             "submitted" if descends => return Ok(runs().take(count).collect()),
             "submitted" => return Ok(runs().rev().take(count).collect()),
             "name" => {
-                let mut names: Vec<_> = runs().filter_map(|id| Some((&self.state.run(id)?.name, id))).collect();
+                let mut names: Vec<_> =
+                    runs().filter_map(|id| Some((&self.state.run(id)?.name, id))).collect();
                 names.sort_unstable();
                 names.into_iter().map(|(_, id)| id).zip(0..).collect()
             }
@@ -205,7 +211,8 @@ impl SelectedRuns {
 
 /// Whether a filter has conditions that [`SelectedRuns`] does not check in the state.
 fn needs_history(filter: &RunFilter) -> bool {
-    let others = RunFilter { workspace: None, submitted_from: None, submitted_before: None, ..filter.clone() };
+    let others =
+        RunFilter { workspace: None, submitted_from: None, submitted_before: None, ..filter.clone() };
     others != RunFilter::default()
 }
 
