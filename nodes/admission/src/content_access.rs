@@ -68,7 +68,7 @@ impl Admission {
 
     /// The workspaces that the user may read. `None` while controllers that write no receipts may be in the cluster.
     async fn workspaces_of(&self, user: &str) -> Result<Option<Vec<String>>, Stopping> {
-        let roles = self.controller.users().get(user).map(|user| user.roles.clone()).unwrap_or_default();
+        let roles = self.controller.users().roles(user);
         self.controller
             .read(move |core| {
                 let state = core.state();
@@ -120,7 +120,7 @@ impl Admission {
 
     /// The creation time keeps a new user from inheriting the uploads of a deleted user of the same name.
     fn user_uploader(&self, user: &str) -> Uploader {
-        let created = self.controller.users().get(user).map_or(0, |user| user.created.0);
+        let created = self.controller.users().account(user).map_or(0, |user| user.created.0);
         self.controller.uploader(&format!("user {user} {created}"))
     }
 }

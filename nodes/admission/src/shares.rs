@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
+use tidegate_scheduler::access::principal;
 use tidegate_os::erased::ErasedResult;
 use tidegate_os::locked;
 use tidegate_store::cancellation::CancelOnDrop;
@@ -37,7 +38,7 @@ pub enum ShareHolder {
 
 impl ShareHolder {
     pub fn of_user(user: Option<String>) -> ShareHolder {
-        user.map_or(ShareHolder::Anonymous, ShareHolder::User)
+        user.map_or(ShareHolder::Anonymous, |user| ShareHolder::User(principal::user_of(&user).to_owned()))
     }
 
     fn current() -> ShareHolder {

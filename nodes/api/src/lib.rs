@@ -108,7 +108,7 @@ pub use tracking::experiment::{
 pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
 pub use user::session::{SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView};
 pub use user::{
-    AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
+    AuditEntry, NamedTokenCreate, UserTokenView, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
     UserTokenCreate, UserView,
 };
 pub use vitals::{BlockageSubject, BlockageView, DiskView, NodeVitalsView, ReconcilerView, VitalsView};

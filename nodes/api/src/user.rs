@@ -148,6 +148,47 @@ pub struct UserToken {
     /// How many roles the user has lost with the former token, because they were in workspaces that the caller does not own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked_roles: Option<u64>,
+    /// When the default token was replaced: the user's named tokens, which stay valid.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_tokens: Vec<String>,
+}
+
+/// A further token for a user.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NamedTokenCreate {
+    /// What the token is for, such as `laptop` or `ci`.
+    pub name: String,
+    /// The highest role that the token has in any workspace; all roles of the user when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<RoleName>,
+    /// Seconds until the token expires; 90 days when absent. It never outlasts the user's default token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_s: Option<u64>,
+    /// The token has no expiry of its own. Not together with `ttl_s`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_expires: bool,
+}
+
+/// A token of a user, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UserTokenView {
+    /// The token's name; `default` for the one that was created with the user.
+    pub name: String,
+    /// The highest role that the token has; all roles of the user when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<RoleName>,
+    /// When the token was created; absent for the default token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_at: Option<Timestamp>,
+    /// The token is refused from then on; never when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Timestamp>,
+    /// Whether that time has passed.
+    pub expired: bool,
+    /// When the token or one of its sessions was last used, to within ten minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_used_at: Option<Timestamp>,
 }
 
 /// A role that a user gets or loses.
@@ -181,13 +222,13 @@ pub struct UnixUserPut {
     pub unix_user: Option<String>,
 }
 
-/// A change that a user has made.
+/// A change that a user has made, or a request that was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuditEntry {
     /// When the change was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Timestamp>,
-    /// The user who requested it.
+    /// The user who requested it; empty for a request without a valid token.
     pub user: String,
     /// The address that the request came from.
     pub from: String,

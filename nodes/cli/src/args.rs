@@ -97,7 +97,7 @@ pub(crate) enum CliCommand {
     User(user::UserCommand),
     /// Show monthly resource usage by user and team
     Usage(usage::UsageArgs),
-    /// List the changes that users have made
+    /// List changes, sign-ins and refused requests
     Audit(audit::AuditArgs),
     /// Manage the tokens that let machines join the cluster
     #[command(subcommand)]

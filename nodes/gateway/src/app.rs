@@ -61,14 +61,15 @@ impl App {
             file_limit: config.limits.blob,
             folder_limit: config.limits.folder,
         };
+        let services = Arc::new(Services::new(controller, admission));
         App {
-            guard: Guard::new(listen, secure, &config, &controller),
+            guard: Guard::new(listen, secure, &config, &services),
             url: String::new(),
             https_files: None,
             uploads: OpenUploads::default(),
             listings: LastListings::default(),
             waiting: WaitingAttempts::default(),
-            services: Arc::new(Services::new(controller, admission)),
+            services,
             config,
         }
     }

@@ -7,7 +7,7 @@ use std::future::{Ready, ready};
 use std::ops::Deref;
 use tidegate_admission::shares::ShareHolder;
 use tidegate_reconcile::rights;
-use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::access::{Requester, principal};
 use tidegate_scheduler::ids::Fence;
 
 /// The user who sent the current request.
@@ -41,7 +41,7 @@ impl Caller {
     }
 
     pub(crate) fn holder(&self) -> ShareHolder {
-        ShareHolder::User(self.user().to_owned())
+        ShareHolder::User(principal::user_of(self.user()).to_owned())
     }
 
     pub(crate) fn requester(&self) -> Option<Requester> {

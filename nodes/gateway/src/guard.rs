@@ -6,6 +6,7 @@
 mod credential;
 mod host;
 mod permit;
+pub(crate) mod refusals;
 mod request_rate;
 mod rights;
 pub(crate) mod run_token;
@@ -25,12 +26,14 @@ use host::AllowedHosts;
 use request_rate::RequestRates;
 use session::Sessions;
 use std::net::{IpAddr, SocketAddr};
-use tidegate_controller::Controller;
-use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
+use std::sync::Arc;
+use tidegate_reconcile::{AccessLog, Services};
+use tidegate_store::Digest;
+use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER, principal};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
 use tidegate_scheduler::time::WallMicros;
-use token::ServerToken;
+use token::{ServerToken, TokenHolder};
 
 /// Browsers send this header with every request over HTTPS, and other programs do not.
 const FROM_BROWSER: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -39,6 +42,7 @@ pub(crate) struct Guard {
     hosts: AllowedHosts,
     token: ServerToken,
     rates: RequestRates,
+    access_log: Arc<AccessLog>,
     pub(crate) sessions: Sessions,
 }
 
@@ -47,14 +51,15 @@ impl Guard {
         listen: SocketAddr,
         secure: bool,
         config: &GatewayConfig,
-        controller: &Controller,
+        services: &Services,
     ) -> Guard {
         let hosts = AllowedHosts::new(listen, secure, &config.names);
         Guard {
             hosts,
             token: ServerToken::new(&config.token),
             rates: RequestRates::default(),
-            sessions: Sessions::new(controller.watch_authority()),
+            sessions: Sessions::new(services.controller.watch_authority()),
+access_log: services.access_log.clone(),
         }
     }
 
@@ -65,20 +70,35 @@ impl Guard {
         self.hosts.check(host, origin, headers.contains_key(FROM_BROWSER))
     }
 
-    /// The user whose token or session key the header `Authorization` has.
-    fn user(&self, authorization: Option<&str>, users: &Users) -> Result<String, ApiError> {
-        let Some(session) = self.sessions.of(authorization)? else {
-            return self.token.user(authorization, users);
+    /// The holder of the token in the header `Authorization`, or of the token that has made the session key there.
+    pub(crate) fn identify(&self, authorization: Option<&str>, users: &Users) -> Result<TokenHolder, ApiError> {
+        let holder = match self.sessions.of(authorization)? {
+            None => self.token.holder(token::presented(authorization)?, users)?,
+            Some(session) => self.holder_of(&session, users)?,
         };
-        let owner = self.token.owner(session.token, users).ok();
-        owner.filter(|owner| *owner == session.user).ok_or_else(session::ended)
+        if holder.principal != SERVER_USER {
+            self.access_log.used(principal::user_of(&holder.principal), holder.digest, holder.last_used);
+        }
+        Ok(holder)
     }
 
-    /// An expired grant for this user. [`SessionGrant::lasting`] gives it a lifetime.
-    pub(crate) fn grant(&self, user: &str, read_only: bool, users: &Users) -> Result<SessionGrant, ApiError> {
-        let own = users.get(user).map(|user| user.token);
-        let token = if user == SERVER_USER { self.token.id() } else { own.ok_or_else(session::ended)? };
-        Ok(SessionGrant { user: user.to_owned(), token: token.into(), expires: WallMicros(0), read_only })
+    /// The holder of the token that a grant comes from, while that token is valid.
+    pub(crate) fn holder_of(&self, grant: &SessionGrant, users: &Users) -> Result<TokenHolder, ApiError> {
+        let holder = self.token.holder(grant.token, users).ok();
+        holder.filter(|holder| holder.principal == grant.user).ok_or_else(session::ended)
+    }
+
+    /// The digest of the token behind a request that was admitted, perhaps by another controller.
+    pub(crate) fn token_of(&self, headers: &HeaderMap) -> Result<Digest, ApiError> {
+        let authorization = single_value(headers, header::AUTHORIZATION)?;
+        self.sessions.of(authorization)?.map_or_else(|| token::presented(authorization), |session| Ok(session.token))
+    }
+
+    /// An expired grant that is bound to the token of this request. [`SessionGrant::lasting`] gives it a lifetime.
+    pub(crate) fn grant(&self, caller: &Caller, headers: &HeaderMap, read_only: bool) -> Result<SessionGrant, ApiError> {
+        // The controller that has forwarded a request may have another server token.
+        let token = if caller.user() == SERVER_USER { self.token.id().into() } else { self.token_of(headers)? };
+        Ok(SessionGrant { user: caller.user().to_owned(), token, expires: WallMicros(0), read_only })
     }
 
     /// Returns the user who sent the request, or an error if it must not be answered.
@@ -89,9 +109,8 @@ impl Guard {
         users: &Users,
     ) -> Result<Caller, ApiError> {
         self.check_host(headers)?;
-        let user = self.user(single_value(headers, header::AUTHORIZATION)?, users)?;
-        let from = from.map_or_else(|| "unknown".to_owned(), |from| from.to_canonical().to_string());
-        Ok(Caller(Requester { user, from }))
+        let user = self.identify(single_value(headers, header::AUTHORIZATION)?, users)?.principal;
+        Ok(Caller(Requester { user, from: address_text(from) }))
     }
 
     /// Refuses the key of a read-only session where more than a reader is needed.
@@ -113,6 +132,10 @@ impl Guard {
     pub(crate) fn server_token(&self) -> ContentId {
         self.token.id()
     }
+}
+
+fn address_text(from: Option<IpAddr>) -> String {
+    from.map_or_else(|| "unknown".to_owned(), |from| from.to_canonical().to_string())
 }
 
 /// Returns the header's value. A repeated header is refused, because two readers could use different values.

@@ -76,7 +76,7 @@ impl IdempotencyKey {
             return self;
         }
         // A new user with the name of a deleted one is another user.
-        let created = state.users().get(user).map_or(0, |user| user.created.0);
+        let created = state.users().account(user).map_or(0, |user| user.created.0);
         IdempotencyKey::of(&[format!("{user} {created} ").as_bytes(), &self.0.0[..]].concat())
     }
 

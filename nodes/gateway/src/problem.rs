@@ -1,6 +1,6 @@
 //! Converts errors of all crates into problem documents (RFC 9457).
 
-use crate::guard::other_workspace;
+use crate::guard::{other_workspace, refusals};
 use crate::routes::mlflow;
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::ResponseHead;
@@ -105,6 +105,10 @@ impl ResponseError for ApiError {
         // The detail is left out, because it may repeat parts of the request.
         tracing::debug!(status = self.status, problem = self.word(), "request refused");
         let mut response = HttpResponse::build(self.status_code());
+        if refusals::is_refusal(self.status_code()) {
+            // The audit log needs the reason, also after the body has got the form of another API.
+            response.extensions_mut().insert(self.clone());
+        }
         match self.status {
             401 => response.insert_header((header::WWW_AUTHENTICATE, "Bearer realm=\"tidegate\"")),
             429 | 503 => response.insert_header((header::RETRY_AFTER, "1")),

@@ -20,7 +20,7 @@ pub(crate) mod unmatched;
 
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
-use access::{audit, secrets, usage, users, workspaces};
+use access::{audit, secrets, usage, user_tokens, users, workspaces};
 use actix_web::HttpResponse;
 use assets::{endpoints, models, schedules, webhooks};
 use cluster::{
@@ -52,6 +52,7 @@ fn by_role() -> Vec<Route> {
         // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
         Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
         User => [health::openapi, users::whoami, users::make_token],
+        User => [user_tokens::list, user_tokens::create, user_tokens::revoke],
         Open => [portal::sessions::redeem],
         User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::ticket],
         InWorkspace(Reader) => [

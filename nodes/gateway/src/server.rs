@@ -4,6 +4,7 @@ use crate::app::App;
 use crate::body_pace::abandon;
 use crate::caller::Caller;
 use crate::config::{GatewayConfig, HttpsConfig, ListenError};
+use crate::guard::refusals;
 use crate::https::{self, Connections, PortCertificates};
 use crate::problem::{ApiError, internal};
 use crate::relay::{self, ForwardedRequests, LocalRoutes};
@@ -175,6 +176,7 @@ impl Gateway {
                 .app_data(LocalRoutes::new(app.clone()))
                 .wrap(middleware::from_fn(guard_request))
                 .wrap(middleware::from_fn(routes::portal::for_browsers))
+.wrap(middleware::from_fn(refusals::audit))
                 .default_service(web::route().to(relay::relay))
         };
         let server = match &certificates {

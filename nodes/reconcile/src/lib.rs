@@ -3,6 +3,7 @@
 //! They know nothing of HTTP. A loop reads the state and run history, admits jobs, and sends commands to the core. The gateway's
 //! routes call [`runs`] and [`assets`] too, so that work which a user can also ask for is written once.
 
+mod access_log;
 pub mod assets;
 mod certificates;
 mod error;
@@ -16,6 +17,7 @@ mod submission;
 mod supervision;
 pub mod trees;
 
+pub use access_log::AccessLog;
 pub use certificates::CertificateRenewal;
 pub use error::{ReconcileError, ReconcileFault, ReconcileResult};
 pub use services::{Services, Trial};

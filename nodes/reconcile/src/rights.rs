@@ -18,8 +18,8 @@ pub fn require_role(
     if has >= Some(role) {
         return Ok(());
     }
-    let roles = users.get(user).into_iter().flat_map(|user| &user.roles.workspaces);
-    let own: Vec<String> = roles.filter(|(_, there)| **there >= role).map(|(name, _)| name.clone()).collect();
+    let roles = users.roles(user).workspaces.into_iter();
+    let own: Vec<String> = roles.filter(|(_, there)| *there >= role).map(|(name, _)| name).collect();
     let user = user.to_owned();
     if workspace == Some(DEFAULT_WORKSPACE) && has.is_none() && !own.is_empty() {
         return Err(ReconcileFault::OtherWorkspace { user, own }.into());

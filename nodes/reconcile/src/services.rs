@@ -1,5 +1,6 @@
 //! What the loops of one controller work with. The gateway's routes share it.
 
+use crate::access_log::AccessLog;
 use crate::error::{ReconcileResult, internal};
 use crate::serving::table::Serving;
 use crate::supervision::health::ReconcilerHealth;
@@ -20,6 +21,7 @@ pub struct Services {
     pub controller: Controller,
     pub admission: Admission,
     pub serving: Serving,
+    pub access_log: Arc<AccessLog>,
     pub health: ReconcilerHealth,
     /// This controller's samples for charts.
     pub series: Arc<SeriesStore>,
@@ -34,6 +36,7 @@ impl Services {
             outside: config.outside.clone(),
             admission: Admission::new(controller.clone(), config),
             serving: Serving::default(),
+            access_log: Arc::default(),
             health: ReconcilerHealth::new(controller.pending_work().clone()),
             series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
             plans: PlansInUse::default(),

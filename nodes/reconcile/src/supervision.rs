@@ -8,7 +8,7 @@ mod tests;
 
 use crate::certificates::{self, CertificateRenewal};
 use crate::services::Services;
-use crate::{sampler, schedules, serving, trees};
+use crate::{access_log, sampler, schedules, serving, trees};
 use actix::Addr;
 use actor::ReconcilerActor;
 use futures_util::future::LocalBoxFuture;
@@ -38,9 +38,10 @@ const ON_THE_LEADER: [(&str, LoopBody); 5] = [
     ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),
 ];
 
-const ON_EVERY_CONTROLLER: [(&str, LoopBody); 3] = [
+const ON_EVERY_CONTROLLER: [(&str, LoopBody); 4] = [
     ("routing", |app, monitor| Box::pin(app.serving.follow_state(&app.controller, monitor))),
     ("collector", |app, monitor| Box::pin(serving::collector::keep_storing(app, monitor))),
+    ("access-log", |app, monitor| Box::pin(access_log::keep_reporting(app, monitor))),
     ("sampler", |app, monitor| Box::pin(sampler::keep_sampling(app, monitor))),
 ];
 

@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::{present, segment};
 use tidegate_api::{
-    AuditEntry, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate, ShellCreate, ShellView,
+    AuditEntry, NamedTokenCreate, UserTokenView, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate, ShellCreate, ShellView,
     SignInCode, UnixUserPut, UsageView, UserCreate, UserToken, UserTokenCreate, UserView, WorkspaceLimits,
     WorkspaceView,
 };
@@ -38,6 +38,18 @@ impl Client {
 
     pub fn create_user_token(&self, name: &str, body: &UserTokenCreate) -> Result<UserToken, ClientError> {
         self.post(&format!("/users/{}/token", segment(name)), &[], body)
+    }
+
+    pub fn user_tokens(&self, user: &str) -> Result<Page<UserTokenView>, ClientError> {
+        self.get(&format!("/users/{}/tokens", segment(user)), &[])
+    }
+
+    pub fn create_named_token(&self, user: &str, body: &NamedTokenCreate) -> Result<UserToken, ClientError> {
+        self.post(&format!("/users/{}/tokens", segment(user)), &[], body)
+    }
+
+    pub fn revoke_named_token(&self, user: &str, token: &str) -> Result<(), ClientError> {
+        self.delete(&format!("/users/{}/tokens/{}", segment(user), segment(token)), &[])
     }
 
     pub fn set_role(&self, name: &str, body: &RolePut) -> Result<UserView, ClientError> {

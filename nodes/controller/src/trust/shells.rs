@@ -38,7 +38,7 @@ pub(super) enum UnreadShell {
 
 /// Everyone who reads a job sees the address. With this context it is of no use to others, nor to a later user of the same name.
 fn context(users: &Users, workspace: &str, user: &str) -> Vec<u8> {
-    let created = users.get(user).filter(|_| user != SERVER_USER).map_or(0, |known| known.created.0);
+    let created = users.account(user).filter(|_| user != SERVER_USER).map_or(0, |known| known.created.0);
     format!("/shell {workspace} {user} {created}").into_bytes()
 }
 

@@ -30,7 +30,7 @@ impl CallerCredential {
     pub(crate) async fn user(&self, app: &App) -> ApiResult<String> {
         match self {
             CallerCredential::Bearer(authorization) => {
-                app.guard.user(authorization.as_deref(), &app.controller.users())
+                Ok(app.guard.identify(authorization.as_deref(), &app.controller.users())?.principal)
             }
             CallerCredential::Attempt { node, fence } => Ok(owner_of_attempt(app, *node, *fence).await?.0),
             CallerCredential::EndpointKey { endpoint, id, digest } => {

@@ -18,6 +18,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
+use tidegate_scheduler::access::principal;
 use tidegate_admission::shares::PATIENCE;
 use tokio::time::{Instant, sleep};
 
@@ -79,10 +80,10 @@ impl Permit {
     }
 
     async fn count(&self, user: &str, headers: &HeaderMap) -> Result<(), ApiError> {
-        let per_second = self.app.controller.users().get(user).and_then(|user| user.requests_per_second);
+        let per_second = self.app.controller.users().account(user).and_then(|user| user.requests_per_second);
         let began = Instant::now();
         loop {
-            match self.app.guard.rates.count(user, &self.credential, per_second) {
+            match self.app.guard.rates.count(principal::user_of(user), &self.credential, per_second) {
                 Err(_) if declared_length(headers) > Some(LARGE_UPLOAD) && began.elapsed() < PATIENCE => {
                     sleep(RATE_PAUSE).await
                 }

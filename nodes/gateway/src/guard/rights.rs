@@ -4,7 +4,7 @@
 use crate::problem::ApiError;
 use std::fmt;
 use tidegate_reconcile::rights::require_role;
-use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::access::{AccessRole, principal};
 use tidegate_scheduler::action::{Hint, UserAction};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::users::Users;
@@ -62,8 +62,7 @@ pub(crate) fn check(
     let (role, scope) = match need {
         RouteNeed::Open | RouteNeed::User => return Ok(()),
         RouteNeed::Anywhere(role) => {
-            let highest = users.get(user).and_then(|user| user.roles.highest());
-            if highest.max(users.role(user, None)) >= Some(role) {
+            if users.roles(user).highest() >= Some(role) {
                 return Ok(());
             }
             // The role in one workspace is enough.
@@ -91,7 +90,8 @@ pub(crate) fn other_workspace(user: &str, own: &[String]) -> ApiError {
 /// only one.
 pub(crate) fn own_workspace<'a>(need: RouteNeed, user: &str, users: &'a Users) -> Option<&'a str> {
     let RouteNeed::InWorkspaces(role) = need else { return None };
-    let roles = users.get(user).map(|user| &user.roles).filter(|roles| roles.cluster < Some(role))?;
+    let (user, ceiling) = principal::split(user);
+    let roles = users.get(user).map(|user| &user.roles).filter(|roles| roles.cluster < Some(role) && role <= ceiling)?;
     let mut own = roles.workspaces.iter().filter(|(_, has)| **has >= role).map(|(name, _)| name.as_str());
     let first = own.next()?;
     let is_only = own.next().is_none();

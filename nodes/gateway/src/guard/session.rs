@@ -1,7 +1,7 @@
 //! Session keys, sign-in codes and download tickets of the portal.
 //!
 //! Keys and tickets are sealed with a key that follows from the cluster's CA, so every controller can check them and nothing is
-//! stored. They name the digest of their user's token, so a new token ends them.
+//! stored. They name the digest of the token that has made them, so they have its role and end with it.
 
 use crate::problem::{ApiError, internal, unauthorized};
 use actix_web::http::header::HeaderValue;
@@ -32,7 +32,7 @@ const AS_TICKET: &[u8] = b"ticket";
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SessionGrant {
     pub(crate) user: String,
-    /// Digest of the user's token.
+    /// Digest of the token that the grant comes from.
     pub(crate) token: Digest,
     pub(crate) expires: WallMicros,
     pub(crate) read_only: bool,

@@ -2,9 +2,10 @@
 
 use crate::problem::{ApiError, unauthorized};
 use subtle::ConstantTimeEq;
-use tidegate_api::Timestamp;
+use tidegate_api::format_wall;
+use tidegate_scheduler::time::WallMicros;
 use tidegate_controller::wall;
-use tidegate_scheduler::access::SERVER_USER;
+use tidegate_scheduler::access::{SERVER_USER, principal};
 use tidegate_scheduler::action::{Hint, UserAction};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
@@ -12,6 +13,31 @@ use tidegate_store::Digest;
 
 /// Digest of the token in the server's data folder, whose user owns the cluster until the token is revoked.
 pub(crate) struct ServerToken(Digest);
+
+/// Whom a valid token stands for.
+#[derive(Debug)]
+pub(crate) struct TokenHolder {
+    pub(crate) principal: String,
+    pub(crate) digest: ContentId,
+    pub(crate) expires: Option<WallMicros>,
+    pub(super) last_used: Option<WallMicros>,
+}
+
+/// The digest of the token in the header `Authorization`. Only digests are compared, so the response time reveals nothing about
+/// a token.
+pub(super) fn presented(authorization: Option<&str>) -> Result<Digest, ApiError> {
+        let Some(header) = authorization else {
+            return Err(unauthorized(
+                "the request has no header `Authorization: Bearer TOKEN`; an owner of the cluster makes a token with `tidegate user \
+             create`, and the file `token` in the server's data directory has the first one",
+            ));
+        };
+        let given = header
+            .split_once(' ')
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+            .map(|(_, token)| Digest::of(token.trim().as_bytes()));
+given.ok_or_else(|| unauthorized("the header `Authorization` must have the form `Bearer TOKEN`"))
+}
 
 impl ServerToken {
     pub(crate) fn new(secret: &str) -> ServerToken {
@@ -22,27 +48,8 @@ impl ServerToken {
         self.0.into()
     }
 
-    /// Returns the name of the user whose token the header `Authorization` has. Only digests are compared, so the response
-    /// time reveals nothing about a token.
-    pub(crate) fn user(&self, authorization: Option<&str>, users: &Users) -> Result<String, ApiError> {
-        let Some(header) = authorization else {
-            return Err(unauthorized(
-                "the request has no header `Authorization: Bearer TOKEN`; an owner of the cluster makes a token with `tidegate user \
-                 create`, and the file `token` in the server's data directory has the first one",
-            ));
-        };
-        let given = header
-            .split_once(' ')
-            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
-            .map(|(_, token)| Digest::of(token.trim().as_bytes()));
-        let Some(given) = given else {
-            return Err(unauthorized("the header `Authorization` must have the form `Bearer TOKEN`"));
-        };
-        self.owner(given, users)
-    }
-
     /// The user who has the token with this digest, if that is valid.
-    pub(super) fn owner(&self, given: Digest, users: &Users) -> Result<String, ApiError> {
+    pub(super) fn holder(&self, given: Digest, users: &Users) -> Result<TokenHolder, ApiError> {
         if bool::from(given.as_bytes().ct_eq(self.0.as_bytes())) {
             return if users.is_revoked(&self.id()) {
                 Err(unauthorized(
@@ -50,29 +57,42 @@ impl ServerToken {
                      controller and restart it, which makes another one",
                 ))
             } else {
-                Ok(SERVER_USER.to_owned())
+                Ok(TokenHolder { principal: SERVER_USER.to_owned(), digest: self.id(), expires: None, last_used: None })
             };
         }
-        let given = ContentId::from(given);
-        let found = users.iter().find(|(_, user)| user.token == given);
-        let (name, user) = found.ok_or_else(|| {
+        let digest = ContentId::from(given);
+        let (name, user) = users.with_token(&digest).ok_or_else(|| {
             unauthorized(
-                "the token is wrong or was replaced, or its user was deleted; give the new one to `tidegate login`, or ask an \
-                 owner for one",
+                "the token is wrong or was replaced or revoked, or its user was deleted; give the new one to `tidegate login`, or \
+                 ask an owner for one",
             )
         })?;
-        match user.expires.filter(|expires| *expires <= wall()).and_then(Timestamp::of) {
-            None => Ok(name.to_owned()),
-            Some(Timestamp(expired)) => {
-                let hint = Hint::around(
-                    "an owner makes a new one with ",
-                    UserAction::RenewToken { user: name.to_owned(), has_expired: true },
-                    "",
-                );
-                Err(unauthorized(&format!("the token of user {name} expired at {expired}")).hinted(hint))
-            }
+        let named = user.named_token(&digest);
+        let holder = match named {
+            None => TokenHolder { principal: name.to_owned(), digest, expires: user.expires, last_used: user.last_used() },
+            Some((_, token)) => TokenHolder {
+                principal: principal::restricted(name, token.ceiling),
+                digest,
+                expires: user.expiry_of(token),
+                last_used: token.last_used,
+            },
+        };
+        match holder.expires.filter(|expires| *expires <= wall()) {
+            None => Ok(holder),
+            Some(at) => Err(expired(name, named.map(|(token_name, _)| token_name), &format_wall(at))),
         }
     }
+}
+
+fn expired(user: &str, token_name: Option<&str>, at: &str) -> ApiError {
+    if let Some(token_name) = token_name {
+        return unauthorized(&format!(
+            "the token {token_name} of user {user} expired at {at}; {user} creates a new one with `tidegate user tokens create \
+             {token_name}`"
+        ));
+    }
+    let renew = UserAction::RenewToken { user: user.to_owned(), has_expired: true };
+    unauthorized(&format!("the token of user {user} expired at {at}")).hinted(Hint::around("an owner makes a new one with ", renew, ""))
 }
 
 #[cfg(test)]
@@ -83,8 +103,9 @@ mod tests {
     fn only_the_right_token_is_accepted() {
         let token = ServerToken::new("s3cret");
         let users = Users::default();
+        let holder = |header: Option<&str>| token.holder(presented(header)?, &users);
         for right in ["Bearer s3cret", "bearer s3cret"] {
-            assert_eq!(token.user(Some(right), &users).as_deref(), Ok(SERVER_USER));
+            assert_eq!(holder(Some(right)).unwrap().principal, SERVER_USER);
         }
         for wrong in [
             None,
@@ -95,7 +116,7 @@ mod tests {
             Some("Basic s3cret"),
             Some("s3cret"),
         ] {
-            let problem = token.user(wrong, &users).unwrap_err();
+            let problem = holder(wrong).unwrap_err();
             assert_eq!(problem.status, 401, "{wrong:?}");
             assert!(!problem.detail.contains("s3cret"));
         }

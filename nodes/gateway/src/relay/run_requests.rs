@@ -9,7 +9,7 @@ use super::local_routes::LocalRoutes;
 use super::request_head::RequestHead;
 use crate::app::App;
 use crate::caller::Caller;
-use crate::guard::{CallerCredential, owner_of_attempt, run_token};
+use crate::guard::{CallerCredential, owner_of_attempt, refusals, run_token};
 use crate::problem::ApiError;
 use crate::request_span;
 use crate::routes::{mlflow, table};
@@ -29,18 +29,17 @@ pub(super) async fn answer(
     local_address: SocketAddr,
 ) -> Result<(), ForwardError> {
     let is_mlflow = mlflow::is_path(head.path_and_query.split('?').next().unwrap_or_default());
-    let admitted = admit(app, node, fence, head, local_address).await.and_then(|request| {
-        let is_allowed =
-            is_mlflow || table::find(&request.method, request.path()).is_some_and(run_token::may_call);
-        is_allowed.then_some(request).ok_or_else(run_token::refusal)
-    });
-    let response = match admitted {
+    let admitted = admit(app, node, fence, head, local_address).await;
+    let response = match &admitted {
+        Ok(request) if !is_mlflow && !table::find(&request.method, request.path()).is_some_and(run_token::may_call) => {
+            run_token::refusal().error_response()
+        }
         Ok(request) => {
             let span = request_span::open(&request.method, request.path());
             request_span::name_user(&span, request.caller.as_ref());
             let only_reads = request.only_reads();
             let answering =
-                guarded(app, routes, request, CallerCredential::Attempt { node, fence }, payload(body));
+                guarded(app, routes, request.clone(), CallerCredential::Attempt { node, fence }, payload(body));
             tokio::select! {
                 biased;
                 response = answering.instrument(span) => response,
@@ -49,6 +48,9 @@ pub(super) async fn answer(
         }
         Err(problem) => problem.error_response(),
     };
+    if let Ok(request) = &admitted {
+refusals::note(app, request, None, &response);
+}
     send(reply, if is_mlflow { mlflow::error::in_mlflow_form(response) } else { response }).await
 }
 

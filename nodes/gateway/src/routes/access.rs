@@ -4,5 +4,6 @@ pub(crate) mod audit;
 pub(crate) mod new_secret;
 pub(crate) mod secrets;
 pub(crate) mod usage;
+pub(crate) mod user_tokens;
 pub(crate) mod users;
 pub(crate) mod workspaces;

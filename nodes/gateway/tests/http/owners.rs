@@ -6,7 +6,7 @@ use crate::user_changes::UserClient;
 use serde_json::{Value, json};
 
 /// Makes a thing of each sort as `user`, and returns the requests that change them.
-fn make_things(server: &TestGateway, user: &UserClient<'_>) -> Vec<(String, Value)> {
+pub(crate) fn make_things(server: &TestGateway, user: &UserClient<'_>) -> Vec<(String, Value)> {
     let defined = |definition: Value| json!({"definition": definition});
     let trigger = json!({"type": "cron", "expression": "0 0 29 2 *"});
     for (line, body) in [

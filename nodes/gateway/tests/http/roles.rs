@@ -49,6 +49,11 @@ fn every_route_refuses_every_user_who_lacks_its_role() {
             users.push((create(leader, &format!("{role}-{place}"), role, workspaces), Some(rank), place));
         }
     }
+    create(leader, "ann", "owner", &[]);
+    for (rank, role) in ROLES.into_iter().enumerate() {
+        let restricted = leader.post("/users/ann/tokens", &json!({"name": role, "role": role})).json();
+        users.push((restricted["token"].as_str().unwrap().to_owned(), Some(rank), "cluster"));
+    }
     let (servers, mut refused) = ([leader, cluster.followers(cluster.leader())[0]], 0);
     for (method, path, operation) in operations(leader) {
         let need = operation["x-role"].as_str().unwrap();

@@ -30,7 +30,7 @@ impl<'a> UserClient<'a> {
         self.send_as(&format!("{:x}", rand::random::<u128>()), line, body)
     }
 
-    fn send_as(&self, key: &str, line: &str, body: &Value) -> (u16, Value) {
+    pub(crate) fn send_as(&self, key: &str, line: &str, body: &Value) -> (u16, Value) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let head = format!(
             "{} HTTP/1.1\nHost: {}\nAuthorization: Bearer {}\nIdempotency-Key: {key}\nContent-Length: {}",

@@ -1,5 +1,7 @@
 //! Users with roles: what each may read and change, on every route.
 
+mod named_tokens;
+
 use crate::cluster::GatewayCluster;
 use crate::harness::{TestGateway, job};
 use serde_json::{Value, json};
@@ -213,7 +215,7 @@ fn a_run_belongs_to_the_user_of_the_token_and_changes_are_audited() {
     assert_eq!(names("/runs?workspace=default&mine=true"), ["mine"]);
     assert_eq!(names("/runs?workspace=default&owner=admin"), ["other"]);
     assert_eq!(send(&server, &ann, "POST", "/runs/mine/cancel", &json!({})).0, 200);
-    let audit = server.get("/audit?workspace=default&limit=2").json();
+    let audit = server.get("/audit?workspace=default&action=run&limit=2").json();
     let lines: Vec<String> = audit["items"]
         .as_array()
         .unwrap()

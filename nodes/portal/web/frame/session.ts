@@ -15,7 +15,8 @@ export function may(role: Schema<"RoleName">, where = workspace.value ?? "defaul
 }
 
 /** The least role that may change a run. */
-export const roleFor = (run: { owner?: string }) => (run.owner === user.value?.name ? "contributor" : "operator");
+export const roleFor = (run: { owner?: string }) =>
+  [run.owner, run.owner?.split(":")[0]].includes(user.value?.name) ? "contributor" : "operator";
 
 /** Swaps a token, or the code of `tidegate ui`, for a session key. Only the key is kept. */
 export async function signIn(proof: { token: string } | { code: string }) {

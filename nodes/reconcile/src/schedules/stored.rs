@@ -152,7 +152,7 @@ pub fn user_created(controller: &Controller, user: &str) -> Option<u64> {
     if user == tidegate_scheduler::access::SERVER_USER {
         return Some(0);
     }
-    controller.users().get(user).map(|user| user.created.0)
+    controller.users().account(user).map(|user| user.created.0)
 }
 
 fn seconds(wall: WallMicros) -> i64 {

@@ -41,7 +41,7 @@ impl AuditArgs {
 fn row(entry: &AuditEntry) -> [String; 6] {
     [
         entry.at.as_ref().map(|at| at.0.clone()).unwrap_or_default(),
-        entry.user.clone(),
+        if entry.user.is_empty() { "-".to_owned() } else { entry.user.clone() },
         entry.from.clone(),
         entry.action.clone(),
         entry.workspace.clone().unwrap_or_else(|| "-".to_owned()),

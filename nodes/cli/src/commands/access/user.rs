@@ -1,5 +1,7 @@
 //! `tidegate user` creates users, gives them roles, and makes their tokens.
 
+mod tokens;
+
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
@@ -11,7 +13,7 @@ use tidegate_api::{
     RequestLimit, RoleName, RolePut, RunState, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
 };
 use tidegate_client::{Client, RunSelection};
-use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::access::{AccessRole, principal};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
@@ -25,8 +27,11 @@ pub(crate) enum UserCommand {
     Grant(UserGrantArgs),
     /// Revoke a user's role
     Revoke(UserRevokeArgs),
-    /// Replace a user's token
+    /// Replace a user's default token
     Token(UserTokenArgs),
+    /// Create, list and revoke named tokens
+    #[command(subcommand)]
+    Tokens(tokens::UserTokensCommand),
     /// Set a user's rate limit
     Limit(UserLimitArgs),
     /// Set the Unix account for a user's runs
@@ -157,6 +162,7 @@ impl UserCommand {
                 set_role(format, client, &name, RolePut { role: None, workspace })
             }
             UserCommand::Token(token) => token.run(format, client),
+            UserCommand::Tokens(command) => command.run(format, client),
             UserCommand::Limit(UserLimitArgs { name, limit }) => {
                 let user = client.set_request_limit(&name, &limit)?;
                 format.print(&user, |user| table(COLUMNS, [row(user)]))
@@ -202,6 +208,13 @@ impl UserTokenArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let wanted = self.expires.unwrap_or_default();
         let made = client.create_user_token(&self.name, &wanted)?;
+        if !made.other_tokens.is_empty() {
+            note(format_args!(
+                "the named tokens of {0} stay valid: {1}; `tidegate user tokens revoke NAME --user {0}` ends one",
+                made.name,
+                made.other_tokens.join(", ")
+            ));
+        }
         if made.revoked_roles.is_some() {
             note(format_args!(
                 "warning: {} has lost the roles in workspaces that you do not own, because this token would open them to you; \
@@ -282,14 +295,14 @@ fn name_remains(client: &Client, user: &str, workspace: &str) -> Result<(), CliE
              requests, such as for logging a metric, are refused. `tidegate --workspace {workspace} cancel NAME` ends one"
         ));
     }
-    for endpoint in client.endpoints()?.items.iter().filter(|endpoint| endpoint.owner == user) {
+    for endpoint in client.endpoints()?.items.iter().filter(|endpoint| principal::covers(user, &endpoint.owner)) {
         note(format_args!(
             "warning: endpoint {0} of {user} stays, and its keys stay valid; `tidegate --workspace {workspace} endpoint show {0}` \
              lists them. A deployment of {user} gets no new instance until an operator applies it again",
             endpoint.name
         ));
     }
-    for schedule in client.schedule_statuses()?.items.iter().filter(|schedule| schedule.owner == user) {
+    for schedule in client.schedule_statuses()?.items.iter().filter(|schedule| principal::covers(user, &schedule.owner)) {
         note(format_args!(
             "warning: schedule {} in workspace {workspace} belongs to {user}, and submits nothing now; an operator takes it over by applying it again",
             schedule.name

@@ -6,6 +6,7 @@ use crate::problem::{ApiResult, bad_request};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::str::FromStr;
+use tidegate_scheduler::access::principal;
 use tidegate_api::{AuditEntry, Page, Timestamp};
 use tidegate_scheduler::event::{Event, What};
 use tidegate_store::{EventFilter, HistoryCursor, RunHistory};
@@ -33,12 +34,14 @@ impl AuditQuery {
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
         self.workspace.as_ref().is_none_or(|name| entry.workspace.as_ref() == Some(name))
-            && self.user.as_ref().is_none_or(|user| *user == entry.user)
+            && self.user.as_ref().is_none_or(|user| principal::covers(user, &entry.user))
             && self.action.as_ref().is_none_or(is_action)
     }
 }
 
-/// Lists the changes that users have made, the newest first: who, what, and from where. Refused requests are not included.
+/// Lists the changes that users have made, the newest first: who, what, and from where.
+///
+/// Requests that were refused with 401 or 403 have the action `request.refused`, and appear after about a second.
 #[utoipa::path(operation_id = "list_audit", tag = "users", params(AuditQuery), responses(
     (status = 200, description = "One page of changes", body = Page<AuditEntry>),
 ))]

@@ -1,6 +1,6 @@
 //! Creates, lists, changes and deletes users. A user's token is only in the answer that makes it.
 
-use super::new_secret;
+use super::{new_secret, user_tokens};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -8,14 +8,14 @@ use crate::named_fields::{JsonBody, NamedFields};
 use crate::problem::{ApiError, ApiResult, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::http::header;
-use actix_web::{HttpResponse, delete, get, post, put, web};
+use actix_web::{HttpRequest, HttpResponse, delete, get, post, put, web};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use tidegate_api::{
     Page, RequestLimit, RolePut, Timestamp, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
 };
 use tidegate_controller::wall;
-use tidegate_scheduler::access::{AccessRole, Roles, SERVER_USER, UserChange};
+use tidegate_scheduler::access::{AccessRole, Roles, SERVER_USER, UserChange, principal};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
@@ -79,14 +79,21 @@ fn members(users: &Users, caller: &Caller, named: Option<&str>) -> ApiResult<Vec
 }
 
 /// Returns the user who sends the request.
+///
+/// The roles and the expiry are those of the request's token. With a token that has a smaller role, the name is `USER:ROLE`.
 #[utoipa::path(tag = "users", responses(
     (status = 200, description = "The user of the request's token", body = UserView),
 ))]
 #[get("/api/v1/whoami")]
-pub(crate) async fn whoami(app: web::Data<App>, caller: Caller) -> ApiResult {
+pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpRequest) -> ApiResult {
     let users = app.controller.users();
-    let known = view(&users, caller.user());
-    Ok(HttpResponse::Ok().json(known.unwrap_or_else(|| server_user(&users))))
+    let Some(account) = view(&users, principal::user_of(caller.user())) else {
+        return Ok(HttpResponse::Ok().json(server_user(&users)));
+    };
+    let holder = app.guard.holder_of(&app.guard.grant(&caller, request.headers(), true)?, &users)?;
+    let UserView { name, cluster, workspaces, .. } = UserView::with_roles(caller.user(), &users.roles(caller.user()));
+    let expires_at = holder.expires.and_then(Timestamp::of);
+    Ok(HttpResponse::Ok().json(UserView { name, cluster, workspaces, expires_at, ..account }))
 }
 
 /// Creates a user: a person or a program.
@@ -225,7 +232,7 @@ pub(crate) async fn set_unix_user(
     answer(&app, caller, &name).await
 }
 
-/// Makes a new token for a user. The token before it is refused from then on.
+/// Replaces a user's default token, which is refused from then on. Named tokens stay valid.
 ///
 /// Users can do this for themselves, but only an owner makes a token that outlasts the one before. If another user makes the
 /// token, the user loses the roles in workspaces which that one does not own.
@@ -238,8 +245,10 @@ pub(crate) async fn make_token(
     caller: Caller,
     key: IdempotencyKey,
     name: web::Path<String>,
+    request: HttpRequest,
     body: web::Bytes,
 ) -> ApiResult {
+    user_tokens::check_may_create(&app, &caller, &request, &name)?;
     let wanted: Option<NamedFields<UserTokenCreate>> = match body.trim_ascii() {
         [] => None,
         body => {
@@ -267,6 +276,7 @@ pub(crate) async fn make_token(
     };
     let set = |token| UserChange::SetToken { name: name.clone(), token, lifetime };
     let lost = app.controller.users().roles_lost_with_token(caller.user(), &name).len() as u64;
+    let other_tokens = app.controller.users().get(&name).map(user_tokens::valid_names).unwrap_or_default();
     let made = new_token(&app, &caller, key, &name, set).await;
     let own_expiry = view(&app.controller.users(), caller.user()).and_then(|user| user.expires_at);
     match (made, own_expiry) {
@@ -277,7 +287,7 @@ pub(crate) async fn make_token(
             );
             Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail))
         }
-        (made, _) => Ok(secret(UserToken { revoked_roles: (lost > 0).then_some(lost), ..made? })),
+        (made, _) => Ok(secret(UserToken { revoked_roles: (lost > 0).then_some(lost), other_tokens, ..made? })),
     }
 }
 
@@ -352,7 +362,7 @@ fn check_rate(requests_per_second: Option<u32>) -> ApiResult<()> {
     }
 }
 
-async fn lifetime(app: &App, ttl_s: Option<u64>) -> ApiResult<Option<Millis>> {
+pub(super) async fn lifetime(app: &App, ttl_s: Option<u64>) -> ApiResult<Option<Millis>> {
     let Some(seconds) = ttl_s else { return Ok(None) };
     if !(1..=MAX_TTL_S).contains(&seconds) {
         let detail = format!("ttl_s: give 1 to {MAX_TTL_S} seconds, which is ten years");
@@ -366,7 +376,7 @@ async fn lifetime(app: &App, ttl_s: Option<u64>) -> ApiResult<Option<Millis>> {
 }
 
 /// Makes a token for a user. `change` stores its digest.
-async fn new_token(
+pub(super) async fn new_token(
     app: &App,
     caller: &Caller,
     key: IdempotencyKey,
@@ -380,8 +390,13 @@ async fn new_token(
     };
     let (token, digest) = new_secret::store(app, caller, key, &format!("user {name}"), make).await?;
     let of = name.to_owned();
-    let expires =
-        app.read(move |core| core.state().users().get(&of).filter(|user| user.token == digest)?.expires);
+    let expires = app.read(move |core| {
+        let user = core.state().users().get(&of)?;
+        match user.named_token(&digest) {
+            Some((_, token)) => user.expiry_of(token),
+            None => user.expires.filter(|_| user.token == digest),
+        }
+    });
     let expires_at = expires.await?.and_then(Timestamp::of);
     Ok(UserToken {
         name: name.to_owned(),
@@ -390,9 +405,10 @@ async fn new_token(
         cluster: None,
         workspaces: BTreeMap::new(),
         revoked_roles: None,
+        other_tokens: Vec::new(),
     })
 }
 
-fn secret(token: UserToken) -> HttpResponse {
+pub(super) fn secret(token: UserToken) -> HttpResponse {
     HttpResponse::Created().insert_header((header::CACHE_CONTROL, "no-store")).json(token)
 }

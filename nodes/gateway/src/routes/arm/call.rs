@@ -131,7 +131,7 @@ impl ArmCall {
     pub(crate) fn grant(&self, read_only: bool, lifetime: Duration) -> ApiResult<SessionGrant> {
         let guard = &self.app.guard;
         let mut grant =
-            guard.grant(self.caller.user(), read_only, &self.app.controller.users())?.lasting(lifetime);
+            guard.grant(&self.caller, self.request.headers(), read_only)?.lasting(lifetime);
         let authorization = self.request.headers().get(header::AUTHORIZATION);
         if let Some(session) = guard.sessions.of(authorization.and_then(|value| value.to_str().ok()))? {
             grant.read_only |= session.read_only;

@@ -6,7 +6,7 @@ use crate::routes::arm::{ArmCall, ok, optional};
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use tidegate_api::{Page, WorkspaceView};
-use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::access::{AccessRole, principal};
 
 const WORKSPACE: &str = "workspace";
 /// The resource group of a workspace that was not made through this API.
@@ -18,7 +18,7 @@ async fn names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<String>> 
     let known = call.get::<Page<WorkspaceView>>("/workspaces").await?.items;
     let users = call.app.controller.users();
     let own =
-        users.get(call.caller.user()).into_iter().flat_map(|user| user.roles.workspaces.keys().cloned());
+        users.roles(call.caller.user()).workspaces.into_keys();
     Ok(known.into_iter().map(|workspace| workspace.name).chain(own).collect())
 }
 
@@ -143,7 +143,7 @@ async fn remove_experiment(call: &ArmCall, name: &str) -> ApiResult<()> {
         }
     }
     // The core would refuse such a run only after others were deleted.
-    if let Some(run) = runs.iter().find(|run| run.owner != call.caller.user()) {
+    if let Some(run) = runs.iter().find(|run| !principal::covers(call.caller.user(), &run.owner)) {
         let allowed = call.app.require(&call.caller, AccessRole::Operator, &call.workspace);
         allowed.map_err(|problem| problem.at(format!("run {} belongs to {}", run.name, run.owner)))?;
     }

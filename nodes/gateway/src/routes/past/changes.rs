@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_scheduler::access::REFUSED_ACTION;
 use tidegate_api::ChangeDigest;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::event::{Event, What};
@@ -134,7 +135,7 @@ impl NotedChanges {
             What::Node { .. } | What::Started { .. } | What::Ended { .. } | What::Requeued { .. } => {
                 self.rest.nodes = true;
             }
-            What::Requested { action, workspace, .. } if !action.starts_with("run.") => {
+            What::Requested { action, workspace, .. } if !action.starts_with("run.") && action != REFUSED_ACTION => {
                 self.rest.settings |= only.zip(workspace.as_deref()).is_none_or(|(only, of)| only == of);
             }
             What::PoolApplied { .. } | What::PoolDeleted { .. } | What::QuotaSet { .. } => {

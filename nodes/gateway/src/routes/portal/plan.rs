@@ -3,12 +3,12 @@
 //! The planner runs as a process of its own that reads the API as the user. So its memory is not the controller's, and it ends
 //! with the request.
 
-use super::{files, sessions};
+use super::files;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::problem::{ApiError, ApiResult, bad_request, internal, not_found};
 use crate::routes::parameters::WorkspaceQuery;
-use actix_web::{HttpResponse, get, web};
+use actix_web::{HttpRequest, HttpResponse, get, web};
 use serde::Deserialize;
 use std::io;
 use std::process::{Output, Stdio};
@@ -41,7 +41,7 @@ pub(crate) struct PlanQuery {
 #[get("/api/v1/plan")]
 pub(crate) async fn ask(
     app: web::Data<App>,
-    caller: Caller,
+    caller: Caller, request: HttpRequest,
     query: web::Query<PlanQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
@@ -59,7 +59,7 @@ pub(crate) async fn ask(
     let order = PlanOrder {
         server: app.url.clone(),
         authority: app.controller.authority().cert().pem().to_owned(),
-        token: app.guard.sessions.key(&sessions::grant(&app, &caller, true)?.lasting(TIME_LIMIT))?,
+        token: app.guard.sessions.key(&app.guard.grant(&caller, request.headers(), true)?.lasting(TIME_LIMIT))?,
         workspace: scope.name(),
         question,
         seconds,

@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use crate::caller::Caller;
-use crate::guard::{SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
+use crate::guard::{RouteNeed, SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::arm::escape;
@@ -10,8 +10,9 @@ use crate::routes::table::{self, Route};
 use actix_web::dev::ServiceRequest;
 use actix_web::http::header::{self, HeaderMap};
 use actix_web::http::{Method, Uri};
-use actix_web::{HttpResponse, post, web};
+use actix_web::{HttpRequest, HttpResponse, post, web};
 use serde::Serialize;
+use tidegate_scheduler::access::AccessRole;
 use tidegate_api::{
     SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView, Timestamp, format_wall,
 };
@@ -19,22 +20,22 @@ use tidegate_api::{
 pub(crate) const DOWNLOADS: &str = "/downloads/";
 const MAX_TARGET_BYTES: usize = 8192;
 /// Routes below `/api/v1` that a session may not call, because they return a secret that would outlast it.
-const NEED_A_TOKEN: [&str; 7] =
-    ["/sessions", "/sessions:code", "/users", "/users/{name}/token", "/tokens", "/controllers", "/backup"];
+const NEED_A_TOKEN: [&str; 8] =
+    ["/sessions", "/sessions:code", "/users", "/users/{name}/token", "/users/{name}/tokens", "/tokens", "/controllers", "/backup"];
 
-/// Makes a session: a key with the user's roles for 12 hours.
+/// Makes a session: a key with the token's roles for 12 hours.
 ///
-/// It ends earlier if the user's token is replaced or expires. A key makes no session, no token and no backup.
+/// It ends earlier if that token is replaced, is revoked or expires. A key makes no session, no token and no backup.
 #[utoipa::path(operation_id = "create_session", tag = "sessions", request_body = SessionCreate, responses(
     (status = 201, description = "The session", body = SessionView),
 ))]
 #[post("/api/v1/sessions")]
 pub(crate) async fn create(
     app: web::Data<App>,
-    caller: Caller,
+    caller: Caller, request: HttpRequest,
     wanted: JsonBody<SessionCreate>,
 ) -> ApiResult {
-    session(&app, grant(&app, &caller, wanted.read_only)?)
+    session(&app, app.guard.grant(&caller, request.headers(), wanted.read_only)?)
 }
 
 /// Makes a code that a browser exchanges for a session, so that the token never reaches the browser.
@@ -44,10 +45,10 @@ pub(crate) async fn create(
 #[post("/api/v1/sessions:code")]
 pub(crate) async fn make_code(
     app: web::Data<App>,
-    caller: Caller,
+    caller: Caller, request: HttpRequest,
     wanted: JsonBody<SessionCreate>,
 ) -> ApiResult {
-    let (code, expires) = app.guard.sessions.code(grant(&app, &caller, wanted.read_only)?);
+    let (code, expires) = app.guard.sessions.code(app.guard.grant(&caller, request.headers(), wanted.read_only)?);
     Ok(created(&SignInCode { code, expires_at: Timestamp(format_wall(expires)) }))
 }
 
@@ -67,7 +68,7 @@ pub(crate) async fn redeem(app: web::Data<App>, given: JsonBody<SignInRequest>) 
     (status = 201, description = "The address", body = TicketView),
 ))]
 #[post("/api/v1/tickets")]
-pub(crate) async fn ticket(app: web::Data<App>, caller: Caller, wanted: JsonBody<TicketCreate>) -> ApiResult {
+pub(crate) async fn ticket(app: web::Data<App>, caller: Caller, request: HttpRequest, wanted: JsonBody<TicketCreate>) -> ApiResult {
     let uri = wanted.path.parse::<Uri>().ok().filter(|_| wanted.path.starts_with('/'));
     let uri = uri.filter(|uri| {
         wanted.path.len() <= MAX_TARGET_BYTES && table::find(&Method::GET, uri.path()).is_some()
@@ -80,18 +81,14 @@ pub(crate) async fn ticket(app: web::Data<App>, caller: Caller, wanted: JsonBody
         Some(name) => escape(&format!("{name:.200}")),
         None => uri.path().rsplit('/').next().unwrap_or_default().to_owned(),
     };
-    let grant = grant(&app, &caller, true)?.lasting(TICKET_LIFETIME);
+    let grant = app.guard.grant(&caller, request.headers(), true)?.lasting(TICKET_LIFETIME);
     let url = format!("{DOWNLOADS}{}/{name}", app.guard.sessions.ticket(&grant, &wanted.path)?);
     Ok(created(&TicketView { url, expires_at: Timestamp(format_wall(grant.expires)) }))
 }
 
-pub(super) fn grant(app: &App, caller: &Caller, read_only: bool) -> ApiResult<SessionGrant> {
-    app.guard.grant(caller.user(), read_only, &app.controller.users())
-}
-
 fn session(app: &App, grant: SessionGrant) -> ApiResult {
     let mut grant = grant.lasting(SESSION_LIFETIME);
-    let of_token = app.controller.users().get(&grant.user).and_then(|user| user.expires);
+    let of_token = app.guard.holder_of(&grant, &app.controller.users())?.expires;
     grant.expires = of_token.map_or(grant.expires, |expires| expires.min(grant.expires));
     let key = app.guard.sessions.key(&grant)?;
     let expires_at = Timestamp(format_wall(grant.expires));
@@ -127,5 +124,7 @@ pub(crate) fn check_route(app: &App, headers: &HeaderMap, route: &Route) -> ApiR
         let detail = "a session makes nothing that would outlast it; use the command line, or a token";
         return Err(ApiError::new(403, "not-allowed", "The session may not do this", detail));
     }
-    app.guard.check_read_only(authorization, route.need)
+    // Revoking one's own token needs no role, but it is a change.
+    let need = if route.method == Method::DELETE && route.need == RouteNeed::User { RouteNeed::Anywhere(AccessRole::Contributor) } else { route.need };
+    app.guard.check_read_only(authorization, need)
 }

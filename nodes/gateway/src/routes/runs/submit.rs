@@ -8,6 +8,7 @@ use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
+use tidegate_scheduler::access::principal;
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
 use tidegate_reconcile::admit_request;
@@ -66,7 +67,7 @@ pub(crate) async fn queue_run(
     if let Outcome::Submitted { run, known: true } = outcome {
         // No refusal: released programs repeat a submission under another user's token.
         let owner = app.read(move |core| core.state().owner(run).to_owned()).await?;
-        if owner != caller.user() {
+        if !principal::covers(caller.user(), &owner) {
             warnings
                 .push(format!("run {name} belongs to {owner}; for a run of your own, choose another name"));
         }

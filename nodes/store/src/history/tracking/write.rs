@@ -3,6 +3,7 @@
 use rusqlite::{Connection, OptionalExtension, params};
 use serde::Deserialize;
 use serde_json::Value;
+use tidegate_scheduler::access::principal;
 use tidegate_scheduler::event::Event;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::stored;
@@ -211,8 +212,8 @@ impl RequestWriter<'_> {
         let is_own = match (&self.attempt, &item.job) {
             (Some(_), Some(job)) => self.own_attempt(item).is_some() || self.continues(item, job)?,
             // An experiment has the runs of other jobs.
-            (Some(_), None) => item.owner == author.user && item.kind != ItemKind::Experiment,
-            (None, _) => item.owner == author.user || author.is_operator,
+            (Some(_), None) => principal::covers(&author.user, &item.owner) && item.kind != ItemKind::Experiment,
+            (None, _) => principal::covers(&author.user, &item.owner) || author.is_operator,
         };
         if !is_shared && !is_own {
             return Err(TrackingRefusal::NotYours(item.kind, item.key.clone()).into());
@@ -228,7 +229,7 @@ impl RequestWriter<'_> {
         use TrackingChange::{DeleteTag, Log, NoteModel, PutFile, Update};
         let TrackingRequest { workspace, author, change, .. } = self.request;
         let logs = matches!(change, Log { .. } | Update { .. } | DeleteTag(_) | NoteModel(_) | PutFile(_));
-        if !logs || item.owner != author.user || !self.request.has_lasting_results() {
+        if !logs || !principal::covers(&author.user, &item.owner) || !self.request.has_lasting_results() {
             return Ok(false);
         }
         let own =

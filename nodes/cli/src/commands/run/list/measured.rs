@@ -9,6 +9,7 @@ use crate::printable::one_line;
 use crate::table::{MIN_CELL, between, span, wide_table};
 use clap::Args;
 use std::collections::{BTreeSet, HashSet};
+use tidegate_scheduler::access::principal;
 use tidegate_api::{Page, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, RunSelection, TrackedSelection};
 use tidegate_store::tracking::{
@@ -183,7 +184,7 @@ impl RunListArgs {
             (statuses.is_empty() || statuses.contains(&run.status.as_str()))
                 && run.started.as_ref().and_then(Timestamp::micros) >= since
                 && run.job.iter().chain([&run.name]).any(|name| name.to_lowercase().contains(&text))
-                && owner.as_ref().is_none_or(|owner| *owner == run.user)
+                && owner.as_ref().is_none_or(|owner| principal::covers(owner, &run.user))
                 && in_pool.as_ref().is_none_or(|jobs| run.job.as_ref().is_some_and(|job| jobs.contains(job)))
         })
     }

@@ -7,6 +7,7 @@ use crate::problem::ApiError;
 use crate::vocabulary::run_state;
 use std::cmp::Reverse;
 use std::collections::HashSet;
+use tidegate_scheduler::access::principal;
 use tidegate_api::RunState;
 use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::ids::RunId;
@@ -36,7 +37,7 @@ struct StateConditions {
 
 impl StateConditions {
     fn leave_out(&self, filter: &RunFilter, run: RunId) -> bool {
-        self.owner.as_ref().is_some_and(|owner| owner != self.state.owner(run))
+        self.owner.as_ref().is_some_and(|owner| !principal::covers(owner, self.state.owner(run)))
             || (!self.has_children && is_hidden_child(&self.state, filter, run))
             // Nothing is known about a run that was submitted after the search began.
             || self.state.run(run).is_none()

@@ -12,6 +12,7 @@ use crate::vocabulary::{ending_state, run_state};
 use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::str::FromStr;
+use tidegate_scheduler::access::principal;
 use tidegate_api::RunState;
 use tidegate_controller::wall;
 use tidegate_scheduler::ids::RunId;
@@ -153,7 +154,7 @@ impl SelectedRuns {
         let team_of_pool = || state.pool(run.pool)?.settings.team.as_deref();
         filter.submitted_from.is_none_or(|from| run.submitted >= from)
             && filter.submitted_before.is_none_or(|before| run.submitted < before)
-            && self.owner.as_ref().is_none_or(|owner| owner == state.owner(id))
+            && self.owner.as_ref().is_none_or(|owner| principal::covers(owner, state.owner(id)))
             && self.team.as_deref().is_none_or(|team| team == run.team() || Some(team) == team_of_pool())
             && (self.has_children || !is_hidden_child(state, filter, id))
     }

@@ -1,0 +1,61 @@
+//! Adds the requests that were answered with 401 or 403 to the audit log, whichever check has refused them.
+
+use super::{RouteNeed, address_text};
+use crate::app::App;
+use crate::caller::Caller;
+use crate::problem::ApiError;
+use crate::relay::RequestHead;
+use crate::routes::table;
+use crate::serving::proxy::SERVED_PATH;
+use actix_web::body::BoxBody;
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::http::StatusCode;
+use actix_web::middleware::Next;
+use actix_web::{Error, HttpResponse, web};
+use std::net::IpAddr;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+
+/// The outermost layer of the port for clients.
+pub(crate) async fn audit(request: ServiceRequest, next: Next<BoxBody>) -> Result<ServiceResponse<BoxBody>, Error> {
+    let response = next.call(request).await?;
+    let request = response.request();
+    if is_refusal(response.status()) && let Some(app) = request.app_data::<web::Data<App>>() {
+        note(app, &RequestHead::of(request), request.peer_addr().map(|peer| peer.ip()), response.response());
+    }
+    Ok(response)
+}
+
+pub(crate) fn is_refusal(status: StatusCode) -> bool {
+    [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status)
+}
+
+/// Notes the response if it is a refusal. Queries and the paths of no route are left out, since they may hold a ticket.
+pub(crate) fn note(app: &App, request: &RequestHead, peer: Option<IpAddr>, response: &HttpResponse) {
+    let extensions = response.extensions();
+    let problem = extensions.get::<ApiError>();
+    let is_served = request.path().starts_with(SERVED_PATH);
+    // The server of a model has its own reasons to refuse.
+    if !is_refusal(response.status()) || (is_served && problem.is_none()) {
+        return;
+    }
+    let route = table::find(&request.method, request.path());
+    let path = if route.is_some() || is_served { request.path() } else { "(another path)" };
+    // What follows a semicolon is advice for the caller, and may name the caller's other workspaces.
+    let reason = problem.and_then(|problem| problem.detail.split("; ").next());
+    let reason = reason.or(response.status().canonical_reason()).unwrap_or_default();
+    let what = format!("{:.10} {path:.200}: {reason}", request.method.as_str());
+    let caller = request.caller.as_ref();
+    let from = caller.map_or_else(|| address_text(peer), |caller| caller.from.clone());
+    // A stranger must not write into the log of a workspace.
+    let workspace = caller.and(route).and_then(|route| workspace_of(app, request, route.need));
+    app.access_log.refused(caller.map(Caller::user), &from, workspace.as_deref(), &what);
+}
+
+fn workspace_of(app: &App, request: &RequestHead, need: RouteNeed) -> Option<String> {
+    let (named, _) = request.workspace(need, &app.controller.users()).ok()?;
+    match need {
+        RouteNeed::InWorkspace(_) => named.or_else(|| Some(DEFAULT_WORKSPACE.to_owned())),
+        RouteNeed::InWorkspaces(_) | RouteNeed::Anywhere(_) => named,
+        RouteNeed::Open | RouteNeed::User | RouteNeed::InCluster(_) => None,
+    }
+}

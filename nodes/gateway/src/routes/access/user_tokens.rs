@@ -1,0 +1,141 @@
+//! Creates, lists and revokes the named tokens of a user.
+
+use super::users::{lifetime, new_token, secret};
+use crate::app::App;
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiError, ApiResult, bad_request};
+use actix_web::{HttpRequest, HttpResponse, delete, get, post, web};
+use tidegate_api::{NamedTokenCreate, Page, RoleName, Timestamp, UserToken, UserTokenView};
+use tidegate_controller::wall;
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::access::{AccessRole, DEFAULT_TOKEN, SERVER_USER, User, UserChange, principal};
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::state::users::Users;
+use tidegate_scheduler::time::{Millis, WallMicros};
+
+const DEFAULT_LIFETIME: Millis = Millis::seconds(90 * 24 * 3600);
+
+/// Lists the tokens of a user, without their secrets.
+///
+/// Users see their own tokens, and owners those of the users whom they manage.
+#[utoipa::path(operation_id = "list_user_tokens", tag = "users", params(("name" = String, Path, description = "The user")), responses(
+    (status = 200, description = "The default token, then the named ones", body = Page<UserTokenView>),
+))]
+#[get("/api/v1/users/{name}/tokens")]
+pub(crate) async fn list(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
+    let users = app.controller.users();
+    if *name != principal::user_of(caller.user()) {
+        users.check_manages(caller.user(), &name)?;
+    }
+    Ok(HttpResponse::Ok().json(Page::whole(views(known(&users, &name)?))))
+}
+
+/// Creates a named token. The user's other tokens stay valid.
+///
+/// Users create their own, but not with a named token. An owner of the cluster can create one for another user.
+#[utoipa::path(operation_id = "create_named_token", tag = "users", params(("name" = String, Path, description = "The user")), request_body = NamedTokenCreate, responses(
+    (status = 201, description = "The new token", body = UserToken),
+))]
+#[post("/api/v1/users/{name}/tokens")]
+pub(crate) async fn create(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    request: HttpRequest,
+    wanted: JsonBody<NamedTokenCreate>,
+) -> ApiResult {
+    check_may_create(&app, &caller, &request, &name)?;
+    if *name != caller.user() {
+        app.controller.users().check_owns(caller.user(), None)?;
+    }
+    let NamedTokenCreate { name: token_name, role, ttl_s, never_expires } = wanted.into_inner().0;
+    let lifetime = match (lifetime(&app, ttl_s).await?, never_expires) {
+        (Some(_), true) => return Err(bad_request("give either `ttl_s` or `never_expires`").at("ttl_s")),
+        (None, true) => Millis::NEVER,
+        (lifetime, false) => lifetime.unwrap_or(DEFAULT_LIFETIME),
+    };
+    // Any user can send this command, and it is in the log even if the core refuses it.
+    let token_name = format!("{token_name:.300}");
+    let ceiling = role.map_or(AccessRole::Owner, AccessRole::from);
+    let add = |token| UserChange::AddToken { name: name.clone(), token_name: token_name.clone(), token, lifetime, ceiling };
+    check_ceiling(&app, &name, role.map(AccessRole::from))?;
+    Ok(secret(new_token(&app, &caller, key, &name, add).await?))
+}
+
+/// Revokes a named token, and the sessions that it has made. Its runs, schedules and deployments go on.
+#[utoipa::path(operation_id = "revoke_named_token", tag = "users", params(
+    ("name" = String, Path, description = "The user"), ("token" = String, Path, description = "The name of the token"),
+), responses(
+    (status = 204, description = "The token is revoked"),
+))]
+#[delete("/api/v1/users/{name}/tokens/{token}")]
+pub(crate) async fn revoke(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    path: web::Path<(String, String)>,
+) -> ApiResult {
+    let (name, token_name) = path.into_inner();
+    if token_name == DEFAULT_TOKEN {
+        return Err(bad_request(format!("the default token cannot be revoked; replace it with `tidegate user token {name:.300}`")));
+    }
+    app.ask(&caller, key, ClientCommand::ChangeUser(UserChange::RevokeToken { name, token_name })).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// Refuses a named token that asks for another token of its own user. The core knows a token's role, but not which token it is.
+pub(super) fn check_may_create(app: &App, caller: &Caller, request: &HttpRequest, name: &str) -> ApiResult<()> {
+    let users = app.controller.users();
+    let Some(user) = users.get(name).filter(|_| name == principal::user_of(caller.user())) else { return Ok(()) };
+    let digest = ContentId::from(app.guard.token_of(request.headers())?);
+    if user.token == digest || user.named_token(&digest).is_some_and(|(_, token)| token.may_create_tokens()) {
+        return Ok(());
+    }
+    let detail = "a named token cannot create or replace tokens of its user; use your default token or your sign-in, or ask an owner";
+    Err(ApiError::new(403, "not-allowed", "The token may not do this", detail))
+}
+
+fn known<'a>(users: &'a Users, name: &str) -> ApiResult<&'a User> {
+    if name != SERVER_USER {
+        return users.get(name).ok_or_else(|| Refusal::UnknownUser(format!("{name:.300}")).into());
+    }
+    Err(bad_request(format!(
+        "{SERVER_USER} has only the token in the server's data directory; create a user with `tidegate user create NAME`, and \
+         name it with `--user NAME`"
+    )))
+}
+
+/// A higher role would give the token nothing, which its user would only notice later.
+fn check_ceiling(app: &App, name: &str, ceiling: Option<AccessRole>) -> ApiResult<()> {
+    let highest = known(&app.controller.users(), name)?.roles.highest();
+    let Some(role) = ceiling.filter(|_| ceiling > highest) else { return Ok(()) };
+    Err(bad_request(format!("{name} has the role `{role}` nowhere, and a token cannot have more rights than its user")).at("role"))
+}
+
+/// The named tokens that have not expired.
+pub(super) fn valid_names(user: &User) -> Vec<String> {
+    let valid = views(user).into_iter().filter(|token| !token.expired && token.name != DEFAULT_TOKEN);
+    valid.map(|token| token.name).collect()
+}
+
+fn views(user: &User) -> Vec<UserTokenView> {
+    let view = |name: &str, expires: Option<WallMicros>, last_used: Option<WallMicros>| UserTokenView {
+        name: name.to_owned(),
+        role: None,
+        created_at: None,
+        expires_at: expires.and_then(Timestamp::of),
+        expired: expires.is_some_and(|expires| expires <= wall()),
+        last_used_at: last_used.and_then(Timestamp::of),
+    };
+    let named = user.tokens().map(|(name, token)| UserTokenView {
+        role: Some(RoleName::from(token.ceiling)).filter(|role| *role != RoleName::Owner),
+        created_at: Timestamp::of(token.created),
+        ..view(name, user.expiry_of(token), token.last_used)
+    });
+    let default = user.person().is_none().then(|| view(DEFAULT_TOKEN, user.expires, user.last_used()));
+    default.into_iter().chain(named).collect()
+}

@@ -1,0 +1,180 @@
+//! Collects used tokens and refused requests, and reports them to the core in batches.
+//!
+//! Anyone who reaches the port can cause refusals, and the audit log is never pruned. So only a fixed number of them is logged
+//! in each period, and the rest is counted. Callers without a valid token have their own budget, and cannot hide those of users.
+
+use crate::error::ReconcileResult;
+use crate::services::Services;
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::Reconciliation;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+use tidegate_controller::wall;
+use tidegate_os::locked;
+use tidegate_scheduler::access::{AccessReport, RefusedRequest, Requester, principal};
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_scheduler::version;
+use tokio::time::sleep;
+
+const TICK: Duration = Duration::from_secs(1);
+/// The period of the budgets, and the precision of a token's last use.
+const PERIOD: Duration = Duration::from_mins(10);
+/// The most entries in a period for one user, or for one address without a user.
+const OF_ONE_CALLER: u64 = 20;
+/// The most entries in a period for all users, and again for all other callers.
+const OF_ALL_CALLERS: u64 = 100;
+const MAX_TEXT_CHARS: usize = 400;
+/// Keeps a log entry small. The other tokens are in the next reports.
+const TOKENS_OF_REPORT: usize = 500;
+
+/// What this controller has not reported yet.
+#[derive(Default)]
+pub struct AccessLog(Mutex<UnreportedAccess>);
+
+#[derive(Default)]
+struct UnreportedAccess {
+    used: BTreeSet<(String, ContentId)>,
+    refused: Vec<RefusedRequest>,
+    of_users: RefusalBudget,
+    of_strangers: RefusalBudget,
+}
+
+#[derive(Default)]
+struct RefusalBudget {
+    logged: u64,
+    /// Only callers with an entry in this period, so that many addresses cannot use up memory.
+    callers: BTreeMap<String, CallerRefusals>,
+    omitted_of_others: u64,
+}
+
+struct CallerRefusals {
+    by: Requester,
+    logged: u64,
+    omitted: u64,
+}
+
+impl RefusalBudget {
+    /// Counts a refusal, and returns whether it gets an entry.
+    fn admits(&mut self, caller: &str, by: &Requester) -> bool {
+        let has_room = self.logged < OF_ALL_CALLERS;
+        if !has_room && !self.callers.contains_key(caller) {
+            self.omitted_of_others += 1;
+            return false;
+        }
+        let first = || CallerRefusals { by: by.clone(), logged: 0, omitted: 0 };
+        let counts = self.callers.entry(caller.to_owned()).or_insert_with(first);
+        if !has_room || counts.logged == OF_ONE_CALLER {
+            counts.omitted += 1;
+            return false;
+        }
+        counts.logged += 1;
+        self.logged += 1;
+        true
+    }
+
+    /// The entries that say how many refusals were omitted.
+    fn summaries(self, others: &str) -> Vec<RefusedRequest> {
+        let others = (Requester { user: String::new(), from: others.to_owned() }, self.omitted_of_others);
+        let all = self.callers.into_values().map(|counts| (counts.by, counts.omitted)).chain([others]);
+        let summary = |(by, omitted)| RefusedRequest { by, workspace: None, what: format!("{omitted} more, which are not listed") };
+        all.filter(|(_, omitted)| *omitted > 0).map(summary).collect()
+    }
+}
+
+impl AccessLog {
+    /// Notes that a token was accepted. `recorded` is its last use according to the state.
+    pub fn used(&self, user: &str, token: ContentId, recorded: Option<WallMicros>) {
+        if recorded.is_none_or(|recorded| Duration::from_micros(wall().0.saturating_sub(recorded.0)) >= PERIOD) {
+            locked(&self.0).used.insert((user.to_owned(), token));
+        }
+    }
+
+    /// Notes a refused request. `user` is absent unless the request has proved who sent it. `what` must contain no secret.
+    pub fn refused(&self, user: Option<&str>, from: &str, workspace: Option<&str>, what: &str) {
+        let by = Requester { user: printable(user.unwrap_or_default()), from: printable(from) };
+        let mut unreported = locked(&self.0);
+        let is_logged = match user {
+            Some(_) => unreported.of_users.admits(principal::user_of(&by.user), &by),
+            None => unreported.of_strangers.admits(&by.from, &by),
+        };
+        if is_logged {
+            unreported.refused.push(RefusedRequest { by, workspace: workspace.map(printable), what: printable(what) });
+        }
+    }
+
+    fn take_report(&self, ends_period: bool) -> AccessReport {
+        let mut unreported = locked(&self.0);
+        let mut refused = take(&mut unreported.refused);
+        if ends_period {
+            refused.extend(take(&mut unreported.of_users).summaries("other users"));
+            refused.extend(take(&mut unreported.of_strangers).summaries("other addresses"));
+        }
+        let used = std::iter::from_fn(|| unreported.used.pop_first()).take(TOKENS_OF_REPORT).collect();
+        AccessReport { used, refused }
+    }
+}
+
+/// The caller chooses parts of an entry, which an operator's terminal then shows.
+fn printable(text: &str) -> String {
+    let plain = |letter: char| if letter == ' ' || letter.is_ascii_graphic() { letter } else { '?' };
+    text.chars().take(MAX_TEXT_CHARS).map(plain).collect()
+}
+
+/// Runs until it is dropped. No period ends while a report waits for a leader, so the budgets also bound what is kept meanwhile.
+pub(crate) async fn keep_reporting(app: &Services, monitor: &LoopMonitor) {
+    let mut reconciliation = Reconciliation::new(monitor, None);
+    let mut period_began = Instant::now();
+    loop {
+        sleep(TICK).await;
+        let ends_period = period_began.elapsed() >= PERIOD;
+        if ends_period {
+            period_began = Instant::now();
+        }
+        let report = app.access_log.take_report(ends_period);
+        while reconciliation.attempt(Box::pin(send(app, &report))).await.is_none() {
+            sleep(TICK).await;
+        }
+    }
+}
+
+async fn send(app: &Services, report: &AccessReport) -> ReconcileResult<()> {
+    if *report != AccessReport::default() && app.read(|core| core.state().version()).await? >= version::ACCESS_REPORTS {
+        app.controller.ask_leader(None, ClientCommand::ReportAccess(Box::new(report.clone()))).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_is_counted_and_hides_no_refusal_of_a_user() {
+        let log = AccessLog::default();
+        for number in 0..1000 {
+            log.refused(None, &format!("address {number}"), None, "GET /");
+            log.refused(Some(["ann", "ann:reader"][number % 2]), "here", None, "GET /");
+        }
+        log.refused(Some("ben"), "here", None, "GET /\n\u{1b}[2J");
+        let entries = log.take_report(false).refused;
+        assert_eq!(entries.len(), 100 + 20 + 1);
+        assert_eq!(entries[120].what, "GET /??[2J");
+        let line = |entry: &RefusedRequest| format!("{}/{}: {}", entry.by.user, entry.by.from, entry.what);
+        let summaries: Vec<String> = log.take_report(true).refused.iter().map(line).collect();
+        assert_eq!(summaries, ["ann/here: 980 more, which are not listed", "/other addresses: 900 more, which are not listed"]);
+        log.refused(Some("ann"), "here", None, "GET /");
+        assert_eq!(log.take_report(false).refused.len(), 1, "a new period has a new budget");
+    }
+
+    #[test]
+    fn a_recent_use_is_not_reported_again() {
+        let log = AccessLog::default();
+        log.used("ann", ContentId([1; 32]), Some(wall()));
+        log.used("ben", ContentId([2; 32]), Some(WallMicros(1)));
+        assert_eq!(log.take_report(false).used, [("ben".to_owned(), ContentId([2; 32]))]);
+    }
+}
