@@ -113,4 +113,4 @@ pub use user::{
 };
 pub use vitals::{BlockageSubject, BlockageView, DiskView, NodeVitalsView, ReconcilerView, VitalsView};
 pub use webhook::{WebhookDefinition, WebhookFormat, WebhookStatus, WebhookTest};
-pub use workspace::{WorkspaceLimits, WorkspaceView};
+pub use workspace::{StorageItemView, StorageLimitPut, StorageView, format_size, WorkspaceLimits, WorkspaceView};

@@ -1,6 +1,7 @@
 //! Types of the workspace routes.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A workspace with its limits and current usage.
@@ -18,6 +19,12 @@ pub struct WorkspaceView {
     /// Limit on runs that have not ended. Absent: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_open: Option<u32>,
+    /// Limit on the bytes that the workspace stores. Absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_storage_bytes: Option<u64>,
+    /// The bytes that it stored when it was last measured. Absent without a limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage_bytes: Option<u64>,
 }
 
 /// Limits on the runs of a workspace.
@@ -31,3 +38,52 @@ pub struct WorkspaceLimits {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_open: Option<u32>,
 }
+
+/// The limit on what a workspace stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StorageLimitPut {
+    /// From this many bytes on, new runs and uploads are refused; `null` removes the limit. The key must be given.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub max_bytes: Option<u64>,
+}
+
+/// What a workspace stores on each controller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StorageView {
+    /// The workspace's name.
+    pub workspace: String,
+    /// The total, in which equal files count once.
+    pub bytes: u64,
+    /// The limit on that total. Absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_bytes: Option<u64>,
+    /// The total for each kind of item.
+    pub kinds: BTreeMap<String, u64>,
+    /// The 20 items that take the most room, the largest first.
+    pub largest: Vec<StorageItemView>,
+}
+
+/// A part of a run, or a version of an asset.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StorageItemView {
+    /// `inputs`, `logs`, `outputs`, `checkpoints`, `artifacts` or `metrics` of a run, or the kind of an asset.
+    pub kind: String,
+    /// The name of the run, the id of a tracked run or logged model, or `NAME:VERSION` of the asset.
+    pub name: String,
+    /// Its size. A file that several items share counts for an asset, or else for the oldest run.
+    pub bytes: u64,
+}
+
+/// A size in the largest unit that fits.
+pub fn format_size(bytes: u64) -> String {
+    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut value = bytes as f64;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < units.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", units[unit]) }
+}
+

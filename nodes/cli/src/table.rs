@@ -2,6 +2,7 @@
 
 mod fit;
 
+pub(crate) use tidegate_api::format_size as size;
 use crate::printable;
 use comfy_table::{ContentArrangement, Table};
 use fit::TableColumn;
@@ -153,18 +154,6 @@ pub(crate) fn mib(mib: u64) -> String {
     } else {
         format!("{mib} MiB")
     }
-}
-
-/// A size in the largest unit that fits.
-pub(crate) fn size(bytes: u64) -> String {
-    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < units.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", units[unit]) }
 }
 
 #[cfg(test)]

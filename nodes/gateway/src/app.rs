@@ -16,7 +16,8 @@ use tidegate_admission::AdmissionConfig;
 use tidegate_admission::shares::{budgets, on_thread};
 use tidegate_controller::Controller;
 use tidegate_os::erased::erase;
-use tidegate_reconcile::Services;
+use tidegate_reconcile::{Services, storage};
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::{AccessRole, Act};
@@ -109,6 +110,24 @@ impl App {
     pub(crate) fn require(&self, caller: &Caller, role: AccessRole, workspace: &str) -> Result<(), ApiError> {
         let need = RouteNeed::InWorkspace(role);
         check_right(need, caller.user(), Some(workspace), &self.controller.users())
+    }
+
+    /// Refuses an upload or a new tracked run in a workspace that has reached its storage limit, unless a run asks. An upload
+    /// that names no workspace counts for `default`, or for the user's own workspaces if it cannot be used there.
+    pub(crate) async fn check_room(&self, caller: &Caller, workspace: Option<&str>) -> Result<(), ApiError> {
+        if caller.attempt().is_some() {
+            return Ok(());
+        }
+        let roles = self.controller.users().roles(caller.user());
+        let contributes = |name: &&str| roles.within(Some(*name)) >= Some(AccessRole::Contributor);
+        let concerned = match workspace.or(Some(DEFAULT_WORKSPACE).filter(contributes)) {
+            Some(workspace) => vec![workspace],
+            None => roles.workspaces.keys().map(String::as_str).filter(contributes).collect(),
+        };
+        for workspace in concerned {
+            storage::check_room(self, workspace, None).await?;
+        }
+        Ok(())
     }
 
     /// Asks the core whether the user may do something that is no change of the state, and notes it in the audit log.

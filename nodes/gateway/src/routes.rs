@@ -20,7 +20,7 @@ pub(crate) mod unmatched;
 
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
-use access::{audit, secrets, usage, user_tokens, users, workspaces};
+use access::{audit, secrets, storage, usage, user_tokens, users, workspaces};
 use actix_web::HttpResponse;
 use assets::{endpoints, models, schedules, webhooks};
 use cluster::{
@@ -61,7 +61,7 @@ fn by_role() -> Vec<Route> {
         InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements],
         InWorkspaces(Reader) => [
             runs::many::counts, past::changes::follow, past::events::list, past::interruptions::report,
-            past::series::of_pools, pools::overview::map, pools::overview::holders,
+            past::series::of_pools, pools::overview::map, pools::overview::holders, storage::list,
         ],
         Anywhere(Reader) => [
             status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
@@ -104,7 +104,7 @@ fn by_role() -> Vec<Route> {
         InCluster(Reader) => [providers::list, vitals::vitals, metrics::metrics, configuration::show],
         InCluster(Operator) => [
             quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,
-            providers::boot_log,
+            providers::boot_log, storage::set_limit,
         ],
         InCluster(Owner) => [
             users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,

@@ -7,6 +7,8 @@ use tidegate_admission::{AdmissionError, AdmissionFault};
 use tidegate_controller::{BlobError, IncompleteHistory, NotCaughtUp, SecretError, Stopping, TrackError};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_api::format_size;
+use tidegate_scheduler::state::workspaces::StorageLimit;
 use tidegate_spec::hide_passwords;
 use tidegate_store::tracking::TrackingRefusal;
 use tidegate_store::{HistoryError, StoreError};
@@ -36,6 +38,13 @@ pub enum ReconcileFault {
     /// The user has the role only in the workspaces `own`.
     #[error("user {user} has no role in the workspace {DEFAULT_WORKSPACE}")]
     OtherWorkspace { user: String, own: Vec<String> },
+    #[error(
+        "workspace {workspace} stores {} and has reached its limit of {}, so it takes no new runs or uploads; delete some of what \
+         `tidegate --workspace {workspace} usage --storage` lists, or ask an operator of the cluster for a higher limit",
+        format_size(.limit.used_bytes),
+        format_size(.limit.max_bytes)
+    )]
+    StorageFull { workspace: String, limit: StorageLimit },
     /// A datastore cannot be opened, or has refused.
     #[error("{0}")]
     Datastore(String),

@@ -3,6 +3,7 @@
 use crate::assets::models::inputs::{pin_logged, pin_logged_in_pipeline};
 use crate::error::ReconcileResult;
 use crate::services::Services;
+use crate::{rights, storage};
 use tidegate_admission::{AdmittedJob, JobRequest, Submissions};
 use tidegate_api::SubmitRequest;
 use tidegate_scheduler::access::Requester;
@@ -16,6 +17,11 @@ pub async fn admit_request(
     default_name: &(dyn Fn() -> String + Sync),
 ) -> ReconcileResult<AdmittedJob> {
     let mut request = submissions.parse(request, default_name)?;
+    // A run that submits children would fail without them.
+    if rights::attempt_of(caller).is_none() {
+        let (JobRequest::Command(head) | JobRequest::Pipeline { head, .. }) = &request;
+        storage::check_room(app, &head.workspace, Some(&head.name)).await?;
+    }
     match &mut request {
         JobRequest::Command(command) => pin_logged(app, caller, command).await?,
         JobRequest::Pipeline { head, document } => {

@@ -44,6 +44,7 @@ pub use data_runs::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use holdings::{ContentOfJob, HeldContent};
 pub use pinned::PinnedHistory;
 pub use query::{EventFilter, HistoryCursor, HistoryPage, NotACursor};
+pub use referenced::measure::{MeasuredItem, StorageMeter};
 pub use referenced::{BlobRoot, ReadRoots, SelectExpired};
 pub use rows::{AttemptRow, ElementRow, RunRow};
 pub use run_list::RunFilter;

@@ -42,7 +42,7 @@ pub use history::tracking;
 pub use history::{
     AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter,
     HeldContent, HistoryCursor, HistoryError, HistoryPage, NotACursor, PinnedHistory, ReadRoots, RunFilter,
-    RunHistory, RunRow, SelectExpired,
+    RunHistory, RunRow, SelectExpired, MeasuredItem, StorageMeter,
 };
 pub use history::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use log_copies::LogCopies;

@@ -67,3 +67,23 @@ fn two_people_share_a_server() {
     let gone = run_as(&home, &ann, "run list");
     assert!(gone.code == 3 && gone.err.contains("token is wrong or was replaced"), "{gone:?}");
 }
+
+#[test]
+fn a_run_that_fills_its_workspace_keeps_its_results() {
+    let home = StoryHome::new();
+    let _up = home.up("");
+    home.run("user create ann --role owner").ok();
+    let ci = home.run("user tokens create ci --user ann --role contributor").ok().trim().to_owned();
+    home.run("workspace set default --max-storage 1Mi").ok();
+    home.job("big.yml", "mkdir -p outputs && head -c 2097152 /dev/zero > outputs/weights", "");
+    run_as(&home, &ci, "submit big.yml --name big --stream").ok();
+    home.until("workspace list -o json", |all| all["items"][0]["storage_bytes"].as_u64() > Some(2 << 20));
+
+    let refused = run_as(&home, &ci, "submit big.yml --name next");
+    assert!(refused.code != 0 && refused.err.contains("reached its limit of 1.0 MiB"), "{refused:?}");
+    let refused = run_as(&home, &ci, "workspace set default --max-storage none");
+    assert!(refused.code == 3 && refused.err.contains("restricted to a smaller role"), "{refused:?}");
+    let usage = run_as(&home, &ci, "usage --storage").ok();
+    assert!(usage.contains("2.0 MiB  outputs  big"), "{usage}");
+    assert_eq!(home.run("usage -o json").json()["items"][0]["user"], "ann");
+}

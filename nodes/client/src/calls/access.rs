@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::{present, segment};
 use tidegate_api::{
-    AuditEntry, NamedTokenCreate, UserTokenView, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate, ShellCreate, ShellView,
+    AuditEntry, StorageLimitPut, StorageView, NamedTokenCreate, UserTokenView, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate, ShellCreate, ShellView,
     SignInCode, UnixUserPut, UsageView, UserCreate, UserToken, UserTokenCreate, UserView, WorkspaceLimits,
     WorkspaceView,
 };
@@ -78,6 +78,14 @@ impl Client {
         body: &WorkspaceLimits,
     ) -> Result<WorkspaceView, ClientError> {
         self.put(&format!("/workspaces/{}", segment(name)), &[], body)
+    }
+
+    pub fn set_storage_limit(&self, name: &str, body: &StorageLimitPut) -> Result<WorkspaceView, ClientError> {
+        self.put(&format!("/workspaces/{}/storage-limit", segment(name)), &[], body)
+    }
+
+    pub fn storage(&self) -> Result<Page<StorageView>, ClientError> {
+        self.get("/usage/storage", &[])
     }
 
     pub fn secrets(&self) -> Result<Page<SecretView>, ClientError> {

@@ -19,15 +19,17 @@ pub(crate) fn keep_asset_blobs(history: &RunHistory, core: &CoreHandle) {
         let assets = assets.recv().ok()?;
         let all = assets
             .iter()
-            .flat_map(|(key, asset)| asset.versions().iter().flat_map(|version| roots(key.kind, version)));
+            .flat_map(|(key, asset)| asset.versions().iter().flat_map(|version| roots_of_version(key.kind, version)));
         Some(all.collect())
     };
     history.add_blob_roots("the assets", Box::new(read_roots));
 }
 
+/// The blobs that a version keeps.
+///
 /// The definition of an environment counts too, because those of machine version 2 have no list of blobs. That of a model
 /// names the data that it was trained on, which it must not keep.
-fn roots(kind: AssetKind, version: &AssetVersion) -> impl Iterator<Item = BlobRoot> {
+pub fn roots_of_version(kind: AssetKind, version: &AssetVersion) -> impl Iterator<Item = BlobRoot> {
     let listed = version.blobs.iter().map(|blob| match *blob {
         KeptBlob::File(content) => BlobRoot::File(content.into()),
         KeptBlob::Folder(content) => BlobRoot::Folder(content.into()),

@@ -1,5 +1,7 @@
 //! Blobs, pools, nodes and quota over HTTP.
 
+mod storage_limits;
+
 use crate::harness::{TestGateway, job};
 use serde_json::{Value, json};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};

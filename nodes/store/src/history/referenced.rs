@@ -1,5 +1,7 @@
 //! Finds the blobs that runs and other roots refer to, and removes all others.
 
+pub(super) mod measure;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::message::Report;
 
 use super::holdings::Holdings;
-use super::{HistoryError, RunHistory, rows};
+use super::{HistoryError, RunHistory, RunRow, rows};
 use crate::{Digest, FolderTree, MAX_TREE_BYTES, RemovedBlobs};
 use tidegate_wire::artifacts::Artifacts;
 
@@ -141,13 +143,7 @@ impl RunHistory {
     }
 
     fn find_referenced(&self) -> Result<ReferencedBlobs<'_>, HistoryError> {
-        let mut found = ReferencedBlobs {
-            history: self,
-            digests: HashSet::new(),
-            trees: HashMap::new(),
-            scanned: HashSet::new(),
-            unreadable: None,
-        };
+        let mut found = ReferencedBlobs::new(self);
         found.roots();
         self.add_tracked_files(&mut found.digests)?;
         let mut after = 0;
@@ -181,7 +177,17 @@ struct ReferencedBlobs<'a> {
     unreadable: Option<HistoryError>,
 }
 
-impl ReferencedBlobs<'_> {
+impl<'a> ReferencedBlobs<'a> {
+fn new(history: &'a RunHistory) -> Self {
+ReferencedBlobs {
+            history,
+            digests: HashSet::new(),
+            trees: HashMap::new(),
+            scanned: HashSet::new(),
+            unreadable: None,
+        }
+}
+
     fn tree(&mut self, digest: Digest, is_certain: bool) {
         self.digests.insert(digest);
         *self.trees.entry(digest).or_insert(false) |= is_certain;
@@ -190,20 +196,28 @@ impl ReferencedBlobs<'_> {
     fn run(&mut self, run: RunId, with_outputs: bool) -> Result<(), HistoryError> {
         let Some(row) = self.history.run(run)? else { return Ok(()) };
         self.body(row.submit.digest.into())?;
+        self.checkpoints(run, &row, with_outputs)?;
+        self.reports_of(run)?.iter().for_each(|report| self.report(report, with_outputs));
+        Ok(())
+    }
+
+    fn reports_of(&self, run: RunId) -> Result<Vec<Report>, HistoryError> {
         let query = format!("SELECT {} FROM attempts WHERE run = ?1", rows::ATTEMPT_COLUMNS);
         let attempts = self.history.inner.readers.read(|db| {
             db.prepare_cached(&query)?
                 .query_map([run.0], rows::attempt)?
                 .collect::<rusqlite::Result<Vec<_>>>()
         })?;
+        Ok(attempts.into_iter().filter_map(|attempt| attempt.report).collect())
+    }
+
+    fn checkpoints(&mut self, run: RunId, row: &RunRow, with_outputs: bool) -> Result<(), HistoryError> {
         // The checkpoint of a completed element expires with its outputs. A retry needs the others, and all those of a gang.
         let may_restart_gang = row.submit.scheduling.gang.is_some() && row.ending != Some(Ending::Completed);
         self.history
             .checkpoints(run, with_outputs || may_restart_gang)?
             .into_iter()
             .for_each(|tree| self.tree(tree, true));
-        let reports = attempts.into_iter().filter_map(|attempt| attempt.report);
-        reports.for_each(|report| self.report(&report, with_outputs));
         Ok(())
     }
 
@@ -257,15 +271,17 @@ impl ReferencedBlobs<'_> {
                 self.unreadable.get_or_insert(HistoryError::Unreadable { what, reason });
                 continue;
             };
-            for root in roots {
-                match root {
-                    BlobRoot::File(digest) => self.digests.extend([digest]),
-                    BlobRoot::Folder(digest) => self.tree(digest, true),
-                    BlobRoot::Text(text) => self.text(&text),
-                }
-            }
-        }
-    }
+roots.into_iter().for_each(|root| self.root(root));
+}
+}
+
+fn root(&mut self, root: BlobRoot) {
+match root {
+BlobRoot::File(digest) => self.digests.extend([digest]),
+BlobRoot::Folder(digest) => self.tree(digest, true),
+BlobRoot::Text(text) => self.text(&text),
+}
+}
 
     /// Adds the files of all folder trees that were found, and all that the JSON objects among them name.
     fn add_tree_files(&mut self) -> Result<(), HistoryError> {

@@ -1,5 +1,7 @@
 //! `tidegate usage` shows what the runs of each user and team have used.
 
+mod storage;
+
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::table;
@@ -15,10 +17,16 @@ pub(crate) struct UsageArgs {
     /// Only runs of this user
     #[arg(long, value_name = "NAME", alias = "owner")]
     user: Option<String>,
+    /// Show what each workspace stores, and what takes the most room
+    #[arg(long, conflicts_with_all = ["month", "user"])]
+    storage: bool,
 }
 
 impl UsageArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+if self.storage {
+return storage::show(format, client);
+}
         let page = client.usage(self.month, self.user)?;
         format.print(&page, |page| {
             let headings =

@@ -1,19 +1,20 @@
-//! `tidegate workspace` lists workspaces and limits their runs.
+//! `tidegate workspace` lists workspaces and limits their runs and storage.
 
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
-use crate::output::OutputFormat;
-use crate::table::table;
+use crate::output::{OutputFormat, note};
+use crate::table::{size, table};
 use clap::{Args, Subcommand};
 use std::str::FromStr;
-use tidegate_api::{Page, WorkspaceLimits, WorkspaceView};
+use tidegate_api::{Page, StorageLimitPut, WorkspaceLimits, WorkspaceView};
 use tidegate_client::Client;
+use tidegate_spec::MemorySize;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum WorkspaceCommand {
     /// List workspaces with their runs and limits
     List,
-    /// Limit how many runs a workspace can have
+    /// Limit a workspace's runs and storage
     Set(WorkspaceSetArgs),
 }
 
@@ -31,11 +32,20 @@ pub(crate) struct WorkspaceSetArgs {
     /// Name of the workspace; it is created if it does not exist
     name: String,
     /// Maximum number of array elements and single runs on nodes; `none` for no limit
-    #[arg(long, value_name = "N|none", required_unless_present = "max_open")]
+    #[arg(long, value_name = "N|none", required_unless_present_any = ["max_open", "max_storage"])]
     max_running: Option<RunLimitArg>,
     /// Maximum number of runs that have not ended, where an array counts once; `none` for no limit
     #[arg(long, value_name = "N|none")]
     max_open: Option<RunLimitArg>,
+    /// Stored size at which new runs and uploads are refused, such as 500Gi; `none` for no limit
+    #[arg(long, value_name = "SIZE|none", value_parser = storage_limit)]
+    max_storage: Option<StorageLimitPut>,
+}
+
+fn storage_limit(text: &str) -> Result<StorageLimitPut, InvalidArgument> {
+    let size = (text != "none").then(|| text.parse::<MemorySize>()).transpose();
+    let size = size.map_err(|_| InvalidArgument::Expected("a size with a unit, such as 500Gi or 2TB, or `none`"))?;
+    Ok(StorageLimitPut { max_bytes: size.map(MemorySize::bytes) })
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,14 +67,25 @@ impl FromStr for RunLimitArg {
 
 impl WorkspaceSetArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let limited = self.max_storage.map(|limit| client.set_storage_limit(&self.name, &limit)).transpose()?;
+        let set = match limited {
+            Some(workspace) if self.max_running.is_none() && self.max_open.is_none() => workspace,
+            Some(_) | None => self.limit_runs(client)?,
+        };
+        if set.max_storage_bytes.is_some() && set.storage_bytes >= set.max_storage_bytes {
+            note(format_args!("warning: workspace {} has reached its storage limit, and takes no new runs or uploads", set.name));
+        }
+        format.print(&set, |workspace| workspaces(std::slice::from_ref(workspace)))
+    }
+
+    fn limit_runs(&self, client: &Client) -> Result<WorkspaceView, CliError> {
         let known = all(client)?.items.into_iter().find(|workspace| workspace.name == self.name);
         let (max_running, max_open) = known.map_or((None, None), |known| (known.max_running, known.max_open));
         let limits = WorkspaceLimits {
             max_running: self.max_running.map_or(max_running, |most| most.0),
             max_open: self.max_open.map_or(max_open, |most| most.0),
         };
-        let set = client.set_workspace_limits(&self.name, &limits)?;
-        format.print(&set, |workspace| workspaces(std::slice::from_ref(workspace)))
+Ok(client.set_workspace_limits(&self.name, &limits)?)
     }
 }
 
@@ -85,9 +106,11 @@ fn workspaces(workspaces: &[WorkspaceView]) -> String {
             most(workspace.max_running),
             workspace.open.to_string(),
             most(workspace.max_open),
+workspace.storage_bytes.map_or_else(|| "-".to_owned(), size),
+workspace.max_storage_bytes.map_or_else(|| "none".to_owned(), size),
         ]
     };
-    table(["NAME", "RUNNING", "MAX RUNNING", "OPEN", "MAX OPEN"], workspaces.iter().map(row))
+    table(["NAME", "RUNNING", "MAX RUNNING", "OPEN", "MAX OPEN", "STORED", "MAX STORAGE"], workspaces.iter().map(row))
 }
 
 #[cfg(test)]
@@ -102,6 +125,8 @@ mod tests {
             open: 12,
             max_running,
             max_open,
+max_storage_bytes: (name == "lab").then_some(2 << 40),
+storage_bytes: (name == "lab").then_some(3 << 30),
         };
         insta::assert_snapshot!(workspaces(&[view("default", None, None), view("lab", Some(3), Some(5000))]));
     }

@@ -22,7 +22,7 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> ApiResult {
     Ok(HttpResponse::Ok().json(Page::whole(views)))
 }
 
-/// Sets the limits of a workspace. Creates the workspace if it does not exist.
+/// Sets the limits on a workspace's runs. Creates the workspace if it does not exist.
 ///
 /// An absent limit is removed. If more runs exist than a new limit allows, they continue, but no new run starts
 /// or is accepted.
@@ -42,6 +42,11 @@ pub(crate) async fn put(
     let WorkspaceLimits { max_running, max_open } = wanted.into_inner().0;
     let limits = RunLimits { max_running, max_open };
     app.ask(&caller, key, ClientCommand::SetWorkspace { workspace: workspace.clone(), limits }).await?;
+    answer(&app, workspace).await
+}
+
+/// The workspace after a change.
+pub(super) async fn answer(app: &App, workspace: String) -> ApiResult {
     let found = app
         .read(move |core| match core.state().workspaces().find(|known| *known.name == *workspace) {
             Some(known) => Ok(view(known)),
@@ -59,5 +64,7 @@ fn view(workspace: &Workspace) -> WorkspaceView {
         open: workspace.open,
         max_running,
         max_open,
+max_storage_bytes: workspace.storage.map(|limit| limit.max_bytes),
+storage_bytes: workspace.storage.map(|limit| limit.used_bytes),
     }
 }

@@ -62,6 +62,7 @@ pub(crate) async fn put(
 ) -> ApiResult {
     let digest = digest(&name)?;
     let workspace = scope.checked(&app, &caller)?;
+    app.check_room(&caller, workspace).await?;
     let limit = app.config.limits.blob;
     store_body(&app, &request, body, "a blob", limit, |reader| {
         app.controller.blobs().put_stream(reader, Some(digest), limit)

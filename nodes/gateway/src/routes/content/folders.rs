@@ -33,6 +33,7 @@ pub(crate) async fn upload(
     body: web::Payload,
 ) -> ApiResult {
     let workspace = scope.checked(&app, &caller)?;
+    app.check_room(&caller, workspace).await?;
     let limit = app.config.limits.folder;
     let store = app.controller.blobs().local().clone();
     let stored = store_body(&app, &request, body, "an uploaded directory", limit, async |mut reader| {

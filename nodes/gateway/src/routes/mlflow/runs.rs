@@ -105,6 +105,7 @@ async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
     check::length("user_id", user.as_deref().unwrap_or_default(), 256)?;
     let name = name.unwrap_or_else(tidegate_api::friendly_name);
     let new = NewItem { name, experiment, user, started, location: None, texts };
+    call.app.check_room(&call.caller, Some(&call.workspace)).await?;
     call.change(Run, &key, TrackingChange::Create(new)).await?;
     answer(json!({"run": view(&call.item(Run, &key).await?)}))
 }

@@ -100,6 +100,7 @@ pub(super) async fn put(body: web::Payload, call: ArmCall) -> ApiResult {
             "only the uploads of `azure-ai-ml` are taken here; `tidegate data cp` writes other files",
         ));
     }
+    app.check_room(&call.caller, Some(&call.workspace)).await?;
     let limit = app.config.limits.blob;
     let stored = match call.query("comp") {
         None | Some("block") => {

@@ -1,0 +1,30 @@
+//! `tidegate usage --storage` shows what takes the room in each workspace.
+
+use crate::error::CliError;
+use crate::output::OutputFormat;
+use crate::table::{size, table};
+use std::cmp::Reverse;
+use tidegate_api::{StorageItemView, StorageView};
+use tidegate_client::Client;
+use tidegate_scheduler::sorting::CompactSort;
+
+pub(super) fn show(format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    format.print(&client.storage()?, |page| page.items.iter().map(describe).collect::<Vec<_>>().join("\n\n"))
+}
+
+fn describe(storage: &StorageView) -> String {
+    let limit = match storage.max_bytes {
+        None => ", and has no limit".to_owned(),
+        Some(most) if storage.bytes < most => format!(" of at most {}", size(most)),
+        Some(most) => format!(", and has reached its limit of {}", size(most)),
+    };
+    let total = format!("workspace {} stores {}{limit}", storage.workspace, size(storage.bytes));
+    if storage.largest.is_empty() {
+        return total;
+    }
+    let mut kinds: Vec<(&String, &u64)> = storage.kinds.iter().collect();
+    kinds.compact_sort_by_key(|(_, bytes)| Reverse(**bytes));
+    let kinds: Vec<String> = kinds.iter().map(|(kind, bytes)| format!("{kind} {}", size(**bytes))).collect();
+    let row = |item: &StorageItemView| [size(item.bytes), item.kind.clone(), item.name.clone()];
+    format!("{total}\n{}\n\n{}", kinds.join(", "), table(["SIZE", "KIND", "NAME"], storage.largest.iter().map(row)))
+}

@@ -1,0 +1,70 @@
+//! Shows and limits what workspaces store.
+
+use super::workspaces;
+use crate::app::App;
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::named_fields::JsonBody;
+use crate::problem::ApiResult;
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::{HttpResponse, get, put, web};
+use std::collections::{BTreeMap, BinaryHeap};
+use tidegate_api::{Page, StorageItemView, StorageLimitPut, StorageView, WorkspaceView};
+use tidegate_reconcile::storage;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::state::workspaces::Workspace;
+use tidegate_store::MeasuredItem;
+
+const LARGEST: usize = 20;
+
+/// Measures what each workspace stores, and lists what takes the most room.
+#[utoipa::path(operation_id = "list_storage", tag = "workspaces", params(WorkspaceQuery), responses(
+    (status = 200, description = "One item for each workspace", body = Page<StorageView>),
+))]
+#[get("/api/v1/usage/storage")]
+pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    let mut wanted = app.read(|core| core.state().workspaces().cloned().collect::<Vec<_>>()).await?;
+    wanted.retain(|workspace| scope.workspace.as_deref().is_none_or(|named| *named == *workspace.name));
+    let mut views = Vec::new();
+    for workspace in wanted {
+        views.push(view(&workspace, &storage::measure(&app, &workspace.name).await?));
+    }
+    Ok(HttpResponse::Ok().json(Page::whole(views)))
+}
+
+/// Limits the bytes that a workspace stores. Creates the workspace if it does not exist.
+///
+/// At the limit, new runs and uploads are refused. Nothing is deleted, and runs that were accepted store all their results.
+#[utoipa::path(operation_id = "put_storage_limit", tag = "workspaces", params(("name" = String, Path, description = "The workspace")),
+    request_body = StorageLimitPut, responses(
+    (status = 200, description = "The workspace after the change", body = WorkspaceView),
+))]
+#[put("/api/v1/workspaces/{name}/storage-limit")]
+pub(crate) async fn set_limit(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    wanted: JsonBody<StorageLimitPut>,
+) -> ApiResult {
+    let workspace = name.into_inner();
+    app.ask(&caller, key, ClientCommand::LimitStorage { workspace: workspace.clone(), max_bytes: wanted.max_bytes }).await?;
+    storage::update(&app, &workspace).await?;
+    workspaces::answer(&app, workspace).await
+}
+
+fn view(workspace: &Workspace, items: &[MeasuredItem]) -> StorageView {
+    let mut kinds = BTreeMap::<String, u64>::new();
+    for item in items {
+        *kinds.entry(item.kind.to_owned()).or_default() += item.bytes;
+    }
+    let mut by_size: BinaryHeap<_> = items.iter().map(|item| (item.bytes, item.kind, &item.name)).collect();
+    let largest = std::iter::from_fn(|| by_size.pop()).take(LARGEST);
+    StorageView {
+        workspace: workspace.name.to_string(),
+        bytes: kinds.values().sum(),
+        max_bytes: workspace.storage.map(|limit| limit.max_bytes),
+        kinds,
+        largest: largest.map(|(bytes, kind, name)| StorageItemView { kind: kind.to_owned(), name: name.clone(), bytes }).collect(),
+    }
+}

@@ -1,0 +1,93 @@
+//! Measures what workspaces store, and refuses new work in those that have reached their limit.
+//!
+//! The leader measures, and puts the total into the state. So every controller gives the same answer, and no submission waits
+//! for a measurement. Work that has begun is never refused, since that would lose its results.
+
+use crate::error::{ReconcileFault, ReconcileResult};
+use crate::services::{Services, blocking};
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::Reconciliation;
+use std::time::{Duration, Instant};
+use tidegate_controller::roots_of_version;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_store::{MeasuredItem, StorageMeter};
+use tokio::time::sleep;
+
+const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
+/// A pause is this many times as long as the measurement before it, which bounds the share of a core that measuring takes.
+const PAUSE_FACTOR: u32 = 20;
+/// Outputs expire, and copies of blobs arrive, without a log entry.
+const IDLE_PAUSE: Duration = Duration::from_mins(5);
+
+/// All that takes room in a workspace. Assets come first, so content that they share with a run counts for them: deleting the
+/// run would not free it.
+pub async fn measure(app: &Services, workspace: &str) -> ReconcileResult<Vec<MeasuredItem>> {
+    let assets = app.read(|core| core.state().assets().clone()).await?;
+    let history = app.controller.complete_history().await?;
+    let workspace = workspace.to_owned();
+    blocking(move || {
+        let mut meter = StorageMeter::new(&history);
+        for (key, asset) in assets.iter().filter(|(key, _)| key.workspace == workspace) {
+            for version in asset.versions() {
+                let name = format!("{}:{}", key.name, version.version);
+                meter.add(key.kind.name, &name, roots_of_version(key.kind, version).collect())?;
+            }
+        }
+        Ok(meter.with_runs_of(&workspace)?)
+    })
+    .await
+}
+
+/// Measures a workspace if it has a limit, and reports a total that has changed.
+pub async fn update(app: &Services, workspace: &str) -> ReconcileResult<()> {
+    let name = workspace.to_owned();
+    let Some(limit) = app.read(move |core| core.state().storage_limit(&name)).await? else { return Ok(()) };
+    let bytes: u64 = measure(app, workspace).await?.iter().map(|item| item.bytes).sum();
+    if bytes != limit.used_bytes {
+        app.controller.ask_leader(None, ClientCommand::ReportStorage { workspace: workspace.to_owned(), bytes }).await?;
+    }
+    Ok(())
+}
+
+/// Refuses new work in a full workspace. The submission of a `run` that exists is a repeat, and passes.
+pub async fn check_room(app: &Services, workspace: &str, run: Option<&str>) -> ReconcileResult<()> {
+    let workspace = workspace.to_owned();
+    let run = run.map(str::to_owned);
+    let refusal = move |core: &Core| {
+        let limit = core.state().storage_limit(&workspace).filter(|limit| limit.is_reached())?;
+        let is_new = run.is_none_or(|run| core.state().find_run(&workspace, &run).is_none());
+        is_new.then_some(ReconcileFault::StorageFull { workspace, limit })
+    };
+    app.read(refusal).await?.map_or(Ok(()), |fault| Err(fault.into()))
+}
+
+/// Runs on the leader until it is dropped.
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
+    let mut reconciliation = Reconciliation::new(monitor, None);
+    let mut last = None;
+    loop {
+        let began = Instant::now();
+        reconciliation.attempt(Box::pin(update_all(app, &mut last))).await;
+        sleep((began.elapsed() * PAUSE_FACTOR).clamp(SHORTEST_PAUSE, IDLE_PAUSE)).await;
+    }
+}
+
+/// `last` has the log index and the time of the last complete round.
+async fn update_all(app: &Services, last: &mut Option<(u64, Instant)>) -> ReconcileResult<()> {
+    let look = |core: &Core| {
+        let limited = core.state().workspaces().filter(|workspace| workspace.storage.is_some());
+        (core.state().applied(), limited.map(|workspace| workspace.name.to_string()).collect::<Vec<_>>())
+    };
+    let (applied, limited) = app.read(look).await?;
+    if last.is_some_and(|(index, time)| index == applied && time.elapsed() < IDLE_PAUSE) {
+        return Ok(());
+    }
+    // A damaged blob of one workspace must not suspend the limits of the others.
+    let mut outcome = Ok(());
+    for workspace in limited {
+        outcome = outcome.and(update(app, &workspace).await);
+    }
+    *last = outcome.is_ok().then(|| (applied, Instant::now()));
+    outcome
+}
