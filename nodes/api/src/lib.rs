@@ -108,9 +108,11 @@ pub use tracking::experiment::{
 pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
 pub use user::session::{SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView};
 pub use user::{
-    AuditEntry, NamedTokenCreate, UserTokenView, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
-    UserTokenCreate, UserView,
+    AuditEntry, NamedTokenCreate, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate,
+    UserToken, UserTokenCreate, UserTokenView, UserView,
 };
 pub use vitals::{BlockageSubject, BlockageView, DiskView, NodeVitalsView, ReconcilerView, VitalsView};
 pub use webhook::{WebhookDefinition, WebhookFormat, WebhookStatus, WebhookTest};
-pub use workspace::{StorageItemView, StorageLimitPut, StorageView, format_size, WorkspaceLimits, WorkspaceView};
+pub use workspace::{
+    StorageItemView, StorageLimitPut, StorageView, WorkspaceLimits, WorkspaceView, format_size,
+};

@@ -148,9 +148,12 @@ pub struct UserToken {
     /// How many roles the user has lost with the former token, because they were in workspaces that the caller does not own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked_roles: Option<u64>,
-    /// When the default token was replaced: the user's named tokens, which stay valid.
+    /// When users replace their own default token: their named tokens, which stay valid.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_tokens: Vec<String>,
+    /// When another user has replaced it: the named tokens that were revoked with it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked_tokens: Vec<String>,
 }
 
 /// A further token for a user.

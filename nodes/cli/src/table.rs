@@ -2,13 +2,13 @@
 
 mod fit;
 
-pub(crate) use tidegate_api::format_size as size;
 use crate::printable;
 use comfy_table::{ContentArrangement, Table};
 use fit::TableColumn;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
+pub(crate) use tidegate_api::format_size as size;
 use tidegate_api::{ElementCounts, Timestamp};
 pub(crate) use tidegate_scheduler::duration::span;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};

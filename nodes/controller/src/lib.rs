@@ -42,9 +42,9 @@ mod vitals;
 mod webhooks;
 
 pub use backup::NoBackup;
-pub use blobs::asset_roots::roots_of_version;
 pub use backup::lost_majority::LostMajority;
 pub use backup::restore::{RestorableCluster, RestoreError};
+pub use blobs::asset_roots::roots_of_version;
 pub use blobs::output_checks::OutputCheck;
 pub use blobs::upload_receipts::Uploader;
 pub use clock::wall;

@@ -17,11 +17,11 @@ use tidegate_admission::shares::{budgets, on_thread};
 use tidegate_controller::Controller;
 use tidegate_os::erased::erase;
 use tidegate_reconcile::{Services, storage};
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::{AccessRole, Act};
 use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tokio::time::timeout;
 
 /// How long a request with an unknown token or role waits for this controller to catch up with the leader.

@@ -28,11 +28,11 @@ use session::Sessions;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tidegate_reconcile::{AccessLog, Services};
-use tidegate_store::Digest;
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER, principal};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
 use tidegate_scheduler::time::WallMicros;
+use tidegate_store::Digest;
 use token::{ServerToken, TokenHolder};
 
 /// Browsers send this header with every request over HTTPS, and other programs do not.
@@ -59,7 +59,7 @@ impl Guard {
             token: ServerToken::new(&config.token),
             rates: RequestRates::default(),
             sessions: Sessions::new(services.controller.watch_authority()),
-access_log: services.access_log.clone(),
+            access_log: services.access_log.clone(),
         }
     }
 
@@ -71,7 +71,11 @@ access_log: services.access_log.clone(),
     }
 
     /// The holder of the token in the header `Authorization`, or of the token that has made the session key there.
-    pub(crate) fn identify(&self, authorization: Option<&str>, users: &Users) -> Result<TokenHolder, ApiError> {
+    pub(crate) fn identify(
+        &self,
+        authorization: Option<&str>,
+        users: &Users,
+    ) -> Result<TokenHolder, ApiError> {
         let holder = match self.sessions.of(authorization)? {
             None => self.token.holder(token::presented(authorization)?, users)?,
             Some(session) => self.holder_of(&session, users)?,
@@ -91,13 +95,21 @@ access_log: services.access_log.clone(),
     /// The digest of the token behind a request that was admitted, perhaps by another controller.
     pub(crate) fn token_of(&self, headers: &HeaderMap) -> Result<Digest, ApiError> {
         let authorization = single_value(headers, header::AUTHORIZATION)?;
-        self.sessions.of(authorization)?.map_or_else(|| token::presented(authorization), |session| Ok(session.token))
+        self.sessions
+            .of(authorization)?
+            .map_or_else(|| token::presented(authorization), |session| Ok(session.token))
     }
 
     /// An expired grant that is bound to the token of this request. [`SessionGrant::lasting`] gives it a lifetime.
-    pub(crate) fn grant(&self, caller: &Caller, headers: &HeaderMap, read_only: bool) -> Result<SessionGrant, ApiError> {
+    pub(crate) fn grant(
+        &self,
+        caller: &Caller,
+        headers: &HeaderMap,
+        read_only: bool,
+    ) -> Result<SessionGrant, ApiError> {
         // The controller that has forwarded a request may have another server token.
-        let token = if caller.user() == SERVER_USER { self.token.id().into() } else { self.token_of(headers)? };
+        let token =
+            if caller.user() == SERVER_USER { self.token.id().into() } else { self.token_of(headers)? };
         Ok(SessionGrant { user: caller.user().to_owned(), token, expires: WallMicros(0), read_only })
     }
 

@@ -477,9 +477,12 @@ impl From<ReconcileError> for ApiError {
                 ApiError::new(404, "unknown-run", "There is no such run", detail)
             }
             ReconcileFault::OtherWorkspace { user, own } => other_workspace(&user, &own),
-            full @ ReconcileFault::StorageFull { .. } => {
-                ApiError::new(409, "storage-limit", "The workspace has reached its storage limit", full.to_string())
-            }
+            full @ ReconcileFault::StorageFull { .. } => ApiError::new(
+                409,
+                "storage-limit",
+                "The workspace has reached its storage limit",
+                full.to_string(),
+            ),
             ReconcileFault::Datastore(detail) => {
                 ApiError::new(424, "datastore", "The datastore cannot be used", detail)
             }

@@ -176,7 +176,7 @@ impl Gateway {
                 .app_data(LocalRoutes::new(app.clone()))
                 .wrap(middleware::from_fn(guard_request))
                 .wrap(middleware::from_fn(routes::portal::for_browsers))
-.wrap(middleware::from_fn(refusals::audit))
+                .wrap(middleware::from_fn(refusals::audit))
                 .default_service(web::route().to(relay::relay))
         };
         let server = match &certificates {

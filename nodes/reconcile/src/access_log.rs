@@ -80,7 +80,11 @@ impl RefusalBudget {
     fn summaries(self, others: &str) -> Vec<RefusedRequest> {
         let others = (Requester { user: String::new(), from: others.to_owned() }, self.omitted_of_others);
         let all = self.callers.into_values().map(|counts| (counts.by, counts.omitted)).chain([others]);
-        let summary = |(by, omitted)| RefusedRequest { by, workspace: None, what: format!("{omitted} more, which are not listed") };
+        let summary = |(by, omitted)| RefusedRequest {
+            by,
+            workspace: None,
+            what: format!("{omitted} more, which are not listed"),
+        };
         all.filter(|(_, omitted)| *omitted > 0).map(summary).collect()
     }
 }
@@ -88,7 +92,9 @@ impl RefusalBudget {
 impl AccessLog {
     /// Notes that a token was accepted. `recorded` is its last use according to the state.
     pub fn used(&self, user: &str, token: ContentId, recorded: Option<WallMicros>) {
-        if recorded.is_none_or(|recorded| Duration::from_micros(wall().0.saturating_sub(recorded.0)) >= PERIOD) {
+        if recorded
+            .is_none_or(|recorded| Duration::from_micros(wall().0.saturating_sub(recorded.0)) >= PERIOD)
+        {
             locked(&self.0).used.insert((user.to_owned(), token));
         }
     }
@@ -102,7 +108,11 @@ impl AccessLog {
             None => unreported.of_strangers.admits(&by.from, &by),
         };
         if is_logged {
-            unreported.refused.push(RefusedRequest { by, workspace: workspace.map(printable), what: printable(what) });
+            unreported.refused.push(RefusedRequest {
+                by,
+                workspace: workspace.map(printable),
+                what: printable(what),
+            });
         }
     }
 
@@ -142,7 +152,9 @@ pub(crate) async fn keep_reporting(app: &Services, monitor: &LoopMonitor) {
 }
 
 async fn send(app: &Services, report: &AccessReport) -> ReconcileResult<()> {
-    if *report != AccessReport::default() && app.read(|core| core.state().version()).await? >= version::ACCESS_REPORTS {
+    if *report != AccessReport::default()
+        && app.read(|core| core.state().version()).await? >= version::ACCESS_REPORTS
+    {
         app.controller.ask_leader(None, ClientCommand::ReportAccess(Box::new(report.clone()))).await?;
     }
     Ok(())
@@ -165,7 +177,10 @@ mod tests {
         assert_eq!(entries[120].what, "GET /??[2J");
         let line = |entry: &RefusedRequest| format!("{}/{}: {}", entry.by.user, entry.by.from, entry.what);
         let summaries: Vec<String> = log.take_report(true).refused.iter().map(line).collect();
-        assert_eq!(summaries, ["ann/here: 980 more, which are not listed", "/other addresses: 900 more, which are not listed"]);
+        assert_eq!(
+            summaries,
+            ["ann/here: 980 more, which are not listed", "/other addresses: 900 more, which are not listed"]
+        );
         log.refused(Some("ann"), "here", None, "GET /");
         assert_eq!(log.take_report(false).refused.len(), 1, "a new period has a new budget");
     }

@@ -45,7 +45,9 @@ pub async fn update(app: &Services, workspace: &str) -> ReconcileResult<()> {
     let Some(limit) = app.read(move |core| core.state().storage_limit(&name)).await? else { return Ok(()) };
     let bytes: u64 = measure(app, workspace).await?.iter().map(|item| item.bytes).sum();
     if bytes != limit.used_bytes {
-        app.controller.ask_leader(None, ClientCommand::ReportStorage { workspace: workspace.to_owned(), bytes }).await?;
+        app.controller
+            .ask_leader(None, ClientCommand::ReportStorage { workspace: workspace.to_owned(), bytes })
+            .await?;
     }
     Ok(())
 }

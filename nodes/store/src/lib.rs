@@ -41,8 +41,8 @@ pub use file_times::FileTimes;
 pub use history::tracking;
 pub use history::{
     AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter,
-    HeldContent, HistoryCursor, HistoryError, HistoryPage, NotACursor, PinnedHistory, ReadRoots, RunFilter,
-    RunHistory, RunRow, SelectExpired, MeasuredItem, StorageMeter,
+    HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem, NotACursor, PinnedHistory,
+    ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired, StorageMeter,
 };
 pub use history::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use log_copies::LogCopies;

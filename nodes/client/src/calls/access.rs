@@ -4,9 +4,9 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::{present, segment};
 use tidegate_api::{
-    AuditEntry, StorageLimitPut, StorageView, NamedTokenCreate, UserTokenView, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate, ShellCreate, ShellView,
-    SignInCode, UnixUserPut, UsageView, UserCreate, UserToken, UserTokenCreate, UserView, WorkspaceLimits,
-    WorkspaceView,
+    AuditEntry, NamedTokenCreate, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate,
+    ShellCreate, ShellView, SignInCode, StorageLimitPut, StorageView, UnixUserPut, UsageView, UserCreate,
+    UserToken, UserTokenCreate, UserTokenView, UserView, WorkspaceLimits, WorkspaceView,
 };
 
 /// Which changes are listed. The fields are the query parameters of `GET /audit`.
@@ -80,7 +80,11 @@ impl Client {
         self.put(&format!("/workspaces/{}", segment(name)), &[], body)
     }
 
-    pub fn set_storage_limit(&self, name: &str, body: &StorageLimitPut) -> Result<WorkspaceView, ClientError> {
+    pub fn set_storage_limit(
+        &self,
+        name: &str,
+        body: &StorageLimitPut,
+    ) -> Result<WorkspaceView, ClientError> {
         self.put(&format!("/workspaces/{}/storage-limit", segment(name)), &[], body)
     }
 

@@ -17,9 +17,9 @@ pub(crate) fn keep_asset_blobs(history: &RunHistory, core: &CoreHandle) {
         core.send(CoreMessage::Read(Box::new(read)));
         // No reply means that the controller is stopping.
         let assets = assets.recv().ok()?;
-        let all = assets
-            .iter()
-            .flat_map(|(key, asset)| asset.versions().iter().flat_map(|version| roots_of_version(key.kind, version)));
+        let all = assets.iter().flat_map(|(key, asset)| {
+            asset.versions().iter().flat_map(|version| roots_of_version(key.kind, version))
+        });
         Some(all.collect())
     };
     history.add_blob_roots("the assets", Box::new(read_roots));

@@ -18,8 +18,8 @@ use std::io;
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
-use tidegate_scheduler::access::principal;
 use tidegate_admission::shares::PATIENCE;
+use tidegate_scheduler::access::principal;
 use tokio::time::{Instant, sleep};
 
 /// A right that is lost is noticed after this time.

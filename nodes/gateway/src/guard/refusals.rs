@@ -16,10 +16,15 @@ use std::net::IpAddr;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
 /// The outermost layer of the port for clients.
-pub(crate) async fn audit(request: ServiceRequest, next: Next<BoxBody>) -> Result<ServiceResponse<BoxBody>, Error> {
+pub(crate) async fn audit(
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> Result<ServiceResponse<BoxBody>, Error> {
     let response = next.call(request).await?;
     let request = response.request();
-    if is_refusal(response.status()) && let Some(app) = request.app_data::<web::Data<App>>() {
+    if is_refusal(response.status())
+        && let Some(app) = request.app_data::<web::Data<App>>()
+    {
         note(app, &RequestHead::of(request), request.peer_addr().map(|peer| peer.ip()), response.response());
     }
     Ok(response)

@@ -91,7 +91,10 @@ pub(crate) fn other_workspace(user: &str, own: &[String]) -> ApiError {
 pub(crate) fn own_workspace<'a>(need: RouteNeed, user: &str, users: &'a Users) -> Option<&'a str> {
     let RouteNeed::InWorkspaces(role) = need else { return None };
     let (user, ceiling) = principal::split(user);
-    let roles = users.get(user).map(|user| &user.roles).filter(|roles| roles.cluster < Some(role) && role <= ceiling)?;
+    let roles = users
+        .get(user)
+        .map(|user| &user.roles)
+        .filter(|roles| roles.cluster < Some(role) && role <= ceiling)?;
     let mut own = roles.workspaces.iter().filter(|(_, has)| **has >= role).map(|(name, _)| name.as_str());
     let first = own.next()?;
     let is_only = own.next().is_none();

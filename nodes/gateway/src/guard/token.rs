@@ -3,12 +3,12 @@
 use crate::problem::{ApiError, unauthorized};
 use subtle::ConstantTimeEq;
 use tidegate_api::format_wall;
-use tidegate_scheduler::time::WallMicros;
 use tidegate_controller::wall;
 use tidegate_scheduler::access::{SERVER_USER, principal};
 use tidegate_scheduler::action::{Hint, UserAction};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
+use tidegate_scheduler::time::WallMicros;
 use tidegate_store::Digest;
 
 /// Digest of the token in the server's data folder, whose user owns the cluster until the token is revoked.
@@ -26,17 +26,17 @@ pub(crate) struct TokenHolder {
 /// The digest of the token in the header `Authorization`. Only digests are compared, so the response time reveals nothing about
 /// a token.
 pub(super) fn presented(authorization: Option<&str>) -> Result<Digest, ApiError> {
-        let Some(header) = authorization else {
-            return Err(unauthorized(
-                "the request has no header `Authorization: Bearer TOKEN`; an owner of the cluster makes a token with `tidegate user \
+    let Some(header) = authorization else {
+        return Err(unauthorized(
+            "the request has no header `Authorization: Bearer TOKEN`; an owner of the cluster makes a token with `tidegate user \
              create`, and the file `token` in the server's data directory has the first one",
-            ));
-        };
-        let given = header
-            .split_once(' ')
-            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
-            .map(|(_, token)| Digest::of(token.trim().as_bytes()));
-given.ok_or_else(|| unauthorized("the header `Authorization` must have the form `Bearer TOKEN`"))
+        ));
+    };
+    let given = header
+        .split_once(' ')
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+        .map(|(_, token)| Digest::of(token.trim().as_bytes()));
+    given.ok_or_else(|| unauthorized("the header `Authorization` must have the form `Bearer TOKEN`"))
 }
 
 impl ServerToken {
@@ -57,7 +57,12 @@ impl ServerToken {
                      controller and restart it, which makes another one",
                 ))
             } else {
-                Ok(TokenHolder { principal: SERVER_USER.to_owned(), digest: self.id(), expires: None, last_used: None })
+                Ok(TokenHolder {
+                    principal: SERVER_USER.to_owned(),
+                    digest: self.id(),
+                    expires: None,
+                    last_used: None,
+                })
             };
         }
         let digest = ContentId::from(given);
@@ -69,7 +74,12 @@ impl ServerToken {
         })?;
         let named = user.named_token(&digest);
         let holder = match named {
-            None => TokenHolder { principal: name.to_owned(), digest, expires: user.expires, last_used: user.last_used() },
+            None => TokenHolder {
+                principal: name.to_owned(),
+                digest,
+                expires: user.expires,
+                last_used: user.last_used(),
+            },
             Some((_, token)) => TokenHolder {
                 principal: principal::restricted(name, token.ceiling),
                 digest,
@@ -92,7 +102,11 @@ fn expired(user: &str, token_name: Option<&str>, at: &str) -> ApiError {
         ));
     }
     let renew = UserAction::RenewToken { user: user.to_owned(), has_expired: true };
-    unauthorized(&format!("the token of user {user} expired at {at}")).hinted(Hint::around("an owner makes a new one with ", renew, ""))
+    unauthorized(&format!("the token of user {user} expired at {at}")).hinted(Hint::around(
+        "an owner makes a new one with ",
+        renew,
+        "",
+    ))
 }
 
 #[cfg(test)]

@@ -31,15 +31,23 @@ pub(super) async fn answer(
     let is_mlflow = mlflow::is_path(head.path_and_query.split('?').next().unwrap_or_default());
     let admitted = admit(app, node, fence, head, local_address).await;
     let response = match &admitted {
-        Ok(request) if !is_mlflow && !table::find(&request.method, request.path()).is_some_and(run_token::may_call) => {
+        Ok(request)
+            if !is_mlflow
+                && !table::find(&request.method, request.path()).is_some_and(run_token::may_call) =>
+        {
             run_token::refusal().error_response()
         }
         Ok(request) => {
             let span = request_span::open(&request.method, request.path());
             request_span::name_user(&span, request.caller.as_ref());
             let only_reads = request.only_reads();
-            let answering =
-                guarded(app, routes, request.clone(), CallerCredential::Attempt { node, fence }, payload(body));
+            let answering = guarded(
+                app,
+                routes,
+                request.clone(),
+                CallerCredential::Attempt { node, fence },
+                payload(body),
+            );
             tokio::select! {
                 biased;
                 response = answering.instrument(span) => response,
@@ -49,8 +57,8 @@ pub(super) async fn answer(
         Err(problem) => problem.error_response(),
     };
     if let Ok(request) = &admitted {
-refusals::note(app, request, None, &response);
-}
+        refusals::note(app, request, None, &response);
+    }
     send(reply, if is_mlflow { mlflow::error::in_mlflow_form(response) } else { response }).await
 }
 

@@ -178,15 +178,15 @@ struct ReferencedBlobs<'a> {
 }
 
 impl<'a> ReferencedBlobs<'a> {
-fn new(history: &'a RunHistory) -> Self {
-ReferencedBlobs {
+    fn new(history: &'a RunHistory) -> Self {
+        ReferencedBlobs {
             history,
             digests: HashSet::new(),
             trees: HashMap::new(),
             scanned: HashSet::new(),
             unreadable: None,
         }
-}
+    }
 
     fn tree(&mut self, digest: Digest, is_certain: bool) {
         self.digests.insert(digest);
@@ -271,17 +271,17 @@ ReferencedBlobs {
                 self.unreadable.get_or_insert(HistoryError::Unreadable { what, reason });
                 continue;
             };
-roots.into_iter().for_each(|root| self.root(root));
-}
-}
+            roots.into_iter().for_each(|root| self.root(root));
+        }
+    }
 
-fn root(&mut self, root: BlobRoot) {
-match root {
-BlobRoot::File(digest) => self.digests.extend([digest]),
-BlobRoot::Folder(digest) => self.tree(digest, true),
-BlobRoot::Text(text) => self.text(&text),
-}
-}
+    fn root(&mut self, root: BlobRoot) {
+        match root {
+            BlobRoot::File(digest) => self.digests.extend([digest]),
+            BlobRoot::Folder(digest) => self.tree(digest, true),
+            BlobRoot::Text(text) => self.text(&text),
+        }
+    }
 
     /// Adds the files of all folder trees that were found, and all that the JSON objects among them name.
     fn add_tree_files(&mut self) -> Result<(), HistoryError> {

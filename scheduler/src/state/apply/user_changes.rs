@@ -33,7 +33,7 @@ impl State {
         if self.version >= version::HOME_WORKSPACES {
             self.update_home(change, &before, context.user().unwrap_or(SERVER_USER))?;
             if matches!(change, UserChange::SetToken { .. }) {
-                self.revoke_foreign_roles(name, context)?;
+                self.revoke_with_token(name, context)?;
             }
         }
         Ok(Outcome::Done)
@@ -74,12 +74,22 @@ impl State {
         self.users.set_home(name, home)
     }
 
-    /// Revokes the roles that a new token must not give to the user who has made it, and tells their workspaces' audit logs.
-    fn revoke_foreign_roles(&mut self, name: &str, context: &mut ApplyContext<'_>) -> Result<(), Refusal> {
-        let Some(by) = context.by else { return Ok(()) };
-        for workspace in self.users.roles_lost_with_token(&by.user, name) {
-            let revoke =
-                UserChange::SetRole { name: name.to_owned(), workspace: Some(workspace), role: None };
+    /// Replacing another user's token locks that user out, so it revokes the named tokens too. It also revokes the roles that
+    /// the new token must not give to the user who has made it. The audit log has each of these.
+    fn revoke_with_token(&mut self, name: &str, context: &mut ApplyContext<'_>) -> Result<(), Refusal> {
+        let Some(by) = context.by.filter(|by| by.user != name) else { return Ok(()) };
+        let tokens = self.users.get(name).into_iter().flat_map(User::tokens);
+        let tokens = tokens.map(|(token, _)| UserChange::RevokeToken {
+            name: name.to_owned(),
+            token_name: token.to_owned(),
+        });
+        let roles = self.users.roles_lost_with_token(&by.user, name).into_iter();
+        let roles = roles.map(|workspace| UserChange::SetRole {
+            name: name.to_owned(),
+            workspace: Some(workspace),
+            role: None,
+        });
+        for revoke in tokens.chain(roles).collect::<Vec<_>>() {
             self.users.change(&revoke, self.wall)?;
             audit::note(by, self.describe(&ClientCommand::ChangeUser(revoke)), &Outcome::Done, context);
         }

@@ -28,8 +28,6 @@ impl Users {
         user.token = *token;
         user.last_used = None;
         if lifetime.is_some() {
-            // A later expiry must not bring back the named tokens that the former one has ended.
-            user.drop_expired_tokens(wall);
             user.expires = expiry(wall, lifetime);
         }
         Ok(())

@@ -24,9 +24,9 @@ pub(crate) struct UsageArgs {
 
 impl UsageArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-if self.storage {
-return storage::show(format, client);
-}
+        if self.storage {
+            return storage::show(format, client);
+        }
         let page = client.usage(self.month, self.user)?;
         format.print(&page, |page| {
             let headings =

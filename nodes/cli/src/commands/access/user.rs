@@ -209,10 +209,16 @@ impl UserTokenArgs {
         let wanted = self.expires.unwrap_or_default();
         let made = client.create_user_token(&self.name, &wanted)?;
         if !made.other_tokens.is_empty() {
+            let names = made.other_tokens.join(", ");
             note(format_args!(
-                "the named tokens of {0} stay valid: {1}; `tidegate user tokens revoke NAME --user {0}` ends one",
+                "your named tokens stay valid: {names}; `tidegate user tokens revoke NAME` ends one"
+            ));
+        }
+        if !made.revoked_tokens.is_empty() {
+            note(format_args!(
+                "the named tokens of {} are revoked too: {}",
                 made.name,
-                made.other_tokens.join(", ")
+                made.revoked_tokens.join(", ")
             ));
         }
         if made.revoked_roles.is_some() {
@@ -295,14 +301,18 @@ fn name_remains(client: &Client, user: &str, workspace: &str) -> Result<(), CliE
              requests, such as for logging a metric, are refused. `tidegate --workspace {workspace} cancel NAME` ends one"
         ));
     }
-    for endpoint in client.endpoints()?.items.iter().filter(|endpoint| principal::covers(user, &endpoint.owner)) {
+    for endpoint in
+        client.endpoints()?.items.iter().filter(|endpoint| principal::covers(user, &endpoint.owner))
+    {
         note(format_args!(
             "warning: endpoint {0} of {user} stays, and its keys stay valid; `tidegate --workspace {workspace} endpoint show {0}` \
              lists them. A deployment of {user} gets no new instance until an operator applies it again",
             endpoint.name
         ));
     }
-    for schedule in client.schedule_statuses()?.items.iter().filter(|schedule| principal::covers(user, &schedule.owner)) {
+    for schedule in
+        client.schedule_statuses()?.items.iter().filter(|schedule| principal::covers(user, &schedule.owner))
+    {
         note(format_args!(
             "warning: schedule {} in workspace {workspace} belongs to {user}, and submits nothing now; an operator takes it over by applying it again",
             schedule.name

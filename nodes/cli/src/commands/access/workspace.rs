@@ -44,7 +44,8 @@ pub(crate) struct WorkspaceSetArgs {
 
 fn storage_limit(text: &str) -> Result<StorageLimitPut, InvalidArgument> {
     let size = (text != "none").then(|| text.parse::<MemorySize>()).transpose();
-    let size = size.map_err(|_| InvalidArgument::Expected("a size with a unit, such as 500Gi or 2TB, or `none`"))?;
+    let size =
+        size.map_err(|_| InvalidArgument::Expected("a size with a unit, such as 500Gi or 2TB, or `none`"))?;
     Ok(StorageLimitPut { max_bytes: size.map(MemorySize::bytes) })
 }
 
@@ -67,13 +68,17 @@ impl FromStr for RunLimitArg {
 
 impl WorkspaceSetArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let limited = self.max_storage.map(|limit| client.set_storage_limit(&self.name, &limit)).transpose()?;
+        let limited =
+            self.max_storage.map(|limit| client.set_storage_limit(&self.name, &limit)).transpose()?;
         let set = match limited {
             Some(workspace) if self.max_running.is_none() && self.max_open.is_none() => workspace,
             Some(_) | None => self.limit_runs(client)?,
         };
         if set.max_storage_bytes.is_some() && set.storage_bytes >= set.max_storage_bytes {
-            note(format_args!("warning: workspace {} has reached its storage limit, and takes no new runs or uploads", set.name));
+            note(format_args!(
+                "warning: workspace {} has reached its storage limit, and takes no new runs or uploads",
+                set.name
+            ));
         }
         format.print(&set, |workspace| workspaces(std::slice::from_ref(workspace)))
     }
@@ -85,7 +90,7 @@ impl WorkspaceSetArgs {
             max_running: self.max_running.map_or(max_running, |most| most.0),
             max_open: self.max_open.map_or(max_open, |most| most.0),
         };
-Ok(client.set_workspace_limits(&self.name, &limits)?)
+        Ok(client.set_workspace_limits(&self.name, &limits)?)
     }
 }
 
@@ -106,11 +111,14 @@ fn workspaces(workspaces: &[WorkspaceView]) -> String {
             most(workspace.max_running),
             workspace.open.to_string(),
             most(workspace.max_open),
-workspace.storage_bytes.map_or_else(|| "-".to_owned(), size),
-workspace.max_storage_bytes.map_or_else(|| "none".to_owned(), size),
+            workspace.storage_bytes.map_or_else(|| "-".to_owned(), size),
+            workspace.max_storage_bytes.map_or_else(|| "none".to_owned(), size),
         ]
     };
-    table(["NAME", "RUNNING", "MAX RUNNING", "OPEN", "MAX OPEN", "STORED", "MAX STORAGE"], workspaces.iter().map(row))
+    table(
+        ["NAME", "RUNNING", "MAX RUNNING", "OPEN", "MAX OPEN", "STORED", "MAX STORAGE"],
+        workspaces.iter().map(row),
+    )
 }
 
 #[cfg(test)]
@@ -125,8 +133,8 @@ mod tests {
             open: 12,
             max_running,
             max_open,
-max_storage_bytes: (name == "lab").then_some(2 << 40),
-storage_bytes: (name == "lab").then_some(3 << 30),
+            max_storage_bytes: (name == "lab").then_some(2 << 40),
+            storage_bytes: (name == "lab").then_some(3 << 30),
         };
         insta::assert_snapshot!(workspaces(&[view("default", None, None), view("lab", Some(3), Some(5000))]));
     }

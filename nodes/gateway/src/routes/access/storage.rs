@@ -48,7 +48,12 @@ pub(crate) async fn set_limit(
     wanted: JsonBody<StorageLimitPut>,
 ) -> ApiResult {
     let workspace = name.into_inner();
-    app.ask(&caller, key, ClientCommand::LimitStorage { workspace: workspace.clone(), max_bytes: wanted.max_bytes }).await?;
+    app.ask(
+        &caller,
+        key,
+        ClientCommand::LimitStorage { workspace: workspace.clone(), max_bytes: wanted.max_bytes },
+    )
+    .await?;
     storage::update(&app, &workspace).await?;
     workspaces::answer(&app, workspace).await
 }
@@ -65,6 +70,8 @@ fn view(workspace: &Workspace, items: &[MeasuredItem]) -> StorageView {
         bytes: kinds.values().sum(),
         max_bytes: workspace.storage.map(|limit| limit.max_bytes),
         kinds,
-        largest: largest.map(|(bytes, kind, name)| StorageItemView { kind: kind.to_owned(), name: name.clone(), bytes }).collect(),
+        largest: largest
+            .map(|(bytes, kind, name)| StorageItemView { kind: kind.to_owned(), name: name.clone(), bytes })
+            .collect(),
     }
 }

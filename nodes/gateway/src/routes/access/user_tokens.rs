@@ -61,7 +61,13 @@ pub(crate) async fn create(
     // Any user can send this command, and it is in the log even if the core refuses it.
     let token_name = format!("{token_name:.300}");
     let ceiling = role.map_or(AccessRole::Owner, AccessRole::from);
-    let add = |token| UserChange::AddToken { name: name.clone(), token_name: token_name.clone(), token, lifetime, ceiling };
+    let add = |token| UserChange::AddToken {
+        name: name.clone(),
+        token_name: token_name.clone(),
+        token,
+        lifetime,
+        ceiling,
+    };
     check_ceiling(&app, &name, role.map(AccessRole::from))?;
     Ok(secret(new_token(&app, &caller, key, &name, add).await?))
 }
@@ -81,16 +87,25 @@ pub(crate) async fn revoke(
 ) -> ApiResult {
     let (name, token_name) = path.into_inner();
     if token_name == DEFAULT_TOKEN {
-        return Err(bad_request(format!("the default token cannot be revoked; replace it with `tidegate user token {name:.300}`")));
+        return Err(bad_request(format!(
+            "the default token cannot be revoked; replace it with `tidegate user token {name:.300}`"
+        )));
     }
     app.ask(&caller, key, ClientCommand::ChangeUser(UserChange::RevokeToken { name, token_name })).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
 /// Refuses a named token that asks for another token of its own user. The core knows a token's role, but not which token it is.
-pub(super) fn check_may_create(app: &App, caller: &Caller, request: &HttpRequest, name: &str) -> ApiResult<()> {
+pub(super) fn check_may_create(
+    app: &App,
+    caller: &Caller,
+    request: &HttpRequest,
+    name: &str,
+) -> ApiResult<()> {
     let users = app.controller.users();
-    let Some(user) = users.get(name).filter(|_| name == principal::user_of(caller.user())) else { return Ok(()) };
+    let Some(user) = users.get(name).filter(|_| name == principal::user_of(caller.user())) else {
+        return Ok(());
+    };
     let digest = ContentId::from(app.guard.token_of(request.headers())?);
     if user.token == digest || user.named_token(&digest).is_some_and(|(_, token)| token.may_create_tokens()) {
         return Ok(());
@@ -113,7 +128,10 @@ fn known<'a>(users: &'a Users, name: &str) -> ApiResult<&'a User> {
 fn check_ceiling(app: &App, name: &str, ceiling: Option<AccessRole>) -> ApiResult<()> {
     let highest = known(&app.controller.users(), name)?.roles.highest();
     let Some(role) = ceiling.filter(|_| ceiling > highest) else { return Ok(()) };
-    Err(bad_request(format!("{name} has the role `{role}` nowhere, and a token cannot have more rights than its user")).at("role"))
+    Err(bad_request(format!(
+        "{name} has the role `{role}` nowhere, and a token cannot have more rights than its user"
+    ))
+    .at("role"))
 }
 
 /// The named tokens that have not expired.

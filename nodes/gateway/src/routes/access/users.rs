@@ -91,7 +91,8 @@ pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpReq
         return Ok(HttpResponse::Ok().json(server_user(&users)));
     };
     let holder = app.guard.holder_of(&app.guard.grant(&caller, request.headers(), true)?, &users)?;
-    let UserView { name, cluster, workspaces, .. } = UserView::with_roles(caller.user(), &users.roles(caller.user()));
+    let UserView { name, cluster, workspaces, .. } =
+        UserView::with_roles(caller.user(), &users.roles(caller.user()));
     let expires_at = holder.expires.and_then(Timestamp::of);
     Ok(HttpResponse::Ok().json(UserView { name, cluster, workspaces, expires_at, ..account }))
 }
@@ -232,10 +233,10 @@ pub(crate) async fn set_unix_user(
     answer(&app, caller, &name).await
 }
 
-/// Replaces a user's default token, which is refused from then on. Named tokens stay valid.
+/// Replaces a user's default token, which is refused from then on.
 ///
 /// Users can do this for themselves, but only an owner makes a token that outlasts the one before. If another user makes the
-/// token, the user loses the roles in workspaces which that one does not own.
+/// token, the user loses all named tokens, and the roles in workspaces which that one does not own.
 #[utoipa::path(operation_id = "renew_user_token", tag = "users", params(("name" = String, Path, description = "The user")), request_body = Option<UserTokenCreate>, responses(
     (status = 201, description = "The user's new token", body = UserToken),
 ))]
@@ -276,7 +277,7 @@ pub(crate) async fn make_token(
     };
     let set = |token| UserChange::SetToken { name: name.clone(), token, lifetime };
     let lost = app.controller.users().roles_lost_with_token(caller.user(), &name).len() as u64;
-    let other_tokens = app.controller.users().get(&name).map(user_tokens::valid_names).unwrap_or_default();
+    let named = app.controller.users().get(&name).map(user_tokens::valid_names).unwrap_or_default();
     let made = new_token(&app, &caller, key, &name, set).await;
     let own_expiry = view(&app.controller.users(), caller.user()).and_then(|user| user.expires_at);
     match (made, own_expiry) {
@@ -287,7 +288,12 @@ pub(crate) async fn make_token(
             );
             Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail))
         }
-        (made, _) => Ok(secret(UserToken { revoked_roles: (lost > 0).then_some(lost), other_tokens, ..made? })),
+        (made, _) if *name == caller.user() => Ok(secret(UserToken { other_tokens: named, ..made? })),
+        (made, _) => Ok(secret(UserToken {
+            revoked_roles: (lost > 0).then_some(lost),
+            revoked_tokens: named,
+            ..made?
+        })),
     }
 }
 
@@ -406,6 +412,7 @@ pub(super) async fn new_token(
         workspaces: BTreeMap::new(),
         revoked_roles: None,
         other_tokens: Vec::new(),
+        revoked_tokens: Vec::new(),
     })
 }
 

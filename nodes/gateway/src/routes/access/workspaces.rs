@@ -64,7 +64,7 @@ fn view(workspace: &Workspace) -> WorkspaceView {
         open: workspace.open,
         max_running,
         max_open,
-max_storage_bytes: workspace.storage.map(|limit| limit.max_bytes),
-storage_bytes: workspace.storage.map(|limit| limit.used_bytes),
+        max_storage_bytes: workspace.storage.map(|limit| limit.max_bytes),
+        storage_bytes: workspace.storage.map(|limit| limit.used_bytes),
     }
 }

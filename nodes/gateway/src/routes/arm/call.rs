@@ -130,8 +130,7 @@ impl ArmCall {
     /// What a ticket for the caller allows: never more, or for longer, than the session of the request.
     pub(crate) fn grant(&self, read_only: bool, lifetime: Duration) -> ApiResult<SessionGrant> {
         let guard = &self.app.guard;
-        let mut grant =
-            guard.grant(&self.caller, self.request.headers(), read_only)?.lasting(lifetime);
+        let mut grant = guard.grant(&self.caller, self.request.headers(), read_only)?.lasting(lifetime);
         let authorization = self.request.headers().get(header::AUTHORIZATION);
         if let Some(session) = guard.sessions.of(authorization.and_then(|value| value.to_str().ok()))? {
             grant.read_only |= session.read_only;

@@ -17,8 +17,7 @@ const EXPERIMENT: &str = "experiment";
 async fn names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<String>> {
     let known = call.get::<Page<WorkspaceView>>("/workspaces").await?.items;
     let users = call.app.controller.users();
-    let own =
-        users.roles(call.caller.user()).workspaces.into_keys();
+    let own = users.roles(call.caller.user()).workspaces.into_keys();
     Ok(known.into_iter().map(|workspace| workspace.name).chain(own).collect())
 }
 

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_scheduler::access::REFUSED_ACTION;
 use tidegate_api::ChangeDigest;
 use tidegate_scheduler::Core;
+use tidegate_scheduler::access::REFUSED_ACTION;
 use tidegate_scheduler::event::{Event, What};
 use tidegate_scheduler::ids::{NodeId, RunId};
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -135,7 +135,9 @@ impl NotedChanges {
             What::Node { .. } | What::Started { .. } | What::Ended { .. } | What::Requeued { .. } => {
                 self.rest.nodes = true;
             }
-            What::Requested { action, workspace, .. } if !action.starts_with("run.") && action != REFUSED_ACTION => {
+            What::Requested { action, workspace, .. }
+                if !action.starts_with("run.") && action != REFUSED_ACTION =>
+            {
                 self.rest.settings |= only.zip(workspace.as_deref()).is_none_or(|(only, of)| only == of);
             }
             What::PoolApplied { .. } | What::PoolDeleted { .. } | What::QuotaSet { .. } => {

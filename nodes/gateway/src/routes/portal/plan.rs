@@ -41,7 +41,8 @@ pub(crate) struct PlanQuery {
 #[get("/api/v1/plan")]
 pub(crate) async fn ask(
     app: web::Data<App>,
-    caller: Caller, request: HttpRequest,
+    caller: Caller,
+    request: HttpRequest,
     query: web::Query<PlanQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
@@ -59,7 +60,10 @@ pub(crate) async fn ask(
     let order = PlanOrder {
         server: app.url.clone(),
         authority: app.controller.authority().cert().pem().to_owned(),
-        token: app.guard.sessions.key(&app.guard.grant(&caller, request.headers(), true)?.lasting(TIME_LIMIT))?,
+        token: app
+            .guard
+            .sessions
+            .key(&app.guard.grant(&caller, request.headers(), true)?.lasting(TIME_LIMIT))?,
         workspace: scope.name(),
         question,
         seconds,

@@ -12,16 +12,24 @@ use actix_web::http::header::{self, HeaderMap};
 use actix_web::http::{Method, Uri};
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use serde::Serialize;
-use tidegate_scheduler::access::AccessRole;
 use tidegate_api::{
     SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView, Timestamp, format_wall,
 };
+use tidegate_scheduler::access::AccessRole;
 
 pub(crate) const DOWNLOADS: &str = "/downloads/";
 const MAX_TARGET_BYTES: usize = 8192;
 /// Routes below `/api/v1` that a session may not call, because they return a secret that would outlast it.
-const NEED_A_TOKEN: [&str; 8] =
-    ["/sessions", "/sessions:code", "/users", "/users/{name}/token", "/users/{name}/tokens", "/tokens", "/controllers", "/backup"];
+const NEED_A_TOKEN: [&str; 8] = [
+    "/sessions",
+    "/sessions:code",
+    "/users",
+    "/users/{name}/token",
+    "/users/{name}/tokens",
+    "/tokens",
+    "/controllers",
+    "/backup",
+];
 
 /// Makes a session: a key with the token's roles for 12 hours.
 ///
@@ -32,7 +40,8 @@ const NEED_A_TOKEN: [&str; 8] =
 #[post("/api/v1/sessions")]
 pub(crate) async fn create(
     app: web::Data<App>,
-    caller: Caller, request: HttpRequest,
+    caller: Caller,
+    request: HttpRequest,
     wanted: JsonBody<SessionCreate>,
 ) -> ApiResult {
     session(&app, app.guard.grant(&caller, request.headers(), wanted.read_only)?)
@@ -45,10 +54,12 @@ pub(crate) async fn create(
 #[post("/api/v1/sessions:code")]
 pub(crate) async fn make_code(
     app: web::Data<App>,
-    caller: Caller, request: HttpRequest,
+    caller: Caller,
+    request: HttpRequest,
     wanted: JsonBody<SessionCreate>,
 ) -> ApiResult {
-    let (code, expires) = app.guard.sessions.code(app.guard.grant(&caller, request.headers(), wanted.read_only)?);
+    let (code, expires) =
+        app.guard.sessions.code(app.guard.grant(&caller, request.headers(), wanted.read_only)?);
     Ok(created(&SignInCode { code, expires_at: Timestamp(format_wall(expires)) }))
 }
 
@@ -68,7 +79,12 @@ pub(crate) async fn redeem(app: web::Data<App>, given: JsonBody<SignInRequest>) 
     (status = 201, description = "The address", body = TicketView),
 ))]
 #[post("/api/v1/tickets")]
-pub(crate) async fn ticket(app: web::Data<App>, caller: Caller, request: HttpRequest, wanted: JsonBody<TicketCreate>) -> ApiResult {
+pub(crate) async fn ticket(
+    app: web::Data<App>,
+    caller: Caller,
+    request: HttpRequest,
+    wanted: JsonBody<TicketCreate>,
+) -> ApiResult {
     let uri = wanted.path.parse::<Uri>().ok().filter(|_| wanted.path.starts_with('/'));
     let uri = uri.filter(|uri| {
         wanted.path.len() <= MAX_TARGET_BYTES && table::find(&Method::GET, uri.path()).is_some()
@@ -125,6 +141,10 @@ pub(crate) fn check_route(app: &App, headers: &HeaderMap, route: &Route) -> ApiR
         return Err(ApiError::new(403, "not-allowed", "The session may not do this", detail));
     }
     // Revoking one's own token needs no role, but it is a change.
-    let need = if route.method == Method::DELETE && route.need == RouteNeed::User { RouteNeed::Anywhere(AccessRole::Contributor) } else { route.need };
+    let need = if route.method == Method::DELETE && route.need == RouteNeed::User {
+        RouteNeed::Anywhere(AccessRole::Contributor)
+    } else {
+        route.need
+    };
     app.guard.check_read_only(authorization, need)
 }

@@ -8,11 +8,11 @@ use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
-use tidegate_scheduler::access::principal;
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
 use tidegate_reconcile::admit_request;
 use tidegate_scheduler::Outcome;
+use tidegate_scheduler::access::principal;
 use tidegate_scheduler::command::ClientCommand;
 
 /// Submits a run. When the response arrives, the run is durable.

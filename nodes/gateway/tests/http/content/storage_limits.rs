@@ -13,12 +13,18 @@ fn a_full_workspace_takes_nothing_new_until_it_has_room() {
     let submit = |name: &str| server.post("/runs", &json!({"name": name, "job": job()}));
     let track = || server.post("/~/api/2.0/mlflow/runs/create", &json!({"experiment_id": "0"}));
     let upload = |query: &str| server.put_bytes(&format!("/blobs/{}{query}", Digest::of(b"x")), b"x").status;
-    let limit = |bytes: Option<u64>| server.put("/workspaces/default/storage-limit", &json!({"max_bytes": bytes}));
+    let limit =
+        |bytes: Option<u64>| server.put("/workspaces/default/storage-limit", &json!({"max_bytes": bytes}));
     let stored = || server.get("/workspaces").json()["items"][0]["storage_bytes"].as_u64();
     assert_eq!([limit(Some(5000)).status, submit("early").status], [200, 201]);
     let tracked = track().json()["run"]["info"]["run_id"].as_str().unwrap().to_owned();
     let artifact = |name: &str| {
-        server.put_bytes(&format!("/~/api/2.0/mlflow-artifacts/artifacts/0/{tracked}/artifacts/{name}"), &[7; 6000]).status
+        server
+            .put_bytes(
+                &format!("/~/api/2.0/mlflow-artifacts/artifacts/0/{tracked}/artifacts/{name}"),
+                &[7; 6000],
+            )
+            .status
     };
     assert_eq!(artifact("weights"), 200);
     wait_for("the leader to measure", || stored().filter(|bytes| *bytes > 6000));
@@ -29,7 +35,13 @@ fn a_full_workspace_takes_nothing_new_until_it_has_room() {
     let usage = server.get("/usage/storage").json()["items"][0].take();
     assert_eq!(usage["largest"][0], json!({"kind": "artifacts", "name": tracked, "bytes": 6000}));
     assert_eq!(usage["bytes"].as_u64(), stored());
-    assert!(!UserClient::new(server, "ann", "owner", "lab").get("/usage/storage").1.to_string().contains(&tracked));
+    assert!(
+        !UserClient::new(server, "ann", "owner", "lab")
+            .get("/usage/storage")
+            .1
+            .to_string()
+            .contains(&tracked)
+    );
     assert_eq!(server.put("/workspaces/default", &json!({"max_open": 9})).json()["max_storage_bytes"], 5000);
 
     assert_eq!(server.delete(&format!("/tracked-runs/{tracked}")).status, 204);

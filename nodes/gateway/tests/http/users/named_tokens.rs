@@ -36,8 +36,8 @@ fn each_token_ends_by_itself_on_every_controller() {
     assert_eq!(statuses(), [401, 200, 200, 200]);
     assert_eq!(laptop.send("DELETE /users/ann/tokens/ci", &Value::Null).0, 204);
     assert_eq!(statuses(), [401, 401, 401, 200]);
-    assert_eq!(follower.delete("/users/ann").status, 204);
-    assert_eq!(statuses(), [401; 4]);
+    assert_eq!(follower.post("/users/ann/token", &json!({})).json()["revoked_tokens"], json!(["laptop"]));
+    assert_eq!(statuses(), [401; 4], "an owner locks a user out");
 }
 
 #[test]
@@ -52,13 +52,13 @@ fn a_named_token_outlasts_neither_itself_nor_its_user() {
         assert_eq!(client.send("POST /users/ann/token", &Value::Null).0, 403);
     }
     let short = token_of_ann(&server, &ann, &json!({"name": "short", "ttl_s": 1}));
-    wait_for("the token to expire", || short.get("/whoami").1.to_string().contains("short of user ann expired").then_some(()));
+    wait_for("the token to expire", || {
+        short.get("/whoami").1.to_string().contains("short of user ann expired").then_some(())
+    });
     assert_eq!(ann.get("/users/ann/tokens").1["items"][2]["expired"], true);
 
-    assert_eq!(server.post("/users/ann/token", &json!({"ttl_s": 1})).status, 201);
+    assert_eq!(ann.send("POST /users/ann/token", &json!({"ttl_s": 1})).0, 201);
     wait_for("the user to expire", || (long.get("/whoami").0 == 401).then_some(()));
-    assert_eq!(server.post("/users/ann/token", &json!({"never_expires": true})).status, 201);
-    assert_eq!(long.get("/whoami").0, 401, "a token that has expired stays so");
 }
 
 #[test]
@@ -67,7 +67,10 @@ fn only_users_and_their_managers_reach_tokens() {
     let ann = UserClient::new(&server, "ann", "contributor", "vision");
     let [audio, vision] = ["audio", "vision"].map(|name| UserClient::new(&server, name, "owner", name));
     let create = |by: &UserClient<'_>, wanted: Value| by.send("POST /users/ann/tokens", &wanted).0;
-    assert_eq!(["ci", "ci", "default", "a b"].map(|name| create(&ann, json!({"name": name}))), [201, 409, 409, 422]);
+    assert_eq!(
+        ["ci", "ci", "default", "a b"].map(|name| create(&ann, json!({"name": name}))),
+        [201, 409, 409, 422]
+    );
     assert_eq!(create(&ann, json!({"name": "more", "role": "operator"})), 400);
     assert_eq!(create(&vision, json!({"name": "theirs"})), 403);
     assert_eq!([&audio, &vision].map(|owner| owner.get("/users/ann/tokens").0), [403, 200]);
@@ -80,7 +83,8 @@ fn only_users_and_their_managers_reach_tokens() {
 #[test]
 fn a_smaller_role_has_no_way_to_the_larger_one() {
     let server = TestGateway::with_pool();
-    let ann = UserClient::of(&server, &server.post("/users", &json!({"name": "ann", "role": "owner"})).json());
+    let ann =
+        UserClient::of(&server, &server.post("/users", &json!({"name": "ann", "role": "owner"})).json());
     let ci = token_of_ann(&server, &ann, &json!({"name": "ci", "role": "contributor"}));
     let mut refused = make_things(&server, &ann);
     let of_users = [
@@ -111,7 +115,8 @@ fn a_smaller_role_has_no_way_to_the_larger_one() {
 fn what_a_restricted_token_makes_keeps_its_role_and_belongs_to_its_user() {
     let server = TestGateway::with_pool();
     let ann = UserClient::new(&server, "ann", "contributor", "default");
-    let changes = make_things(&server, &token_of_ann(&server, &ann, &json!({"name": "ci", "role": "contributor"})));
+    let changes =
+        make_things(&server, &token_of_ann(&server, &ann, &json!({"name": "ci", "role": "contributor"})));
     assert_eq!(ann.get("/runs?mine=true").1["items"][0]["owner"], "ann:contributor");
     assert_eq!(ann.get("/schedules/a/status").1["owner"], "ann:contributor");
     for (line, body) in changes {
@@ -124,7 +129,8 @@ fn what_a_restricted_token_makes_keeps_its_role_and_belongs_to_its_user() {
 fn a_new_user_inherits_nothing_from_the_restricted_tokens_of_a_deleted_one() {
     let server = TestGateway::with_pool();
     let ann = UserClient::new(&server, "ann", "contributor", "default");
-    let changes = make_things(&server, &token_of_ann(&server, &ann, &json!({"name": "ci", "role": "contributor"})));
+    let changes =
+        make_things(&server, &token_of_ann(&server, &ann, &json!({"name": "ci", "role": "contributor"})));
     assert_eq!(server.delete("/users/ann").status, 204);
     let ann = UserClient::new(&server, "ann", "contributor", "default");
     for (line, body) in changes {
@@ -142,7 +148,8 @@ fn refused_requests_are_audited_without_secrets_at_a_bounded_rate() {
     assert!((0..40).all(|_| stranger.get("/runs?workspace=default&sig=s3cret").0 == 401));
     assert_eq!(ann.send("POST /runs/a/cancel", &json!({})).0, 403);
 
-    let refused = |query: &str| server.get(&format!("/audit?action=request.refused{query}")).json()["items"].take();
+    let refused =
+        |query: &str| server.get(&format!("/audit?action=request.refused{query}")).json()["items"].take();
     wait_for("the last refusal to be logged", || (refused("")[0]["user"] == "ann").then_some(()));
     let all = refused("");
     assert_eq!(all[0]["target"], "POST /api/v1/runs/a/cancel: run a belongs to admin");

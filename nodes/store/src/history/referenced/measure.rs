@@ -31,7 +31,12 @@ pub struct StorageMeter<'a> {
 
 impl<'a> StorageMeter<'a> {
     pub fn new(history: &'a RunHistory) -> Self {
-        StorageMeter { found: ReferencedBlobs::new(history), counted: HashSet::new(), opened: HashSet::new(), items: Vec::new() }
+        StorageMeter {
+            found: ReferencedBlobs::new(history),
+            counted: HashSet::new(),
+            opened: HashSet::new(),
+            items: Vec::new(),
+        }
     }
 
     /// Adds something that history does not know, such as an asset.
@@ -87,9 +92,11 @@ impl<'a> StorageMeter<'a> {
     fn add_tracked(&mut self, item: i64, name: &str) -> Result<(), HistoryError> {
         let files = self.read(|db| {
             cancellation::check()?;
-            db.prepare_cached("SELECT data FROM tracked_values WHERE item = ?1 AND kind = 3 AND data IS NOT NULL")?
-                .query_map([item], |row| Ok(BlobRoot::File(rows::unpack::<StoredFile>(row, 0)?.digest)))?
-                .collect::<rusqlite::Result<Vec<BlobRoot>>>()
+            db.prepare_cached(
+                "SELECT data FROM tracked_values WHERE item = ?1 AND kind = 3 AND data IS NOT NULL",
+            )?
+            .query_map([item], |row| Ok(BlobRoot::File(rows::unpack::<StoredFile>(row, 0)?.digest)))?
+            .collect::<rusqlite::Result<Vec<BlobRoot>>>()
         })?;
         self.add("artifacts", name, files)?;
         let points = self.read(|db| {

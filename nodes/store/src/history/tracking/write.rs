@@ -212,7 +212,9 @@ impl RequestWriter<'_> {
         let is_own = match (&self.attempt, &item.job) {
             (Some(_), Some(job)) => self.own_attempt(item).is_some() || self.continues(item, job)?,
             // An experiment has the runs of other jobs.
-            (Some(_), None) => principal::covers(&author.user, &item.owner) && item.kind != ItemKind::Experiment,
+            (Some(_), None) => {
+                principal::covers(&author.user, &item.owner) && item.kind != ItemKind::Experiment
+            }
             (None, _) => principal::covers(&author.user, &item.owner) || author.is_operator,
         };
         if !is_shared && !is_own {

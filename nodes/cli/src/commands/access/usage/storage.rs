@@ -26,5 +26,9 @@ fn describe(storage: &StorageView) -> String {
     kinds.compact_sort_by_key(|(_, bytes)| Reverse(**bytes));
     let kinds: Vec<String> = kinds.iter().map(|(kind, bytes)| format!("{kind} {}", size(**bytes))).collect();
     let row = |item: &StorageItemView| [size(item.bytes), item.kind.clone(), item.name.clone()];
-    format!("{total}\n{}\n\n{}", kinds.join(", "), table(["SIZE", "KIND", "NAME"], storage.largest.iter().map(row)))
+    format!(
+        "{total}\n{}\n\n{}",
+        kinds.join(", "),
+        table(["SIZE", "KIND", "NAME"], storage.largest.iter().map(row))
+    )
 }

@@ -83,7 +83,8 @@ impl UserTokensCommand {
 }
 
 fn row(token: &UserTokenView) -> [String; 5] {
-    let time = |time: &Option<Timestamp>, absent: &str| time.as_ref().map_or(absent, |time| &time.0).to_owned();
+    let time =
+        |time: &Option<Timestamp>, absent: &str| time.as_ref().map_or(absent, |time| &time.0).to_owned();
     [
         token.name.clone(),
         token.role.map_or("all", |role| AccessRole::from(role).name()).to_owned(),

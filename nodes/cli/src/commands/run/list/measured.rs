@@ -9,9 +9,9 @@ use crate::printable::one_line;
 use crate::table::{MIN_CELL, between, span, wide_table};
 use clap::Args;
 use std::collections::{BTreeSet, HashSet};
-use tidegate_scheduler::access::principal;
 use tidegate_api::{Page, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, RunSelection, TrackedSelection};
+use tidegate_scheduler::access::principal;
 use tidegate_store::tracking::{
     ATTEMPT_TAG, FilterError, KeyKind, RUN_SCHEMA, RUN_STATES, SearchFilter, SearchKey, SearchOrder,
 };
