@@ -46,6 +46,12 @@ pub struct AssetView {
     /// The owner of the asset. Absent if an earlier release has stored it without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// The name of the job that has made this version of a model.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<String>,
+    /// The id of the tracked run that has made this version of a model.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_id: Option<String>,
     /// The server had no files at the source of this version of a model.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_files: bool,

@@ -44,7 +44,13 @@ impl KindHandler for ModelKind {
 
     fn complete_view(&self, view: &mut AssetView, version: &AssetVersion) {
         view.is_prompt = model::is_prompt(&version.labels);
-        view.lacks_files = model::stored(version).is_ok_and(|stored| stored.path.is_none());
+        // One unreadable version must not fail a whole list.
+        let Ok(stored) = model::stored(version) else { return };
+        view.lacks_files = stored.path.is_none();
+        if let Some(lineage) = stored.lineage {
+            view.run = lineage.run;
+            view.run_id = lineage.run_id;
+        }
     }
 }
 
