@@ -7,36 +7,45 @@ use crate::error::AdmissionError;
 use crate::image_digest::{ImageDigests, keep_digest};
 use crate::provided::{self, PoolPreparation};
 use crate::request::CommandRequest;
+use crate::shared_answers::SharedAnswers;
 use crate::submissions::SubmitPurpose;
 use serde_json::{Value, json};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::{Refusal, State};
+use tidegate_scheduler::{Core, Refusal, State};
 use tidegate_spec::{CommandJob, EnvironmentRef, compute_name};
 
 /// What the state says about the environment of a submission.
-struct KnownEnvironment {
+#[derive(Clone)]
+pub(crate) struct KnownEnvironment {
     /// The definition that the job's reference means, if the workspace has an environment of this name.
     defined: Option<Result<Value, Refusal>>,
-    /// The run that has the job's name already.
-    submitted: Option<RunId>,
-    pool: Result<PoolPreparation, tidegate_provider::InvalidSettings>,
+    pool: PoolPreparation,
 }
 
+/// By workspace, pool, and the name and version of the environment.
+pub(crate) type KnownEnvironments = SharedAnswers<(String, Option<String>, Option<(String, String)>), KnownEnvironment>;
+
 impl KnownEnvironment {
-    async fn of(admission: &Admission, request: &CommandRequest) -> Result<KnownEnvironment, AdmissionError> {
+    async fn of(admission: &Admission, known: &KnownEnvironments, request: &CommandRequest) -> Result<KnownEnvironment, AdmissionError> {
         let workspace = request.workspace.clone();
-        let run = request.name.clone();
         let pool = request.job.compute.as_deref().map(|compute| compute_name(compute).to_owned());
         let named = request.job.environment.in_workspace();
         let named = named.map(|(name, version)| (name.to_owned(), version.to_owned()));
-        let known = admission.controller.read(move |core| KnownEnvironment {
-            defined: named.and_then(|(name, version)| find(core.state(), &workspace, &name, &version)),
-            submitted: core.state().find_run(&workspace, &run).map(|(run, _)| run),
-            pool: PoolPreparation::of(core.state(), &workspace, pool.as_deref()),
-        });
-        Ok(known.await?)
+        let question = (workspace.clone(), pool.clone(), named.clone());
+        let read = move |core: &Core| {
+            let defined = named.and_then(|(name, version)| find(core.state(), &workspace, &name, &version));
+            PoolPreparation::of(core.state(), &workspace, pool.as_deref()).map(|pool| KnownEnvironment { defined, pool })
+        };
+        known.get(question, || async move { admission.controller.read(read).await?.map_err(AdmissionError::internal) }).await
     }
+}
+
+/// The run that has a job's name already.
+async fn submitted_run(admission: &Admission, workspace: &str, name: &str) -> Result<Option<RunId>, AdmissionError> {
+    let workspace = workspace.to_owned();
+    let name = name.to_owned();
+    Ok(admission.controller.read(move |core| core.state().find_run(&workspace, &name).map(|(run, _)| run)).await?)
 }
 
 /// Replaces the reference of a job by its definition. If nodes will make the environment, checks that they can, and adds the digest
@@ -45,15 +54,15 @@ pub(crate) async fn complete_environment(
     admission: &Admission,
     request: &mut CommandRequest,
     earlier: &mut EarlierJob,
+    known: &KnownEnvironments,
     images: &ImageDigests,
     purpose: SubmitPurpose,
 ) -> Result<Option<String>, AdmissionError> {
     if request.job.environment.is_host() {
         return Ok(None);
     }
-    let KnownEnvironment { defined, submitted, pool } = KnownEnvironment::of(admission, request).await?;
-    let CommandRequest { job, workspace, .. } = request;
-    let pool = pool.map_err(AdmissionError::internal)?;
+    let KnownEnvironment { defined, pool } = KnownEnvironment::of(admission, known, request).await?;
+    let CommandRequest { job, workspace, name, .. } = request;
     let settings = admission.controller.settings();
     let table = settings.environments();
     let is_in_table =
@@ -66,7 +75,7 @@ pub(crate) async fn complete_environment(
             let is_latest = job.environment.in_workspace().is_some_and(|(_, version)| version == LATEST);
             job.set_environment(&definition).map_err(AdmissionError::in_job)?;
             if is_latest
-                && let Some(earlier) = earlier.of(admission, submitted).await?
+                && let Some(earlier) = earlier.of(admission, submitted_run(admission, workspace, name).await?).await?
                 && name_of(&earlier.environment) == name_of(&job.environment)
             {
                 job.environment = earlier.environment.clone();
@@ -79,6 +88,7 @@ pub(crate) async fn complete_environment(
     if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(settings.conda())) {
         return Ok(None);
     }
+    let submitted = submitted_run(admission, workspace, name).await?;
     if submitted.is_some() {
         if let Some(earlier) = earlier.of(admission, submitted).await? {
             keep_digest(&mut job.environment, &earlier.environment);

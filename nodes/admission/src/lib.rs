@@ -35,6 +35,7 @@ mod rented_sizes;
 mod request;
 mod request_scope;
 mod serverless;
+mod shared_answers;
 pub mod shares;
 mod stored_content;
 mod submissions;

@@ -3,7 +3,7 @@
 use crate::admission::Admission;
 use crate::data::job_paths;
 use crate::earlier_job::EarlierJob;
-use crate::environment::complete_environment;
+use crate::environment::{KnownEnvironments, complete_environment};
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::exclusive::reserve_whole_nodes;
 use crate::gpu_model::meet_gpu_model;
@@ -14,11 +14,11 @@ use crate::passwords::password_warning;
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::request::{CommandRequest, JobRequest};
+use crate::shared_answers::SharedAnswers;
 use crate::shares::{TakenShare, budgets};
-use crate::this_machine::choose_this_machine;
+use crate::this_machine::{MachineChoices, choose_this_machine};
 use crate::{local_inputs, model_inputs, programs, serverless};
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use tidegate_api::SubmitRequest;
 use tidegate_os::locked;
 use tidegate_scheduler::Refusal;
@@ -28,7 +28,6 @@ use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::version;
 use tidegate_spec::{CommandJob, PipelinePlan};
 use tidegate_store::HeldContent;
-use tokio::sync::OnceCell;
 
 /// The command line uploads a long lock file with a real run, and sends only its address with a dry run.
 const LOCK_KEY: &str = "job.environment.project.lock";
@@ -69,7 +68,9 @@ pub struct Submissions<'a> {
     pub(crate) user: &'a str,
     pub(crate) purpose: SubmitPurpose,
     images: ImageDigests,
-    contents: Mutex<HashMap<HeldContent, Arc<OnceCell<()>>>>,
+    contents: SharedAnswers<HeldContent, ()>,
+    environments: KnownEnvironments,
+    machine_choices: MachineChoices,
     pool_mounts: job_paths::KnownPoolMounts,
     /// The slot of a pipeline's dry run, whose caller goes on to work with the plan.
     expansion: Mutex<Option<TakenShare>>,
@@ -82,8 +83,10 @@ impl<'a> Submissions<'a> {
             user,
             purpose,
             images: ImageDigests::default(),
-            contents: Mutex::default(),
-            pool_mounts: Mutex::default(),
+            contents: SharedAnswers::default(),
+ environments: SharedAnswers::default(),
+ machine_choices: SharedAnswers::default(),
+            pool_mounts: SharedAnswers::default(),
             expansion: Mutex::default(),
         }
     }
@@ -154,7 +157,7 @@ impl<'a> Submissions<'a> {
         }
         let password = password_warning(&request.job);
         warnings.extend(
-            complete_environment(admission, request, &mut earlier, &self.images, self.purpose).await?,
+            complete_environment(admission, request, &mut earlier, &self.environments, &self.images, self.purpose).await?,
         );
         warnings.extend(password);
         warnings.extend(gpu_warning(&request.job));
@@ -193,11 +196,13 @@ impl<'a> Submissions<'a> {
         if pinned.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.exclusive) {
             warnings.extend(Box::pin(reserve_whole_nodes(controller, &mut submit, &mut settings)).await?);
         }
-        let imitated = choose_this_machine(controller, &mut submit).await?;
+        let imitated = choose_this_machine(controller, &self.machine_choices, &mut submit).await?;
         if !settings.require.is_empty() {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
         }
-        Box::pin(job_paths::add_pool_mounts(admission, &self.pool_mounts, &mut submit, &mut pinned)).await?;
+        if let Some(data) = job_paths::pool_data(admission, &self.pool_mounts, &submit).await? {
+            Box::pin(job_paths::add_pool_mounts(admission, data, &mut submit, &mut pinned)).await?;
+        }
         // Imitated nodes have the GPUs and the mounts of the machine's pool.
         if imitated.is_some() {
             submit.pool = None;
@@ -263,8 +268,7 @@ impl<'a> Submissions<'a> {
 
     /// Checks each piece of content once for the whole request. In a dry run, missing content is only a warning.
     async fn check_content(&self, reference: &ContentReference) -> Result<Option<String>, AdmissionError> {
-        let once = locked(&self.contents).entry(reference.content()).or_default().clone();
-        match once.get_or_try_init(|| Box::pin(self.admission.check_content(self.user, reference))).await {
+        match self.contents.get(reference.content(), || self.admission.check_content(self.user, reference)).await {
             Err(error)
                 if self.purpose == SubmitPurpose::DryRun
                     && matches!(*error.cause, AdmissionFault::MissingBlob(_)) =>

@@ -1,6 +1,7 @@
 //! Fits runs to the machine of `tidegate up`. On a new server it is the pool `default`. Older data directories have imitated nodes
 //! there, and the machine in a pool of its own.
 
+use crate::shared_answers::SharedAnswers;
 use tidegate_controller::{Controller, Stopping};
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::policy::Serverless;
@@ -12,16 +13,21 @@ use tidegate_scheduler::{Core, State};
 const COMMON_VCPU: [u32; 8] = [2, 4, 8, 16, 32, 48, 64, 96];
 
 /// Where a run goes that names no VM size or tier, and no pool but `default`.
-enum MachineChoice {
+#[derive(Clone)]
+pub(crate) enum MachineChoice {
     AsAsked,
     Pool(String),
     Share(Resources),
     Imitated(Serverless),
 }
 
+/// By workspace, pool, need and number of members.
+pub(crate) type MachineChoices = SharedAnswers<(String, Option<String>, Need, u64), MachineChoice>;
+
 /// Gives a run its pool, or its share of the machine. Returns imitated nodes for a run that the machine's one node cannot hold.
 pub(crate) async fn choose_this_machine(
     controller: &Controller,
+    known: &MachineChoices,
     submit: &mut Submit,
 ) -> Result<Option<Serverless>, Stopping> {
     let names_other = submit.pool.as_ref().is_some_and(|pool| !pool.eq_ignore_ascii_case(DEFAULT_POOL));
@@ -32,6 +38,7 @@ pub(crate) async fn choose_this_machine(
     let workspace = submit.workspace.clone();
     let need = submit.need;
     let names_pool = submit.pool.is_some();
+    let question = (workspace.clone(), submit.pool.clone(), need, members);
     let choose = move |core: &Core| {
         let state = core.state();
         match state.workspace(&workspace).and_then(|id| state.default_pool(id)) {
@@ -41,7 +48,7 @@ pub(crate) async fn choose_this_machine(
                 .map_or(MachineChoice::AsAsked, MachineChoice::Pool),
         }
     };
-    match controller.read(choose).await? {
+    match known.get(question, || controller.read(choose)).await? {
         MachineChoice::AsAsked => {}
         MachineChoice::Pool(pool) => submit.pool = Some(pool),
         MachineChoice::Share(share) => submit.need = Need::Part(share),

@@ -6,12 +6,11 @@ use crate::earlier_job::EarlierJob;
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::local_inputs;
 use crate::request::CommandRequest;
+use crate::shared_answers::SharedAnswers;
 use crate::target_pool::target_pool;
 use serde_json::{Map, Value};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
-use tidegate_os::locked;
 use tidegate_provider::ProviderSettings;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
@@ -22,7 +21,6 @@ use tidegate_spec::{
     MountRequest, OWN_DATASTORE, OutputMode, PoolSpec, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
 use tidegate_store::{DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
-use tokio::sync::OnceCell;
 
 pub(crate) const REMOTE_MODEL: &str =
     "a registered model keeps its files in the cluster's store; remove `path` or `name`";
@@ -457,24 +455,21 @@ pub(crate) struct PoolData {
     checkpoints: Option<String>,
 }
 
-/// `None` for a pool that adds nothing.
-type PoolMounts = Arc<OnceCell<Option<PoolData>>>;
-/// Caches [`PoolData`] by workspace and pool name, so that a batch asks the core once and not for each run.
-pub(crate) type KnownPoolMounts = Mutex<HashMap<(String, Option<String>), PoolMounts>>;
+/// By workspace and pool name.
+pub(crate) type KnownPoolMounts = SharedAnswers<(String, Option<String>), Option<PoolData>>;
 
-/// Adds the mounts and the checkpoint store of the run's pool to its job and its body. Those of the job take precedence.
-pub(crate) async fn add_pool_mounts(
+/// `None` for a pool that adds nothing.
+pub(crate) async fn pool_data(
     admission: &Admission,
     known: &KnownPoolMounts,
-    submit: &mut Submit,
-    job: &mut CommandJob,
-) -> Result<(), AdmissionError> {
+    submit: &Submit,
+) -> Result<Option<PoolData>, AdmissionError> {
     if submit.scheduling.serverless.is_some() {
-        return Ok(());
+        return Ok(None);
     }
     let workspace = submit.workspace.clone();
     let pool = submit.pool.clone();
-    let once = locked(known).entry((workspace.clone(), pool.clone())).or_default().clone();
+    let question = (workspace.clone(), pool.clone());
     let find = move |core: &Core| {
         let state = core.state();
         let (id, pool) = target_pool(state, &workspace, pool.as_deref())?;
@@ -483,11 +478,16 @@ pub(crate) async fn add_pool_mounts(
         let data = PoolData { pool: pool.settings.name.clone(), mounts: settings.mounts(), checkpoints };
         (!data.mounts.is_empty() || data.checkpoints.is_some()).then_some(data)
     };
-    let Some(PoolData { pool, mounts, checkpoints }) =
-        once.get_or_try_init(|| admission.controller.read(find)).await?.clone()
-    else {
-        return Ok(());
-    };
+    Ok(known.get(question, || admission.controller.read(find)).await?)
+}
+
+/// Adds the mounts and the checkpoint store of the run's pool to its job and its body. Those of the job take precedence.
+pub(crate) async fn add_pool_mounts(
+    admission: &Admission,
+    PoolData { pool, mounts, checkpoints }: PoolData,
+    submit: &mut Submit,
+    job: &mut CommandJob,
+) -> Result<(), AdmissionError> {
     let places = admission.data_places(&submit.workspace).await?;
     let remote = job.tidegate.data.get_or_insert_default();
     remote.allowed = places.allowed.clone();

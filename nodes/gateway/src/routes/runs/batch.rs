@@ -24,6 +24,8 @@ pub(crate) const PATH: &str = "/api/v1/runs:batch";
 const MAX_RUNS: usize = 10_000;
 /// Runs that are submitted to the core at once. They share log entries, and so a single disk sync.
 const CONCURRENT_RUNS: usize = 1024;
+/// Runs that are checked at once. So few stay in the processor's cache.
+const CONCURRENT_CHECKS: usize = 64;
 
 /// Submits many runs. Each one is accepted or refused separately.
 ///
@@ -61,7 +63,7 @@ pub(crate) async fn submit_batch(
         (check.await, memory)
     });
     // Some checks take longer than others, but the core gets the runs in the order of the request.
-    let answers = checks.buffered(CONCURRENT_RUNS).map(|(checked, memory)| async move {
+    let answers = checks.buffered(CONCURRENT_CHECKS).map(|(checked, memory)| async move {
         let queued = async { submit::queue_run(app, caller, key, checked?).await }.await;
         drop(memory);
         match queued {

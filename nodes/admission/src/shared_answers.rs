@@ -1,0 +1,28 @@
+//! Answers that the jobs of one request share, so that a batch asks the core once and not for each run.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::{Arc, Mutex};
+use tidegate_os::locked;
+use tokio::sync::OnceCell;
+
+/// Answers by their question.
+pub(crate) struct SharedAnswers<K, V>(Mutex<HashMap<K, Arc<OnceCell<V>>>>);
+
+impl<K, V> Default for SharedAnswers<K, V> {
+    fn default() -> Self {
+        SharedAnswers(Mutex::default())
+    }
+}
+
+impl<K: Eq + Hash, V: Clone> SharedAnswers<K, V> {
+    /// The known answer, or else that of `ask`, for which other jobs wait. An error is not shared.
+    pub(crate) async fn get<E, F>(&self, question: K, ask: impl FnOnce() -> F) -> Result<V, E>
+    where
+        F: Future<Output = Result<V, E>>,
+    {
+        let once = locked(&self.0).entry(question).or_default().clone();
+        // In a box, since its size would count for each run of a batch.
+        once.get_or_try_init(|| Box::pin(ask())).await.cloned()
+    }
+}
