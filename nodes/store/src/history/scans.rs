@@ -23,8 +23,7 @@ impl RunHistory {
     ) -> Result<Option<HistoryCursor>, HistoryError> {
         let mut conditions = QueryConditions::default();
         match filter {
-            // With `+` SQLite uses no index for these, and so keeps the order of the table.
-            EventFilter::All => conditions.add("(+run IS NOT NULL OR +node IS NOT NULL)"),
+            EventFilter::All => conditions.add("coalesce(run, node) IS NOT NULL"),
             EventFilter::Cluster => conditions.add("run IS NULL AND node IS NULL"),
             EventFilter::Run(run) => conditions.compare("run =", integer(run.0)),
             EventFilter::Node(node) => conditions.compare("node =", integer(node.0)),
@@ -36,7 +35,9 @@ impl RunHistory {
         }
         let columns = rows::EVENT_COLUMNS;
         let text = &conditions.text;
-        let query = format!("SELECT {columns} FROM events {text} ORDER BY log_index DESC, position DESC");
+        // SQLite would rather scan the table, in which each submission has an entry of the audit log.
+        let index = if matches!(filter, EventFilter::All) { "INDEXED BY events_of_runs_and_nodes" } else { "" };
+        let query = format!("SELECT {columns} FROM events {index} {text} ORDER BY log_index DESC, position DESC");
         Ok(self.inner.readers.read(|db| {
             let mut query = db.prepare_cached(&query)?;
             for row in query.query_map(params_from_iter(&conditions.values), rows::event)? {

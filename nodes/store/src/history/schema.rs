@@ -41,7 +41,6 @@ const SCHEMA: &str = "
     CREATE INDEX runs_by_change ON runs (changed);
     CREATE INDEX runs_by_name ON runs (workspace, name);
     CREATE INDEX runs_by_experiment ON runs (workspace, experiment);
-    CREATE INDEX runs_going_on ON runs (run) WHERE ending IS NULL;
 
     CREATE TABLE tags (run INTEGER NOT NULL, key TEXT NOT NULL, value TEXT, PRIMARY KEY (run, key)) WITHOUT ROWID;
     CREATE INDEX tags_by_key ON tags (key, value, run);
@@ -167,7 +166,8 @@ const FROM_2_TO_3: &str = "
     PRAGMA user_version = 3;
 ";
 
-/// For lists of runs: sorted by run within each state, with all columns that filters compare. And for the audit log.
+/// For lists of runs: sorted by run within each state, with all columns that filters compare. It replaces `runs_going_on`.
+/// One more is for the audit log, and one for all other events, which are rare among its entries.
 ///
 /// Then the tables of [tracking](super::tracking). They stay empty until no controller runs an older release, so they need no
 /// new version either. Their times are milliseconds, as MLflow's are.
@@ -176,6 +176,9 @@ const ADDITIONS: &str = "
         ON runs (ending, run, workspace, experiment, pool, name, display_name, submitted);
     CREATE INDEX IF NOT EXISTS events_of_cluster
         ON events (log_index, position) WHERE run IS NULL AND node IS NULL;
+    CREATE INDEX IF NOT EXISTS events_of_runs_and_nodes
+        ON events (log_index, position) WHERE coalesce(run, node) IS NOT NULL;
+    DROP INDEX IF EXISTS runs_going_on;
 
 -- Experiments, tracked runs and logged models.
 CREATE TABLE IF NOT EXISTS tracked (
