@@ -24,10 +24,15 @@ pub(crate) struct KnownEnvironment {
 }
 
 /// By workspace, pool, and the name and version of the environment.
-pub(crate) type KnownEnvironments = SharedAnswers<(String, Option<String>, Option<(String, String)>), KnownEnvironment>;
+pub(crate) type KnownEnvironments =
+    SharedAnswers<(String, Option<String>, Option<(String, String)>), KnownEnvironment>;
 
 impl KnownEnvironment {
-    async fn of(admission: &Admission, known: &KnownEnvironments, request: &CommandRequest) -> Result<KnownEnvironment, AdmissionError> {
+    async fn of(
+        admission: &Admission,
+        known: &KnownEnvironments,
+        request: &CommandRequest,
+    ) -> Result<KnownEnvironment, AdmissionError> {
         let workspace = request.workspace.clone();
         let pool = request.job.compute.as_deref().map(|compute| compute_name(compute).to_owned());
         let named = request.job.environment.in_workspace();
@@ -35,17 +40,29 @@ impl KnownEnvironment {
         let question = (workspace.clone(), pool.clone(), named.clone());
         let read = move |core: &Core| {
             let defined = named.and_then(|(name, version)| find(core.state(), &workspace, &name, &version));
-            PoolPreparation::of(core.state(), &workspace, pool.as_deref()).map(|pool| KnownEnvironment { defined, pool })
+            PoolPreparation::of(core.state(), &workspace, pool.as_deref())
+                .map(|pool| KnownEnvironment { defined, pool })
         };
-        known.get(question, || async move { admission.controller.read(read).await?.map_err(AdmissionError::internal) }).await
+        known
+            .get(question, || async move {
+                admission.controller.read(read).await?.map_err(AdmissionError::internal)
+            })
+            .await
     }
 }
 
 /// The run that has a job's name already.
-async fn submitted_run(admission: &Admission, workspace: &str, name: &str) -> Result<Option<RunId>, AdmissionError> {
+async fn submitted_run(
+    admission: &Admission,
+    workspace: &str,
+    name: &str,
+) -> Result<Option<RunId>, AdmissionError> {
     let workspace = workspace.to_owned();
     let name = name.to_owned();
-    Ok(admission.controller.read(move |core| core.state().find_run(&workspace, &name).map(|(run, _)| run)).await?)
+    Ok(admission
+        .controller
+        .read(move |core| core.state().find_run(&workspace, &name).map(|(run, _)| run))
+        .await?)
 }
 
 /// Replaces the reference of a job by its definition. If nodes will make the environment, checks that they can, and adds the digest
@@ -75,7 +92,8 @@ pub(crate) async fn complete_environment(
             let is_latest = job.environment.in_workspace().is_some_and(|(_, version)| version == LATEST);
             job.set_environment(&definition).map_err(AdmissionError::in_job)?;
             if is_latest
-                && let Some(earlier) = earlier.of(admission, submitted_run(admission, workspace, name).await?).await?
+                && let Some(earlier) =
+                    earlier.of(admission, submitted_run(admission, workspace, name).await?).await?
                 && name_of(&earlier.environment) == name_of(&job.environment)
             {
                 job.environment = earlier.environment.clone();

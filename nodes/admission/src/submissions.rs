@@ -84,8 +84,8 @@ impl<'a> Submissions<'a> {
             purpose,
             images: ImageDigests::default(),
             contents: SharedAnswers::default(),
- environments: SharedAnswers::default(),
- machine_choices: SharedAnswers::default(),
+            environments: SharedAnswers::default(),
+            machine_choices: SharedAnswers::default(),
             pool_mounts: SharedAnswers::default(),
             expansion: Mutex::default(),
         }
@@ -157,7 +157,15 @@ impl<'a> Submissions<'a> {
         }
         let password = password_warning(&request.job);
         warnings.extend(
-            complete_environment(admission, request, &mut earlier, &self.environments, &self.images, self.purpose).await?,
+            complete_environment(
+                admission,
+                request,
+                &mut earlier,
+                &self.environments,
+                &self.images,
+                self.purpose,
+            )
+            .await?,
         );
         warnings.extend(password);
         warnings.extend(gpu_warning(&request.job));
@@ -268,7 +276,11 @@ impl<'a> Submissions<'a> {
 
     /// Checks each piece of content once for the whole request. In a dry run, missing content is only a warning.
     async fn check_content(&self, reference: &ContentReference) -> Result<Option<String>, AdmissionError> {
-        match self.contents.get(reference.content(), || self.admission.check_content(self.user, reference)).await {
+        match self
+            .contents
+            .get(reference.content(), || self.admission.check_content(self.user, reference))
+            .await
+        {
             Err(error)
                 if self.purpose == SubmitPurpose::DryRun
                     && matches!(*error.cause, AdmissionFault::MissingBlob(_)) =>

@@ -7,12 +7,14 @@ use tidegate_scheduler::event::{Event, What};
 use tidegate_scheduler::ids::RunId;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Shortest time between two notifications, for runs that change all the time.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// A notification comes at least this often. A silent agent changes a run's state without an event.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
+/// After so many events the cluster is busy, and a watcher reads them in batches, so that not each one wakes its thread.
+const FEW_EVENTS: u32 = 16;
 
 /// Notifies about possible changes of a run. Create it before the run is first read, so that no change is missed.
 pub(crate) struct RunWatcher {
@@ -36,6 +38,30 @@ impl RunWatcher {
         sleep_until(self.last + MIN_INTERVAL).await;
         self.last = Instant::now();
         notified
+    }
+
+    /// Like [`RunWatcher::changed`], but only for the end of the run: a large array changes all the time.
+    pub(crate) async fn ended(&mut self) -> bool {
+        let controller = self.controller.clone();
+        tokio::select! {
+            notified = timeout(MAX_INTERVAL, self.notified_of_end()) => notified.unwrap_or(true),
+            never = controller.follow_phases() => match never {},
+        }
+    }
+
+    async fn notified_of_end(&mut self) -> bool {
+        let is_end = |what: &What| matches!(what, What::RunEnded { .. } | What::Forgotten { .. });
+        let mut skipped = 0;
+        loop {
+            match self.events.recv().await {
+                Ok(event) if is_end(&event.what) && concerns(&event.what, self.run) => return true,
+                Ok(_) => skipped += 1,
+                Err(error) => return error != RecvError::Closed,
+            }
+            if skipped > FEW_EVENTS && self.events.is_empty() {
+                sleep(MIN_INTERVAL).await;
+            }
+        }
     }
 
     async fn notified(&mut self) -> bool {

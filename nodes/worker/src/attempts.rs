@@ -369,7 +369,7 @@ impl Attempts {
     pub(crate) fn on_report_phases(&mut self, now: Moment) {
         self.now = now;
         self.deliver_held_ends();
-        for fence in std::mem::take(&mut self.unreported) {
+        for fence in self.take_due_phases() {
             let Some(attempt) = self.known.get(&fence).filter(|_| self.leader.current().is_some()) else {
                 continue;
             };

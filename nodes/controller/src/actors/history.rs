@@ -25,8 +25,8 @@ const SWEEP_AFTER: Duration = Duration::from_secs(24 * 3600);
 const CATCH_UP_AFTER: Duration = Duration::from_secs(10);
 
 /// How long events wait before they are written; readers have them written at once. The pause keeps history's syncs off the
-/// disk while the log syncs the placement that follows a submission.
-const WRITE_AFTER: Duration = Duration::from_millis(20);
+/// disk while the log syncs the placement that follows a submission, and lets short runs share a transaction.
+const WRITE_AFTER: Duration = Duration::from_millis(100);
 /// So many waiting events are written without a pause.
 const WRITE_AT: usize = 2048;
 /// The most events that wait while earlier ones are copied, or while the disk is full. Later events are dropped, and then

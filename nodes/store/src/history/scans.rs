@@ -36,8 +36,10 @@ impl RunHistory {
         let columns = rows::EVENT_COLUMNS;
         let text = &conditions.text;
         // SQLite would rather scan the table, in which each submission has an entry of the audit log.
-        let index = if matches!(filter, EventFilter::All) { "INDEXED BY events_of_runs_and_nodes" } else { "" };
-        let query = format!("SELECT {columns} FROM events {index} {text} ORDER BY log_index DESC, position DESC");
+        let index =
+            if matches!(filter, EventFilter::All) { "INDEXED BY events_of_runs_and_nodes" } else { "" };
+        let query =
+            format!("SELECT {columns} FROM events {index} {text} ORDER BY log_index DESC, position DESC");
         Ok(self.inner.readers.read(|db| {
             let mut query = db.prepare_cached(&query)?;
             for row in query.query_map(params_from_iter(&conditions.values), rows::event)? {

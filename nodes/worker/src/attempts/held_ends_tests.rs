@@ -39,3 +39,14 @@ fn a_new_leader_gets_a_held_end_once() {
     busy.attempts.on_report_phases(busy.now);
     assert_eq!(delivered(&mut busy), [1]);
 }
+
+#[test]
+fn a_busy_node_reports_only_phases_that_last() {
+    let is_phase = |action: &Action| matches!(action, Action::Say(FromWorker::Phase { .. }));
+    let mut busy = with_waiting(9);
+    busy.attempts.on_report_phases(busy.now);
+    assert!(matches!(busy.attempts.take()[..], [Action::ReportPhasesSoon]));
+    busy.now.wall.0 += 1_000_000;
+    busy.attempts.on_report_phases(busy.now);
+    assert!(busy.attempts.take().iter().any(is_phase));
+}

@@ -91,11 +91,14 @@ pub(crate) async fn wait(
     let mut status = first;
     while !options.is_met(&status, known) {
         status = live_view::status(&app, workspace.clone(), name.clone()).await?.1;
-        if options.is_met(&status, known) {
+        if options.is_met(&status, known) || Instant::now() >= until {
             break;
         }
+        let change = async {
+            if options.until == Until::Ended { watcher.ended().await } else { watcher.changed().await }
+        };
         tokio::select! {
-            changed = timeout_at(until, watcher.changed()) => if changed != Ok(true) { break },
+            changed = timeout_at(until, change) => if changed == Ok(false) { break },
             // The relay answers the request anew when it has asked the next leader.
             () = &mut leadership_moved => return Err(Refusal::NotLeader.into()),
         }
