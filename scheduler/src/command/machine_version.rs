@@ -2,7 +2,7 @@
 
 use super::ClientCommand;
 use crate::access::{Act, UserChange};
-use crate::job::RunSetting;
+use crate::job::{JobSettings, RunSetting};
 use crate::machine::Admits;
 use crate::version;
 
@@ -20,23 +20,14 @@ impl ClientCommand {
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. } => version::FIRST,
-            ClientCommand::SubmitJob(job) if job.settings.stall_rules.is_some() => version::STALLS,
+            ClientCommand::SubmitJob(job) => job_since(&job.settings),
             ClientCommand::SetStallRules { .. } => version::STALLS,
-            ClientCommand::SubmitJob(job) if job.settings.spread.is_some() => version::NODE_SPREAD,
-            ClientCommand::SubmitJob(job) if job.settings.least_machine.is_some() => version::LEAST_MACHINES,
-            ClientCommand::SubmitJob(job) if !job.settings.other_accounts.is_empty() => {
-                version::SERVERLESS_ACCOUNTS
-            }
-            ClientCommand::SubmitJob(job) if !job.settings.tree.is_empty() => version::TREES,
-            ClientCommand::SubmitJob(job) if !job.settings.locality.is_empty() => version::LOCALITY,
             ClientCommand::Tree(_) => version::TREES,
             ClientCommand::Lend(_) => version::LOANS,
-            ClientCommand::SubmitJob(job) if job.settings.starts_held => version::SUBMIT_HELD,
-            ClientCommand::SubmitJob(job) if !job.settings.attempts.is_empty() => version::ATTEMPT_SETTINGS,
             ClientCommand::SetRun { settings, .. } => {
                 settings.iter().map(setting_since).fold(version::HOLD_AND_DRAIN, u32::max)
             }
-            ClientCommand::SubmitJob(_) | ClientCommand::Keep { .. } => version::JOB_SETTINGS,
+            ClientCommand::Keep { .. } => version::JOB_SETTINGS,
             ClientCommand::Hold { .. }
             | ClientCommand::DeleteRun { .. }
             | ClientCommand::DrainNode { .. }
@@ -81,6 +72,23 @@ impl ClientCommand {
             }
         }
     }
+}
+
+fn job_since(settings: &JobSettings) -> u32 {
+    let features = [
+        (settings.stall_rules.is_some(), version::STALLS),
+        (settings.spread.is_some(), version::NODE_SPREAD),
+        (settings.least_machine.is_some(), version::LEAST_MACHINES),
+        (!settings.other_accounts.is_empty(), version::SERVERLESS_ACCOUNTS),
+        (!settings.tree.is_empty(), version::TREES),
+        (!settings.locality.is_empty(), version::LOCALITY),
+        (settings.starts_held, version::SUBMIT_HELD),
+        (!settings.attempts.is_empty(), version::ATTEMPT_SETTINGS),
+    ];
+    features
+        .into_iter()
+        .filter_map(|(is_used, since)| is_used.then_some(since))
+        .fold(version::JOB_SETTINGS, u32::max)
 }
 
 fn user_change_since(change: &UserChange) -> u32 {

@@ -27,74 +27,67 @@ impl State {
         command: &ClientCommand,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
+        use ClientCommand as Asked;
         match command {
-            ClientCommand::Submit(submit) => self.submit_without_settings(submit, context),
-            ClientCommand::SubmitJob(job) => self.submit_job(job, context),
-            ClientCommand::Tree(command) => self.steer(command, context),
-            ClientCommand::Lend(offer) => Ok(self.lend(offer, context)),
-            ClientCommand::Cancel(which) => self.cancel(which, context),
-            ClientCommand::Retry(which) => self.retry_tree(self.select(which)?, which, context),
-            ClientCommand::ApplyPool(settings) => self.apply_pool(settings, context),
-            ClientCommand::DeletePool { workspace, pool, force } => {
+            Asked::Submit(submit) => self.submit_without_settings(submit, context),
+            Asked::SubmitJob(job) => self.submit_job(job, context),
+            Asked::Tree(command) => self.steer(command, context),
+            Asked::Lend(offer) => Ok(self.lend(offer, context)),
+            Asked::Cancel(which) => self.cancel(which, context),
+            Asked::Retry(which) => self.retry_tree(self.select(which)?, which, context),
+            Asked::ApplyPool(settings) => self.apply_pool(settings, context),
+            Asked::DeletePool { workspace, pool, force } => {
                 self.delete_pool(workspace, pool, *force, context)
             }
-            ClientCommand::SetStallRules { workspace: of, pool, rules } => {
+            Asked::SetStallRules { workspace: of, pool, rules } => {
                 self.set_stall_rules(of, pool, **rules, context)
             }
-            ClientCommand::SetPoolOrigin { workspace, pool, origin } => {
-                self.set_origin(workspace, pool, origin)
-            }
-            ClientCommand::AddController { voter, replaces } => {
-                self.add_controller(*voter, *replaces, context)
-            }
-            ClientCommand::RemoveController { id } => self.remove_controller(*id, context),
-            ClientCommand::SetWorkspace { workspace: of, limits } => self.set_workspace(of, *limits, context),
-            ClientCommand::EvictNode { node, notice } => self.evict(*node, *notice, context),
-            ClientCommand::SetQuota { key, allowance } => self.set_quota(key, *allowance, context),
-            ClientCommand::Keep { workspace, run, until } => self.keep(workspace, run, *until, context),
-            ClientCommand::Hold { workspace, run, held } => self.hold(workspace, run, *held, context),
-            ClientCommand::SetRun { workspace, run, settings } => {
-                self.set_run(workspace, run, settings, context)
-            }
-            ClientCommand::DeleteRun { workspace, run } => self.delete_run(workspace, run, context),
-            ClientCommand::DrainNode { node, reason } => self.drain_node_for_client(*node, reason, context),
-            ClientCommand::DrainNodeWithin { node, reason, time } => {
+            Asked::SetPoolOrigin { workspace, pool, origin } => self.set_origin(workspace, pool, origin),
+            Asked::AddController { voter, replaces } => self.add_controller(*voter, *replaces, context),
+            Asked::RemoveController { id } => self.remove_controller(*id, context),
+            Asked::SetWorkspace { workspace: of, limits } => self.set_workspace(of, *limits, context),
+            Asked::EvictNode { node, notice } => self.evict(*node, *notice, context),
+            Asked::SetQuota { key, allowance } => self.set_quota(key, *allowance, context),
+            Asked::Keep { workspace, run, until } => self.keep(workspace, run, *until, context),
+            Asked::Hold { workspace, run, held } => self.hold(workspace, run, *held, context),
+            Asked::SetRun { workspace, run, settings } => self.set_run(workspace, run, settings, context),
+            Asked::DeleteRun { workspace, run } => self.delete_run(workspace, run, context),
+            Asked::DrainNode { node, reason } => self.drain_node_for_client(*node, reason, context),
+            Asked::DrainNodeWithin { node, reason, time } => {
                 self.drain_node_within(*node, reason, *time, context)
             }
-            ClientCommand::ResumeNode { node } => self.resume_node(*node, context),
-            ClientCommand::DrainPool { workspace, pool, reason } => {
-                self.drain_pool(workspace, pool, reason, context)
-            }
-            ClientCommand::ResumePool { workspace, pool } => self.resume_pool(workspace, pool, context),
-            ClientCommand::SetSecret { workspace, name, key, value } => {
+            Asked::ResumeNode { node } => self.resume_node(*node, context),
+            Asked::DrainPool { workspace, pool, reason } => self.drain_pool(workspace, pool, reason, context),
+            Asked::ResumePool { workspace, pool } => self.resume_pool(workspace, pool, context),
+            Asked::SetSecret { workspace, name, key, value } => {
                 self.set_secret(workspace, name, key, value, context.user())
             }
-            ClientCommand::DeleteSecret { workspace, name } => self.delete_secret(workspace, name),
-            ClientCommand::Asset(command) => self.change_asset(command, self.applied, context.user()),
-            ClientCommand::AddEnvironment { .. } | ClientCommand::DeleteEnvironment { .. } => {
+            Asked::DeleteSecret { workspace, name } => self.delete_secret(workspace, name),
+            Asked::Asset(command) => self.change_asset(command, self.applied, context.user()),
+            Asked::AddEnvironment { .. } | Asked::DeleteEnvironment { .. } => {
                 command.asset().map_or(Ok(Outcome::Done), |asset| self.change_environment(&asset, context))
             }
-            ClientCommand::Rental(command) => self.apply_rental(command, context),
-            ClientCommand::Configure(command) => self.configure_and_note(command, context),
-            ClientCommand::Webhook(command) => Ok(self.apply_webhook(command)),
-            ClientCommand::ReportAccess(report) => Ok(self.note_access(report, context)),
-            ClientCommand::LimitStorage { workspace, max_bytes } => self.limit_storage(workspace, *max_bytes),
-            ClientCommand::ReportStorage { workspace, bytes } => Ok(self.note_storage(workspace, *bytes)),
-            ClientCommand::Track(batch) => Ok(context.pass_to_history(batch)),
-            ClientCommand::ApplyMachinePool(settings) => self.apply_machine_pool(settings, context),
-            ClientCommand::AddJoinToken { id, token } => self.add_join_token(*id, token),
-            ClientCommand::RemoveJoinToken { id } => self.remove_join_token(id),
-            ClientCommand::JoinMachine(joining) => self.join_machine(joining, context),
-            ClientCommand::JoinController { token } => self.join_controller(token, context),
-            ClientCommand::RevokeMachine { node } => self.revoke_machine(*node, context),
-            ClientCommand::MachineStopped { node } => self.machine_stopped(*node, context),
-            ClientCommand::Requested(request) => self.apply_client(&request.command, context),
-            ClientCommand::ChangeUser(change) => self.change_user(change, context),
-            ClientCommand::Act(act) => self.permit(act),
-            ClientCommand::RenewAuthority(new) => self.renew_authority(new, context),
-            ClientCommand::SetDrain(drain) => Ok(self.set_drain(*drain, context)),
-            ClientCommand::TakeOver => Ok(self.take_over()),
-            ClientCommand::EndAuthorityRenewal { id } => Ok(self.end_renewal(*id, context)),
+            Asked::Rental(command) => self.apply_rental(command, context),
+            Asked::Configure(command) => self.configure_and_note(command, context),
+            Asked::Webhook(command) => Ok(self.apply_webhook(command)),
+            Asked::ReportAccess(report) => Ok(self.note_access(report, context)),
+            Asked::LimitStorage { workspace, max_bytes } => self.limit_storage(workspace, *max_bytes),
+            Asked::ReportStorage { workspace, bytes } => Ok(self.note_storage(workspace, *bytes)),
+            Asked::Track(batch) => Ok(context.pass_to_history(batch)),
+            Asked::ApplyMachinePool(settings) => self.apply_machine_pool(settings, context),
+            Asked::AddJoinToken { id, token } => self.add_join_token(*id, token),
+            Asked::RemoveJoinToken { id } => self.remove_join_token(id),
+            Asked::JoinMachine(joining) => self.join_machine(joining, context),
+            Asked::JoinController { token } => self.join_controller(token, context),
+            Asked::RevokeMachine { node } => self.revoke_machine(*node, context),
+            Asked::MachineStopped { node } => self.machine_stopped(*node, context),
+            Asked::Requested(request) => self.apply_client(&request.command, context),
+            Asked::ChangeUser(change) => self.change_user(change, context),
+            Asked::Act(act) => self.permit(act),
+            Asked::RenewAuthority(new) => self.renew_authority(new, context),
+            Asked::SetDrain(drain) => Ok(self.set_drain(*drain, context)),
+            Asked::TakeOver => Ok(self.take_over()),
+            Asked::EndAuthorityRenewal { id } => Ok(self.end_renewal(*id, context)),
         }
     }
 

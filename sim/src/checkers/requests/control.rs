@@ -16,6 +16,10 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
     if reasons::may_refuse(command, before) {
         return differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Nothing);
     }
+    judge_accepted(command, differs, before, after)
+}
+
+fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State, after: &State) -> Judged {
     let of_run =
         |workspace, run, is_so: RunCheck<'_>| changed_run(find(before, workspace, run), after, is_so);
     let (allowed, is_so) = match command {

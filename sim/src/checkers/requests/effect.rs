@@ -29,8 +29,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
             has_settings(submitted(submit, &differs, before, after)?, &JobSettings::default(), after)
         }
         ClientCommand::SubmitJob(job) => {
-            let effect = submitted(&job.submit, &differs, before, after)?;
-            has_settings(effect, &job.settings, after)
+            has_settings(submitted(&job.submit, &differs, before, after)?, &job.settings, after)
         }
         ClientCommand::Requested(request) => judge(&request.command, before, after),
         ClientCommand::Cancel(which) => touched(which, &differs, before, after, &canceled),
@@ -54,8 +53,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
             set_workspace(workspace, *limits, &differs, after)
         }
         ClientCommand::Keep { workspace, run, until } => {
-            differs.no_more_than(&Difference::default())?;
-            kept(workspace, run, *until, before, after)
+            kept(workspace, run, *until, &differs, before, after)
         }
         ClientCommand::Hold { .. }
         | ClientCommand::SetRun { .. }
@@ -105,7 +103,15 @@ fn has_settings(effect: RequestEffect, settings: &JobSettings, after: &State) ->
 }
 
 /// Checks that one run is kept until this moment, and that no other setting of any run has changed.
-fn kept(workspace: &str, name: &str, until: Option<WallMicros>, before: &State, after: &State) -> Judged {
+fn kept(
+    workspace: &str,
+    name: &str,
+    until: Option<WallMicros>,
+    differs: &Difference,
+    before: &State,
+    after: &State,
+) -> Judged {
+    differs.no_more_than(&Difference::default())?;
     let Some((kept, _)) = find(before, workspace, name) else { return Ok(RequestEffect::Nothing) };
     for (run, _) in before.runs().iter() {
         let mut settings = before.settings(run).cloned().unwrap_or_default();

@@ -25,9 +25,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         ClientCommand::Retry(which) => may_refuse_retry(which, state),
         ClientCommand::ApplyPool(settings) => may_refuse_pool(settings, state),
         ClientCommand::DeletePool { workspace, pool, force } => {
-            let known = find_pool(state, workspace, pool);
-            let in_use = |id| state.runs().iter().any(|(_, run)| run.pool == id && run.ended.is_none());
-            known.is_none_or(|(id, _)| !force && in_use(id))
+            may_refuse_pool_deletion(workspace, pool, *force, state)
         }
         ClientCommand::AddController { replaces, .. } => replaces.is_some_and(|id| is_last_voter(id, state)),
         ClientCommand::RemoveController { id } => is_last_voter(*id, state),
@@ -87,6 +85,12 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => true,
     }
+}
+
+fn may_refuse_pool_deletion(workspace: &str, pool: &str, force: bool, state: &State) -> bool {
+    let known = find_pool(state, workspace, pool);
+    let in_use = |id| state.runs().iter().any(|(_, run)| run.pool == id && run.ended.is_none());
+    known.is_none_or(|(id, _)| !force && in_use(id))
 }
 
 fn may_refuse_resume(node: NodeId, state: &State) -> bool {
