@@ -99,7 +99,8 @@ pub use status::{
     StatusView,
 };
 pub use submit::{
-    BatchAnswer, BatchItem, BatchSubmit, JobCopy, MissingBlobs, ResubmitRequest, SubmitAnswer, SubmitRequest,
+    BatchAnswer, BatchItem, BatchSubmit, BlobUpload, JobCopy, MissingBlobs, ResubmitRequest, SubmitAnswer,
+    SubmitRequest, UPLOAD_OFFSET_HEADER, VERIFY_HEADER,
 };
 pub use times::{Timestamp, format_wall};
 pub use tracking::experiment::{

@@ -105,3 +105,15 @@ pub struct MissingBlobs {
     /// Digests, each `sha256-` and 64 hexadecimal digits; at most 4,096.
     pub digests: Vec<String>,
 }
+
+/// The header of a resumable upload: the position in the blob at which its body begins.
+pub const UPLOAD_OFFSET_HEADER: &str = "upload-offset";
+/// The header that says when the server checks a blob that it sends: `never` or `first`. Without it, it checks while it sends.
+pub const VERIFY_HEADER: &str = "tidegate-verify";
+
+/// How far the upload of a blob has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BlobUpload {
+    /// The number of bytes that have arrived. The next request continues there.
+    pub offset: u64,
+}

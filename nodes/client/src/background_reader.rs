@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// A server that has sent nothing for this long is asked whether it is ready.
 pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(10);
-const CHUNK_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 128 << 10;
 const MAX_WAITING_CHUNKS: usize = 4;
 
 /// Reads a body on a thread of its own. An empty chunk marks the end. The thread ends with the body, or when the

@@ -4,18 +4,23 @@ use crate::background_reader::{SILENCE_LIMIT, read_in_background};
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::follow::{RETRY_PAUSE, RETRY_TIMEOUT};
+use crate::request::ApiRequest;
 use crate::transfer::CountingReader;
 use std::io::{self, Cursor, Read};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tidegate_store::{Digest, ResumableSource, StoreError};
+use ureq::http::Method;
+
+/// How long a server may take to check a blob, and to fetch it from another one.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Blobs of the server. Their digests are checked by the code that writes them.
 pub struct ServerBlobs<'a> {
     pub client: &'a Client,
     /// Gets the length of each piece that arrives.
-    pub received: &'a dyn Fn(u64),
+    pub received: &'a (dyn Fn(u64) + Sync),
 }
 
 impl ServerBlobs<'_> {
@@ -35,11 +40,24 @@ impl ServerBlobs<'_> {
 
 impl ResumableSource for ServerBlobs<'_> {
     fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
-        match BlobDownload::open(self.client, digest, offset) {
+        match BlobDownload::open_with(self.client, digest, offset, Some("never")) {
             Ok(blob) => Ok(Some(Box::new(CountingReader { bytes: blob, count: self.received }))),
             Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
             Err(failure) => Err(StoreError::Source(Arc::new(io::Error::other(failure)))),
         }
+    }
+
+    fn report_damage(&self, digest: &Digest) -> Result<(), StoreError> {
+        let path = format!("/blobs/{digest}");
+        let request = ApiRequest {
+            verify: Some("first"),
+            server_wait: REPAIR_TIMEOUT,
+            ..self.client.request(Method::GET, &path, &[])
+        };
+        self.client
+            .sender
+            .send(&request, |_| Ok(()))
+            .map_err(|failure| StoreError::Source(Arc::new(io::Error::other(failure))))
     }
 }
 
@@ -47,6 +65,8 @@ impl ResumableSource for ServerBlobs<'_> {
 pub struct BlobDownload<'a> {
     client: &'a Client,
     path: String,
+    /// When the server checks the digest.
+    verify: Option<&'static str>,
     /// Position in the blob: bytes received or skipped.
     offset: u64,
     piece: Cursor<Vec<u8>>,
@@ -59,11 +79,21 @@ pub struct BlobDownload<'a> {
 impl<'a> BlobDownload<'a> {
     /// Requests the blob from byte `offset` on.
     pub fn open(client: &'a Client, digest: &Digest, offset: u64) -> Result<BlobDownload<'a>, ClientError> {
+        BlobDownload::open_with(client, digest, offset, None)
+    }
+
+    fn open_with(
+        client: &'a Client,
+        digest: &Digest,
+        offset: u64,
+        verify: Option<&'static str>,
+    ) -> Result<BlobDownload<'a>, ClientError> {
         let path = format!("/blobs/{digest}");
         let piece = Cursor::default();
         let mut blob = BlobDownload {
             client,
             path,
+            verify,
             offset,
             piece,
             connection: None,
@@ -78,7 +108,7 @@ impl<'a> BlobDownload<'a> {
     fn connect(&mut self) -> Result<(), ClientError> {
         let mut first_failure = true;
         loop {
-            match self.client.get_from(&self.path, self.offset) {
+            match self.client.get_from(&self.path, self.offset, self.verify) {
                 Ok((answer, server)) => {
                     self.connection = Some((read_in_background(answer), server));
                     return Ok(());

@@ -1,7 +1,7 @@
 //! The client, and its requests to any path.
 
 use crate::error::ClientError;
-use crate::request::{ApiRequest, RequestBody};
+use crate::request::{ApiRequest, OpenedBody, RequestBody};
 use crate::retry::RETRY_TIMEOUT;
 use crate::send::{READY_TIMEOUT, RequestSender, agent};
 use crate::servers::Servers;
@@ -147,13 +147,14 @@ impl Client {
             .send(&request, |answer| Ok((answer.into_body().into_reader(), self.sender.servers.current().0)))
     }
 
-    /// Returns the body from byte `skip` on, and the index of the server that sends it.
+    /// Returns a blob from byte `skip` on, and the index of the server that sends it.
     pub(crate) fn get_from(
         &self,
         path: &str,
         skip: u64,
+        verify: Option<&'static str>,
     ) -> Result<(BodyReader<'static>, usize), ClientError> {
-        let request = ApiRequest { skip, ..self.request(Method::GET, path, &[]) };
+        let request = ApiRequest { skip, verify, ..self.request(Method::GET, path, &[]) };
         self.sender.send(&request, |answer| {
             let is_rest = answer.status() == StatusCode::PARTIAL_CONTENT;
             let mut body = answer.into_body().into_reader();
@@ -264,15 +265,15 @@ impl Client {
         self.sender.send(&self.request(Method::PUT, path, &[]).with(body), |_| Ok(()))
     }
 
-    /// Uploads `length` bytes. `open` returns them from the start and is called again for each retry.
+    /// Uploads `length` bytes. `open` returns those that the server lacks, and is called again for each retry.
     pub(crate) fn put_bytes<'a>(
         &self,
         path: &'a str,
         length: u64,
-        open: impl Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a,
+        open: impl Fn() -> Result<OpenedBody<'a>, ClientError> + 'a,
     ) -> Result<(), ClientError> {
         let request = ApiRequest { server_wait: BLOB_STORE_TIMEOUT, ..self.request(Method::PUT, path, &[]) };
-        self.sender.send(&request.with(RequestBody::bytes(length, open)), |_| Ok(()))
+        self.sender.send(&request.with(RequestBody::resumable(length, open)), |_| Ok(()))
     }
 
     /// Sends `length` bytes and reads the reply. `open` is called for each try and returns the bytes from the start.

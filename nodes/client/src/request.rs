@@ -4,6 +4,7 @@ use crate::error::{ClientError, UploadError};
 use serde::Serialize;
 use std::io::{self, Cursor, Read};
 use std::time::{Duration, Instant};
+use tidegate_api::{UPLOAD_OFFSET_HEADER, VERIFY_HEADER};
 use ureq::http::request::Builder;
 use ureq::http::{Method, Request};
 
@@ -21,6 +22,8 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) server_wait: Duration,
     /// Bytes of the answer to skip. A server that does not support ranges sends them anyway.
     pub(crate) skip: u64,
+    /// When the server checks the blob that it sends.
+    pub(crate) verify: Option<&'static str>,
     pub(crate) body: Option<RequestBody<'a>>,
 }
 
@@ -28,14 +31,18 @@ pub(crate) struct ApiRequest<'a> {
 pub(crate) struct RequestBody<'a> {
     kind: &'static str,
     length: u64,
-    open: Box<dyn Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a>,
+    open: Box<dyn Fn() -> Result<OpenedBody<'a>, ClientError> + 'a>,
 }
+
+/// The bytes to send, and where they begin if the upload is resumable.
+pub(crate) type OpenedBody<'a> = (Box<dyn Read + 'a>, Option<u64>);
 
 /// Reads the body, and keeps its read error: that one must not be taken for a failure of the server.
 pub(crate) struct BodyUpload<'a> {
     bytes: Box<dyn Read + 'a>,
-    /// The announced `Content-Length`.
+    /// The size of the whole body. Like `bytes_read`, it includes the bytes before `offset`.
     length: u64,
+    offset: Option<u64>,
     failed: Option<io::Error>,
     pub(crate) bytes_read: u64,
     /// When data was last read from the body.
@@ -57,6 +64,7 @@ impl<'a> ApiRequest<'a> {
             key,
             server_wait: Duration::ZERO,
             skip: 0,
+            verify: None,
             body: None,
         }
     }
@@ -83,7 +91,10 @@ impl<'a> ApiRequest<'a> {
             head = head.header("range", format!("bytes={}-", self.skip));
         }
         if let Some(body) = &self.body {
-            head = head.header("content-type", body.kind).header("content-length", body.length);
+            head = head.header("content-type", body.kind);
+        }
+        if let Some(verify) = self.verify {
+            head = head.header(VERIFY_HEADER, verify);
         }
         head
     }
@@ -93,7 +104,7 @@ impl<'a> RequestBody<'a> {
     pub(crate) fn json(value: &impl Serialize) -> Result<RequestBody<'a>, ClientError> {
         let bytes = serde_json::to_vec(value)?;
         let length = bytes.len() as u64;
-        let open = move || Ok(Box::new(Cursor::new(bytes.clone())) as Box<dyn Read>);
+        let open = move || Ok((Box::new(Cursor::new(bytes.clone())) as Box<dyn Read>, None));
         Ok(RequestBody { kind: "application/json", length, open: Box::new(open) })
     }
 
@@ -102,21 +113,41 @@ impl<'a> RequestBody<'a> {
         length: u64,
         open: impl Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a,
     ) -> RequestBody<'a> {
+        RequestBody::resumable(length, move || Ok((open()?, None)))
+    }
+
+    /// A body of `length` bytes; `open` returns those that the server lacks.
+    pub(crate) fn resumable(
+        length: u64,
+        open: impl Fn() -> Result<OpenedBody<'a>, ClientError> + 'a,
+    ) -> RequestBody<'a> {
         RequestBody { kind: "application/octet-stream", length, open: Box::new(open) }
     }
 
     pub(crate) fn open(&self) -> Result<BodyUpload<'a>, ClientError> {
+        let (bytes, offset) = (self.open)()?;
         Ok(BodyUpload {
-            bytes: (self.open)()?,
+            bytes,
+            offset,
             length: self.length,
             failed: None,
-            bytes_read: 0,
+            bytes_read: offset.unwrap_or(0),
             last: Instant::now(),
         })
     }
 }
 
 impl BodyUpload<'_> {
+    /// Adds the headers that say which bytes follow.
+    pub(crate) fn announce(&self, head: Builder) -> Builder {
+        match self.offset {
+            Some(offset) => {
+                head.header(UPLOAD_OFFSET_HEADER, offset).header("content-length", self.length - offset)
+            }
+            None => head.header("content-length", self.length),
+        }
+    }
+
     /// The error if the body could not be read.
     pub(crate) fn failure(&mut self) -> Option<ClientError> {
         Some(UploadError::Body(self.failed.take()?).into())

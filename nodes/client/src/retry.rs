@@ -31,7 +31,7 @@ pub(crate) struct RetryState {
     failures: u32,
     failures_since_progress: usize,
     /// The largest number of body bytes that a server has taken.
-    sent_bytes: u64,
+    pub(crate) sent_bytes: u64,
     notified: bool,
 }
 

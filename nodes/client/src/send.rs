@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::{CONTROLLERS_HEADER, Problem, RESTORED_HEADER};
+use tidegate_store::LARGE_FILE_BYTES;
 use tidegate_transport::error::{RefusedServer, WebError};
 use tidegate_transport::tls::web::{HttpsConnector, LearnAuthority, WebTrust};
 use ureq::http::request::Builder;
@@ -102,6 +103,7 @@ impl RequestSender {
         let mut busy = None;
         loop {
             let (at, server) = self.servers.current();
+            let sent_before = retry.sent_bytes;
             let failure = match self.send_once(request, server, &mut retry, take) {
                 Ok(()) => {
                     self.servers.record_contact();
@@ -113,6 +115,9 @@ impl RequestSender {
             if !refused {
                 self.servers.record_contact();
             }
+            // Only this server has the first part of an upload, so it is worth another try.
+            may_reconnect |=
+                retry.sent_bytes >= sent_before + LARGE_FILE_BYTES && !self.retry_timeout.is_zero();
             let is_full = matches!(failure, ServerFailure::Full(_));
             let failure = match failure {
                 ServerFailure::Final(failure) => return Err(failure),
@@ -174,6 +179,7 @@ impl RequestSender {
             None => self.run(head, (), timeout, None),
             Some(body) => {
                 let mut source = body.open().map_err(ServerFailure::Final)?;
+                let head = source.announce(head);
                 let write_timeout = retry.upload_timeout();
                 let answer = self.run(head, SendBody::from_reader(&mut source), timeout, write_timeout);
                 retry.record_upload(source.bytes_read, source.last);

@@ -2,15 +2,14 @@
 
 mod batches;
 mod pipeline;
+mod singles;
 
 pub use pipeline::gather_pipeline;
 
 use crate::client::Client;
 use crate::error::{ClientError, UploadError};
-use crate::transfer::CountingReader;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Cursor, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use tidegate_api::MissingBlobs;
@@ -19,8 +18,8 @@ use tidegate_spec::{
     SpecError,
 };
 use tidegate_store::{
-    CodeRules, Digest, DigestWriter, FileTimes, FolderTree, IgnoreRules, IgnoredPath, ScanOptions, TreeEntry,
-    TreeKind, scan_folder_by,
+    CodeRules, Digest, FileTimes, FolderTree, IgnoreRules, IgnoredPath, ScanOptions, TreeEntry, TreeKind,
+    digest_of, scan_folder_by,
 };
 
 /// Size limit for one input folder, in case a path such as `/` was given by mistake.
@@ -289,10 +288,8 @@ impl Upload {
     }
 
     fn file(&mut self, path: &Path) -> Result<(Digest, u64), UploadError> {
-        let mut digest = DigestWriter::new();
-        let length = io::copy(&mut File::open(path).map_err(UploadError::read(path))?, &mut digest)
-            .map_err(UploadError::read(path))?;
-        let digest = digest.finish();
+        let (digest, length) =
+            File::open(path).and_then(|mut file| digest_of(&mut file)).map_err(UploadError::read(path))?;
         self.contents.insert(digest, (length, UploadSource::File(path.to_owned())));
         Ok((digest, length))
     }
@@ -316,53 +313,8 @@ impl Upload {
             sent += bytes;
             report(UploadEvent::Sent(sent));
         })?;
-        for digest in singles {
-            let Some((length, source)) = self.contents.get(digest) else { continue };
-            send_one(client, digest, *length, source, &|bytes| report(UploadEvent::Sent(sent + bytes)))?;
-            sent += length;
-        }
-        Ok(())
+        let singles: Vec<_> =
+            singles.into_iter().filter_map(|digest| self.contents.get_key_value(digest)).collect();
+        singles::send_all(client, &singles, &|bytes| report(UploadEvent::Sent(sent + bytes)))
     }
-}
-
-fn send_one(
-    client: &Client,
-    digest: &Digest,
-    length: u64,
-    source: &UploadSource,
-    progress: &dyn Fn(u64),
-) -> Result<(), ClientError> {
-    let path = format!("/blobs/{digest}");
-
-    let open = || -> Result<Box<dyn Read + '_>, ClientError> {
-        let bytes: Box<dyn Read> = match source {
-            UploadSource::Bytes(bytes) => Box::new(Cursor::new(bytes)),
-            UploadSource::File(path) => {
-                Box::new(File::open(path).map_err(UploadError::read(path))?.take(length))
-            }
-        };
-        // A retry sends everything again.
-        let mut sent = 0;
-        let count = move |piece| {
-            sent += piece;
-            progress(sent);
-        };
-        Ok(Box::new(CountingReader { bytes, count }))
-    };
-    client.put_bytes(&path, length, open).map_err(|failure| {
-        match (failure, source) {
-            // The server reports a wrong digest if the file was changed during the upload.
-            (ClientError::Refused(problem), UploadSource::File(path))
-                if problem.word() == "digest-mismatch" =>
-            {
-                UploadError::Changed(path.clone()).into()
-            }
-            (ClientError::Upload(UploadError::Body(cause)), UploadSource::File(path))
-                if cause.kind() == io::ErrorKind::UnexpectedEof =>
-            {
-                UploadError::Changed(path.clone()).into()
-            }
-            (failure, _) => failure,
-        }
-    })
 }

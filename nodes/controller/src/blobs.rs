@@ -7,7 +7,7 @@ pub(crate) mod locked_copies;
 pub(crate) mod log_copies;
 pub(crate) mod output_checks;
 pub(crate) mod output_expiry;
-pub(crate) mod piece_reader;
+pub(crate) mod pieces;
 pub(crate) mod replaced_checkpoints;
 pub(crate) mod requests;
 pub(crate) mod run_results;

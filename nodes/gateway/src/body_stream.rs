@@ -10,11 +10,11 @@ use futures_util::{Stream, StreamExt};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use tidegate_admission::shares::budgets;
-use tidegate_store::Digest;
+use tidegate_store::{BlobReader, Digest};
 use tokio::sync::mpsc;
 
 /// Bytes to read from a blob at once.
-const CHUNK: usize = 128 << 10;
+const CHUNK: usize = 256 << 10;
 /// Chunks of a request body that may wait for the disk.
 const WAITING_CHUNKS: usize = 8;
 /// Number of chunks to read ahead of a slow client.
@@ -120,13 +120,16 @@ pub(crate) async fn blob_body(
     digest: Digest,
     offset: u64,
 ) -> Result<Option<(u64, impl Stream<Item = io::Result<Bytes>> + use<>)>, ApiError> {
-    let Some(mut reader) = app.controller.blobs().open_blob(digest).await? else { return Ok(None) };
-    let length = reader.len().saturating_sub(offset);
-    // The digest is verified only if the blob is read from its first byte.
-    if offset > 0 {
-        reader.seek(SeekFrom::Start(offset)).map_err(internal)?;
-    }
-    Ok(Some((length, read_ahead(Box::new(reader)))))
+    app.controller.blobs().open_blob(digest).await?.map(|reader| rest_of(reader, offset)).transpose()
+}
+
+/// The same for an open blob. Its digest is verified only if it is read from its first byte.
+pub(crate) fn rest_of(
+    mut reader: BlobReader,
+    offset: u64,
+) -> Result<(u64, impl Stream<Item = io::Result<Bytes>> + use<>), ApiError> {
+    let offset = reader.seek(SeekFrom::Start(offset.min(reader.len()))).map_err(internal)?;
+    Ok((reader.len() - offset, read_ahead(Box::new(reader))))
 }
 
 /// Streams a file from its start.

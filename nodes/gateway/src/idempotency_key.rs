@@ -22,12 +22,13 @@ pub(crate) const DESCRIPTION: &str = "A unique key of 1 to 255 visible ASCII cha
 /// Describes the key of requests that need none.
 pub(crate) const IGNORED: &str = "Accepted and ignored: the request does the same when it is sent again";
 /// Paths of requests that do the same when they are sent again. They ignore the key.
-pub(crate) const IGNORED_BY: [&str; 26] = [
+pub(crate) const IGNORED_BY: [&str; 27] = [
     "/api/v1/providers/{name}/delete-vms",
     "/api/v1/authority/end-renewal",
     "/api/v1/authority/renew",
     "/api/v1/backup",
     "/api/v1/blobs/{digest}",
+    "/api/v1/blobs/{digest}/upload",
     "/api/v1/blobs:missing",
     "/api/v1/certificates",
     "/api/v1/controllers/{id}/lead",

@@ -358,6 +358,12 @@ impl From<StoreError> for ApiError {
             StoreError::Mismatch { .. } => {
                 ApiError::new(422, "digest-mismatch", "The content is not what its digest says", detail)
             }
+            StoreError::PartGone => {
+                ApiError::new(409, "upload-offset", "The upload cannot continue there", detail)
+            }
+            StoreError::Damaged { .. } => {
+                ApiError::new(500, "damaged-blob", "The stored content is damaged", detail)
+            }
             StoreError::TooLarge { .. } => too_large(detail),
             StoreError::Source(_) => bad_request(detail),
             StoreError::Stopped { .. } => {

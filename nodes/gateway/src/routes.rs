@@ -68,7 +68,7 @@ fn by_role() -> Vec<Route> {
             blobs::get, blobs::head, nodes::show, providers::sizes,
         ],
         Anywhere(Contributor) => [
-            submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put,
+            submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put, blobs::upload,
             folders::upload,
         ],
         Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],

@@ -6,6 +6,8 @@ pub mod closed_folders;
 pub mod command;
 pub mod env_vars;
 pub mod erased;
+pub mod large_files;
+pub mod parallel;
 pub mod program;
 pub mod restarts;
 pub mod search_path;

@@ -20,7 +20,8 @@ use tidegate_scheduler::time::WallMicros;
 pub use receive::{BackupReceiver, ReceivedBackup};
 pub use send::BackupSource;
 
-use crate::{Digest, DigestWriter, StoreError};
+use crate::hashing::BackgroundDigest;
+use crate::{Digest, StoreError};
 
 const MANIFEST: &str = "manifest";
 pub(crate) const CONTENT: &str = "content";
@@ -236,15 +237,7 @@ fn unreadable(path: &Path, error: io::Error) -> BackupError {
 
 /// Returns the digest of the copied bytes.
 fn copy_hashed(mut from: impl Read, to: &mut impl Write) -> io::Result<Digest> {
-    let mut digest = DigestWriter::new();
-    let mut buffer = vec![0; 64 << 10];
-    loop {
-        let count = match from.read(&mut buffer) {
-            Ok(0) => return Ok(digest.finish()),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            read => read?,
-        };
-        digest.update(&buffer[..count]);
-        to.write_all(&buffer[..count])?;
-    }
+    let mut digest = BackgroundDigest::default();
+    digest.copy(&mut from, to)?;
+    Ok(digest.finish().0)
 }

@@ -3,14 +3,18 @@
 //! ```text
 //! small.db    blobs up to 64 KiB in one table; one thread commits all waiting writes together
 //! blobs/ab/…  larger blobs, one file each, named by their digest
-//! incoming/   files that are being written; leftovers of a crash are removed at the next open
+//! incoming/   files that are being written, and the parts of broken transfers
+//! damaged/    files that no longer match their digest, until their blob is stored again
 //! lock        locked while the store is open
 //! ```
 
 mod error;
 mod files;
+mod incoming;
 mod list;
 mod lock;
+mod nearby;
+mod parts;
 mod reader;
 mod small;
 mod sweep;
@@ -18,25 +22,31 @@ mod writer;
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod transfer_tests;
 
 use std::fmt;
 use std::fs;
-use std::io::{ErrorKind, Read};
+use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 pub use error::StoreError;
 pub(crate) use files::sync_folder;
 pub use lock::FolderLock;
+pub use nearby::{HandedFile, NearbyStore};
 pub use reader::BlobReader;
 pub use sweep::{BlobInfo, BlobUsage, RemovedBlobs};
 
 use crate::Digest;
 use files::BlobFiles;
+use incoming::{IncomingFile, check_digest};
+use parts::{KEEP_PARTS_WHEN_FULL, OpenParts};
 use small::SmallBlobs;
 use writer::{BlobWriter, Counters, WriteCallback, WriteRequest};
 
@@ -73,7 +83,8 @@ pub struct BlobStore {
 struct SharedStore {
     folder: PathBuf,
     options: StoreOptions,
-    files: BlobFiles,
+    files: Arc<BlobFiles>,
+    parts: OpenParts,
     small: SmallBlobs,
     counters: Arc<Counters>,
     /// Dropped with the last handle, which ends the writer thread.
@@ -109,7 +120,8 @@ impl BlobStore {
             small: SmallBlobs::new(path),
             folder,
             options,
-            files,
+            files: Arc::new(files),
+            parts: OpenParts::default(),
             counters,
             queue: Some(queue),
             writer: Mutex::new(Some(thread)),
@@ -130,12 +142,13 @@ impl BlobStore {
         self.check_disk_space_for(0)
     }
 
-    /// Checks that the disk has space for `bytes` more.
+    /// Checks that the disk has space for `bytes` more. Parts of broken transfers make room for them.
     ///
     /// # Errors
     /// [`StoreError::DiskFull`] if less than [`StoreOptions::keep_free`] would remain.
     pub fn check_disk_space_for(&self, bytes: u64) -> Result<(), StoreError> {
-        error::check_room(&self.inner.folder, self.inner.options.keep_free, bytes)
+        let check = || error::check_room(&self.inner.folder, self.inner.options.keep_free, bytes);
+        check().or_else(|_| self.drop_idle_parts(KEEP_PARTS_WHEN_FULL).and_then(|()| check()))
     }
 
     /// Stores a blob. In a durable store it is synced when this returns.
@@ -170,26 +183,30 @@ impl BlobStore {
         expected: Option<Digest>,
         limit: u64,
     ) -> Result<(Digest, u64), StoreError> {
-        let mut buffer = vec![0; CHUNK.max(self.inner.options.small_limit + 1)];
-        let mut filled = fill(&mut reader, &mut buffer)?;
-        if filled as u64 > limit {
+        self.put_read(&mut reader, expected, limit)
+    }
+
+    fn put_read(
+        &self,
+        reader: &mut dyn Read,
+        expected: Option<Digest>,
+        limit: u64,
+    ) -> Result<(Digest, u64), StoreError> {
+        let mut start = Vec::new();
+        let read = (&mut *reader).take(self.small_limit() as u64 + 1).read_to_end(&mut start);
+        if read.map_err(|error| StoreError::Source(error.into()))? as u64 > limit {
             return Err(StoreError::TooLarge { limit });
         }
-        if filled <= self.inner.options.small_limit {
-            buffer.truncate(filled);
-            return self.put_expected(buffer, expected);
+        if start.len() <= self.small_limit() {
+            return self.put_expected(start, expected);
         }
-        let mut incoming = self.inner.files.begin()?;
-        let mut total = 0;
-        while filled > 0 {
-            total += filled as u64;
-            if total > limit {
-                return Err(StoreError::TooLarge { limit });
-            }
-            incoming.write(&buffer[..filled])?;
-            filled = fill(&mut reader, &mut buffer)?;
-        }
-        incoming.finish(expected)
+        let new = self.inner.files.temporary_name();
+        let mut incoming = IncomingFile::open(&new.0, self.inner.options)?;
+        incoming.append_all(&mut start.as_slice().chain(reader), limit)?;
+        let (digest, length) = incoming.finish()?;
+        check_digest(expected.unwrap_or(digest), digest)?;
+        self.inner.files.install_checked(&new.0, digest)?;
+        Ok((digest, length))
     }
 
     /// The blob's bytes, checked against its digest; none if it is not stored here.
@@ -200,15 +217,39 @@ impl BlobStore {
         if let Some(bytes) = self.inner.small.get(digest)? {
             return Ok(Some(bytes));
         }
-        let Some((mut file, length, place)) = self.inner.files.open_blob(digest)? else {
-            return Ok(None);
-        };
-        let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or(0));
-        file.read_to_end(&mut bytes).map_err(|error| StoreError::io("read", &place, error))?;
-        if Digest::of(&bytes) != *digest {
-            return Err(StoreError::Damaged { digest: *digest, place });
-        }
+        let Some(mut reader) = self.open_large(digest)? else { return Ok(None) };
+        let mut bytes = Vec::with_capacity(usize::try_from(reader.len()).unwrap_or(0));
+        reader.read_to_end(&mut bytes).map_err(|error| self.read_error(digest, error))?;
         Ok(Some(bytes))
+    }
+
+    /// Reads a blob, and returns whether it is here and whole. A large one that is damaged is quarantined.
+    ///
+    /// # Errors
+    /// A read error.
+    pub fn check(&self, digest: &Digest) -> Result<bool, StoreError> {
+        let read = self.open_blob(digest).and_then(|reader| {
+            let Some(reader) = reader else { return Ok(false) };
+            let read = io::copy(&mut io::BufReader::with_capacity(CHUNK, reader), &mut io::sink());
+            read.map(|_| true).map_err(|error| self.read_error(digest, error))
+        });
+        if matches!(read, Err(StoreError::Damaged { .. })) { Ok(false) } else { read }
+    }
+
+    /// Where a blob is that was found damaged, unless it was stored again since.
+    pub fn quarantined(&self, digest: &Digest) -> Option<PathBuf> {
+        self.inner.files.quarantined(digest)
+    }
+
+    /// How long ago a large blob of a cache was hashed; `None` if it was not, or if its file has changed since.
+    pub(crate) fn checked_ago(&self, digest: &Digest) -> Option<Duration> {
+        self.inner.files.checked_ago(digest)
+    }
+
+    fn read_error(&self, digest: &Digest, error: io::Error) -> StoreError {
+        error
+            .downcast()
+            .unwrap_or_else(|error| StoreError::io("read", &self.inner.files.place(digest), error))
     }
 
     /// Opens a blob for reading; none if it is not stored here.
@@ -219,8 +260,14 @@ impl BlobStore {
         if let Some(bytes) = self.inner.small.get(digest)? {
             return Ok(Some(BlobReader::of_memory(bytes)));
         }
-        let opened = self.inner.files.open_blob(digest)?;
-        Ok(opened.map(|(file, length, place)| BlobReader::of_file(file, length, *digest, place)))
+        self.open_large(digest)
+    }
+
+    fn open_large(&self, digest: &Digest) -> Result<Option<BlobReader>, StoreError> {
+        let files = &self.inner.files;
+        let Some((file, _)) = files.open_file(&files.place(digest))? else { return Ok(None) };
+        let found = file.metadata().map_err(|error| self.read_error(digest, error))?;
+        Ok(Some(BlobReader::of_file(file, found, *digest, files.clone())))
     }
 
     /// The blob's size in bytes; none if it is not stored here.
@@ -258,15 +305,6 @@ impl BlobStore {
         self.inner.files.keep_temporarily(from)
     }
 
-    /// The blob's bytes. Large blobs are not checked, so the caller must check the digest.
-    pub(crate) fn open_unchecked(&self, digest: &Digest) -> Result<Option<Box<dyn Read>>, StoreError> {
-        if let Some(bytes) = self.inner.small.get(digest)? {
-            return Ok(Some(Box::new(std::io::Cursor::new(bytes))));
-        }
-        let opened = self.inner.files.open_blob(digest)?;
-        Ok(opened.map(|(file, _, _)| Box::new(file) as Box<dyn Read>))
-    }
-
     /// The file of a large blob. Small blobs have none.
     pub(crate) fn file_of(&self, digest: &Digest) -> Option<PathBuf> {
         Some(self.inner.files.place(digest)).filter(|place| place.exists())
@@ -274,11 +312,7 @@ impl BlobStore {
 
     fn put_expected(&self, bytes: Vec<u8>, expected: Option<Digest>) -> Result<(Digest, u64), StoreError> {
         let actual = Digest::of(&bytes);
-        if let Some(expected) = expected
-            && expected != actual
-        {
-            return Err(StoreError::Mismatch { expected, actual });
-        }
+        check_digest(expected.unwrap_or(actual), actual)?;
         let length = bytes.len() as u64;
         self.inner.counters.puts.fetch_add(1, Relaxed);
         self.wait_for(|done| WriteRequest::Put { blobs: vec![(actual, bytes)], done })?;
@@ -294,10 +328,8 @@ impl BlobStore {
             digests.push(digest);
             if bytes.len() <= self.inner.options.small_limit {
                 small.push((digest, bytes));
-            } else if !self.inner.files.touch(&digest, Some(bytes.len() as u64))? {
-                let mut incoming = self.inner.files.begin()?;
-                incoming.write(&bytes)?;
-                incoming.finish(Some(digest))?;
+            } else if !(self.inner.files.touch(&digest)? && self.check(&digest)?) {
+                self.put_read(&mut bytes.as_slice(), Some(digest), u64::MAX)?;
             }
         }
         self.inner.counters.puts.fetch_add(small.len() as u64, Relaxed);
@@ -371,18 +403,4 @@ fn open_database(path: &Path, durable: bool) -> Result<rusqlite::Connection, Sto
         }
         opened => opened,
     }
-}
-
-/// Reads until `buffer` is full or the bytes end.
-fn fill(reader: &mut impl Read, buffer: &mut [u8]) -> Result<usize, StoreError> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match reader.read(&mut buffer[filled..]) {
-            Ok(0) => break,
-            Ok(count) => filled += count,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(StoreError::Source(Arc::new(error))),
-        }
-    }
-    Ok(filled)
 }

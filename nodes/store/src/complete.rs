@@ -3,8 +3,9 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Seek};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
@@ -12,18 +13,28 @@ use rustix::fs::{
     AtFlags, Mode, OFlags, RenameFlags, mkdirat, openat, renameat, renameat_with, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
+use tidegate_os::parallel::map_files;
 
 use crate::beneath::{open_folder_at, open_root, split};
+use crate::hashing::BackgroundDigest;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
-use crate::{Digest, DigestWriter, MaterializeError, StoreError};
+use crate::{Digest, LARGE_FILE_BYTES, MaterializeError, StoreError, digest_of};
 
 /// A source of blobs that can resume an interrupted download.
-pub trait ResumableSource {
+pub trait ResumableSource: Sync {
     /// The bytes of a blob from `offset` on, or none if the blob does not exist. The caller checks the digest.
     ///
     /// # Errors
     /// When the blob cannot be read.
     fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError>;
+
+    /// Says that a blob has arrived damaged, so that the source can replace its copy before it is read again.
+    ///
+    /// # Errors
+    /// When the source has no good copy.
+    fn report_damage(&self, _digest: &Digest) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 /// The entries of a tree that a folder does not have yet.
@@ -39,12 +50,15 @@ impl<'a> MissingEntries<'a> {
     /// # Errors
     /// [`MaterializeError::Exists`] for the first entry that exists with another kind or content.
     pub fn of(tree: &'a FolderTree, dest: &Path) -> Result<MissingEntries<'a>, MaterializeError> {
-        let mut entries = Vec::new();
-        for entry in tree.entries() {
-            if !is_there(dest, entry)? {
-                entries.push(entry);
-            }
-        }
+        let missing = map_files(tree.entries(), tree.total_bytes(), &|entry| {
+            is_there(dest, entry).map(|found| !found)
+        })?;
+        let entries = tree
+            .entries()
+            .iter()
+            .zip(missing)
+            .filter_map(|(entry, is_missing)| is_missing.then_some(entry))
+            .collect();
         Ok(MissingEntries { dest: dest.to_owned(), entries })
     }
 
@@ -66,9 +80,19 @@ impl<'a> MissingEntries<'a> {
         let dest = &self.dest;
         fs::create_dir_all(dest).map_err(|error| StoreError::io("create the directory", dest, error))?;
         let root = open_root(dest).map_err(|error| StoreError::io("open the directory", dest, error))?;
-        self.entries
-            .iter()
-            .try_for_each(|entry| EntryTarget::of(dest, &root, &entry.path)?.write(&entry.kind, source))
+        let write = |entry: &TreeEntry| EntryTarget::of(dest, &root, &entry.path)?.write(&entry.kind, source);
+        // Files with the same content may share a temporary name, so one thread writes them all.
+        let mut large: BTreeMap<Digest, Vec<&TreeEntry>> = BTreeMap::new();
+        for entry in &self.entries {
+            match entry.kind {
+                TreeKind::File { digest, size, .. } if size >= LARGE_FILE_BYTES => {
+                    large.entry(digest).or_default().push(entry)
+                }
+                _ => write(entry)?,
+            }
+        }
+        let large: Vec<_> = large.into_values().collect();
+        map_files(&large, self.bytes(), &|equal| equal.iter().copied().try_for_each(write)).map(drop)
     }
 }
 
@@ -90,16 +114,12 @@ fn is_there(dest: &Path, entry: &TreeEntry) -> Result<bool, MaterializeError> {
             found.is_symlink() && fs::read_link(&path).map_err(io)? == Path::new(target)
         }
         TreeKind::File { digest, size, .. } => {
-            found.is_file() && found.len() == *size && digest_of(&path).map_err(io)? == *digest
+            found.is_file()
+                && found.len() == *size
+                && File::open(&path).and_then(|mut file| digest_of(&mut file)).map_err(io)?.0 == *digest
         }
     };
     if same { Ok(true) } else { Err(MaterializeError::Exists(path)) }
-}
-
-fn digest_of(path: &Path) -> io::Result<Digest> {
-    let mut digest = DigestWriter::new();
-    io::copy(&mut File::open(path)?, &mut digest)?;
-    Ok(digest.finish())
 }
 
 /// The target of an entry: its folder, opened without following links, and its name.
@@ -148,8 +168,9 @@ impl<'a> EntryTarget<'a> {
         let mut to = File::from(opened.map_err(|error| self.create_error(error))?);
         let mut complete = self.fetch_rest(content, &to, source)?;
         if !complete {
-            // The part from an earlier call may be damaged. Start again from the first byte.
+            // The part from an earlier call may be damaged, or the source. Start again from the first byte.
             to.set_len(0).and_then(|()| to.rewind()).map_err(|error| self.io("empty", error))?;
+            source.report_damage(content.digest)?;
             complete = self.fetch_rest(content, &to, source)?;
         }
         if !complete {
@@ -164,22 +185,21 @@ impl<'a> EntryTarget<'a> {
     fn fetch_rest(
         &self,
         content: &TreeFile<'_>,
-        to: &File,
+        mut to: &File,
         source: &dyn ResumableSource,
     ) -> Result<bool, MaterializeError> {
-        let mut digest = DigestWriter::new();
-        let mut reader = to;
-        let mut length = io::copy(&mut reader, &mut digest).map_err(|error| self.io("read", error))?;
+        let mut digest = BackgroundDigest::default();
+        digest.copy(&mut to, &mut io::sink()).map_err(|error| self.io("read", error))?;
+        let length = digest.length();
         if length < content.size {
             let Some(from) = source.read_from(content.digest, length)? else {
                 return Err(MaterializeError::Missing { path: self.path.clone(), digest: *content.digest });
             };
             // Read at most the announced size, so that a faulty source cannot fill the disk.
             let mut from = from.take(content.size - length);
-            length +=
-                io::copy(&mut from, &mut Tee(&mut digest, to)).map_err(|error| self.io("fetch", error))?;
+            digest.copy(&mut from, &mut to).map_err(|error| self.io("fetch", error))?;
         }
-        Ok(length == content.size && digest.finish() == *content.digest)
+        Ok(digest.finish() == (*content.digest, content.size))
     }
 
     fn rename(&self, part: &str) -> Result<(), MaterializeError> {
@@ -200,20 +220,5 @@ impl<'a> EntryTarget<'a> {
 
     fn io(&self, doing: &'static str, error: impl Into<io::Error>) -> MaterializeError {
         StoreError::io(doing, &self.path, error).into()
-    }
-}
-
-/// Writes to a file and updates a digest.
-struct Tee<'a>(&'a mut DigestWriter, &'a File);
-
-impl Write for Tee<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = self.1.write(bytes)?;
-        self.0.update(&bytes[..count]);
-        Ok(count)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

@@ -19,6 +19,7 @@ mod code_files;
 mod complete;
 pub mod event_files;
 mod file_times;
+mod hashing;
 mod history;
 mod log_copies;
 mod materialize;
@@ -33,11 +34,13 @@ pub use backup::{
     StoredBackup,
 };
 pub use blobs::{
-    BlobInfo, BlobReader, BlobStore, BlobUsage, FolderLock, RemovedBlobs, StoreError, StoreOptions,
+    BlobInfo, BlobReader, BlobStore, BlobUsage, FolderLock, HandedFile, NearbyStore, RemovedBlobs,
+    StoreError, StoreOptions,
 };
 pub use code_files::{CodeFiles, leave_out_code_files};
 pub use complete::{MissingEntries, ResumableSource};
 pub use file_times::FileTimes;
+pub use hashing::{DigestWriter, LARGE_FILE_BYTES, ReadPieces, digest_of};
 pub use history::tracking;
 pub use history::{
     AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter,
@@ -50,8 +53,8 @@ pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
 pub use scan::{
     CREDENTIALS, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARK, IgnoreRules, IgnoredPath, LargestFiles,
     ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, credentials_among, is_home_or_root,
-    is_recreated, preview_code, scan_folder, scan_folder_by,
+    is_recreated, preview_code, scan_folder, scan_folder_by, scan_folder_with,
 };
 pub use series::{SampleValues, SeriesStore, Thinning};
-pub use tidegate_wire::{Digest, DigestWriter, NotADigest};
+pub use tidegate_wire::{Digest, NotADigest, bulk::BlobPart};
 pub use tree::{FolderTree, MAX_TREE_BYTES, PathClash, TreeEntry, TreeError, TreeKind, TreeUnion};

@@ -4,38 +4,44 @@
 mod tests;
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, mkdirat, openat, symlinkat};
 use rustix::io::Errno;
+use tidegate_os::large_files::clone_file;
+use tidegate_os::parallel::map_files;
 
 use crate::beneath::{open_folder, open_folder_at, open_root, split};
-use crate::tree::{FolderTree, TreeKind};
-use crate::{BlobStore, Digest, DigestWriter, StoreError};
+use crate::hashing::BackgroundDigest;
+use crate::tree::{FolderTree, TreeEntry, TreeKind};
+use crate::{BlobStore, Digest, LARGE_FILE_BYTES, StoreError, digest_of};
 
 /// A source of blobs.
-pub trait BlobSource {
+pub trait BlobSource: Sync {
     /// The bytes of a blob, or none if the blob does not exist. The caller checks the digest.
     ///
     /// # Errors
     /// When the blob cannot be read.
     fn read_blob(&self, digest: &Digest) -> Result<Option<Box<dyn Read + '_>>, StoreError>;
 
-    /// A local file with exactly this content that may be hard linked.
-    fn file_of(&self, _digest: &Digest) -> Option<PathBuf> {
+    /// The local store, if this is one. Its files may be linked or cloned.
+    fn as_store(&self) -> Option<&BlobStore> {
         None
     }
 }
 
 impl BlobSource for BlobStore {
     fn read_blob(&self, digest: &Digest) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
-        self.open_unchecked(digest)
+        let Some(mut reader) = self.open_blob(digest)? else { return Ok(None) };
+        reader.skip_check();
+        Ok(Some(Box::new(reader)))
     }
 
-    fn file_of(&self, digest: &Digest) -> Option<PathBuf> {
-        self.file_of(digest)
+    fn as_store(&self) -> Option<&BlobStore> {
+        Some(self)
     }
 }
 
@@ -46,8 +52,8 @@ pub enum FileMode {
     Copy,
     /// Read-only copies. For inputs.
     ReadOnly,
-    /// Like `ReadOnly`, but large files are hard links to the store if the file system allows it. Their digests are not
-    /// checked, and root could change the store through them. For inputs that are too large to copy.
+    /// Like `ReadOnly`, but large files are hard links to the store if the file system allows it. A file is hashed again
+    /// only if it has changed, and root could change the store through it. For inputs that are too large to copy.
     HardLink,
 }
 
@@ -68,7 +74,8 @@ pub enum MaterializeError {
     Store(#[from] StoreError),
 }
 
-const CHUNK: usize = 128 << 10;
+/// A cached file that was hashed this recently, as when it has just arrived, is copied without hashing it again.
+const TRUSTED_FOR: Duration = Duration::from_secs(1800);
 
 /// Writes `tree` into the existing folder `dest`, with contents from `source`.
 ///
@@ -84,16 +91,20 @@ pub fn materialize(
     mode: FileMode,
 ) -> Result<(), MaterializeError> {
     let root = open_root(dest).map_err(|error| StoreError::io("open the directory", dest, error))?;
-    let mut writer = TreeWriter { dest, root, source, mode, open: None };
-    for entry in tree.entries() {
+    let new_writer = || TreeWriter { dest, root: &root, source, mode, open: None };
+    let is_large =
+        |entry: &&TreeEntry| matches!(entry.kind, TreeKind::File { size, .. } if size >= LARGE_FILE_BYTES);
+    let (large, others): (Vec<_>, Vec<_>) = tree.entries().iter().partition(is_large);
+    let mut writer = new_writer();
+    for entry in others {
         writer.write(&entry.path, &entry.kind)?;
     }
-    Ok(())
+    map_files(&large, tree.total_bytes(), &|entry| new_writer().write(&entry.path, &entry.kind)).map(drop)
 }
 
 struct TreeWriter<'a> {
     dest: &'a Path,
-    root: OwnedFd,
+    root: &'a OwnedFd,
     source: &'a dyn BlobSource,
     mode: FileMode,
     /// The folder of the last entry, kept open because the next entry is usually in it too.
@@ -104,7 +115,7 @@ impl TreeWriter<'_> {
     fn write(&mut self, path: &str, kind: &TreeKind) -> Result<(), MaterializeError> {
         let (parent, name) = split(path);
         if self.open.as_ref().is_none_or(|(open, _)| open != parent) {
-            let folder = open_folder_at(&self.root, parent)
+            let folder = open_folder_at(self.root, parent)
                 .map_err(|error| self.io("open the directory of", path, error))?;
             self.open = Some((parent.to_owned(), folder));
         }
@@ -142,7 +153,7 @@ impl TreeWriter<'_> {
             (FileMode::ReadOnly | FileMode::HardLink, false) => 0o444,
             (FileMode::ReadOnly | FileMode::HardLink, true) => 0o555,
         };
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let created = openat(folder, name, flags, Mode::from_raw_mode(mode))
             .map_err(|error| self.create_failed("create", file.path, error))?;
         self.copy(file, File::from(created))
@@ -150,11 +161,12 @@ impl TreeWriter<'_> {
 
     /// Hard links the store's file. Returns false if there is none of this size or the file system does not allow it.
     fn link(&self, folder: &OwnedFd, name: &str, file: &FileEntry<'_>) -> Result<bool, MaterializeError> {
-        let Some(stored) = self.source.file_of(file.digest) else {
+        let Some((store, stored)) = self.stored(file) else {
             return Ok(false);
         };
-        if std::fs::metadata(&stored).map(|stored| stored.len()).ok() != Some(file.size) {
-            return Ok(false);
+        // An earlier run may have written through its link.
+        if store.checked_ago(file.digest).is_none() && !store.check(file.digest)? {
+            return Err(self.damaged(file));
         }
         match linkat(CWD, &stored, folder.as_fd(), name, AtFlags::empty()) {
             Ok(()) => Ok(true),
@@ -167,32 +179,39 @@ impl TreeWriter<'_> {
         }
     }
 
+    /// The local store and its file for this content, if it has one of this size.
+    fn stored(&self, file: &FileEntry<'_>) -> Option<(&BlobStore, PathBuf)> {
+        let store = self.source.as_store()?;
+        let stored = store.file_of(file.digest)?;
+        (stored.metadata().ok()?.len() == file.size).then_some((store, stored))
+    }
+
     fn copy(&self, file: &FileEntry<'_>, mut to: File) -> Result<(), MaterializeError> {
-        let path = || self.dest.join(file.path);
-        let Some(mut content) = self.source.read_blob(file.digest)? else {
-            return Err(MaterializeError::Missing { path: path(), digest: *file.digest });
+        let failed = |error: io::Error| self.io("write", file.path, error);
+        let check = |found| if found == (*file.digest, file.size) { Ok(()) } else { Err(self.damaged(file)) };
+        if file.size >= LARGE_FILE_BYTES
+            && let Some((store, stored)) = self.stored(file)
+            && let Ok(mut from) = File::open(stored)
+        {
+            let is_trusted = || store.checked_ago(file.digest).is_some_and(|ago| ago < TRUSTED_FOR);
+            if clone_file(&from, &to) || is_trusted() && io::copy(&mut from, &mut to).map_err(failed)? > 0 {
+                if is_trusted() {
+                    return Ok(());
+                }
+                return check(to.rewind().and_then(|()| digest_of(&mut to)).map_err(failed)?);
+            }
+        }
+        let Some(content) = self.source.read_blob(file.digest)? else {
+            return Err(MaterializeError::Missing { path: self.dest.join(file.path), digest: *file.digest });
         };
-        let damaged = || MaterializeError::Damaged { path: path(), digest: *file.digest };
-        let mut digest = DigestWriter::new();
-        let mut left = file.size;
-        let mut buffer = vec![0; CHUNK.min(usize::try_from(file.size).unwrap_or(CHUNK) + 1)];
-        loop {
-            let count = match content.read(&mut buffer) {
-                Ok(0) => break,
-                Ok(count) => count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(damaged()),
-                Err(error) => return Err(self.io("read the content of", file.path, error)),
-            };
-            // Stop at the announced size, so that a faulty source cannot fill the disk.
-            left = left.checked_sub(count as u64).ok_or_else(damaged)?;
-            digest.update(&buffer[..count]);
-            to.write_all(&buffer[..count]).map_err(|error| self.io("write", file.path, error))?;
-        }
-        if left > 0 || digest.finish() != *file.digest {
-            return Err(damaged());
-        }
-        Ok(())
+        let mut digest = BackgroundDigest::default();
+        // Stop after the announced size, so that a faulty source cannot fill the disk.
+        digest.copy(&mut content.take(file.size.saturating_add(1)), &mut to).map_err(failed)?;
+        check(digest.finish())
+    }
+
+    fn damaged(&self, file: &FileEntry<'_>) -> MaterializeError {
+        MaterializeError::Damaged { path: self.dest.join(file.path), digest: *file.digest }
     }
 
     fn create_failed(&self, doing: &'static str, path: &str, error: Errno) -> MaterializeError {

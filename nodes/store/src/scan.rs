@@ -14,7 +14,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
@@ -24,7 +24,7 @@ pub use error::{LargestFiles, ScanError};
 pub use ignore_file::IgnoredPath;
 
 use crate::tree::{self, FolderTree, TreeEntry, TreeKind};
-use crate::{BlobStore, Digest, beneath};
+use crate::{BlobStore, Digest, beneath, digest_of};
 use ignore_file::{IgnoreFile, IgnoreVerdict};
 
 /// Which files a scan leaves out.
@@ -120,6 +120,22 @@ pub fn scan_folder_by(
     options: &ScanOptions,
     code: CodeRules<'_>,
 ) -> Result<ScannedFolder, ScanError> {
+    scan_folder_with(folder, options, code, &|file, most| digest_of(&mut file.take(most)))
+}
+
+/// Reads at most so many bytes of a file, and returns their digest and number.
+type HashFile<'a> = &'a (dyn Fn(File, u64) -> io::Result<(Digest, u64)> + Sync);
+
+/// Like [`scan_folder_by`], for a caller that does more with a file while it is hashed.
+///
+/// # Errors
+/// As [`scan_folder`].
+pub fn scan_folder_with(
+    folder: &Path,
+    options: &ScanOptions,
+    code: CodeRules<'_>,
+    hash: HashFile<'_>,
+) -> Result<ScannedFolder, ScanError> {
     if options.ignore != IgnoreRules::Nothing {
         refuse_home(folder)?;
     }
@@ -140,7 +156,7 @@ pub fn scan_folder_by(
     }
     let followed = found.files.iter().filter(|file| file.followed).map(|file| file.path.clone()).collect();
     walk::check_size(folder, &found.files, options.max_bytes, ignored.file())?;
-    let contents = content::read(&root, folder, &found.files, options.max_bytes)?;
+    let contents = content::read(&root, folder, &found.files, options.max_bytes, hash)?;
     let mut entries = found.others;
     entries.extend(found.files.into_iter().zip(contents).map(|(file, (digest, size))| TreeEntry {
         path: file.path,
@@ -197,7 +213,7 @@ impl ScannedFolder {
     ///
     /// # Errors
     /// When the file can no longer be opened.
-    pub fn open(&self, path: &str) -> Result<impl Read + use<>, ScanError> {
+    pub fn open(&self, path: &str) -> Result<File, ScanError> {
         let opened = if self.followed.contains(path) {
             File::open(self.folder.join(path))
         } else {

@@ -8,6 +8,10 @@
 //! | `HasBlobs` | | `MissingBlobs` or `Refused` |
 //! | `GetBlob` | | `Found`, then `Data` until `len - offset` bytes are there; or `Missing`, or `Refused` |
 //! | `PutBlob` | [`BlobData`] until `len` bytes are there | `Stored` or `Refused`, the latter at any time |
+//! | `PutPart` | after `Resume`, [`BlobData`] from there on | `Resume`, then `Stored`; that or `Refused` at any time |
+//! | `DropPart` | | `Missing` or `Refused` |
+//! | `CheckBlob` | | `Stored` if the blob is whole, else `Missing`; or `Refused` |
+//! | `LocateStore` | | `Store` or `Refused` |
 //! | `PutSmall` | | `Stored` or `Refused` |
 //! | `ReadLog` | | `Data`…, then `LogEnd`; or `Missing`, or `Refused` |
 //! | `GetSecrets` | | `Secrets` or `Refused` |
@@ -46,6 +50,38 @@ pub const MAX_SHELL_BYTES: usize = 250_000;
 
 /// From this protocol version of a link on, its controller reads [`BulkRequest::Api`].
 pub const API_PROTOCOL: u32 = 6;
+
+/// From this protocol version of a link on, a controller reads `PutPart`, `DropPart`, `CheckBlob` and `LocateStore`. It then
+/// sends large blobs unchecked, because their receiver reports damage.
+pub const PARTS_PROTOCOL: u32 = 7;
+
+/// A blob that may arrive in several transfers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlobPart {
+    /// Transfers with the same name have the same content, and continue each other.
+    pub name: Digest,
+    /// The size of the whole blob in bytes.
+    pub len: u64,
+    /// `None` while the sender is still computing it. The bytes then wait for a transfer that has it.
+    pub digest: Option<Digest>,
+}
+
+impl BlobPart {
+    /// The part that is named by its blob.
+    pub fn of(digest: Digest, len: u64) -> Self {
+        Self { name: digest, len, digest: Some(digest) }
+    }
+}
+
+/// Where a controller has its blobs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreLocation {
+    pub folder: String,
+    /// Tells this folder from one with the same path on another machine.
+    pub identity: Digest,
+    /// The bytes that must stay free on its disk.
+    pub keep_free: u64,
+}
 
 /// One of the logs of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -119,6 +155,14 @@ pub enum BulkRequest {
         /// The attempt's fencing number.
         fence: u64,
     },
+    /// Stores a blob like `PutBlob`, but continues where an earlier transfer stopped.
+    PutPart(BlobPart),
+    /// Removes the bytes of a part that will not be completed.
+    DropPart { name: Digest },
+    /// Says that a blob has arrived damaged. The receiver checks its own copy, and quarantines a damaged one.
+    CheckBlob { digest: Digest },
+    /// Asks where the receiver's blobs are, for a node on the same machine.
+    LocateStore,
 }
 
 /// A reply to a [`BulkRequest`].
@@ -152,6 +196,11 @@ pub enum BulkReply {
     Secrets {
         values: Vec<Option<SecretText>>,
     },
+    /// The receiver has this many bytes of the part, and waits for the rest.
+    Resume {
+        offset: u64,
+    },
+    Store(StoreLocation),
 }
 
 /// The value of a secret. Its debug output hides it, because messages can end up in logs.
@@ -216,6 +265,10 @@ impl BulkRequest {
             }
             Self::GetBlob { .. }
             | Self::PutBlob { .. }
+            | Self::PutPart(_)
+            | Self::DropPart { .. }
+            | Self::CheckBlob { .. }
+            | Self::LocateStore
             | Self::ReadLog { .. }
             | Self::CopyLogs
             | Self::Serve { .. }
@@ -273,6 +326,7 @@ mod tests {
             BulkRequest::HasBlobs { digests: vec![digest; MAX_DIGESTS] },
             BulkRequest::GetBlob { digest, offset: 7 },
             BulkRequest::PutBlob { digest, len: u64::MAX },
+            BulkRequest::PutPart(BlobPart::of(digest, 9)),
             BulkRequest::PutSmall { blobs: vec![BlobData(vec![1, 2]), BlobData::default()] },
             BulkRequest::ReadLog { fence: 1 << 60, stream: LogStream::Stderr, offset: 3, follow: true },
             BulkRequest::GetSecrets { fence: 7, names: vec!["token".into()] },
@@ -287,6 +341,7 @@ mod tests {
             BulkReply::Missing,
             BulkReply::MissingBlobs { digests: vec![digest] },
             BulkReply::Stored,
+            BulkReply::Resume { offset: 5 },
             BulkReply::LogEnd { len: 9, complete: true },
             BulkReply::Refused { reason: BulkRefusal::DiskFull("no space left".into()) },
             BulkReply::Secrets { values: vec![None, Some(SecretText("hunter2".into()))] },

@@ -1,7 +1,6 @@
 //! The SHA-256 digest that names a blob.
 
 use std::fmt;
-use std::io;
 use std::str::FromStr;
 
 use serde::de::{self, Visitor};
@@ -140,37 +139,6 @@ impl Visitor<'_> for DigestVisitor {
     }
 }
 
-/// Computes a [`Digest`] of bytes that come in pieces.
-#[derive(Clone, Default)]
-pub struct DigestWriter(Sha256);
-
-impl DigestWriter {
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Adds the next piece.
-    pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
-    }
-
-    /// The digest of all pieces.
-    pub fn finish(self) -> Digest {
-        Digest(self.0.finalize().into())
-    }
-}
-
-impl io::Write for DigestWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -208,13 +176,5 @@ mod tests {
         assert_eq!(rmp_serde::from_slice::<Digest>(&packed).unwrap(), digest);
         let short = rmp_serde::to_vec(serde_bytes::Bytes::new(&[1; 31])).unwrap();
         assert!(rmp_serde::from_slice::<Digest>(&short).is_err());
-    }
-
-    #[test]
-    fn pieces_give_the_digest_of_the_whole() {
-        let mut writer = DigestWriter::new();
-        writer.update(b"a");
-        io::Write::write_all(&mut writer, b"bc").unwrap();
-        assert_eq!(writer.finish(), Digest::of(b"abc"));
     }
 }

@@ -24,4 +24,4 @@ pub mod peer;
 pub mod serve;
 pub mod usage;
 
-pub use digest::{Digest, DigestWriter, NotADigest};
+pub use digest::{Digest, NotADigest};

@@ -146,7 +146,8 @@ async fn run_agent(
     node.install_program(&program).map_err(WorkerError::doing("offer its own program to commands"))?;
     let keeper = keeper_location(&config, &program, &node);
     let is_machine = config.joined || config.health_check.is_some();
-    let preparer = Arc::new(preparer(config, node, LeaderClient::new(link), api));
+    let remote = LeaderClient::new(link, &config);
+    let preparer = Arc::new(preparer(config, node, remote, api));
     let checks = is_machine.then(|| health_checks(&preparer));
     let (exit, exited) = oneshot::channel();
     let agent = AgentActor::create(|ctx| {

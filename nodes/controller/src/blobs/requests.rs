@@ -1,24 +1,19 @@
 //! Answers requests on bulk streams: for blobs, from nodes and other controllers, and for secrets and the API, from nodes.
 
-use crate::blobs::piece_reader::PieceReader;
+use crate::blobs::pieces::{self, PiecesOf};
 use crate::handles::Handles;
 use crate::replicate::forward::RequestOrigin;
 use crate::transfer_error::{TransferError, blocking};
 use crate::{blobs::log_copies, links::samples, trust::secrets};
-use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
 use tidegate_scheduler::ids::{Fence, NodeId};
-use tidegate_store::BlobStore;
-use tidegate_transport::bulk::{BulkRecv, BulkSend, BulkStream};
+use tidegate_store::{BlobPart, BlobStore, StoreError};
+use tidegate_transport::bulk::{BulkSend, BulkStream};
 use tidegate_transport::error::BulkError;
 use tidegate_transport::link::Link;
 use tidegate_wire::Digest;
 use tidegate_wire::bulk::BulkRefusal;
-use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS};
-use tokio::sync::mpsc;
-
-/// The largest blob that a node may store, in bytes.
-const MAX_BLOB_BYTES: u64 = 1 << 40;
+use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DIGESTS};
 
 /// Answers a node's requests until the link closes. A node that is no longer a member may transfer nothing.
 pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, handles: Arc<Handles>) {
@@ -26,13 +21,14 @@ pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, han
         actix_rt::spawn(log_copies::receive(node, link.clone(), handles.clone()));
         actix_rt::spawn(samples::receive(node, link.clone(), handles.node_links.clone()));
     }
+    let protocol = link.protocol();
     loop {
         match link.accept_bulk::<BulkRequest>().await {
             Ok((request, stream)) => {
                 let handles = handles.clone();
                 actix_rt::spawn(async move {
                     let answered = if may_transfer {
-                        answer_node(node, request, stream, &handles).await
+                        answer_node(node, request, stream, protocol, &handles).await
                     } else {
                         refuse_released(stream).await
                     };
@@ -58,6 +54,7 @@ async fn answer_node(
     node: NodeId,
     request: BulkRequest,
     mut stream: BulkStream,
+    protocol: u32,
     handles: &Arc<Handles>,
 ) -> Result<(), BulkError> {
     let blobs = &handles.blobs;
@@ -80,19 +77,9 @@ async fn answer_node(
             }
         }
         BulkRequest::PutBlob { digest, len } => {
-            let taken = take_blob(digest, len, blobs.local().clone(), &mut stream.recv).await;
-            let reply = match taken.inspect_err(|error| blobs.not_stored(error, len)) {
-                Ok(()) => {
-                    let spread = blobs.spread(&[digest]).await.map_err(TransferError::from);
-                    spread
-                        .inspect_err(|error| blobs.not_stored(error, 0))
-                        .map_or_else(refused, |()| BulkReply::Stored)
-                }
-                Err(error) => refused(error),
-            };
-            stream.send.message(&reply).await?;
-            return stream.send.delivered().await;
+            return take_and_spread(BlobPart::of(digest, len), false, stream, handles).await;
         }
+        BulkRequest::PutPart(part) => return take_and_spread(part, true, stream, handles).await,
         BulkRequest::PutSmall { blobs: small } => {
             let small: Vec<Vec<u8>> = small.into_iter().map(|BlobData(bytes)| bytes).collect();
             let stored = blobs.put_many(small).await.map_err(TransferError::from);
@@ -113,31 +100,81 @@ async fn answer_node(
             return stream.send.delivered().await;
         }
         BulkRequest::HasBlobs { .. }
+        | BulkRequest::DropPart { .. }
+        | BulkRequest::CheckBlob { .. }
+        | BulkRequest::LocateStore
         | BulkRequest::ReadLog { .. }
         | BulkRequest::Enter { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => {}
     }
-    answer_locally(request, stream, blobs.local().clone()).await
+    answer_locally(request, stream, protocol, blobs.local().clone()).await
+}
+
+async fn take_and_spread(
+    part: BlobPart,
+    resumes: bool,
+    mut stream: BulkStream,
+    handles: &Handles,
+) -> Result<(), BulkError> {
+    let blobs = &handles.blobs;
+    let reply = match take_part(part, resumes, blobs.local().clone(), &mut stream).await {
+        Ok(()) => {
+            let spread = blobs.spread(part.digest.as_slice()).await.map_err(TransferError::from);
+            spread
+                .inspect_err(|error| blobs.not_stored(error, 0))
+                .map_or_else(refused, |()| BulkReply::Stored)
+        }
+        // Nothing is wrong with the store, and the node sends the rest if it still wants to.
+        Err(TransferError::Link(error)) => return Err(error),
+        Err(error) => {
+            if part.digest.is_some() {
+                blobs.not_stored(&error, part.len);
+            }
+            refused(error)
+        }
+    };
+    stream.send.message(&reply).await?;
+    stream.send.delivered().await
 }
 
 /// Answers one request from this controller's own store only. All requests of other controllers are answered like this.
 pub(crate) async fn answer_locally(
     request: BulkRequest,
-    stream: BulkStream,
+    mut stream: BulkStream,
+    protocol: u32,
     blobs: BlobStore,
 ) -> Result<(), BulkError> {
-    let BulkStream { mut send, mut recv } = stream;
     let reply = match request {
         BulkRequest::HasBlobs { digests } if digests.len() <= MAX_DIGESTS => {
             let missing = blocking(move || blobs.hold(&digests)).await;
             missing.map_or_else(refused, |digests| BulkReply::MissingBlobs { digests })
         }
         BulkRequest::HasBlobs { .. } => refused(TransferError::Protocol("too many digests in one request")),
-        BulkRequest::GetBlob { digest, offset } => return send_blob(digest, offset, blobs, &mut send).await,
+        BulkRequest::GetBlob { digest, offset } => {
+            return send_blob(digest, offset, protocol, blobs, &mut stream.send).await;
+        }
         BulkRequest::PutBlob { digest, len } => {
-            take_blob(digest, len, blobs, &mut recv).await.map_or_else(refused, |()| BulkReply::Stored)
+            let taken = take_part(BlobPart::of(digest, len), false, blobs, &mut stream).await;
+            taken.map_or_else(refused, |()| BulkReply::Stored)
+        }
+        BulkRequest::PutPart(part) => {
+            take_part(part, true, blobs, &mut stream).await.map_or_else(refused, |()| BulkReply::Stored)
+        }
+        BulkRequest::DropPart { name } => {
+            let dropped = actix_rt::task::spawn_blocking(move || blobs.drop_part(name)).await;
+            dropped.map_or_else(refused, |()| BulkReply::Missing)
+        }
+        BulkRequest::CheckBlob { digest } => {
+            let checked = blocking(move || blobs.check(&digest)).await;
+            checked.map_or_else(
+                refused,
+                |is_whole| if is_whole { BulkReply::Stored } else { BulkReply::Missing },
+            )
+        }
+        BulkRequest::LocateStore => {
+            blocking(move || blobs.location()).await.map_or_else(refused, BulkReply::Store)
         }
         BulkRequest::PutSmall { blobs: small } => {
             let small: Vec<Vec<u8>> = small.into_iter().map(|BlobData(bytes)| bytes).collect();
@@ -152,8 +189,8 @@ pub(crate) async fn answer_locally(
         | BulkRequest::Samples
         | BulkRequest::Serve { .. } => refused(TransferError::Protocol("a controller has no attempts")),
     };
-    send.message(&reply).await?;
-    send.delivered().await
+    stream.send.message(&reply).await?;
+    stream.send.delivered().await
 }
 
 fn refused(error: impl Into<TransferError>) -> BulkReply {
@@ -165,70 +202,48 @@ fn refused(error: impl Into<TransferError>) -> BulkReply {
 async fn send_blob(
     digest: Digest,
     offset: u64,
+    protocol: u32,
     blobs: BlobStore,
     send: &mut BulkSend,
 ) -> Result<(), BulkError> {
-    let (pieces, mut arriving) = mpsc::channel::<BulkReply>(4);
-    actix_rt::task::spawn_blocking(move || read_blob(digest, offset, &blobs, &pieces));
-    while let Some(piece) = arriving.recv().await {
-        send.message(&piece).await?;
+    match blocking(move || blobs.open_blob(&digest)).await {
+        Ok(Some(reader)) => {
+            send.message(&BulkReply::Found { len: reader.len() }).await?;
+            let mut arriving = pieces::read(reader, offset, protocol);
+            while let Some(piece) = arriving.recv().await {
+                send.message(&piece.map_or_else(refused, |piece| BulkReply::Data(BlobData(piece)))).await?;
+            }
+        }
+        Ok(None) => send.message(&BulkReply::Missing).await?,
+        Err(error) => send.message(&refused(error)).await?,
     }
     send.delivered().await
 }
 
-/// Reads a blob in pieces. Stops early when the receiver is gone.
-fn read_blob(digest: Digest, offset: u64, blobs: &BlobStore, pieces: &mpsc::Sender<BulkReply>) {
-    let give = |piece| pieces.blocking_send(piece).is_ok();
-    let read = || -> Result<(), TransferError> {
-        let Some(mut reader) = blobs.open_blob(&digest)? else {
-            give(BulkReply::Missing);
-            return Ok(());
-        };
-        let len = reader.len();
-        reader.seek(SeekFrom::Start(offset.min(len)))?;
-        let mut wanted = give(BulkReply::Found { len });
-        let mut left = len.saturating_sub(offset);
-        while wanted && left > 0 {
-            let mut piece = vec![0; left.min(MAX_DATA as u64) as usize];
-            reader.read_exact(&mut piece)?;
-            left -= piece.len() as u64;
-            wanted = give(BulkReply::Data(BlobData(piece)));
-        }
-        Ok(())
-    };
-    if let Err(reason) = read() {
-        give(refused(reason));
+/// Receives a part. A sender that `resumes` waits to hear where; older releases send all of it at once.
+async fn take_part(
+    part: BlobPart,
+    resumes: bool,
+    blobs: BlobStore,
+    stream: &mut BulkStream,
+) -> Result<(), TransferError> {
+    let store = blobs.clone();
+    let Some(received) = blocking(move || first_missing_byte(&store, &part)).await? else { return Ok(()) };
+    let offset = if resumes { received } else { 0 };
+    if resumes {
+        stream.send.message(&BulkReply::Resume { offset }).await?;
     }
+    pieces::store(blobs, part, offset, &mut stream.recv, PiecesOf::Put).await
 }
 
-async fn take_blob(
-    digest: Digest,
-    len: u64,
-    blobs: BlobStore,
-    recv: &mut BulkRecv,
-) -> Result<(), TransferError> {
-    let probe = blobs.clone();
-    let look = move || match probe.hold(&[digest]) {
-        Ok(missing) if missing.is_empty() => Ok(true),
-        // A blob that does not fit is refused before it is sent, because its bytes would take the space of others.
-        Ok(_) | Err(_) => probe.check_disk_space_for(len).map(|()| false),
-    };
-    if blocking(look).await? {
-        return Ok(());
+/// `None` if the blob is stored without a transfer.
+fn first_missing_byte(blobs: &BlobStore, part: &BlobPart) -> Result<Option<u64>, StoreError> {
+    let is_held = |digest| blobs.hold(&[digest]).is_ok_and(|missing| missing.is_empty());
+    if blobs.adopt(part)? || part.digest.is_some_and(is_held) {
+        return Ok(None);
     }
-    let (pieces, arriving) = mpsc::channel::<Vec<u8>>(4);
-    let reader = PieceReader::new(arriving);
-    let storing =
-        actix_rt::task::spawn_blocking(move || blobs.put_stream(reader, Some(digest), MAX_BLOB_BYTES));
-    let mut left = len;
-    while left > 0 {
-        let Ok(BlobData(piece)) = recv.message().await else { break };
-        left = left.saturating_sub(piece.len() as u64);
-        if piece.is_empty() || pieces.send(piece).await.is_err() {
-            break;
-        }
-    }
-    drop(pieces);
-    storing.await??;
-    Ok(())
+    let received = blobs.received(&part.name)?.min(part.len);
+    // A blob that does not fit is refused before it is sent, because its bytes would take the space of others.
+    blobs.check_disk_space_for(part.len - received)?;
+    Ok(Some(received))
 }

@@ -1,29 +1,27 @@
 //! Blobs that are replicated between controllers. A put is acknowledged once a majority of the voters has synced the blob. A
 //! blob that is missing here is fetched from another controller.
 
-use crate::blobs::piece_reader::PieceReader;
+use crate::blobs::pieces::{self, PiecesOf};
 use crate::links::peers::Peers;
 use crate::replicate::majority_cache::MajorityCache;
 use crate::replicate::shortage::Shortage;
 use crate::transfer_error::{BlobError, TransferError};
 use std::collections::VecDeque;
-use std::io::{Read, Seek, SeekFrom};
+use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_os::erased::erase;
 use tidegate_scheduler::controllers::Roster;
-use tidegate_store::{BlobReader, BlobStore, Digest, StoreError};
+use tidegate_store::{BlobPart, BlobReader, BlobStore, Digest, ReadPieces, StoreError};
 use tidegate_transport::link::Link;
-use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS};
+use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS, PARTS_PROTOCOL};
 use tidegate_wire::peer::PeerRequest;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// The longest time without progress while a majority gets a blob.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The largest blob that is fetched from another controller, in bytes.
-const MAX_BLOB_BYTES: u64 = 1 << 40;
 
 /// This controller's part of the cluster's blobs. Clones share it.
 #[derive(Clone)]
@@ -132,13 +130,47 @@ impl ReplicatedBlobs {
         Ok(stored)
     }
 
+    /// Stores the rest of a blob like [`BlobStore::put_part`], and returns once a majority has it.
+    pub async fn put_part(
+        &self,
+        part: BlobPart,
+        offset: u64,
+        mut reader: impl Read + Send + 'static,
+    ) -> Result<(), BlobError> {
+        let local = self.local.clone();
+        blocking(move || local.put_part(part, offset, &mut ReadPieces::new(&mut reader))).await?;
+        self.spread(part.digest.as_slice()).await
+    }
+
+    /// Checks this controller's copy of a blob, and replaces a damaged one with that of another controller.
+    ///
+    /// # Errors
+    /// [`StoreError::Damaged`] if no controller has a good copy.
+    pub async fn repair(&self, digest: Digest) -> Result<(), BlobError> {
+        let local = self.local.clone();
+        if !blocking(move || local.check(&digest)).await? {
+            self.fetch_to_read(digest).await?;
+        }
+        Ok(())
+    }
+
+    /// Like `fetch`, but a blob whose only copy is damaged is an error.
+    async fn fetch_to_read(&self, digest: Digest) -> Result<bool, BlobError> {
+        if self.fetch(digest).await? {
+            return Ok(true);
+        }
+        self.local
+            .quarantined(&digest)
+            .map_or(Ok(false), |place| Err(StoreError::Damaged { digest, place }.into()))
+    }
+
     /// Reads a whole blob. A blob that is missing here is fetched from another controller.
     pub async fn get(&self, digest: Digest) -> Result<Option<Vec<u8>>, BlobError> {
         let local = self.local.clone();
         if let Some(found) = blocking(move || local.get(&digest)).await? {
             return Ok(Some(found));
         }
-        if !self.fetch(digest).await? {
+        if !self.fetch_to_read(digest).await? {
             return Ok(None);
         }
         let local = self.local.clone();
@@ -151,7 +183,7 @@ impl ReplicatedBlobs {
         if let Some(found) = blocking(move || local.open_blob(&digest)).await? {
             return Ok(Some(found));
         }
-        if !self.fetch(digest).await? {
+        if !self.fetch_to_read(digest).await? {
             return Ok(None);
         }
         let local = self.local.clone();
@@ -261,7 +293,9 @@ impl ReplicatedBlobs {
 
     /// Fetches a blob from one controller. Returns `false` if that controller does not have it.
     async fn pull(&self, link: &Link, digest: Digest) -> Result<bool, TransferError> {
-        let request = PeerRequest::Blobs(BulkRequest::GetBlob { digest, offset: 0 });
+        let local = self.local.clone();
+        let offset = blocking(move || local.received(&digest)).await?;
+        let request = PeerRequest::Blobs(BulkRequest::GetBlob { digest, offset });
         let mut stream = link.open_bulk(&request).await?;
         let len = match stream.recv.message().await? {
             BulkReply::Found { len } => len,
@@ -269,27 +303,18 @@ impl ReplicatedBlobs {
             other => return Err(TransferError::unexpected(other)),
         };
         // A leader without space for the blob gives leadership away.
-        self.check_room_for(len)?;
-        let (pieces, arriving) = mpsc::channel::<Vec<u8>>(4);
-        let reader = PieceReader::new(arriving);
-        let local = self.local.clone();
-        let storing =
-            actix_rt::task::spawn_blocking(move || local.put_stream(reader, Some(digest), MAX_BLOB_BYTES));
-        let mut left = len;
-        while left > 0 {
-            match stream.recv.message().await? {
-                BulkReply::Data(BlobData(piece)) if !piece.is_empty() => {
-                    left = left.saturating_sub(piece.len() as u64);
-                    if pieces.send(piece).await.is_err() {
-                        break;
-                    }
-                }
-                other => return Err(TransferError::unexpected(other)),
+        self.check_room_for(len.saturating_sub(offset))?;
+        let part = BlobPart::of(digest, len);
+        let stored = pieces::store(self.local.clone(), part, offset, &mut stream.recv, PiecesOf::Get).await;
+        if matches!(stored, Err(TransferError::Store(StoreError::Mismatch { .. })))
+            && link.protocol() >= PARTS_PROTOCOL
+        {
+            let mut stream = link.open_bulk(&PeerRequest::Blobs(BulkRequest::CheckBlob { digest })).await?;
+            if stream.recv.message::<BulkReply>().await? == BulkReply::Missing {
+                return Ok(false);
             }
         }
-        drop(pieces);
-        storing.await??;
-        Ok(true)
+        stored.map(|()| true)
     }
 }
 
@@ -361,31 +386,32 @@ async fn push_one(
 ) -> Result<(), TransferError> {
     let local = store.clone();
     let opened = blocking(move || local.open_blob(&digest)).await?;
-    let mut reader = opened.ok_or(TransferError::Missing(digest))?;
+    let reader = opened.ok_or(TransferError::Missing(digest))?;
     let len = reader.len();
-    let request = PeerRequest::Blobs(BulkRequest::PutBlob { digest, len });
-    let mut stream = link.open_bulk(&request).await?;
-    let (pieces, mut read) = mpsc::channel::<Vec<u8>>(4);
-    let reading = actix_rt::task::spawn_blocking(move || -> std::io::Result<()> {
-        reader.seek(SeekFrom::Start(0))?;
-        loop {
-            let mut piece = Vec::new();
-            (&mut reader).take(MAX_DATA as u64).read_to_end(&mut piece)?;
-            // The receiver stops reading if it has the blob already.
-            if piece.is_empty() || pieces.blocking_send(piece).is_err() {
-                return Ok(());
-            }
-        }
-    });
+    let resumes = link.protocol() >= PARTS_PROTOCOL;
+    let request = if resumes {
+        BulkRequest::PutPart(BlobPart::of(digest, len))
+    } else {
+        BulkRequest::PutBlob { digest, len }
+    };
+    let mut stream = link.open_bulk(&PeerRequest::Blobs(request)).await?;
+    let first = if resumes { stream.recv.message().await? } else { BulkReply::Resume { offset: 0 } };
+    let BulkReply::Resume { offset } = first else { return stored(first) };
+    let mut read = pieces::read(reader, offset, link.protocol());
     while let Some(piece) = read.recv().await {
-        if stream.send.message(&BlobData(piece)).await.is_err() {
-            break;
+        // The receiver stops reading if it has the blob already, or cannot store it. Its reply says which.
+        if stream.send.message(&BlobData(piece?)).await.is_err() {
+            return stored(stream.recv.message().await?);
         }
         progress.fetch_add(1, Ordering::Relaxed);
     }
-    drop(read);
-    reading.await??;
-    stored(stream.recv.message().await?)
+    let pushed = stored(stream.recv.message().await?);
+    // All bytes were sent and then refused, so this copy may be damaged.
+    if resumes && pushed.as_ref().is_err_and(|error| !error.is_disk_full()) {
+        let local = store.clone();
+        blocking(move || local.check(&digest)).await?;
+    }
+    pushed
 }
 
 pub(crate) async fn blocking<T: Send + 'static>(

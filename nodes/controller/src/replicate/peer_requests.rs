@@ -44,7 +44,8 @@ async fn answer(
     let done = match request.check().map(|()| request) {
         Err(over) => Err(over.into()),
         Ok(PeerRequest::Blobs(request)) => {
-            return requests::answer_locally(request, stream, handles.blobs.local().clone()).await;
+            let protocol = handles.peers.link(id.0).map_or(0, |link| link.protocol());
+            return requests::answer_locally(request, stream, protocol, handles.blobs.local().clone()).await;
         }
         Ok(PeerRequest::ListBlobs { after, limit }) => {
             reply(&mut stream, list(handles.blobs.local().clone(), after, limit.min(MAX_LISTED))).await

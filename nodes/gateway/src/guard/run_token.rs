@@ -13,7 +13,7 @@ pub(crate) fn may_call(route: &Route) -> bool {
         "GET" if path.starts_with("/runs/{name}") => !path.ends_with("/exec"),
         "GET" => path.starts_with("/components/") || ["/blobs/{digest}", "/readyz"].contains(&path),
         "POST" if ["/runs/{name}/cancel", "/runs/{name}/retry", "/runs/{name}/lend"].contains(&path) => true,
-        "POST" => ["/runs", "/blobs:missing", "/folders"].contains(&path),
+        "POST" => ["/runs", "/blobs:missing", "/blobs/{digest}/upload", "/folders"].contains(&path),
         "PUT" => path == "/blobs/{digest}",
         _ => false,
     }

@@ -32,7 +32,7 @@ pub enum StoreError {
     /// The stored bytes do not match the blob's digest.
     #[error(
         "blob {digest} is damaged in {}: its content does not have this digest; \
-         check the disk, then remove the blob and store it again",
+         check the disk, then store the file again",
         place.display()
     )]
     Damaged {
@@ -45,6 +45,9 @@ pub enum StoreError {
         "the received bytes have digest {actual} instead of {expected}; nothing was stored, send them again"
     )]
     Mismatch { expected: Digest, actual: Digest },
+    /// A transfer continues after bytes that are not here.
+    #[error("the earlier bytes of this transfer are not here; ask how many have arrived, and send the rest")]
+    PartGone,
     /// The blob is larger than the caller allows. Nothing was stored.
     #[error("the blob is larger than the limit of {limit} bytes; nothing was stored")]
     TooLarge { limit: u64 },

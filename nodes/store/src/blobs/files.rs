@@ -3,22 +3,30 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use tidegate_os::locked;
+
 use super::error::check_room;
+use super::incoming::{STEP_BYTES, TemporaryName, remove_leftover};
+use super::parts::PART;
 use super::writer::TOUCH_AFTER;
 use super::{BlobInfo, CHUNK, StoreError};
-use crate::{Digest, DigestWriter};
+use crate::Digest;
+
+pub(super) const BLOBS: &str = "blobs";
+pub(super) const INCOMING: &str = "incoming";
 
 /// The folder of large blobs, and the folder where new ones are written first.
 #[derive(Debug)]
 pub(super) struct BlobFiles {
     folder: PathBuf,
-    incoming: PathBuf,
+    pub(super) incoming: PathBuf,
+    quarantine: PathBuf,
     durable: bool,
     keep_free: u64,
     next_name: AtomicU64,
@@ -29,6 +37,8 @@ pub(super) struct BlobFiles {
     subfolders: Mutex<HashSet<u8>>,
     /// When a client last learned that a blob is stored already, and so did not send it.
     wanted: Mutex<HashMap<Digest, Instant>>,
+    /// Only in a cache: the version of each file that this process has hashed, and when it did.
+    checked: Mutex<HashMap<Digest, (BlobVersion, Instant)>>,
     /// A clone exists for each backup that is being sent.
     pub(super) backups: Arc<()>,
     pub(super) blobs: AtomicU64,
@@ -38,15 +48,27 @@ pub(super) struct BlobFiles {
 /// How long it may take from finding a blob in the store to referring to it.
 const WANTED_FOR: Duration = Duration::from_secs(3600);
 
-/// The free space is checked again after this many bytes of a stream.
-const CHECK_ROOM_EVERY: u64 = 16 << 20;
+/// Changes when a file is replaced or written to.
+#[derive(Debug, PartialEq, Eq)]
+struct BlobVersion {
+    inode: u64,
+    len: u64,
+    modified: Option<SystemTime>,
+}
+
+impl BlobVersion {
+    fn of(found: &fs::Metadata) -> Self {
+        Self { inode: found.ino(), len: found.len(), modified: found.modified().ok() }
+    }
+}
 
 impl BlobFiles {
-    /// Opens `store/blobs` and removes unfinished files of a crash from `store/incoming`.
+    /// Opens `store/blobs` and removes unfinished files of a crash from `store/incoming`, except for parts.
     pub(super) fn open(store: &Path, durable: bool, keep_free: u64) -> Result<Self, StoreError> {
         let files = Self {
-            folder: store.join("blobs"),
-            incoming: store.join("incoming"),
+            folder: store.join(BLOBS),
+            incoming: store.join(INCOMING),
+            quarantine: store.join("damaged"),
             durable,
             keep_free,
             next_name: AtomicU64::new(0),
@@ -54,6 +76,7 @@ impl BlobFiles {
             released: Condvar::new(),
             subfolders: Mutex::default(),
             wanted: Mutex::default(),
+            checked: Mutex::default(),
             backups: Arc::default(),
             blobs: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
@@ -61,8 +84,9 @@ impl BlobFiles {
         make_folder(&files.folder)?;
         make_folder(&files.incoming)?;
         for entry in read_folder(&files.incoming)? {
-            fs::remove_file(&entry)
-                .map_err(|error| StoreError::io("remove the unfinished", &entry, error))?;
+            if entry.extension().is_none_or(|extension| extension != PART) {
+                remove_leftover(&entry);
+            }
         }
         for folder in read_folder(&files.folder)? {
             // A process may have been killed after renaming a file and before syncing the folder.
@@ -78,8 +102,7 @@ impl BlobFiles {
 
     /// The path of a blob's file, whether or not it exists.
     pub(super) fn place(&self, digest: &Digest) -> PathBuf {
-        let hex = digest.hex();
-        self.folder.join(&hex[..2]).join(&hex[2..])
+        place_in(&self.folder, digest)
     }
 
     /// The blob's size in bytes.
@@ -87,30 +110,87 @@ impl BlobFiles {
         Ok(self.metadata(&self.place(digest))?.map(|metadata| metadata.len()))
     }
 
-    /// Opens a blob: its file, size and path.
-    pub(super) fn open_blob(&self, digest: &Digest) -> Result<Option<(File, u64, PathBuf)>, StoreError> {
-        let place = self.place(digest);
-        let wrap = |error| StoreError::io("open", &place, error);
-        let file = match File::open(&place) {
+    /// Opens a file, and returns its size too; `None` if it does not exist.
+    pub(super) fn open_file(&self, place: &Path) -> Result<Option<(File, u64)>, StoreError> {
+        let wrap = |error| StoreError::io("open", place, error);
+        let file = match File::open(place) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(wrap(error)),
         };
         let length = file.metadata().map_err(wrap)?.len();
-        Ok(Some((file, length, place)))
+        Ok(Some((file, length)))
     }
 
-    /// Starts a new blob, whose digest is not known yet.
-    pub(super) fn begin(&self) -> Result<IncomingBlob<'_>, StoreError> {
-        check_room(&self.incoming, self.keep_free, 0)?;
-        let path = self.incoming.join(self.next_name.fetch_add(1, Relaxed).to_string());
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o444) // blobs never change, and hard links share this mode
-            .open(&path)
-            .map_err(|error| StoreError::io("create", &path, error))?;
-        Ok(IncomingBlob { files: self, file, path, digest: DigestWriter::new(), length: 0, unchecked: 0 })
+    /// A name for a new blob, whose digest is not known yet.
+    pub(super) fn temporary_name(&self) -> TemporaryName {
+        TemporaryName(self.incoming.join(self.next_name.fetch_add(1, Relaxed).to_string()))
+    }
+
+    /// Makes a synced file the blob `digest`. It replaces a stored one, which may be damaged.
+    pub(super) fn install(&self, path: &Path, digest: Digest) -> Result<fs::Metadata, StoreError> {
+        let found = seal(path).map_err(|error| StoreError::io("set the mode and time of", path, error))?;
+        let subfolder = self.make_subfolder(&digest)?;
+        let _claim = self.claim(digest);
+        let place = self.place(&digest);
+        let before = self.metadata(&place)?.map(|metadata| metadata.len());
+        fs::rename(path, &place).map_err(|error| StoreError::io("rename to", &place, error))?;
+        self.sync_folder(&subfolder)?;
+        if before.is_some() {
+            self.note_wanted(digest);
+        } else {
+            self.blobs.fetch_add(1, Relaxed);
+        }
+        self.bytes.fetch_add(found.len().wrapping_sub(before.unwrap_or(0)), Relaxed);
+        remove_leftover(&self.quarantine.join(digest.hex()));
+        Ok(found)
+    }
+
+    /// The same for a file that was just hashed.
+    pub(super) fn install_checked(&self, path: &Path, digest: Digest) -> Result<(), StoreError> {
+        self.install(path, digest).map(|found| self.note_checked(digest, &found))
+    }
+
+    pub(super) fn note_checked(&self, digest: Digest, found: &fs::Metadata) {
+        if !self.durable {
+            locked(&self.checked).insert(digest, (BlobVersion::of(found), Instant::now()));
+        }
+    }
+
+    /// How long ago a cached blob was hashed; `None` if it was not, or if its file has changed since.
+    pub(super) fn checked_ago(&self, digest: &Digest) -> Option<Duration> {
+        let now = BlobVersion::of(&fs::metadata(self.place(digest)).ok()?);
+        locked(&self.checked).get(digest).filter(|(then, _)| *then == now).map(|(_, when)| when.elapsed())
+    }
+
+    /// Takes a `damaged` file out of the store, so that the blob is fetched or accepted again. Returns the error for its reader.
+    pub(super) fn quarantine(&self, digest: Digest, damaged: &fs::Metadata) -> StoreError {
+        if let Err(error) = self.move_to_quarantine(digest, damaged) {
+            tracing::error!(%digest, %error, "a damaged blob cannot be quarantined");
+        }
+        let place = self.quarantined(&digest).unwrap_or_else(|| self.place(&digest));
+        tracing::warn!(%digest, place = %place.display(), "a blob is damaged; check the disk");
+        StoreError::Damaged { digest, place }
+    }
+
+    fn move_to_quarantine(&self, digest: Digest, damaged: &fs::Metadata) -> Result<(), StoreError> {
+        let _claim = self.claim(digest);
+        let place = self.place(&digest);
+        // A good copy may have replaced it while it was read.
+        if self.metadata(&place)?.is_none_or(|found| found.ino() != damaged.ino()) {
+            return Ok(());
+        }
+        make_folder(&self.quarantine)?;
+        let kept = self.quarantine.join(digest.hex());
+        remove_leftover(&kept);
+        // A durable store may have the only copy, most of which is still good. A cache keeps just the name.
+        let noted = if self.durable { fs::hard_link(&place, &kept) } else { fs::write(&kept, "") };
+        noted.map_err(|error| StoreError::io("create", &kept, error))?;
+        self.remove_claimed(&digest, Duration::ZERO).map(drop)
+    }
+
+    pub(super) fn quarantined(&self, digest: &Digest) -> Option<PathBuf> {
+        Some(self.quarantine.join(digest.hex())).filter(|kept| kept.exists())
     }
 
     /// Writes a stream to a file without a name, which the system removes when it is closed.
@@ -120,10 +200,10 @@ impl BlobFiles {
         let mut file = options.map_err(|error| StoreError::io("create", &path, error))?;
         fs::remove_file(&path).map_err(|error| StoreError::io("remove", &path, error))?;
         let mut buffer = vec![0; CHUNK];
-        let mut unchecked = CHECK_ROOM_EVERY;
+        let mut unchecked = STEP_BYTES;
         loop {
-            if unchecked >= CHECK_ROOM_EVERY {
-                check_room(&self.incoming, self.keep_free, CHECK_ROOM_EVERY)?;
+            if unchecked >= STEP_BYTES {
+                check_room(&self.incoming, self.keep_free, STEP_BYTES)?;
                 unchecked = 0;
             }
             let count = from.read(&mut buffer).map_err(|error| StoreError::Source(error.into()))?;
@@ -136,14 +216,11 @@ impl BlobFiles {
         }
     }
 
-    /// Whether the blob exists, with this length if one is given. If so, updates an old time of storing.
-    pub(super) fn touch(&self, digest: &Digest, length: Option<u64>) -> Result<bool, StoreError> {
+    /// Whether the blob exists. If so, updates an old time of storing.
+    pub(super) fn touch(&self, digest: &Digest) -> Result<bool, StoreError> {
         let _claim = self.claim(*digest);
         let place = self.place(digest);
         let Some(metadata) = self.metadata(&place)? else { return Ok(false) };
-        if length.is_some_and(|length| length != metadata.len()) {
-            return Ok(false);
-        }
         self.note_wanted(*digest);
         if age(&metadata) > TOUCH_AFTER {
             let file = File::open(&place).map_err(|error| StoreError::io("open", &place, error))?;
@@ -191,6 +268,7 @@ impl BlobFiles {
             return Ok(None);
         }
         fs::remove_file(&place).map_err(|error| StoreError::io("remove", &place, error))?;
+        locked(&self.checked).remove(digest);
         self.blobs.fetch_sub(1, Relaxed);
         self.bytes.fetch_sub(metadata.len(), Relaxed);
         Ok(Some(metadata.len()))
@@ -247,7 +325,7 @@ impl BlobFiles {
     fn make_subfolder(&self, digest: &Digest) -> Result<PathBuf, StoreError> {
         let first_byte = digest.as_bytes()[0];
         let subfolder = self.subfolder(first_byte);
-        let mut durable = tidegate_os::locked(&self.subfolders);
+        let mut durable = locked(&self.subfolders);
         if !durable.contains(&first_byte) {
             make_folder(&subfolder)?;
             self.sync_folder(&self.folder)?;
@@ -256,10 +334,12 @@ impl BlobFiles {
         Ok(subfolder)
     }
 
-    fn metadata(&self, path: &Path) -> Result<Option<fs::Metadata>, StoreError> {
+    pub(super) fn metadata(&self, path: &Path) -> Result<Option<fs::Metadata>, StoreError> {
         match fs::symlink_metadata(path) {
             Ok(metadata) => Ok(Some(metadata)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                Ok(None)
+            }
             Err(error) => Err(StoreError::io("look at", path, error)),
         }
     }
@@ -290,74 +370,24 @@ impl Drop for DigestClaim<'_> {
     }
 }
 
-/// A blob that is being written. If dropped before `finish`, its file is removed.
-pub(super) struct IncomingBlob<'a> {
-    files: &'a BlobFiles,
-    file: File,
-    path: PathBuf,
-    digest: DigestWriter,
-    length: u64,
-    unchecked: u64,
-}
-
-impl IncomingBlob<'_> {
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.unchecked += bytes.len() as u64;
-        if self.unchecked >= CHECK_ROOM_EVERY {
-            check_room(&self.files.incoming, self.files.keep_free, self.unchecked)?;
-            self.unchecked = 0;
-        }
-        self.digest.update(bytes);
-        self.length += bytes.len() as u64;
-        self.file.write_all(bytes).map_err(|error| StoreError::io("write", &self.path, error))
-    }
-
-    /// Checks the digest, syncs the file and moves it to its final name.
-    pub(super) fn finish(mut self, expected: Option<Digest>) -> Result<(Digest, u64), StoreError> {
-        let actual = std::mem::take(&mut self.digest).finish();
-        if let Some(expected) = expected
-            && expected != actual
-        {
-            return Err(StoreError::Mismatch { expected, actual });
-        }
-        let files = self.files;
-        if files.touch(&actual, Some(self.length))? {
-            return Ok((actual, self.length));
-        }
-        if files.durable {
-            self.file.sync_all().map_err(|error| StoreError::io("sync", &self.path, error))?;
-        }
-        let subfolder = files.make_subfolder(&actual)?;
-        let _claim = files.claim(actual);
-        let place = files.place(&actual);
-        // Another thread may have stored the same blob during the sync. The rename replaces any file, even a damaged one.
-        let before = files.metadata(&place)?.map(|metadata| metadata.len());
-        fs::rename(&self.path, &place).map_err(|error| StoreError::io("rename to", &place, error))?;
-        files.sync_folder(&subfolder)?;
-        if before.is_none() {
-            files.blobs.fetch_add(1, Relaxed);
-        }
-        files.bytes.fetch_add(self.length.wrapping_sub(before.unwrap_or(0)), Relaxed);
-        Ok((actual, self.length))
-    }
-}
-
-impl Drop for IncomingBlob<'_> {
-    fn drop(&mut self) {
-        // After the rename there is nothing to remove. The next open removes what cannot be removed now.
-        match fs::remove_file(&self.path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(%error, path = %self.path.display(), "an unfinished blob could not be removed; the next start removes it");
-            }
-            _ => {}
-        }
-    }
+/// The path of a blob's file in a folder of blobs.
+pub(super) fn place_in(folder: &Path, digest: &Digest) -> PathBuf {
+    let hex = digest.hex();
+    folder.join(&hex[..2]).join(&hex[2..])
 }
 
 /// Syncs a folder, which makes its file names durable.
 pub(crate) fn sync_folder(folder: &Path) -> Result<(), StoreError> {
     tidegate_os::atomic_file::sync_folder(folder)
         .map_err(|error| StoreError::io("sync the directory", folder, error))
+}
+
+/// Sets a file's time of storing, and makes it read-only: blobs never change, and hard links share their mode.
+fn seal(path: &Path) -> io::Result<fs::Metadata> {
+    let file = File::open(path)?;
+    file.set_permissions(fs::Permissions::from_mode(file.metadata()?.mode() & 0o444))?;
+    file.set_modified(SystemTime::now())?;
+    file.metadata()
 }
 
 fn make_folder(folder: &Path) -> Result<(), StoreError> {
@@ -369,7 +399,7 @@ fn make_folder(folder: &Path) -> Result<(), StoreError> {
     }
 }
 
-fn read_folder(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
+pub(super) fn read_folder(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
     fs::read_dir(folder)
         .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
         .map_err(|error| StoreError::io("list", folder, error))

@@ -1,16 +1,16 @@
 //! Reads a blob as a stream.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
-use std::path::PathBuf;
+use std::sync::Arc;
 
-use super::StoreError;
+use super::files::BlobFiles;
 use crate::{Digest, DigestWriter};
 
 /// An open blob. It stays readable if the blob is removed.
 ///
 /// Small blobs are checked against their digest when they are opened. Large blobs are checked while they are read from start
-/// to end without seeking: the last read fails with [`io::ErrorKind::InvalidData`] if the content is damaged.
+/// to end: if the content is damaged, the last read fails with [`io::ErrorKind::InvalidData`], and the blob is quarantined.
 #[derive(Debug)]
 pub struct BlobReader {
     len: u64,
@@ -26,14 +26,16 @@ enum BlobContent {
 struct FileContent {
     file: File,
     digest: Digest,
-    place: PathBuf,
-    /// The digest and number of the bytes read so far; none after a seek or after the check.
+    /// The file as it was opened.
+    found: Metadata,
+    files: Arc<BlobFiles>,
+    /// The digest and number of the bytes read so far; none after a jump or after the check.
     seen: Option<(DigestWriter, u64)>,
 }
 
 impl std::fmt::Debug for FileContent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("FileContent").field("place", &self.place).finish_non_exhaustive()
+        f.debug_struct("FileContent").field("digest", &self.digest).finish_non_exhaustive()
     }
 }
 
@@ -42,9 +44,19 @@ impl BlobReader {
         Self { len: bytes.len() as u64, content: BlobContent::Memory(Cursor::new(bytes)) }
     }
 
-    pub(super) fn of_file(file: File, len: u64, digest: Digest, place: PathBuf) -> Self {
+    pub(super) fn of_file(file: File, found: Metadata, digest: Digest, files: Arc<BlobFiles>) -> Self {
         let seen = Some((DigestWriter::new(), 0));
-        Self { len, content: BlobContent::File(Box::new(FileContent { file, digest, place, seen })) }
+        Self {
+            len: found.len(),
+            content: BlobContent::File(Box::new(FileContent { file, digest, found, files, seen })),
+        }
+    }
+
+    /// Leaves the check to the receiver of the bytes.
+    pub fn skip_check(&mut self) {
+        if let BlobContent::File(content) = &mut self.content {
+            content.seen = None;
+        }
     }
 
     pub fn len(&self) -> u64 {
@@ -68,9 +80,10 @@ impl FileContent {
         if at_end {
             let (digest, at) = self.seen.take().unwrap_or_default();
             if at != len || digest.finish() != self.digest {
-                let damaged = StoreError::Damaged { digest: self.digest, place: self.place.clone() };
+                let damaged = self.files.quarantine(self.digest, &self.found);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, damaged));
             }
+            self.files.note_checked(self.digest, &self.found);
         }
         Ok(count)
     }
@@ -90,8 +103,9 @@ impl Seek for BlobReader {
         match &mut self.content {
             BlobContent::Memory(cursor) => cursor.seek(to),
             BlobContent::File(content) => {
-                content.seen = None;
-                content.file.seek(to)
+                let position = content.file.seek(to)?;
+                content.seen.take_if(|(_, at)| *at != position);
+                Ok(position)
             }
         }
     }

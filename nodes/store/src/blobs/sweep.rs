@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::error::free_bytes;
+use super::parts::KEEP_PARTS;
 use super::writer::{TOUCH_AFTER, WriteRequest, unix_seconds};
 use super::{BlobStore, StoreError};
 use crate::Digest;
@@ -100,7 +101,7 @@ impl BlobStore {
             match self.inner.small.touched(digest)? {
                 Some(touched) if touched >= young => {}
                 Some(_) => old.push(*digest),
-                None if self.inner.files.touch(digest, None)? => {}
+                None if self.inner.files.touch(digest)? => {}
                 None => {
                     missing.insert(*digest);
                 }
@@ -163,6 +164,7 @@ impl BlobStore {
         untouched_for: Duration,
         mut keep: impl FnMut(&Digest) -> bool,
     ) -> Result<RemovedBlobs, StoreError> {
+        self.drop_idle_parts(KEEP_PARTS)?;
         let mut unwanted = Vec::new();
         self.for_each(|blob| {
             if !keep(&blob.digest) {

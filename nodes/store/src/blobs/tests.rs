@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::PermissionsExt;
 use std::thread;
 use std::time::{Duration, SystemTime};
@@ -158,22 +158,34 @@ fn damaged_content_is_never_returned() {
     let file = store.file_of(&digest).unwrap();
     let mut content = fs::read(&file).unwrap();
     content[LARGE / 2] ^= 1;
-    fs::remove_file(&file).unwrap();
-    fs::write(&file, &content).unwrap();
+    let damage = |content: &[u8]| {
+        assert_eq!(store.get(&digest).unwrap().unwrap(), bytes(1, LARGE));
+        fs::remove_file(&file).unwrap();
+        fs::write(&file, content).unwrap();
+    };
 
+    damage(&content);
     let error = store.get(&digest).unwrap_err();
-    assert!(matches!(&error, StoreError::Damaged { place, .. } if *place == file));
-    assert!(error.to_string().contains(file.to_str().unwrap()));
-    let mut reader = store.open_blob(&digest).unwrap().unwrap();
-    let error = io::copy(&mut reader, &mut io::sink()).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::InvalidData);
+    let kept = store.quarantined(&digest).unwrap();
+    assert!(matches!(&error, StoreError::Damaged { place, .. } if *place == kept));
+    assert_eq!(fs::read(kept).unwrap(), content);
+    assert_eq!(store.hold(&[digest]).unwrap(), [digest], "the next sender is asked for it");
 
-    // A truncated file is damaged too. Storing the blob again repairs it.
-    fs::write(&file, &content[..100]).unwrap();
-    let mut reader = store.open_blob(&digest).unwrap().unwrap();
-    assert!(io::copy(&mut reader, &mut io::sink()).is_err());
+    for content in [&content[..], &content[..100]] {
+        store.put(bytes(1, LARGE)).unwrap();
+        damage(content);
+        let mut reader = store.open_blob(&digest).unwrap().unwrap();
+        reader.rewind().unwrap();
+        assert_eq!(io::copy(&mut reader, &mut io::sink()).unwrap_err().kind(), ErrorKind::InvalidData);
+    }
+
+    // Storing the blob again also repairs damage that nobody has noticed.
     store.put(bytes(1, LARGE)).unwrap();
-    assert_eq!(store.get(&digest).unwrap().unwrap(), bytes(1, LARGE));
+    damage(&content);
+    store.put(bytes(1, LARGE)).unwrap();
+    damage(&content);
+    store.put_stream(&*bytes(1, LARGE), None, u64::MAX).unwrap();
+    assert!(store.check(&digest).unwrap() && store.quarantined(&digest).is_none());
     assert_eq!(store.usage().unwrap().file_blobs, 1);
 }
 

@@ -1,7 +1,7 @@
 //! Tests of resuming interrupted downloads.
 
-use std::cell::Cell;
 use std::io::Cursor;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tempfile::TempDir;
 
@@ -10,16 +10,18 @@ use super::*;
 /// A source with one blob. Each read fails after `breaks_after` bytes.
 struct InterruptedSource {
     content: Vec<u8>,
-    breaks_after: Cell<u64>,
+    breaks_after: AtomicU64,
     /// The offset of the last read.
-    read_from: Cell<u64>,
+    read_from: AtomicU64,
 }
 
 impl ResumableSource for InterruptedSource {
     fn read_from(&self, _: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
-        self.read_from.set(offset);
+        self.read_from.store(offset, Relaxed);
         let rest = Cursor::new(&self.content[offset as usize..]);
-        Ok(Some(Box::new(rest.take(self.breaks_after.get()).chain(InterruptedEnd(self.breaks_after.get())))))
+        Ok(Some(Box::new(
+            rest.take(self.breaks_after.load(Relaxed)).chain(InterruptedEnd(self.breaks_after.load(Relaxed))),
+        )))
     }
 }
 
@@ -46,15 +48,16 @@ fn an_interrupted_download_is_resumed_and_has_no_final_name_before() {
     let dest = temp.path().join("new");
     let content: Vec<u8> = (0..300_000_u32).map(|at| (at % 251) as u8).collect();
     let tree = tree_of(&content);
-    let source = InterruptedSource { content, breaks_after: Cell::new(200_000), read_from: Cell::new(0) };
+    let source =
+        InterruptedSource { content, breaks_after: AtomicU64::new(200_000), read_from: AtomicU64::new(0) };
     let missing = MissingEntries::of(&tree, &dest).unwrap();
     assert!(missing.bytes() == 300_000 && !dest.exists());
     assert!(missing.write(&source).unwrap_err().to_string().contains("cut"));
     assert!(!dest.join("out/model").exists());
 
-    source.breaks_after.set(u64::MAX);
+    source.breaks_after.store(u64::MAX, Relaxed);
     MissingEntries::of(&tree, &dest).unwrap().write(&source).unwrap();
-    assert_eq!(source.read_from.get(), 200_000);
+    assert_eq!(source.read_from.load(Relaxed), 200_000);
     assert!(fs::read(dest.join("out/model")).unwrap() == source.content);
     assert_eq!(fs::read_dir(dest.join("out")).unwrap().count(), 2, "no temporary file remains");
     assert_eq!(MissingEntries::of(&tree, &dest).unwrap().entries.len(), 0);
@@ -66,8 +69,8 @@ fn a_damaged_part_is_fetched_again_and_wrong_content_is_refused() {
     let tree = tree_of(b"right");
     let source = InterruptedSource {
         content: b"right".to_vec(),
-        breaks_after: Cell::new(u64::MAX),
-        read_from: Cell::new(9),
+        breaks_after: AtomicU64::new(u64::MAX),
+        read_from: AtomicU64::new(9),
     };
     fs::create_dir(temp.path().join("out")).unwrap();
     fs::write(temp.path().join(format!("out/.{}-x.part", Digest::of(b"right"))), "wro").unwrap();

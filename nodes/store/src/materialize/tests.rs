@@ -8,7 +8,6 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 use super::*;
-use crate::tree::TreeEntry;
 use crate::{ScanOptions, StoreOptions, scan_folder};
 
 struct MaterializeFixture {
@@ -147,7 +146,7 @@ fn missing_and_damaged_content_is_an_error_for_its_file() {
     }
     let MaterializeFixture { store, dest, _folder } = fixture();
     let tree = FolderTree::new(vec![file(&store, "model", b"right", false)]).unwrap();
-    store.remove(&tree.contents(), std::time::Duration::ZERO).unwrap();
+    store.remove(&tree.contents(), Duration::ZERO).unwrap();
     let error = materialize(&tree, dest.path(), &store, FileMode::Copy).unwrap_err();
     assert!(matches!(&error, MaterializeError::Missing { path, .. } if path.ends_with("model")), "{error:?}");
     fs::remove_file(dest.path().join("model")).unwrap();

@@ -6,12 +6,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
-    io,
     path::PathBuf,
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
+use tidegate_os::parallel::map_files;
 use tidegate_os::unix_user::RunUser;
 use tidegate_remote::{ListDepth, ListedFile, Remote, RemoteAccess, RemoteFault, RemoteListing};
 use tidegate_scheduler::{
@@ -20,8 +20,9 @@ use tidegate_scheduler::{
 };
 use tidegate_spec::{AllowedPlaces, CommandJob, RemotePath};
 use tidegate_store::{
-    Digest, DigestWriter,
+    Digest,
     checkpoint::{CheckpointRecord, CheckpointSave},
+    digest_of,
 };
 
 use super::{CheckpointError, rank, snapshot::ScratchDirectory, stable_name};
@@ -181,13 +182,12 @@ impl CheckpointDatastore {
                 let listing = RemoteListing { is_file: false, is_part: true, entries };
                 let from = root.join(&directory);
                 Remote::open(&from, &access)?.download(&listing, &arrived, &mut |_| ())?;
-                for (name, expected) in files {
-                    let mut digest = DigestWriter::new();
-                    io::copy(
-                        &mut io::BufReader::with_capacity(256 << 10, File::open(arrived.join(&name))?),
-                        &mut digest,
-                    )?;
-                    if digest.finish() != expected {
+                let paths: Vec<_> = files.iter().map(|(name, _)| arrived.join(name)).collect();
+                let bytes =
+                    paths.iter().filter_map(|path| path.metadata().ok()).map(|found| found.len()).sum();
+                let digests = map_files(&paths, bytes, &|path| digest_of(&mut File::open(path)?))?;
+                for ((name, expected), (digest, _)) in files.into_iter().zip(digests) {
+                    if digest != expected {
                         return Err(CheckpointError::WrongContent(from.join(&name).address));
                     }
                     fs::rename(arrived.join(name), scratch.0.join(expected.hex()))?;

@@ -9,9 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use tidegate_os::parallel::map_files;
 use tidegate_scheduler::message::End;
 use tidegate_store::{
-    Digest, DigestWriter, TreeKind,
+    Digest, TreeKind,
     checkpoint::{
         CheckpointSave, INCOMPLETE_MARK, OTHER_RUN, OUTPUTS, SavedEntry, SavedRole, WORKING_COPY,
         step_directory,
@@ -29,7 +30,7 @@ use crate::{
     attempts::{AttemptEnding, AttemptRecord},
     environments::PreparationLog,
     folder::{AttemptFolder, make, relative_path},
-    link::{ContentSource, FilePart, UploadContents, open_log},
+    link::{ContentSource, EarlySender, FilePart, LeaderClient, UploadContents, open_log},
     prepare::Preparer,
 };
 
@@ -83,6 +84,7 @@ pub(super) struct CheckpointSaver {
     pub(super) notes: BTreeMap<String, String>,
     folder: AttemptFolder,
     attempt: AttemptRecord,
+    remote: LeaderClient,
     aliases: Vec<PathBuf>,
     /// The files as of the last check that left nothing to store.
     handled: FileStamps,
@@ -99,6 +101,7 @@ impl CheckpointSaver {
         let ledger = CheckpointLedger::read(&folder)?;
         Ok(Self {
             aliases: preparer.checkpoint_paths().aliases(&attempt.assignment),
+            remote: preparer.remote.clone(),
             handled: ledger.stamps.clone(),
             logs_due: Instant::now(),
             scan_due: Instant::now(),
@@ -362,6 +365,9 @@ impl CheckpointSaver {
             objects: None,
             linked: Vec::new(),
         };
+        if new.ledger.datastore.is_none() {
+            new.contents.send_early(EarlySender::new(&self.remote, None));
+        }
         let save = self.read_entries(&mut new, end.is_none())?;
         drop(acting);
         let is_final = end == Some(&End::Succeeded);
@@ -403,6 +409,13 @@ impl CheckpointSaver {
         let own = record.entries().filter(|entry| entry.writer == writer);
         let mut stored: BTreeMap<Digest, Option<String>> =
             own.filter_map(|entry| Some((entry.content()?.0, entry.object.clone()))).collect();
+        let is_unread = |(path, stamp): &(&String, &FileStamp)| {
+            stamp.is_file() && (self.is_new(path, stamp) || !newest.contains_key(path))
+        };
+        let unread: Vec<_> = new.snapshot.stamps.iter().filter(is_unread).collect();
+        let bytes = unread.iter().map(|(_, stamp)| stamp.size).sum();
+        let mut read =
+            map_files(&unread, bytes, &|(path, stamp)| new.read(path, stamp.size, is_running))?.into_iter();
         let mut entries = Vec::new();
         for (path, stamp) in new.snapshot.stamps.clone() {
             let before = newest.get(&path).copied();
@@ -420,7 +433,11 @@ impl CheckpointSaver {
                     None,
                 ),
                 StampKind::File { executable } => {
-                    let (source, digest, size) = new.read(&path, stamp.size, is_running)?;
+                    let (source, digest, size) =
+                        read.next().expect("the same files were read in the same order");
+                    if source == new.snapshot.link(&path) {
+                        new.linked.push(path.clone());
+                    }
                     let object = stored.remove(&digest).map_or_else(|| new.add(source, digest, size), Ok)?;
                     stored.insert(digest, object.clone());
                     (TreeKind::File { digest, size, executable: *executable }, object)
@@ -457,7 +474,7 @@ type FindDoubt<'a> = &'a dyn Fn(&CheckpointSaver, &str, &FileStamp) -> Option<Fi
 
 impl NewSave {
     /// Returns from where a file is sent, its digest and its size. Logs and outputs may grow meanwhile, so they are copied.
-    fn read(&mut self, path: &str, size: u64, is_running: bool) -> io::Result<(PathBuf, Digest, u64)> {
+    fn read(&self, path: &str, size: u64, is_running: bool) -> io::Result<(PathBuf, Digest, u64)> {
         let open = |place: &Path| {
             open_log(place).map_err(|error| io::Error::new(error.kind(), format!("`{path}`: {error}")))
         };
@@ -466,13 +483,9 @@ impl NewSave {
             let copy = source.with_extension("copy");
             io::copy(&mut open(&source)?.take(size), &mut File::create_new(&copy)?)?;
             source = copy;
-        } else {
-            self.linked.push(path.to_owned());
         }
-        let mut digest = DigestWriter::new();
-        let size =
-            io::copy(&mut io::BufReader::with_capacity(256 << 10, open(&source)?.take(size)), &mut digest)?;
-        Ok((source, digest.finish(), size))
+        let (digest, size) = self.contents.hash(open(&source)?, size)?;
+        Ok((source, digest, size))
     }
 
     /// Adds a content to what is sent. Returns its path in the datastore, if it goes there.

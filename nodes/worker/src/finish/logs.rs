@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use tidegate_store::{Digest, DigestWriter};
+use tidegate_store::{Digest, digest_of};
 use tidegate_wire::{artifacts::StoredLog, log_copy::hole_text};
 
 use crate::link::{ContentSource, FilePart, UploadContents, open_log, open_parts};
@@ -56,10 +56,9 @@ pub(super) fn collect(
 }
 
 /// Reads parts of a file. Returns their digest, how many bytes they have, and where to read them again.
-pub(super) fn stream(path: &Path, parts: Vec<FilePart>) -> io::Result<(Digest, u64, ContentSource)> {
-    let mut digest = DigestWriter::new();
-    let kept = io::copy(&mut open_parts(path, &parts)?, &mut digest)?;
-    Ok((digest.finish(), kept, ContentSource::File(path.to_owned(), parts)))
+fn stream(path: &Path, parts: Vec<FilePart>) -> io::Result<(Digest, u64, ContentSource)> {
+    let (digest, kept) = digest_of(&mut open_parts(path, &parts, 0)?)?;
+    Ok((digest, kept, ContentSource::File(path.to_owned(), parts)))
 }
 
 /// The remaining parts of a log past its limit: all but its holes. On a file system without holes, its start and its end.

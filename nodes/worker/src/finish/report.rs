@@ -11,7 +11,7 @@ use crate::{
     attempts::{Finish, Parcel},
     data::UNSENT,
     folder::{AttemptFolder, DiskSpace, InputLinks, StoredReport, WorkerFolder},
-    link::UploadContents,
+    link::{EarlySender, LeaderClient, UploadContents},
 };
 
 /// Reports with more content than this are not kept in memory until they are acknowledged.
@@ -81,6 +81,7 @@ pub(crate) enum Effort {
 /// With [`Effort::Light`], there is too much to collect; nothing was done then.
 pub(crate) fn collect(
     node: &WorkerFolder,
+    remote: &LeaderClient,
     finish: Box<Finish>,
     confinement: &str,
     log_limit_bytes: u64,
@@ -126,6 +127,7 @@ pub(crate) fn collect(
     }
     if much {
         found.replace_input_links(&folder);
+        found.contents.send_early(EarlySender::new(remote, Some(folder.files().to_owned())));
     }
     let limit = found.finish.assignment.settings.keep_bytes;
     let beside =

@@ -12,13 +12,12 @@ use std::{
 };
 
 use tidegate_store::{
-    MAX_TREE_BYTES, ScanError, ScanOptions, ScannedFolder, TreeEntry, TreeKind, scan_folder,
+    CodeRules, MAX_TREE_BYTES, ScanError, ScanOptions, ScannedFolder, TreeEntry, TreeKind, scan_folder_with,
 };
 
-use super::logs::stream;
 use crate::{
     folder::relative_target,
-    link::{ContentSource, FilePart, UploadContents},
+    link::{ContentSource, FilePart, UploadContents, open_log},
 };
 
 /// The limits of a tree. Some of its entries are reserved for the folders above.
@@ -47,7 +46,7 @@ pub(super) struct TreeCollector {
 impl TreeCollector {
     /// Adds what can be kept of the folder at `place`. In the tree its path is `path`, which is empty for the top.
     pub(super) fn add(&mut self, place: &Path, path: &str, contents: &mut UploadContents) {
-        match scan(place) {
+        match scan(place, contents) {
             Ok(scanned) if self.fits(&scanned, path) => self.add_whole(scanned, path, contents),
             Err(ScanError::Io { path: at, source, .. }) if at == place => {
                 self.leave_out(path, &format!("it cannot be read: {source}"));
@@ -234,23 +233,28 @@ fn read_entry(place: &Path, contents: &mut UploadContents) -> Result<TreeKind, E
         return Err(EntryNotKept::Special);
     }
     make_readable(place);
-    let parts = vec![FilePart::Bytes { from: 0, len: found.len() }];
-    let (digest, size, source) = stream(place, parts)?;
-    contents.add(digest, size, source);
+    let (digest, size) = contents.hash(open_log(place)?, found.len())?;
+    contents.add(
+        digest,
+        size,
+        ContentSource::File(place.to_owned(), vec![FilePart::Bytes { from: 0, len: size }]),
+    );
     Ok(TreeKind::File { digest, size, executable: found.mode() & 0o100 != 0 })
 }
 
 /// Scans a folder. If the command made something unreadable, it is opened again, since its files belong to us.
-fn scan(place: &Path) -> Result<ScannedFolder, ScanError> {
+fn scan(place: &Path, contents: &UploadContents) -> Result<ScannedFolder, ScanError> {
     let options = ScanOptions::output(u64::MAX);
+    let scan_once =
+        || scan_folder_with(place, &options, CodeRules::default(), &|file, most| contents.hash(file, most));
     for _ in 0..OPENED_MAX {
-        match scan_folder(place, &options) {
+        match scan_once() {
             Err(ScanError::Io { path, source, .. })
                 if source.kind() == io::ErrorKind::PermissionDenied && make_readable(&path) => {}
             scanned => return scanned,
         }
     }
-    scan_folder(place, &options)
+    scan_once()
 }
 
 /// Makes a file or folder readable. Returns whether it was unreadable and no longer is.

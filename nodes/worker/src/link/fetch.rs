@@ -6,14 +6,14 @@ use std::{
 };
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tidegate_store::{BlobStore, Digest};
+use tidegate_store::{BlobStore, Digest, NearbyStore, StoreError};
 use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link};
-use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest};
+use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, PARTS_PROTOCOL};
 use tokio::sync::mpsc;
 
 use super::{
     cache::blocking,
-    remote::{BlobTransferError, LeaderClient, RequestFailure},
+    remote::{BlobTransferError, LeaderClient, RequestFailure, ask},
 };
 
 /// Blobs that are fetched at the same time.
@@ -28,7 +28,11 @@ impl LeaderClient {
     pub(crate) async fn get(&self, digest: Digest, limit: u64) -> Result<Vec<u8>, BlobTransferError> {
         let bytes = self.retry(|link| get_whole(link, digest, limit)).await?;
         let actual = Digest::of(&bytes);
-        if actual == digest { Ok(bytes) } else { Err(BlobTransferError::WrongContent { digest, actual }) }
+        if actual != digest {
+            self.retry(|link| report_damage(link, digest)).await?;
+            return Err(BlobTransferError::WrongContent { digest, actual });
+        }
+        Ok(bytes)
     }
 
     /// Fetches those `digests` that the cache does not have.
@@ -39,14 +43,50 @@ impl LeaderClient {
     ) -> Result<(), BlobTransferError> {
         let known = cache.clone();
         let missing = blocking(move || known.missing(&digests)).await?;
+        let nearby = if missing.is_empty() { None } else { self.nearby_store().await };
         stream::iter(missing)
-            .map(|digest| self.fetch_one(cache, digest))
+            .map(|digest| self.fetch_whole(cache, nearby.as_ref(), digest))
             .buffer_unordered(AT_ONCE)
             .try_collect::<()>()
             .await
     }
 
-    async fn fetch_one(&self, cache: &BlobStore, digest: Digest) -> Result<(), BlobTransferError> {
+    /// If a blob arrives damaged, or did so last time, the controller checks and replaces its copy before another try.
+    async fn fetch_whole(
+        &self,
+        cache: &BlobStore,
+        nearby: Option<&NearbyStore>,
+        digest: Digest,
+    ) -> Result<(), BlobTransferError> {
+        if cache.quarantined(&digest).is_none() {
+            match self.fetch_one(cache, nearby, digest).await {
+                Err(BlobTransferError::Store(StoreError::Mismatch { .. })) => {
+                    tracing::warn!(%digest, "a blob has arrived damaged")
+                }
+                fetched => return fetched,
+            }
+        }
+        self.retry(|link| report_damage(link, digest)).await?;
+        match self.fetch_one(cache, nearby, digest).await {
+            Err(BlobTransferError::Missing(_)) => Err(BlobTransferError::Damaged(digest)),
+            fetched => fetched,
+        }
+    }
+
+    async fn fetch_one(
+        &self,
+        cache: &BlobStore,
+        nearby: Option<&NearbyStore>,
+        digest: Digest,
+    ) -> Result<(), BlobTransferError> {
+        if let Some(store) = nearby.cloned() {
+            let cache = cache.clone();
+            // An agent that is root gives its runs only copies. Any other gives them links, which must not reach the controller's file.
+            let may_link = rustix::process::geteuid().is_root();
+            if blocking(move || cache.take_from(&store, digest, may_link)).await? {
+                return Ok(());
+            }
+        }
         let (pieces, arriving) = mpsc::channel(PIECES);
         let cache = cache.clone();
         let reader = FetchedPieces { arriving, piece: Vec::new(), at: 0 };
@@ -74,6 +114,16 @@ impl LeaderClient {
             (_, Err(error)) => Err(error.into()),
             (got, Ok(())) => got,
         }
+    }
+}
+
+async fn report_damage(link: Link, digest: Digest) -> Result<(), RequestFailure> {
+    if link.protocol() < PARTS_PROTOCOL {
+        return Ok(());
+    }
+    match ask(&link, BulkRequest::CheckBlob { digest }).await? {
+        BulkReply::Stored | BulkReply::Missing => Ok(()),
+        reply => Err(unexpected(reply)),
     }
 }
 

@@ -4,18 +4,20 @@ use std::{
     collections::BTreeMap,
     fs::{File, OpenOptions},
     io::{self, Cursor, Read, Seek, SeekFrom},
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tidegate_os::unix_user::FileUser;
-use tidegate_store::{Digest, ScannedFolder};
+use tidegate_store::{BlobPart, Digest, ReadPieces, ScannedFolder, digest_of};
 use tidegate_transport::{error::BulkError, link::Link};
-use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS};
+use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS, PARTS_PROTOCOL};
 use tokio::sync::mpsc;
 
 use super::{
+    early::EarlySender,
     fetch::unexpected,
     remote::{BlobTransferError, LeaderClient, RequestFailure},
 };
@@ -25,6 +27,8 @@ use crate::threads::spawn_blocking;
 const SMALL_BYTES: u64 = 32 << 10;
 /// Pieces that are read ahead of the network.
 const PIECES: usize = 4;
+/// Large blobs that are sent at the same time. The controller hashes each on a core of its own.
+pub(super) const AT_ONCE: usize = 4;
 
 /// Where a blob's bytes are.
 #[derive(Debug, Clone)]
@@ -34,6 +38,8 @@ pub(crate) enum ContentSource {
     Scanned(Arc<ScannedFolder>, String),
     /// Parts of a file, one after the other.
     File(PathBuf, Vec<FilePart>),
+    /// A file that another thread reads too.
+    Open(Arc<File>),
     /// Opened with the rights of this user.
     OfUser(FileUser, Box<ContentSource>),
 }
@@ -47,26 +53,42 @@ pub(crate) enum FilePart {
 
 /// Contents to store, each once, with its size.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct UploadContents(BTreeMap<Digest, (u64, ContentSource)>);
+pub(crate) struct UploadContents {
+    sources: BTreeMap<Digest, (u64, ContentSource)>,
+    early: Option<Arc<EarlySender>>,
+}
 
 impl UploadContents {
+    /// Lets large files set out for the controller while they are hashed.
+    pub(crate) fn send_early(&mut self, sender: EarlySender) {
+        self.early = Some(Arc::new(sender));
+    }
+
+    /// The digest and number of the first bytes of a file, up to `most`, which are about to be added. Blocks.
+    pub(crate) fn hash(&self, file: File, most: u64) -> io::Result<(Digest, u64)> {
+        match &self.early {
+            Some(early) => early.hash(file, most),
+            None => digest_of(&mut file.take(most)),
+        }
+    }
+
     /// Adds content. If the calling thread acts as another user, its source is also opened as that user.
     pub(crate) fn add(&mut self, digest: Digest, len: u64, source: ContentSource) {
         let source = match FileUser::acting() {
             Some(user) => ContentSource::OfUser(user, Box::new(source)),
             None => source,
         };
-        self.0.entry(digest).or_insert((len, source));
+        self.sources.entry(digest).or_insert((len, source));
     }
 
     /// The total size of all contents.
     pub(crate) fn bytes(&self) -> u64 {
-        self.0.values().fold(0, |sum: u64, (len, _)| sum.saturating_add(*len))
+        self.sources.values().fold(0, |sum: u64, (len, _)| sum.saturating_add(*len))
     }
 
     /// Reads all contents into memory. Only for few and small ones.
     pub(crate) fn read_all(&self) -> Result<Vec<serde_bytes::ByteBuf>, BlobTransferError> {
-        self.0
+        self.sources
             .iter()
             .map(|(digest, (len, source))| source.read_whole(*digest, *len).map(Into::into))
             .collect()
@@ -74,45 +96,70 @@ impl UploadContents {
 }
 
 impl ContentSource {
-    pub(crate) fn open(&self) -> Result<Box<dyn Read + Send>, BlobTransferError> {
+    /// The bytes from `offset` on.
+    fn open(&self, offset: u64) -> Result<Box<dyn Read + Send>, BlobTransferError> {
         match self {
-            ContentSource::Memory(bytes) => Ok(Box::new(Cursor::new(bytes.clone()))),
-            ContentSource::Scanned(scanned, path) => Ok(Box::new(scanned.open(path)?)),
+            ContentSource::Memory(bytes) => {
+                let mut cursor = Cursor::new(bytes.clone());
+                cursor.set_position(offset);
+                Ok(Box::new(cursor))
+            }
+            ContentSource::Scanned(scanned, path) => {
+                Ok(Box::new(FileFrom { file: Arc::new(scanned.open(path)?), offset }))
+            }
+            ContentSource::Open(file) => Ok(Box::new(FileFrom { file: file.clone(), offset })),
             ContentSource::OfUser(user, source) => {
                 let _acting = user.act()?;
-                source.open()
+                source.open(offset)
             }
-            ContentSource::File(path, parts) => open_parts(path, parts)
+            ContentSource::File(path, parts) => open_parts(path, parts, offset)
                 .map_err(|error| BlobTransferError::Unreadable { path: path.clone(), error }),
         }
     }
 
     fn read_whole(&self, digest: Digest, len: u64) -> Result<Vec<u8>, BlobTransferError> {
         let mut bytes = Vec::new();
-        self.open()?.take(len + 1).read_to_end(&mut bytes)?;
+        self.open(0)?.take(len + 1).read_to_end(&mut bytes)?;
         if Digest::of(&bytes) == digest { Ok(bytes) } else { Err(BlobTransferError::Changed(digest)) }
+    }
+}
+
+/// Reads a file without moving its position.
+struct FileFrom {
+    file: Arc<File>,
+    offset: u64,
+}
+
+impl Read for FileFrom {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(into, self.offset).inspect(|count| self.offset += *count as u64)
     }
 }
 
 impl LeaderClient {
     /// Stores contents on the controller. Those that it already has are not sent.
     pub(crate) async fn put(&self, contents: &UploadContents) -> Result<(), BlobTransferError> {
-        let digests: Vec<Digest> = contents.0.keys().copied().collect();
+        let digests: Vec<Digest> = contents.sources.keys().copied().collect();
         for chunk in digests.chunks(MAX_DIGESTS) {
             let missing = self.retry(|link| missing(link, chunk.to_vec())).await?;
             let (small, large): (Vec<Digest>, Vec<Digest>) = missing
                 .into_iter()
-                .partition(|digest| contents.0.get(digest).is_some_and(|(len, _)| *len <= SMALL_BYTES));
+                .partition(|digest| contents.sources.get(digest).is_some_and(|(len, _)| *len <= SMALL_BYTES));
             for batch in batches(&small, contents) {
                 let blobs = read_batch(&batch, contents).await?;
                 self.retry(|link| put_small(link, blobs.clone())).await?;
             }
-            for digest in large {
-                let Some((len, source)) = contents.0.get(&digest) else { continue };
-                self.retry(|link| put_one(link, digest, *len, source.clone())).await?;
-            }
+            let sending = stream::iter(large).map(|digest| self.put_large(digest, contents));
+            sending.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
         }
         Ok(())
+    }
+
+    async fn put_large(&self, digest: Digest, contents: &UploadContents) -> Result<(), BlobTransferError> {
+        let Some((len, source)) = contents.sources.get(&digest) else { return Ok(()) };
+        let name = contents.early.as_ref().and_then(|early| early.take_over(digest)).unwrap_or(digest);
+        let part = BlobPart { name, len: *len, digest: Some(digest) };
+        self.retry(|link| put_part(link, part, source.clone())).await
     }
 }
 
@@ -121,7 +168,7 @@ fn batches(small: &[Digest], contents: &UploadContents) -> Vec<Vec<Digest>> {
     let mut batches: Vec<Vec<Digest>> = Vec::new();
     let mut left = 0;
     for digest in small {
-        let len = contents.0.get(digest).map_or(0, |(len, _)| *len);
+        let len = contents.sources.get(digest).map_or(0, |(len, _)| *len);
         match batches.last_mut().filter(|_| len <= left) {
             Some(batch) => batch.push(*digest),
             None => {
@@ -137,7 +184,9 @@ fn batches(small: &[Digest], contents: &UploadContents) -> Vec<Vec<Digest>> {
 async fn read_batch(batch: &[Digest], contents: &UploadContents) -> Result<Vec<BlobData>, BlobTransferError> {
     let sources: Vec<_> = batch
         .iter()
-        .filter_map(|digest| contents.0.get(digest).map(|(len, source)| (*digest, *len, source.clone())))
+        .filter_map(|digest| {
+            contents.sources.get(digest).map(|(len, source)| (*digest, *len, source.clone()))
+        })
         .collect();
     let read = move || {
         sources.iter().map(|(digest, len, source)| source.read_whole(*digest, *len).map(BlobData)).collect()
@@ -158,11 +207,27 @@ async fn put_small(link: Link, blobs: Vec<BlobData>) -> Result<(), RequestFailur
     stored(stream.recv.message().await?)
 }
 
-async fn put_one(link: Link, digest: Digest, len: u64, source: ContentSource) -> Result<(), RequestFailure> {
-    let mut stream = link.open_bulk(&BulkRequest::PutBlob { digest, len }).await?;
+/// Sends what the controller lacks of a part.
+pub(super) async fn put_part(
+    link: Link,
+    part: BlobPart,
+    source: ContentSource,
+) -> Result<(), RequestFailure> {
+    let digest = part.digest.unwrap_or(part.name);
+    let resumes = link.protocol() >= PARTS_PROTOCOL;
+    let request =
+        if resumes { BulkRequest::PutPart(part) } else { BulkRequest::PutBlob { digest, len: part.len } };
+    let mut stream = link.open_bulk(&request).await?;
+    let first = if resumes { stream.recv.message().await? } else { BulkReply::Resume { offset: 0 } };
+    let BulkReply::Resume { offset } = first else { return stored(first) };
     let (give, mut pieces) = mpsc::channel(PIECES);
-    drop(spawn_blocking(move || read_pieces(&source, len, &give)));
-    let mut left = len;
+    let mut left = part.len.saturating_sub(offset);
+    // The receiver is gone once the controller needs no more pieces.
+    drop(spawn_blocking(move || match source.open(offset) {
+        Ok(reader) => ReadPieces::new(&mut reader.take(left))
+            .all(|piece| give.blocking_send(piece.map_err(BlobTransferError::Io)).is_ok()),
+        Err(error) => give.blocking_send(Err(error)).is_ok(),
+    }));
     while left > 0 {
         let piece: Vec<u8> = match pieces.recv().await {
             Some(Ok(piece)) => piece,
@@ -180,30 +245,6 @@ async fn put_one(link: Link, digest: Digest, len: u64, source: ContentSource) ->
     stored(stream.recv.message().await?)
 }
 
-fn read_pieces(source: &ContentSource, len: u64, give: &mpsc::Sender<Result<Vec<u8>, BlobTransferError>>) {
-    let mut reader = match source.open() {
-        Ok(reader) => reader.take(len),
-        Err(error) => return drop(give.blocking_send(Err(error))),
-    };
-    loop {
-        let mut piece = vec![0; MAX_DATA];
-        let mut filled = 0;
-        while filled < piece.len() {
-            match reader.read(&mut piece[filled..]) {
-                Ok(0) => break,
-                Ok(count) => filled += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return drop(give.blocking_send(Err(error.into()))),
-            }
-        }
-        piece.truncate(filled);
-        // The receiver is gone once the controller needs no more pieces.
-        if filled == 0 || give.blocking_send(Ok(piece)).is_err() {
-            return;
-        }
-    }
-}
-
 fn stored(reply: BulkReply) -> Result<(), RequestFailure> {
     match reply {
         BulkReply::Stored => Ok(()),
@@ -211,16 +252,25 @@ fn stored(reply: BulkReply) -> Result<(), RequestFailure> {
     }
 }
 
-/// The parts of a file, one after the other.
-pub(crate) fn open_parts(path: &Path, parts: &[FilePart]) -> io::Result<Box<dyn Read + Send>> {
+/// The parts of a file, one after the other, without their first `skip` bytes.
+pub(crate) fn open_parts(path: &Path, parts: &[FilePart], mut skip: u64) -> io::Result<Box<dyn Read + Send>> {
+    let mut skipped_of = |len: u64| {
+        let skipped = skip.min(len);
+        skip -= skipped;
+        skipped
+    };
     let mut all: Box<dyn Read + Send> = Box::new(io::empty());
     for part in parts {
         let next: Box<dyn Read + Send> = match part {
-            FilePart::Text(text) => Box::new(Cursor::new(text.clone().into_bytes())),
+            FilePart::Text(text) => {
+                let skipped = skipped_of(text.len() as u64) as usize;
+                Box::new(Cursor::new(text.as_bytes()[skipped..].to_vec()))
+            }
             FilePart::Bytes { from, len } => {
+                let skipped = skipped_of(*len);
                 let mut file = open_log(path)?;
-                file.seek(SeekFrom::Start(*from))?;
-                Box::new(file.take(*len))
+                file.seek(SeekFrom::Start(from + skipped))?;
+                Box::new(file.take(len - skipped))
             }
         };
         all = Box::new(all.chain(next));
@@ -250,10 +300,27 @@ mod tests {
             })
             .collect();
         let all = batches(&digests, &contents);
-        let sums: Vec<Vec<u64>> =
-            all.iter().map(|batch| batch.iter().map(|digest| contents.0[digest].0 >> 10).collect()).collect();
+        let sums: Vec<Vec<u64>> = all
+            .iter()
+            .map(|batch| batch.iter().map(|digest| contents.sources[digest].0 >> 10).collect())
+            .collect();
         assert_eq!(sums, [vec![200, 50], vec![10, 0], vec![256]]);
         assert_eq!(contents.bytes(), sizes.iter().sum::<u64>());
+    }
+
+    #[test]
+    fn parts_of_a_file_are_resumed_at_any_byte() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "0123456789").unwrap();
+        let parts = [
+            FilePart::Bytes { from: 1, len: 3 },
+            FilePart::Text("..".to_owned()),
+            FilePart::Bytes { from: 7, len: 2 },
+        ];
+        for skip in 0..=7 {
+            let rest = io::read_to_string(open_parts(file.path(), &parts, skip as u64).unwrap()).unwrap();
+            assert_eq!(rest, "123..78"[skip..]);
+        }
     }
 
     #[test]

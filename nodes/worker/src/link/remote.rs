@@ -2,18 +2,19 @@
 
 use std::{future::Future, io, path::PathBuf, time::Duration};
 
-use tidegate_store::{Digest, ScanError, StoreError};
+use tidegate_store::{Digest, NearbyStore, ScanError, StoreError};
 use tidegate_transport::{error::BulkError, link::Link};
-use tidegate_wire::bulk::BulkRefusal;
-use tokio::{sync::watch, task::JoinError, time};
+use tidegate_wire::bulk::{BulkRefusal, BulkReply, BulkRequest, PARTS_PROTOCOL};
+use tokio::{runtime::Handle, sync::watch, task::JoinError, time};
 
-use crate::attempts::LinkId;
+use crate::{attempts::LinkId, config::WorkerConfig};
 
 /// How long a request may be refused or interrupted while its link works, before it fails.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Pauses between tries. They grow from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const LOCATE_WITHIN: Duration = Duration::from_secs(2);
 
 /// The link to the leader.
 #[derive(Debug, Clone)]
@@ -24,13 +25,24 @@ pub(crate) struct LeaderLink {
 
 /// Sends requests to the leader, whichever controller that is.
 #[derive(Debug, Clone)]
-pub(crate) struct LeaderClient(watch::Receiver<Option<LeaderLink>>);
+pub(crate) struct LeaderClient {
+    link: watch::Receiver<Option<LeaderLink>>,
+    /// The node's number.
+    pub(super) node: u64,
+    /// Whether a controller has started this node on its own machine.
+    is_local: bool,
+    pub(super) runtime: Handle,
+}
 
 /// Why content was not fetched or stored.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlobTransferError {
     #[error("the controller does not have blob {0}")]
     Missing(Digest),
+    #[error(
+        "blob {0} is damaged on the controller's disk, and no other controller has it; store the file again"
+    )]
+    Damaged(Digest),
     /// The controller refused every try.
     #[error("the controller refuses: {0}")]
     Refused(BulkRefusal),
@@ -79,14 +91,37 @@ impl<E: Into<BlobTransferError>> From<E> for RequestFailure {
     }
 }
 
+/// Sends a request that has one reply.
+pub(super) async fn ask(link: &Link, request: BulkRequest) -> Result<BulkReply, BulkError> {
+    link.open_bulk(&request).await?.recv.message().await
+}
+
 impl LeaderClient {
-    pub(crate) fn new(link: watch::Receiver<Option<LeaderLink>>) -> Self {
-        Self(link)
+    pub(crate) fn new(link: watch::Receiver<Option<LeaderLink>>, config: &WorkerConfig) -> Self {
+        Self { link, node: config.node, is_local: !config.joined, runtime: Handle::current() }
+    }
+
+    /// The link to the leader, if there is one now and the leader knows the parts of blobs.
+    pub(super) fn link_with_parts(&self) -> Option<Link> {
+        self.link
+            .borrow()
+            .as_ref()
+            .map(|current| current.link.clone())
+            .filter(|link| link.protocol() >= PARTS_PROTOCOL)
+    }
+
+    /// The leader's store, if this node can use its files. Otherwise, and after any failure, files go over the link.
+    pub(super) async fn nearby_store(&self) -> Option<NearbyStore> {
+        let link = self.link_with_parts().filter(|_| self.is_local)?;
+        match time::timeout(LOCATE_WITHIN, ask(&link, BulkRequest::LocateStore)).await {
+            Ok(Ok(BulkReply::Store(location))) => NearbyStore::at(&location),
+            _ => None,
+        }
     }
 
     /// Waits until the link to the leader `fits`, and returns it.
     async fn wait_for(&self, fits: impl Fn(&LeaderLink) -> bool) -> LeaderLink {
-        let mut current = self.0.clone();
+        let mut current = self.link.clone();
         let found = current.wait_for(|current| current.as_ref().is_some_and(&fits)).await;
         match found.ok().and_then(|found| found.clone()) {
             Some(found) => found,
@@ -119,7 +154,7 @@ impl LeaderClient {
                 Some(Err(RequestFailure::Bulk(error))) => BlobTransferError::Broken(error.to_string()),
                 None => BlobTransferError::Broken("another controller leads now".to_owned()),
             };
-            let leads = self.0.borrow().as_ref().is_some_and(|current| current.id == id);
+            let leads = self.link.borrow().as_ref().is_some_and(|current| current.id == id);
             if leads && link.close_reason().is_none() {
                 let since = *failing_since.get_or_insert_with(time::Instant::now);
                 if since.elapsed() >= PATIENCE {

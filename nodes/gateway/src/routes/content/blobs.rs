@@ -1,18 +1,20 @@
 //! Routes for blobs: the content that runs read and write, addressed by digest.
 
 use crate::app::{App, blocking};
-use crate::body_stream::{blob_body, store_body};
+use crate::body_stream::{rest_of, store_body};
 use crate::caller::Caller;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
+use crate::request_memory::declared_length;
 use crate::routes::parameters::UploadQuery;
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, get, head, post, put, web};
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::str::FromStr;
-use tidegate_api::MissingBlobs;
-use tidegate_store::Digest;
+use tidegate_admission::shares::budgets;
+use tidegate_api::{BlobUpload, MissingBlobs, UPLOAD_OFFSET_HEADER, VERIFY_HEADER};
+use tidegate_store::{BlobPart, Digest};
 
 /// Largest number of digests in one request.
 const MAX_DIGESTS: usize = 4096;
@@ -47,6 +49,9 @@ pub(crate) async fn missing(
 ///
 /// Content that does not match the digest is refused and not kept. A blob to which no run refers may be removed
 /// after a day.
+///
+/// With the header `Upload-Offset: N`, the body is the blob from byte N on, and what arrives of a broken upload is kept
+/// for an hour.
 #[utoipa::path(operation_id = "put_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits"), UploadQuery),
     request_body(content = crate::routes::parameters::Bytes, content_type = "application/octet-stream"), responses(
     (status = 201, description = "The blob is stored"),
@@ -64,15 +69,57 @@ pub(crate) async fn put(
     let workspace = scope.checked(&app, &caller)?;
     app.check_room(&caller, workspace).await?;
     let limit = app.config.limits.blob;
-    store_body(&app, &request, body, "a blob", limit, |reader| {
-        app.controller.blobs().put_stream(reader, Some(digest), limit)
-    })
-    .await?;
+    let blobs = app.controller.blobs();
+    if let Some((offset, len)) = resumed_range(&request)? {
+        if len > limit {
+            return Err(problem::too_large(format!("a blob has at most {limit} bytes")));
+        }
+        let part = BlobPart { name: part_name(&caller, digest), len, digest: Some(digest) };
+        store_body(&app, &request, body, "a blob", limit, |reader| blobs.put_part(part, offset, reader))
+            .await?;
+    } else {
+        store_body(&app, &request, body, "a blob", limit, |reader| {
+            blobs.put_stream(reader, Some(digest), limit)
+        })
+        .await?;
+    }
     app.admission.note_upload(caller.user(), workspace, vec![digest]).await?;
     Ok(HttpResponse::Created().finish())
 }
 
+/// Returns where the caller's upload of a blob continues: the value for the header `Upload-Offset`.
+#[utoipa::path(operation_id = "resume_blob_upload", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits")), responses(
+    (status = 200, description = "How far the upload has come", body = BlobUpload),
+))]
+#[post("/api/v1/blobs/{digest}/upload")]
+pub(crate) async fn upload(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
+    let part = part_name(&caller, digest(&name)?);
+    let blobs = app.controller.blobs().local().clone();
+    Ok(HttpResponse::Ok().json(BlobUpload { offset: blocking(move || blobs.received(&part)).await? }))
+}
+
+/// Users do not share parts: completing an upload gives the right to read all of its bytes.
+fn part_name(caller: &Caller, digest: Digest) -> Digest {
+    Digest::of(format!("{digest} {}", caller.user()).as_bytes())
+}
+
+/// Where the body of a resumable upload begins and ends in its blob; `None` for another upload.
+fn resumed_range(request: &HttpRequest) -> Result<Option<(u64, u64)>, ApiError> {
+    let Some(offset) = request.headers().get(UPLOAD_OFFSET_HEADER) else { return Ok(None) };
+    let offset = offset.to_str().ok().and_then(|offset| offset.parse::<u64>().ok());
+    match (offset, declared_length(request.headers())) {
+        (Some(offset), Some(length)) => Ok(Some((offset, offset.saturating_add(length as u64)))),
+        _ => {
+            Err(problem::bad_request("`Upload-Offset` must be a number of bytes, and needs `Content-Length`"))
+        }
+    }
+}
+
 /// Returns a blob, or the part that begins at byte N with the header `Range: bytes=N-`.
+///
+/// The response breaks off before its end if the blob is damaged. A caller that checks the digest itself saves the server
+/// that work with the header `Tidegate-Verify: never`. After a mismatch, `Tidegate-Verify: first` makes the server check
+/// and repair its copy before it responds.
 #[utoipa::path(operation_id = "get_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits")), responses(
     (status = 200, description = "The blob's bytes", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
     (status = 206, description = "The requested part of the blob", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
@@ -86,7 +133,27 @@ pub(crate) async fn get(
 ) -> ApiResult {
     let digest = readable(&app, &caller, &name).await?;
     let from = first_byte(&request);
-    let (length, body) = blob_body(&app, digest, from).await?.ok_or_else(|| not_stored(&digest))?;
+    let blobs = app.controller.blobs();
+    let verify = request.headers().get(VERIFY_HEADER).map(header::HeaderValue::as_bytes);
+    match verify {
+        None | Some(b"never") => {}
+        Some(b"first") => {
+            let thread = budgets::TRANSFERS.take(1).await?;
+            let blobs = blobs.clone();
+            // The check goes on if the caller leaves, so it keeps its share.
+            let repairing = actix_web::rt::spawn(async move {
+                let _thread = thread;
+                blobs.repair(digest).await
+            });
+            repairing.await.map_err(problem::internal)??;
+        }
+        Some(_) => return Err(problem::bad_request("`Tidegate-Verify` must be `never` or `first`")),
+    }
+    let mut reader = blobs.open_blob(digest).await?.ok_or_else(|| not_stored(&digest))?;
+    if verify.is_some() {
+        reader.skip_check();
+    }
+    let (length, body) = rest_of(reader, from)?;
     let mut response = HttpResponse::Ok();
     if from > 0 {
         if length == 0 {

@@ -61,16 +61,18 @@ async fn answer(
                 return stream.send.delivered().await;
             }
         },
-        BulkRequest::PutBlob { digest, len } => {
-            puts.fetch_add(1, Ordering::Relaxed);
+        BulkRequest::PutPart(part) => {
+            puts.fetch_add(usize::from(part.digest.is_some()), Ordering::Relaxed);
+            let offset = blobs.received(&part.name).unwrap();
+            stream.send.message(&BulkReply::Resume { offset }).await?;
             let mut bytes = Vec::new();
-            while (bytes.len() as u64) < len {
+            while offset + (bytes.len() as u64) < part.len {
                 let BlobData(piece) = stream.recv.message().await?;
                 bytes.extend(piece);
             }
             let blobs = blobs.clone();
-            let put = actix_rt::task::spawn_blocking(move || blobs.put(bytes).unwrap());
-            assert_eq!(put.await.unwrap(), digest);
+            let put = move || blobs.put_part(part, offset, &mut std::iter::once(Ok(bytes))).unwrap();
+            actix_rt::task::spawn_blocking(put).await.unwrap();
             BulkReply::Stored
         }
         BulkRequest::PutSmall { blobs: small } => {
@@ -79,6 +81,10 @@ async fn answer(
             BulkReply::Stored
         }
         BulkRequest::ReadLog { .. }
+        | BulkRequest::PutBlob { .. }
+        | BulkRequest::DropPart { .. }
+        | BulkRequest::CheckBlob { .. }
+        | BulkRequest::LocateStore
         | BulkRequest::GetSecrets { .. }
         | BulkRequest::Enter { .. }
         | BulkRequest::Api { .. }

@@ -111,6 +111,10 @@ impl ResumableSource for OutputContents<'_> {
         };
         self.blobs.read_data_file(&self.files.store, object, offset).map(Some)
     }
+
+    fn report_damage(&self, digest: &Digest) -> Result<(), StoreError> {
+        if self.files.objects.contains_key(digest) { Ok(()) } else { self.blobs.report_damage(digest) }
+    }
 }
 
 /// Downloads the list of files in an output.

@@ -1,0 +1,36 @@
+//! System calls that save a pass over a large file, or let the disk work while the processor does.
+
+use std::fs::File;
+use std::os::fd::AsRawFd;
+use std::path::PathBuf;
+
+/// The `fcntl` that chooses the signal of a lease. The `libc` crate lacks it.
+const F_SETSIG: libc::c_int = 10;
+
+/// Makes `to` a copy-on-write clone of `from`. Returns false if the file system cannot do that.
+pub fn clone_file(from: &File, to: &File) -> bool {
+    rustix::fs::ioctl_ficlone(to, from).is_ok()
+}
+
+/// Starts to write a file's changes to disk, so that a later sync has little left to do. That sync reports any error.
+pub fn start_writeback(file: &File) {
+    // SAFETY: a plain system call without pointers, on an open file.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+}
+
+/// Whether it is certain that no process has the file open or mapped for writing. Only then does the kernel grant a read lease.
+pub fn has_no_writer(file: &File) -> bool {
+    let descriptor = file.as_raw_fd();
+    // SAFETY: plain system calls without pointers, on an open file.
+    unsafe {
+        // A writer that comes during the lease causes a signal. The default one would end this process, but SIGURG is ignored.
+        libc::fcntl(descriptor, F_SETSIG, libc::SIGURG) == 0
+            && libc::fcntl(descriptor, libc::F_SETLEASE, libc::F_RDLCK) == 0
+            && libc::fcntl(descriptor, libc::F_SETLEASE, libc::F_UNLCK) == 0
+    }
+}
+
+/// A symbolic link that leads to an open file, whatever happens to its name.
+pub fn link_to_open(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}

@@ -1,0 +1,148 @@
+//! Writes the file of a new blob. Hashing, writing and the disk all work at the same time.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use tidegate_os::large_files::{clone_file, start_writeback};
+
+use super::error::check_room;
+use super::{StoreError, StoreOptions};
+use crate::hashing::BackgroundDigest;
+use crate::{Digest, ReadPieces, digest_of};
+
+/// After this many bytes, the free space is checked again and the disk is given more to do.
+pub(super) const STEP_BYTES: u64 = 16 << 20;
+
+/// A file that is being written, and the digest of its bytes so far.
+pub(super) struct IncomingFile {
+    path: PathBuf,
+    options: StoreOptions,
+    /// Closed during a pause.
+    file: Option<File>,
+    digest: BackgroundDigest,
+    since_step: u64,
+}
+
+impl IncomingFile {
+    /// Creates the file, or continues it if it exists.
+    pub(super) fn open(path: &Path, options: StoreOptions) -> Result<Self, StoreError> {
+        let mut file = writing()
+            .append(true)
+            .create(true)
+            .open(path)
+            .map_err(|error| StoreError::io("create", path, error))?;
+        check_room(folder_of(path), options.keep_free, 0)?;
+        let mut digest = BackgroundDigest::default();
+        digest.copy(&mut file, &mut io::sink()).map_err(|error| StoreError::io("read", path, error))?;
+        Ok(Self { path: path.to_owned(), options, file: Some(file), digest, since_step: 0 })
+    }
+
+    pub(super) fn length(&self) -> u64 {
+        self.digest.length()
+    }
+
+    pub(super) fn append(&mut self, piece: Vec<u8>) -> Result<(), StoreError> {
+        let failed = |error| StoreError::io("write", &self.path, error);
+        let file = match &mut self.file {
+            Some(file) => file,
+            closed => closed.insert(writing().append(true).open(&self.path).map_err(failed)?),
+        };
+        self.since_step += piece.len() as u64;
+        if self.since_step >= STEP_BYTES {
+            check_room(folder_of(&self.path), self.options.keep_free, self.since_step)?;
+            self.since_step = 0;
+            if self.options.durable {
+                start_writeback(file);
+            }
+        }
+        file.write_all(&piece).map_err(failed)?;
+        self.digest.update(piece);
+        Ok(())
+    }
+
+    /// Appends all that `from` has, unless the file would have more than `limit` bytes.
+    pub(super) fn append_all(&mut self, from: &mut dyn Read, limit: u64) -> Result<(), StoreError> {
+        for piece in ReadPieces::new(from) {
+            let piece = piece.map_err(|error| StoreError::Source(error.into()))?;
+            if self.length() + piece.len() as u64 > limit {
+                return Err(StoreError::TooLarge { limit });
+            }
+            self.append(piece)?;
+        }
+        Ok(())
+    }
+
+    /// Syncs the file, and holds neither it nor a thread until more is appended. The kernel might forget a write error of a
+    /// file that was closed without a sync.
+    pub(super) fn pause(&mut self) -> Result<(), StoreError> {
+        let file = self.file.take().filter(|_| self.options.durable);
+        let synced = file.map_or(Ok(()), |file| file.sync_all());
+        self.digest.pause();
+        synced.map_err(|error| StoreError::io("sync", &self.path, error))
+    }
+
+    /// Syncs the file, and returns its digest and size.
+    pub(super) fn finish(mut self) -> Result<(Digest, u64), StoreError> {
+        self.pause()?;
+        Ok(self.digest.finish())
+    }
+}
+
+/// The name of a file that is removed on drop, unless it was renamed.
+#[derive(Debug)]
+pub(super) struct TemporaryName(pub(super) PathBuf);
+
+impl TemporaryName {
+    /// Makes this a clone or else a copy of the first `len` bytes of `from`. Returns the digest and size of the new file.
+    pub(super) fn fill_from(
+        &self,
+        from: &File,
+        len: u64,
+        options: StoreOptions,
+    ) -> Result<(Digest, u64), StoreError> {
+        let failed = |error| StoreError::io("write", &self.0, error);
+        let file = writing().create_new(true).open(&self.0).map_err(failed)?;
+        if clone_file(from, &file) {
+            file.set_len(len.min(file.metadata().map_err(failed)?.len())).map_err(failed)?;
+            if options.durable {
+                file.sync_all().map_err(failed)?;
+            }
+            return digest_of(&mut &file).map_err(failed);
+        }
+        check_room(folder_of(&self.0), options.keep_free, len)?;
+        let mut incoming = IncomingFile::open(&self.0, options)?;
+        incoming.append_all(&mut from.take(len), len)?;
+        incoming.finish()
+    }
+}
+
+impl Drop for TemporaryName {
+    fn drop(&mut self) {
+        remove_leftover(&self.0);
+    }
+}
+
+/// Removes a file that is of no more use, if it exists.
+pub(super) fn remove_leftover(path: &Path) {
+    if let Err(error) = fs::remove_file(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, path = %path.display(), "an unused file of the store could not be removed");
+    }
+}
+
+pub(super) fn check_digest(expected: Digest, actual: Digest) -> Result<(), StoreError> {
+    if expected == actual { Ok(()) } else { Err(StoreError::Mismatch { expected, actual }) }
+}
+
+fn writing() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).mode(0o644);
+    options
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}

@@ -1,0 +1,194 @@
+//! Computes the digests of files while they move: one core reads and writes, and another one hashes.
+
+use std::io::{self, Read};
+use std::sync::Mutex;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread::{self, JoinHandle};
+
+use ring::digest::{Context, SHA256};
+use tidegate_os::locked;
+use tidegate_wire::bulk::MAX_DATA;
+
+use crate::Digest;
+
+/// From this size on, a file is worth a thread or an extra request.
+pub const LARGE_FILE_BYTES: u64 = 4 << 20;
+/// Pieces that may wait to be hashed.
+const WAITING_PIECES: usize = 16;
+/// Most files are small, so pieces begin at this size and grow.
+const FIRST_PIECE: usize = 16 << 10;
+
+/// Full pieces that were hashed, and can be filled again. The allocator would give them back to the system, and the page faults
+/// of new ones cost as much as reading.
+static SPARE_PIECES: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+
+/// Computes a [`Digest`] of bytes that come in pieces.
+#[derive(Clone)]
+pub struct DigestWriter(Context);
+
+impl Default for DigestWriter {
+    fn default() -> Self {
+        Self(Context::new(&SHA256))
+    }
+}
+
+impl DigestWriter {
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds the next piece.
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    /// The digest of all pieces.
+    pub fn finish(self) -> Digest {
+        Digest::from_bytes(self.0.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"))
+    }
+}
+
+impl io::Write for DigestWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The digest and size of all that `from` has.
+///
+/// # Errors
+/// A read error.
+pub fn digest_of(from: &mut dyn Read) -> io::Result<(Digest, u64)> {
+    let mut digest = BackgroundDigest::default();
+    digest.copy(from, &mut io::sink())?;
+    Ok(digest.finish())
+}
+
+/// Like [`DigestWriter`], but large content is hashed on a thread of its own.
+#[derive(Default)]
+pub(crate) struct BackgroundDigest {
+    /// Out of date while there is a thread.
+    digest: DigestWriter,
+    thread: Option<(SyncSender<Vec<u8>>, JoinHandle<DigestWriter>)>,
+    length: u64,
+}
+
+impl BackgroundDigest {
+    /// The number of bytes so far.
+    pub(crate) fn length(&self) -> u64 {
+        self.length
+    }
+
+    pub(crate) fn update(&mut self, piece: Vec<u8>) {
+        self.length += piece.len() as u64;
+        if self.thread.is_none() && self.length > LARGE_FILE_BYTES {
+            let (pieces, arriving) = sync_channel::<Vec<u8>>(WAITING_PIECES);
+            let mut digest = self.digest.clone();
+            let started = thread::Builder::new().name("hash".to_owned()).spawn(move || {
+                for piece in arriving {
+                    digest.update(&piece);
+                    let mut spare = locked(&SPARE_PIECES);
+                    if piece.len() == MAX_DATA && spare.len() < WAITING_PIECES {
+                        spare.push(piece);
+                    }
+                }
+                digest
+            });
+            // If the system has no thread to spare, this one hashes.
+            self.thread = started.ok().map(|thread| (pieces, thread));
+        }
+        match &self.thread {
+            Some((pieces, _)) => pieces.send(piece).expect("the thread lives as long as its channel"),
+            None => self.digest.update(&piece),
+        }
+    }
+
+    /// Adds all that `from` has, and writes it to `to`.
+    pub(crate) fn copy(&mut self, from: &mut dyn Read, to: &mut dyn io::Write) -> io::Result<()> {
+        for piece in ReadPieces::new(from) {
+            let piece = piece?;
+            to.write_all(&piece)?;
+            self.update(piece);
+        }
+        Ok(())
+    }
+
+    /// Ends the thread. More pieces may follow.
+    pub(crate) fn pause(&mut self) {
+        if let Some((pieces, thread)) = self.thread.take() {
+            drop(pieces);
+            self.digest = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        }
+    }
+
+    /// The digest and size of all pieces.
+    pub(crate) fn finish(mut self) -> (Digest, u64) {
+        self.pause();
+        (self.digest.finish(), self.length)
+    }
+}
+
+/// Cuts a stream into pieces that fit into a message. The bytes before an error are returned first.
+pub struct ReadPieces<'a> {
+    /// `None` after the end or an error.
+    from: Option<&'a mut dyn Read>,
+    size: usize,
+    error: Option<io::Error>,
+}
+
+impl<'a> ReadPieces<'a> {
+    pub fn new(from: &'a mut dyn Read) -> Self {
+        Self { from: Some(from), size: FIRST_PIECE, error: None }
+    }
+}
+
+impl Iterator for ReadPieces<'_> {
+    type Item = io::Result<Vec<u8>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.from.is_none() {
+            return self.error.take().map(Err);
+        }
+        let spare = if self.size == MAX_DATA { locked(&SPARE_PIECES).pop() } else { None };
+        let mut piece = spare.unwrap_or_else(|| vec![0; self.size]);
+        let mut filled = 0;
+        while let Some(from) = &mut self.from
+            && filled < MAX_DATA
+        {
+            if filled == self.size {
+                self.size = MAX_DATA;
+                piece.resize(MAX_DATA, 0);
+            }
+            match from.read(&mut piece[filled..]) {
+                Ok(0) => self.from = None,
+                Ok(count) => filled += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => {
+                    self.error = Some(error);
+                    self.from = None;
+                }
+            }
+        }
+        piece.truncate(filled);
+        if filled > 0 { Some(Ok(piece)) } else { self.error.take().map(Err) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_size_has_the_digest_of_the_whole() {
+        let content = b"thirteen byte".repeat(400_000);
+        for size in [0, 1, FIRST_PIECE, FIRST_PIECE + 1, MAX_DATA, MAX_DATA + 1, content.len()] {
+            let expected = (Digest::of(&content[..size]), size as u64);
+            assert_eq!(digest_of(&mut &content[..size]).unwrap(), expected);
+        }
+    }
+}
