@@ -112,10 +112,10 @@ test("a run is submitted again with a change, after a preview that names a wrong
   await filled();
   const page = await signedIn(cluster, "/submit?like=resnet-fast");
   await page.getByLabel("Priority").fill("900");
-  await page.locator("[aria-invalid=true][id='tidegate.priority']").waitFor();
+  await page.getByLabel("Priority").and(page.locator("[aria-invalid=true]")).waitFor();
   await page.getByLabel("Priority").fill("");
   await page.getByLabel("Input rate").fill("0.05");
-  await page.getByLabel("Name").fill("resnet-mid");
+  await page.getByLabel("Name", { exact: true }).fill("resnet-mid");
   await page.getByText("Standard_D8s_v5").waitFor();
   await page.getByText("tidegate submit --like resnet-fast --name resnet-mid --set inputs.rate=0.05").waitFor();
   await page.keyboard.press("Control+Enter");

@@ -2,11 +2,9 @@
 import type { ComponentType } from "preact";
 import { later } from "./frame/later";
 import { Compare } from "./pages/Compare";
-import { Model, Models } from "./pages/Models";
 import { Now } from "./pages/Now";
 import { Run } from "./pages/Run";
 import { Runs } from "./pages/Runs";
-import { Submit } from "./pages/Submit";
 import type { IconName } from "./parts";
 
 type Entry = {
@@ -23,13 +21,15 @@ export const PAGES: Entry[] = [
   { path: "/runs", view: Runs, nav: { title: "Runs", group: "Work", icon: "runs", key: "r" } },
   { path: "/runs/:name", view: Run },
   { path: "/compare", view: Compare, nav: { title: "Compare", group: "Work", icon: "compare" } },
-  { path: "/submit", view: Submit },
+  { path: "/submit", view: later("Submit") },
+  { path: "/schedules", view: later("Schedules"), nav: { title: "Schedules", group: "Work", icon: "wait", key: "s" } },
+  { path: "/schedules/:name", view: later("Schedule") },
   // Assets
   { path: "/data", view: later("Data"), nav: { title: "Data", group: "Assets", icon: "data", key: "d" } },
   { path: "/data/:name", view: later("DataAsset") },
   { path: "/datastores/:name", view: later("Datastore") },
-  { path: "/models", view: Models, nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
-  { path: "/models/:name", view: Model },
+  { path: "/models", view: later("Models"), nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
+  { path: "/models/:name", view: later("Model") },
   { path: "/endpoints", view: later("Endpoints"), nav: { title: "Endpoints", group: "Assets", icon: "endpoint", key: "e" } },
   { path: "/endpoints/:name", view: later("Endpoint") },
   // Cluster

@@ -1,5 +1,6 @@
 // Requests to the REST API. Paths are below /api/v1.
 import type { components } from "../schema";
+import { parseExact, stringifyExact } from "./json";
 import { type Query, withQuery } from "./router";
 import { stored } from "./stored";
 
@@ -30,19 +31,48 @@ export function asError(thrown: unknown): ApiError {
   return thrown instanceof TypeError ? new ApiError(0, "The server does not answer.") : new ApiError(400, String(thrown));
 }
 
-export async function request(path: string, query: Query = {}, init: RequestInit = {}): Promise<Response> {
-  const key = sessionKey.peek();
-  const headers = { ...(key && { Authorization: `Bearer ${key}` }), ...init.headers };
-  const response = await fetch(withQuery(`/api/v1${path}`, query), { ...init, headers, cache: "no-store" });
-  if (response.ok) return response;
-  if (response.status === 401 && key === sessionKey.peek()) sessionKey.value = "";
-  // A proxy in between answers with other bodies.
-  const problem: Schema<"Problem"> | undefined = await response.json().catch(() => undefined);
-  throw new ApiError(response.status, problem?.detail ?? `The server answered with status ${response.status}.`, problem);
+export function request(path: string, query: Query = {}, init: RequestInit = {}): Promise<Response> {
+  return fetchAsUser(withQuery(`/api/v1${path}`, query), init);
 }
 
+async function fetchAsUser(url: string, init: RequestInit): Promise<Response> {
+  const key = sessionKey.peek();
+  const headers = { ...(key && { Authorization: `Bearer ${key}` }), ...init.headers };
+  const response = await fetch(url, { ...init, headers, cache: "no-store" });
+  if (response.ok) return response;
+  if (response.status === 401 && key === sessionKey.peek()) sessionKey.value = "";
+  // MLflow's API says `message`, and a proxy in between may not answer with JSON at all.
+  const problem: (Schema<"Problem"> & { message?: string }) | undefined = await response.json().catch(() => undefined);
+  throw new ApiError(
+    response.status,
+    problem?.detail ?? problem?.message ?? `The server answered with status ${response.status}.`,
+    problem,
+  );
+}
+
+/** Users have written the `job` or `definition` of an answer, so the numbers in there keep their spelling. */
 export async function get<Answer>(path: string, query?: Query, signal?: AbortSignal): Promise<Answer> {
-  return (await request(path, query, { signal })).json();
+  const text = await (await request(path, query, { signal })).text();
+  const answer = JSON.parse(text);
+  for (const key of ["job", "definition"]) {
+    if (answer[key]) answer[key] = (parseExact(text) as typeof answer)[key];
+  }
+  return answer;
+}
+
+/** Reads at most `limit` bytes of a body, and drops the rest. */
+export async function readBeginning(response: Response, limit: number): Promise<{ content: Blob; isCut: boolean }> {
+  const reader = response.body?.getReader();
+  const parts = [];
+  let size = 0;
+  while (reader && size <= limit) {
+    const { value } = await reader.read();
+    if (!value) break;
+    parts.push(value);
+    size += value.length;
+  }
+  await reader?.cancel();
+  return { content: new Blob(parts).slice(0, limit), isCut: size > limit };
 }
 
 export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
@@ -62,13 +92,21 @@ export async function send<Answer>(method: string, path: string, body?: unknown,
   const headers = { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-"), "Content-Type": "application/json" };
   for (let tries = 1; ; tries++) {
     try {
-      const text = await (await request(path, query, { method, headers, body: JSON.stringify(body) })).text();
+      const text = await (
+        await request(path, query, { method, headers, body: body === undefined ? undefined : stringifyExact(body) })
+      ).text();
       return text ? JSON.parse(text) : (undefined as Answer);
     } catch (thrown) {
       if (tries === 5 || !asError(thrown).isPassing) throw asError(thrown);
       await sleep(1000);
     }
   }
+}
+
+/** Sends a change to a path below /api/2.0/mlflow. */
+export async function sendToMlflow(path: string, body: unknown, workspace: string) {
+  const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
+  await fetchAsUser(withQuery(`/api/2.0/mlflow${path}`, { workspace }), init);
 }
 
 export type ServerEvent = { kind: string; id?: string; data: string };

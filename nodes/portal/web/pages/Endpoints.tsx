@@ -5,26 +5,35 @@ import {
   Card,
   Command,
   command,
+  count,
   Empty,
   Facts,
   figure,
+  go,
   inWorkspace,
   link,
+  ModelLink,
   Notice,
   Page,
   type Paged,
   RunLink,
+  roleFor,
   route,
   type Schema,
+  Sentence,
   Show,
   send,
+  stateWords,
   Table,
   Time,
   type Tone,
   useGet,
   visible,
+  Warnings,
   workspace,
 } from "../parts";
+import { TestRequest } from "./serving/TestRequest";
+import { Traffic } from "./serving/Traffic";
 
 type Status = Schema<"EndpointStatus">;
 type Deployment = Schema<"DeploymentStatus">;
@@ -36,47 +45,55 @@ const TONES: Record<string, Tone> = {
   Queued: "wait",
   Deleting: "warn",
   Stopping: "warn",
+  NotResponding: "warn",
 };
 
 // Instances become ready, and requests are counted, without an event of the cluster.
 const FRESH = { every: 2 };
 
-const State = ({ of, children }: { of: string; children?: string }) => <Badge tone={TONES[of] ?? "busy"}>{children ?? of}</Badge>;
-const ready = (of: Deployment[]) => of.flatMap((one) => one.instances).filter((one) => one.state === "Ready").length;
+const State = ({ of, children }: { of: string; children?: string }) => (
+  <Badge tone={TONES[of] ?? "busy"}>{children ?? stateWords(of)}</Badge>
+);
+const ready = (deployments: Deployment[]) =>
+  deployments.flatMap(({ instances }) => instances).filter(({ state }) => state === "Ready").length;
+const warningsOf = (endpoint: Status) => [endpoint, ...endpoint.deployments].flatMap(({ warnings = [] }) => warnings);
 
 export function Endpoints() {
   const list = useGet<Paged<Status>>("/endpoints:status", { workspace: workspace.value }, FRESH);
   return (
     <Page title="Endpoints" about={`Models that answer requests in the workspace ${workspace.value ?? "default"}`}>
+      <Warnings texts={list.data?.items.flatMap(warningsOf)} />
       <Show of={list}>
         {({ items }) => (
           <Card>
             {items.length === 0 ? (
               <Empty title="No endpoint" commands={["tidegate deploy MODEL"]}>
-                An endpoint starts instances when requests come, and stops them afterwards.
+                Open a model and choose "Deploy", or use the command line.
               </Empty>
             ) : (
               <Table
                 label="Endpoints"
                 rows={items}
-                rowKey={(one) => one.name}
+                rowKey={(endpoint) => endpoint.name}
                 columns={[
                   {
                     title: "Name",
-                    cell: (one) => <a href={link(route`/endpoints/${one.name}`, { workspace: one.workspace })}>{one.name}</a>,
+                    cell: (endpoint) => (
+                      <a href={link(route`/endpoints/${endpoint.name}`, { workspace: endpoint.workspace })}>{endpoint.name}</a>
+                    ),
                   },
                   {
                     title: "Deployments",
-                    cell: (one) => (
+                    cell: (endpoint) => (
                       <div class="row">
-                        {one.deployments.map(({ name, state }) => (
-                          <State key={name} of={state}>{`${name} ${one.traffic[name] ?? 0}% · ${state}`}</State>
+                        {endpoint.deployments.map(({ name, state }) => (
+                          <State key={name} of={state}>{`${name} ${endpoint.traffic[name] ?? 0}% · ${state}`}</State>
                         ))}
                       </div>
                     ),
                   },
-                  { title: "Ready instances", cell: (one) => String(ready(one.deployments)) },
-                  { title: "Owner", cell: (one) => visible(one.owner) },
+                  { title: "Ready instances", minor: true, cell: (endpoint) => String(ready(endpoint.deployments)) },
+                  { title: "Owner", minor: true, cell: (endpoint) => visible(endpoint.owner) },
                 ]}
               />
             )}
@@ -90,95 +107,140 @@ export function Endpoints() {
 export function Endpoint({ name }: { name: string }) {
   const status = useGet<Status>(route`/endpoints/${name}/status`, { workspace: workspace.value }, FRESH);
   return (
-    <Page title={name} above={[["Endpoints", "/endpoints"]]}>
+    <Page title={name} above={[["Endpoints", "/endpoints"]]} actions={status.data && <DeleteEndpoint endpoint={status.data} />}>
       <Show of={status}>
-        {(it) => (
-          <div class="stack">
-            {it.deployments.map(
+        {(endpoint) => (
+          <>
+            <Warnings texts={warningsOf(endpoint)} />
+            {endpoint.deployments.map(
               ({ name, failure, state }) =>
                 failure && (
                   <Notice key={name} tone={state === "Failed" ? "bad" : "warn"}>
-                    {name}, <Time at={failure.at} />: {visible(failure.reason)}{" "}
-                    {failure.run && <RunLink name={failure.run} workspace={it.workspace} />}
+                    {name}, <Time at={failure.at} />: <Sentence text={failure.reason} />{" "}
+                    {failure.run && <RunLink name={failure.run} workspace={endpoint.workspace} />}
                   </Notice>
                 ),
             )}
-            <Card title="Address">
-              <Command
-                text={`curl ${location.origin}${it.scoring_path} -H "Authorization: Bearer $KEY" -H 'Content-Type: application/json' --data '{}'`}
-              />
-              <Facts
-                items={[
-                  ["Owner", it.owner],
-                  [
-                    "Keys",
-                    it.takes_keys
-                      ? it.keys.join(", ") || `None; tidegate endpoint key ${name} makes one`
-                      : "Only the tokens of users",
-                  ],
-                ]}
-              />
-            </Card>
-            <Deployments of={it} />
-            <Instances of={it} />
-          </div>
+            <Deployments endpoint={endpoint} />
+            <div class="columns">
+              <TestRequest endpoint={endpoint} />
+              <div class="stack wide">
+                <Access endpoint={endpoint} />
+                <Instances endpoint={endpoint} />
+              </div>
+            </div>
+            <Traffic endpoint={endpoint} />
+          </>
         )}
       </Show>
     </Page>
   );
 }
 
-function Deployments({ of }: { of: Status }) {
-  const mirrored = (name: string) => (of.mirror_traffic[name] ? `, ${of.mirror_traffic[name]}% mirrored` : "");
+function DeleteEndpoint({ endpoint }: { endpoint: Status }) {
+  const remove = async () => {
+    await send("DELETE", route`/endpoints/${endpoint.name}`, undefined, { workspace: endpoint.workspace });
+    go(link("/endpoints"), { replace: true });
+  };
+  return (
+    <Action
+      label="Delete"
+      title={`Delete ${endpoint.name}`}
+      look="danger"
+      needs={roleFor(endpoint)}
+      workspace={endpoint.workspace}
+      commands={[command("endpoint", "delete", endpoint.name, ...inWorkspace(endpoint.workspace))]}
+      run={remove}
+    >
+      <p>The endpoint stops answering, and its deployments and keys are deleted. Its models are kept.</p>
+    </Action>
+  );
+}
+
+function Access({ endpoint }: { endpoint: Status }) {
+  const create = command("endpoint", "key", endpoint.name, ...inWorkspace(endpoint.workspace));
+  const keys = endpoint.keys.join(", ") || <Sentence text={`None; \`${create}\` creates one`} />;
+  return (
+    <Card title="Access">
+      <Command
+        text={`curl ${location.origin}${endpoint.scoring_path} -H "Authorization: Bearer $KEY" -H 'Content-Type: application/json' --data '{}'`}
+      />
+      <Facts
+        items={[
+          ["Owner", endpoint.owner],
+          ["Keys", endpoint.takes_keys ? keys : "Only the tokens of users"],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Deployments({ endpoint }: { endpoint: Status }) {
+  const mirrored = (name: string) => (endpoint.mirror_traffic[name] ? `, ${endpoint.mirror_traffic[name]}% mirrored` : "");
   const giveAll = ({ name }: Deployment) =>
-    of.traffic[name] !== 100 && (
+    endpoint.traffic[name] !== 100 && (
       <Action
-        label="Give all traffic"
+        label="Route all traffic"
+        needs={roleFor(endpoint)}
         title={`Send all requests to ${name}`}
-        workspace={of.workspace}
-        commands={[command("endpoint", "traffic", of.name, `${name}=100`, ...inWorkspace(of.workspace))]}
-        run={() => send("POST", route`/endpoints/${of.name}/traffic`, { traffic: { [name]: 100 } }, { workspace: of.workspace })}
+        workspace={endpoint.workspace}
+        commands={[command("endpoint", "traffic", endpoint.name, `${name}=100`, ...inWorkspace(endpoint.workspace))]}
+        run={() =>
+          send(
+            "POST",
+            route`/endpoints/${endpoint.name}/traffic`,
+            { traffic: { [name]: 100 } },
+            { workspace: endpoint.workspace },
+          )
+        }
       />
     );
   return (
     <Card title="Deployments">
       <Table
         label="Deployments"
-        rows={of.deployments}
-        rowKey={(one) => one.name}
+        rows={endpoint.deployments}
+        rowKey={(deployment) => deployment.name}
         columns={[
-          { title: "Name", cell: (one) => one.name },
-          { title: "State", cell: (one) => <State of={one.state} /> },
-          { title: "Traffic", cell: (one) => `${of.traffic[one.name] ?? 0}%${mirrored(one.name)}` },
-          { title: "Model", cell: (one) => visible(one.model ?? "") },
-          { title: "Instances", cell: (one) => `${ready([one])} ready, of ${one.min_instances} to ${one.max_instances}` },
-          { title: "Requests", cell: (one) => figure(one.requests) },
-          { title: "Errors", cell: (one) => figure(one.errors) },
-          { title: "Mean latency", cell: (one) => (one.requests ? `${figure(one.mean_latency_micros / 1000)} ms` : "") },
-          { title: "Change", cell: giveAll },
+          { title: "Name", cell: (deployment) => deployment.name },
+          { title: "State", cell: (deployment) => <State of={deployment.state} /> },
+          { title: "Traffic", cell: (deployment) => `${endpoint.traffic[deployment.name] ?? 0}%${mirrored(deployment.name)}` },
+          { title: "Model", cell: (deployment) => deployment.model && <ModelLink id={deployment.model} /> },
+          {
+            title: "Instances",
+            minor: true,
+            cell: (deployment) => `${ready([deployment])} ready, of ${deployment.min_instances} to ${deployment.max_instances}`,
+          },
+          { title: "Requests", minor: true, cell: (deployment) => count(deployment.requests) },
+          { title: "Errors", minor: true, cell: (deployment) => count(deployment.errors) },
+          {
+            title: "Mean latency",
+            minor: true,
+            cell: (deployment) => (deployment.requests ? `${figure(deployment.mean_latency_micros / 1000)} ms` : ""),
+          },
+          endpoint.deployments.some(({ name }) => endpoint.traffic[name] !== 100) && { title: "Action", cell: giveAll },
         ]}
       />
-      <p class="muted">The counts are those of this controller since its start.</p>
     </Card>
   );
 }
 
-function Instances({ of }: { of: Status }) {
-  const rows = of.deployments.flatMap((one) => one.instances);
+function Instances({ endpoint }: { endpoint: Status }) {
+  const rows = endpoint.deployments.flatMap(({ instances }) => instances);
   return (
     <Card title="Instances">
       {rows.length === 0 ? (
-        <Empty title="No instance runs" />
+        <p class="muted">No instance is running.</p>
       ) : (
         <Table
           label="Instances"
           rows={rows}
-          rowKey={(one) => one.run}
+          rowKey={(instance) => instance.run}
           columns={[
-            { title: "Run", cell: (one) => <RunLink name={one.run} workspace={of.workspace} /> },
-            { title: "State", cell: (one) => <State of={one.state} /> },
-            { title: "Version", cell: (one) => (one.latest ? "Latest" : "Earlier") },
-            { title: "Open requests", cell: (one) => String(one.open_requests) },
+            { title: "Run", cell: (instance) => <RunLink name={instance.run} workspace={endpoint.workspace} /> },
+            { title: "State", cell: (instance) => <State of={instance.state} /> },
+            { title: "Version", minor: true, cell: (instance) => (instance.latest ? "Latest" : "Earlier") },
+            { title: "Open requests", minor: true, cell: (instance) => String(instance.open_requests) },
           ]}
         />
       )}

@@ -1,3 +1,5 @@
+// Registered models: their versions, where each comes from, its files, and the endpoints that serve it.
+import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import {
   Action,
@@ -7,9 +9,12 @@ import {
   command,
   Empty,
   Facts,
+  Field,
   figure,
   inWorkspace,
+  isMap,
   link,
+  ModelLink,
   Notice,
   Page,
   type Paged,
@@ -24,13 +29,16 @@ import {
   Table,
   Tags,
   Time,
+  textOf,
   useGet,
   visible,
   workspace,
 } from "../parts";
-import { flatten, keyOf } from "./run/cells";
+import { Files } from "./files/Files";
+import { keyOf } from "./run/cells";
+import { Deploy } from "./serving/Deploy";
 
-type Version = Schema<"AssetView">;
+type Version = Schema<"ModelView">;
 
 const AT_ONCE = 200;
 
@@ -38,13 +46,33 @@ const useVersions = () => useGet<Paged<Version>>("/models", { workspace: workspa
 const aliases = (versions: Version[]) => (
   <Tags
     tags={Object.fromEntries(
-      versions.flatMap((one) => one.aliases?.map((alias) => [`@${alias}`, versions.length > 1 ? one.version : null]) ?? []),
+      versions.flatMap((model) => model.aliases?.map((alias) => [`@${alias}`, versions.length > 1 ? model.version : null]) ?? []),
     )}
   />
 );
 
+const useEndpoints = () =>
+  useGet<Paged<Schema<"EndpointStatus">>>("/endpoints:status", { workspace: workspace.value }, { live: 5 }).data?.items ?? [];
+
+/** Links to the endpoints that serve a wanted `NAME:VERSION`. */
+function endpointLinks(endpoints: Schema<"EndpointStatus">[], isWanted: (id: string) => boolean) {
+  const serving = endpoints.filter(({ deployments }) => deployments.some(({ model }) => model && isWanted(model)));
+  return (
+    serving.length > 0 && (
+      <span class="row">
+        {serving.map(({ name }) => (
+          <a key={name} href={link(route`/endpoints/${name}`)}>
+            {name}
+          </a>
+        ))}
+      </span>
+    )
+  );
+}
+
 export function Models() {
   const list = useVersions();
+  const endpoints = useEndpoints();
   return (
     <Page
       title="Models"
@@ -54,13 +82,15 @@ export function Models() {
       <Show of={list}>
         {({ items }) => {
           const versions = new Map<string, Version[]>();
-          for (const one of items) versions.set(one.name, [...(versions.get(one.name) ?? []), one]);
-          const rows = items.filter((one) => one.latest && one.name.toLowerCase().includes(param("text")?.toLowerCase() ?? ""));
+          for (const model of items) versions.set(model.name, [...(versions.get(model.name) ?? []), model]);
+          const rows = items.filter(
+            (model) => model.latest && model.name.toLowerCase().includes(param("text")?.toLowerCase() ?? ""),
+          );
           return (
             <Card>
               {items.length === 0 ? (
                 <Empty title="No model is registered" commands={["tidegate model register NAME outputs/model --run RUN"]}>
-                  A model has versions, and each remembers the run that made it.
+                  Open a run and choose "Register model", or use the command line.
                 </Empty>
               ) : rows.length === 0 ? (
                 <Empty title="No model fits this filter">
@@ -79,9 +109,14 @@ export function Models() {
                     },
                     { title: "Latest", cell: ({ version }) => version },
                     { title: "Aliases", kind: "text", cell: ({ name }) => aliases(versions.get(name) ?? []) },
-                    { title: "Description", kind: "text", minor: true, cell: ({ description }) => description },
+                    {
+                      title: "Endpoints",
+                      kind: "text",
+                      minor: true,
+                      cell: ({ name }) => endpointLinks(endpoints, (id) => id.startsWith(`${name}:`)),
+                    },
                     { title: "Versions", kind: "number", minor: true, cell: ({ name }) => versions.get(name)?.length },
-                    { title: "Added", kind: "number", minor: true, cell: (one) => <Time at={one.added_at} /> },
+                    { title: "Added", kind: "number", minor: true, cell: (model) => <Time at={model.added_at} /> },
                   ]}
                 />
               )}
@@ -98,92 +133,137 @@ export function Models() {
   );
 }
 
+const idOf = ({ name, version }: Version) => `${name}:${version}`;
+const pathOf = ({ name, version }: Version) => route`/models/${name}/versions/${version}`;
+
 export function Model({ name }: { name: string }) {
   const list = useVersions();
-  const path = route`/models/${name}/versions/${param("version") ?? "latest"}`;
-  const chosen = useGet<Version>(path, { workspace: workspace.value }, { live: 2 });
-  const versions = (list.data?.items ?? [])
-    .filter((one) => one.name === name)
-    .sort((a, b) => (b.added_at ?? "").localeCompare(a.added_at ?? ""));
+  const endpoints = useEndpoints();
+  const scope = { workspace: workspace.value };
+  const chosen = useGet<Version>(route`/models/${name}/versions/${param("version") ?? "latest"}`, scope, { live: 2 });
+  const servedBy = (model: Version) => endpointLinks(endpoints, (id) => id === idOf(model));
+  const actions = chosen.data && (
+    <>
+      <SetAlias model={chosen.data} />
+      {!chosen.data.lacks_files && <Deploy model={chosen.data} />}
+    </>
+  );
   return (
-    <Page title={name} above={[["Models", "/models"]]}>
+    <Page title={name} above={[["Models", "/models"]]} actions={actions}>
       <div class="columns">
-        <Show of={chosen}>
-          {(version) => (
-            <About key={version.version} version={version} path={route`/models/${name}/versions/${version.version}`} />
-          )}
-        </Show>
-        {versions.length > 0 && (
-          <Card title={plural(versions.length, "version")}>
-            <Table
-              label="Versions"
-              rows={versions}
-              rowKey={({ version }) => version}
-              columns={[
-                { title: "Version", cell: ({ version }) => <a href={changed({ version })}>Version {visible(version)}</a> },
-                { title: "Aliases", cell: (one) => aliases([one]) },
-                { title: "Stage", cell: ({ stage }) => stage },
-                { title: "Added", kind: "number", cell: (one) => <Time at={one.added_at} /> },
-              ]}
-            />
-          </Card>
-        )}
+        <Show of={chosen}>{(model) => <About key={model.version} model={model} endpoints={servedBy(model)} />}</Show>
+        <Card title="Versions">
+          <Show of={list}>
+            {({ items }) => (
+              <Table
+                label="Versions"
+                rows={items.filter((model) => model.name === name).reverse()}
+                rowKey={({ version }) => version}
+                columns={[
+                  {
+                    title: "Version",
+                    cell: ({ version }) => <a href={changed({ version, file: undefined })}>Version {visible(version)}</a>,
+                  },
+                  { title: "Aliases", cell: (model) => aliases([model]) },
+                  { title: "Stage", minor: true, cell: ({ stage }) => stage },
+                  { title: "Endpoints", cell: servedBy },
+                  { title: "Added", kind: "number", minor: true, cell: (model) => <Time at={model.added_at} /> },
+                ]}
+              />
+            )}
+          </Show>
+        </Card>
       </div>
+      {chosen.data && !chosen.data.lacks_files && (
+        <Files
+          roots={[
+            { key: "model", title: "Files", path: `${pathOf(chosen.data)}/files/`, query: scope, version: chosen.data.version },
+          ]}
+        >
+          <Command text={command("model", "download", idOf(chosen.data), ...inWorkspace(workspace.value))} />
+        </Files>
+      )}
     </Page>
   );
 }
 
-function About({ version, path }: { version: Version; path: string }) {
+function SetAlias({ model }: { model: Version }) {
   const [alias, setAlias] = useState("champion");
-  const facts = flatten(version.definition);
-  const [run, scope] = [facts["lineage.run"], { workspace: version.workspace }];
-  // The version outlasts its run, so there may be no metrics.
-  const metrics =
-    useGet<Paged<Schema<"TrackedRun">>>(run && "/tracked-runs", { ...scope, runs: run }, { live: false }).data?.items[0]
-      ?.metrics ?? {};
-  const id = `${version.name}:${version.version}`;
-  const give = (
+  return (
     <Action
-      label="Give an alias"
-      title={`Point @${alias} at version ${version.version}`}
-      workspace={version.workspace}
-      commands={[command("model", "set", id, "--alias", alias, ...inWorkspace(version.workspace))]}
-      run={() => send("POST", `${path}/set`, { aliases: [alias] }, scope)}
+      label="Set alias"
+      title={`Point @${alias} at version ${model.version}`}
+      workspace={model.workspace}
+      commands={[command("model", "set", idOf(model), "--alias", alias, ...inWorkspace(model.workspace))]}
+      run={() => send("POST", `${pathOf(model)}/set`, { aliases: [alias] }, { workspace: model.workspace })}
     >
-      <label class="field">
-        Alias
-        <input value={alias} onInput={(event) => setAlias(event.currentTarget.value)} />
-      </label>
+      <Field label="Alias" required value={alias} onChange={setAlias} />
     </Action>
   );
+}
+
+const TYPES: Record<string, string> = { mlflow_model: "MLflow", custom_model: "Custom", triton_model: "Triton" };
+
+function About({ model, endpoints }: { model: Version; endpoints: ComponentChildren }) {
+  const { type, lineage } = model.definition ?? {};
+  // The version outlasts its run, so there may be none.
+  const tracked = useGet<Paged<Schema<"TrackedRun">>>(
+    model.run_id ? "/tracked-runs" : undefined,
+    { workspace: model.workspace, runs: model.run_id },
+    { live: false },
+  ).data?.items[0];
+  const run = model.run ?? tracked?.id;
+  const metrics = Object.entries(tracked?.metrics ?? {}).map(([key, { last }]) => [key, figure(Number(last))]);
+  const tags = (all: Record<string, string> = {}) => Object.keys(all).length > 0 && <Tags tags={all} />;
   return (
-    <Card title={`Version ${version.version}`} actions={give}>
-      {version.lacks_files && <Notice tone="warn">The files of this version are not stored here.</Notice>}
+    <Card title={`Version ${model.version}`}>
+      {model.lacks_files && <Notice tone="warn">The files of this version are not stored here.</Notice>}
       <Facts
         items={[
-          ["Description", version.description],
-          ["Aliases", !!version.aliases?.length && aliases([version])],
-          ["Stage", version.stage],
-          ["Type", facts.type],
+          ["Description", model.description],
+          ["Aliases", !!model.aliases?.length && aliases([model])],
+          ["Stage", model.stage],
+          ["Type", type && TYPES[type]],
           [
             "Added",
-            version.added_at && (
+            model.added_at && (
               <>
-                <Time at={version.added_at} /> by {version.author}
+                <Time at={model.added_at} /> by {model.author}
               </>
             ),
           ],
-          ["Made by", run && <RunLink name={run} />],
-          ["Command", facts["lineage.command"] && <pre>{visible(facts["lineage.command"])}</pre>],
-          ...Object.entries(metrics).map(([key, { last }]): [string, string] => [`Metric ${key}`, figure(Number(last))]),
-          ...Object.entries(facts).flatMap(([key, value]): [string, string][] =>
-            /^lineage\.(inputs|properties)\./.test(key) ? [[key.slice(8), value]] : [],
-          ),
-          ["Source", facts["lineage.source"]],
-          ["Tags", Object.keys(version.tags ?? {}).length > 0 && <Tags tags={version.tags} />],
+          [
+            "Source run",
+            run && (
+              <RunLink name={run} element={tracked?.element}>
+                {model.run ?? tracked?.name}
+              </RunLink>
+            ),
+          ],
+          ["Source", (!run || model.lacks_files) && lineage?.source],
+          ["Endpoints", endpoints],
+          ["Metrics", tags(Object.fromEntries(metrics))],
+          ["Parameters", tags(tracked?.params)],
+          ["Command", lineage?.command && <pre>{visible(lineage.command)}</pre>],
+          ...Object.entries(lineage?.inputs ?? {}).map(([name, input]): [string, ComponentChildren] => [
+            `Input ${name}`,
+            inputOf(name, input, lineage?.properties),
+          ]),
+          ["Git commit", textOf(lineage?.properties?.["azureml.git.commit"] ?? "")],
+          ["Tags", tags(model.tags)],
         ]}
       />
-      <Command text={command("model", "download", id, ...inWorkspace(version.workspace))} />
     </Card>
   );
+}
+
+/** An input of the run. The run's properties name the model or data asset that an address has come from. */
+function inputOf(name: string, input: unknown, properties: Record<string, unknown> = {}): ComponentChildren {
+  if (!isMap(input)) return textOf(input);
+  const model = properties[`tidegate.model.${name}`];
+  if (model) return <ModelLink id={textOf(model)} />;
+  const source = textOf(properties[`tidegate.data.${name}`] ?? input.path);
+  const [, data, version] = /^([^:/]+):([^:/]+)$/.exec(source) ?? [];
+  if (version?.startsWith("sha256-")) return "Stored files";
+  return data ? <a href={link(route`/data/${data}`, { version })}>{visible(source)}</a> : source;
 }

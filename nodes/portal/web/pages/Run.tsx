@@ -1,9 +1,7 @@
 import { useRef } from "preact/hooks";
 import {
   Action,
-  Card,
   command,
-  Facts,
   hasEnded,
   inWorkspace,
   link,
@@ -15,7 +13,6 @@ import {
   route,
   type Schema,
   Show,
-  Switch,
   send,
   setParams,
   Tabs,
@@ -24,12 +21,15 @@ import {
   visible,
   workspace,
 } from "../parts";
-import { flatten, isVariable, RunState } from "./run/cells";
+import { flatten, RunState } from "./run/cells";
 import { ElementField, Elements } from "./run/Elements";
+import { JobSettings } from "./run/JobSettings";
 import { Log } from "./run/Log";
+import { Delete } from "./run/Manage";
 import { Metrics } from "./run/Metrics";
 import { Outputs } from "./run/Outputs";
 import { Overview } from "./run/Overview";
+import { Register } from "./run/Register";
 
 type Details = Schema<"RunDetails">;
 
@@ -114,40 +114,40 @@ function Actions({ run }: { run: Details }) {
       workspace={run.workspace}
       commands={[command("run", verb, run.name, ...inWorkspace(run.workspace))]}
       run={() => send("POST", route`/runs/${run.name}/${verb}`, undefined, { workspace: run.workspace })}
-    />
+    >
+      {verb === "retry" && <p>What has failed or was canceled is queued again, as part of this same run.</p>}
+    </Action>
   );
   const broken = run.elements.failed + run.elements.canceled;
   const onNodes = (run.children ?? run.elements).running;
+  const isInstance = "tidegate.deployment" in run.tags;
   const isOpen = !hasEnded(run.state);
   return (
     <>
       {isOpen && run.held && action("release", "Release", `Release ${run.name}`)}
       {isOpen && !run.held && (run.elements.queued > 0 || !!run.children) && action("hold", "Hold", `Hold ${run.name}`)}
-      {broken > 0 && action("retry", "Retry", run.count > 1 ? `Retry ${plural(broken, "element")}` : `Retry ${run.name}`)}
+      {broken > 0 &&
+        action("retry", "Retry in place", run.count > 1 ? `Retry ${plural(broken, "element")}` : `Retry ${run.name}`)}
       {isOpen &&
         action("cancel", "Cancel", `Cancel ${run.name}${onNodes ? `, ${plural(onNodes, "element")} on nodes` : ""}`, "danger")}
-      {may("contributor", run.workspace) && (
-        <a class="button" href={link("/submit", { like: run.name })}>
-          Run again
-        </a>
-      )}
+      {!isOpen && <Delete run={run} />}
+      {!isInstance && may("contributor", run.workspace) && <RunAgain run={run} />}
+      {!isInstance && (run.started_at || run.state === "Completed") && <Register run={run} />}
     </>
   );
 }
 
-function Settings({ run }: { run: Details }) {
-  const job = Object.entries(flatten(run.job));
+function RunAgain({ run }: { run: Details }) {
+  const job = flatten(run.job);
+  // A sweep that is a step has no document of its own.
+  const pipeline = job.plan && !job.document ? run.parent : undefined;
   return (
-    <Card
-      title="The job as it was accepted"
-      actions={job.some(([key]) => isVariable(key)) && <Switch name="values" label="Show the values of variables" />}
-    >
-      <Facts
-        items={job.map(([key, value]) => [
-          key,
-          <pre key={key}>{isVariable(key) && !param("values") ? "••••••" : visible(value)}</pre>,
-        ])}
-      />
-    </Card>
+    <a class="button" href={link("/submit", { like: pipeline ?? run.name })}>
+      {pipeline ? "Run the pipeline again" : "Run again"}
+    </a>
   );
+}
+
+function Settings({ run }: { run: Details }) {
+  return <JobSettings title="The job as it was accepted" job={run.job} />;
 }

@@ -1,5 +1,6 @@
 // Submits the job of an earlier run again, with changes, and tells beforehand where, when and for how much it would run.
-import { useEffect, useRef, useState } from "preact/hooks";
+// The server copies the job. Only what the user types is sent, as text.
+import { useEffect, useMemo, useState } from "preact/hooks";
 import {
   type ApiError,
   asError,
@@ -10,6 +11,7 @@ import {
   Empty,
   Facts,
   Failure,
+  Field,
   go,
   inWorkspace,
   link,
@@ -20,24 +22,21 @@ import {
   Page,
   type Paged,
   param,
-  plural,
   route,
   type Schema,
-  Sentence,
   Show,
   send,
   Table,
+  textOf,
   useGet,
   useLoad,
-  visible,
+  Warnings,
   workspace,
 } from "../parts";
-import { flatten } from "./run/cells";
+import { changeOf, settingsOf } from "./run/changes";
 import { Advice, Runs } from "./run/Why";
 
-type Job = Record<string, unknown>;
-
-const FIELDS = {
+const OF_COMMAND = {
   command: "Command",
   compute: "Pool",
   experiment_name: "Experiment",
@@ -47,201 +46,180 @@ const FIELDS = {
   "limits.timeout": "Time limit, in seconds",
   "tidegate.priority": "Priority, 0 to 100",
 };
-const NUMBERS = ["resources.cpus", "resources.gpus", "limits.timeout", "tidegate.priority"];
+const OF_PIPELINE = { experiment_name: "Experiment", "settings.default_compute": "Default pool" };
+const OF_SWEEP = {
+  "trial.command": "Command",
+  compute: "Pool",
+  experiment_name: "Experiment",
+  "limits.max_total_trials": "Trials",
+  "limits.max_concurrent_trials": "Concurrent trials",
+};
+const MAX_OTHER_FIELDS = 300;
 
 export function Submit() {
   const like = param("like");
-  const run = useGet<Schema<"RunDetails">>(like && route`/runs/${like}`, { workspace: workspace.value }, { live: false });
-  return (
-    <Page
-      title={like ? `Run ${like} again` : "Submit"}
-      above={
-        like
-          ? [
-              ["Runs", "/runs"],
-              [like, route`/runs/${like}`],
-            ]
-          : undefined
-      }
-      about={like && "With the same code and inputs, and your changes"}
-    >
-      {like ? (
-        <Show of={run}>{(old) => <Form key={old.name} old={old} />}</Show>
-      ) : (
+  const copy = useGet<Schema<"JobCopy">>(like && route`/runs/${like}/job`, { workspace: workspace.value }, { live: false });
+  if (!like) {
+    return (
+      <Page title="Submit">
         <Card>
           <Empty title="A new job needs files from your disk" commands={["tidegate submit -- python3 train.py"]}>
             Submit it from the command line. To repeat a run, open it and choose "Run again".
           </Empty>
         </Card>
-      )}
+      </Page>
+    );
+  }
+  return (
+    <Page
+      title={`Run ${like} again`}
+      above={[
+        ["Runs", "/runs"],
+        [like, route`/runs/${like}`],
+      ]}
+      about="A new run of the same job, with your changes"
+    >
+      <Warnings texts={copy.data?.warnings} />
+      <Show of={copy}>{(found) => <Form key={like} original={like} copy={found} />}</Show>
     </Page>
   );
 }
 
-/** A copy with one key set. Without a value the key is removed, with the maps that are then empty. */
-function withKey(job: Job, [key = "", ...deeper]: string[], value: unknown): Job {
-  const { [key]: old, ...others } = job;
-  const inner = deeper.length ? withKey(old && typeof old === "object" ? (old as Job) : {}, deeper, value) : value;
-  return inner === undefined || (deeper.length && Object.keys(inner as Job).length === 0) ? others : { ...job, [key]: inner };
+/** The fields that a kind of job always shows, and the change that keeps it from reusing earlier results. */
+function layoutOf(job: Schema<"JobCopy">["job"]): { titles: Record<string, string>; rerun?: string } {
+  if (job.command) return { titles: OF_COMMAND };
+  if (job.trial) return { titles: OF_SWEEP, rerun: "is_deterministic=false" };
+  // AutoML and parallel jobs have a task.
+  if (job.task) return { titles: { compute: "Pool", experiment_name: "Experiment" }, rerun: "is_deterministic=false" };
+  return { titles: OF_PIPELINE, rerun: "settings.force_rerun=true" };
 }
 
-/** What `tidegate submit --like` submits. */
-function jobOf(run: Schema<"RunDetails">): Job {
-  const kept = {
-    name: undefined,
-    ...(!run.children && { "tidegate.code_times": run.code_times ?? undefined }),
-    ...(run.timeout && !run.children && { "limits.timeout": run.timeout }),
-  };
-  return Object.entries(kept).reduce((job, [key, value]) => withKey(job, key.split("."), value), run.job as Job);
-}
-
-function Form({ old }: { old: Schema<"RunDetails"> }) {
-  const first = jobOf(old);
-  const [job, setJob] = useState(first);
-  const [name, setName] = useState("");
-  // What is being typed stands as it is, also while it is no number or no JSON yet.
-  const [typed, setTyped] = useState<Record<string, string>>({});
-  const [wrongText, setWrongText] = useState("");
-  const [sending, setSending] = useState<{ isBusy?: boolean; error?: ApiError }>({});
-  const form = useRef<HTMLFormElement>(null);
-  const [before, now] = [flatten(first), flatten(job)];
-  const isArray = old.count > 1 && !old.gang && !Object.keys(now).some((key) => key.startsWith("tidegate.array"));
-  const body = { name: name || undefined, job, count: isArray ? old.count : undefined, workspace: old.workspace };
-  const [settled, settle] = useState(JSON.stringify(body));
+/** The value, once it has stayed the same for half a second. */
+function useSettled(value: string): string {
+  const [settled, settle] = useState(value);
   useEffect(() => {
-    const timer = setTimeout(() => [settle(JSON.stringify(body)), setSending({})], 500);
+    const timer = setTimeout(() => settle(value), 500);
     return () => clearTimeout(timer);
-  }, [JSON.stringify(body)]);
-  const preview = useLoad(settled, () => send<Schema<"Preview">>("POST", "/runs:dry-run", JSON.parse(settled)), { live: 15 });
-  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: old.workspace }, { live: false }).data?.items ?? [];
-  const problem = (sending.error ?? preview.error)?.problem;
-  const findings = problem?.findings?.length ? problem.findings : problem ? [problem] : [];
-  const inputs = Object.keys(before).filter((key) => /^inputs\.[^.]+$/.test(key));
-  const hasSteps = before.type === "pipeline" || before.type === "sweep";
-  const fields = [
-    ...Object.entries(FIELDS).filter(([key]) => !hasSteps || key === "experiment_name"),
-    ...inputs.map((key) => [key, `Input ${key.slice(7)}`] as const),
-  ];
-  const change = (key: string, text: string) => {
-    const was = (first.inputs as Job | undefined)?.[key.slice(7)];
-    const isScalar = NUMBERS.includes(key) || (inputs.includes(key) && typeof was !== "string");
-    const value = !isScalar
-      ? text
-      : text === "true" || text === "false"
-        ? text === "true"
-        : Number.isFinite(Number(text))
-          ? Number(text)
-          : text;
-    setJob(withKey(job, key.split("."), text.trim() === "" ? undefined : value));
-    setTyped({ [key]: text });
-    setWrongText("");
-  };
-  const changeText = (text: string) => {
-    setTyped({ "": text });
-    try {
-      setJob({ ...JSON.parse(text) });
-      setWrongText("");
-    } catch (thrown) {
-      setWrongText(`This is not JSON: ${(thrown as Error).message}`);
-    }
-  };
+  }, [value]);
+  return settled;
+}
+
+function useResubmission(original: string, request: Schema<"ResubmitRequest">) {
+  const path = route`/runs/${original}/resubmit`;
+  const scope = { workspace: workspace.value };
+  const current = JSON.stringify(request);
+  const settled = useSettled(current);
+  const preview = useLoad(settled, () => send<Schema<"Preview">>("POST", `${path}/dry-run`, JSON.parse(settled), scope), {
+    live: 15,
+  });
+  const [isBusy, setBusy] = useState(false);
+  const [refused, setRefused] = useState<{ request: string; error: ApiError }>();
   const submit = async (event: Event) => {
     event.preventDefault();
-    if (sending.isBusy || wrongText) return;
-    setSending({ isBusy: true });
+    if (isBusy) return;
+    setBusy(true);
     try {
-      const answer = await send<Schema<"SubmitAnswer">>("POST", "/runs", body);
-      go(link(route`/runs/${answer.name}`));
-      outcome.value = {
-        tone: "good",
-        text: [
-          answer.known ? `${answer.name} was submitted before; nothing was added` : `Submitted ${answer.name}`,
-          ...(answer.warnings ?? []),
-        ].join("\n"),
-      };
+      const { name, known, warnings = [] } = await send<Schema<"SubmitAnswer">>("POST", path, request, scope);
+      go(link(route`/runs/${name}`));
+      const said = known ? `${name} was submitted before; nothing was added` : `Submitted ${name}`;
+      outcome.value = { tone: "good", text: [said, ...warnings].join("\n") };
     } catch (thrown) {
-      setSending({ error: asError(thrown) });
+      setRefused({ request: current, error: asError(thrown) });
+      setBusy(false);
     }
   };
-  useEffect(
-    () => void (sending.error && form.current?.querySelector<HTMLElement>("[aria-invalid=true]")?.focus()),
-    [sending.error],
+  return { preview, submit, isBusy, refusal: refused?.request === current ? refused.error : undefined };
+}
+
+function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> }) {
+  const settings = useMemo(() => new Map(settingsOf(copy.job)), [copy]);
+  const { titles, rerun } = layoutOf(copy.job);
+  const [name, setName] = useState("");
+  const [typed, setTyped] = useState<Record<string, string>>({});
+  const [more, setMore] = useState("");
+  const [forcesRerun, setForcesRerun] = useState(false);
+  const before = (key: string) => textOf(settings.get(key) ?? "");
+  const changes = [
+    ...Object.entries(typed).flatMap(([key, text]) => (text === before(key) ? [] : [changeOf(key, settings.get(key), text)])),
+    ...(rerun && forcesRerun ? [rerun] : []),
+    ...more.split("\n").filter((line) => line.trim()),
+  ];
+  const { preview, submit, isBusy, refusal } = useResubmission(original, { name: name || undefined, changes });
+  const error = refusal ?? preview.error;
+  useEffect(() => refusal && document.querySelector<HTMLElement>("[aria-invalid=true]")?.focus(), [refusal]);
+  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value ?? "default" }, { live: false });
+  const field = (key: string, label = key) => (
+    <Field
+      key={key}
+      label={label}
+      value={typed[key] ?? before(key)}
+      onChange={(text) => setTyped({ ...typed, [key]: text })}
+      rows={key.endsWith("command") || before(key).includes("\n") ? 2 : undefined}
+      suggestions={key.endsWith("compute") ? (pools.data?.items ?? []).map((pool) => `azureml:${pool.name}`) : undefined}
+      problem={problemAt(key, error)}
+    />
   );
-  const field = (key: string, title: string, value: string, set: (text: string) => void) => {
-    const finding = findings.find((found) => found.key?.replace(/^job\./, "") === key);
-    const Tag = key === "command" ? "textarea" : "input";
-    return (
-      <label key={key} for={key} class={key === "command" || key === "name" ? "field whole" : "field"}>
-        {visible(title)}
-        <Tag
-          id={key}
-          value={value}
-          list={key === "compute" ? "pools" : undefined}
-          aria-invalid={!!finding}
-          spellcheck={false}
-          onInput={(event: Event) => set((event.target as HTMLInputElement).value)}
-        />
-        {finding && (
-          <small class="finding">
-            <Sentence text={finding.detail} />
-          </small>
-        )}
-      </label>
-    );
-  };
-  const changes = Object.keys({ ...before, ...now }).filter((key) => before[key] !== now[key]);
-  const sets = changes.flatMap((key) => ["--set", `${key}=${now[key] ?? "null"}`]);
-  const error = sending.error ?? preview.error;
+  const isInput = (key: string) => /^inputs\.[^.]+(\.path)?$/.test(key);
+  const others = [...settings.keys()].filter((key) => !isInput(key) && !(key in titles));
+  const options = [name && "--name", name, ...changes.flatMap((change) => ["--set", change]), ...inWorkspace(workspace.value)];
   return (
     <div class="columns">
       <form
         class="card"
-        ref={form}
         onSubmit={submit}
         onKeyDown={(event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && submit(event)}
       >
         <div class="fields">
-          {field("name", "Name, or none for a random one", name, setName)}
-          {fields.map(([key, title]) => field(key, title, typed[key] ?? now[key] ?? "", (text) => change(key, text)))}
+          <Field
+            label="Name"
+            wide
+            placeholder="A random name"
+            value={name}
+            onChange={setName}
+            problem={problemAt("name", error)}
+          />
+          {Object.entries(titles).map(([key, title]) => field(key, title))}
+          {[...settings.keys()].filter(isInput).map((key) => field(key, `Input ${key.split(".")[1]}`))}
         </div>
-        <datalist id="pools">
-          {pools.map((pool) => (
-            <option key={pool.name} value={`azureml:${pool.name}`} />
-          ))}
-        </datalist>
-        <details>
-          <summary>The whole job as JSON</summary>
-          <label class="field">
-            <span class="unseen">Job</span>
-            <textarea
-              rows={16}
-              spellcheck={false}
-              value={typed[""] ?? JSON.stringify(job, null, 2)}
-              onInput={(event) => changeText(event.currentTarget.value)}
-            />
+        {rerun && (
+          <label>
+            <input type="checkbox" checked={forcesRerun} onChange={() => setForcesRerun(!forcesRerun)} /> Do not reuse earlier
+            results
           </label>
-        </details>
-        {wrongText && <Notice tone="bad">{wrongText}</Notice>}
-        {!hasSteps && (
-          <Command text={command("submit", "--like", old.name, name && "--name", name, ...sets, ...inWorkspace(old.workspace))} />
         )}
+        <details>
+          <summary>
+            {others.length > MAX_OTHER_FIELDS ? `The first ${MAX_OTHER_FIELDS} other settings` : "All other settings"}
+          </summary>
+          <div class="fields">
+            {others.slice(0, MAX_OTHER_FIELDS).map((key) => field(key))}
+            <Field
+              label="More changes, one KEY=VALUE per line"
+              rows={3}
+              value={more}
+              onChange={setMore}
+              problem={problemAt("changes", error)}
+            />
+          </div>
+        </details>
+        <Command text={command("submit", "--like", original, ...options)} />
         <div class="row end">
           <small>Ctrl+Enter</small>
-          <button
-            type="submit"
-            class="primary"
-            aria-busy={sending.isBusy}
-            disabled={!!wrongText || !may("contributor", old.workspace)}
-          >
-            Submit{old.count > 1 && isArray && ` ${plural(old.count, "element")}`}
+          <button type="submit" class="primary" aria-busy={isBusy} disabled={!may("contributor")}>
+            Submit{copy.count && " array"}
           </button>
         </div>
       </form>
-      <Card title="If you submit it now">
-        {error ? <Failure error={error} /> : <Show of={preview}>{(what) => <Forecast preview={what} />}</Show>}
+      <Card title="Forecast">
+        {error ? <Failure error={error} /> : <Show of={preview}>{(found) => <Forecast preview={found} />}</Show>}
       </Card>
     </div>
   );
+}
+
+function problemAt(key: string, error?: ApiError): string | undefined {
+  const findings = [...(error?.problem?.findings ?? []), error?.problem];
+  return findings.find((finding) => finding?.key?.replace(/^job\./, "") === key)?.detail;
 }
 
 function Forecast({ preview }: { preview: Schema<"Preview"> }) {
@@ -252,11 +230,7 @@ function Forecast({ preview }: { preview: Schema<"Preview"> }) {
       {preview.known && (
         <Notice tone="warn">This very run exists already, so nothing would be added. Give it another name.</Notice>
       )}
-      {preview.warnings?.map((text) => (
-        <Notice key={text} tone="warn">
-          <Sentence text={text} />
-        </Notice>
-      ))}
+      <Warnings texts={preview.warnings} />
       <Advice advice={preview} />
       <Runs before="It would stop" names={preview.stops} />
       <Facts

@@ -7,3 +7,6 @@ export { PoolPage, Pools } from "./cluster/Pools";
 export { Quota } from "./cluster/Quota";
 export { Data, DataAsset, Datastore } from "./Data";
 export { Endpoint, Endpoints } from "./Endpoints";
+export { Model, Models } from "./Models";
+export { Schedule, Schedules } from "./Schedules";
+export { Submit } from "./Submit";

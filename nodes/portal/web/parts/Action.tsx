@@ -23,7 +23,10 @@ export function tellFailure(thrown: unknown) {
 
 export function Dialog({ title, onClose, children }: { title: string; onClose: () => void; children: ComponentChildren }) {
   const dialog = useRef<HTMLDialogElement>(null);
-  useLayoutEffect(() => dialog.current?.showModal(), []);
+  useLayoutEffect(() => {
+    dialog.current?.showModal();
+    dialog.current?.querySelector<HTMLElement>(".field :is(input, select)")?.focus();
+  }, []);
   return (
     <dialog ref={dialog} onClose={onClose} aria-label={title}>
       <div class="stack">
@@ -39,64 +42,94 @@ export function Dialog({ title, onClose, children }: { title: string; onClose: (
   );
 }
 
-type ActionProps = {
+type ButtonProps = {
   label: string;
-  /** Names what it does, as in "Cancel 3 runs". It is the title of the question and, unless it is long, its button. */
-  title: string;
-  commands: string[];
-  /** Makes the change. A text that it returns is shown afterwards. */
-  run: () => Promise<unknown>;
-  /** The least role; `contributor` if absent. Without it the button is off. */
+  /** The least role; `contributor` if absent. Without it the button is disabled. */
   needs?: Schema<"RoleName">;
   /** Where the role is needed; "" for the whole cluster. */
   workspace?: string;
   look?: "primary" | "danger";
+};
+
+type ChangeProps = {
+  /** Names what it does, as in "Cancel 3 runs". */
+  title: string;
+  commands: string[];
+  /** Makes the change. A text that it returns is shown afterwards. */
+  run: () => Promise<unknown>;
   children?: ComponentChildren;
 };
 
-export function Action({ label, title, commands, run, needs = "contributor", workspace, look, children }: ActionProps) {
-  const [state, setState] = useState<{ isBusy?: boolean; error?: ApiError }>();
+/** A button with its confirmation. The title also labels the button that confirms, unless it is long. */
+export function Action(props: ButtonProps & ChangeProps) {
+  const label = props.title.length > 50 ? props.label : props.title;
+  return <ActionButton {...props} dialog={(close) => <Confirmation {...props} label={label} onClose={close} />} />;
+}
+
+/** The button alone, for a dialog that loads data or starts afresh each time. */
+export function ActionButton({
+  label,
+  needs = "contributor",
+  workspace,
+  look,
+  dialog,
+}: ButtonProps & { dialog: (close: () => void) => ComponentChildren }) {
+  const [isOpen, setOpen] = useState(false);
   const isAllowed = may(needs, workspace);
   const whyNot = readOnly.value
     ? "This session is read-only"
     : `This needs the role ${needs}${workspace === "" ? " for the whole cluster" : ""}`;
-  const confirm = async ({ currentTarget: button }: MouseEvent) => {
-    setState({ isBusy: true });
-    try {
-      const said = await run();
-      outcome.value = { text: typeof said === "string" ? said : `Done: ${title}`, tone: "good" };
-      (button as Element).closest("dialog")?.close();
-    } catch (thrown) {
-      setState({ error: asError(thrown) });
-    }
-    refresh();
-  };
   return (
     <>
       <button
         type="button"
         class={look === "primary" ? look : undefined}
         disabled={!isAllowed}
-        title={isAllowed ? commands.join("\n") : whyNot}
-        onClick={() => setState({})}
+        title={isAllowed ? undefined : whyNot}
+        onClick={() => setOpen(true)}
       >
         {label}
       </button>
-      {state && (
-        <Dialog title={title} onClose={() => setState(undefined)}>
-          {children}
-          {commands.length > 0 && <p class="muted">The same from the command line:</p>}
-          {commands.map((text) => (
-            <Command key={text} text={text} />
-          ))}
-          {state.error && <Failure error={state.error} />}
-          <div class="row end">
-            <button type="button" class={look ?? "primary"} aria-busy={state.isBusy} onClick={state.isBusy ? undefined : confirm}>
-              {title.length > 50 ? label : visible(title)}
-            </button>
-          </div>
-        </Dialog>
-      )}
+      {isOpen && dialog(() => setOpen(false))}
     </>
+  );
+}
+
+type ConfirmationProps = ChangeProps & Pick<ButtonProps, "label" | "look"> & { disabled?: boolean; onClose: () => void };
+
+export function Confirmation({ title, label, look, commands, run, disabled, onClose, children }: ConfirmationProps) {
+  const [state, setState] = useState<{ isBusy?: boolean; error?: ApiError }>({});
+  const confirm = async (event: Event) => {
+    event.preventDefault();
+    if (state.isBusy) return;
+    const dialog = (event.target as Element).closest("dialog");
+    setState({ isBusy: true });
+    try {
+      const said = await run();
+      outcome.value = { text: typeof said === "string" ? said : `Done: ${title}`, tone: "good" };
+      dialog?.close();
+    } catch (thrown) {
+      // The user may have closed the dialog or left the page meanwhile.
+      if (dialog?.isConnected) setState({ error: asError(thrown) });
+      else tellFailure(thrown);
+    }
+    refresh();
+  };
+  return (
+    <Dialog title={title} onClose={onClose}>
+      <form class="stack" onSubmit={confirm}>
+        {children}
+        {commands.length > 0 && <p class="muted">From the command line:</p>}
+        {commands.map((text) => (
+          <Command key={text} text={text} />
+        ))}
+        {state.error && <Failure error={state.error} />}
+        <div class="row end">
+          <button type="submit" class={look ?? "primary"} aria-busy={state.isBusy} disabled={disabled}>
+            {visible(label)}
+          </button>
+        </div>
+      </form>
+    </Dialog>
   );
 }

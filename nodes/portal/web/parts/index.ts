@@ -1,5 +1,6 @@
 // All that a page needs, in one import.
 export * from "../frame/api";
+export * from "../frame/json";
 export { useKeys } from "../frame/keys";
 export { clock, refresh } from "../frame/live";
 export * from "../frame/load";
@@ -8,6 +9,7 @@ export { may, roleFor, user } from "../frame/session";
 export * from "./Action";
 export * from "./Chart";
 export * from "./controls";
+export * from "./Field";
 export * from "./format";
 export * from "./Icon";
 export * from "./layout";

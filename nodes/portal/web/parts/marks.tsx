@@ -34,13 +34,23 @@ export const RUN_TONES: Record<Schema<"RunState">, Tone> = {
 
 export const hasEnded = (state?: string | null) => state === "Completed" || state === "Failed" || state === "Canceled";
 
+/** `NotResponding` becomes "Not responding". */
+export const stateWords = (state: string) => state.replace(/(?<=.)[A-Z]/, (letter) => ` ${letter.toLowerCase()}`);
+
 export function RunBadge({ state, held }: { state: Schema<"RunState">; held?: boolean }) {
-  const words = state.replace(/(?<=.)[A-Z]/, (letter) => ` ${letter.toLowerCase()}`);
-  return <Badge tone={RUN_TONES[state]}>{held && state === "Queued" ? "Held" : words}</Badge>;
+  return <Badge tone={RUN_TONES[state]}>{held && state === "Queued" ? "Held" : stateWords(state)}</Badge>;
 }
 
 export function RunLink({ name, children, ...query }: { name: string; children?: string | null } & Query) {
   return <a href={link(route`/runs/${name}`, query)}>{visible(children ?? name)}</a>;
+}
+
+/** `id` is `NAME:VERSION`. */
+export function ModelLink({ id, workspace }: { id: string; workspace?: string }) {
+  const [, name, version] = /^(.+):(\d+)$/.exec(id) ?? [];
+  // A job may also have got its model by the address of a run's files.
+  if (!name) return <>{visible(id)}</>;
+  return <a href={link(route`/models/${name}`, { version, workspace })}>{visible(id)}</a>;
 }
 
 export function Time({ at }: { at?: string | number | null }) {

@@ -35,6 +35,19 @@ export function Notice({ tone = "info", children }: { tone?: Tone | "info"; chil
   );
 }
 
+/** Sentences of the server, each in a notice of its own. */
+export function Warnings({ texts = [] }: { texts?: string[] }) {
+  return (
+    <>
+      {texts.map((text) => (
+        <Notice key={text} tone="warn">
+          <Sentence text={text} />
+        </Notice>
+      ))}
+    </>
+  );
+}
+
 export function Empty({ title, commands = [], children }: { title: string; commands?: string[]; children?: ComponentChildren }) {
   return (
     <div class="empty">

@@ -8,8 +8,10 @@ import {
   hasEnded,
   link,
   Meter,
+  ModelLink,
   money,
   Notice,
+  type Paged,
   type Paint,
   plural,
   RunBadge,
@@ -30,6 +32,8 @@ import {
 } from "../../parts";
 import { between, flatten, Progress, took } from "./cells";
 import { LogText } from "./log-text";
+import { EditTags, Keep, tagsOf } from "./Manage";
+import { useModelLinks } from "./Register";
 import { Steps } from "./Steps";
 import { Sweep } from "./Sweep";
 import { Why } from "./Why";
@@ -197,9 +201,24 @@ function Events({ run }: Props) {
   );
 }
 
+/** The result of a pipeline names the models that it has registered. */
+function withModelLinks(result: string) {
+  return result
+    .split(/(?<=\bmodel )(\S+:\d+)/)
+    .map((part, index) => (index % 2 ? <ModelLink key={part} id={part} /> : visible(part)));
+}
+
+/** The API says "never" with the end of the year 9999. */
+const expiry = (time?: string | null) => time && (time.startsWith("9999") ? "Never" : <Time at={time} />);
+
 function About({ run }: Props) {
   const { need, cost } = run;
   const job = flatten(run.job);
+  const tracked = useGet<Paged<Schema<"TrackedRun">>>("/tracked-runs", { workspace: run.workspace, runs: run.name }).data
+    ?.items[0];
+  const tags = tagsOf(run, tracked);
+  const models = useModelLinks(tracked, run.workspace);
+  const endpoint = run.tags["tidegate.endpoint"];
   const sizes = [
     need.vcpu && `${need.vcpu} vCPU`,
     need.memory_mib && bytes(need.memory_mib * 2 ** 20),
@@ -215,11 +234,21 @@ function About({ run }: Props) {
       </span>
     );
   return (
-    <Card title="About">
+    <Card
+      title="About"
+      actions={
+        <>
+          <EditTags run={run} tags={tags} />
+          <Keep run={run} />
+        </>
+      }
+    >
       <Facts
         items={[
           ["Progress", (run.count > 1 || run.children || (run.progress && !hasEnded(run.state))) && <Progress run={run} />],
-          ["Result", run.result],
+          ["Result", run.result && withModelLinks(run.result)],
+          ["Registered as", models],
+          ["Endpoint", endpoint && <a href={link(route`/endpoints/${endpoint}`)}>{visible(endpoint)}</a>],
           ["Command", job.command && <pre>{visible(job.command)}</pre>],
           ["Experiment", listed("experiment", run.experiment)],
           ["Pool", run.pool && <a href={link(route`/pools/${run.pool}`)}>{run.pool}</a>],
@@ -248,11 +277,12 @@ function About({ run }: Props) {
           ["Time limit", run.timeout && duration(run.timeout)],
           ["Checkpoint", run.checkpointed_at && <Time at={run.checkpointed_at} />],
           ["After", runs((run.after ?? []).map((after) => after.run))],
-          ["Removed", run.removed_after && <Time at={run.removed_after} />],
-          ["Tags", Object.keys(run.tags).length > 0 && <Tags tags={run.tags} />],
+          ["Expires", expiry(run.removed_after ?? run.keep_until)],
+          ["Outputs expire", expiry(run.outputs_removed_after)],
+          ["Tags", Object.keys(tags).length > 0 && <Tags tags={tags} />],
           ...Object.entries(run.properties).map(([key, value]): [string, preact.ComponentChildren] => [
             key,
-            value && <UserText text={value} />,
+            value && (key.startsWith("tidegate.model.") ? <ModelLink id={value} /> : <UserText text={value} />),
           ]),
         ]}
       />

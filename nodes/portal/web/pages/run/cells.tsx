@@ -5,12 +5,14 @@ import {
   count,
   duration,
   hasEnded,
+  isMap,
   Meter,
   plural,
   RunBadge,
   RunLink,
   type Schema,
   type Series,
+  textOf,
   visible,
   workspace,
 } from "../../parts";
@@ -109,8 +111,7 @@ export function Progress({ run }: { run: RunRow }) {
 /** Nested maps as one map with keys such as `resources.gpus`. */
 export function flatten(value: unknown, prefix = ""): Record<string, string> {
   if (value === null || value === undefined) return {};
-  if (typeof value !== "object" || Array.isArray(value))
-    return { [prefix]: typeof value === "string" ? value : JSON.stringify(value) };
+  if (!isMap(value)) return { [prefix]: textOf(value) };
   return Object.assign({}, ...Object.entries(value).map(([key, inner]) => flatten(inner, prefix ? `${prefix}.${key}` : key)));
 }
 

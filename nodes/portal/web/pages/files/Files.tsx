@@ -1,0 +1,134 @@
+// A tree of files beside the preview of the one that `file` names in the address.
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import {
+  bytes,
+  Card,
+  changed,
+  count,
+  Empty,
+  get,
+  Icon,
+  param,
+  plural,
+  type Query,
+  Show,
+  useLoad,
+  visible,
+  withQuery,
+} from "../../parts";
+import { Preview } from "./Preview";
+
+export type FileEntry = { path: string; kind: "dir" | { file?: { size: number }; symlink?: { target: string } } };
+
+/** A directory at the top of the tree. */
+export type FileRoot = {
+  /** Begins the parameter `file` for the files below it. */
+  key: string;
+  title: string;
+  /** The route of the API that lists it, with a final slash. The path of a file is appended. */
+  path: string;
+  query: Query;
+  /** Changes with its content. */
+  version: string;
+};
+
+const AT_ONCE = 1000;
+
+export const encodePath = (path: string) => path.split("/").map(encodeURIComponent).join("/");
+
+export function Files({ roots, children }: { roots: FileRoot[]; children?: ComponentChildren }) {
+  const file = param("file") ?? "";
+  const root = roots.find(({ key }) => file.startsWith(`${key}/`));
+  return (
+    <div class="with-tree">
+      <Card>
+        {roots.map((shown) => (
+          <Root key={shown.key} root={shown} />
+        ))}
+        {children}
+      </Card>
+      {root ? (
+        <Preview
+          name={file.split("/").at(-1) ?? ""}
+          path={root.path + encodePath(file.slice(root.key.length + 1))}
+          query={root.query}
+          version={root.version}
+        />
+      ) : (
+        <Card>
+          <Empty title="Select a file to preview it" />
+        </Card>
+      )}
+    </div>
+  );
+}
+
+function Root({ root: { key, title, path, query, version } }: { root: FileRoot }) {
+  const entries = useLoad(`${withQuery(path, query)} ${version}`, (signal) => get<FileEntry[]>(path, query, signal), {
+    live: false,
+  });
+  const sizes = entries.data?.flatMap(({ kind }) => (kind !== "dir" && kind.file ? [kind.file.size] : []));
+  return (
+    <div>
+      <div class="row spread">
+        <h2>{visible(title)}</h2>
+        {sizes && (
+          <small>
+            {plural(sizes.length, "file")}, {bytes(sizes.reduce((sum, size) => sum + size, 0))}
+          </small>
+        )}
+      </div>
+      <Show of={entries}>{(all) => <Directory entries={all} prefix="" root={key} />}</Show>
+    </div>
+  );
+}
+
+function Directory({ entries, prefix, root }: { entries: FileEntry[]; prefix: string; root: string }) {
+  const [limit, setLimit] = useState(AT_ONCE);
+  const [toggled, setToggled] = useState<Record<string, boolean>>({});
+  const own = entries
+    .filter(({ path }) => !path.includes("/", prefix.length))
+    .sort((a, b) => Number(b.kind === "dir") - Number(a.kind === "dir"));
+  const item = ({ path, kind }: FileEntry) => {
+    const [name, whole] = [visible(path.slice(prefix.length)), `${root}/${path}`];
+    if (kind === "dir") {
+      const isOpen = toggled[whole] ?? (!prefix || !!param("file")?.startsWith(`${whole}/`));
+      return (
+        <>
+          <button type="button" class="plain" aria-expanded={isOpen} onClick={() => setToggled({ ...toggled, [whole]: !isOpen })}>
+            <Icon name="folder" /> {name}
+          </button>
+          {isOpen && (
+            <Directory entries={entries.filter((entry) => entry.path.startsWith(`${path}/`))} prefix={`${path}/`} root={root} />
+          )}
+        </>
+      );
+    }
+    if (!kind.file)
+      return (
+        <span>
+          {name} → {visible(kind.symlink?.target ?? "")}
+        </span>
+      );
+    return (
+      <a href={changed({ file: whole })} aria-current={param("file") === whole ? "true" : undefined}>
+        <Icon name="file" /> {name} <small>{bytes(kind.file.size)}</small>
+      </a>
+    );
+  };
+  return (
+    <ul class="files">
+      {own.slice(0, limit).map((entry) => (
+        <li key={entry.path}>{item(entry)}</li>
+      ))}
+      {own.length > limit && (
+        <li>
+          <button type="button" onClick={() => setLimit(limit + AT_ONCE)}>
+            Show more of {count(own.length)}
+          </button>
+        </li>
+      )}
+    </ul>
+  );
+}

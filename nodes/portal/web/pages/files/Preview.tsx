@@ -1,0 +1,131 @@
+// Shows a user's file as text, a table or a picture, and never as a document of its own.
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import {
+  bytes,
+  Card,
+  download,
+  Empty,
+  Icon,
+  plural,
+  type Query,
+  readBeginning,
+  request,
+  Show,
+  Table,
+  tellFailure,
+  useLoad,
+  visible,
+  withQuery,
+} from "../../parts";
+import { rowsOf } from "./tables";
+
+const MAX_TEXT_BYTES = 2 ** 20;
+const MAX_PICTURE_BYTES = 20 * 2 ** 20;
+const MAX_ROWS = 200;
+const MAX_COLUMNS = 100;
+/** The longer side of a drawn SVG, in pixels. */
+const DRAWING_SIZE = 1600;
+const PICTURE_TYPES = new Map([
+  ["png", "image/png"],
+  ["jpg", "image/jpeg"],
+  ["jpeg", "image/jpeg"],
+  ["gif", "image/gif"],
+  ["webp", "image/webp"],
+  ["svg", "image/svg+xml"],
+]);
+
+type Content =
+  | { kind: "text"; text: string; isCut: boolean; rows?: string[][] }
+  | { kind: "bitmap"; url: string }
+  | { kind: "drawing"; image: HTMLImageElement }
+  | { kind: "none"; why: string };
+
+/** `path` is that of the file in the API. It is fetched again when `version` changes. */
+export function Preview({ name, path, query, version }: { name: string; path: string; query: Query; version: string }) {
+  const extension = name.split(".").at(-1)?.toLowerCase() ?? "";
+  const read = async (signal: AbortSignal) => contentOf(await request(path, query, { signal }), extension);
+  const file = useLoad(`${withQuery(path, query)} ${version}`, read, { live: false });
+  const url = file.data?.kind === "bitmap" ? file.data.url : "";
+  useEffect(() => () => URL.revokeObjectURL(url), [url]);
+  const save = (
+    <button type="button" onClick={() => download(path, query, name).catch(tellFailure)}>
+      <Icon name="download" /> Download
+    </button>
+  );
+  return (
+    <Card title={name} actions={save}>
+      <Show of={file}>
+        {(content) => {
+          if (content.kind === "none") return <Empty title={content.why}>Download the file to open it.</Empty>;
+          if (content.kind === "bitmap") return <img class="preview" src={content.url} alt={name} />;
+          if (content.kind === "drawing") return <Drawing image={content.image} name={name} />;
+          return (
+            <>
+              {content.isCut && <small>This preview covers the first {bytes(MAX_TEXT_BYTES)} of the file.</small>}
+              {/^html?$/.test(extension) && <small>HTML is shown as source. Download the file to open it as a page.</small>}
+              {content.rows ? <Rows rows={content.rows} /> : <pre>{visible(content.text.replaceAll("\r\n", "\n"))}</pre>}
+            </>
+          );
+        }}
+      </Show>
+    </Card>
+  );
+}
+
+async function contentOf(response: Response, extension: string): Promise<Content> {
+  const type = PICTURE_TYPES.get(extension);
+  const { content, isCut } = await readBeginning(response, type ? MAX_PICTURE_BYTES : MAX_TEXT_BYTES);
+  if (type && isCut) return { kind: "none", why: `The picture is larger than ${bytes(MAX_PICTURE_BYTES)}` };
+  if (type) return pictureOf(new Blob([content], { type }));
+  const text = await content.text();
+  if (text.includes("\0")) return { kind: "none", why: "No preview for binary files" };
+  const rows = rowsOf(extension, text);
+  return { kind: "text", text, isCut, rows: isCut ? rows?.slice(0, -1) : rows };
+}
+
+/** The address of an SVG never reaches the page: opened in a tab, its scripts would have the portal's origin. */
+async function pictureOf(file: Blob): Promise<Content> {
+  const image = new Image();
+  image.src = URL.createObjectURL(file);
+  const isValid = await image.decode().then(
+    () => true,
+    () => false,
+  );
+  if (isValid && file.type !== PICTURE_TYPES.get("svg")) return { kind: "bitmap", url: image.src };
+  URL.revokeObjectURL(image.src);
+  return isValid ? { kind: "drawing", image } : { kind: "none", why: "The browser cannot read this picture" };
+}
+
+function Drawing({ image, name }: { image: HTMLImageElement; name: string }) {
+  const canvas = useRef<HTMLCanvasElement>(null);
+  // An SVG need not state its size.
+  const ratio = image.naturalWidth / image.naturalHeight || 1;
+  const width = Math.ceil(DRAWING_SIZE * Math.min(ratio, 1));
+  const height = Math.ceil(width / ratio);
+  useLayoutEffect(() => canvas.current?.getContext("2d")?.drawImage(image, 0, 0, width, height), [image]);
+  return (
+    <div role="img" aria-label={name}>
+      <canvas ref={canvas} class="preview" width={width} height={height} />
+    </div>
+  );
+}
+
+function Rows({ rows }: { rows: string[][] }) {
+  const [head = [], ...body] = rows;
+  const width = body.reduce((most, row) => Math.max(most, row.length), head.length);
+  const columns = Array.from({ length: Math.min(width, MAX_COLUMNS) }, (_, column) => ({
+    title: head[column] || `Column ${column + 1}`,
+    cell: (row: number) => body[row]?.[column],
+  }));
+  return (
+    <>
+      {body.length > MAX_ROWS && <small>The first {plural(MAX_ROWS, "row")} are shown.</small>}
+      {width > MAX_COLUMNS && (
+        <small>
+          The first {MAX_COLUMNS} of {plural(width, "column")} are shown.
+        </small>
+      )}
+      <Table label="Rows of the file" rows={[...body.keys()].slice(0, MAX_ROWS)} rowKey={(row) => row} columns={columns} />
+    </>
+  );
+}

@@ -1,0 +1,20 @@
+// Every key of a job. The values of variables are hidden until they are asked for.
+import { Card, Facts, param, Switch, visible } from "../../parts";
+import { flatten, isVariable } from "./cells";
+
+export function JobSettings({ title, job }: { title: string; job: unknown }) {
+  const settings = Object.entries(flatten(job));
+  return (
+    <Card
+      title={title}
+      actions={settings.some(([key]) => isVariable(key)) && <Switch name="values" label="Show the values of variables" />}
+    >
+      <Facts
+        items={settings.map(([key, value]) => [
+          key,
+          <pre key={key}>{isVariable(key) && !param("values") ? "••••••" : visible(value)}</pre>,
+        ])}
+      />
+    </Card>
+  );
+}

@@ -1,0 +1,128 @@
+// Keeps, tags and deletes a run.
+import { useState } from "preact/hooks";
+import {
+  Action,
+  ActionButton,
+  Confirmation,
+  command,
+  Field,
+  go,
+  inWorkspace,
+  link,
+  roleFor,
+  route,
+  type Schema,
+  send,
+  sendToMlflow,
+  Tags,
+  visible,
+} from "../../parts";
+import { type AnyRun, isJob } from "./run-files";
+
+type TagMap = Record<string, string | null>;
+
+export function Keep({ run }: { run: Schema<"RunDetails"> }) {
+  const [span, setSpan] = useState("forever");
+  const [date, setDate] = useState("");
+  const wanted = { until: span === "until" ? date : undefined, no_longer: span === "default" };
+  const options = [span === "until" && "--until", wanted.until, wanted.no_longer && "--no-longer"];
+  return (
+    <Action
+      label="Keep"
+      title={`Keep ${run.name}`}
+      needs={roleFor(run)}
+      workspace={run.workspace}
+      commands={[command("run", "keep", run.name, ...options, ...inWorkspace(run.workspace))]}
+      run={() => send("POST", route`/runs/${run.name}/keep`, wanted, { workspace: run.workspace })}
+    >
+      <Field
+        label="Keep the run, its logs and its outputs"
+        value={span}
+        onChange={setSpan}
+        options={[
+          ["forever", "Forever"],
+          ["until", "Until a date"],
+          ["default", "For the default retention period"],
+        ]}
+      />
+      {span === "until" && <Field label="Date" type="date" required value={date} onChange={setDate} />}
+    </Action>
+  );
+}
+
+export function Delete({ run, title = run.name }: { run: AnyRun; title?: string }) {
+  const remove = async () => {
+    await send("DELETE", route`/${isJob(run) ? "runs" : "tracked-runs"}/${run.name}`, undefined, { workspace: run.workspace });
+    go(link(isJob(run) ? "/runs" : "/experiments"), { replace: true });
+    return `Deleted ${title}`;
+  };
+  return (
+    <Action
+      label="Delete"
+      title={`Delete ${title}`}
+      look="danger"
+      needs={roleFor(run)}
+      workspace={run.workspace}
+      commands={[command("run", "delete", run.name, ...inWorkspace(run.workspace))]}
+      run={remove}
+    >
+      <p>This deletes the run and its files, and cannot be undone. Registered models keep their own copies.</p>
+    </Action>
+  );
+}
+
+/** The tags that users have set. A tracked run takes over those of its job when something is first logged to it. */
+export function tagsOf(run: AnyRun, tracked?: Schema<"TrackedRun">): TagMap {
+  const logged = Object.entries(tracked?.tags ?? {});
+  if (isJob(run) && logged.length === 0) return run.tags;
+  return Object.fromEntries(logged.filter(([key]) => !key.startsWith("mlflow.")));
+}
+
+export function EditTags({ run, tags }: { run: AnyRun; tags: TagMap }) {
+  return (
+    <ActionButton
+      label="Edit tags"
+      needs={roleFor(run)}
+      workspace={run.workspace}
+      dialog={(close) => <TagsDialog run={run} tags={tags} onClose={close} />}
+    />
+  );
+}
+
+function TagsDialog({ run, tags, onClose }: { run: AnyRun; tags: TagMap; onClose: () => void }) {
+  const [key, setKey] = useState("");
+  const [value, setValue] = useState("");
+  const [removed, setRemoved] = useState<string[]>([]);
+  const save = async () => {
+    if (key) await sendToMlflow("/runs/set-tag", { run_id: run.name, key, value }, run.workspace);
+    for (const gone of removed.filter((name) => name !== key && name in tags)) {
+      await sendToMlflow("/runs/delete-tag", { run_id: run.name, key: gone }, run.workspace);
+    }
+    return "Saved the tags";
+  };
+  return (
+    <Confirmation
+      title="Edit tags"
+      label="Save"
+      commands={[]}
+      disabled={!key && removed.length === 0}
+      run={save}
+      onClose={onClose}
+    >
+      {Object.entries(tags)
+        .filter(([name]) => !removed.includes(name))
+        .map(([name, text]) => (
+          <div key={name} class="row spread">
+            <Tags tags={{ [name]: text }} />
+            <button type="button" aria-label={`Remove ${visible(name)}`} onClick={() => setRemoved([...removed, name])}>
+              Remove
+            </button>
+          </div>
+        ))}
+      <div class="fields">
+        <Field label="Key" required={!!value} value={key} onChange={setKey} suggestions={Object.keys(tags)} />
+        <Field label="Value" value={value} onChange={setValue} />
+      </div>
+    </Confirmation>
+  );
+}

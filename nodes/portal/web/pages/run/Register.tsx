@@ -1,0 +1,128 @@
+// Registers files of a run as a version of a model, and lists the versions that a run has made.
+import { useState } from "preact/hooks";
+import {
+  ActionButton,
+  Confirmation,
+  command,
+  Field,
+  get,
+  go,
+  inWorkspace,
+  link,
+  ModelLink,
+  Notice,
+  type Paged,
+  param,
+  route,
+  type Schema,
+  Show,
+  send,
+  useGet,
+  useLoad,
+} from "../../parts";
+import type { FileEntry } from "../files/Files";
+import { type AnyRun, directoriesOf } from "./run-files";
+
+const MAX_CHOICES = 300;
+/** The id of a job's own tracked run ends with so many digits for its element. */
+const ELEMENT_DIGITS = 8;
+
+export function Register({ run }: { run: AnyRun }) {
+  return (
+    <ActionButton
+      label="Register model"
+      workspace={run.workspace}
+      dialog={(close) => <RegisterDialog run={run} onClose={close} />}
+    />
+  );
+}
+
+/** What could be the model, the likeliest first. The file that is open in the preview is always among them. */
+async function choicesOf(run: AnyRun, signal: AbortSignal) {
+  const { directories } = await directoriesOf(run, undefined, signal);
+  const lists = directories.map(async (directory) => {
+    const entries = await get<FileEntry[]>(directory.path, directory.query, signal);
+    const paths = new Set(entries.map(({ path }) => path));
+    return [{ path: "", kind: "dir" }, ...entries].map(({ path, kind }) => {
+      const key = `${directory.key}/${path}`;
+      const isMlflow = paths.has(path ? `${path}/MLmodel` : "MLmodel");
+      const signs = [isMlflow, kind === "dir" && /model[^/]*\/?$/i.test(key), key === param("file"), kind === "dir", true];
+      const title = `${directory.title}${path && `: ${path}`}${isMlflow ? " (MLflow model)" : ""}`;
+      return { key, title, rank: signs.indexOf(true), ...directory.source(path) };
+    });
+  });
+  return (await Promise.all(lists)).flat().sort((left, right) => left.rank - right.rank);
+}
+
+function RegisterDialog({ run, onClose }: { run: AnyRun; onClose: () => void }) {
+  const scope = { workspace: run.workspace };
+  const [name, setName] = useState("");
+  const [key, setKey] = useState<string>();
+  const choices = useLoad(run.name, (signal) => choicesOf(run, signal), { live: false });
+  const models = useGet<Paged<Schema<"AssetView">>>("/models", scope, { live: false }).data?.items.filter(({ latest }) => latest);
+  const chosen = choices.data?.find((choice) => choice.key === key) ?? choices.data?.[0];
+  const known = models?.find((model) => model.name === name);
+  const register = async () => {
+    const { version } = await send<Schema<"AssetView">>(
+      "PUT",
+      route`/models/${name}`,
+      { definition: { path: chosen?.address } },
+      scope,
+    );
+    go(link(route`/models/${name}`, { ...scope, version }));
+    return version === known?.version
+      ? `${name}:${version} has these files already, so no version was added`
+      : `Registered ${name}:${version}`;
+  };
+  return (
+    <Confirmation
+      title="Register a model"
+      label="Register"
+      disabled={!chosen}
+      run={register}
+      onClose={onClose}
+      commands={
+        chosen?.words ? [command("model", "register", name || "NAME", ...chosen.words, ...inWorkspace(run.workspace))] : []
+      }
+    >
+      <Field label="Model name" required value={name} onChange={setName} suggestions={models?.map((model) => model.name) ?? []} />
+      {known && (
+        <small>
+          This adds a version after {known.name}:{known.version}.
+        </small>
+      )}
+      <Show of={choices}>
+        {(all) =>
+          chosen ? (
+            <>
+              <Field
+                label="Files"
+                value={chosen.key}
+                onChange={setKey}
+                options={all.slice(0, MAX_CHOICES).map((choice) => [choice.key, choice.title])}
+              />
+              {all.length > MAX_CHOICES && <small>To register a file that is not listed, open it under Outputs first.</small>}
+            </>
+          ) : (
+            <Notice tone="warn">This run has no outputs or artifacts to register.</Notice>
+          )
+        }
+      </Show>
+    </Confirmation>
+  );
+}
+
+/** Links to the versions that come from a run or from its elements. Only ids are compared, since a name can be used again. */
+export function useModelLinks(tracked: Schema<"TrackedRun"> | undefined, workspace: string) {
+  const versions = useGet<Paged<Schema<"AssetView">>>("/models", { workspace }, { live: 10 }).data?.items ?? [];
+  const own = versions.filter(({ run_id }) => tracked && run_id?.startsWith(tracked.id.slice(0, -ELEMENT_DIGITS)));
+  return (
+    own.length > 0 && (
+      <span class="row">
+        {own.map(({ name, version }) => (
+          <ModelLink key={`${name}:${version}`} id={`${name}:${version}`} workspace={workspace} />
+        ))}
+      </span>
+    )
+  );
+}

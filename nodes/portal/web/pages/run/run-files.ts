@@ -1,0 +1,74 @@
+// The directories of a run: the outputs of its job, and what it has logged with MLflow.
+import { get, type Paged, param, route, type Schema } from "../../parts";
+import { encodePath, type FileRoot } from "../files/Files";
+import { indicesOf } from "./indices";
+
+/** A job, or a run that was only logged. The name of that one is its id. */
+export type AnyRun = Schema<"RunDetails"> | { name: string; workspace: string; owner: string };
+
+export const isJob = (run: AnyRun): run is Schema<"RunDetails"> => "attempts" in run;
+
+export type RunDirectory = FileRoot & {
+  /** How a model is registered from a path in it: the address for the API, and the words for the command line if it has any. */
+  source: (path: string) => { address: string; words?: string[] };
+};
+
+/** The element whose files are meant. Without one, a distributed run shows those of all its instances. */
+export function chosenElement(run: Schema<"RunDetails">): number | undefined {
+  return run.count > 1 && (!run.gang || param("element")) ? run.element : undefined;
+}
+
+export async function directoriesOf(run: AnyRun, attempt: string | undefined, signal: AbortSignal) {
+  const [outputs, logged] = await Promise.all([
+    isJob(run) ? outputsOf(run, attempt, signal) : undefined,
+    artifactsOf(run, signal),
+  ]);
+  return { directories: [...(outputs?.directories ?? []), ...logged], list: outputs?.list };
+}
+
+/** The run as a command names it. */
+function typedName(run: AnyRun): string {
+  return isJob(run) && chosenElement(run) !== undefined ? `${run.name}[${indicesOf(run).index(run.element)}]` : run.name;
+}
+
+async function outputsOf(run: Schema<"RunDetails">, attempt: string | undefined, signal: AbortSignal) {
+  const query = { workspace: run.workspace, element: chosenElement(run), attempt };
+  const list = await get<Schema<"OutputList">>(route`/runs/${run.name}/outputs`, query, signal);
+  const directory = ({ name, tree }: Schema<"OutputView">): RunDirectory => ({
+    key: name,
+    title: name === "default" ? "Outputs" : `Output ${name}`,
+    path: route`/runs/${run.name}/outputs/${name}/`,
+    query,
+    version: tree,
+    source: (path) => ({
+      address: `azureml://jobs/${typedName(run)}/outputs/${name}/paths/${path}`,
+      words: [path, "--run", typedName(run), ...(name === "default" && path ? [] : ["--output-name", name])],
+    }),
+  });
+  return { list, directories: list.items.filter(({ files }) => files > 0).map(directory) };
+}
+
+async function artifactsOf(run: AnyRun, signal: AbortSignal): Promise<RunDirectory[]> {
+  // The instances of a distributed run log to one tracked run.
+  const tracked = isJob(run) && run.count > 1 && !run.gang ? `${run.name}[${run.element}]` : run.name;
+  const query = { workspace: run.workspace };
+  const base = route`/tracked-runs/${tracked}/artifacts`;
+  const { items } = await get<Paged<Schema<"OutputView">>>(base, query, signal);
+  return items.map(({ name, tree }) => {
+    const model = /^models\/(.*)/.exec(name)?.[1];
+    // Logged models that share a name have their ids after it.
+    const modelId = model?.match(/-(m-[0-9a-f]{32})$/)?.[1];
+    return {
+      key: `mlflow:${name}`,
+      title: model ? `Logged model ${model}` : "Artifacts",
+      path: `${base}/${encodePath(name)}/`,
+      query,
+      version: tree,
+      source: (path) => {
+        if (modelId) return { address: `models:/${modelId}/${path}` };
+        const inRun = [model, path].filter(Boolean).join("/");
+        return { address: `runs:/${tracked}/${inRun}`, words: inRun ? [inRun, "--run", typedName(run)] : undefined };
+      },
+    };
+  });
+}

@@ -1,0 +1,228 @@
+// Deploys a version of a model: to a new endpoint, or in place of the model that an endpoint serves.
+import { useState } from "preact/hooks";
+import {
+  ActionButton,
+  Confirmation,
+  command,
+  Failure,
+  Field,
+  get,
+  go,
+  inWorkspace,
+  isJson,
+  link,
+  Notice,
+  type Paged,
+  parseExact,
+  route,
+  type Schema,
+  send,
+  useGet,
+} from "../../parts";
+
+type Version = Schema<"ModelView">;
+type Endpoint = Schema<"EndpointStatus">;
+
+/** As in `tidegate deploy`. Servers of language models batch their requests. */
+const COMMAND_CONCURRENCY = 64;
+/** No registered environment has this name. */
+const OF_RUN = "/run";
+const DEFAULTS = {
+  server: "mlflow",
+  script: "score.py",
+  line: "",
+  environment: "",
+  pool: "",
+  cpus: "1",
+  memory: "",
+  gpus: "",
+  min: "0",
+  max: "1",
+};
+type Settings = typeof DEFAULTS;
+
+const definitionOf = (model: Version) => model.definition ?? {};
+const referenceTo = (model: Version) => `azureml:${model.name}:${model.version}`;
+
+/** The deployment that gets the most traffic. */
+export function mainDeployment({ deployments, traffic }: Endpoint) {
+  return deployments.toSorted((left, right) => (traffic[right.name] ?? 0) - (traffic[left.name] ?? 0))[0];
+}
+
+export function Deploy({ model }: { model: Version }) {
+  return (
+    <ActionButton
+      label="Deploy"
+      look="primary"
+      workspace={model.workspace}
+      dialog={(close) => <DeployDialog model={model} onClose={close} />}
+    />
+  );
+}
+
+function DeployDialog({ model, onClose }: { model: Version; onClose: () => void }) {
+  const scope = { workspace: model.workspace };
+  const id = `${model.name}:${model.version}`;
+  const [name, setName] = useState(model.name.replace(/\W/g, "-").slice(0, 64));
+  const [settings, setSettings] = useState({ ...DEFAULTS, server: serversOf(model)[0]?.[0] ?? "" });
+  const endpoints = useGet<Paged<Endpoint>>("/endpoints:status", scope);
+  const known = endpoints.data?.items.find((endpoint) => endpoint.name === name);
+  const replaced = known && mainDeployment(known);
+  const deploy = async () => {
+    if (replaced) await replaceModel(model, `${name}.${replaced.name}`);
+    else await createDeployment(model, name, settings, known);
+    go(link(route`/endpoints/${name}`, scope));
+    return `Deploying ${id} to ${name}`;
+  };
+  const options = replaced ? ["--deployment", replaced.name] : optionsOf(settings);
+  return (
+    <Confirmation
+      title={`Deploy ${id}`}
+      label={replaced ? "Replace the model" : "Deploy"}
+      disabled={!endpoints.data}
+      run={deploy}
+      onClose={onClose}
+      commands={options ? [command("deploy", id, "--name", name, ...options, ...inWorkspace(model.workspace))] : []}
+    >
+      <Field
+        label="Endpoint"
+        required
+        value={name}
+        onChange={setName}
+        suggestions={endpoints.data?.items.map((endpoint) => endpoint.name) ?? []}
+      />
+      {endpoints.error && <Failure error={endpoints.error} retry={endpoints.reload} />}
+      {replaced ? (
+        <Notice tone="warn">
+          This endpoint exists. {id} will replace {replaced.model ?? "the model"} in its deployment {replaced.name}, which keeps
+          its other settings. For a new endpoint, enter another name.
+        </Notice>
+      ) : (
+        <SettingsFields model={model} settings={settings} onChange={setSettings} />
+      )}
+    </Confirmation>
+  );
+}
+
+/** The ways in which a model can be served, the likeliest first. */
+function serversOf(model: Version): [value: string, text: string][] {
+  const { type, lineage } = definitionOf(model);
+  const servers: [string, string][] = [];
+  if (type === "mlflow_model") servers.push(["mlflow", "The built-in MLflow server"]);
+  if (lineage?.code) servers.push(["script-in-code", "A scoring script in the run's code"]);
+  return [...servers, ["script-in-model", "A scoring script in the model's files"], ["command", "A server command"]];
+}
+
+function SettingsFields({
+  model,
+  settings,
+  onChange,
+}: {
+  model: Version;
+  settings: Settings;
+  onChange: (settings: Settings) => void;
+}) {
+  const scope = { workspace: model.workspace };
+  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", scope, { live: false }).data?.items ?? [];
+  const registered = useGet<Paged<Schema<"AssetView">>>("/environments", scope, { live: false }).data?.items ?? [];
+  const environments: [string, string][] = [
+    ["", definitionOf(model).type === "mlflow_model" ? "The model's own" : "The node's own software"],
+  ];
+  if (model.run) environments.push([OF_RUN, `Same as run ${model.run}`]);
+  for (const { name, version } of registered.filter(({ latest }) => latest))
+    environments.push([`azureml:${name}:${version}`, `${name}:${version}`]);
+  const bound = (key: keyof Settings) => ({
+    value: settings[key],
+    onChange: (value: string) => onChange({ ...settings, [key]: value }),
+  });
+  return (
+    <>
+      <Field label="Serve with" options={serversOf(model)} {...bound("server")} />
+      {settings.server.startsWith("script") && <Field label="Script with init() and run()" required {...bound("script")} />}
+      {settings.server === "command" && (
+        <Field
+          label="Command"
+          required
+          rows={2}
+          placeholder="vllm serve $TIDEGATE_MODEL_DIR --port $TIDEGATE_PORT"
+          {...bound("line")}
+        />
+      )}
+      <Field label="Environment" options={environments} {...bound("environment")} />
+      <div class="fields short">
+        <Field label="Pool" placeholder="Default" suggestions={pools.map(({ name }) => name)} {...bound("pool")} />
+        <Field label="Min instances" required {...bound("min")} />
+        <Field label="Max instances" required {...bound("max")} />
+        <Field label="vCPU" required {...bound("cpus")} />
+        <Field label="Memory" placeholder="No limit" {...bound("memory")} />
+        <Field label="GPUs" placeholder="0" {...bound("gpus")} />
+      </div>
+    </>
+  );
+}
+
+/** The options of `tidegate deploy`. It has none for scripts and environments that only the server has. */
+function optionsOf({ server, line, environment, pool, cpus, memory, gpus, min, max }: Settings): string[] | undefined {
+  if (server.startsWith("script") || environment === OF_RUN) return undefined;
+  const options = {
+    instances: `${min}-${max}`,
+    cpus,
+    memory,
+    gpus,
+    pool,
+    environment,
+    command: server === "command" ? line : "",
+  };
+  return Object.entries(options).flatMap(([option, value]) => (value ? [`--${option}`, value] : []));
+}
+
+async function keysOf(model: Version, settings: Settings) {
+  const { path, lineage } = definitionOf(model);
+  // What is no number goes to the server as text, which says what is wrong with it.
+  const amount = (text: string) => (isJson(text) ? parseExact(text) : text || undefined);
+  const keys: Record<string, unknown> = {
+    model: referenceTo(model),
+    environment: settings.environment || undefined,
+    compute: settings.pool || undefined,
+    resources: { cpus: amount(settings.cpus), memory: settings.memory || undefined, gpus: amount(settings.gpus) },
+    scale_settings: { min_instances: amount(settings.min), max_instances: amount(settings.max) },
+  };
+  if (settings.environment === OF_RUN) {
+    keys.environment = (
+      await get<Schema<"JobCopy">>(route`/runs/${model.run ?? ""}/job`, { workspace: model.workspace })
+    ).job.environment;
+  }
+  if (settings.server.startsWith("script")) {
+    keys.code_configuration = {
+      code: settings.server === "script-in-code" ? lineage?.code : path,
+      scoring_script: settings.script,
+    };
+  }
+  if (settings.server === "command") {
+    keys.tidegate = { command: settings.line };
+    keys.request_settings = { max_concurrent_requests_per_instance: COMMAND_CONCURRENCY };
+  }
+  return keys;
+}
+
+/** `known` is the endpoint, if it exists without a deployment. A new one is removed again if its deployment is refused. */
+async function createDeployment(model: Version, name: string, settings: Settings, known?: Endpoint) {
+  const scope = { workspace: model.workspace };
+  const definition = await keysOf(model, settings);
+  if (!known) await send("PUT", route`/endpoints/${name}`, { definition: { auth_mode: "key" } }, scope);
+  try {
+    await send("PUT", route`/deployments/${name}.default`, { definition }, scope);
+  } catch (refusal) {
+    const { deployments } = await get<Endpoint>(route`/endpoints/${name}/status`, scope);
+    if (!known && deployments.length === 0) await send("DELETE", route`/endpoints/${name}`, undefined, scope);
+    throw refusal;
+  }
+  if (known) await send("POST", route`/endpoints/${name}/traffic`, { traffic: { default: 100 } }, scope);
+}
+
+async function replaceModel(model: Version, deployment: string) {
+  const scope = { workspace: model.workspace };
+  const { definition: before } = await get<Schema<"AssetView">>(route`/deployments/${deployment}/versions/latest`, scope);
+  const definition = { ...before, model: referenceTo(model), pinned: undefined };
+  await send("PUT", route`/deployments/${deployment}`, { definition }, scope);
+}

@@ -1,0 +1,80 @@
+// The labelled controls of a form. Several stand in `<div class="fields">`.
+import { useId } from "preact/hooks";
+import { visible } from "./format";
+import { Sentence } from "./marks";
+
+type FieldProps = {
+  label: string;
+  value: string;
+  onChange: (value: string) => void;
+  /** Makes it a menu. */
+  options?: [value: string, text: string][];
+  /** Values that are offered while the user types. */
+  suggestions?: string[];
+  /** Makes it a text area of this height. */
+  rows?: number;
+  type?: "date";
+  placeholder?: string;
+  required?: boolean;
+  /** Takes a whole row. */
+  wide?: boolean;
+  /** What the server has said against the value. */
+  problem?: string;
+};
+
+export function Field({
+  label,
+  value,
+  onChange,
+  options,
+  suggestions,
+  rows,
+  type,
+  placeholder,
+  required,
+  wide,
+  problem,
+}: FieldProps) {
+  const id = useId();
+  const common = {
+    id,
+    value,
+    required,
+    "aria-invalid": !!problem,
+    "aria-describedby": problem && `${id}-problem`,
+    onInput: (event: Event) => onChange((event.target as HTMLInputElement).value),
+  };
+  const control = () => {
+    if (rows) return <textarea {...common} rows={rows} placeholder={placeholder} spellcheck={false} />;
+    if (type) return <input {...common} type={type} />;
+    if (suggestions) return <input {...common} list={`${id}-list`} placeholder={placeholder} spellcheck={false} />;
+    if (!options) return <input {...common} placeholder={placeholder} spellcheck={false} />;
+    return (
+      <select {...common}>
+        {options.map(([key, text]) => (
+          <option key={key} value={key}>
+            {visible(text)}
+          </option>
+        ))}
+      </select>
+    );
+  };
+  return (
+    <div class={wide || rows ? "field whole" : "field"}>
+      <label for={id}>{visible(label)}</label>
+      {control()}
+      {suggestions && (
+        <datalist id={`${id}-list`}>
+          {suggestions.map((text) => (
+            <option key={text} value={text} />
+          ))}
+        </datalist>
+      )}
+      {problem && (
+        <small id={`${id}-problem`} class="finding">
+          <Sentence text={problem} />
+        </small>
+      )}
+    </div>
+  );
+}
