@@ -1,4 +1,4 @@
-// The pages of the cluster: who uses the quota, what last week cost, what was taken away, and what to buy.
+// The pages of the cluster: who uses the quota, what last week cost, what was interrupted, and what to buy.
 import assert from "node:assert/strict";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -47,7 +47,7 @@ for (const hand of ["mouse", "keyboard"] as const) {
     await click(page.getByRole("navigation").getByRole("link", { name: "Quota" }));
     await page.getByRole("row", { name: /Team nlp 8 vCPU, 4 of them borrowed/ }).waitFor();
     await page.getByRole("row", { name: "ann 8 nlp text pretrain" }).waitFor();
-    await page.locator("p", { hasText: "Waiting for quota" }).getByRole("link", { name: "evaluate" }).waitFor();
+    await page.locator("p", { hasText: "Queued for quota" }).getByRole("link", { name: "evaluate" }).waitFor();
     await click(page.getByRole("link", { name: "ann", exact: true }));
     await page.getByRole("row", { name: /pretrain/ }).waitFor();
   });

@@ -23,7 +23,7 @@ test("task: follow a log over the death of the leader, without a lost or doubled
   await lines.nth(4).waitFor();
   await cluster.sh("touch ~/go");
   await lines.nth(5).waitFor();
-  const broken = page.getByText("Connecting again").waitFor();
+  const broken = page.getByText("Reconnecting").waitFor();
   process.kill(Number(await cluster.read(`data/c${leader.id}/lock`)), "SIGKILL");
   await broken;
   await page.getByText("Following").waitFor();

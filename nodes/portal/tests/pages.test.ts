@@ -31,7 +31,7 @@ test("sign-in asks for a token, keeps only a key, and returns to the page", asyn
 test("every page of an empty cluster shows no error", async () => {
   const page = await signedIn(cluster);
   assert.equal(new URL(page.url()).hash, "", "the code is gone from the address");
-  await page.getByText("No run yet").waitFor();
+  await page.getByText("No runs yet").waitFor();
   assert.deepEqual(await findings(page), []);
   assert.deepEqual(await tour(page, "empty", ["/submit"], { audit: false }), []);
 });
@@ -149,10 +149,10 @@ test("a reader of one workspace begins there, sees only its runs, and is refused
   const page = await signedIn(cluster, "/runs", `--token ${token}`);
   assert.deepEqual(await page.locator("tbody td:nth-child(2)").allInnerTexts(), ["ours"]);
   assert.deepEqual(await tour(page, "reader", ["/runs/ours?workspace=lab"], { audit: false }), []);
-  assert.ok(await page.getByRole("button", { name: "Do it" }).isDisabled());
+  assert.ok(await page.getByRole("button", { name: "Apply" }).isDisabled());
   const owner = await signedIn(cluster, "/runs");
   await owner.getByRole("link", { name: "ours" }).click();
-  await owner.getByRole("button", { name: "Do it" }).click();
+  await owner.getByRole("button", { name: "Apply" }).click();
   await owner.getByRole("button", { name: "Release run ours" }).click();
   await owner.locator(".page-head").getByText("Completed").waitFor();
 });

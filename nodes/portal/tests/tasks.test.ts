@@ -19,8 +19,8 @@ test("task by mouse: find why a run waits, and start it", async () => {
   const use = person(page);
   await use(page.getByRole("link", { name: "stuck" }));
   await page.getByText("one more node needs 16 vCPU, 0 of 8 are used").waitFor();
-  await use(page.locator(".suggestion", { hasText: "Raise the quota" }).getByRole("button", { name: "Do it" }));
-  await use(page.getByRole("dialog").getByRole("button", { name: "Do it" }));
+  await use(page.locator(".suggestion", { hasText: "Raise the quota" }).getByRole("button", { name: "Apply" }));
+  await use(page.getByRole("dialog").getByRole("button", { name: "Apply" }));
   await page.locator(".page-head").getByText("Completed").waitFor();
 });
 
@@ -53,7 +53,7 @@ test("a pool that is allowed more nodes keeps its other settings", async () => {
   });
   const before = await settings();
   const page = await signedIn(cluster, "/runs/next");
-  await page.locator(".suggestion", { hasText: "max_instances" }).getByRole("button", { name: "Do it" }).click();
+  await page.locator(".suggestion", { hasText: "max_instances" }).getByRole("button", { name: "Apply" }).click();
   await page.getByRole("dialog").locator("button.primary").click();
   await page.locator(".page-head").getByText("Completed").waitFor();
   assert.deepEqual(await settings(), { ...before, max_instances: 2 });

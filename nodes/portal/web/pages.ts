@@ -17,7 +17,7 @@ type Entry = {
 
 export const PAGES: Entry[] = [
   // Work
-  { path: "/", view: Now, nav: { title: "Now", group: "Work", icon: "now", key: "h" } },
+  { path: "/", view: Now, nav: { title: "Overview", group: "Work", icon: "now", key: "h" } },
   { path: "/runs", view: Runs, nav: { title: "Runs", group: "Work", icon: "runs", key: "r" } },
   { path: "/runs/:name", view: Run },
   { path: "/compare", view: Compare, nav: { title: "Compare", group: "Work", icon: "compare" } },

@@ -32,7 +32,7 @@ function SignedIn() {
   return (
     <div class="app">
       <button type="button" class="skip" onClick={() => document.querySelector("h1")?.focus()}>
-        Skip to the page
+        Skip to content
       </button>
       <header class="side" data-open={isMenuOpen}>
         <div class="row spread">
@@ -56,7 +56,7 @@ function SignedIn() {
       <main>
         {staleSince.value && (
           <Notice tone="warn">
-            The server does not answer. This is as of {new Date(staleSince.value).toLocaleTimeString()}; trying again.
+            The server is not responding. This is as of {new Date(staleSince.value).toLocaleTimeString()}; trying again.
           </Notice>
         )}
         {outcome.value && (
@@ -79,7 +79,7 @@ function Routed({ path }: { path: string }) {
   const [fault] = useErrorBoundary((thrown) => reportError(thrown));
   if (fault) {
     return (
-      <Page title="This page has a fault">
+      <Page title="Something went wrong">
         <Notice tone="bad">{String(fault)}. Reload the page. If the server was upgraded, that fetches the new portal.</Notice>
       </Page>
     );
@@ -91,7 +91,7 @@ function Routed({ path }: { path: string }) {
   return (
     <Page title="No such page">
       <Empty title="There is nothing at this address">
-        <a href={link("/")}>Go to the first page</a>
+        <a href={link("/")}>Go to the overview</a>
       </Empty>
     </Page>
   );
@@ -145,8 +145,8 @@ function Settings() {
   const keys = [
     ...reached.map((page) => [`g ${page.key}`, page.title]),
     ["/", "Search on this page"],
-    ["j k", "Next and previous row; with Shift, tick them"],
-    ["f n N", "In a log: follow, next and previous hit"],
+    ["j k", "Next and previous row; with Shift, select them"],
+    ["f n N", "In a log: follow, next and previous match"],
   ];
   return (
     <div class="settings">
@@ -158,12 +158,18 @@ function Settings() {
         </span>
       </p>
       <div class="row">
-        <select aria-label="Colours" value={theme.value} onChange={(event) => (theme.value = event.currentTarget.value)}>
+        <select aria-label="Theme" value={theme.value} onChange={(event) => (theme.value = event.currentTarget.value)}>
           <option value="">System</option>
           <option value="light">Light</option>
           <option value="dark">Dark</option>
         </select>
-        <button type="button" class="plain" aria-label="Keys" title="Keys" onClick={() => setHelpOpen(true)}>
+        <button
+          type="button"
+          class="plain"
+          aria-label="Keyboard shortcuts"
+          title="Keyboard shortcuts"
+          onClick={() => setHelpOpen(true)}
+        >
           <Icon name="keys" />
         </button>
         <button type="button" class="plain" aria-label="Sign out" title="Sign out" onClick={() => (sessionKey.value = "")}>
@@ -171,11 +177,11 @@ function Settings() {
         </button>
       </div>
       {isHelpOpen && (
-        <Dialog title="Keys" onClose={() => setHelpOpen(false)}>
+        <Dialog title="Keyboard shortcuts" onClose={() => setHelpOpen(false)}>
           <Facts items={keys.map(([key, what]) => [what ?? "", <kbd key={key}>{key}</kbd>])} />
           <label class="row">
             <input type="checkbox" checked={!keysOff.value} onChange={() => (keysOff.value = keysOff.value ? "" : "yes")} />
-            Use these keys
+            Enable shortcuts
           </label>
         </Dialog>
       )}

@@ -28,7 +28,7 @@ export class ApiError extends Error {
 
 export function asError(thrown: unknown): ApiError {
   if (thrown instanceof ApiError) return thrown;
-  return thrown instanceof TypeError ? new ApiError(0, "The server does not answer.") : new ApiError(400, String(thrown));
+  return thrown instanceof TypeError ? new ApiError(0, "The server is not responding.") : new ApiError(400, String(thrown));
 }
 
 export function request(path: string, query: Query = {}, init: RequestInit = {}): Promise<Response> {

@@ -73,12 +73,12 @@ function Assets() {
       {({ items }) =>
         items.length === 0 ? (
           <Card>
-            <Empty title="No data asset" commands={["tidegate data register NAME ./folder"]}>
+            <Empty title="No data assets" commands={["tidegate data register NAME ./folder"]}>
               A data asset gives files a name and versions, and knows the runs that used them.
             </Empty>
           </Card>
         ) : (
-          <Card actions={<Search name="text" label="Search names" />}>
+          <Card actions={<Search name="text" label="Search by name" />}>
             <Table
               label="Data assets"
               rows={items.filter(isWanted)}
@@ -89,7 +89,7 @@ function Assets() {
                 { title: "Type", minor: true, cell: (row) => row.definition?.type },
                 { title: "Size", kind: "number", cell: size },
                 { title: "Added", cell: (row) => <Time at={row.added_at} /> },
-                { title: "From", kind: "text", minor: true, cell: source },
+                { title: "Source", kind: "text", minor: true, cell: source },
               ]}
             />
           </Card>
@@ -116,7 +116,7 @@ function Datastores() {
                 cell: (row) => <a href={link(route`/datastores/${row.name}`, scope())}>{row.name}</a>,
               },
               { title: "Type", cell: (row) => String(row.definition?.type ?? "") },
-              { title: "Place", kind: "text", cell: place },
+              { title: "Location", kind: "text", cell: place },
             ]}
           />
           <Command text="tidegate datastore apply FILE" />
@@ -142,7 +142,7 @@ export function Datastore({ name }: { name: string }) {
               <Facts
                 items={[
                   ["Type", String(found.definition?.type ?? "")],
-                  ["Place", place(found)],
+                  ["Location", place(found)],
                   ["Description", String(found.definition?.description ?? "")],
                 ]}
               />
@@ -178,7 +178,7 @@ export function DataAsset({ name }: { name: string }) {
                   },
                   { title: "Size", kind: "number", cell: size },
                   { title: "Added", cell: (row) => <Time at={row.added_at} /> },
-                  { title: "From", kind: "text", minor: true, cell: source },
+                  { title: "Source", kind: "text", minor: true, cell: source },
                 ]}
               />
             </Card>
@@ -213,12 +213,12 @@ function OneVersion({ of, isOnly }: { of: Version; isOnly: boolean }) {
       <Card title={`Version ${of.version}`} actions={deletion}>
         <Facts
           items={[
-            ["Jobs name it", <code key="address">azureml:{label}</code>],
+            ["Reference", <code key="address">azureml:{label}</code>],
             ["Type", of.definition?.type],
             ["Files", typeof origin?.files === "number" && `${count(origin.files)}, ${size(of)}`],
             ["Not listed", origin?.not_listed],
-            ["From", source(of)],
-            ["Made by", origin?.run && <RunLink name={origin.run} {...scope()} />],
+            ["Source", source(of)],
+            ["Source run", origin?.run && <RunLink name={origin.run} {...scope()} />],
             ["Author", of.author],
           ]}
         />
@@ -235,7 +235,7 @@ function OneVersion({ of, isOnly }: { of: Version; isOnly: boolean }) {
                 rowKey={(row) => row.name}
                 columns={[
                   { title: "Run", kind: "name", cell: (row) => <RunLink name={row.name} {...scope()} /> },
-                  { title: "Result", cell: (row) => (row.state ? <RunBadge state={row.state} /> : "not ended") },
+                  { title: "Result", cell: (row) => (row.state ? <RunBadge state={row.state} /> : "In progress") },
                   { title: "Submitted", cell: (row) => <Time at={row.submitted_at} /> },
                 ]}
               />
@@ -268,7 +268,7 @@ function Files({ path }: { path: string }) {
       <Show of={listing}>
         {({ items, total, is_file }) =>
           items.length === 0 ? (
-            <Empty title="No file" commands={[`tidegate data cp ./folder ${path}/folder`]} />
+            <Empty title="No files" commands={[`tidegate data cp ./folder ${path}/folder`]} />
           ) : (
             <>
               <Table

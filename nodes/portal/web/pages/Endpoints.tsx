@@ -67,7 +67,7 @@ export function Endpoints() {
         {({ items }) => (
           <Card>
             {items.length === 0 ? (
-              <Empty title="No endpoint" commands={["tidegate deploy MODEL"]}>
+              <Empty title="No endpoints" commands={["tidegate deploy MODEL"]}>
                 Open a model and choose "Deploy", or use the command line.
               </Empty>
             ) : (

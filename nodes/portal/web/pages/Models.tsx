@@ -89,11 +89,11 @@ export function Models() {
           return (
             <Card>
               {items.length === 0 ? (
-                <Empty title="No model is registered" commands={["tidegate model register NAME outputs/model --run RUN"]}>
+                <Empty title="No models" commands={["tidegate model register NAME outputs/model --run RUN"]}>
                   Open a run and choose "Register model", or use the command line.
                 </Empty>
               ) : rows.length === 0 ? (
-                <Empty title="No model fits this filter">
+                <Empty title="No models match">
                   <a href={link("/models")}>Clear filters</a>
                 </Empty>
               ) : (

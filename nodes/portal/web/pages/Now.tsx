@@ -42,7 +42,7 @@ const FIRST_STEPS = [
 export function Now() {
   const status = useGet<Schema<"StatusView">>("/status", {}, { every: 10 });
   return (
-    <Page title="Now" about="What runs, what waits and why, and what went wrong">
+    <Page title="Overview" about="What is running, what is queued and why, and what has failed">
       <Show of={status}>
         {(cluster) => (
           <>
@@ -52,8 +52,8 @@ export function Now() {
               <Activity />
             ) : (
               <Card>
-                <Empty title="No run yet" commands={FIRST_STEPS}>
-                  In the folder of your program, submit a command. It appears here at once.
+                <Empty title="No runs yet" commands={FIRST_STEPS}>
+                  In the directory of your program, submit a command. It appears here at once.
                 </Empty>
               </Card>
             )}
@@ -67,7 +67,7 @@ export function Now() {
 function Troubles({ status }: { status: Schema<"StatusView"> }) {
   const troubles = status.controllers.flatMap(({ id, heard, lag }) =>
     heard === false
-      ? [`Controller c${id} is not heard.`]
+      ? [`Controller c${id} is unreachable.`]
       : (lag ?? 0) > 1000
         ? [`Controller c${id} is ${count(lag ?? 0)} entries behind.`]
         : [],
@@ -85,7 +85,7 @@ function Troubles({ status }: { status: Schema<"StatusView"> }) {
           New runs are refused: <Sentence text={status.refusing} />
         </Notice>
       )}
-      {status.draining && <Notice tone="warn">The cluster drains: no further run starts.</Notice>}
+      {status.draining && <Notice tone="warn">The cluster is draining, so no new runs start.</Notice>}
     </>
   );
 }
@@ -97,7 +97,7 @@ function Figures({ status }: { status: Schema<"StatusView"> }) {
   const shown = (known: unknown, value = 0) => (known ? count(value) : "–");
   const elements = (amount: number) => !workspace.value && amount > 0 && plural(amount, "element");
   const { running, idle, coming, unusable } = status.nodes;
-  const others = [coming && `${count(coming)} coming`, unusable && `${count(unusable)} unusable`];
+  const others = [coming && `${count(coming)} booting`, unusable && `${count(unusable)} unusable`];
   return (
     <div class="stats">
       <Stat
@@ -107,7 +107,7 @@ function Figures({ status }: { status: Schema<"StatusView"> }) {
         href={link("/runs", { state: ON_NODES })}
       />
       <Stat
-        label="Waiting"
+        label="Queued"
         value={shown(all, all?.states.Queued)}
         note={elements(status.queued_elements)}
         href={link("/runs", { state: "Queued" })}
@@ -115,13 +115,13 @@ function Figures({ status }: { status: Schema<"StatusView"> }) {
       <Stat
         label="Completed"
         value={shown(day, day?.Completed)}
-        note="of the last 24 hours"
+        note="in the last 24 hours"
         href={link("/runs", { state: "Completed", since: "1d" })}
       />
       <Stat
         label="Failed"
         value={shown(day, day?.Failed)}
-        note="of the last 24 hours"
+        note="in the last 24 hours"
         tone={day?.Failed ? "bad" : undefined}
         href={link("/runs", { state: "Failed", since: "1d" })}
       />
@@ -142,24 +142,24 @@ function Activity() {
   const failed = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Failed", limit: 5 }, { live: 3 });
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 2 });
   const day = useGet<Readings>("/series", { since: "24h" }, { live: false, every: 60 });
-  const more = (text: string, path: string, state?: string) => <a href={link(path, { state })}>{text}</a>;
+  const viewAll = (path: string, state?: string) => <a href={link(path, { state })}>View all</a>;
   return (
     <>
-      <Card title="Waiting longest" actions={more("All that wait", "/runs", "Queued")}>
+      <Card title="Longest in the queue" actions={viewAll("/runs", "Queued")}>
         <Show of={waiting}>
           {({ items }) =>
             items.length === 0 ? (
-              <p class="muted">No run waits.</p>
+              <p class="muted">No runs are queued.</p>
             ) : (
               <Table
-                label="Runs that wait longest"
+                label="Longest in the queue"
                 rows={items}
                 rowKey={keyOf}
                 columns={[
                   nameColumn,
-                  { title: "Why it waits", kind: "text", cell: (run) => <Sentence text={run.wait_reason ?? ""} /> },
+                  { title: "Reason", kind: "text", cell: (run) => <Sentence text={run.wait_reason ?? ""} /> },
                   { title: "Pool", minor: true, cell: (run) => run.pool },
-                  { title: "Waited", kind: "number", minor: true, cell: (run) => duration(between(run.submitted_at) ?? 0) },
+                  { title: "Queued for", kind: "number", minor: true, cell: (run) => duration(between(run.submitted_at) ?? 0) },
                 ]}
               />
             )
@@ -168,11 +168,11 @@ function Activity() {
       </Card>
       <div class="columns">
         <div class="stack wide">
-          <Card title="Running" actions={more("All that run", "/runs", ON_NODES)}>
+          <Card title="Running" actions={viewAll("/runs", ON_NODES)}>
             <Show of={running}>
               {({ items }) =>
                 items.length === 0 ? (
-                  <p class="muted">Nothing runs.</p>
+                  <p class="muted">Nothing is running.</p>
                 ) : (
                   <Table
                     label="Running"
@@ -181,21 +181,21 @@ function Activity() {
                     columns={[
                       nameColumn,
                       { title: "Progress", kind: "text", cell: (run) => <Progress run={run} /> },
-                      { title: "For", kind: "number", cell: took },
+                      { title: "Duration", kind: "number", cell: took },
                     ]}
                   />
                 )
               }
             </Show>
           </Card>
-          <Card title="Last failures" actions={more("All that failed", "/runs", "Failed")}>
+          <Card title="Recent failures" actions={viewAll("/runs", "Failed")}>
             <Show of={failed}>
               {({ items }) =>
                 items.length === 0 ? (
                   <p class="muted">No run has failed.</p>
                 ) : (
                   <Table
-                    label="Last failures"
+                    label="Recent failures"
                     rows={items}
                     rowKey={keyOf}
                     columns={[
@@ -215,9 +215,9 @@ function Activity() {
               {(readings) =>
                 readings.values.queued?.some((value) => value !== null) ? (
                   <Chart
-                    label="Elements that ran and waited"
+                    label="Running and queued elements"
                     kind="area"
-                    series={[seriesOf(readings, "running", "Running", "busy"), seriesOf(readings, "queued", "Waiting", "wait")]}
+                    series={[seriesOf(readings, "running", "Running", "busy"), seriesOf(readings, "queued", "Queued", "wait")]}
                   />
                 ) : (
                   <p class="muted">The first reading comes within a minute.</p>
@@ -225,7 +225,7 @@ function Activity() {
               }
             </Show>
           </Card>
-          <Card title="Pools with the longest queues" actions={more("Interruptions", "/interruptions")}>
+          <Card title="Pools with the longest queues" actions={viewAll("/pools")}>
             <Show of={pools}>
               {({ items }) => (
                 <Table
@@ -238,7 +238,7 @@ function Activity() {
                       kind: "name",
                       cell: (pool) => <a href={link(route`/pools/${pool.name}`, { workspace: pool.workspace })}>{pool.name}</a>,
                     },
-                    { title: "Waiting", kind: "number", cell: (pool) => count(pool.queued_elements) },
+                    { title: "Queued", kind: "number", cell: (pool) => count(pool.queued_elements) },
                     {
                       title: "Busy nodes",
                       kind: "number",

@@ -227,18 +227,16 @@ function Forecast({ preview }: { preview: Schema<"Preview"> }) {
   const dollars = (amount?: number | null) => amount != null && `${price.is_dedicated_price ? "at most " : ""}${money(amount)}`;
   return (
     <>
-      {preview.known && (
-        <Notice tone="warn">This very run exists already, so nothing would be added. Give it another name.</Notice>
-      )}
+      {preview.known && <Notice tone="warn">This run exists already, so nothing would be added. Give it another name.</Notice>}
       <Warnings texts={preview.warnings} />
       <Advice advice={preview} />
-      <Runs before="It would stop" names={preview.stops} />
+      <Runs before="It would preempt" names={preview.stops} />
       <Facts
         items={[
           ["Pool", preview.pool],
           ["Nodes", price.size && `${price.nodes} × ${price.size}, ${price.tier.replace("_", " ")}`],
-          ["Price an hour", dollars(price.hourly) || "not known"],
-          ["Price in all", dollars(price.total)],
+          ["Price per hour", dollars(price.hourly) || "Unknown"],
+          ["Total price", dollars(price.total)],
           ["Ends in", preview.ends_in_ms != null && duration(preview.ends_in_ms / 1000)],
         ]}
       />

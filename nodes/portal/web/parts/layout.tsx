@@ -28,7 +28,7 @@ export function Page({ title, about, above, badge, actions, children }: PageProp
       <div class="page-head">
         <div>
           {above && (
-            <nav class="above" aria-label="Pages above">
+            <nav class="above" aria-label="Breadcrumb">
               {above.map(([text, path]) => (
                 <a key={path} href={link(path)}>
                   {text}
@@ -99,7 +99,7 @@ export function Facts({ items }: { items: [string, ComponentChildren][] }) {
 /** Links that set `tab` in the address. */
 export function Tabs({ tabs, current }: { tabs: [key: string, title: string][]; current: string }) {
   return (
-    <nav class="tabs" aria-label="Parts of this page">
+    <nav class="tabs" aria-label="Tabs">
       {tabs.map(([key, title]) => (
         <a key={key} href={changed({ tab: key })} aria-current={key === current ? "true" : undefined}>
           {title}

@@ -34,7 +34,7 @@ type Report = Schema<"CostReport">;
 
 const DAY = 86400_000;
 const PARTS: ["work" | "lost" | "boot" | "idle", string, Tone][] = [
-  ["work", "At work", "busy"],
+  ["work", "Running", "busy"],
   ["lost", "Lost", "bad"],
   ["boot", "Booting", "wait"],
   ["idle", "Idle", "idle"],
@@ -214,11 +214,11 @@ function Usage({ months }: { months: string[] }) {
   const rows = usage.data?.items.filter((row) => months.includes(row.month)).sort((a, b) => b.vcpu_hours - a.vcpu_hours);
   if (rows?.length === 0) return null;
   return (
-    <Card title={`Use of all nodes in ${months.join(" and ")}`}>
+    <Card title={`Usage of all nodes in ${months.join(" and ")}`}>
       <Show of={usage}>
         {() => (
           <Table
-            label="Use of all nodes"
+            label="Usage of all nodes"
             rows={rows ?? []}
             rowKey={(row) => [row.month, row.workspace, row.team, row.user].join("/")}
             columns={[

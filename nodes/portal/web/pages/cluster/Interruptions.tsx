@@ -32,7 +32,7 @@ const KINDS: Record<Schema<"InterruptionKind">, [title: string, tone: Tone, by: 
   evicted: ["Evicted", "warn", "by the provider"],
   preempted: ["Preempted", "busy", "for another run"],
   reclaimed: ["Reclaimed", "wait", "by the owner of the quota"],
-  lost: ["Lost", "bad", "silent or broken"],
+  lost: ["Lost", "bad", "unreachable or broken"],
   incomplete: ["Held idle", "idle", "for a distributed run"],
 };
 const SPANS: Record<string, string> = { "24h": "24 hours", "": "7 days", "30d": "30 days" };
@@ -46,11 +46,11 @@ export function Interruptions() {
       title="Interruptions"
       about={
         <>
-          Nodes and room that runs have lost{pool && ` in pool ${visible(pool)}`}.{" "}
+          Evictions, preemptions and node failures{pool && ` in pool ${visible(pool)}`}.{" "}
           {pool && <a href={changed({ pool: undefined })}>All pools</a>}
         </>
       }
-      actions={<Chips name="since" label="Span" options={Object.entries(SPANS)} />}
+      actions={<Chips name="since" label="Time range" options={Object.entries(SPANS)} />}
     >
       <Show of={report}>
         {(report) =>
@@ -110,8 +110,8 @@ function Sums({ report: { kinds, pools, hours, since } }: { report: Report }) {
             rowKey={(row) => `${row.name}/${row.kind}`}
             columns={[
               { title: "Pool", kind: "name", cell: ({ name }) => <a href={changed({ pool: name })}>{visible(name)}</a> },
-              { title: "What", cell: (row) => KINDS[row.kind][0] },
-              { title: "Times", kind: "number", cell: (row) => count(row.count) },
+              { title: "Type", cell: (row) => KINDS[row.kind][0] },
+              { title: "Count", kind: "number", cell: (row) => count(row.count) },
               { title: "Lost", kind: "number", cell: (row) => duration(row.lost_seconds) },
             ]}
           />
@@ -133,15 +133,15 @@ function Latest({ report: { items, omitted } }: { report: Report }) {
     );
   };
   return (
-    <Card title={omitted ? `The latest ${items.length} of ${count(items.length + omitted)}` : "Each time"}>
+    <Card title={omitted ? `The latest ${items.length} of ${count(items.length + omitted)}` : "History"}>
       <Table
         label="Interruptions"
         rows={items}
         rowKey={(item) => items.length + omitted - items.indexOf(item)}
         columns={[
-          { title: "When", cell: (item) => <Time at={item.at} /> },
-          { title: "What", cell: ({ kind }) => <Badge tone={KINDS[kind][1]}>{KINDS[kind][0]}</Badge> },
-          { title: "Why", minor: true, cell: cause },
+          { title: "Time", cell: (item) => <Time at={item.at} /> },
+          { title: "Type", cell: ({ kind }) => <Badge tone={KINDS[kind][1]}>{KINDS[kind][0]}</Badge> },
+          { title: "Cause", minor: true, cell: cause },
           { title: "Node", minor: true, cell: ({ node }) => node && <NodeLink name={node} /> },
           { title: "Pool", kind: "name", minor: true, cell: (item) => <PoolLink name={item.pool} workspace={item.workspace} /> },
           { title: "Runs", kind: "text", cell: (item) => <RunLinks names={item.runs} workspace={item.workspace} /> },

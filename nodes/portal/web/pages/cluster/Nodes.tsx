@@ -35,7 +35,7 @@ import { capital, Drain, Events, NODE_TONES, NodeBadge, NodeLink, PoolLink, RunL
 type Node = Schema<"NodeView">;
 type Groups = Paged<Schema<"NodeMapGroup">>;
 
-const SILENT = "Its agent is not heard. If that lasts about a minute, the node is given up and its runs are queued again.";
+const SILENT = "Its agent is not responding. If that lasts about a minute, the node is given up and its runs are queued again.";
 const why = (node: Node) => node.reason ?? (node.state === "silent" ? SILENT : undefined);
 
 export function Nodes() {
@@ -68,7 +68,7 @@ export function NodeList({ of, boot }: { of: Query; boot?: number | null }) {
   if (map.data?.items.length === 0 && !filter.run) {
     return (
       <Card>
-        <Empty title="No node at the moment">
+        <Empty title="No nodes at the moment">
           Pools get nodes when runs need them, and release them afterwards.
           {boot != null && ` A new one is ready in about ${duration(boot)}.`}
         </Empty>
@@ -84,7 +84,7 @@ export function NodeList({ of, boot }: { of: Query; boot?: number | null }) {
           label="State"
           options={[["", "All", amount()], ...present.map((it): [string, string, number] => [it, capital(it), amount(it)])]}
         />
-        <Search name="run" label="Name of a run" />
+        <Search name="run" label="Filter by run" />
       </div>
       <Show of={map}>
         {({ items }) =>
@@ -106,7 +106,7 @@ export function NodeList({ of, boot }: { of: Query; boot?: number | null }) {
         {({ items, next_cursor }) => (
           <Card>
             {items.length === 0 ? (
-              <Empty title="No node fits">
+              <Empty title="No nodes match">
                 <a href={changed({ state: undefined, run: undefined, cursor: undefined })}>Clear filters</a>
               </Empty>
             ) : (
@@ -205,7 +205,7 @@ function NodeFacts({ node }: { node: Node }) {
               ["Pool", <PoolLink key="pool" name={node.pool} workspace={node.workspace} />],
               ["Runs", node.runs.length ? <RunLinks names={node.runs} workspace={node.workspace} /> : "None"],
               ["Requested", ago(node.age_seconds)],
-              ["Runs are stopped", node.drain_deadline && <Time at={node.drain_deadline} />],
+              ["Drain deadline", node.drain_deadline && <Time at={node.drain_deadline} />],
               ["Machine", node.machine],
               ["VM", node.vm],
               ["Price", node.hourly_price != null && `${money(node.hourly_price)} an hour`],
@@ -222,8 +222,8 @@ function NodeFacts({ node }: { node: Node }) {
               ["CPU reserved", <Part key="cpu" has={vcpu - node.free_vcpu} of={vcpu} unit="vCPU" />],
               ["Memory reserved", <Part key="memory" has={memory - node.free_memory_mib} of={memory} unit="MiB" />],
               ["GPUs reserved", gpus > 0 && <Part has={gpus - node.free_gpus} of={gpus} unit="GPUs" />],
-              ["Its machine's CPU", usage && <Part has={usage.vcpu} of={usage.total_vcpu} unit="vCPU" />],
-              ["Its machine's memory", usage && <Part has={usage.memory_mib} of={usage.total_memory_mib} unit="MiB" />],
+              ["Host CPU", usage && <Part has={usage.vcpu} of={usage.total_vcpu} unit="vCPU" />],
+              ["Host memory", usage && <Part has={usage.memory_mib} of={usage.total_memory_mib} unit="MiB" />],
               ...(usage?.gpus ?? []).map(({ index, load_percent: load }): [string, preact.ComponentChildren] => [
                 `GPU ${index}`,
                 load != null && <Part has={load} of={100} unit="%" />,

@@ -48,7 +48,7 @@ export function Planner() {
     else setParams({ question: text.trim() });
   };
   return (
-    <Page title="Planner" about="It plays this workspace's own runs on other nodes and quotas, and changes nothing.">
+    <Page title="Planner" about="Simulates this workspace's runs with other nodes and quotas. Nothing is changed.">
       <Card>
         <form class="row ask" onSubmit={ask}>
           <input
@@ -82,7 +82,7 @@ export function Planner() {
       {answer.data ? (
         <Answer answer={answer.data} same={command("plan", "--from-cluster", span, question, ...inWorkspace(workspace.value))} />
       ) : (
-        <Card title="Questions to begin with">
+        <Card title="Example questions">
           <Table
             label="Questions"
             rows={EXAMPLES}
@@ -121,7 +121,7 @@ function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }
       {curve.length > 1 && (
         <div class="columns">
           {points.length > 1 && (
-            <Card title="Wait by dollars a month">
+            <Card title="Queue time by monthly cost">
               <Chart
                 label={`Cost against ${wait}`}
                 x="dollars"
@@ -130,9 +130,9 @@ function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }
               />
             </Card>
           )}
-          <Card title="Around the answer">
+          <Card title="Alternatives">
             <Table
-              label="Around the answer"
+              label="Alternatives"
               rows={curve}
               rowKey={(point) => curve.indexOf(point)}
               columns={[
@@ -147,7 +147,7 @@ function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }
                 },
                 { title: wait, kind: "number", cell: (point) => duration(point.wait_seconds) },
                 {
-                  title: "A month",
+                  title: "Per month",
                   kind: "number",
                   cell: ({ cost_per_month: cost }) => (cost == null ? "unknown" : money(cost)),
                 },

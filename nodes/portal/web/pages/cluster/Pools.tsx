@@ -37,13 +37,13 @@ const offers = (pool: Pool) =>
 
 /** Only what the server says. Why a run waits is on the run's page. */
 function condition(pool: Pool): [Tone, string] {
-  if (pool.deleting) return ["idle", "Being deleted"];
+  if (pool.deleting) return ["idle", "Deleting"];
   if (pool.drained != null) return ["warn", "Drained"];
-  if (pool.boot_failures > 0 || pool.rental?.image_failure) return ["bad", "Gets no nodes"];
+  if (pool.boot_failures > 0 || pool.rental?.image_failure) return ["bad", "Provisioning failed"];
   if (pool.nodes.unusable > 0) return ["warn", `${count(pool.nodes.unusable)} unusable`];
-  if (pool.nodes.coming > 0) return ["busy", "Growing"];
-  if (pool.queued_elements > 0) return ["wait", "Runs wait"];
-  return pool.nodes.running > 0 ? ["busy", "At work"] : ["idle", "Idle"];
+  if (pool.nodes.coming > 0) return ["busy", "Scaling up"];
+  if (pool.queued_elements > 0) return ["wait", "Runs queued"];
+  return pool.nodes.running > 0 ? ["busy", "Running"] : ["idle", "Idle"];
 }
 
 function Condition({ pool }: { pool: Pool }) {
@@ -61,7 +61,7 @@ function Size({ pool }: { pool: Pool }) {
         {text} {pool.min_instances > 0 && <span class="muted">(at least {count(pool.min_instances)})</span>}
       </span>
       <Meter
-        label={`${running} running, ${idle} idle, ${coming} coming, ${unusable} unusable, ${leaving + drained} draining`}
+        label={`${running} running, ${idle} idle, ${coming} booting, ${unusable} unusable, ${leaving + drained} draining`}
         parts={[running, idle, coming, unusable, leaving + drained].map((value, at) => ({ value, paint: paints[at] ?? "idle" }))}
         max={hasMachines(pool) ? undefined : pool.max_instances}
       />
@@ -73,7 +73,7 @@ export function Pools() {
   const pools = useGet<Paged<Pool>>("/pools", { workspace: workspace.value });
   const queue = (pool: Pool) => link("/runs", { state: "Queued", pool: pool.name, workspace: pool.workspace });
   return (
-    <Page title="Pools" about="Nodes of one size that grow and shrink with their runs.">
+    <Page title="Pools" about="Groups of identical nodes that scale with demand.">
       <Show of={pools}>
         {({ items }) => (
           <Card>
@@ -97,10 +97,10 @@ export function Pools() {
                     kind: "number",
                     cell: (pool) => (pool.queued_elements ? <a href={queue(pool)}>{count(pool.queued_elements)}</a> : "0"),
                   },
-                  { title: "Each node", kind: "text", minor: true, cell: (pool) => (pool.vcpu ? offers(pool) : "") },
+                  { title: "Node size", kind: "text", minor: true, cell: (pool) => (pool.vcpu ? offers(pool) : "") },
                   { title: "Tier", minor: true, cell: (pool) => capital(tierName(pool.tier)) },
                   {
-                    title: "Boot",
+                    title: "Boot time",
                     kind: "number",
                     minor: true,
                     cell: (it) => (it.boot_seconds ? duration(it.boot_seconds) : ""),
@@ -161,7 +161,7 @@ function Hindrances({ pool }: { pool: Pool }) {
       {failure && (
         <Notice tone="bad">
           <Sentence
-            text={`The provider made no node${pool.boot_failures > 1 ? `, ${pool.boot_failures} times in a row` : ""}: ${failure}`}
+            text={`Provisioning failed${pool.boot_failures > 1 ? `, ${pool.boot_failures} times in a row` : ""}: ${failure}`}
           />
         </Notice>
       )}
@@ -189,8 +189,8 @@ function Figures({ pool }: { pool: Pool }) {
         note={`of ${plural(pool.open_runs, "open run")}`}
         href={link("/runs", { ...of, state: "Queued" })}
       />
-      <Stat label="Boot" value={pool.boot_seconds == null ? "–" : duration(pool.boot_seconds)} note="recent average" />
-      <Stat label="Evictions" value={count(pool.evictions ?? 0)} note="since it was made" href={link("/interruptions", of)} />
+      <Stat label="Boot time" value={pool.boot_seconds == null ? "–" : duration(pool.boot_seconds)} note="recent average" />
+      <Stat label="Evictions" value={count(pool.evictions ?? 0)} note="since its creation" href={link("/interruptions", of)} />
       {spending && (
         <Stat
           label="This month"
@@ -229,12 +229,12 @@ function Settings({ pool }: { pool: Pool }) {
   const { rental } = pool;
   const limit = (dollars: number | null | undefined, per: string) => dollars != null && `${money(dollars)} ${per}`;
   return (
-    <Card title="How it grows and shrinks">
+    <Card title="Autoscaling">
       <Facts
         items={[
           ["Provider", `${pool.provider}${pool.location === pool.provider ? "" : `, in ${pool.location}`}`],
           ["Quota", pool.family && <a href={link("/quota")}>{pool.team ? `${pool.family}, team ${pool.team}` : pool.family}</a>],
-          ["Idle nodes go", hasMachines(pool) ? "never" : `after ${duration(pool.idle_time_before_scale_down)}`],
+          ["Scale down", hasMachines(pool) ? "never" : `after ${duration(pool.idle_time_before_scale_down)}`],
           ["Spare nodes", pool.headroom || undefined],
           ["Falls back to", pool.fallbacks?.join(", ")],
           ["Order", `${pool.order}, backfill ${pool.backfill}`],

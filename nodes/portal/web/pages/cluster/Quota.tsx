@@ -42,7 +42,7 @@ export function Quota() {
     <Page
       title="Quota"
       about="The vCPU that regions, workspaces and teams may have, and who has them now."
-      actions={<Switch name="unused" label="Also what is neither used nor limited" />}
+      actions={<Switch name="unused" label="Show unused" />}
     >
       <Show of={quotas}>
         {({ items }) => (
@@ -112,9 +112,13 @@ function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]
             ),
           },
           { title: "Used", kind: "text", cell: (account) => <Use account={account} scale={scale} /> },
-          shares && { title: "Owns", kind: "number", cell: ({ allowance }) => (allowance ? count(allowance.nominal ?? 0) : "") },
-          shares && { title: "Borrows", kind: "number", cell: ({ borrowed }) => (borrowed ? count(borrowed) : "") },
-          shares && { title: "Lends up to", kind: "number", minor: true, cell: lends },
+          shares && {
+            title: "Guaranteed",
+            kind: "number",
+            cell: ({ allowance }) => (allowance ? count(allowance.nominal ?? 0) : ""),
+          },
+          shares && { title: "Borrowed", kind: "number", cell: ({ borrowed }) => (borrowed ? count(borrowed) : "") },
+          shares && { title: "Lendable", kind: "number", minor: true, cell: lends },
           rows.some((account) => account.allowance?.budget) && { title: "Budget", cell: budget },
           { title: "Queued", kind: "number", cell: (account) => count(queued(account)) },
         ]}
@@ -126,7 +130,7 @@ function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]
 
 function budget({ allowance, spent_vcpu_hours: spent, budget_resets_in: reset }: Account) {
   const hours = allowance?.budget?.vcpu_hours;
-  return hours == null ? "" : `${count(spent ?? 0)} of ${count(hours)} vCPU-hours, new in ${duration(reset ?? 0)}`;
+  return hours == null ? "" : `${count(spent ?? 0)} of ${count(hours)} vCPU-hours, resets in ${duration(reset ?? 0)}`;
 }
 
 function Overdrawn({ account }: { account: Account }) {
@@ -180,7 +184,7 @@ function Holders({ of, account, pools }: { of: string; account?: string; pools: 
           rowKey={({ pool, user, team }) => [pool.workspace, pool.pool, user, team].join("/")}
           columns={[
             {
-              title: account ? `${account}: who has it now` : "Who has it now",
+              title: account ? `${account}: used by` : "Used by",
               kind: "name",
               cell: ({ user, pool }) =>
                 user ? (
@@ -218,7 +222,7 @@ function Waiting({ pool, all }: { pool: Pool; all: string }) {
   const names = runs.filter((run) => run.waits_for?.some((kind) => /quota|budget/.test(kind))).map((run) => run.name);
   return names.length === 0 ? null : (
     <p class="row">
-      <span class="muted">Waiting for quota in {visible(pool.pool)}:</span>
+      <span class="muted">Queued for quota in {visible(pool.pool)}:</span>
       <RunLinks names={names} total={0} workspace={pool.workspace} />
       <a href={all}>See the queue</a>
     </p>

@@ -83,7 +83,7 @@ export function Drain({ kind, name, workspace, isDrained }: Named & { kind: "poo
       run={() => send("POST", route`/${`${kind}s`}/${name}/${verb}`, isDrained ? undefined : {}, { workspace })}
     >
       <p>
-        {isDrained ? "Runs may start there again." : "No new run starts there. Those that run go on, and no node is released."}
+        {isDrained ? "Runs may start there again." : "No new run starts there. Running ones continue, and no node is released."}
       </p>
     </Action>
   );
@@ -92,25 +92,25 @@ export function Drain({ kind, name, workspace, isDrained }: Named & { kind: "poo
 export function Events({ of }: { of: Query }) {
   const events = useGet<Paged<Schema<"EventView">>>("/events", { ...of, limit: 20 }, { live: 3 });
   return (
-    <Card title="Latest events">
+    <Card title="Recent events">
       <Show of={events}>
         {({ items }) =>
           items.length === 0 ? (
-            <Empty title="Nothing has happened yet" />
+            <Empty title="No events yet" />
           ) : (
             <Table
-              label="Latest events"
+              label="Recent events"
               rows={items}
               rowKey={(event) => items.indexOf(event)}
               columns={[
-                { title: "When", cell: (event) => <Time at={event.at} /> },
+                { title: "Time", cell: (event) => <Time at={event.at} /> },
                 !of.node && {
-                  title: "Of",
+                  title: "Subject",
                   kind: "name",
                   cell: ({ run, node }) =>
                     run ? <RunLink name={run} workspace={of.workspace} /> : <NodeLink name={node ?? ""} />,
                 },
-                { title: "What", kind: "text", cell: (event) => capital(event.text) },
+                { title: "Event", kind: "text", cell: (event) => capital(event.text) },
               ]}
             />
           )

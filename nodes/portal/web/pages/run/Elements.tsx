@@ -79,7 +79,7 @@ export function Elements({ run }: Props) {
           label="States"
           options={[
             ["", "All", run.count],
-            ["Queued", "Waiting", queued],
+            ["Queued", "Queued", queued],
             ["Running", "Running", running],
             ["Completed", "Completed", completed],
             ["Failed", "Failed", failed],
@@ -111,7 +111,7 @@ export function Elements({ run }: Props) {
                     { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
                     { title: "Result", kind: "text", cell: ({ result }) => result },
                     { title: "Node", minor: true, cell: ({ node }) => node && <a href={link(route`/nodes/${node}`)}>{node}</a> },
-                    { title: "Took", kind: "number", minor: true, cell: took },
+                    { title: "Duration", kind: "number", minor: true, cell: took },
                   ]}
                 />
               )}
@@ -197,7 +197,7 @@ function Causes({ run, summary }: Props & { summary: Summary }) {
       actions={
         summary.examined < summary.failed && (
           <small>
-            Looked at {count(summary.examined)} of {count(summary.failed)}
+            Examined {count(summary.examined)} of {count(summary.failed)}
           </small>
         )
       }
@@ -227,7 +227,7 @@ function Causes({ run, summary }: Props & { summary: Summary }) {
                 .join(", "),
           },
           { title: "Elements", kind: "text", cell: some },
-          { title: "Again", kind: "number", cell: retry },
+          { title: "Action", kind: "number", cell: retry },
         ]}
       />
     </Card>

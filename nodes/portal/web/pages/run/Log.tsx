@@ -126,13 +126,13 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
           {wanted && (
             <>
               <span role="status">{hit < 0 ? plural(hits.length, "line") : `${count(hit + 1)} of ${count(hits.length)}`}</span>
-              <button type="button" aria-label="Previous hit" onClick={() => step(-1)}>
+              <button type="button" aria-label="Previous match" onClick={() => step(-1)}>
                 ↑
               </button>
-              <button type="submit" aria-label="Next hit">
+              <button type="submit" aria-label="Next match">
                 ↓
               </button>
-              <Switch name="only" label="Only hits" />
+              <Switch name="only" label="Only matches" />
             </>
           )}
         </form>
@@ -181,7 +181,7 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
               {
                 loading: "Loading…",
                 live: hasEnded(run.state) ? "Ended" : view.follows ? "Following" : "Paused",
-                broken: "Connecting again…",
+                broken: "Reconnecting…",
                 ended: "Ended",
               }[reader.state]
             }
@@ -231,9 +231,9 @@ const lineName = (line: Line) => `${line.stream}.${line.offset}`;
 
 function silence(run: Schema<"RunDetails">): string {
   const attempt = run.attempts.at(-1);
-  if (hasEnded(attempt?.state) || hasEnded(run.state)) return "It has printed nothing.";
+  if (hasEnded(attempt?.state) || hasEnded(run.state)) return "No output.";
   if (!attempt) return "It has not started. Its lines will appear here.";
-  return `Nothing printed yet, on ${attempt.node}. A program may hold its lines back: for Python, set PYTHONUNBUFFERED=1.`;
+  return `Nothing printed yet, on ${attempt.node}. A program may buffer its output: for Python, set PYTHONUNBUFFERED=1.`;
 }
 
 /** Cuts a line wherever its colour changes, or a hit begins or ends. */

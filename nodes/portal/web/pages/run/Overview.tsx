@@ -74,12 +74,12 @@ export function Overview({ run }: Props) {
 
 const PHASES: Record<string, [title: string, paint: Paint]> = {
   held: ["Held", "idle"],
-  queued: ["In the queue", "wait"],
+  queued: ["Queued", "wait"],
   boot: ["Node booting", 2],
   preparing: ["Preparing", 4],
   running: ["Running", "busy"],
   lost: ["Lost to interruptions", "bad"],
-  storing: ["Storing results", "good"],
+  storing: ["Finalizing", "good"],
 };
 
 function Timeline({ run }: Props) {
@@ -89,7 +89,7 @@ function Timeline({ run }: Props) {
     { live: 2 },
   );
   return (
-    <Card title="Where its time went">
+    <Card title="Timeline">
       <Show of={line}>
         {({ items }) => {
           const parts = items.map(({ kind, from, to }) => {
@@ -146,10 +146,10 @@ function LastLines({ run }: Props) {
   return (
     <Card
       title={last.data?.text ? `Last lines of ${last.data.stream}` : "Last lines"}
-      actions={<a href={changed({ tab: "logs" })}>Whole log</a>}
+      actions={<a href={changed({ tab: "logs" })}>View full log</a>}
     >
       <Show of={last}>
-        {({ text }) => (text ? <pre class="terminal">{visible(text)}</pre> : <p class="muted">It has printed nothing.</p>)}
+        {({ text }) => (text ? <pre class="terminal">{visible(text)}</pre> : <p class="muted">No output.</p>)}
       </Show>
     </Card>
   );
@@ -167,7 +167,7 @@ function Attempts({ run }: Props) {
           { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
           { title: "Node", cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
           { title: "Result", kind: "text", cell: ({ result }) => result },
-          { title: "Took", kind: "number", cell: took },
+          { title: "Duration", kind: "number", cell: took },
           {
             title: "Peak memory",
             kind: "number",
@@ -184,7 +184,7 @@ function Events({ run }: Props) {
   const events = useGet<Schema<"Page_EventView">>("/events", { workspace: run.workspace, run: run.name, limit: 10 }, { live: 3 });
   if (!events.error && !events.data?.items.length) return null;
   return (
-    <Card title="Last events">
+    <Card title="Recent events">
       <Show of={events}>
         {({ items }) => (
           <ol class="events">
@@ -235,7 +235,7 @@ function About({ run }: Props) {
     );
   return (
     <Card
-      title="About"
+      title="Details"
       actions={
         <>
           <EditTags run={run} tags={tags} />
@@ -254,13 +254,13 @@ function About({ run }: Props) {
           ["Pool", run.pool && <a href={link(route`/pools/${run.pool}`)}>{run.pool}</a>],
           ["Team", listed("team", run.team)],
           [
-            "Needs",
+            "Resources",
             run.pool && `${need.whole_node ? "a whole node" : sizes.filter(Boolean).join(", ")}${run.count > 1 ? ", each" : ""}`,
           ],
           ["Priority", `${run.priority} (${run.band})`],
-          ["Waited", run.pool && run.started_at && duration(between(run.submitted_at, run.started_at) ?? 0)],
+          ["Queued for", run.pool && run.started_at && duration(between(run.submitted_at, run.started_at) ?? 0)],
           [
-            hasEnded(run.state) ? "Took" : "Started",
+            hasEnded(run.state) ? "Duration" : "Started",
             hasEnded(run.state) ? took(run) : run.started_at && <Time at={run.started_at} />,
           ],
           [
@@ -276,7 +276,7 @@ function About({ run }: Props) {
           ],
           ["Time limit", run.timeout && duration(run.timeout)],
           ["Checkpoint", run.checkpointed_at && <Time at={run.checkpointed_at} />],
-          ["After", runs((run.after ?? []).map((after) => after.run))],
+          ["Depends on", runs((run.after ?? []).map((after) => after.run))],
           ["Expires", expiry(run.removed_after ?? run.keep_until)],
           ["Outputs expire", expiry(run.outputs_removed_after)],
           ["Tags", Object.keys(tags).length > 0 && <Tags tags={tags} />],

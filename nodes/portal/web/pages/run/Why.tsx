@@ -26,22 +26,22 @@ export function Why({ run }: { run: Schema<"RunDetails"> }) {
     <>
       {why.at && (
         <small>
-          Asked <Time at={why.at} />
+          Updated <Time at={why.at} />
         </small>
       )}
       <button type="button" onClick={why.reload}>
-        Ask again
+        Refresh
       </button>
     </>
   );
   return (
-    <Card title="Why it waits" actions={again}>
+    <Card title="Why it is queued" actions={again}>
       <Show of={why}>
         {(advice) => (
           <>
             {advice.held_up_by && (
               <p>
-                It is held up by <RunLink name={advice.held_up_by} />.
+                It is blocked by <RunLink name={advice.held_up_by} />.
               </p>
             )}
             {advice.reasons.length === 0 && <Sentence text={advice.summary} />}
@@ -73,11 +73,11 @@ export function Runs({ before, names }: { before: string; names?: string[] }) {
 /** Without `run`, it is the preview of one that has not been submitted, and nothing can be done from here. */
 export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; run?: Run; done?: () => void }) {
   const { estimate, position, reasons, suggestions = [] } = advice;
-  const doIt = (remedy: ReturnType<typeof remedyOf>, commands?: string[]) =>
+  const applyButton = (remedy: ReturnType<typeof remedyOf>, commands?: string[]) =>
     remedy && (
       <Action
         {...remedy}
-        label="Do it"
+        label="Apply"
         look="primary"
         commands={commands ?? remedy.commands}
         run={() => remedy.run().then(done)}
@@ -113,7 +113,7 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
                     {details.reason === "quota" && <a href={link("/quota")}>See who uses it</a>}
                     {!!details.others && <a href={link("/runs", { pool: details.pool })}>See all runs of the pool</a>}
                   </span>
-                  {run && reason.action && doIt(remedyOf(reason.action, run))}
+                  {run && reason.action && applyButton(remedyOf(reason.action, run))}
                 </div>
                 <Runs before="Runs:" names={details.runs ?? (details.run && details.run !== run?.name ? [details.run] : [])} />
               </li>
@@ -122,7 +122,7 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
         </ul>
       )}
       {!isKnown && when}
-      {suggestions.length > 0 && <h3>What would start it</h3>}
+      {suggestions.length > 0 && <h3>How to start it sooner</h3>}
       {suggestions.map(({ text, commands, starts_in_ms, stops, delays, changes }) => (
         <div key={text} class="suggestion stack">
           <div class="row spread">
@@ -132,9 +132,9 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
                 . It then starts {starts_in_ms < 1000 ? "at once" : `in about ${duration(starts_in_ms / 1000)}`}.
               </span>
             </span>
-            {run && !stops?.length && doIt(remedyOfAll(changes, run, capital(text)), commands)}
+            {run && !stops?.length && applyButton(remedyOfAll(changes, run, capital(text)), commands)}
           </div>
-          <Runs before="It would stop" names={stops} />
+          <Runs before="It would preempt" names={stops} />
           <Runs before="It would delay" names={delays} />
           {commands.map((line) => (
             <Command key={line} text={line} />

@@ -1,4 +1,4 @@
-// The requests behind "Do it". What needs a new submission has none: it stays a command to copy.
+// The requests behind "Apply". What needs a new submission has none: it stays a command to copy.
 import { command, get, inWorkspace, type Paged, roleFor, route, type Schema, send } from "../../parts";
 
 export type Run = { name: string; workspace: string; owner?: string };
