@@ -34,7 +34,8 @@ export async function startCluster(...options: string[]) {
     ["up", "--data", join(home, "data"), "--http", "127.0.0.1:0", "--on-sigterm", "stop", "-o", "json", ...options],
     { cwd, env },
   );
-  let [said, log] = ["", ""];
+  let said = "";
+  let log = "";
   server.stdout.on("data", (text) => (said += text));
   server.stderr.on("data", (text) => (log = (log + text).slice(-4000)));
   const exit = once(server, "exit");

@@ -28,7 +28,9 @@ function SignedIn() {
   useEffect(() => setMenuOpen(false), [path]);
   // Without a workspace, a name means one in `default`, which this user may not read.
   const home = me.data && !workspace.value && !may("reader", "default") ? Object.keys(me.data.workspaces)[0] : undefined;
-  useEffect(() => void (home && setParams({ workspace: home }, { replace: true })), [home]);
+  useEffect(() => {
+    if (home) setParams({ workspace: home }, { replace: true });
+  }, [home]);
   return (
     <div class="app">
       <button type="button" class="skip" onClick={() => document.querySelector("h1")?.focus()}>
@@ -132,9 +134,9 @@ function Navigation({ path }: { path: string }) {
 
 function Settings() {
   const [isHelpOpen, setHelpOpen] = useState(false);
-  const reached = LISTED.filter((page) => page.key);
+  const withShortcut = LISTED.filter((page) => page.key);
   useKeys({
-    ...Object.fromEntries(reached.map((page) => [`g ${page.key}`, () => go(link(page.path))])),
+    ...Object.fromEntries(withShortcut.map((page) => [`g ${page.key}`, () => go(link(page.path))])),
     "/": () => document.querySelector<HTMLElement>("main [type=search]")?.focus(),
     "?": () => setHelpOpen(true),
     j: () => stepRow(1),
@@ -143,7 +145,7 @@ function Settings() {
     K: () => stepRow(-1, true),
   });
   const keys = [
-    ...reached.map((page) => [`g ${page.key}`, page.title]),
+    ...withShortcut.map((page) => [`g ${page.key}`, page.title]),
     ["/", "Search on this page"],
     ["j k", "Next and previous row; with Shift, select them"],
     ["f n N", "In a log: follow, next and previous match"],

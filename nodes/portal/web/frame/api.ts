@@ -21,7 +21,7 @@ export class ApiError extends Error {
   }
 
   /** Whether the same request may succeed later. */
-  get isPassing() {
+  get isTransient() {
     return [0, 429, 502, 503, 504].includes(this.status);
   }
 }
@@ -97,7 +97,7 @@ export async function send<Answer>(method: string, path: string, body?: unknown,
       ).text();
       return text ? JSON.parse(text) : (undefined as Answer);
     } catch (thrown) {
-      if (tries === 5 || !asError(thrown).isPassing) throw asError(thrown);
+      if (tries === 5 || !asError(thrown).isTransient) throw asError(thrown);
       await sleep(1000);
     }
   }

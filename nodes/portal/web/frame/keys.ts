@@ -1,10 +1,10 @@
-// Single keys. They can be switched off, because screen readers use the same ones.
+// Keyboard shortcuts. They can be switched off, because screen readers use the same ones.
 import { useEffect, useRef } from "preact/hooks";
 import { stored } from "./stored";
 
 export const keysOff = stored("keys-off");
 
-let before = { key: "", at: 0 };
+let previous = { key: "", at: 0 };
 const listeners = new Set<{ current: Record<string, () => void> }>();
 
 /** Binds keys such as `f`, or two in a row such as `g r`, while the component is shown. */
@@ -18,11 +18,11 @@ export function useKeys(actions: Record<string, () => void>) {
 }
 
 addEventListener("keydown", (event) => {
-  const isTaken = (event.target as Element).closest("input:not([type=checkbox]), textarea, select, dialog");
-  if (keysOff.value || isTaken || event.ctrlKey || event.metaKey || event.altKey) return;
+  const isTyping = (event.target as Element).closest("input:not([type=checkbox]), textarea, select, dialog");
+  if (keysOff.value || isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
   const all = Object.assign({}, ...[...listeners].map((listener) => listener.current));
-  const action = (Date.now() - before.at < 1500 && all[`${before.key} ${event.key}`]) || all[event.key];
-  before = { key: event.key, at: Date.now() };
+  const action = (Date.now() - previous.at < 1500 && all[`${previous.key} ${event.key}`]) || all[event.key];
+  previous = { key: event.key, at: Date.now() };
   if (!action) return;
   event.preventDefault();
   action();

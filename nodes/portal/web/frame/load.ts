@@ -20,7 +20,7 @@ export type Pace = {
   every?: number;
 };
 
-/** When the data on the page was last right, while requests fail for a passing cause. */
+/** When the data on the page was last loaded, while requests fail with transient errors. */
 export const staleSince = signal<number | undefined>(undefined);
 
 /** Calls `ask` whenever `key` changes, and at the given pace. One call is under way at a time. No key, no call. */
@@ -35,39 +35,53 @@ export function useLoad<Data>(
   useEffect(() => {
     if (key === undefined) return;
     const stop = new AbortController();
-    let [timer, asked, seen, at, rested] = [0, 0, -1, 0, 0];
-    let [isBusy, isFailing] = [false, false];
-    const plan = () => {
+    let timer = 0;
+    let startedAt = 0;
+    let seenChanges = -1;
+    let loadedAt = 0;
+    let notBefore = 0;
+    let isBusy = false;
+    let isFailing = false;
+    const schedule = () => {
       clearTimeout(timer);
       if (isBusy || stop.signal.aborted || !isVisible.peek()) return;
       const { live = 1, every = Infinity } = latest.current.pace;
-      const seconds = Math.min(every, isFailing ? 2 : Infinity, live !== false && seen !== changes.peek() ? live : Infinity);
-      if (seconds < Infinity) timer = window.setTimeout(load, Math.max(asked + seconds * 1000, rested) - Date.now());
+      const seconds = Math.min(
+        every,
+        isFailing ? 2 : Infinity,
+        live !== false && seenChanges !== changes.peek() ? live : Infinity,
+      );
+      if (seconds < Infinity) timer = window.setTimeout(load, Math.max(startedAt + seconds * 1000, notBefore) - Date.now());
     };
     const load = async () => {
       if (isBusy) return;
-      [isBusy, asked, seen] = [true, Date.now(), changes.peek()];
+      isBusy = true;
+      startedAt = Date.now();
+      seenChanges = changes.peek();
       try {
         const data = await latest.current.ask(stop.signal);
         if (stop.signal.aborted) return;
-        [isFailing, at, staleSince.value] = [false, Date.now(), undefined];
-        setState({ key, data, at });
+        isFailing = false;
+        loadedAt = Date.now();
+        staleSince.value = undefined;
+        setState({ key, data, at: loadedAt });
       } catch (thrown) {
         if (stop.signal.aborted) return;
         const error = asError(thrown);
-        isFailing = error.isPassing;
-        if (isFailing && at) staleSince.value ??= at;
-        setState((old) => (error.isPassing && old.key === key ? { ...old, error } : { key, error }));
+        isFailing = error.isTransient;
+        if (isFailing && loadedAt) staleSince.value ??= loadedAt;
+        setState((old) => (error.isTransient && old.key === key ? { ...old, error } : { key, error }));
       }
-      // A server that is slow gets twice as long a rest as its answer took.
-      [isBusy, rested] = [false, Date.now() + Math.min(2 * (Date.now() - asked), 10_000)];
-      plan();
+      // Back off from a slow server, for twice as long as its answer took.
+      isBusy = false;
+      notBefore = Date.now() + Math.min(2 * (Date.now() - startedAt), 10_000);
+      schedule();
     };
     latest.current.reload = load;
     load();
-    const ends = [changes.subscribe(plan), isVisible.subscribe(plan), () => stop.abort(), () => clearTimeout(timer)];
+    const cleanups = [changes.subscribe(schedule), isVisible.subscribe(schedule), () => stop.abort(), () => clearTimeout(timer)];
     return () => {
-      for (const end of ends) end();
+      for (const cleanup of cleanups) cleanup();
     };
   }, [key]);
   return { ...(state.key === key ? state : {}), reload: () => latest.current.reload() };

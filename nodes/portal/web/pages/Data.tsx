@@ -190,7 +190,8 @@ export function DataAsset({ name }: { name: string }) {
 }
 
 function OneVersion({ of, isOnly }: { of: Version; isOnly: boolean }) {
-  const [path, label] = [route`/data/${of.name}/versions/${of.version}`, `${of.name}:${of.version}`];
+  const path = route`/data/${of.name}/versions/${of.version}`;
+  const label = `${of.name}:${of.version}`;
   const lineage = useGet<Schema<"DataLineage">>(`${path}/runs`, scope());
   const origin = of.definition?.origin;
   const remove = async () => {

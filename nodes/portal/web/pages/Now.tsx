@@ -1,3 +1,4 @@
+// The first page: what is running, what is queued, and what has failed.
 import {
   Card,
   Chart,
@@ -33,6 +34,8 @@ import {
   took,
 } from "./run/cells";
 
+/** In log entries. */
+const MAX_NORMAL_LAG = 1000;
 const FIRST_STEPS = [
   "tidegate submit --name hello -- echo hello",
   "tidegate logs -f hello",
@@ -65,13 +68,10 @@ export function Now() {
 }
 
 function Troubles({ status }: { status: Schema<"StatusView"> }) {
-  const troubles = status.controllers.flatMap(({ id, heard, lag }) =>
-    heard === false
-      ? [`Controller c${id} is unreachable.`]
-      : (lag ?? 0) > 1000
-        ? [`Controller c${id} is ${count(lag ?? 0)} entries behind.`]
-        : [],
-  );
+  const troubles = status.controllers.flatMap(({ id, heard, lag }) => {
+    if (heard === false) return [`Controller c${id} is unreachable.`];
+    return lag && lag > MAX_NORMAL_LAG ? [`Controller c${id} is ${count(lag)} entries behind.`] : [];
+  });
   return (
     <>
       {troubles.length > 0 && (

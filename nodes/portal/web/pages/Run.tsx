@@ -1,3 +1,4 @@
+// The page of a job: its head, actions and tabs.
 import { useRef } from "preact/hooks";
 import {
   Action,

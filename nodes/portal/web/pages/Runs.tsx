@@ -190,7 +190,7 @@ function RunTable({ runs, ticks }: { runs: RunRow[]; ticks: { keys: Set<string>;
   };
   return (
     <>
-      {error && !error.isPassing && <Failure error={error} retry={reload} />}
+      {error && !error.isTransient && <Failure error={error} retry={reload} />}
       <Table
         label="Runs"
         rows={rows}

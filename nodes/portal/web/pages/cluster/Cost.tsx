@@ -139,8 +139,8 @@ function saveCsv(by: string, { items, period }: Report) {
 
 function Breakdown({ workspace, period }: { workspace?: string; period: string }) {
   const by = param("by") ?? "pool";
-  const isWhole = by === "run" || by === "experiment";
-  const query = { workspace, by, period: !isWhole && period };
+  const ignoresPeriod = by === "run" || by === "experiment";
+  const query = { workspace, by, period: !ignoresPeriod && period };
   const report = useGet<Report>("/costs", query, { live: false });
   const name = ({ name, workspace }: Report["items"][number]) => {
     if (!name) return <span class="muted">{by === "user" ? "Nobody: boots and idle time" : `No ${by}`}</span>;
@@ -158,14 +158,18 @@ function Breakdown({ workspace, period }: { workspace?: string; period: string }
       title={`By ${by}`}
       actions={
         <>
-          <Chips name="by" label="Rows" options={[["", "Pool"], ...GROUPS.map((it): [string, string] => [it, capital(it)])]} />
+          <Chips
+            name="by"
+            label="Rows"
+            options={[["", "Pool"], ...GROUPS.map((group): [string, string] => [group, capital(group)])]}
+          />
           <button type="button" onClick={download}>
             <Icon name="download" /> CSV
           </button>
         </>
       }
     >
-      {isWhole && <p class="muted">The whole cost of all runs that are still kept, whatever the period.</p>}
+      {ignoresPeriod && <p class="muted">The whole cost of all runs that are still kept, whatever the period.</p>}
       <Show of={report}>
         {({ items, omitted }) => (
           <>

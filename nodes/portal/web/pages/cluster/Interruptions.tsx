@@ -38,7 +38,8 @@ const KINDS: Record<Schema<"InterruptionKind">, [title: string, tone: Tone, by: 
 const SPANS: Record<string, string> = { "24h": "24 hours", "": "7 days", "30d": "30 days" };
 
 export function Interruptions() {
-  const [since, pool] = [param("since"), param("pool")];
+  const since = param("since");
+  const pool = param("pool");
   const report = useGet<Report>("/interruptions", { workspace: workspace.value, since, pool }, { live: 5 });
   const drill = command("drill", "evict", "--pool", pool ?? "POOL", "--rate", "20%/h");
   return (

@@ -12,18 +12,24 @@ const TITLE_HEIGHT = 24;
 function arrange(groups: Group[], width: number) {
   const total = sum(groups, (group) => group.nodes.length);
   const step = Math.round(Math.max(5, Math.min(32, Math.sqrt((width * 420) / total))));
-  const [squares, titles]: [Square[], [string, number][]] = [[], []];
+  const squares: Square[] = [];
+  const titles: [title: string, y: number][] = [];
   const hasWorkspaces = groups.some((group) => group.workspace !== groups[0]?.workspace);
-  let [x, y] = [0, -step];
+  let x = 0;
+  let y = -step;
   for (const group of groups) {
     const title = hasWorkspaces ? `${group.workspace} / ${group.pool}` : group.pool;
     if (titles.at(-1)?.[0] === title) x += step;
     else {
-      [x, y] = [0, y + step + TITLE_HEIGHT];
+      x = 0;
+      y += step + TITLE_HEIGHT;
       titles.push([title, y - 7]);
     }
     group.nodes.forEach((id, at) => {
-      if (x + step > width) [x, y] = [0, y + step];
+      if (x + step > width) {
+        x = 0;
+        y += step;
+      }
       squares.push({ x, y, id, state: group.states[at] ?? "idle", load: group.loads[at] ?? 0, group });
       x += step;
     });
@@ -33,33 +39,34 @@ function arrange(groups: Group[], width: number) {
 
 function draw(canvas: HTMLCanvasElement, width: number, layout: ReturnType<typeof arrange>, marked?: Set<number>) {
   const { squares, titles, step, height } = layout;
-  [canvas.width, canvas.height] = [width * devicePixelRatio, height * devicePixelRatio];
-  const pen = canvas.getContext("2d");
-  if (!pen) return;
-  pen.scale(devicePixelRatio, devicePixelRatio);
+  canvas.width = width * devicePixelRatio;
+  canvas.height = height * devicePixelRatio;
+  const context = canvas.getContext("2d");
+  if (!context) return;
+  context.scale(devicePixelRatio, devicePixelRatio);
   // A canvas knows no variables of CSS.
-  const use = (paint: string) => {
+  const setFill = (paint: string) => {
     canvas.style.color = paint;
-    pen.fillStyle = getComputedStyle(canvas).color;
+    context.fillStyle = getComputedStyle(canvas).color;
   };
-  use("var(--muted)");
-  pen.font = "500 12px Inter, sans-serif";
-  for (const [title, y] of titles) pen.fillText(visible(title), 0, y);
+  setFill("var(--muted)");
+  context.font = "500 12px Inter, sans-serif";
+  for (const [title, y] of titles) context.fillText(visible(title), 0, y);
   const size = step - Math.ceil(step / 8);
   const border = step > 12 ? 2 : 1;
   const inner = size - 2 * border;
   for (const tone of new Set(Object.values(NODE_TONES))) {
-    use(colour(tone));
+    setFill(colour(tone));
     for (const { x, y, id, state } of squares) {
       if (NODE_TONES[state] !== tone) continue;
-      if (marked) pen.globalAlpha = marked.has(id) ? 1 : 0.2;
-      pen.fillRect(x, y, size, size);
+      if (marked) context.globalAlpha = marked.has(id) ? 1 : 0.2;
+      context.fillRect(x, y, size, size);
     }
   }
-  pen.globalAlpha = 1;
-  use("var(--card)");
+  context.globalAlpha = 1;
+  setFill("var(--card)");
   for (const { x, y, load } of squares) {
-    if (load < 100) pen.fillRect(x + border, y + border, inner, Math.floor((inner * (100 - load)) / 100));
+    if (load < 100) context.fillRect(x + border, y + border, inner, Math.floor((inner * (100 - load)) / 100));
   }
 }
 
@@ -67,7 +74,8 @@ function draw(canvas: HTMLCanvasElement, width: number, layout: ReturnType<typeo
 function useTheme() {
   const [changes, setChanges] = useState(0);
   useEffect(() => {
-    const [system, change] = [matchMedia("(prefers-color-scheme: dark)"), () => setChanges((before) => before + 1)];
+    const system = matchMedia("(prefers-color-scheme: dark)");
+    const change = () => setChanges((before) => before + 1);
     const observer = new MutationObserver(change);
     observer.observe(document.documentElement, { attributes: true });
     system.addEventListener("change", change);
@@ -95,8 +103,9 @@ export function NodeMap({ groups, marked }: { groups: Group[]; marked?: Set<numb
   const under = ({ offsetX, offsetY }: MouseEvent) =>
     layout.squares.find(({ x, y }) => offsetX >= x && offsetX < x + layout.step && offsetY >= y && offsetY < y + layout.step);
   const choose = (event: MouseEvent) => {
-    const name = `n${under(event)?.id ?? ""}`;
-    setParams({ node: name !== "n" && name !== param("node") && name }, { replace: true });
+    const square = under(event);
+    const name = square && `n${square.id}`;
+    setParams({ node: name === param("node") ? undefined : name }, { replace: true });
   };
   const states = new Set(groups.flatMap((group) => group.states));
   return (

@@ -82,7 +82,10 @@ export function NodeList({ of, boot }: { of: Query; boot?: number | null }) {
         <Chips
           name="state"
           label="State"
-          options={[["", "All", amount()], ...present.map((it): [string, string, number] => [it, capital(it), amount(it)])]}
+          options={[
+            ["", "All", amount()],
+            ...present.map((state): [string, string, number] => [state, capital(state), amount(state)]),
+          ]}
         />
         <Search name="run" label="Filter by run" />
       </div>

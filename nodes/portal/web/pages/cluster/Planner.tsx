@@ -34,7 +34,8 @@ const EXAMPLES: [string, string][] = [
 ];
 
 export function Planner() {
-  const [question, span] = [param("question"), param("span") ?? "30d"];
+  const question = param("question");
+  const span = param("span") ?? "30d";
   const [text, setText] = useState(question ?? "");
   useEffect(() => setText(question ?? ""), [question]);
   const answer = useGet<Schema<"PlanAnswer">>(

@@ -88,7 +88,7 @@ export function Pools() {
                   { title: "Pool", kind: "name", cell: (pool) => <PoolLink {...pool} /> },
                   items.some((pool) => pool.workspace !== items[0]?.workspace) && {
                     title: "Workspace",
-                    cell: (it) => it.workspace,
+                    cell: (pool) => pool.workspace,
                   },
                   { title: "State", cell: (pool) => <Condition pool={pool} /> },
                   { title: "Nodes", cell: (pool) => <Size pool={pool} /> },
@@ -103,7 +103,7 @@ export function Pools() {
                     title: "Boot time",
                     kind: "number",
                     minor: true,
-                    cell: (it) => (it.boot_seconds ? duration(it.boot_seconds) : ""),
+                    cell: (pool) => (pool.boot_seconds ? duration(pool.boot_seconds) : ""),
                   },
                   { title: "Evictions", kind: "number", minor: true, cell: (pool) => count(pool.evictions ?? 0) },
                 ]}
@@ -131,7 +131,7 @@ export function PoolPage({ name }: { name: string }) {
       <Show of={loaded}>
         {(pool) => (
           <>
-            <Hindrances pool={pool} />
+            <Blockers pool={pool} />
             <Figures pool={pool} />
             <div class="columns">
               <History of={of} />
@@ -146,7 +146,7 @@ export function PoolPage({ name }: { name: string }) {
   );
 }
 
-function Hindrances({ pool }: { pool: Pool }) {
+function Blockers({ pool }: { pool: Pool }) {
   const query = { workspace: pool.workspace, pool: pool.name, state: "Queued", details: true, limit: 1 };
   const [waiting] =
     useGet<Paged<Schema<"RunSummary">>>(pool.queued_elements ? "/runs" : undefined, query, { live: 10 }).data?.items ?? [];

@@ -30,7 +30,7 @@ const nameOf = ({ workspace, team }: Account) => (team ? `Team ${team}` : worksp
 const keyOf = (account: Account) => [account.workspace, account.team].filter(Boolean).join("/");
 const isBelow = (account: Account, above: Account) => !keyOf(above) || keyOf(account).startsWith(`${keyOf(above)}/`);
 
-const counts = (account: Account, pool: Pool) =>
+const isChargedFor = (account: Account, pool: Pool) =>
   account.region === pool.region &&
   account.tier === pool.tier &&
   (["family", "workspace", "team"] as const).every((key) => account[key] == null || account[key] === pool[key]);
@@ -62,7 +62,12 @@ export function Quota() {
                     </Card>
                   )}
                   {ledgers.map((title) => (
-                    <Ledger key={title} title={title} accounts={items.filter((it) => ledgerOf(it) === title)} pools={pools} />
+                    <Ledger
+                      key={title}
+                      title={title}
+                      accounts={items.filter((account) => ledgerOf(account) === title)}
+                      pools={pools}
+                    />
                   ))}
                 </>
               );
@@ -77,10 +82,10 @@ export function Quota() {
 function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]; pools: Pool[] }) {
   const rows = [...accounts].sort((a, b) => (`${keyOf(a)}/` < `${keyOf(b)}/` || !keyOf(a) ? -1 : 1));
   const chosen = rows.find((account) => param("of") === keyOf(account));
-  const counted = pools.filter((pool) => (chosen ? [chosen] : rows).some((account) => counts(account, pool)));
+  const counted = pools.filter((pool) => (chosen ? [chosen] : rows).some((account) => isChargedFor(account, pool)));
   const queued = (account: Account) =>
     sum(
-      pools.filter((pool) => counts(account, pool)),
+      pools.filter((pool) => isChargedFor(account, pool)),
       (pool) => pool.queued_elements,
     );
   const amounts = rows.flatMap(({ used, limit, allowance }) => [used, limit ?? 0, allowance?.nominal ?? 0]);

@@ -59,7 +59,7 @@ export function RunLinks({ names, total = names.length, workspace }: { names: st
   return (
     <span class="row tight">
       {shown.map((name) => {
-        const own = parts.filter(([its]) => its === name);
+        const own = parts.filter(([run]) => run === name);
         return (
           <RunLink key={name} name={name} element={own[0]?.[1]} workspace={workspace}>
             {own.length > 1 ? `${own.length} × ${name}` : name}
@@ -72,7 +72,8 @@ export function RunLinks({ names, total = names.length, workspace }: { names: st
 }
 
 export function Drain({ kind, name, workspace, isDrained }: Named & { kind: "pool" | "node"; isDrained: boolean }) {
-  const [verb, where] = [isDrained ? "resume" : "drain", workspace ?? undefined];
+  const verb = isDrained ? "resume" : "drain";
+  const where = workspace ?? undefined;
   return (
     <Action
       label={capital(verb)}
@@ -80,7 +81,7 @@ export function Drain({ kind, name, workspace, isDrained }: Named & { kind: "poo
       needs="operator"
       workspace={where}
       commands={[command(kind, verb, name, ...inWorkspace(where))]}
-      run={() => send("POST", route`/${`${kind}s`}/${name}/${verb}`, isDrained ? undefined : {}, { workspace })}
+      run={() => send("POST", route`/${kind}s/${name}/${verb}`, isDrained ? undefined : {}, { workspace })}
     >
       <p>
         {isDrained ? "Runs may start there again." : "No new run starts there. Running ones continue, and no node is released."}

@@ -91,7 +91,8 @@ function Directory({ entries, prefix, root }: { entries: FileEntry[]; prefix: st
     .filter(({ path }) => !path.includes("/", prefix.length))
     .sort((a, b) => Number(b.kind === "dir") - Number(a.kind === "dir"));
   const item = ({ path, kind }: FileEntry) => {
-    const [name, whole] = [visible(path.slice(prefix.length)), `${root}/${path}`];
+    const name = visible(path.slice(prefix.length));
+    const whole = `${root}/${path}`;
     if (kind === "dir") {
       const isOpen = toggled[whole] ?? (!prefix || !!param("file")?.startsWith(`${whole}/`));
       return (

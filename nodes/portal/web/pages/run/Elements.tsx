@@ -1,3 +1,4 @@
+// The elements of an array, with its failures grouped by cause.
 import {
   Action,
   ApiError,
@@ -134,7 +135,10 @@ function Strip({ ranges, all }: { ranges: Summary["ranges"]; all: number }) {
         <path
           key={state}
           style={{ fill: colour(RUN_TONES[state]), stroke: state === "Failed" ? colour("bad") : undefined }}
-          d={ranges.map(({ from, to, state: its }) => (its === state ? `M${x(from)} 0H${x(to)}v1H${x(from)}z` : "")).join("")}
+          d={ranges
+            .filter((range) => range.state === state)
+            .map(({ from, to }) => `M${x(from)} 0H${x(to)}v1H${x(from)}z`)
+            .join("")}
         />
       ))}
       {all <= 200 && <path class="gaps" d={Array.from({ length: all - 1 }, (_, at) => `M${x(at + 1)} 0v1`).join("")} />}
@@ -178,10 +182,10 @@ function Causes({ run, summary }: Props & { summary: Summary }) {
     );
   };
   const others = (all: number, named: Failures["nodes"]) => {
-    const rest = named.reduce((left, on) => left - on.count, all);
+    const rest = named.reduce((left, failures) => left - failures.count, all);
     return named.length > 0 && rest > 0 ? [`${count(rest)} on others`] : [];
   };
-  const some = ({ elements, count: all }: Failures) => (
+  const elementLinks = ({ elements, count: all }: Failures) => (
     <span class="row tight">
       {elements.slice(0, 20).map((element) => (
         <a key={element} class="tag" href={logOf(element)}>
@@ -222,11 +226,11 @@ function Causes({ run, summary }: Props & { summary: Summary }) {
             cell: ({ nodes, count: all }) =>
               nodes
                 .slice(0, 3)
-                .map((on) => `${count(on.count)} on ${on.node}`)
+                .map((failures) => `${count(failures.count)} on ${failures.node}`)
                 .concat(others(all, nodes.slice(0, 3)))
                 .join(", "),
           },
-          { title: "Elements", kind: "text", cell: some },
+          { title: "Elements", kind: "text", cell: elementLinks },
           { title: "Action", kind: "number", cell: retry },
         ]}
       />

@@ -23,8 +23,11 @@ import {
 import { LogReader } from "./log-reader";
 import type { Line } from "./log-text";
 
-const ROW = 20;
-const [FIRST_LINES, MOST_LINES] = [2000, 100_000];
+const ROW_HEIGHT = 20;
+const GUTTER_WIDTH = 80;
+const CHARACTER_WIDTH = 7.55;
+const FIRST_LINES = 2000;
+const MAX_LINES = 100_000;
 
 function useReader(run: Schema<"RunDetails">, tail: number) {
   const [, redraw] = useState(0);
@@ -45,7 +48,9 @@ function useReader(run: Schema<"RunDetails">, tail: number) {
     reader.run(stop.signal);
     return () => stop.abort();
   }, [reader]);
-  useEffect(() => void (reader.state === "ended" && !query.attempt && setRound(round + 1)), [run.attempts.length]);
+  useEffect(() => {
+    if (reader.state === "ended" && !query.attempt) setRound(round + 1);
+  }, [run.attempts.length]);
   return { reader, path, query, draw, again: () => setRound(round + 1) };
 }
 
@@ -53,7 +58,7 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
   const wanted = (param("find") ?? "").toLowerCase();
   const needsAll = useRef(false);
   needsAll.current ||= !!(wanted || param("line") || param("earlier"));
-  const { reader, path, query, draw, again } = useReader(run, needsAll.current ? MOST_LINES : FIRST_LINES);
+  const { reader, path, query, draw, again } = useReader(run, needsAll.current ? MAX_LINES : FIRST_LINES);
   const { text } = reader;
   const [box, width] = useWidth();
   const view = useRef({ follows: !param("line"), seen: 0, fromEnd: 0, goTo: param("line") }).current;
@@ -67,18 +72,19 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
   const picked = wanted && param("only") ? hits : undefined;
   const length = (picked ?? all).length;
   const indexAt = (place: number) => (picked ? (picked[place] ?? 0) : place);
-  const columns = param("wrap") ? Math.max(10, Math.floor((width - 80) / 7.55)) : Infinity;
+  const columns = param("wrap") ? Math.max(10, Math.floor((width - GUTTER_WIDTH) / CHARACTER_WIDTH)) : Infinity;
   const tops = useMemo(() => {
     const sums = new Uint32Array(length + 1);
     for (let at = 0; at < length; at++)
-      sums[at + 1] = (sums[at] ?? 0) + ROW * (Math.ceil((all[indexAt(at)]?.text.length ?? 0) / columns) || 1);
+      sums[at + 1] = (sums[at] ?? 0) + ROW_HEIGHT * (Math.ceil((all[indexAt(at)]?.text.length ?? 0) / columns) || 1);
     return sums;
   }, [...version, columns, length]);
-  const [height, sight] = [tops[length] ?? 0, box.current?.clientHeight ?? 0];
-  const top = view.follows ? Math.max(0, height - sight) : (box.current?.scrollTop ?? 0);
+  const height = tops[length] ?? 0;
+  const viewportHeight = box.current?.clientHeight ?? 0;
+  const top = view.follows ? Math.max(0, height - viewportHeight) : (box.current?.scrollTop ?? 0);
   const first = Math.max(0, tops.findLastIndex((at) => at <= top) - 10);
   const places = Array.from(
-    { length: Math.max(0, Math.min(length - first, Math.ceil(sight / ROW) + 20)) },
+    { length: Math.max(0, Math.min(length - first, Math.ceil(viewportHeight / ROW_HEIGHT) + 20)) },
     (_, at) => first + at,
   );
   const follow = (on: boolean) => {
@@ -87,7 +93,7 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
   };
   const show = (place: number) => {
     follow(false);
-    box.current?.scrollTo({ top: (tops[place] ?? 0) - sight / 3 });
+    box.current?.scrollTo({ top: (tops[place] ?? 0) - viewportHeight / 3 });
   };
   const step = (by: number) => {
     const next = hit < 0 && by < 0 ? hits.length - 1 : (hit + by + hits.length) % hits.length;
@@ -121,7 +127,13 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
   return (
     <>
       <div class="row filters">
-        <form class="row tight" onSubmit={(event) => [event.preventDefault(), step(1)]}>
+        <form
+          class="row tight"
+          onSubmit={(event) => {
+            event.preventDefault();
+            step(1);
+          }}
+        >
           <Search name="find" label="Search the log" />
           {wanted && (
             <>
@@ -196,9 +208,9 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
           tabIndex={0}
           data-wrap={columns < Infinity}
           onScroll={scrolled}
-          onWheel={(event) => event.deltaY < 0 && height > sight && follow(false)}
+          onWheel={(event) => event.deltaY < 0 && height > viewportHeight && follow(false)}
         >
-          {all.length === 0 && reader.state !== "loading" && <p>{silence(run)}</p>}
+          {all.length === 0 && reader.state !== "loading" && <p>{whyEmpty(run)}</p>}
           <div style={{ minHeight: `${height}px`, paddingTop: `${tops[first]}px` }}>
             {places.map(indexAt).map((index) => {
               const line = all[index] as Line;
@@ -229,7 +241,7 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
 
 const lineName = (line: Line) => `${line.stream}.${line.offset}`;
 
-function silence(run: Schema<"RunDetails">): string {
+function whyEmpty(run: Schema<"RunDetails">): string {
   const attempt = run.attempts.at(-1);
   if (hasEnded(attempt?.state) || hasEnded(run.state)) return "No output.";
   if (!attempt) return "It has not started. Its lines will appear here.";

@@ -1,3 +1,4 @@
+// The first tab of a job: why it is queued, its timeline, attempts and details.
 import {
   bytes,
   Card,

@@ -12,7 +12,7 @@ export class LogReader {
   error?: ApiError;
   /** While the reader looks at older lines, none is dropped: reading waits when there is no more room. */
   mayDrop = true;
-  private id = "";
+  private lastEventId = "";
   private attempts: string[] = [];
 
   constructor(
@@ -25,12 +25,13 @@ export class LogReader {
     while (!signal.aborted && this.state !== "ended") {
       try {
         if (this.state === "loading") await this.begin(signal);
-        if (!this.text.isFull || this.mayDrop) await this.inSlot((follow) => this.goOn(follow, signal));
+        if (!this.text.isFull || this.mayDrop) await this.inSlot((follow) => this.resume(follow, signal));
       } catch (thrown) {
         const error = asError(thrown);
         if (signal.aborted) return;
-        if (!error.isPassing || this.state === "loading") this.error = error;
-        this.state = !error.isPassing ? "ended" : this.state === "loading" ? "loading" : "broken";
+        if (!error.isTransient || this.state === "loading") this.error = error;
+        if (!error.isTransient) this.state = "ended";
+        else if (this.state !== "loading") this.state = "broken";
       }
       this.changed();
       await sleep(1000, signal);
@@ -47,11 +48,12 @@ export class LogReader {
     if (!this.query.stream && this.text.lines.length > 0) {
       this.text.interleave(await (await request(this.path, { ...this.query, stream: "order" }, { signal })).text());
     }
-    [this.state, this.error] = ["live", undefined];
+    this.state = "live";
+    this.error = undefined;
     this.changed();
   }
 
-  private async goOn(follow: boolean, outer: AbortSignal) {
+  private async resume(follow: boolean, outer: AbortSignal) {
     const pause = new AbortController();
     const signal = AbortSignal.any([outer, pause.signal]);
     const unwatch = isVisible.subscribe((visible) => visible || pause.abort());
@@ -62,7 +64,8 @@ export class LogReader {
       await readEvents(response, (event) => {
         this.take(event);
         if (event.kind === "end" && follow && event.id?.endsWith("end")) this.state = "ended";
-        if (this.text.isFull) this.mayDrop ? this.text.dropOldest() : pause.abort();
+        if (this.text.isFull && this.mayDrop) this.text.dropOldest();
+        else if (this.text.isFull) pause.abort();
         this.changed();
       });
     } catch (thrown) {
@@ -84,13 +87,13 @@ export class LogReader {
     return request(
       this.path,
       { ...this.query, follow },
-      { signal, headers: { Accept: "text/event-stream", "Last-Event-ID": this.id } },
+      { signal, headers: { Accept: "text/event-stream", "Last-Event-ID": this.lastEventId } },
     );
   }
 
   private take({ kind, id, data }: ServerEvent) {
     const body: { text: string; offset: number; stream: Stream; fence: string; detail: string } = JSON.parse(data);
-    if (id && kind !== "end") this.id = id;
+    if (id && kind !== "end") this.lastEventId = id;
     if (kind === "stdout" || kind === "stderr") this.text.add(kind, body.text, body.offset);
     if (kind === "problem" && this.text.lines.at(-1)?.text !== body.detail) this.text.mark(body.detail);
     if (kind === "attempt" && !this.attempts.includes(`${body.fence} ${body.stream}`)) {

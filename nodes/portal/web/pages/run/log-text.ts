@@ -13,7 +13,7 @@ export type Line = {
 };
 
 /** A longer line goes on in the next one, so that no line is slow to draw. */
-const LONGEST = 4000;
+const MAX_LINE_LENGTH = 4000;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: these are the escape sequences of terminals
 const ESCAPE = /\x1b\[([\d;:?]*)([A-Za-z])|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)/g;
 const encoder = new TextEncoder();
@@ -48,7 +48,7 @@ function paint(line: Line, raw: string, pen: Pen) {
   line.styles = styles.some(([, style]) => style) ? styles : undefined;
 }
 
-const fresh = () => ({
+const newStreamState = () => ({
   open: undefined as Line | undefined,
   raw: "",
   end: undefined as number | undefined,
@@ -62,7 +62,7 @@ export class LogText {
   /** Whether the first line is the first that the run printed. */
   isWhole = true;
   size = 0;
-  private streams = { stdout: fresh(), stderr: fresh() };
+  private streams = { stdout: newStreamState(), stderr: newStreamState() };
 
   mark(text: string) {
     this.lines.push({ stream: "mark", offset: 0, text });
@@ -70,7 +70,7 @@ export class LogText {
 
   /** Another attempt begins to print to this stream. */
   restart(stream: Stream) {
-    this.streams[stream] = fresh();
+    this.streams[stream] = newStreamState();
   }
 
   add(stream: Stream, text: string, offset: number) {
@@ -78,20 +78,22 @@ export class LogText {
     if (state.end === undefined && offset > 0) this.isWhole = false;
     if (state.end !== undefined && offset > state.end) {
       this.mark(`${(offset - state.end).toLocaleString("en-US")} bytes of ${stream} are left out here`);
-      [state.open, state.raw] = [undefined, ""];
+      state.open = undefined;
+      state.raw = "";
     }
     let at = offset;
-    for (const [piece] of text.matchAll(new RegExp(`[^\\n]{0,${LONGEST}}\\n|[^\\n]{1,${LONGEST}}`, "gu"))) {
+    for (const [piece] of text.matchAll(new RegExp(`[^\\n]{0,${MAX_LINE_LENGTH}}\\n|[^\\n]{1,${MAX_LINE_LENGTH}}`, "gu"))) {
       const isEnded = piece.endsWith("\n");
       // A carriage return lets what follows replace the line, as a progress bar wants it.
       const raw = (state.raw + (isEnded ? piece.slice(0, -1) : piece)).replace(/^.*\r(?=[^\r])/s, "");
       const line = state.open ?? { stream, offset: at, text: "" };
       if (!state.open) this.lines.push(line);
-      const isClosed = isEnded || raw.length >= LONGEST;
+      const isClosed = isEnded || raw.length >= MAX_LINE_LENGTH;
       this.size -= line.text.length;
       paint(line, raw, isClosed ? state.pen : { ...state.pen });
       this.size += line.text.length;
-      [state.open, state.raw] = isClosed ? [undefined, ""] : [line, raw];
+      state.open = isClosed ? undefined : line;
+      state.raw = isClosed ? "" : raw;
       at += sizeOf(isEnded ? piece.slice(0, -1) : piece) + Number(isEnded);
     }
     state.end = at;

@@ -46,7 +46,9 @@ function stepOf({ change, ...to }: Record<string, unknown>, { name, workspace }:
   }
   if (change === "max_running") {
     return async () => {
-      const limits = (await get<Paged<Schema<"WorkspaceView">>>("/workspaces")).items.find((one) => one.name === to.workspace);
+      const limits = (await get<Paged<Schema<"WorkspaceView">>>("/workspaces")).items.find(
+        (known) => known.name === to.workspace,
+      );
       return send("PUT", route`/workspaces/${String(to.workspace)}`, { max_open: limits?.max_open, max_running: to.max_running });
     };
   }
