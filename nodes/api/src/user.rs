@@ -1,8 +1,10 @@
 //! Types of the routes for users, their use of the cluster, and the audit log.
 
 pub(crate) mod session;
+pub(crate) mod sign_in;
 
 use crate::times::Timestamp;
+use sign_in::PersonView;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tidegate_scheduler::access::{AccessRole, Roles, User};
@@ -66,6 +68,9 @@ pub struct UserView {
     /// The user's token is refused from then on; never when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
+    /// Present if the user signs in at the issuer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person: Option<PersonView>,
 }
 
 impl UserView {
@@ -76,6 +81,7 @@ impl UserView {
             // Earlier releases stored 0, which sets no limit.
             requests_per_second: user.requests_per_second.filter(|limit| *limit > 0),
             expires_at: user.expires.and_then(Timestamp::of),
+person: user.person().map(PersonView::of),
             ..UserView::with_roles(name, &user.roles)
         }
     }
@@ -90,6 +96,7 @@ impl UserView {
             requests_per_second: None,
             unix_user: None,
             expires_at: None,
+person: None,
         }
     }
 }

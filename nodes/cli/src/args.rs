@@ -113,6 +113,8 @@ pub(crate) enum CliCommand {
     Config(config::ConfigSubcommand),
     /// Log in to a remote cluster
     Login(login::LoginArgs),
+    /// End your sign-in, and forget the cluster
+    Logout,
     /// Switch between the clusters that you are logged in to
     #[command(subcommand)]
     Context(context::ContextCommand),
@@ -215,6 +217,7 @@ impl Cli {
             CliCommand::Controller(controller) => controller.run(format, &global),
             CliCommand::Config(config) => config.run(format, &client()?),
             CliCommand::Login(login) => login.run(format, &global),
+CliCommand::Logout => login::logout(&global),
             CliCommand::Context(context) => context.run(format, &global),
             CliCommand::Azureml(azureml) => azureml.run(format, &client()?),
             CliCommand::Doctor => doctor::run(format, &client()?),

@@ -17,7 +17,7 @@ use tidegate_os::env_vars;
 const FIRST: &str = "up submit list show logs download cancel sweep deploy ui";
 const ASSETS: &str = "Assets";
 const GROUPS: [(&str, &str); 8] = [
-    ("Start", "up down status ui login whoami context"),
+    ("Start", "up down status ui login logout whoami context"),
     ("Submit", "submit sbatch sweep automl schedule apply convert"),
     ("Runs", "run list show logs download cancel explain top tensorboard ssh-config metric progress"),
     (ASSETS, "environment data datastore component model secret"),

@@ -62,7 +62,7 @@ impl App {
             file_limit: config.limits.blob,
             folder_limit: config.limits.folder,
         };
-        let services = Arc::new(Services::new(controller, admission));
+        let services = Arc::new(Services::new(controller, admission).with_sign_in(config.sign_in.clone()));
         App {
             guard: Guard::new(listen, secure, &config, &services),
             url: String::new(),

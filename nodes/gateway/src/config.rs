@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_admission::DataRules;
 use tidegate_api::BuildTool;
+use tidegate_oidc::SignInSettings;
 use tidegate_spec::OutsideAccess;
 use tidegate_transport::tls::ClusterCa;
 
@@ -28,6 +29,8 @@ pub struct GatewayConfig {
     pub local_tools: Arc<dyn Fn() -> Vec<BuildTool> + Send + Sync>,
     /// Settings for the agents of machines that join, which the gateway passes on.
     pub machine_settings: serde_json::Value,
+    /// The issuer at which people sign in.
+    pub sign_in: Option<SignInSettings>,
 }
 
 impl fmt::Debug for GatewayConfig {
@@ -54,6 +57,7 @@ impl GatewayConfig {
             program: PathBuf::from("/proc/self/exe"),
             local_tools: Arc::new(Vec::new),
             machine_settings: serde_json::Value::Null,
+sign_in: None,
         }
     }
 }

@@ -146,7 +146,7 @@ impl Guard {
     }
 }
 
-fn address_text(from: Option<IpAddr>) -> String {
+pub(crate) fn address_text(from: Option<IpAddr>) -> String {
     from.map_or_else(|| "unknown".to_owned(), |from| from.to_canonical().to_string())
 }
 

@@ -37,7 +37,7 @@ use tidegate_controller::{LEADER_TIMEOUT, LeaderWatch, NotCaughtUp};
 use tokio::time::timeout;
 
 /// Paths that every controller answers itself, even if it knows no leader.
-const LOCAL_PATHS: [&str; 10] = [
+const LOCAL_PATHS: [&str; 13] = [
     "/healthz",
     "/readyz",
     "/openapi.json",
@@ -47,6 +47,9 @@ const LOCAL_PATHS: [&str; 10] = [
     "/api/v1/sessions",
     "/api/v1/sessions:code",
     "/api/v1/sessions:redeem",
+    "/api/v1/sign-in",
+    "/api/v1/sign-in:begin",
+    "/api/v1/sign-in:end",
     "/api/v1/tickets",
 ];
 

@@ -20,7 +20,7 @@ pub(crate) mod unmatched;
 
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
-use access::{audit, secrets, storage, usage, user_tokens, users, workspaces};
+use access::{audit, secrets, sign_in, storage, usage, user_tokens, users, workspaces};
 use actix_web::HttpResponse;
 use assets::{endpoints, models, schedules, webhooks};
 use cluster::{
@@ -53,8 +53,8 @@ fn by_role() -> Vec<Route> {
         Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
         User => [health::openapi, users::whoami, users::make_token],
         User => [user_tokens::list, user_tokens::create, user_tokens::revoke],
-        Open => [portal::sessions::redeem],
-        User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::ticket],
+        Open => [portal::sessions::redeem, sign_in::methods, sign_in::begin, sign_in::finish],
+        User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::ticket, sign_in::end],
         InWorkspace(Reader) => [
             runs::element_summary::summary, past::timeline::timeline, past::series::of_run, portal::plan::ask,
         ],

@@ -7,21 +7,21 @@ import { render } from "preact";
 import { App } from "./frame/App";
 import { asError, sessionKey } from "./frame/api";
 import { go } from "./frame/router";
-import { signIn } from "./frame/session";
+import { returnFromIssuer, signIn } from "./frame/session";
 
 const codeOfLink = () => new URLSearchParams(location.hash.slice(1)).get("code");
 // A link that is pasted into a tab with the same page does not load it again.
 addEventListener("hashchange", () => codeOfLink() && location.reload());
 
 let refusal: string | undefined;
+const refuse = (thrown: unknown) => (refusal = asError(thrown).message);
 const code = codeOfLink();
 if (code) {
   go(location.pathname + location.search, { replace: true });
   // A code that fails must not leave an earlier user signed in.
   sessionKey.value = "";
-  refusal = await signIn({ code }).then(
-    () => undefined,
-    (thrown) => asError(thrown).message,
-  );
+  await signIn({ code }).catch(refuse);
+} else if (location.pathname === "/signed-in") {
+  await returnFromIssuer().catch(refuse);
 }
 render(<App refusal={refusal} />, document.body);

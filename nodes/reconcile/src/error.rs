@@ -57,6 +57,8 @@ pub enum ReconcileFault {
     Tracking(TrackError),
     #[error(transparent)]
     NotCaughtUp(NotCaughtUp),
+    #[error("cannot renew a sign-in of {user}: {cause}")]
+    SignInNotRenewed { user: String, cause: tidegate_oidc::OidcError },
 }
 
 impl ReconcileError {

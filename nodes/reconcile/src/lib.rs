@@ -13,6 +13,7 @@ pub mod sampler;
 pub mod schedules;
 mod services;
 pub mod serving;
+pub mod sign_ins;
 pub mod storage;
 mod submission;
 mod supervision;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tidegate_admission::shares::{budgets, on_thread};
 use tidegate_admission::{Admission, AdmissionConfig};
 use tidegate_controller::Controller;
+use tidegate_oidc::{OidcIssuer, SignInSettings};
 use tidegate_os::erased::erase;
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
@@ -23,6 +24,8 @@ pub struct Services {
     pub serving: Serving,
     pub access_log: Arc<AccessLog>,
     pub health: ReconcilerHealth,
+    /// Where people sign in, if this controller's file says so.
+    pub issuer: Option<Arc<OidcIssuer>>,
     /// This controller's samples for charts.
     pub series: Arc<SeriesStore>,
     /// The addresses for which this server has local content.
@@ -39,9 +42,15 @@ impl Services {
             access_log: Arc::default(),
             health: ReconcilerHealth::new(controller.pending_work().clone()),
             series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
+issuer: None,
             plans: PlansInUse::default(),
             controller,
         }
+    }
+
+    #[must_use]
+    pub fn with_sign_in(self, settings: Option<SignInSettings>) -> Services {
+        Services { issuer: settings.map(|settings| Arc::new(OidcIssuer::new(settings))), ..self }
     }
 
     pub(crate) async fn read<T: Send + 'static>(

@@ -8,7 +8,7 @@ mod tests;
 
 use crate::certificates::{self, CertificateRenewal};
 use crate::services::Services;
-use crate::{access_log, sampler, schedules, serving, storage, trees};
+use crate::{access_log, sampler, schedules, serving, sign_ins, storage, trees};
 use actix::Addr;
 use actor::ReconcilerActor;
 use futures_util::future::LocalBoxFuture;
@@ -39,6 +39,9 @@ const ON_THE_LEADER: [(&str, LoopBody); 6] = [
     ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),
 ];
 
+/// On the leader too, if there is an issuer.
+const SIGN_INS: (&str, LoopBody) = ("sign-ins", |app, monitor| Box::pin(sign_ins::lead(app, monitor)));
+
 const ON_EVERY_CONTROLLER: [(&str, LoopBody); 4] = [
     ("routing", |app, monitor| Box::pin(app.serving.follow_state(&app.controller, monitor))),
     ("collector", |app, monitor| Box::pin(serving::collector::keep_storing(app, monitor))),
@@ -59,7 +62,7 @@ impl Reconcilers {
     /// Must be called inside an actix system. `renewal` is that of the port for clients, if it has TLS.
     pub fn start(services: &Arc<Services>, renewal: Option<CertificateRenewal>) -> Reconcilers {
         let mut all = Reconcilers::default();
-        for (name, body) in ON_THE_LEADER {
+        for (name, body) in ON_THE_LEADER.into_iter().chain(services.issuer.is_some().then_some(SIGN_INS)) {
             let app = services.clone();
             all.add(services.health.register(name), async move |monitor| {
                 while_leading(&app, &monitor, body).await

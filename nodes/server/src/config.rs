@@ -4,6 +4,7 @@ use crate::error::{InvalidSetting, ServerError};
 use crate::http_settings::HttpSettings;
 use crate::own_file::WebhookSettings;
 use tidegate_cloud::AccountSettings;
+use tidegate_oidc::SignInSettings;
 use tidegate_os::search_path::resolve_program;
 use tidegate_provider::Catalogue;
 
@@ -46,6 +47,8 @@ pub struct ServerConfig {
     /// The [hosts and directories](./data.md#allowed-hosts-and-directories) that workspaces may use as data, and the commands
     /// that mount.
     pub datastores: tidegate_gateway::DataRules,
+    /// The OpenID Connect issuer at which people [sign in](./sign-in.md).
+    pub sign_in: Option<SignInSettings>,
 }
 
 /// The table `preparation`. Without it, a run that names an image or conda packages uses the host's own programs.
@@ -156,6 +159,7 @@ impl ServerConfig {
     /// Refuses settings that cannot be used.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
         self.providers.iter().try_for_each(|(name, account)| account.check(name))?;
+self.sign_in.iter().try_for_each(SignInSettings::check)?;
         self.retention.check().and(self.http.check()).and(self.check_preparation())
     }
 
@@ -191,6 +195,7 @@ impl ServerConfig {
             }
         }
         self.http.resolve(folder);
+if let Some(SignInSettings { client_secret_file: Some(path), .. }) = &mut self.sign_in { *path = folder.join(&*path); }
         self.providers.values_mut().for_each(|account| account.resolve(folder));
         resolve_program(&mut self.workers.uv, folder);
         self.resolve_preparation(folder);

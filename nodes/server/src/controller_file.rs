@@ -12,6 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use tidegate_cloud::AccountSettings;
 use tidegate_gateway::DataRules;
+use tidegate_oidc::SignInSettings;
 use tidegate_worker::MappedEnvironment;
 
 /// HTTP address if none is configured.
@@ -74,6 +75,8 @@ pub struct ControllerFile {
     webhooks: WebhookSettings,
     #[serde(default, skip_serializing_if = "DataRules::is_empty")]
     datastores: DataRules,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sign_in: Option<SignInSettings>,
 }
 
 fn is_false(value: &bool) -> bool {
@@ -100,6 +103,7 @@ impl ControllerFile {
             providers,
             webhooks,
             datastores,
+sign_in,
         } = config;
         ControllerFile {
             data,
@@ -124,6 +128,7 @@ impl ControllerFile {
             providers,
             webhooks,
             datastores,
+sign_in,
         }
     }
 
@@ -142,6 +147,7 @@ impl ControllerFile {
         file.mirrors = config.mirrors;
         file.preparation = config.preparation;
         file.providers = config.providers;
+file.sign_in = config.sign_in;
         file.http_certificate = config.http.certificate;
         file.http_key = config.http.key;
         Ok(file)
@@ -173,6 +179,7 @@ impl ControllerFile {
             providers: self.providers.clone(),
             webhooks: self.webhooks.clone(),
             datastores: self.datastores.clone(),
+sign_in: self.sign_in.clone(),
         }
     }
 }

@@ -117,6 +117,8 @@ impl ServerError {
 pub enum InvalidSetting {
     #[error(transparent)]
     Account(#[from] tidegate_cloud::InvalidAccount),
+    #[error(transparent)]
+    SignIn(#[from] tidegate_oidc::InvalidSignInSetting),
     #[error(
         "retention.outputs_days is {outputs}, but ended runs are removed with their outputs after {run} days; set \
          retention.days = {outputs} too"

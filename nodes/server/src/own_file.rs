@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_controller::OwnFile;
+use tidegate_oidc::SignInSettings;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_transport::host_list::HostList;
 
@@ -57,6 +58,7 @@ impl ServerConfig {
             }
             shared.insert(format!("sizes.{}", size.name), value);
         }
+let sign_in = self.sign_in.clone().map(|own| SignInSettings { client_secret_file: None, ..own });
         let compared = given([
             ("datastores", json!(Some(&self.datastores).filter(|rules| !rules.is_empty()))),
             ("mirrors", json!(self.mirrors)),
@@ -65,6 +67,7 @@ impl ServerConfig {
             ("preparation.shared_folder", json!(self.preparation.shared_folder)),
             // Each controller may have credentials of its own.
             ("providers", json!(self.providers.keys().collect::<Vec<_>>())),
+("sign_in", json!(sign_in)),
             ("webhooks.allow", json!(self.webhooks.allow)),
             ("workers.leave_after", json!(self.workers.leave_after)),
             ("workers.pass_environment", json!(self.workers.pass_environment)),

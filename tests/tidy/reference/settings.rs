@@ -42,7 +42,7 @@ fn rows(source: &str, above: &str, field: &SettingField<'_>) -> String {
 #[test]
 fn the_reference_has_every_setting() {
     const HEAD: &str = "| key | default | meaning |\n|---|---|---|\n";
-    let folders = ["nodes/server/src", "nodes/cloud/src", "nodes/admission/src/data"];
+    let folders = ["nodes/server/src", "nodes/cloud/src", "nodes/oidc/src", "nodes/admission/src/data"];
     let files =
         tree::files(".rs").into_iter().filter(|file| folders.iter().any(|it| file.path.starts_with(it)));
     let source: String = files.map(|file| file.text).collect();

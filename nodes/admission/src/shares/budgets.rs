@@ -6,8 +6,8 @@ use super::SharedBudget;
 
 const MIB: u32 = 1 << 20;
 
-/// The blocking threads that a runtime needs for [`THREADS`], [`TRANSFERS`] and [`OPEN_STORES_OF_WORKSPACE`] together.
-pub const BLOCKING_THREADS: usize = 512;
+/// The blocking threads that a runtime needs for [`THREADS`], [`TRANSFERS`], [`SIGN_INS`] and [`OPEN_STORES_OF_WORKSPACE`] together.
+pub const BLOCKING_THREADS: usize = 528;
 
 pub static BODIES: SharedBudget = SharedBudget::new("memory for request bodies", 32 * MIB, 96 * MIB);
 /// Bodies that become several requests: batches of runs, and those of Azure's clients.
@@ -34,6 +34,8 @@ pub static LARGE_REQUESTS: SharedBudget = SharedBudget::new("threads for large r
 pub static THREADS: SharedBudget = SharedBudget::new("threads for searches and other work", 8, 64);
 /// Threads that wait for an uploading client, or for a registry.
 pub static TRANSFERS: SharedBudget = SharedBudget::new("threads for transfers", 256, 384);
+/// Threads that wait for the issuer. Their requests have no user yet, so there is one share.
+pub static SIGN_INS: SharedBudget = SharedBudget::new("threads for sign-ins", 15, 16);
 /// Each takes a thread, and most start a program.
 pub static OPEN_STORES: SharedBudget = SharedBudget::new("connections to datastores", 16, 128);
 /// The same connections, by workspace. This total is the one that counts.

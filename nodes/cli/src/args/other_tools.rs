@@ -57,7 +57,6 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("api stop, local down, shutdown", "down", ""),
     ("api, api info, api status, ping", "status", ""),
     ("api login, connect", "login", "URL"),
-    ("logout", "context delete", "NAME"),
     ("secret create, secret add", "secret set", "NAME"),
     ("user add", "user create", "NAME"),
     ("node add", "token create --for worker --pool", "NAME"),

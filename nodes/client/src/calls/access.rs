@@ -5,7 +5,7 @@ use crate::error::ClientError;
 use crate::request::{present, segment};
 use tidegate_api::{
     AuditEntry, NamedTokenCreate, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate,
-    ShellCreate, ShellView, SignInCode, StorageLimitPut, StorageView, UnixUserPut, UsageView, UserCreate,
+    ShellCreate, ShellView, SignInBegin, SignInCode, SignInFinish, SignInFlow, SignInMethods, SignInProgress, StorageLimitPut, StorageView, UnixUserPut, UsageView, UserCreate,
     UserToken, UserTokenCreate, UserTokenView, UserView, WorkspaceLimits, WorkspaceView,
 };
 
@@ -30,6 +30,23 @@ impl Client {
     /// A code with which a browser signs in at the server that has answered.
     pub fn sign_in_code(&self, body: SessionCreate) -> Result<SignInCode, ClientError> {
         self.post("/sessions:code", &[], &body)
+    }
+
+    pub fn sign_in_methods(&self) -> Result<SignInMethods, ClientError> {
+        self.get("/sign-in", &[])
+    }
+
+    pub fn begin_sign_in(&self, body: &SignInBegin) -> Result<SignInFlow, ClientError> {
+        self.post("/sign-in:begin", &[], body)
+    }
+
+    pub fn finish_sign_in(&self, body: &SignInFinish) -> Result<SignInProgress, ClientError> {
+        self.post("/sign-in:finish", &[], body)
+    }
+
+    /// Revokes this client's token if that is a sign-in at the issuer.
+    pub fn end_sign_in(&self) -> Result<(), ClientError> {
+        self.command("/sign-in:end")
     }
 
     pub fn create_user(&self, body: &UserCreate) -> Result<UserToken, ClientError> {

@@ -17,6 +17,7 @@ use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_scheduler::state::users::Users;
 use tidegate_scheduler::{Core, Refusal};
 use tidegate_transport::error::SealError;
+use tidegate_transport::tls::SealingKey;
 use tidegate_wire::bulk::{MAX_SHELL_BYTES, SecretText};
 
 /// The name of the secret that brings the key into the state.
@@ -50,11 +51,16 @@ impl Controller {
         user: &str,
         variables: &str,
     ) -> Result<Vec<u8>, SecretError> {
+let key = self.stored_sealing_key(workspace).await?;
+        Ok(key.seal(&context(&self.users(), workspace, user), variables.as_bytes())?)
+    }
+
+    /// The key of all secrets, for values that are stored elsewhere.
+    pub(super) async fn stored_sealing_key(&self, workspace: &str) -> Result<SealingKey, SecretError> {
         if self.read(|core| core.state().secrets().key().is_none()).await? {
             self.store_first_key(workspace).await?;
         }
-        let (key, _) = self.sealing_key().await?;
-        Ok(key.seal(&context(&self.users(), workspace, user), variables.as_bytes())?)
+        Ok(self.sealing_key().await?.0)
     }
 
     /// The state gets its key with the first secret, and keeps it when that secret is deleted.

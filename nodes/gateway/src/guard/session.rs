@@ -122,12 +122,12 @@ impl Sessions {
         self.ca.borrow().token_secret(b"sessions of the portal")
     }
 
-    fn seal(&self, purpose: &[u8], value: &impl Serialize) -> Result<String, ApiError> {
+    pub(crate) fn seal(&self, purpose: &[u8], value: &impl Serialize) -> Result<String, ApiError> {
         let plain = serde_json::to_vec(value).map_err(internal)?;
         Ok(BASE64URL_NOPAD.encode(&self.sealing_key().seal(purpose, &plain).map_err(internal)?))
     }
 
-    fn open<T: for<'a> Deserialize<'a>>(&self, purpose: &[u8], text: &str) -> Option<T> {
+    pub(crate) fn open<T: for<'a> Deserialize<'a>>(&self, purpose: &[u8], text: &str) -> Option<T> {
         let sealed = BASE64URL_NOPAD.decode(text.as_bytes()).ok()?;
         serde_json::from_slice(&self.sealing_key().open(purpose, &sealed).ok()?).ok()
     }

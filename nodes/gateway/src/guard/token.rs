@@ -68,8 +68,8 @@ impl ServerToken {
         let digest = ContentId::from(given);
         let (name, user) = users.with_token(&digest).ok_or_else(|| {
             unauthorized(
-                "the token is wrong or was replaced or revoked, or its user was deleted; give the new one to `tidegate login`, or \
-                 ask an owner for one",
+                "the token is wrong or was replaced or revoked, or its user was deleted; run `tidegate login` to sign in again \
+                 or to enter a new token, which an owner can give you",
             )
         })?;
         let named = user.named_token(&digest);
@@ -89,6 +89,8 @@ impl ServerToken {
         };
         match holder.expires.filter(|expires| *expires <= wall()) {
             None => Ok(holder),
+Some(at) if named.is_some_and(|(_, token)| token.sign_in.is_some()) => Err(unauthorized(&format!(
+"the sign-in of user {name} expired at {}; sign in again with `tidegate login`", format_wall(at)))),
             Some(at) => Err(expired(name, named.map(|(token_name, _)| token_name), &format_wall(at))),
         }
     }

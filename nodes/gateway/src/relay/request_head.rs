@@ -48,6 +48,8 @@ pub(crate) struct RequestHead {
     url: Url,
     /// `None` for paths that need no token.
     pub(crate) caller: Option<Caller>,
+    /// The client's address, if it has called this controller.
+    peer: Option<SocketAddr>,
 }
 
 impl RequestHead {
@@ -63,6 +65,7 @@ impl RequestHead {
             url: Url::new(mlflow::canonical(&head.uri)),
             headers,
             caller,
+peer: head.peer_addr,
         }
     }
 
@@ -74,7 +77,7 @@ impl RequestHead {
         caller: Caller,
     ) -> Result<RequestHead, ApiError> {
         let uri = Uri::from_str(target).map_err(|error| bad_request(format!("invalid path: {error}")))?;
-        Ok(RequestHead { method, url: Url::new(uri), headers, caller: Some(caller) })
+        Ok(RequestHead { method, url: Url::new(uri), headers, caller: Some(caller), peer: None })
     }
 
     /// Reads a head that another controller has forwarded, and whether to answer without being the leader. `local_address`
@@ -92,7 +95,7 @@ impl RequestHead {
         headers.insert(header::HOST, host);
         let method = Method::from_bytes(head.method.as_bytes()).map_err(|_| bad("method"))?;
         let uri = Uri::from_str(&head.path_and_query).map_err(|_| bad("path"))?;
-        Ok((RequestHead { method, url: Url::new(mlflow::canonical(&uri)), headers, caller }, as_follower))
+        Ok((RequestHead { method, url: Url::new(mlflow::canonical(&uri)), headers, caller, peer: None }, as_follower))
     }
 
     /// Converts the head for forwarding to another controller.
@@ -121,6 +124,7 @@ impl RequestHead {
             head.uri =
                 Uri::from_str(&target).map_err(|error| bad_request(format!("invalid query: {error}")))?;
         }
+head.peer_addr = self.peer;
         head.headers = self.headers.clone();
         if let Some(caller) = &self.caller {
             request.extensions_mut().insert(caller.clone());

@@ -8,7 +8,7 @@ import { isConnected } from "./live";
 import { staleSince, useGet } from "./load";
 import { address, go, link, match, setParams, withQuery, workspace } from "./router";
 import { SignIn } from "./SignIn";
-import { may, readOnly, user } from "./session";
+import { may, readOnly, signOut, user } from "./session";
 import { stored } from "./stored";
 
 const theme = stored("theme");
@@ -174,7 +174,7 @@ function Settings() {
         >
           <Icon name="keys" />
         </button>
-        <button type="button" class="plain" aria-label="Sign out" title="Sign out" onClick={() => (sessionKey.value = "")}>
+        <button type="button" class="plain" aria-label="Sign out" title="Sign out" onClick={signOut}>
           <Icon name="leave" />
         </button>
       </div>

@@ -1,7 +1,7 @@
 // Who is signed in, and what that user may do. The server decides; this only keeps pages from offering what it would refuse.
 import { signal } from "@preact/signals";
-import { request, type Schema, sessionKey } from "./api";
-import { workspace } from "./router";
+import { ApiError, request, type Schema, send, sessionKey } from "./api";
+import { go, workspace } from "./router";
 import { stored } from "./stored";
 
 export const user = signal<Schema<"UserView"> | undefined>(undefined);
@@ -25,4 +25,31 @@ export async function signIn(proof: { token: string } | { code: string }) {
   const session: Schema<"SessionView"> = await (await request(path, {}, { method: "POST", headers, body })).json();
   readOnly.value = session.read_only ? "yes" : "";
   sessionKey.value = session.key;
+}
+
+/** Only the tab that has begun a sign-in can finish it, so a stranger's link signs nobody in. */
+const PENDING = "tidegate.sign-in";
+
+export async function goToIssuer() {
+  const { flow, url } = await send<Schema<"SignInFlow">>("POST", "/sign-in:begin", { origin: location.origin, session: true });
+  sessionStorage.setItem(PENDING, JSON.stringify({ flow, page: location.href }));
+  location.assign(url);
+}
+
+/** Finishes the sign-in, and shows the page at which it began. */
+export async function returnFromIssuer() {
+  const { flow, page = "/" } = JSON.parse(sessionStorage.getItem(PENDING) ?? "{}");
+  const query = location.search.slice(1);
+  sessionStorage.removeItem(PENDING);
+  go(page, { replace: true });
+  if (!flow) throw new ApiError(403, "This tab has not begun that sign-in. Sign in again.");
+  const { signed_in } = await send<Schema<"SignInProgress">>("POST", "/sign-in:finish", { flow, query });
+  readOnly.value = "";
+  sessionKey.value = signed_in?.token ?? "";
+}
+
+/** The browser forgets its key even if the server cannot be told. */
+export function signOut() {
+  if (user.value?.person) request("/sign-in:end", {}, { method: "POST", keepalive: true }).catch(console.warn);
+  sessionKey.value = "";
 }

@@ -1,11 +1,17 @@
-//! `tidegate login` saves the address, token and CA of a cluster for other commands.
+//! `tidegate login` saves the address, token and CA of a cluster for other commands, and `tidegate logout` forgets them.
 
+mod issuer;
+mod redirect;
+
+use crate::commands::access::ui;
 use crate::commands::access::context::ContextView;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::prompt;
-use clap::Args;
+use clap::{Args, ValueEnum};
+use std::io::{IsTerminal, stdin};
+use tidegate_api::IssuerView;
 use std::net::IpAddr;
 use tidegate_client::{
     Client, ClientError, ClusterChoice, Context, Contexts, ServerTrust, Servers, parse_fingerprint,
@@ -23,6 +29,16 @@ pub(crate) struct LoginArgs {
     /// Fingerprint of the cluster's CA, as 64 hex digits
     #[arg(long, value_name = "HEX", value_parser = parse_fingerprint)]
     fingerprint: Option<[u8; 32]>,
+    /// How to prove who you are [default: a given token, else the cluster's issuer]
+    #[arg(long, value_name = "METHOD")]
+    with: Option<LoginMethod>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum LoginMethod {
+    Browser,
+    Code,
+    Token,
 }
 
 impl LoginArgs {
@@ -36,17 +52,11 @@ impl LoginArgs {
             Some(known) => Some(known),
             None => confirmed_authority(servers.all())?,
         };
-        let token = match &global.token {
-            Some(token) => token.clone(),
-            None => prompt::secret("Token")?.trim().to_owned(),
-        };
+        let token = self.token(global, &connect(servers.all(), None, fingerprint)?)?;
         if token.is_empty() {
             return Err(CliError::Usage("the token is empty; nothing was saved".to_owned()));
         }
-        let mut client = Client::of(servers, Some(token.clone())).notifying(note);
-        if let Some(fingerprint) = fingerprint {
-            client = client.trusting(ServerTrust::Fingerprint(fingerprint))?;
-        }
+        let mut client = connect(servers.all(), Some(token.clone()), fingerprint)?;
         // The server refuses a wrong token.
         let status = client.status()?;
         // While the CA is renewed, the former fingerprint is accepted too, but not for long.
@@ -74,6 +84,27 @@ impl LoginArgs {
         format.print(&ContextView::of(&context, true), |_| String::new())
     }
 
+    /// The token that is given, or else one from a sign-in. Without a terminal, only `--with` waits for a person.
+    fn token(&self, global: &GlobalOptions, anonymous: &Client) -> Result<String, CliError> {
+        let may_sign_in = match self.with {
+            Some(method) => method != LoginMethod::Token,
+            None => global.token.is_none() && stdin().is_terminal(),
+        };
+        let offered = if may_sign_in { offered_issuer(anonymous)? } else { None };
+        match (offered, self.with) {
+            (Some(offered), Some(LoginMethod::Browser)) => issuer::in_browser(anonymous, &offered),
+            (Some(offered), None) if ui::browser().is_some() => issuer::in_browser(anonymous, &offered),
+            (Some(offered), _) => issuer::with_code(anonymous, &offered),
+            (None, Some(LoginMethod::Browser | LoginMethod::Code)) => {
+                Err(CliError::Usage("this cluster has no issuer to sign in at; leave out `--with`, and give a token".to_owned()))
+            }
+            (None, _) => match &global.token {
+                Some(token) => Ok(token.clone()),
+                None => Ok(prompt::secret("Token")?.trim().to_owned()),
+            },
+        }
+    }
+
     fn refuse_name_of_another(&self, contexts: &Contexts, servers: &[String]) -> Result<(), CliError> {
         let named = self.name.as_ref().map(|name| contexts.named(name)).transpose()?.flatten();
         match named.filter(|known| !known.has_any_of(servers)) {
@@ -84,6 +115,44 @@ impl LoginArgs {
                 known.servers.join(", ")
             ))),
         }
+    }
+}
+
+pub(crate) fn logout(global: &GlobalOptions) -> Result<(), CliError> {
+    let contexts = Contexts::of_user()?;
+    let client = global.client()?;
+    let saved = contexts.find(client.servers())?.filter(|context| client.token() == Some(&context.token));
+    let context = saved.ok_or_else(|| {
+        CliError::Usage("the token in use was not saved by `tidegate login`; unset TIDEGATE_TOKEN".to_owned())
+    })?;
+    match client.end_sign_in() {
+        Ok(()) => {}
+        // The token is no longer valid, or the server is of a release without sign-ins.
+        Err(ClientError::Refused(problem)) if [401, 404].contains(&problem.status) => {}
+        Err(error) => {
+            note(format_args!("you are still logged in; `tidegate context delete {}` needs no server", context.label()));
+            return Err(error.into());
+        }
+    }
+    contexts.delete(&context)?;
+    note(format_args!("logged out of {}", context.label()));
+    Ok(())
+}
+
+fn connect(servers: &[String], token: Option<String>, fingerprint: Option<[u8; 32]>) -> Result<Client, CliError> {
+    let client = Client::of(Servers::parse(&servers.join(","))?, token).notifying(note);
+    match fingerprint {
+        Some(fingerprint) => Ok(client.trusting(ServerTrust::Fingerprint(fingerprint))?),
+        None => Ok(client),
+    }
+}
+
+fn offered_issuer(anonymous: &Client) -> Result<Option<IssuerView>, ClientError> {
+    match anonymous.sign_in_methods() {
+        Ok(methods) => Ok(methods.issuer),
+        // An earlier release wants a token before it says that it has no such route.
+        Err(ClientError::Refused(problem)) if problem.status == 401 => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

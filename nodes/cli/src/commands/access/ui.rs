@@ -4,7 +4,7 @@ use crate::commands::run::names::{NameUse, resolve_name};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::private_file::write_private;
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use clap::Args;
 use serde::Serialize;
 use std::env::var_os;
@@ -48,7 +48,7 @@ impl UiArgs {
             let server = client.current_server();
             match browser() {
                 Some(browser) => {
-                    open(&browser, &link.url)?;
+                    open(&browser, &link.url).map_err(|error| anyhow!("{error:#}; `tidegate ui --print` prints the link"))?;
                     note("opening the portal in your browser. If it does not appear, open this link:");
                 }
                 None => note(without_browser(server)),
@@ -71,7 +71,7 @@ pub(crate) fn page(client: &Client, run: Option<&str>) -> String {
 }
 
 /// Without a display, `xdg-open` would start a browser for text, which cannot show the portal.
-fn browser() -> Option<PathBuf> {
+pub(super) fn browser() -> Option<PathBuf> {
     let named = var_os(env_vars::BROWSER).filter(|name| !name.is_empty()).map(PathBuf::from);
     let has_display = [env_vars::DISPLAY, env_vars::WAYLAND_DISPLAY]
         .into_iter()
@@ -89,13 +89,13 @@ fn without_browser(server: &str) -> String {
 }
 
 /// The browser gets a private file that leads to the link, because other users can read the arguments of a process.
-fn open(browser: &Path, url: &str) -> anyhow::Result<()> {
+pub(super) fn open(browser: &Path, url: &str) -> anyhow::Result<()> {
     let folder = user_folder(env_vars::XDG_CONFIG_HOME, ".config")?;
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let file = folder.join("open-portal.html");
     let url = url.replace('&', "&amp;").replace('"', "&quot;");
     let page = format!(
-        "<!doctype html><title>Tidegate</title><meta http-equiv=\"refresh\" content=\"0;url={url}\"><a href=\"{url}\">Open the portal</a>\n"
+        "<!doctype html><title>Tidegate</title><meta http-equiv=\"refresh\" content=\"0;url={url}\"><a href=\"{url}\">Continue</a>\n"
     );
     write_private(&file, page.as_bytes())?;
     // Not waited for: a browser that was not running yet ends only when it is closed.
@@ -107,5 +107,5 @@ fn open(browser: &Path, url: &str) -> anyhow::Result<()> {
         .spawn();
     started
         .map(drop)
-        .with_context(|| format!("cannot start {}; `tidegate ui --print` prints the link", browser.display()))
+        .with_context(|| format!("cannot start {}", browser.display()))
 }

@@ -1,0 +1,63 @@
+//! Signs a person in at the cluster's issuer. Only the browser and the controllers talk to the issuer.
+
+use super::redirect::RedirectListener;
+use crate::commands::access::ui;
+use crate::error::CliError;
+use crate::output::note;
+use anyhow::Context as _;
+use std::thread::sleep;
+use std::time::Duration;
+use tidegate_api::{IssuerView, SignInBegin, SignInFinish, SignInView};
+use tidegate_client::Client;
+
+/// The usual pause between two polls, and how much longer it gets when the issuer asks for that.
+const POLL_SECONDS: u64 = 5;
+
+pub(super) fn in_browser(client: &Client, issuer: &IssuerView) -> Result<String, CliError> {
+    let listener = RedirectListener::bind(issuer.login_port)?;
+    let port = listener.port;
+    let begun = client.begin_sign_in(&SignInBegin { origin: Some(format!("http://localhost:{port}")), session: false })?;
+    let advice = match ui::browser().map(|browser| ui::open(&browser, &begun.url)) {
+        Some(Ok(())) => "If no browser appears, open this link".to_owned(),
+        Some(Err(error)) => format!("The browser does not start ({error:#}); open this link"),
+        None => format!("On another machine, first run `ssh -L {port}:127.0.0.1:{port} THIS_MACHINE`. Open this link"),
+    };
+    note(format_args!("sign in with {}. {advice}:\n  {}", issuer.label, begun.url));
+    let visit = listener.wait(begun.state.unwrap_or_default())?;
+    let finished = client.finish_sign_in(&SignInFinish { flow: begun.flow, query: visit.query.clone() });
+    visit.answer(&match &finished {
+        Ok(_) => "You are signed in to Tidegate, and can close this tab.".to_owned(),
+        Err(error) => format!("You are not signed in to Tidegate: {error}"),
+    });
+    Ok(announce(finished?.signed_in.context("the issuer has not confirmed the sign-in; try again")?))
+}
+
+pub(super) fn with_code(client: &Client, issuer: &IssuerView) -> Result<String, CliError> {
+    let begun = client.begin_sign_in(&SignInBegin { origin: None, session: false })?;
+    let code = begun.user_code.unwrap_or_default();
+    note(format_args!("to sign in with {}, open this page on any device:\n  {}\nand enter the code {code}", issuer.label, begun.url));
+    let poll = SignInFinish { flow: begun.flow, query: String::new() };
+    let mut pause = begun.interval_s.unwrap_or(POLL_SECONDS).max(1);
+    // The server refuses the poll once the code has expired.
+    loop {
+        sleep(Duration::from_secs(pause));
+        let progress = client.finish_sign_in(&poll)?;
+        if let Some(signed_in) = progress.signed_in {
+            return Ok(announce(signed_in));
+        }
+        if progress.slow_down {
+            pause += POLL_SECONDS;
+        }
+    }
+}
+
+/// Returns the token.
+fn announce(SignInView { user, token, renewable, ends_at }: SignInView) -> String {
+    let ends = format!("{:.16} UTC", ends_at.0.replace('T', " "));
+    if renewable {
+        note(format_args!("signed in as {user}; the cluster renews this sign-in until {ends}"));
+    } else {
+        note(format_args!("signed in as {user} until {ends}; the issuer gave no refresh token, so this sign-in is not renewed"));
+    }
+    token
+}

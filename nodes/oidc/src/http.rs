@@ -1,0 +1,105 @@
+//! Requests to the issuer, with limits of time and size. Redirects are not followed.
+
+use crate::error::OidcError;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use std::net::IpAddr;
+use std::time::Duration;
+use tidegate_transport::tls::web::HttpsConnector;
+use ureq::http::{Response, Uri};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
+use ureq::{Agent, Body, Proxy};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_BYTES: u64 = 1 << 20;
+
+pub(crate) struct IssuerHttp(Agent);
+
+/// An error response of OAuth.
+#[derive(Deserialize)]
+struct OauthRefusal {
+    error: String,
+    error_description: Option<String>,
+}
+
+impl IssuerHttp {
+    pub(crate) fn new(issuer: &str) -> IssuerHttp {
+        let config = Agent::config_builder()
+            .http_status_as_error(false)
+            .timeout_global(Some(TIMEOUT))
+            .proxy(Proxy::try_from_env().filter(|_| !is_loopback(issuer)))
+            .max_redirects(0)
+            // A code works once, so its request cannot be repeated if an idle connection turns out to be closed.
+            .max_idle_connections(0)
+            .accept("application/json")
+            .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
+        let plain = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
+        let connector = plain.chain(HttpsConnector::with_client(None));
+        IssuerHttp(Agent::with_parts(config.build(), connector, DefaultResolver::default()))
+    }
+
+    pub(crate) fn get<T: DeserializeOwned>(&self, url: &str, bearer: Option<&str>) -> Result<T, OidcError> {
+        let mut request = self.0.get(url);
+        if let Some(token) = bearer {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
+        parse(url, &body_of(url, request.call())?)
+    }
+
+    pub(crate) fn post<T: DeserializeOwned>(&self, url: &str, authorization: Option<String>, fields: &[(&str, &str)]) -> Result<T, OidcError> {
+        let mut request = self.0.post(url).content_type("application/x-www-form-urlencoded");
+        if let Some(authorization) = authorization {
+            request = request.header("authorization", authorization);
+        }
+        parse(url, &body_of(url, request.send(form(fields)))?)
+    }
+}
+
+/// The parser's own message could quote a token.
+fn parse<T: DeserializeOwned>(url: &str, body: &[u8]) -> Result<T, OidcError> {
+    serde_json::from_slice(body).map_err(|_| OidcError::Unreadable(url.to_owned()))
+}
+
+fn body_of(url: &str, response: Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>, OidcError> {
+    let lost = |cause| OidcError::Unreachable { url: url.to_owned(), cause: Box::new(cause) };
+    let (head, mut body) = response.map_err(lost)?.into_parts();
+    let bytes = body.with_config().limit(MAX_BYTES).read_to_vec().map_err(lost)?;
+    if head.status.is_success() {
+        return Ok(bytes);
+    }
+    match serde_json::from_slice::<OauthRefusal>(&bytes) {
+        Ok(refusal) if head.status.is_client_error() => Err(refusal.into_error()),
+        _ => Err(OidcError::Status { url: url.to_owned(), status: head.status.as_u16() }),
+    }
+}
+
+impl OauthRefusal {
+    fn into_error(self) -> OidcError {
+        let OauthRefusal { error: code, error_description } = self;
+        let detail = error_description.map(|text| format!(": {text:.300}")).unwrap_or_default();
+        let reason = format!("{code:.100}{detail}").replace(char::is_control, " ");
+        match code.as_str() {
+            "authorization_pending" => OidcError::Pending { slow_down: false },
+            "slow_down" => OidcError::Pending { slow_down: true },
+            "invalid_grant" | "access_denied" | "expired_token" | "authorization_declined" | "interaction_required" => OidcError::Denied(reason),
+            _ => OidcError::BadClient(reason),
+        }
+    }
+}
+
+/// Pairs as a form, or as the query of a URL.
+pub(crate) fn form(fields: &[(&str, &str)]) -> String {
+    serde_urlencoded::to_string(fields).expect("pairs of strings can always be encoded")
+}
+
+pub(crate) fn is_loopback(url: &str) -> bool {
+    let Ok(uri) = url.parse::<Uri>() else { return false };
+    let host = uri.host().unwrap_or_default();
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Whether requests to this URL are encrypted, or stay on this machine.
+pub(crate) fn is_protected(url: &str) -> bool {
+    (url.starts_with("https://") && url.parse::<Uri>().is_ok()) || (url.starts_with("http://") && is_loopback(url))
+}

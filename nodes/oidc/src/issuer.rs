@@ -1,0 +1,229 @@
+//! Discovery, and the three grants: an authorization code with PKCE, a device code, and a refresh token.
+
+use crate::error::{IdTokenFault, OidcError};
+use crate::http::{IssuerHttp, form, is_loopback, is_protected};
+use crate::id_token::IssuerKeys;
+use crate::identity::PersonClaims;
+use crate::settings::SignInSettings;
+use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER};
+use ring::digest::{SHA256, digest};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A key that the issuer has withdrawn is accepted for at most this long.
+const CACHE_TIME: Duration = Duration::from_mins(5);
+
+/// The issuer that a controller's file names.
+pub struct OidcIssuer {
+    pub settings: SignInSettings,
+    http: IssuerHttp,
+    cache: Mutex<Option<Arc<IssuerDiscovery>>>,
+}
+
+struct IssuerDiscovery {
+    metadata: IssuerMetadata,
+    keys: IssuerKeys,
+    fetched: Instant,
+}
+
+#[derive(Deserialize)]
+struct IssuerMetadata {
+    issuer: String,
+    authorization_endpoint: String,
+    token_endpoint: String,
+    jwks_uri: String,
+    userinfo_endpoint: Option<String>,
+    device_authorization_endpoint: Option<String>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+}
+
+/// What must be kept, in secret, while a browser is at the issuer.
+#[derive(Serialize, Deserialize)]
+pub struct CodeFlow {
+    pub state: String,
+    nonce: String,
+    verifier: String,
+    redirect_uri: String,
+}
+
+/// The issuer's answer to a device authorization request (RFC 8628).
+#[derive(Deserialize)]
+pub struct DeviceFlow {
+    pub device_code: String,
+    pub user_code: String,
+    #[serde(alias = "verification_url")]
+    pub verification_uri: String,
+    /// Seconds between two polls.
+    pub interval: Option<u64>,
+}
+
+/// An answer of the token endpoint.
+#[derive(Deserialize)]
+pub struct IssuedTokens {
+    access_token: String,
+    id_token: Option<String>,
+    pub refresh_token: Option<String>,
+}
+
+/// 256 random bits, as hexadecimal digits.
+pub fn random_secret() -> String {
+    HEXLOWER.encode(&rand::random::<[u8; 32]>())
+}
+
+impl OidcIssuer {
+    pub fn new(settings: SignInSettings) -> OidcIssuer {
+        OidcIssuer { http: IssuerHttp::new(&settings.issuer), settings, cache: Mutex::default() }
+    }
+
+    /// Also returns the URL of the issuer's sign-in page.
+    pub fn begin_in_browser(&self, redirect_uri: String) -> Result<(CodeFlow, String), OidcError> {
+        let flow = CodeFlow { state: random_secret(), nonce: random_secret(), verifier: random_secret(), redirect_uri };
+        let challenge = BASE64URL_NOPAD.encode(digest(&SHA256, flow.verifier.as_bytes()).as_ref());
+        let scope = self.settings.scope();
+        let mut query: Vec<(&str, &str)> = vec![
+            ("response_type", "code"),
+            ("client_id", &self.settings.client_id),
+            ("redirect_uri", &flow.redirect_uri),
+            ("scope", &scope),
+            ("state", &flow.state),
+            ("nonce", &flow.nonce),
+            ("code_challenge", &challenge),
+            ("code_challenge_method", "S256"),
+        ];
+        query.extend(self.settings.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        let discovery = self.discovery()?;
+        let page = &discovery.metadata.authorization_endpoint;
+        let url = format!("{page}{}{}", if page.contains('?') { '&' } else { '?' }, form(&query));
+        Ok((flow, url))
+    }
+
+    pub fn finish_in_browser(&self, flow: &CodeFlow, code: &str) -> Result<(PersonClaims, IssuedTokens), OidcError> {
+        let tokens = self.grant(&[
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &flow.redirect_uri),
+            ("code_verifier", &flow.verifier),
+        ])?;
+        Ok((self.identify(&tokens, Some(&flow.nonce))?, tokens))
+    }
+
+    pub fn begin_on_device(&self) -> Result<DeviceFlow, OidcError> {
+        let discovery = self.discovery()?;
+        let url = discovery.metadata.device_authorization_endpoint.as_ref().ok_or(OidcError::NoDeviceFlow)?;
+        self.post(&discovery.metadata, url, &[("scope", &self.settings.scope())])
+    }
+
+    /// Fails with [`OidcError::Pending`] until the person has confirmed the code.
+    pub fn finish_on_device(&self, device_code: &str) -> Result<(PersonClaims, IssuedTokens), OidcError> {
+        let kind = "urn:ietf:params:oauth:grant-type:device_code";
+        let tokens = self.grant(&[("grant_type", kind), ("device_code", device_code)])?;
+        Ok((self.identify(&tokens, None)?, tokens))
+    }
+
+    /// If the answer has a new refresh token, the old one may be spent. Keep it even if [`OidcIssuer::groups_now`] fails.
+    pub fn refresh(&self, refresh_token: &str) -> Result<IssuedTokens, OidcError> {
+        self.grant(&[("grant_type", "refresh_token"), ("refresh_token", refresh_token)])
+    }
+
+    /// A person's groups according to refreshed tokens, which need not include an ID token.
+    pub fn groups_now(&self, subject: &str, tokens: &IssuedTokens) -> Result<Vec<String>, OidcError> {
+        let person = match tokens.id_token {
+            Some(_) => self.identify(tokens, None)?,
+            None => self.user_info(tokens)?.ok_or(OidcError::NoIdToken)?,
+        };
+        if person.subject != subject {
+            return Err(IdTokenFault::Subject.into());
+        }
+        Ok(person.groups.unwrap_or_default())
+    }
+
+    /// Asks the UserInfo endpoint for what the ID token leaves out.
+    fn identify(&self, tokens: &IssuedTokens, nonce: Option<&str>) -> Result<PersonClaims, OidcError> {
+        let claims = self.validate(tokens.id_token.as_deref().ok_or(OidcError::NoIdToken)?)?;
+        if nonce.is_some_and(|nonce| claims["nonce"] != nonce) {
+            return Err(IdTokenFault::Nonce.into());
+        }
+        let mut person = PersonClaims::read(&claims, &self.settings)?;
+        if (person.name.is_none() || person.groups.is_none()) && let Some(more) = self.user_info(tokens)? {
+            if more.subject != person.subject {
+                return Err(IdTokenFault::Subject.into());
+            }
+            person.name = person.name.or(more.name);
+            person.groups = person.groups.or(more.groups);
+        }
+        Ok(person)
+    }
+
+    fn validate(&self, id_token: &str) -> Result<Value, OidcError> {
+        let SignInSettings { issuer, client_id, .. } = &self.settings;
+        match self.discovery()?.keys.validate(id_token, issuer, client_id) {
+            // The keys may have changed. Tokens come only from the issuer itself, so nobody else can cause this request.
+            Err(IdTokenFault::Signature | IdTokenFault::Algorithm) => Ok(self.discover()?.keys.validate(id_token, issuer, client_id)?),
+            verdict => Ok(verdict?),
+        }
+    }
+
+    fn user_info(&self, tokens: &IssuedTokens) -> Result<Option<PersonClaims>, OidcError> {
+        let discovery = self.discovery()?;
+        let Some(url) = &discovery.metadata.userinfo_endpoint else { return Ok(None) };
+        let claims: Value = self.http.get(url, Some(&tokens.access_token))?;
+        PersonClaims::read(&claims, &self.settings).map(Some)
+    }
+
+    fn grant(&self, fields: &[(&str, &str)]) -> Result<IssuedTokens, OidcError> {
+        let discovery = self.discovery()?;
+        self.post(&discovery.metadata, &discovery.metadata.token_endpoint, fields)
+    }
+
+    /// Sends a form with the application's credentials.
+    fn post<T: DeserializeOwned>(&self, metadata: &IssuerMetadata, url: &str, fields: &[(&str, &str)]) -> Result<T, OidcError> {
+        let client_id = self.settings.client_id.as_str();
+        let secret = self.settings.client_secret()?;
+        let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
+        let takes_basic = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
+        let mut fields = fields.to_vec();
+        let basic = secret.as_deref().filter(|_| takes_basic).map(|secret| {
+            // OAuth encodes both parts as in a form, so the only `=` is the one between them.
+            let pair = form(&[(client_id, secret)]).replace('=', ":");
+            format!("Basic {}", BASE64.encode(pair.as_bytes()))
+        });
+        if basic.is_none() {
+            fields.push(("client_id", client_id));
+            fields.extend(secret.as_deref().map(|secret| ("client_secret", secret)));
+        }
+        self.http.post(url, basic, &fields)
+    }
+
+    fn discovery(&self) -> Result<Arc<IssuerDiscovery>, OidcError> {
+        let cached = self.cache.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        cached.filter(|cached| cached.fetched.elapsed() < CACHE_TIME).map_or_else(|| self.discover(), Ok)
+    }
+
+    fn discover(&self) -> Result<Arc<IssuerDiscovery>, OidcError> {
+        let url = format!("{}/.well-known/openid-configuration", self.settings.issuer.trim_end_matches('/'));
+        let metadata: IssuerMetadata = self.http.get(&url, None)?;
+        metadata.check(&self.settings.issuer)?;
+        let keys = self.http.get(&metadata.jwks_uri, None)?;
+        let discovery = Arc::new(IssuerDiscovery { metadata, keys, fetched: Instant::now() });
+        *self.cache.lock().unwrap_or_else(PoisonError::into_inner) = Some(discovery.clone());
+        Ok(discovery)
+    }
+}
+
+impl IssuerMetadata {
+    fn check(&self, issuer: &str) -> Result<(), OidcError> {
+        if self.issuer != issuer {
+            return Err(OidcError::OtherIssuer(format!("{:.300}", self.issuer)));
+        }
+        let required = [&self.authorization_endpoint, &self.token_endpoint, &self.jwks_uri];
+        let mut urls = required.into_iter().chain(&self.userinfo_endpoint).chain(&self.device_authorization_endpoint);
+        let is_safe = |url: &str| is_protected(url) && (url.starts_with("https://") || is_loopback(issuer));
+        match urls.find(|url| !is_safe(url)) {
+            Some(url) => Err(OidcError::PlainEndpoint(format!("{url:.300}"))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The table `sign_in` of a controller's file.
+
+use crate::error::InvalidSignInSetting;
+use crate::http::{is_loopback, is_protected};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use tidegate_scheduler::access::{AccessRole, GroupRights};
+use tidegate_scheduler::time::Millis;
+
+/// The parameters of an authorization request on which its safety depends.
+const OWN_PARAMETERS: [&str; 9] = [
+    "response_type", "response_mode", "client_id", "redirect_uri", "scope", "state", "nonce", "code_challenge",
+    "code_challenge_method",
+];
+
+/// The OpenID Connect issuer at which people sign in.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SignInSettings {
+    /// The issuer's URL, exactly as its tokens name it; required.
+    pub issuer: String,
+    /// The ID of the application that is registered there; required.
+    pub client_id: String,
+    /// A file with the application's secret. Default: none, for a public client.
+    pub client_secret_file: Option<PathBuf>,
+    /// What follows "Sign in with" on the portal's button. Default: `your company's account`.
+    pub label: Option<String>,
+    /// The URLs at which people open the portal. The issuer may redirect only to these, and to loopback.
+    #[serde(default)]
+    pub portal_urls: Vec<String>,
+    /// The local port at which `tidegate login` waits for the browser; 0 is any free one. Default: 8769.
+    pub login_port: Option<u16>,
+    /// The scopes to ask for besides `openid`. Default: `profile`, `email` and `offline_access`.
+    pub scopes: Option<Vec<String>>,
+    /// More parameters for the issuer's sign-in page, such as `prompt` or `access_type`.
+    #[serde(default)]
+    pub parameters: BTreeMap<String, String>,
+    /// The claim with a person's groups. Dots lead into nested claims. Default: `groups`.
+    pub groups_claim: Option<String>,
+    /// The claim from which a new user's name is made. Default: `preferred_username`, or else `email`.
+    pub name_claim: Option<String>,
+    /// Seconds for which a sign-in stays valid after the issuer last confirmed it. Default: 43200.
+    pub lifetime: Option<u64>,
+    /// Seconds after which the leader renews a sign-in, and reads the person's groups again. Default: 900.
+    pub renew_after: Option<u64>,
+    /// The roles that groups give.
+    #[serde(default)]
+    pub roles: Vec<GroupRole>,
+}
+
+/// A role that the members of a group have.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GroupRole {
+    /// The group, exactly as the issuer names it; required.
+    pub group: String,
+    /// `reader`, `contributor`, `operator` or `owner`; required.
+    pub role: AccessRole,
+    /// Where the role applies. Default: in the whole cluster.
+    pub workspace: Option<String>,
+    /// The [team](./sign-in.md#teams) for which the group's contributors work in that workspace.
+    pub team: Option<String>,
+}
+
+impl SignInSettings {
+    /// Refuses settings that cannot work. It does not ask the issuer, so a controller starts while that is down.
+    pub fn check(&self) -> Result<(), InvalidSignInSetting> {
+        let mut urls = self.portal_urls.iter().map(|url| ("portal_urls", url)).chain([("issuer", &self.issuer)]);
+        if let Some((key, url)) = urls.find(|(_, url)| !is_protected(url)) {
+            return Err(InvalidSignInSetting::Url { key, url: url.clone() });
+        }
+        let renew_after = self.renew_after().0 / 1000;
+        let lifetime = self.lifetime().0 / 1000;
+        if !(1..lifetime).contains(&renew_after) {
+            return Err(InvalidSignInSetting::Times { renew_after, lifetime });
+        }
+        if let Some(name) = self.parameters.keys().find(|name| OWN_PARAMETERS.contains(&name.as_str())) {
+            return Err(InvalidSignInSetting::Parameter(name.clone()));
+        }
+        if self.roles.is_empty() {
+            return Err(InvalidSignInSetting::NoRoles);
+        }
+        let mut with_team = self.roles.iter().filter(|row| row.team.is_some());
+        if let Some(row) = with_team.find(|row| row.workspace.is_none() || row.role != AccessRole::Contributor) {
+            return Err(InvalidSignInSetting::Team(row.group.clone()));
+        }
+        let groups: Vec<String> = self.roles.iter().map(|row| row.group.clone()).collect();
+        self.rights_of(&groups).check_names().map_err(|refusal| InvalidSignInSetting::Name(refusal.into()))
+    }
+
+    /// The file is read for each request, so a new secret needs no restart.
+    pub(crate) fn client_secret(&self) -> Result<Option<String>, InvalidSignInSetting> {
+        let Some(path) = &self.client_secret_file else { return Ok(None) };
+        let text = fs::read_to_string(path).map_err(|cause| InvalidSignInSetting::Secret { path: path.clone(), cause })?;
+        Ok(Some(text.trim().to_owned()))
+    }
+
+    /// What a member of these groups may do.
+    pub fn rights_of(&self, groups: &[String]) -> GroupRights {
+        let mut rights = GroupRights::default();
+        for row in self.roles.iter().filter(|row| groups.contains(&row.group)) {
+            rights.add(row.role, row.workspace.as_deref(), row.team.as_deref());
+        }
+        rights
+    }
+
+    /// Whether the issuer may send a browser, and with it a code, to this origin.
+    pub fn may_redirect_to(&self, origin: &str) -> bool {
+        // Browsers split a URL with user information or a backslash in other ways than libraries do.
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ".:[]".contains(letter);
+        let is_bare = origin.split_once("://").is_some_and(|(_, authority)| authority.chars().all(is_plain));
+        (is_bare && is_protected(origin) && is_loopback(origin))
+            || self.portal_urls.iter().any(|url| url.trim_end_matches('/').eq_ignore_ascii_case(origin))
+    }
+
+    pub fn label(&self) -> &str {
+        self.label.as_deref().unwrap_or("your company's account")
+    }
+
+    pub fn login_port(&self) -> u16 {
+        self.login_port.unwrap_or(8769)
+    }
+
+    pub fn groups_claim(&self) -> &str {
+        self.groups_claim.as_deref().unwrap_or("groups")
+    }
+
+    pub fn lifetime(&self) -> Millis {
+        Millis::seconds(self.lifetime.unwrap_or(43_200))
+    }
+
+    pub fn renew_after(&self) -> Millis {
+        Millis::seconds(self.renew_after.unwrap_or(900))
+    }
+
+    pub(crate) fn scope(&self) -> String {
+        let Some(scopes) = &self.scopes else { return "openid profile email offline_access".to_owned() };
+        let others = scopes.iter().map(String::as_str).filter(|scope| *scope != "openid");
+        ["openid"].into_iter().chain(others).collect::<Vec<_>>().join(" ")
+    }
+}

@@ -1,0 +1,123 @@
+//! Renews people's sign-ins at the issuer, and follows their groups.
+//!
+//! Only the leader does this, because an issuer may accept each refresh token just once.
+
+use crate::error::{ReconcileFault, ReconcileResult};
+use crate::services::{Services, blocking};
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::Reconciliation;
+use futures_util::{StreamExt, stream};
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_controller::wall;
+use tidegate_oidc::{OidcError, OidcIssuer};
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::access::{GroupRights, PersonId, Requester, UserChange};
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::time::Millis;
+
+const AT_ONCE: usize = 4;
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// Stands in the audit log in place of an address.
+const FROM_ISSUER: &str = "issuer";
+
+struct DueSignIn {
+    user: String,
+    person: PersonId,
+    token_name: String,
+    digest: ContentId,
+    sealed: Vec<u8>,
+}
+
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
+    let Some(issuer) = &app.issuer else { return };
+    let pause = LONGEST_PAUSE.min(Duration::from_millis(issuer.settings.renew_after().0 / 4));
+    let mut rounds = Reconciliation::new(monitor, None);
+    loop {
+        rounds.attempt(Box::pin(renew_all(app, issuer))).await;
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// One failure does not hold up the other sign-ins.
+async fn renew_all(app: &Services, issuer: &Arc<OidcIssuer>) -> ReconcileResult<()> {
+    // The former leader may have stored newer refresh tokens.
+    app.catch_up().await?;
+    let renewals = stream::iter(due(app, issuer)).map(|sign_in| renew(app, issuer, sign_in));
+    let results: Vec<_> = renewals.buffer_unordered(AT_ONCE).collect().await;
+    results.into_iter().collect()
+}
+
+/// Includes sign-ins that have expired while the issuer or the cluster was down.
+fn due(app: &Services, issuer: &OidcIssuer) -> Vec<DueSignIn> {
+    let now = wall();
+    let mut due = Vec::new();
+    for (name, user) in app.controller.users().iter() {
+        // A new issuer must not see the refresh tokens of the former one.
+        let Some(person) = user.person().filter(|person| person.id.issuer == issuer.settings.issuer) else { continue };
+        for (token_name, token) in user.tokens() {
+            let Some(sign_in) = &token.sign_in else { continue };
+            let age = Millis(now.0.saturating_sub(sign_in.confirmed.0) / 1000);
+            if age >= issuer.settings.renew_after() && now < sign_in.ends && !sign_in.refresh_token.is_empty() {
+                due.push(DueSignIn {
+                    user: name.to_owned(),
+                    person: person.id.clone(),
+                    token_name: token_name.to_owned(),
+                    digest: token.digest,
+                    sealed: sign_in.refresh_token.clone(),
+                });
+            }
+        }
+    }
+    due
+}
+
+async fn renew(app: &Services, issuer: &Arc<OidcIssuer>, due: DueSignIn) -> ReconcileResult<()> {
+    let DueSignIn { user, person, token_name, digest, sealed } = due;
+    let failed = |cause| ReconcileFault::SignInNotRenewed { user: user.clone(), cause };
+    let refresh_token = app.controller.open_refresh_token(&digest, &sealed).await?;
+    let asked = issuer.clone();
+    let subject = person.subject.clone();
+    let ask = move || {
+        let refreshed = asked.refresh(&refresh_token.0);
+        Ok(refreshed.map(|tokens| (asked.groups_now(&subject, &tokens), tokens.refresh_token)))
+    };
+    let (groups, replacement) = match blocking(ask).await? {
+        Ok(answer) => answer,
+        Err(OidcError::Denied(reason)) => {
+            tracing::info!(user, reason, "the issuer has ended a sign-in");
+            return store(app, UserChange::RevokeToken { name: user, token_name }, Some(FROM_ISSUER)).await;
+        }
+        Err(cause) => return Err(failed(cause).into()),
+    };
+    let refresh_token = match replacement {
+        Some(token) => app.controller.seal_refresh_token(&digest, &token).await?,
+        None => sealed,
+    };
+    let confirmed = match groups {
+        Ok(groups) => follow_groups(app, &person, issuer.settings.rights_of(&groups)).await,
+        Err(cause) => Err(failed(cause).into()),
+    };
+    let lifetime = confirmed.is_ok().then(|| issuer.settings.lifetime());
+    store(app, UserChange::RenewSignIn { name: user, token_name, refresh_token, lifetime }, None).await?;
+    confirmed
+}
+
+/// Gives a person who has a user these roles and teams, and no others.
+pub async fn follow_groups(app: &Services, person: &PersonId, rights: GroupRights) -> ReconcileResult<()> {
+    let users = app.controller.users();
+    let Some((name, _)) = users.of_person(person).filter(|(_, user)| !user.has_rights(&rights)) else { return Ok(()) };
+    let change = UserChange::SetGroupRights { name: name.to_owned(), person: Box::new(person.clone()), rights };
+    store(app, change, Some(FROM_ISSUER)).await
+}
+
+/// With `from`, the change appears in the audit log.
+async fn store(app: &Services, change: UserChange, from: Option<&str>) -> ReconcileResult<()> {
+    let by = from.map(|from| Requester { user: change.name().to_owned(), from: from.to_owned() });
+    match app.controller.ask_leader(None, ClientCommand::ChangeUser(change).requested_by(by)).await {
+        // The person has signed out or was deleted in the meantime.
+        Ok(_) | Err(Refusal::UnknownToken { .. } | Refusal::UnknownUser(_)) => Ok(()),
+        Err(refusal) => Err(refusal.into()),
+    }
+}
