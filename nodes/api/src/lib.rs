@@ -107,8 +107,11 @@ pub use tracking::experiment::{
     AttemptMark, CurveBucket, ExperimentView, LoggedKey, MetricCurve, TrackedRunKeys,
 };
 pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
-pub use user::sign_in::{IssuerView, PersonView, SIGN_IN_PATH, SignInBegin, SignInFinish, SignInFlow, SignInMethods, SignInProgress, SignInView};
 pub use user::session::{SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView};
+pub use user::sign_in::{
+    IssuerView, PersonView, SIGN_IN_PATH, SignInBegin, SignInFinish, SignInFlow, SignInMethods,
+    SignInProgress, SignInView,
+};
 pub use user::{
     AuditEntry, NamedTokenCreate, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate,
     UserToken, UserTokenCreate, UserTokenView, UserView,

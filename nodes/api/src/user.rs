@@ -4,8 +4,8 @@ pub(crate) mod session;
 pub(crate) mod sign_in;
 
 use crate::times::Timestamp;
-use sign_in::PersonView;
 use serde::{Deserialize, Serialize};
+use sign_in::PersonView;
 use std::collections::BTreeMap;
 use tidegate_scheduler::access::{AccessRole, Roles, User};
 use utoipa::ToSchema;
@@ -81,7 +81,7 @@ impl UserView {
             // Earlier releases stored 0, which sets no limit.
             requests_per_second: user.requests_per_second.filter(|limit| *limit > 0),
             expires_at: user.expires.and_then(Timestamp::of),
-person: user.person().map(PersonView::of),
+            person: user.person().map(PersonView::of),
             ..UserView::with_roles(name, &user.roles)
         }
     }
@@ -96,7 +96,7 @@ person: user.person().map(PersonView::of),
             requests_per_second: None,
             unix_user: None,
             expires_at: None,
-person: None,
+            person: None,
         }
     }
 }

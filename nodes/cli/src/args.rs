@@ -217,7 +217,7 @@ impl Cli {
             CliCommand::Controller(controller) => controller.run(format, &global),
             CliCommand::Config(config) => config.run(format, &client()?),
             CliCommand::Login(login) => login.run(format, &global),
-CliCommand::Logout => login::logout(&global),
+            CliCommand::Logout => login::logout(&global),
             CliCommand::Context(context) => context.run(format, &global),
             CliCommand::Azureml(azureml) => azureml.run(format, &client()?),
             CliCommand::Doctor => doctor::run(format, &client()?),

@@ -57,7 +57,7 @@ impl GatewayConfig {
             program: PathBuf::from("/proc/self/exe"),
             local_tools: Arc::new(Vec::new),
             machine_settings: serde_json::Value::Null,
-sign_in: None,
+            sign_in: None,
         }
     }
 }

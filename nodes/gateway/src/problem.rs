@@ -494,7 +494,7 @@ impl From<ReconcileError> for ApiError {
             }
             ReconcileFault::BadArtifact(detail) => mlflow::error::invalid(detail),
             ReconcileFault::NoArtifacts(detail) => mlflow::error::missing(detail),
-ReconcileFault::SignInNotRenewed { cause, .. } => cause.into(),
+            ReconcileFault::SignInNotRenewed { cause, .. } => cause.into(),
             ReconcileFault::Tracking(error) => error.into(),
             ReconcileFault::NotCaughtUp(NotCaughtUp::Stopping(error)) => stopping(error),
             ReconcileFault::NotCaughtUp(error) => no_leader(error),

@@ -18,7 +18,9 @@ pub enum OidcError {
     PlainEndpoint(String),
     #[error(transparent)]
     Setting(#[from] InvalidSignInSetting),
-    #[error("the issuer refuses Tidegate's request ({0}); compare `[sign_in]` with the application's registration at the issuer")]
+    #[error(
+        "the issuer refuses Tidegate's request ({0}); compare `[sign_in]` with the application's registration at the issuer"
+    )]
     BadClient(String),
     #[error(
         "the issuer offers no sign-in with a code; use `tidegate login --with browser`, or a named token"
@@ -70,13 +72,19 @@ pub enum InvalidSignInSetting {
     Url { key: &'static str, url: String },
     #[error("sign_in.client_secret_file: cannot read {}: {cause}", path.display())]
     Secret { path: PathBuf, cause: io::Error },
-    #[error("sign_in.renew_after is {renew_after} seconds; it must be at least 1, and less than sign_in.lifetime ({lifetime})")]
+    #[error(
+        "sign_in.renew_after is {renew_after} seconds; it must be at least 1, and less than sign_in.lifetime ({lifetime})"
+    )]
     Times { renew_after: u64, lifetime: u64 },
     #[error("sign_in.parameters: Tidegate sets `{0}` itself; remove it")]
     Parameter(String),
-    #[error("sign_in has no roles, so nobody could sign in; add a table [[sign_in.roles]] with `group` and `role`")]
+    #[error(
+        "sign_in has no roles, so nobody could sign in; add a table [[sign_in.roles]] with `group` and `role`"
+    )]
     NoRoles,
-    #[error("sign_in.roles: the group {0:?} has a `team`, which needs a `workspace` and the role `contributor`")]
+    #[error(
+        "sign_in.roles: the group {0:?} has a `team`, which needs a `workspace` and the role `contributor`"
+    )]
     Team(String),
     #[error("sign_in.roles: {0}")]
     Name(Box<tidegate_scheduler::Refusal>),

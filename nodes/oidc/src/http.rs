@@ -47,7 +47,12 @@ impl IssuerHttp {
         parse(url, &body_of(url, request.call())?)
     }
 
-    pub(crate) fn post<T: DeserializeOwned>(&self, url: &str, authorization: Option<String>, fields: &[(&str, &str)]) -> Result<T, OidcError> {
+    pub(crate) fn post<T: DeserializeOwned>(
+        &self,
+        url: &str,
+        authorization: Option<String>,
+        fields: &[(&str, &str)],
+    ) -> Result<T, OidcError> {
         let mut request = self.0.post(url).content_type("application/x-www-form-urlencoded");
         if let Some(authorization) = authorization {
             request = request.header("authorization", authorization);
@@ -82,7 +87,11 @@ impl OauthRefusal {
         match code.as_str() {
             "authorization_pending" => OidcError::Pending { slow_down: false },
             "slow_down" => OidcError::Pending { slow_down: true },
-            "invalid_grant" | "access_denied" | "expired_token" | "authorization_declined" | "interaction_required" => OidcError::Denied(reason),
+            "invalid_grant"
+            | "access_denied"
+            | "expired_token"
+            | "authorization_declined"
+            | "interaction_required" => OidcError::Denied(reason),
             _ => OidcError::BadClient(reason),
         }
     }
@@ -101,5 +110,6 @@ pub(crate) fn is_loopback(url: &str) -> bool {
 
 /// Whether requests to this URL are encrypted, or stay on this machine.
 pub(crate) fn is_protected(url: &str) -> bool {
-    (url.starts_with("https://") && url.parse::<Uri>().is_ok()) || (url.starts_with("http://") && is_loopback(url))
+    (url.starts_with("https://") && url.parse::<Uri>().is_ok())
+        || (url.starts_with("http://") && is_loopback(url))
 }

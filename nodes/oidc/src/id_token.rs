@@ -31,12 +31,15 @@ impl IssuerKeys {
         let mut fault = IdTokenFault::Signature;
         for jwk in self.signing_keys().filter(|jwk| header.kid.is_none() || jwk.common.key_id == header.kid) {
             let Ok(key) = DecodingKey::from_jwk(&jwk) else { continue };
-            let is_meant = jwk.common.key_algorithm.is_none_or(|meant| meant == KeyAlgorithm::from(header.alg));
+            let is_meant =
+                jwk.common.key_algorithm.is_none_or(|meant| meant == KeyAlgorithm::from(header.alg));
             if !is_meant || key.family() != header.alg.family() {
                 fault = IdTokenFault::Algorithm;
                 continue;
             }
-            match jsonwebtoken::decode::<Value>(token, &key, &rules).map_err(|error| fault_of(error.into_kind())) {
+            match jsonwebtoken::decode::<Value>(token, &key, &rules)
+                .map_err(|error| fault_of(error.into_kind()))
+            {
                 Ok(token) if is_issued_to(&token.claims, client_id) => return Ok(token.claims),
                 Ok(_) => return Err(IdTokenFault::Audience),
                 Err(IdTokenFault::Signature) => {}

@@ -18,7 +18,9 @@ impl PersonClaims {
         let text = |name| claim(claims, name)?.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
         let groups_claim = settings.groups_claim();
         let groups = match claim(claims, groups_claim) {
-            Some(Value::Array(groups)) => Some(groups.iter().filter_map(Value::as_str).map(str::to_owned).collect()),
+            Some(Value::Array(groups)) => {
+                Some(groups.iter().filter_map(Value::as_str).map(str::to_owned).collect())
+            }
             Some(Value::String(group)) => Some(vec![group.clone()]),
             _ if claims["_claim_names"].get(groups_claim).is_some() => {
                 return Err(OidcError::GroupsElsewhere(groups_claim.to_owned()));

@@ -80,7 +80,12 @@ impl OidcIssuer {
 
     /// Also returns the URL of the issuer's sign-in page.
     pub fn begin_in_browser(&self, redirect_uri: String) -> Result<(CodeFlow, String), OidcError> {
-        let flow = CodeFlow { state: random_secret(), nonce: random_secret(), verifier: random_secret(), redirect_uri };
+        let flow = CodeFlow {
+            state: random_secret(),
+            nonce: random_secret(),
+            verifier: random_secret(),
+            redirect_uri,
+        };
         let challenge = BASE64URL_NOPAD.encode(digest(&SHA256, flow.verifier.as_bytes()).as_ref());
         let scope = self.settings.scope();
         let mut query: Vec<(&str, &str)> = vec![
@@ -100,7 +105,11 @@ impl OidcIssuer {
         Ok((flow, url))
     }
 
-    pub fn finish_in_browser(&self, flow: &CodeFlow, code: &str) -> Result<(PersonClaims, IssuedTokens), OidcError> {
+    pub fn finish_in_browser(
+        &self,
+        flow: &CodeFlow,
+        code: &str,
+    ) -> Result<(PersonClaims, IssuedTokens), OidcError> {
         let tokens = self.grant(&[
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -147,7 +156,9 @@ impl OidcIssuer {
             return Err(IdTokenFault::Nonce.into());
         }
         let mut person = PersonClaims::read(&claims, &self.settings)?;
-        if (person.name.is_none() || person.groups.is_none()) && let Some(more) = self.user_info(tokens)? {
+        if (person.name.is_none() || person.groups.is_none())
+            && let Some(more) = self.user_info(tokens)?
+        {
             if more.subject != person.subject {
                 return Err(IdTokenFault::Subject.into());
             }
@@ -161,7 +172,9 @@ impl OidcIssuer {
         let SignInSettings { issuer, client_id, .. } = &self.settings;
         match self.discovery()?.keys.validate(id_token, issuer, client_id) {
             // The keys may have changed. Tokens come only from the issuer itself, so nobody else can cause this request.
-            Err(IdTokenFault::Signature | IdTokenFault::Algorithm) => Ok(self.discover()?.keys.validate(id_token, issuer, client_id)?),
+            Err(IdTokenFault::Signature | IdTokenFault::Algorithm) => {
+                Ok(self.discover()?.keys.validate(id_token, issuer, client_id)?)
+            }
             verdict => Ok(verdict?),
         }
     }
@@ -179,11 +192,17 @@ impl OidcIssuer {
     }
 
     /// Sends a form with the application's credentials.
-    fn post<T: DeserializeOwned>(&self, metadata: &IssuerMetadata, url: &str, fields: &[(&str, &str)]) -> Result<T, OidcError> {
+    fn post<T: DeserializeOwned>(
+        &self,
+        metadata: &IssuerMetadata,
+        url: &str,
+        fields: &[(&str, &str)],
+    ) -> Result<T, OidcError> {
         let client_id = self.settings.client_id.as_str();
         let secret = self.settings.client_secret()?;
         let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
-        let takes_basic = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
+        let takes_basic =
+            methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
         let mut fields = fields.to_vec();
         let basic = secret.as_deref().filter(|_| takes_basic).map(|secret| {
             // OAuth encodes both parts as in a form, so the only `=` is the one between them.
@@ -219,7 +238,8 @@ impl IssuerMetadata {
             return Err(OidcError::OtherIssuer(format!("{:.300}", self.issuer)));
         }
         let required = [&self.authorization_endpoint, &self.token_endpoint, &self.jwks_uri];
-        let mut urls = required.into_iter().chain(&self.userinfo_endpoint).chain(&self.device_authorization_endpoint);
+        let mut urls =
+            required.into_iter().chain(&self.userinfo_endpoint).chain(&self.device_authorization_endpoint);
         let is_safe = |url: &str| is_protected(url) && (url.starts_with("https://") || is_loopback(issuer));
         match urls.find(|url| !is_safe(url)) {
             Some(url) => Err(OidcError::PlainEndpoint(format!("{url:.300}"))),

@@ -11,7 +11,14 @@ use tidegate_scheduler::time::Millis;
 
 /// The parameters of an authorization request on which its safety depends.
 const OWN_PARAMETERS: [&str; 9] = [
-    "response_type", "response_mode", "client_id", "redirect_uri", "scope", "state", "nonce", "code_challenge",
+    "response_type",
+    "response_mode",
+    "client_id",
+    "redirect_uri",
+    "scope",
+    "state",
+    "nonce",
+    "code_challenge",
     "code_challenge_method",
 ];
 
@@ -67,7 +74,8 @@ pub struct GroupRole {
 impl SignInSettings {
     /// Refuses settings that cannot work. It does not ask the issuer, so a controller starts while that is down.
     pub fn check(&self) -> Result<(), InvalidSignInSetting> {
-        let mut urls = self.portal_urls.iter().map(|url| ("portal_urls", url)).chain([("issuer", &self.issuer)]);
+        let mut urls =
+            self.portal_urls.iter().map(|url| ("portal_urls", url)).chain([("issuer", &self.issuer)]);
         if let Some((key, url)) = urls.find(|(_, url)| !is_protected(url)) {
             return Err(InvalidSignInSetting::Url { key, url: url.clone() });
         }
@@ -83,7 +91,9 @@ impl SignInSettings {
             return Err(InvalidSignInSetting::NoRoles);
         }
         let mut with_team = self.roles.iter().filter(|row| row.team.is_some());
-        if let Some(row) = with_team.find(|row| row.workspace.is_none() || row.role != AccessRole::Contributor) {
+        if let Some(row) =
+            with_team.find(|row| row.workspace.is_none() || row.role != AccessRole::Contributor)
+        {
             return Err(InvalidSignInSetting::Team(row.group.clone()));
         }
         let groups: Vec<String> = self.roles.iter().map(|row| row.group.clone()).collect();
@@ -93,7 +103,8 @@ impl SignInSettings {
     /// The file is read for each request, so a new secret needs no restart.
     pub(crate) fn client_secret(&self) -> Result<Option<String>, InvalidSignInSetting> {
         let Some(path) = &self.client_secret_file else { return Ok(None) };
-        let text = fs::read_to_string(path).map_err(|cause| InvalidSignInSetting::Secret { path: path.clone(), cause })?;
+        let text = fs::read_to_string(path)
+            .map_err(|cause| InvalidSignInSetting::Secret { path: path.clone(), cause })?;
         Ok(Some(text.trim().to_owned()))
     }
 

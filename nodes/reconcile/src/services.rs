@@ -42,7 +42,7 @@ impl Services {
             access_log: Arc::default(),
             health: ReconcilerHealth::new(controller.pending_work().clone()),
             series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
-issuer: None,
+            issuer: None,
             plans: PlansInUse::default(),
             controller,
         }

@@ -55,11 +55,14 @@ fn due(app: &Services, issuer: &OidcIssuer) -> Vec<DueSignIn> {
     let mut due = Vec::new();
     for (name, user) in app.controller.users().iter() {
         // A new issuer must not see the refresh tokens of the former one.
-        let Some(person) = user.person().filter(|person| person.id.issuer == issuer.settings.issuer) else { continue };
+        let Some(person) = user.person().filter(|person| person.id.issuer == issuer.settings.issuer) else {
+            continue;
+        };
         for (token_name, token) in user.tokens() {
             let Some(sign_in) = &token.sign_in else { continue };
             let age = Millis(now.0.saturating_sub(sign_in.confirmed.0) / 1000);
-            if age >= issuer.settings.renew_after() && now < sign_in.ends && !sign_in.refresh_token.is_empty() {
+            if age >= issuer.settings.renew_after() && now < sign_in.ends && !sign_in.refresh_token.is_empty()
+            {
                 due.push(DueSignIn {
                     user: name.to_owned(),
                     person: person.id.clone(),
@@ -107,8 +110,11 @@ async fn renew(app: &Services, issuer: &Arc<OidcIssuer>, due: DueSignIn) -> Reco
 /// Gives a person who has a user these roles and teams, and no others.
 pub async fn follow_groups(app: &Services, person: &PersonId, rights: GroupRights) -> ReconcileResult<()> {
     let users = app.controller.users();
-    let Some((name, _)) = users.of_person(person).filter(|(_, user)| !user.has_rights(&rights)) else { return Ok(()) };
-    let change = UserChange::SetGroupRights { name: name.to_owned(), person: Box::new(person.clone()), rights };
+    let Some((name, _)) = users.of_person(person).filter(|(_, user)| !user.has_rights(&rights)) else {
+        return Ok(());
+    };
+    let change =
+        UserChange::SetGroupRights { name: name.to_owned(), person: Box::new(person.clone()), rights };
     store(app, change, Some(FROM_ISSUER)).await
 }
 

@@ -159,7 +159,7 @@ impl ServerConfig {
     /// Refuses settings that cannot be used.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
         self.providers.iter().try_for_each(|(name, account)| account.check(name))?;
-self.sign_in.iter().try_for_each(SignInSettings::check)?;
+        self.sign_in.iter().try_for_each(SignInSettings::check)?;
         self.retention.check().and(self.http.check()).and(self.check_preparation())
     }
 
@@ -195,7 +195,9 @@ self.sign_in.iter().try_for_each(SignInSettings::check)?;
             }
         }
         self.http.resolve(folder);
-if let Some(SignInSettings { client_secret_file: Some(path), .. }) = &mut self.sign_in { *path = folder.join(&*path); }
+        if let Some(SignInSettings { client_secret_file: Some(path), .. }) = &mut self.sign_in {
+            *path = folder.join(&*path);
+        }
         self.providers.values_mut().for_each(|account| account.resolve(folder));
         resolve_program(&mut self.workers.uv, folder);
         self.resolve_preparation(folder);

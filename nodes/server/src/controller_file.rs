@@ -103,7 +103,7 @@ impl ControllerFile {
             providers,
             webhooks,
             datastores,
-sign_in,
+            sign_in,
         } = config;
         ControllerFile {
             data,
@@ -128,7 +128,7 @@ sign_in,
             providers,
             webhooks,
             datastores,
-sign_in,
+            sign_in,
         }
     }
 
@@ -147,7 +147,7 @@ sign_in,
         file.mirrors = config.mirrors;
         file.preparation = config.preparation;
         file.providers = config.providers;
-file.sign_in = config.sign_in;
+        file.sign_in = config.sign_in;
         file.http_certificate = config.http.certificate;
         file.http_key = config.http.key;
         Ok(file)
@@ -179,7 +179,7 @@ file.sign_in = config.sign_in;
             providers: self.providers.clone(),
             webhooks: self.webhooks.clone(),
             datastores: self.datastores.clone(),
-sign_in: self.sign_in.clone(),
+            sign_in: self.sign_in.clone(),
         }
     }
 }

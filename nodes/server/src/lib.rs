@@ -31,7 +31,7 @@ pub use join::{install_bundle, join, token_path};
 pub use machine_settings::{MachinePreparation, NodeSettings};
 
 pub use own_file::WebhookSettings;
-pub use tidegate_oidc::{GroupRole, SignInSettings};
 pub use running::{CLUSTER, MemberOptions, RunningServer, StandaloneOptions};
 pub use server::Server;
 pub use signals::{Signals, StopSignal};
+pub use tidegate_oidc::{GroupRole, SignInSettings};

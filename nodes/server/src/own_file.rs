@@ -58,7 +58,7 @@ impl ServerConfig {
             }
             shared.insert(format!("sizes.{}", size.name), value);
         }
-let sign_in = self.sign_in.clone().map(|own| SignInSettings { client_secret_file: None, ..own });
+        let sign_in = self.sign_in.clone().map(|own| SignInSettings { client_secret_file: None, ..own });
         let compared = given([
             ("datastores", json!(Some(&self.datastores).filter(|rules| !rules.is_empty()))),
             ("mirrors", json!(self.mirrors)),
@@ -67,7 +67,7 @@ let sign_in = self.sign_in.clone().map(|own| SignInSettings { client_secret_file
             ("preparation.shared_folder", json!(self.preparation.shared_folder)),
             // Each controller may have credentials of its own.
             ("providers", json!(self.providers.keys().collect::<Vec<_>>())),
-("sign_in", json!(sign_in)),
+            ("sign_in", json!(sign_in)),
             ("webhooks.allow", json!(self.webhooks.allow)),
             ("workers.leave_after", json!(self.workers.leave_after)),
             ("workers.pass_environment", json!(self.workers.pass_environment)),

@@ -219,7 +219,7 @@ fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> Gate
         local_tools: Arc::new(move || own.tools()),
         machine_settings: config.for_machines(),
         data: config.datastores,
-sign_in: config.sign_in,
+        sign_in: config.sign_in,
         names: config.http.names,
         program: served_program(&program),
         ..usual

@@ -1,6 +1,7 @@
 //! Users, their roles, the audit log and the use that is counted for them.
 
 mod owners;
+mod people;
 
 use crate::manual_cluster::{ManualCluster, pool, run, select};
 use std::collections::BTreeMap;

@@ -5,8 +5,9 @@ use crate::error::ClientError;
 use crate::request::{present, segment};
 use tidegate_api::{
     AuditEntry, NamedTokenCreate, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate,
-    ShellCreate, ShellView, SignInBegin, SignInCode, SignInFinish, SignInFlow, SignInMethods, SignInProgress, StorageLimitPut, StorageView, UnixUserPut, UsageView, UserCreate,
-    UserToken, UserTokenCreate, UserTokenView, UserView, WorkspaceLimits, WorkspaceView,
+    ShellCreate, ShellView, SignInBegin, SignInCode, SignInFinish, SignInFlow, SignInMethods, SignInProgress,
+    StorageLimitPut, StorageView, UnixUserPut, UsageView, UserCreate, UserToken, UserTokenCreate,
+    UserTokenView, UserView, WorkspaceLimits, WorkspaceView,
 };
 
 /// Which changes are listed. The fields are the query parameters of `GET /audit`.

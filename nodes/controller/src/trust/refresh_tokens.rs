@@ -16,7 +16,11 @@ impl Controller {
         Ok(self.stored_sealing_key(DEFAULT_WORKSPACE).await?.seal(&context(sign_in), token.as_bytes())?)
     }
 
-    pub async fn open_refresh_token(&self, sign_in: &ContentId, sealed: &[u8]) -> Result<SecretText, SecretError> {
+    pub async fn open_refresh_token(
+        &self,
+        sign_in: &ContentId,
+        sealed: &[u8],
+    ) -> Result<SecretText, SecretError> {
         let (key, _) = self.sealing_key().await?;
         Ok(open(&key, &context(sign_in), sealed)?)
     }

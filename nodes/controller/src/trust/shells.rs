@@ -51,7 +51,7 @@ impl Controller {
         user: &str,
         variables: &str,
     ) -> Result<Vec<u8>, SecretError> {
-let key = self.stored_sealing_key(workspace).await?;
+        let key = self.stored_sealing_key(workspace).await?;
         Ok(key.seal(&context(&self.users(), workspace, user), variables.as_bytes())?)
     }
 

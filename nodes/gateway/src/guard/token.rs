@@ -89,8 +89,12 @@ impl ServerToken {
         };
         match holder.expires.filter(|expires| *expires <= wall()) {
             None => Ok(holder),
-Some(at) if named.is_some_and(|(_, token)| token.sign_in.is_some()) => Err(unauthorized(&format!(
-"the sign-in of user {name} expired at {}; sign in again with `tidegate login`", format_wall(at)))),
+            Some(at) if named.is_some_and(|(_, token)| token.sign_in.is_some()) => {
+                Err(unauthorized(&format!(
+                    "the sign-in of user {name} expired at {}; sign in again with `tidegate login`",
+                    format_wall(at)
+                )))
+            }
             Some(at) => Err(expired(name, named.map(|(token_name, _)| token_name), &format_wall(at))),
         }
     }

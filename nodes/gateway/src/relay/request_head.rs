@@ -65,7 +65,7 @@ impl RequestHead {
             url: Url::new(mlflow::canonical(&head.uri)),
             headers,
             caller,
-peer: head.peer_addr,
+            peer: head.peer_addr,
         }
     }
 
@@ -95,7 +95,10 @@ peer: head.peer_addr,
         headers.insert(header::HOST, host);
         let method = Method::from_bytes(head.method.as_bytes()).map_err(|_| bad("method"))?;
         let uri = Uri::from_str(&head.path_and_query).map_err(|_| bad("path"))?;
-        Ok((RequestHead { method, url: Url::new(mlflow::canonical(&uri)), headers, caller, peer: None }, as_follower))
+        Ok((
+            RequestHead { method, url: Url::new(mlflow::canonical(&uri)), headers, caller, peer: None },
+            as_follower,
+        ))
     }
 
     /// Converts the head for forwarding to another controller.
@@ -124,7 +127,7 @@ peer: head.peer_addr,
             head.uri =
                 Uri::from_str(&target).map_err(|error| bad_request(format!("invalid query: {error}")))?;
         }
-head.peer_addr = self.peer;
+        head.peer_addr = self.peer;
         head.headers = self.headers.clone();
         if let Some(caller) = &self.caller {
             request.extensions_mut().insert(caller.clone());

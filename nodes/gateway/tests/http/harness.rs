@@ -10,6 +10,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tidegate_controller::{Controller, ControllerConfig, start};
 use tidegate_gateway::{BodyLimits, Gateway, GatewayConfig, GatewaySocket, HttpsConfig};
+use tidegate_oidc::SignInSettings;
 use tidegate_provider::Catalogue;
 use tidegate_reconcile::Reconcilers;
 use tidegate_scheduler::Limits;
@@ -82,6 +83,7 @@ pub(crate) fn config(data: &Path, listen: SocketAddr) -> ControllerConfig {
 async fn serve(
     config: ControllerConfig,
     https: HttpsConfig,
+    sign_in: Option<SignInSettings>,
     ready: std::sync::mpsc::Sender<(SocketAddr, Controller)>,
     stop: oneshot::Receiver<()>,
 ) {
@@ -91,7 +93,8 @@ async fn serve(
     let running = start(ControllerConfig { http, ..config }).await.unwrap();
     let limits = BodyLimits { json: 100_000, batch: 4 << 20, blob: 4 << 20, folder: 4 << 20 };
     let names = vec!["tide.example".to_owned()];
-    let gateway = GatewayConfig { limits, names, program: PROGRAM.into(), ..GatewayConfig::new(TOKEN) };
+    let gateway =
+        GatewayConfig { limits, names, sign_in, program: PROGRAM.into(), ..GatewayConfig::new(TOKEN) };
     let gateway = Gateway::start(socket, gateway, running.controller.clone()).unwrap();
     ready.send((gateway.address, running.controller.clone())).unwrap();
     let handle = gateway.handle.clone();
@@ -117,21 +120,29 @@ impl TestGateway {
     pub(crate) fn with_https(https: HttpsConfig) -> TestGateway {
         let folder = tempfile::tempdir().unwrap();
         let config = config(&folder.path().join("data"), ANY_PORT);
-        let mut server = TestGateway::launch(config, HttpsConfig { on_loopback: true, ..https });
+        let mut server = TestGateway::launch(config, HttpsConfig { on_loopback: true, ..https }, None);
+        server.folder = Some(folder);
+        server
+    }
+
+    pub(crate) fn with_sign_in(settings: SignInSettings) -> TestGateway {
+        let folder = tempfile::tempdir().unwrap();
+        let config = config(&folder.path().join("data"), ANY_PORT);
+        let mut server = TestGateway::launch(config, HttpsConfig::default(), Some(settings));
         server.folder = Some(folder);
         server
     }
 
     /// Starts a server with this configuration.
     pub(crate) fn of(config: ControllerConfig) -> TestGateway {
-        TestGateway::launch(config, HttpsConfig::default())
+        TestGateway::launch(config, HttpsConfig::default(), None)
     }
 
-    fn launch(config: ControllerConfig, https: HttpsConfig) -> TestGateway {
+    fn launch(config: ControllerConfig, https: HttpsConfig, sign_in: Option<SignInSettings>) -> TestGateway {
         let (ready, address) = std::sync::mpsc::channel();
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::spawn(move || {
-            actix_rt::System::new().block_on(serve(config, https, ready, stopped))
+            actix_rt::System::new().block_on(serve(config, https, sign_in, ready, stopped))
         });
         let (address, controller) = address.recv_timeout(Duration::from_secs(60)).expect("the server starts");
         let agent = ureq::Agent::config_builder().http_status_as_error(false).build().new_agent();

@@ -28,6 +28,7 @@ mod secrets;
 mod sessions;
 mod several;
 mod shares;
+mod sign_in;
 mod soak;
 mod starting;
 mod static_pools;

@@ -166,6 +166,7 @@ fn a_user_sees_nothing_outside_its_workspaces() {
         "/api/v1/controllers",
         "/api/v1/workspaces",
         "/api/v1/quotas",
+        "/api/v1/sign-in",
         "/api/v1/whoami",
     ];
     let mut refused = 0;

@@ -3,16 +3,16 @@
 mod issuer;
 mod redirect;
 
-use crate::commands::access::ui;
 use crate::commands::access::context::ContextView;
+use crate::commands::access::ui;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::prompt;
 use clap::{Args, ValueEnum};
 use std::io::{IsTerminal, stdin};
-use tidegate_api::IssuerView;
 use std::net::IpAddr;
+use tidegate_api::IssuerView;
 use tidegate_client::{
     Client, ClientError, ClusterChoice, Context, Contexts, ServerTrust, Servers, parse_fingerprint,
     untrusted_ca,
@@ -95,9 +95,9 @@ impl LoginArgs {
             (Some(offered), Some(LoginMethod::Browser)) => issuer::in_browser(anonymous, &offered),
             (Some(offered), None) if ui::browser().is_some() => issuer::in_browser(anonymous, &offered),
             (Some(offered), _) => issuer::with_code(anonymous, &offered),
-            (None, Some(LoginMethod::Browser | LoginMethod::Code)) => {
-                Err(CliError::Usage("this cluster has no issuer to sign in at; leave out `--with`, and give a token".to_owned()))
-            }
+            (None, Some(LoginMethod::Browser | LoginMethod::Code)) => Err(CliError::Usage(
+                "this cluster has no issuer to sign in at; leave out `--with`, and give a token".to_owned(),
+            )),
             (None, _) => match &global.token {
                 Some(token) => Ok(token.clone()),
                 None => Ok(prompt::secret("Token")?.trim().to_owned()),
@@ -130,7 +130,10 @@ pub(crate) fn logout(global: &GlobalOptions) -> Result<(), CliError> {
         // The token is no longer valid, or the server is of a release without sign-ins.
         Err(ClientError::Refused(problem)) if [401, 404].contains(&problem.status) => {}
         Err(error) => {
-            note(format_args!("you are still logged in; `tidegate context delete {}` needs no server", context.label()));
+            note(format_args!(
+                "you are still logged in; `tidegate context delete {}` needs no server",
+                context.label()
+            ));
             return Err(error.into());
         }
     }
@@ -139,7 +142,11 @@ pub(crate) fn logout(global: &GlobalOptions) -> Result<(), CliError> {
     Ok(())
 }
 
-fn connect(servers: &[String], token: Option<String>, fingerprint: Option<[u8; 32]>) -> Result<Client, CliError> {
+fn connect(
+    servers: &[String],
+    token: Option<String>,
+    fingerprint: Option<[u8; 32]>,
+) -> Result<Client, CliError> {
     let client = Client::of(Servers::parse(&servers.join(","))?, token).notifying(note);
     match fingerprint {
         Some(fingerprint) => Ok(client.trusting(ServerTrust::Fingerprint(fingerprint))?),

@@ -48,7 +48,8 @@ impl UiArgs {
             let server = client.current_server();
             match browser() {
                 Some(browser) => {
-                    open(&browser, &link.url).map_err(|error| anyhow!("{error:#}; `tidegate ui --print` prints the link"))?;
+                    open(&browser, &link.url)
+                        .map_err(|error| anyhow!("{error:#}; `tidegate ui --print` prints the link"))?;
                     note("opening the portal in your browser. If it does not appear, open this link:");
                 }
                 None => note(without_browser(server)),
@@ -105,7 +106,5 @@ pub(super) fn open(browser: &Path, url: &str) -> anyhow::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn();
-    started
-        .map(drop)
-        .with_context(|| format!("cannot start {}", browser.display()))
+    started.map(drop).with_context(|| format!("cannot start {}", browser.display()))
 }

@@ -18,7 +18,8 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, LazyLock};
 use tidegate_admission::shares::{budgets, on_thread};
 use tidegate_api::{
-    IssuerView, SIGN_IN_PATH, SignInBegin, SignInFinish, SignInFlow, SignInMethods, SignInProgress, SignInView, Timestamp, format_wall,
+    IssuerView, SIGN_IN_PATH, SignInBegin, SignInFinish, SignInFlow, SignInMethods, SignInProgress,
+    SignInView, Timestamp, format_wall,
 };
 use tidegate_controller::wall;
 use tidegate_oidc::{OidcError, OidcIssuer, PersonClaims, random_secret};
@@ -44,7 +45,8 @@ static ISSUER_CALLS: LazyLock<DefaultDirectRateLimiter> = LazyLock::new(|| {
 #[get("/api/v1/sign-in")]
 pub(crate) async fn methods(app: web::Data<App>) -> ApiResult {
     let settings = app.issuer.as_ref().map(|issuer| &issuer.settings);
-    let issuer = settings.map(|settings| IssuerView { label: settings.label().to_owned(), login_port: settings.login_port() });
+    let issuer = settings
+        .map(|settings| IssuerView { label: settings.label().to_owned(), login_port: settings.login_port() });
     Ok(HttpResponse::Ok().json(SignInMethods { issuer }))
 }
 
@@ -65,7 +67,13 @@ pub(crate) async fn begin(app: web::Data<App>, wanted: JsonBody<SignInBegin>) ->
             let redirect_uri = format!("{origin}{SIGN_IN_PATH}");
             let (flow, url) = ask_issuer(&app, move |issuer| issuer.begin_in_browser(redirect_uri)).await??;
             let state = Some(flow.state.clone());
-            SignInFlow { flow: seal(FlowGrant::Browser(flow))?, url, state, user_code: None, interval_s: None }
+            SignInFlow {
+                flow: seal(FlowGrant::Browser(flow))?,
+                url,
+                state,
+                user_code: None,
+                interval_s: None,
+            }
         }
         None => {
             let device = ask_issuer(&app, OidcIssuer::begin_on_device).await??;
@@ -86,7 +94,11 @@ pub(crate) async fn begin(app: web::Data<App>, wanted: JsonBody<SignInBegin>) ->
     (status = 200, description = "The token, unless the person has yet to enter the code", body = SignInProgress),
 ))]
 #[post("/api/v1/sign-in:finish")]
-pub(crate) async fn finish(app: web::Data<App>, request: HttpRequest, given: JsonBody<SignInFinish>) -> ApiResult {
+pub(crate) async fn finish(
+    app: web::Data<App>,
+    request: HttpRequest,
+    given: JsonBody<SignInFinish>,
+) -> ApiResult {
     let settings = &issuer_of(&app)?.settings;
     let PendingSignIn { grant, token_name, .. } = PendingSignIn::open(&app, &given.flow)?;
     let answer = match grant {
@@ -115,7 +127,12 @@ pub(crate) async fn finish(app: web::Data<App>, request: HttpRequest, given: Jso
     (status = 204, description = "The sign-in has ended, or the request was made without one"),
 ))]
 #[post("/api/v1/sign-in:end")]
-pub(crate) async fn end(app: web::Data<App>, request: HttpRequest, caller: Caller, key: IdempotencyKey) -> ApiResult {
+pub(crate) async fn end(
+    app: web::Data<App>,
+    request: HttpRequest,
+    caller: Caller,
+    key: IdempotencyKey,
+) -> ApiResult {
     let authorization = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let users = app.controller.users();
     let digest = app.guard.identify(authorization, &users)?.digest;
@@ -124,14 +141,21 @@ pub(crate) async fn end(app: web::Data<App>, request: HttpRequest, caller: Calle
         && token.sign_in.is_some()
         && is_session == token_name.starts_with(SESSION_PREFIX)
     {
-        let revoke = UserChange::RevokeToken { name: caller.user().to_owned(), token_name: token_name.to_owned() };
+        let revoke =
+            UserChange::RevokeToken { name: caller.user().to_owned(), token_name: token_name.to_owned() };
         app.ask(&caller, key, ClientCommand::ChangeUser(revoke)).await?;
     }
     Ok(HttpResponse::NoContent().finish())
 }
 
 /// Gives a token to a person whom the issuer has confirmed, if a group gives that person a role.
-async fn admit(app: &App, claims: PersonClaims, refresh_token: Option<String>, token_name: String, from: String) -> ApiResult<SignInView> {
+async fn admit(
+    app: &App,
+    claims: PersonClaims,
+    refresh_token: Option<String>,
+    token_name: String,
+    from: String,
+) -> ApiResult<SignInView> {
     let settings = &issuer_of(app)?.settings;
     let person = PersonId { issuer: settings.issuer.clone(), subject: claims.subject.clone() };
     let rights = settings.rights_of(claims.groups.as_deref().unwrap_or_default());
@@ -159,9 +183,12 @@ async fn admit(app: &App, claims: PersonClaims, refresh_token: Option<String>, t
     let allowed = if is_session { Millis::seconds(SESSION_LIFETIME.as_secs()) } else { AFTER_SIGN_IN };
     let longest = if renewable { allowed } else { allowed.min(lifetime) };
     let ends = WallMicros(wall().0 + longest.0 * 1000);
-    let new = NewSignIn { name: user.clone(), person, rights, token_name, token, refresh_token, lifetime, longest };
+    let new =
+        NewSignIn { name: user.clone(), person, rights, token_name, token, refresh_token, lifetime, longest };
     let command = ClientCommand::ChangeUser(UserChange::SignIn(Box::new(new)));
-    app.controller.ask_leader(None, command.requested_by(Some(Requester { user: user.clone(), from }))).await?;
+    app.controller
+        .ask_leader(None, command.requested_by(Some(Requester { user: user.clone(), from })))
+        .await?;
     // A browser never gets the token, with which it could make named ones.
     let session = SessionGrant { user: user.clone(), token: digest, expires: ends, read_only: false };
     let token = if is_session { app.guard.sessions.key(&session)? } else { secret };
@@ -175,17 +202,29 @@ fn without_role(claims: &PersonClaims, groups_claim: &str) -> ApiError {
         Some(groups) if groups.is_empty() => "names no groups".to_owned(),
         Some(groups) => format!("names these: {:.500}", groups.join(", ")),
     };
-    refused(format!("{who:.100} is in no group that `sign_in.roles` gives a role; ask an operator. The issuer {groups}"))
+    refused(format!(
+        "{who:.100} is in no group that `sign_in.roles` gives a role; ask an operator. The issuer {groups}"
+    ))
 }
 
 fn issuer_of(app: &App) -> ApiResult<&Arc<OidcIssuer>> {
-    app.issuer.as_ref().ok_or_else(|| not_found("this controller's file has no table `sign_in`; log in with a token"))
+    app.issuer
+        .as_ref()
+        .ok_or_else(|| not_found("this controller's file has no table `sign_in`; log in with a token"))
 }
 
-async fn ask_issuer<T: Send + 'static>(app: &App, ask: impl FnOnce(&OidcIssuer) -> T + Send + 'static) -> ApiResult<T> {
+async fn ask_issuer<T: Send + 'static>(
+    app: &App,
+    ask: impl FnOnce(&OidcIssuer) -> T + Send + 'static,
+) -> ApiResult<T> {
     let issuer = issuer_of(app)?.clone();
     if ISSUER_CALLS.check().is_err() {
-        return Err(ApiError::new(429, "too-many-requests", "Too many requests", "too many sign-ins are under way; try again"));
+        return Err(ApiError::new(
+            429,
+            "too-many-requests",
+            "Too many requests",
+            "too many sign-ins are under way; try again",
+        ));
     }
     Ok(on_thread(&budgets::SIGN_INS, erase(move || ask(&issuer))).await?.restore::<T>())
 }
@@ -197,7 +236,9 @@ fn refused(detail: impl Into<String>) -> ApiError {
 impl From<OidcError> for ApiError {
     fn from(error: OidcError) -> ApiError {
         match error {
-            OidcError::Denied(_) | OidcError::IdToken(_) | OidcError::GroupsElsewhere(_) => refused(error.to_string()),
+            OidcError::Denied(_) | OidcError::IdToken(_) | OidcError::GroupsElsewhere(_) => {
+                refused(error.to_string())
+            }
             _ => ApiError::new(424, "issuer", "The issuer cannot be used", error.to_string()),
         }
     }

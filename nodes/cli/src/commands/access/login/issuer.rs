@@ -16,11 +16,14 @@ const POLL_SECONDS: u64 = 5;
 pub(super) fn in_browser(client: &Client, issuer: &IssuerView) -> Result<String, CliError> {
     let listener = RedirectListener::bind(issuer.login_port)?;
     let port = listener.port;
-    let begun = client.begin_sign_in(&SignInBegin { origin: Some(format!("http://localhost:{port}")), session: false })?;
+    let begun = client
+        .begin_sign_in(&SignInBegin { origin: Some(format!("http://localhost:{port}")), session: false })?;
     let advice = match ui::browser().map(|browser| ui::open(&browser, &begun.url)) {
         Some(Ok(())) => "If no browser appears, open this link".to_owned(),
         Some(Err(error)) => format!("The browser does not start ({error:#}); open this link"),
-        None => format!("On another machine, first run `ssh -L {port}:127.0.0.1:{port} THIS_MACHINE`. Open this link"),
+        None => format!(
+            "On another machine, first run `ssh -L {port}:127.0.0.1:{port} THIS_MACHINE`. Open this link"
+        ),
     };
     note(format_args!("sign in with {}. {advice}:\n  {}", issuer.label, begun.url));
     let visit = listener.wait(begun.state.unwrap_or_default())?;
@@ -35,7 +38,10 @@ pub(super) fn in_browser(client: &Client, issuer: &IssuerView) -> Result<String,
 pub(super) fn with_code(client: &Client, issuer: &IssuerView) -> Result<String, CliError> {
     let begun = client.begin_sign_in(&SignInBegin { origin: None, session: false })?;
     let code = begun.user_code.unwrap_or_default();
-    note(format_args!("to sign in with {}, open this page on any device:\n  {}\nand enter the code {code}", issuer.label, begun.url));
+    note(format_args!(
+        "to sign in with {}, open this page on any device:\n  {}\nand enter the code {code}",
+        issuer.label, begun.url
+    ));
     let poll = SignInFinish { flow: begun.flow, query: String::new() };
     let mut pause = begun.interval_s.unwrap_or(POLL_SECONDS).max(1);
     // The server refuses the poll once the code has expired.
@@ -57,7 +63,9 @@ fn announce(SignInView { user, token, renewable, ends_at }: SignInView) -> Strin
     if renewable {
         note(format_args!("signed in as {user}; the cluster renews this sign-in until {ends}"));
     } else {
-        note(format_args!("signed in as {user} until {ends}; the issuer gave no refresh token, so this sign-in is not renewed"));
+        note(format_args!(
+            "signed in as {user} until {ends}; the issuer gave no refresh token, so this sign-in is not renewed"
+        ));
     }
     token
 }

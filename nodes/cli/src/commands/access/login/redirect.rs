@@ -39,13 +39,20 @@ impl RedirectListener {
                 let wanted = format!("state={state}");
                 // Browsers open spare connections, on which they send nothing.
                 thread::spawn(move || match BrowserVisit::read(stream) {
-                    Some(visit) if visit.query.split('&').any(|pair| pair == wanted) => drop(found.send(visit)),
-                    Some(visit) => visit.answer("`tidegate login` waits for another sign-in. Open the link that it has printed."),
+                    Some(visit) if visit.query.split('&').any(|pair| pair == wanted) => {
+                        drop(found.send(visit))
+                    }
+                    Some(visit) => visit.answer(
+                        "`tidegate login` waits for another sign-in. Open the link that it has printed.",
+                    ),
                     None => {}
                 });
             }
         });
-        visits.recv_timeout(Duration::from_mins(15)).ok().context("nobody has signed in within 15 minutes; nothing was saved")
+        visits
+            .recv_timeout(Duration::from_mins(15))
+            .ok()
+            .context("nobody has signed in within 15 minutes; nothing was saved")
     }
 }
 

@@ -51,10 +51,21 @@ impl PendingSignIn {
     }
 
     pub(super) fn open(app: &App, sealed: &str) -> ApiResult<PendingSignIn> {
-        let pending = app.guard.sessions.open::<PendingSignIn>(AS_FLOW, sealed).filter(|pending| pending.expires > wall());
-        let pending = pending.ok_or_else(|| refused("this sign-in is unknown, or older than 15 minutes; sign in again"))?;
+        let pending = app
+            .guard
+            .sessions
+            .open::<PendingSignIn>(AS_FLOW, sealed)
+            .filter(|pending| pending.expires > wall());
+        let pending = pending
+            .ok_or_else(|| refused("this sign-in is unknown, or older than 15 minutes; sign in again"))?;
         // The issuer would refuse the code too, but might also end the sign-in that it has given.
-        if app.controller.users().iter().flat_map(|(_, user)| user.tokens()).any(|(name, _)| name == pending.token_name) {
+        if app
+            .controller
+            .users()
+            .iter()
+            .flat_map(|(_, user)| user.tokens())
+            .any(|(name, _)| name == pending.token_name)
+        {
             return Err(refused("the code of this sign-in was used before; sign in again"));
         }
         Ok(pending)
@@ -65,10 +76,15 @@ impl PendingSignIn {
 pub(super) fn code_in(query: &str, flow: &CodeFlow, issuer: &str) -> ApiResult<String> {
     let response = Query::<AuthorizationResponse>::from_query(query).ok().map(Query::into_inner);
     let response = response
-        .filter(|response| response.state == flow.state && response.iss.as_ref().is_none_or(|named| named == issuer))
-        .ok_or_else(|| refused("the browser has returned from another sign-in than this one; sign in again"))?;
+        .filter(|response| {
+            response.state == flow.state && response.iss.as_ref().is_none_or(|named| named == issuer)
+        })
+        .ok_or_else(|| {
+            refused("the browser has returned from another sign-in than this one; sign in again")
+        })?;
     response.code.ok_or_else(|| {
-        let reason: Vec<String> = [response.error, response.error_description].into_iter().flatten().collect();
+        let reason: Vec<String> =
+            [response.error, response.error_description].into_iter().flatten().collect();
         OidcError::Denied(format!("{:.400}", reason.join(": "))).into()
     })
 }
