@@ -17,6 +17,7 @@ mod remote_data;
 mod resources;
 mod service;
 pub(crate) mod spark;
+mod stall_rules;
 mod variable_expressions;
 
 use std::collections::BTreeSet;
@@ -36,6 +37,7 @@ pub use input::{DataInput, DataKind, InputMode, JobInput};
 use labels::LABELS;
 pub use limits::JobLimits;
 pub use output::{JobOutput, OutputMode};
+pub use stall_rules::StallRuleSpec;
 pub use queue::{JobTier, Priority, QueueSettings};
 pub(crate) use remote_data::read_mounts;
 pub use remote_data::{

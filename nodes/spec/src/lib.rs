@@ -78,7 +78,7 @@ pub use job::{
     After, ArrayElements, ArrayIndices, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind,
     DependsOn, Distribution, DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment,
     InputMode, JobIdentity, JobIdentityKind, JobInput, JobLimits, JobOutput, JobResources, JobTier,
-    OnDisconnect, OutputMode, Priority, PythonProject, QueueSettings, Service, ServiceKind, TidegateSettings,
+    OnDisconnect, OutputMode, Priority, PythonProject, QueueSettings, Service, ServiceKind, StallRuleSpec, TidegateSettings,
     UnknownContainerOption, compute_name, read_environment,
 };
 pub use job::{

@@ -7,6 +7,7 @@ use indexmap::IndexMap;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use tidegate_scheduler::command::QueueOrder;
+use tidegate_scheduler::stall::StallRules;
 use tidegate_scheduler::policy::PoolPolicy;
 
 use crate::error::SpecError;
@@ -313,6 +314,11 @@ impl PoolSpec {
     /// The order in which queued runs start.
     pub fn order(&self) -> QueueOrder {
         self.sharing.order
+    }
+
+    /// The rules for runs that have none of their own.
+    pub fn stall_rules(&self) -> StallRules {
+        self.sharing.stall_rules
     }
 
     pub fn policy(&self) -> &PoolPolicy {

@@ -10,6 +10,7 @@ pub(crate) mod providers;
 pub(crate) mod quotas;
 mod rented_pools;
 pub(crate) mod sizes;
+mod stall_rules;
 
 use super::parameters::WorkspaceQuery;
 use crate::app::App;
@@ -66,7 +67,8 @@ pub(crate) async fn show(
 ///
 /// The body has the keys of Azure ML's `amlcompute` files. The key `tidegate` can contain: the `team` whose quota the
 /// nodes use; the `order` in which runs start (`fair` or `strict`); how runs share the nodes (`backfill`, `preemption`,
-/// `min_run_time`, `headroom`, `fallbacks`); and settings for the provider, such as `boot_delay_s` for the local one.
+/// `min_run_time`, `headroom`, `fallbacks`); the rules `on_stall` and `on_idle_gpus`;
+/// and settings for the provider, such as `boot_delay_s` for the local one.
 /// With `provider: static` the nodes are machines that join: `cpus`, `memory` and `gpus` say what each offers;
 /// without them each machine is one node with what it has.
 /// With the name of an account as `provider` they are rented VMs: see `docs/reference/clouds.md`. The pool's `name` may be omitted.
@@ -85,7 +87,11 @@ pub(crate) async fn put(
 ) -> ApiResult {
     let spec = read_spec(name.into_inner(), body.into_inner().0)?;
     app.admission.check_pool_mounts(&scope.name(), &spec).await?;
+    let rules = stall_rules::change(&app, scope.name(), &spec).await?;
     app.ask(&caller, key, command(&app, &caller, scope.name(), &spec).await?).await?;
+    if let Some(rules) = rules {
+        app.ask(&caller, key.part(1), rules).await?;
+    }
     answer(&app, scope.name(), spec.name).await
 }
 
@@ -111,9 +117,10 @@ pub(crate) async fn dry_run(
         let (id, pool) = state.find_pool(state.workspace(&scope.name())?, &spec.name)?;
         Some((pool.settings.clone(), state.rentals().pool(id).map(|rented| rented.terms.clone())))
     };
+    let keeps_rules = stall_rules::change(&app, scope.name(), &spec).await?.is_none();
     let effect = match settings(&trial.before) {
         None => PutEffect::Created,
-        before if before == settings(&trial.after) => PutEffect::Unchanged,
+        before if before == settings(&trial.after) && keeps_rules => PutEffect::Unchanged,
         Some(_) => PutEffect::Changed,
     };
     if effect != PutEffect::Unchanged {
@@ -356,6 +363,16 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
     let nodes = core.state().nodes().filter(|(_, node)| node.pool == id);
     let has_machines = core.state().machines().has_pool(id);
     let rented = core.state().rentals().pool(id);
+let of_provider = match ProviderSettings::of(core.state(), id) {
+            Ok(ProviderSettings::Machines(machines)) => machine_pools::file_settings(machines),
+            Ok(ProviderSettings::Rented(own)) => rented.map_or(Value::Null, |rented| {
+                rented_pools::file_settings(&settings.region, &own, &rented.terms)
+            }),
+            // As they are stored, also if this release cannot use them.
+            Ok(ProviderSettings::Local(_)) | Err(_) => {
+                serde_json::from_slice(&settings.provider).unwrap_or(Value::Null)
+            }
+        };
     PoolView {
         provider: rented
             .map_or(if has_machines { "static" } else { "local" }, |_| &settings.region)
@@ -391,16 +408,7 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         drained: core.state().pool_drain(id).map(str::to_owned),
         boot_failures: pool.boot_failures,
         last_failure: pool.last_failure.clone(),
-        tidegate: match ProviderSettings::of(core.state(), id) {
-            Ok(ProviderSettings::Machines(machines)) => machine_pools::file_settings(machines),
-            Ok(ProviderSettings::Rented(own)) => rented.map_or(Value::Null, |rented| {
-                rented_pools::file_settings(&settings.region, &own, &rented.terms)
-            }),
-            // As they are stored, also if this release cannot use them.
-            Ok(ProviderSettings::Local(_)) | Err(_) => {
-                serde_json::from_slice(&settings.provider).unwrap_or(Value::Null)
-            }
-        },
+tidegate: stall_rules::added_to(of_provider, pool.stall_rules),
     }
 }
 

@@ -38,6 +38,24 @@ fn a_pool_shows_its_sharing_settings() {
 }
 
 #[test]
+fn a_pool_has_the_stall_rules_of_its_latest_file() {
+    let server = TestGateway::with_pool();
+    let plain = json!({"type": "amlcompute", "max_instances": 0});
+    let mut file = plain.clone();
+    file["tidegate"] = json!({"on_stall": {"after": "1h"}, "on_idle_gpus": {"after": "2h"}});
+    let own = server.put("/pools/big", &file).json()["tidegate"].clone();
+    assert_eq!(own["on_stall"], json!({"after": 3600, "action": "restart", "max_restarts": 3}));
+    assert_eq!(own["on_idle_gpus"], json!({"after": 7200, "action": "fail"}));
+    file["tidegate"] = own;
+    assert_eq!(server.post("/pools/big/dry-run", &file).json()["effect"], "unchanged");
+    assert_eq!(server.post("/pools/big/dry-run", &plain).json()["effect"], "changed");
+    file["tidegate"]["on_stall"] = json!({"action": "fail"});
+    assert_eq!(server.put("/pools/big", &file).problem(), "bad-specification");
+    assert_eq!(server.put("/pools/big", &plain).status, 200);
+    assert!(server.get("/pools/big").json()["tidegate"]["on_stall"].is_null());
+}
+
+#[test]
 fn several_instances_form_one_run() {
     let server = TestGateway::with_pool();
     let own =

@@ -6,6 +6,7 @@ mod array;
 pub use after::{After, DependsOn};
 pub use array::{ArrayElements, ArrayIndices};
 
+use tidegate_scheduler::stall::StallRules;
 use indexmap::IndexMap;
 use serde::Serialize;
 use tidegate_scheduler::job::JobSettings;
@@ -13,12 +14,13 @@ use tidegate_scheduler::machine::Labels;
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::time::WallMicros;
 
+use super::StallRuleSpec;
 use super::remote_data::{MOUNTS, MountRequest, RemoteData};
 use crate::data_path::DataPath;
 use crate::error::SpecError;
 use crate::fields::Field;
 use crate::keys::types::{
-    BOOLEAN, DURATION, DURATION_OR_ZERO, KeyType, SIZE, TEXT, at_least, between, object, text, words,
+    BOOLEAN, DURATION, DURATION_OR_ZERO, KeyType, SIZE, TEXT, at_least, between, map, object, text, words,
 };
 use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
 use crate::moment;
@@ -144,6 +146,14 @@ job_keys! {
         #[key(DURATION, changes = Run, default = "2 minutes")]
         pub data_timeout: Option<u64>,
 
+        /// A [rule](stall-rules.md) that restarts or fails the run after a time without progress, such as `{after: 1h}`.
+        #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
+        pub on_stall: Option<StallRuleSpec>,
+
+        /// A [rule](stall-rules.md) that ends the run once all its GPUs have been idle for some time.
+        #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
+        pub on_idle_gpus: Option<StallRuleSpec>,
+
         /// Where the inputs, outputs and mounts in datastores are. Admission fills it in.
         #[key(object(RemoteData::read), changes = Result, internal)]
         pub data: Option<Box<RemoteData>>,
@@ -225,6 +235,11 @@ impl TidegateSettings {
         settings.starts_held = self.hold == Some(true);
         settings.require = self.require.clone();
         settings.attempts.keep_bytes = self.keep_files.map(MemorySize::bytes);
+        let rules = StallRules {
+            no_progress: self.on_stall.map(StallRuleSpec::for_stalls),
+            idle_gpus: self.on_idle_gpus.map(StallRuleSpec::for_idle_gpus),
+        };
+        settings.stall_rules = (!rules.is_empty()).then(|| Box::new(rules));
         settings
     }
 

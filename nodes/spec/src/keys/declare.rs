@@ -146,6 +146,10 @@ impl KeySlot for String {
     type Read = Self;
 }
 
+impl KeySlot for u64 {
+ type Read = Self;
+}
+
 impl KeySlot for DataPath {
     type Read = Self;
 }

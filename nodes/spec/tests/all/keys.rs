@@ -29,6 +29,7 @@ fn full_job() -> Value {
         "code_times": format!("blob:sha256-{}", "0".repeat(64)),
         "mounts": {"m": {"path": "p", "mode": "ro_mount"}}, "checkpoint_store": "s", "data_timeout": 1,
     });
+    job["tidegate"]["on_stall"] = json!({"after": 1, "action": "restart", "max_restarts": 0});
     job
 }
 

@@ -1,0 +1,37 @@
+//! A pool's rules for stalled runs. The core sets them with a command of their own, beside the pool's other settings.
+
+use crate::app::App;
+use crate::problem::ApiResult;
+use serde_json::{Value, json};
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::stall::{StallAction, StallRules};
+use tidegate_scheduler::{Refusal, version};
+use tidegate_spec::PoolSpec;
+
+/// The command that gives a pool the rules of its file; `None` if it has them already.
+pub(super) async fn change(app: &App, workspace: String, spec: &PoolSpec) -> ApiResult<Option<ClientCommand>> {
+    let state = app.read(|core| core.state().fork()).await?;
+    let known = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &spec.name));
+    let rules = spec.stall_rules();
+    if rules == known.map(|(_, pool)| pool.stall_rules).unwrap_or_default() {
+        return Ok(None);
+    }
+    // The core would refuse it too, but only after the other settings have been applied.
+    if state.version() < version::STALLS {
+        return Err(Refusal::NotUpgraded.into());
+    }
+    Ok(Some(ClientCommand::SetStallRules { workspace, pool: spec.name.clone(), rules: Box::new(rules) }))
+}
+
+/// Adds the rules to the `tidegate` map of a pool. Clients send that map back when they change another setting, so even
+/// those that do not know the rules keep them.
+pub(super) fn added_to(mut settings: Value, rules: StallRules) -> Value {
+    for (key, rule) in [("on_stall", rules.no_progress), ("on_idle_gpus", rules.idle_gpus)] {
+        let Some(rule) = rule else { continue };
+        settings[key] = json!({"after": rule.after.0 / 1000, "action": rule.action});
+        if rule.action == StallAction::Restart {
+            settings[key]["max_restarts"] = rule.max_restarts.into();
+        }
+    }
+    settings
+}
