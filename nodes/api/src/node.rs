@@ -71,6 +71,36 @@ pub struct NodeView {
     /// Version of the node's agent. Only while it is connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The evidence, while the node is quarantined because runs fail or stall there far more often than elsewhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quarantine: Option<QuarantineView>,
+}
+
+/// Why a node is quarantined. An attempt of a distributed run counts once.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct QuarantineView {
+    /// Number of attempts that ended on the node, from the earliest incident on.
+    pub attempts: u32,
+    /// How many of those failed or stalled.
+    pub failures: u32,
+    /// Number of recent attempts on the rest of the pool.
+    pub attempts_elsewhere: u32,
+    /// How many of those failed or stalled.
+    pub failures_elsewhere: u32,
+    /// The unrelated runs that failed or stalled on the node, the latest first.
+    pub incidents: Vec<IncidentView>,
+}
+
+/// A failure or stall that counts against a node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct IncidentView {
+    /// The name of the run.
+    pub run: String,
+    /// `true` if the attempt stalled, and `false` if it failed.
+    pub stalled: bool,
+    /// When the attempt ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Timestamp>,
 }
 
 /// Why a node is drained, and how long its runs may go on.

@@ -7,7 +7,7 @@ use crate::table::{labels, mib, pairs, span, table_without_empty};
 use crate::use_text::{UNKNOWN, node_cells, node_lines};
 use clap::{Args, Subcommand};
 use std::time::Duration;
-use tidegate_api::{NodeDrain, NodeState, NodeView};
+use tidegate_api::{NodeDrain, NodeState, NodeView, QuarantineView};
 use tidegate_client::{Client, NodeSelection};
 
 #[derive(Debug, Subcommand)]
@@ -158,6 +158,7 @@ fn page(node: &NodeView) -> String {
         ("labels", Some(labels(&node.labels))),
         ("pool", Some(node.pool.clone())),
         ("state", Some(format!("{}, for {}", state(node), span(node.for_seconds)))),
+("evidence", node.quarantine.as_ref().map(incidents)),
         ("requested", Some(format!("{} ago", span(node.age_seconds)))),
         ("domain", node.domain.clone()),
         ("address", node.address.clone()),
@@ -167,6 +168,15 @@ fn page(node: &NodeView) -> String {
         ("version", node.version.clone()),
         ("runs", Some(node.runs.join("\n"))),
     ])
+}
+
+/// One line for each run that counts against a quarantined node.
+fn incidents(quarantine: &QuarantineView) -> String {
+    let lines = quarantine.incidents.iter().map(|incident| {
+        let ended = incident.ended.as_ref().map_or(UNKNOWN, |ended| ended.0.as_str());
+        format!("{ended}  {} {}", incident.run, if incident.stalled { "stalled" } else { "failed" })
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// The state for people, who may switch off a machine that is called drained. JSON has `drained` from the start of a drain.

@@ -1,5 +1,6 @@
 //! Lists, shows, evicts and drains nodes.
 
+use tidegate_scheduler::state::failures::{NodeIncident, QuarantineEvidence};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -10,7 +11,7 @@ use crate::use_view::with_agent;
 use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, get, post, web};
 use serde::Deserialize;
-use tidegate_api::{Eviction, NodeDrain, NodeState, NodeView, Page, Timestamp};
+use tidegate_api::{Eviction, NodeDrain, NodeState, NodeView, IncidentView, QuarantineView, Page, Timestamp};
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -279,6 +280,22 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
         drain_deadline: node.drain_deadline.and_then(Timestamp::of),
         usage: None,
         version: None,
+        quarantine: state.quarantine_evidence(id).map(quarantine_view),
+    }
+}
+
+fn quarantine_view(evidence: &QuarantineEvidence) -> QuarantineView {
+    let incident_view = |incident: &NodeIncident| IncidentView {
+        run: incident.run.clone(),
+        stalled: incident.has_stalled,
+        ended: Timestamp::of(incident.ended),
+    };
+    QuarantineView {
+        attempts: evidence.here.attempts,
+        failures: evidence.here.failures,
+        attempts_elsewhere: evidence.elsewhere.attempts,
+        failures_elsewhere: evidence.elsewhere.failures,
+        incidents: evidence.incidents.iter().map(incident_view).collect(),
     }
 }
 
