@@ -47,7 +47,7 @@ pub fn simulate_ledger(seed: u64) -> SimulationVerdict {
         world.make_move();
         world.run_agents();
         world.controller.reconcile(world.now, &mut world.cloud, &mut world.promises.broken);
-        world.promises.excuse_vanished(world.controller.state(), &world.cloud);
+        world.promises.check_vanished(world.now, world.controller.state(), &mut world.cloud);
         world.promises.check(world.now, &world.controller);
         if !world.promises.broken.is_empty() {
             return SimulationVerdict::Wrong { broken: world.promises.broken };

@@ -4,8 +4,9 @@ use super::controller::RentingController;
 use super::{ACCOUNT, GRACE, HOURLY_PRICE, SECOND_PRICE};
 use crate::cloud::Cloud;
 use crate::provider::PACING;
-use std::collections::BTreeSet;
-use tidegate_scheduler::State;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::{Limits, State};
+use tidegate_scheduler::rental::{ListedVm, VmState};
 use tidegate_scheduler::allowance::Period;
 use tidegate_scheduler::command::SpendingLimits;
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -26,10 +27,12 @@ pub(super) struct MoneyPromises {
     /// A wrong clock has measured the last outage, and is not corrected yet.
     pub(super) is_outage_false: bool,
     limits: SpendingLimits,
-    /// What the cloud has billed, in seconds of one VM, and by how much the ledger may differ.
+    /// What the cloud has billed or the leader must assume so, in seconds of one VM, and by how much the ledger may differ.
     billed: u64,
     excused: u64,
     vms: BTreeSet<u64>,
+/// From when the leader can know that the VM of a node has vanished.
+vanished: BTreeMap<NodeId, Micros>,
     started: Micros,
     /// Since when the monthly limit has been reached.
     spent_since: Option<Micros>,
@@ -60,16 +63,35 @@ impl MoneyPromises {
         }
     }
 
-    /// Excuses one second of each VM that has vanished before its release. If no listing shows its end, the leader waits until
-    /// its agent is overdue.
-    pub(super) fn excuse_vanished(&mut self, state: &State, cloud: &Cloud) {
-        let created = state.nodes().filter(|(_, node)| node.is_up() || node.phase == NodePhase::Booting);
-        let vanished = created.filter(|(node, _)| cloud.existing_vms().all(|(_, vm)| vm.node != *node));
-        self.excused += vanished.count() as u64;
+    /// Checks that the node of a VM that has vanished is released as soon as the leader can know: when a listing shows the end,
+    /// or else when its agent is overdue. Until then the ledger must count the VM, which may merely be unlisted.
+    pub(super) fn check_vanished(&mut self, now: Micros, state: &State, cloud: &mut Cloud) {
+        let limits = Limits::default();
+        for (id, node) in state.nodes().filter(|(_, node)| node.is_up() || node.phase == NodePhase::Booting) {
+            if cloud.existing_vms().any(|(_, vm)| vm.node == id) {
+                continue;
+            }
+            self.billed += 1;
+            let shows_end = |vm: &ListedVm| vm.node == id && vm.state != VmState::Live;
+            let unknown_for = if cloud.list(now).is_ok_and(|vms| vms.iter().any(shows_end)) {
+                Millis(0)
+            } else if node.is_up() {
+                limits.lost_after
+            } else {
+                node.requested.after(limits.boot_timeout).since(state.now())
+            };
+            let known_at = self.vanished.entry(id).or_insert(Micros(u64::MAX));
+            *known_at = now.after(Micros::millis(unknown_for.0)).min(*known_at);
+            if now.since(*known_at) > Micros::seconds(NOTICING) {
+                self.broken.push(format!("M6 vanished VMs are noticed: {id} is still {:?}, and billed", node.phase));
+            }
+        }
     }
 
     pub(super) fn restarted(&mut self, now: Micros, state: &State) {
         self.started = now;
+// A new leader trusts every node again.
+self.vanished.clear();
         self.excused += BRIDGED * state.nodes().count() as u64;
     }
 
