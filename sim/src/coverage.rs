@@ -90,6 +90,7 @@ marks! {
     Preempted = "a run was stopped for another one", true;
     Postponed = "a run that was ahead of its deadline went back to low-priority VMs", false;
     Reclaimed = "lent quota was taken back", true;
+    ReclaimJudged = "both sides of a reclaim were checked", true;
     /// A fair-share drain.
     FairShareDrain = "a node gave way to who had less", true;
     Resumed = "an attempt went on from kept work", true;

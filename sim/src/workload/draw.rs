@@ -2,6 +2,7 @@
 
 mod capacity;
 mod controls;
+mod lending;
 mod machines;
 
 use super::{ClientAction, PlannedRequest, WorkloadMix};
@@ -33,6 +34,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     let mut planned = draw.planned;
     planned.extend(controls::draw(seed, mix, span, &draw.runs));
     planned.extend(machines::draw(seed, mix, span));
+    planned.extend(lending::draw(seed, mix, span));
     planned.compact_sort_by_key(|planned| planned.at);
     for (number, planned) in planned.iter_mut().enumerate() {
         planned.number = number as u32;

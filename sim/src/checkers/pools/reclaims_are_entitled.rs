@@ -5,7 +5,7 @@
 //! least that it can have, and the account that loses a node is judged only if nothing can have been promised to it.
 
 use crate::checkers::{AppliedEntry, Checker};
-use crate::coverage::Coverage;
+use crate::coverage::{Coverage, Mark};
 use crate::naive::quota::{self, NaiveQuota};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
@@ -48,6 +48,14 @@ impl QuotaMoves {
         moves
     }
 
+    /// Whether no quota moves in the region of the pool `to`, except what that pool reclaims.
+    fn is_only_move(&self, state: &State, to: PoolId) -> bool {
+        let region = |pool: PoolId| state.pool(pool).map(|pool| &pool.settings.region);
+        let losing = self.departing.iter().filter_map(|node| state.node(*node)).map(|node| node.pool);
+        let claiming = self.reclaimed.values().copied().filter(|other| *other != to);
+        losing.chain(claiming).all(|other| region(other) != region(to))
+    }
+
     /// Why the pool `to` may not reclaim `node`; `None` if it may.
     fn objection(&self, state: &State, node: NodeId, to: PoolId) -> Option<&'static str> {
         let from = state.node(node)?.pool;
@@ -70,7 +78,7 @@ impl QuotaMoves {
         if claimant_borrows {
             return Some("the claimant would exceed its own quota");
         }
-        if !self.departing.is_empty() || self.reclaimed.values().any(|other| *other != to) {
+        if !self.is_only_move(state, to) {
             return None;
         }
         // The victim must still borrow after its pool has lost all the other nodes.
@@ -97,7 +105,7 @@ fn owns_quota(state: &State, pool: &PoolSettings) -> bool {
 }
 
 impl Checker for ReclaimsAreEntitled {
-    fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         if !at
             .commands
             .iter()
@@ -107,6 +115,7 @@ impl Checker for ReclaimsAreEntitled {
         }
         let moves = QuotaMoves::of(at.before, at.commands);
         for (node, pool) in &moves.reclaimed {
+if moves.is_only_move(at.before, *pool) { coverage.mark(Mark::ReclaimJudged); }
             if let Some(objection) = moves.objection(at.before, *node, *pool) {
                 problems
                     .push(format!("S10 reclaim: entry {}: {pool} takes {node}, but {objection}", at.index));
