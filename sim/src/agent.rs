@@ -2,6 +2,9 @@
 //! does no I/O; the caller carries its messages.
 
 mod lease;
+mod stalls;
+
+pub use stalls::ScriptedStall;
 
 use lease::MachineLease;
 use std::collections::BTreeMap;
@@ -23,6 +26,7 @@ pub struct AttemptScript {
     pub end: End,
     /// The interval of checkpoints, if the program saves any.
     pub saves: Option<Micros>,
+pub stall: Option<ScriptedStall>,
 }
 
 /// An action that the caller must take.
@@ -92,6 +96,8 @@ pub struct SimulatedAgent {
     valid: Vec<Fence>,
     named: Vec<Fence>,
     thaws: u64,
+/// The attempts in its last report of stalls.
+stalled: Option<Vec<Fence>>,
 }
 
 fn wall(at: Micros) -> WallMicros {
@@ -116,6 +122,7 @@ impl SimulatedAgent {
             valid: Vec::new(),
             named: Vec::new(),
             thaws: 0,
+stalled: None,
         }
     }
 
@@ -179,7 +186,7 @@ impl SimulatedAgent {
             ToWorker::Start(assignment) => self.start(now, *assignment, script),
             // Each attempt gets a stop message of its own.
             ToWorker::Evicted { .. } => Vec::new(),
-            // Simulated commands have no time limit.
+            // Simulated commands have no time limit and no stacks, and their stalls are reported before any rule is due.
             ToWorker::TimeLimit { .. } | ToWorker::StallTimes { .. } | ToWorker::Stalled { .. } => Vec::new(),
             ToWorker::CheckpointKept { fence, content: kept } => {
                 let saved = self.attempts.get_mut(&fence).and_then(|attempt| attempt.saved.as_mut());
@@ -210,6 +217,7 @@ impl SimulatedAgent {
         self.term = term;
         self.current = Some(link);
         self.heard = now;
+        let stalls = self.report_stalls(now, true);
         let attempts =
             self.attempts.iter().map(|(fence, attempt)| (*fence, attempt.phase, wall(attempt.since)));
         let message = FromWorker::Attach { incarnation: self.incarnation, attempts: attempts.collect() };
@@ -223,7 +231,7 @@ impl SimulatedAgent {
         [address, message]
             .into_iter()
             .chain(saved)
-            .chain(ends)
+            .chain(ends).chain(stalls)
             .chain(self.ask_for_lease(now))
             .map(|message| AgentAction::Send { link, message })
             .collect()
@@ -337,11 +345,12 @@ impl SimulatedAgent {
         if self.left {
             return Vec::new();
         }
-        let saved = self.save(now);
+        let mut news = self.save(now);
+news.extend(self.report_stalls(now, false));
         match self.current {
             Some(link) => {
                 let messages =
-                    saved.into_iter().chain([FromWorker::Heartbeat]).chain(self.ask_for_lease(now));
+                    news.into_iter().chain([FromWorker::Heartbeat]).chain(self.ask_for_lease(now));
                 messages.map(|message| AgentAction::Send { link, message }).collect()
             }
             None if now.since(self.heard) >= LEASE => self.stop_on_disconnect(now),

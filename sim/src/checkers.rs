@@ -58,6 +58,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(quota::use_is_counted::UseIsCounted),
         Box::new(runs::cancels_are_final::CancelsAreFinal),
         Box::new(runs::waiting_times_restart::WaitingTimesRestart),
+        Box::new(runs::stalls_follow_rules::StallsFollowRules::default()),
         Box::new(runs::gangs_are_whole::GangsAreWhole),
         Box::new(runs::grace_is_given::GraceIsGiven),
         Box::new(placement::preemption_is_justified::PreemptionIsJustified),

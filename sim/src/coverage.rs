@@ -98,6 +98,9 @@ marks! {
     RunHeld = "a client held a run", true;
     NodeDrained = "a client drained a node", true;
     NodeSetAside = "a failing node was set aside", true;
+    StallRestarted = "a rule restarted a stalled run", true;
+    StallFailed = "a rule failed a stalled run", true;
+    GangStalled = "a rule stopped a stalled gang", true;
     UnequalMachines = "a run started in a pool of unequal machines", true;
     DrainDeadline = "a run was stopped at the deadline of a drain", true;
     NeverFits = "a run that fits nowhere was refused", true;

@@ -198,6 +198,8 @@ impl WorkloadMix {
             End::Succeeded
         };
         let saves = random.chance(self.saves).then(|| Micros::millis(random.scale(500..=20_000)));
-        AttemptScript { prepare, run, finalize, end, saves }
+        let stall = draw::stalls::script(assignment, &mut random);
+        let run = stall.map_or(run, |stall| run.after(stall.until));
+        AttemptScript { prepare, run, finalize, end, saves, stall }
     }
 }

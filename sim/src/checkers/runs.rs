@@ -8,6 +8,7 @@ pub(super) mod grace_is_given;
 pub(super) mod holds_are_kept;
 pub(super) mod no_run_is_lost;
 pub(super) mod one_attempt_is_accepted;
+pub(super) mod stalls_follow_rules;
 pub(super) mod states_follow_the_graph;
 pub(super) mod tries_are_counted;
 pub(super) mod waiting_times_restart;

@@ -4,6 +4,7 @@ mod capacity;
 mod controls;
 mod lending;
 mod machines;
+pub(super) mod stalls;
 
 use super::{ClientAction, PlannedRequest, WorkloadMix};
 use tidegate_scheduler::command::{
@@ -35,6 +36,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     planned.extend(controls::draw(seed, mix, span, &draw.runs));
     planned.extend(machines::draw(seed, mix, span));
     planned.extend(lending::draw(seed, mix, span));
+    planned.extend(stalls::draw(seed, mix, span));
     planned.compact_sort_by_key(|planned| planned.at);
     for (number, planned) in planned.iter_mut().enumerate() {
         planned.number = number as u32;

@@ -1,5 +1,5 @@
 //! A node is set aside if three elements fail there in a row whose work succeeds elsewhere. It is not for other failures,
-//! nor as the last of its pool.
+//! unless many runs have had them, nor as the last of its pool.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -60,7 +60,13 @@ impl FailingNodesAreSetAside {
                 || state.run(run).is_some_and(|run| run.elements.counts().completed > 0)
         };
         let works = |slot: &&Slot| is_elsewhere(at.before, slot.run) || is_elsewhere(at.after, slot.run);
-        if self.streaks.get(&id).into_iter().flatten().filter(works).count() < 3 {
+        if at.after.quarantine_evidence(id).is_some() {
+            // The member of a gang on this node may not have ended yet.
+            let failed = self.failed_on.values().filter(|nodes| nodes.contains(&id)).count() + node.attempts.len();
+            if failed < 5 {
+                return Some("fewer than five runs failed there");
+            }
+        } else if self.streaks.get(&id).into_iter().flatten().filter(works).count() < 3 {
             return Some("fewer than three elements failed there whose runs work elsewhere");
         }
         let is_last = !has_other_node(at.before, id, node) && !has_other_node(at.after, id, node);

@@ -52,7 +52,9 @@ fn decided(commands: &[Command], state: &State) -> BTreeMap<PoolId, PoolDecision
                 decided.entry(*pool).or_default().requests += *count;
             }
             PlanCommand::ReleaseNode { node, reason } => {
-                if let Some(entry) = state.node(*node) {
+                // A bad node is replaced whatever the size of its pool; another checker judges its quarantine.
+                let is_replaced = *reason == ReleaseReason::Unusable && state.quarantine_evidence(*node).is_some();
+                if let Some(entry) = state.node(*node).filter(|_| !is_replaced) {
                     decided.entry(entry.pool).or_default().releases.push((*node, *reason));
                 }
             }

@@ -2,9 +2,9 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
-use tidegate_scheduler::command::Command;
+use tidegate_scheduler::command::{Command, Observation, PlanCommand};
 use tidegate_scheduler::event::{NodeChange, What};
-use tidegate_scheduler::version::JOB_SETTINGS;
+use tidegate_scheduler::version::{JOB_SETTINGS, STALLS};
 
 pub(crate) struct OldReleasesCanRead;
 
@@ -16,10 +16,12 @@ fn unreadable<'a>(
 ) -> Vec<String> {
     let later = |command: &&Command| match command {
         Command::Client { command, .. } => command.since() > version,
+Command::Plan(PlanCommand::StopStalled { .. }) | Command::Observed(Observation::Stalls { .. }) => version < STALLS,
         Command::Plan(_) | Command::Observed(_) => false,
     };
     let commands = commands.iter().filter(later).map(|command| format!("{command:?}"));
     let events = events.filter(|what| {
+if matches!(what, What::Spent { .. }) { return version < STALLS; }
         version < JOB_SETTINGS
             && matches!(
                 what,

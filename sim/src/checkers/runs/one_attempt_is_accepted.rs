@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::command::{Command, Observation};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::{Fence, Slot};
-use tidegate_scheduler::message::Report;
+use tidegate_scheduler::message::{End, Report, StopCause};
 
 #[derive(Default)]
 pub(crate) struct OneAttemptIsAccepted {
@@ -30,12 +30,17 @@ impl OneAttemptIsAccepted {
         }
     }
 
-    /// Checks that an accepted report was sent by the agent of its node, in this very entry.
+    /// Checks that an accepted report was sent by the agent of its node, in this very entry. If a rule has stopped the
+    /// attempt, the core replaces any end but success.
     fn was_said(report: &Report, at: &AppliedEntry<'_>, problems: &mut Vec<String>) {
         let on = at.before.attempt(report.fence).map(|attempt| attempt.node);
+        let is_stalled = matches!(report.end, End::Stalled { .. })
+            && (at.before.attempt(report.fence).is_some_and(|attempt| attempt.stopping == Some(StopCause::Stalled))
+                || super::stalls_follow_rules::stopped(at).contains(&report.fence));
         let said = |command: &Command| match command {
             Command::Observed(Observation::Ended { node, report: said }) => {
-                **said == *report && Some(*node) == on
+                let end = if is_stalled && said.end != End::Succeeded { &said.end } else { &report.end };
+**said == Report { end: end.clone(), ..report.clone() } && Some(*node) == on
             }
             _ => false,
         };

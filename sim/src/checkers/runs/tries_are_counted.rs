@@ -33,6 +33,8 @@ struct LiveAttempt {
     node: NodeId,
     /// The attempt was stopped for others, so its end does not count.
     for_others: bool,
+/// A rule for stalls has stopped it, and decides whether it fails.
+is_stalled: bool,
 }
 
 #[derive(Default)]
@@ -64,10 +66,10 @@ impl TriesAreCounted {
         }
     }
 
-    /// Notes the end of an attempt; returns whether it was stopped for others.
+    /// Notes the end of an attempt; returns whether it was stopped for others or for a stall.
     fn attempt_ended(&mut self, slot: Slot) -> bool {
         let fence = self.live.iter().find(|(_, live)| live.slot == slot).map(|(fence, _)| *fence);
-        fence.and_then(|fence| self.live.remove(&fence)).is_some_and(|live| live.for_others)
+        fence.and_then(|fence| self.live.remove(&fence)).is_some_and(|live| live.for_others || live.is_stalled)
     }
 
     fn requeued(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
@@ -94,6 +96,7 @@ impl TriesAreCounted {
     }
 
     fn failed(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
+        let is_stalled = self.live.values().any(|live| live.slot == slot && live.is_stalled);
         let for_others = self.attempt_ended(slot);
         let RunTries { retries, restarts, .. } = self.runs.get(&slot.run).copied().unwrap_or_default();
         let tries = self.tries.get(&self.counted(slot)).copied().unwrap_or_default();
@@ -102,7 +105,7 @@ impl TriesAreCounted {
             Some(false) => tries.system + 1 >= agreed::SYSTEM_TRIES,
             None => report.is_some_and(|report| matches!(report.end, End::CannotStart { .. })),
         };
-        let right = used_up && !for_others && !restarts;
+        let right = (is_stalled || (used_up && !for_others)) && !restarts;
         (!right).then(|| {
             format!("{slot:?} failed for good before its tries were used up: {tries:?}, {retries} retries")
         })
@@ -140,7 +143,7 @@ impl TriesAreCounted {
                 self.runs.insert(*run, RunTries { retries: submit.retries, is_gang, ..RunTries::default() });
             }
             What::Started { slot, fence, node, .. } => {
-                self.live.insert(*fence, LiveAttempt { slot: *slot, node: *node, for_others: false });
+                self.live.insert(*fence, LiveAttempt { slot: *slot, node: *node, for_others: false, is_stalled: false });
             }
             What::Preempted { fence, .. } => {
                 self.live.get_mut(fence)?.for_others = true;
@@ -205,6 +208,9 @@ impl TriesAreCounted {
 
 impl Checker for TriesAreCounted {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+        for fence in super::stalls_follow_rules::stopped(at) {
+            self.live.entry(fence).and_modify(|live| live.is_stalled = true);
+        }
         for event in &at.changes.events {
             let broken = self.follow(&event.what, at);
             problems.extend(broken.map(|what| format!("tries are counted: entry {}: {what}", at.index)));

@@ -1,0 +1,43 @@
+//! Reports the stalls of simulated attempts.
+
+use super::SimulatedAgent;
+use tidegate_scheduler::message::{FromWorker, Phase};
+use tidegate_scheduler::stall::{StallKind, StallReport};
+use tidegate_scheduler::time::Millis;
+use tidegate_sim_base::Micros;
+
+/// How long an attempt stands still before its agent says so.
+const NOTICED_AFTER: Micros = Micros::seconds(2);
+
+/// When an attempt stands still, counted from the start of its command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScriptedStall {
+    pub kind: StallKind,
+    pub from: Micros,
+    pub until: Micros,
+}
+
+impl SimulatedAgent {
+    fn stalls(&self, now: Micros) -> Vec<StallReport> {
+        let running = self.attempts.iter().filter(|(_, attempt)| attempt.phase == Phase::Running);
+        let reports = running.filter_map(|(fence, attempt)| {
+            let ScriptedStall { kind, from, until } = attempt.script.stall?;
+            let age = now.since(attempt.started);
+            let report = StallReport { fence: *fence, kind, quiet: Millis(age.since(from).0 / 1000) };
+            (from.after(NOTICED_AFTER)..until).contains(&age).then_some(report)
+        });
+        reports.collect()
+    }
+
+    /// The report, if a stall has begun or ended, or if the leader `is_new`. An agent that has never seen a stall sends none,
+    /// like one of an earlier release.
+    pub(super) fn report_stalls(&mut self, now: Micros, is_new: bool) -> Option<FromWorker> {
+        let stalls = self.stalls(now);
+        let fences: Vec<_> = stalls.iter().map(|stall| stall.fence).collect();
+        let is_due = self.stalled.as_ref().map_or(!fences.is_empty(), |told| is_new || *told != fences);
+        if is_due {
+            self.stalled = Some(fences);
+        }
+        is_due.then_some(FromWorker::Stalls(stalls))
+    }
+}
