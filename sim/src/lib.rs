@@ -27,6 +27,7 @@ mod controller;
 mod events;
 #[cfg(test)]
 mod example;
+mod goodput;
 mod ledger;
 mod liveness;
 mod naive;
@@ -41,6 +42,7 @@ mod world;
 
 pub use coverage::{Coverage, Mark};
 pub use faults::FaultKind;
+pub use goodput::{GoodputWeek, StallHandling, simulate_goodput};
 pub use ledger::simulate_ledger;
 pub use options::{RangeError, SimulationOptions, parse_ranges};
 pub use record::{Parity, RecordError, replay_record};

@@ -1,6 +1,7 @@
 //! Tests of the simulator.
 
 mod determinism;
+mod goodput;
 mod machines;
 mod mutants;
 mod seeds;
