@@ -31,6 +31,7 @@ mod retention;
 mod serverless;
 mod serving;
 mod sharing;
+mod stalls;
 mod stored_types;
 mod unequal_machines;
 mod users;

@@ -17,7 +17,7 @@ fn hook(workspace: &str) -> AssetKey {
     AssetKey::new(workspace, AssetKind::WEBHOOK, "hook")
 }
 
-fn with_hooks(mut cluster: ManualCluster) -> ManualCluster {
+pub(crate) fn with_hooks(mut cluster: ManualCluster) -> ManualCluster {
     for workspace in ["default", "other"] {
         let put = AssetChange::Put { version: None, definition: Vec::new(), blobs: Vec::new() };
         cluster.execute(ClientCommand::Asset(Box::new(AssetCommand::new(hook(workspace), put)))).unwrap();
@@ -30,7 +30,7 @@ fn queue(cluster: &ManualCluster) -> WebhookQueue {
 }
 
 /// Looks for troubles as the leader does, and returns all that waits.
-fn told(cluster: &mut ManualCluster) -> String {
+pub(crate) fn told(cluster: &mut ManualCluster) -> String {
     let now = Now { time: cluster.core.cluster_now(), wall: cluster.moment.wall };
     if let Some(troubles) = changed_troubles(cluster.core.state(), cluster.core.index(), now) {
         cluster.execute(ClientCommand::Webhook(Box::new(troubles))).unwrap();

@@ -207,3 +207,66 @@ fn unlikely_failures<'a>(
     }
     None
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use OutcomeKind::{Failed, Stalled, Succeeded};
+
+    fn add(pool: &mut RecentOutcomes, run: u64, owner: u64, nodes: &[u64], kind: OutcomeKind) {
+        let slot = Slot { run: RunId(run), element: 0 };
+        let nodes = nodes.iter().copied().map(NodeId).collect();
+        pool.add(AttemptOutcome { slot, root: slot.run, owner, nodes, kind, ended: WallMicros(1) }, 100);
+    }
+
+    /// A pool in which four owners have had 400 runs, every `nth` of which has failed.
+    fn pool_failing_every(nth: u64) -> RecentOutcomes {
+        let mut pool = RecentOutcomes::default();
+        for run in 1000..1400 {
+            add(&mut pool, run, run % 4, &[98, 99], if run.is_multiple_of(nth) { Failed } else { Succeeded });
+        }
+        pool
+    }
+
+    fn is_blamed(pool: &RecentOutcomes, node: u64) -> bool {
+        pool.evidence_against(NodeId(node), &|run| run.to_string()).is_some()
+    }
+
+    #[test]
+    fn failures_count_only_if_they_are_rare_elsewhere() {
+        for (nth, is_bad) in [(101, true), (3, false)] {
+            let mut pool = pool_failing_every(nth);
+            for run in 0..8 {
+                add(&mut pool, 100 + run, 0, &[1], Succeeded);
+                add(&mut pool, run, run % 4, &[1], Stalled);
+            }
+            assert_eq!(is_blamed(&pool, 1), is_bad, "{nth}");
+        }
+    }
+
+    #[test]
+    fn the_runs_of_two_owners_count_only_once_they_have_succeeded_elsewhere() {
+        let mut pool = pool_failing_every(101);
+        (0..30).for_each(|run| add(&mut pool, run, run % 2, &[1], Failed));
+        assert!(!is_blamed(&pool, 1));
+        (0..30).for_each(|run| add(&mut pool, run, run % 2, &[2], Succeeded));
+        assert!(is_blamed(&pool, 1));
+    }
+
+    #[test]
+    fn one_run_counts_once() {
+        let mut pool = pool_failing_every(101);
+        (0..30).for_each(|_| add(&mut pool, 7, 0, &[1], Failed));
+        add(&mut pool, 7, 0, &[2], Succeeded);
+        assert!(!is_blamed(&pool, 1));
+    }
+
+    #[test]
+    fn a_node_is_not_blamed_for_its_neighbour_in_gangs() {
+        let mut pool = pool_failing_every(101);
+        (0..8).for_each(|run| add(&mut pool, run, run % 4, &[1, 2], Stalled));
+        assert!(!is_blamed(&pool, 1) && !is_blamed(&pool, 2));
+        (8..11).for_each(|run| add(&mut pool, run, run % 4, &[1, 3], Stalled));
+        assert_eq!([1, 2, 3].map(|node| is_blamed(&pool, node)), [true, false, false]);
+    }
+}

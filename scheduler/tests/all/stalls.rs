@@ -1,0 +1,197 @@
+//! When a run counts as stalled, what rules do about it, and what follows for its nodes.
+
+use crate::manual_cluster::{ManualCluster, pool, run, select};
+use crate::webhooks::{told, with_hooks};
+use tidegate_scheduler::Input;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::event::{Ending, NodeChange, What};
+use tidegate_scheduler::ids::{ContentId, Fence, NodeId};
+use tidegate_scheduler::job::{Job, JobSettings};
+use tidegate_scheduler::message::{End, FromWorker};
+use tidegate_scheduler::policy::Gang;
+use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::stall::StallKind::{IdleGpus, NoProgress, Silent};
+use tidegate_scheduler::stall::{StallAction, StallKind, StallReport, StallRule, StallRules};
+use tidegate_scheduler::time::Millis;
+
+const QUIET: Millis = Millis::seconds(20);
+const SAVED: ContentId = ContentId([7; 32]);
+
+fn after_a_minute(action: StallAction) -> Option<StallRule> {
+    Some(StallRule { after: Millis::seconds(60), action, max_restarts: 1 })
+}
+
+/// A run on some of four nodes that has been running for [`QUIET`].
+fn training(nodes: u32, no_progress: Option<StallRule>) -> ManualCluster {
+    let mut cluster = with_hooks(ManualCluster::new());
+    cluster.apply_pool(pool("main", 4, 4, 4));
+    let mut submit = run("train", nodes, Need::WholeNode);
+    submit.scheduling.gang = (nodes > 1).then(Gang::default);
+    let mut settings = JobSettings::default();
+    settings.stall_rules = Some(Box::new(StallRules { no_progress, idle_gpus: None }));
+    cluster.execute(ClientCommand::SubmitJob(Box::new(Job::new(submit, settings)))).unwrap();
+    cluster.advance(QUIET);
+    cluster
+}
+
+fn report(cluster: &mut ManualCluster, (node, fence): (NodeId, Fence), kinds: &[StallKind]) {
+    let stalls = kinds.iter().map(|kind| StallReport { fence, kind: *kind, quiet: QUIET }).collect();
+    cluster.step(Input::Worker { node, message: FromWorker::Stalls(stalls) });
+}
+
+fn report_all(cluster: &mut ManualCluster, kinds: &[StallKind]) {
+    cluster.running().into_iter().for_each(|attempt| report(cluster, attempt, kinds));
+}
+
+fn stalled(cluster: &ManualCluster) -> usize {
+    cluster.core.state().stalled_attempts().count()
+}
+
+/// How many attempts are stopping after some seconds.
+fn stopping_after(cluster: &mut ManualCluster, seconds: u64) -> usize {
+    cluster.advance(Millis::seconds(seconds));
+    cluster.check();
+    cluster.core.state().attempts().filter(|(_, attempt)| attempt.stopping.is_some()).count()
+}
+
+fn failure(cluster: &ManualCluster) -> String {
+    assert_eq!(cluster.core.state().find_run("default", "train").unwrap().1.ending(), Some(Ending::Failed));
+    let reason = cluster.events.iter().find_map(|event| match &event.what {
+        What::Ended { ending: Ending::Failed, report, .. } => Some(report.end.to_string()),
+        _ => None,
+    });
+    reason.unwrap()
+}
+
+#[test]
+fn a_gang_is_stalled_when_all_members_are_quiet_and_one_had_advanced() {
+    let mut cluster = training(2, None);
+    let members = cluster.running();
+    report_all(&mut cluster, &[Silent]);
+    assert_eq!(stalled(&cluster), 0);
+    report(&mut cluster, members[0], &[NoProgress]);
+    assert_eq!(stalled(&cluster), 2);
+    assert_eq!(stopping_after(&mut cluster, 100), 0, "without a rule it is only reported");
+    report_all(&mut cluster, &[NoProgress]);
+    assert_eq!(told(&mut cluster).matches("run.stalled").count(), 1);
+    report(&mut cluster, members[1], &[]);
+    assert_eq!(stalled(&cluster), 0);
+}
+
+#[test]
+fn a_stalled_gang_restarts_elsewhere_from_its_checkpoint_until_its_restarts_are_used_up() {
+    let mut cluster = training(2, after_a_minute(StallAction::Restart));
+    let first = cluster.running();
+    for (node, fence) in first.clone() {
+        cluster.step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content: SAVED } });
+    }
+    report_all(&mut cluster, &[NoProgress]);
+    assert_eq!(stopping_after(&mut cluster, 39), 0);
+    assert_eq!(stopping_after(&mut cluster, 2), 2);
+    cluster.end_stopped();
+    let resumed: Vec<_> = cluster.executions[2..].iter().map(|start| (start.attempt, start.checkpoint)).collect();
+    assert_eq!(resumed, [(2, Some(SAVED)); 2]);
+    assert!(cluster.running().iter().all(|(node, _)| first.iter().all(|(before, _)| before != node)));
+    report_all(&mut cluster, &[NoProgress]);
+    assert_eq!(stopping_after(&mut cluster, 61), 2);
+    cluster.end_stopped();
+    assert_eq!(failure(&cluster), "stalled: no progress for 60 seconds (`on_stall` of the job), and `max_restarts` is reached");
+}
+
+#[test]
+fn a_new_rule_of_the_pool_applies_unless_the_job_has_its_own() {
+    let mut cluster = training(1, after_a_minute(StallAction::Report));
+    let fail = after_a_minute(StallAction::Fail);
+    let rules = Box::new(StallRules { no_progress: fail, idle_gpus: fail });
+    cluster.execute(ClientCommand::SetStallRules { workspace: "default".into(), pool: "main".into(), rules }).unwrap();
+    report_all(&mut cluster, &[NoProgress]);
+    assert_eq!(stopping_after(&mut cluster, 61), 0);
+    report_all(&mut cluster, &[IdleGpus]);
+    assert_eq!(stalled(&cluster), 0);
+    assert_eq!(stopping_after(&mut cluster, 41), 1);
+    cluster.end_stopped();
+    assert_eq!(failure(&cluster), "stalled: idle GPUs for 60 seconds (`on_idle_gpus` of the pool)");
+}
+
+#[test]
+fn a_new_leader_acts_only_on_a_stall_that_its_agent_confirms() {
+    let mut cluster = training(1, after_a_minute(StallAction::Fail));
+    report_all(&mut cluster, &[NoProgress]);
+    cluster.crash();
+    assert_eq!(stopping_after(&mut cluster, 100), 0);
+    assert_eq!(stalled(&cluster), 1);
+    report_all(&mut cluster, &[]);
+    assert_eq!(stopping_after(&mut cluster, 100), 0);
+    assert_eq!(stalled(&cluster), 0);
+}
+
+#[test]
+fn a_cancel_overrides_a_restart() {
+    let mut cluster = training(1, after_a_minute(StallAction::Restart));
+    report_all(&mut cluster, &[NoProgress]);
+    assert_eq!(stopping_after(&mut cluster, 41), 1);
+    cluster.execute(ClientCommand::Cancel(select("train", None))).unwrap();
+    cluster.end_stopped();
+    assert_eq!(cluster.core.state().find_run("default", "train").unwrap().1.ending(), Some(Ending::Canceled));
+}
+
+#[test]
+fn an_empty_report_and_one_about_another_node_stay_out_of_the_log() {
+    let mut cluster = training(1, None);
+    let (node, fence) = cluster.attempt_of("train");
+    let applied = cluster.core.state().applied();
+    report_all(&mut cluster, &[]);
+    report(&mut cluster, (NodeId(node.0 % 4 + 1), fence), &[NoProgress]);
+    assert_eq!(cluster.core.state().applied(), applied);
+}
+
+#[test]
+fn history_gets_the_stalls_before_and_after_the_last_checkpoint() {
+    let mut cluster = training(1, None);
+    let (node, fence) = cluster.attempt_of("train");
+    for content in [ContentId([6; 32]), SAVED] {
+        cluster.step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content } });
+        cluster.advance(Millis::seconds(30));
+        report_all(&mut cluster, &[NoProgress]);
+        cluster.advance(Millis::seconds(5));
+        report_all(&mut cluster, &[]);
+    }
+    cluster.advance(Millis::seconds(30));
+    report_all(&mut cluster, &[NoProgress]);
+    cluster.end(node, fence, End::TimedOut);
+    let spent = cluster.events.iter().find_map(|event| match event.what {
+        What::Spent { time, .. } => Some([time.stalled, time.stalled_since_save]),
+        _ => None,
+    });
+    assert_eq!(spent, Some([25 + 25 + 20, 25 + 20].map(Millis::seconds)));
+}
+
+#[test]
+fn a_node_on_which_the_runs_of_several_owners_stall_is_replaced() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 12, 12));
+    let bad = NodeId(1);
+    for round in 0..12 {
+        for number in 0..12 {
+            let mut settings = JobSettings::default();
+            settings.owner = Some(format!("user-{}", (round + number) % 4));
+            let submit = run(&format!("r{round}-{number}"), 1, Need::WholeNode);
+            cluster.execute(ClientCommand::SubmitJob(Box::new(Job::new(submit, settings)))).unwrap();
+        }
+        for (node, fence) in cluster.running() {
+            if node == bad {
+                report(&mut cluster, (node, fence), &[NoProgress]);
+            }
+            cluster.end(node, fence, if node == bad { End::TimedOut } else { End::Succeeded });
+        }
+    }
+    let quarantines = cluster.events.iter().filter_map(|event| match &event.what {
+        What::Node { node, change: NodeChange::Cordoned { reason }, .. } => Some((*node, reason)),
+        _ => None,
+    });
+    let [(node, reason)] = quarantines.collect::<Vec<_>>()[..] else { panic!("{}", cluster.layout()) };
+    assert!(node == bad && reason.contains("attempts failed or stalled, against 0 of"), "{node}: {reason}");
+    assert!(cluster.core.state().has_been(bad));
+    assert_eq!(cluster.workers.len(), 12);
+    cluster.check();
+}
