@@ -26,7 +26,7 @@ pub struct AttemptScript {
     pub end: End,
     /// The interval of checkpoints, if the program saves any.
     pub saves: Option<Micros>,
-pub stall: Option<ScriptedStall>,
+    pub stall: Option<ScriptedStall>,
 }
 
 /// An action that the caller must take.
@@ -96,8 +96,8 @@ pub struct SimulatedAgent {
     valid: Vec<Fence>,
     named: Vec<Fence>,
     thaws: u64,
-/// The attempts in its last report of stalls.
-stalled: Option<Vec<Fence>>,
+    /// The attempts in its last report of stalls.
+    stalled: Option<Vec<Fence>>,
 }
 
 fn wall(at: Micros) -> WallMicros {
@@ -122,7 +122,7 @@ impl SimulatedAgent {
             valid: Vec::new(),
             named: Vec::new(),
             thaws: 0,
-stalled: None,
+            stalled: None,
         }
     }
 
@@ -231,7 +231,8 @@ stalled: None,
         [address, message]
             .into_iter()
             .chain(saved)
-            .chain(ends).chain(stalls)
+            .chain(ends)
+            .chain(stalls)
             .chain(self.ask_for_lease(now))
             .map(|message| AgentAction::Send { link, message })
             .collect()
@@ -346,11 +347,10 @@ stalled: None,
             return Vec::new();
         }
         let mut news = self.save(now);
-news.extend(self.report_stalls(now, false));
+        news.extend(self.report_stalls(now, false));
         match self.current {
             Some(link) => {
-                let messages =
-                    news.into_iter().chain([FromWorker::Heartbeat]).chain(self.ask_for_lease(now));
+                let messages = news.into_iter().chain([FromWorker::Heartbeat]).chain(self.ask_for_lease(now));
                 messages.map(|message| AgentAction::Send { link, message }).collect()
             }
             None if now.since(self.heard) >= LEASE => self.stop_on_disconnect(now),

@@ -66,8 +66,8 @@ enum TrainingStep {
     ReportStall,
     /// Ends it if the core has asked for that.
     ObeyStop,
-/// Its owner finds it hanging, and cancels it if the program is broken, or else requeues it.
-OwnerLooks,
+    /// Its owner finds it hanging, and cancels it if the program is broken, or else requeues it.
+    OwnerLooks,
 }
 
 struct TrainingWorld {
@@ -127,7 +127,9 @@ impl TrainingWorld {
                     What::Node { node, change: NodeChange::Cordoned { .. }, .. } if node == self.bad_node => {
                         self.week.found_after.get_or_insert(self.cluster.now);
                     }
-                    What::Node { change: NodeChange::Cordoned { reason }, .. } => self.week.false_quarantines.push(reason),
+                    What::Node { change: NodeChange::Cordoned { reason }, .. } => {
+                        self.week.false_quarantines.push(reason)
+                    }
                     _ => {}
                 }
             }
@@ -205,6 +207,7 @@ impl TrainingWorld {
         self.week.attempts += 1;
         self.week.held += nodes * now.since(attempt.started).0;
         self.week.stalled += nodes * now.since(attempt.works_until).0;
-        self.week.kept += nodes * training.keep(attempt.works_until.min(now).since(attempt.started), keeps_all);
+        self.week.kept +=
+            nodes * training.keep(attempt.works_until.min(now).since(attempt.started), keeps_all);
     }
 }

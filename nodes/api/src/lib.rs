@@ -65,7 +65,7 @@ pub use model::{MODEL_PROPERTY, ModelChange, ModelDefinition, ModelLineage};
 pub use node::capacity::{
     NodeMapGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolders, QuotaHolder,
 };
-pub use node::{Eviction, NodeDrain, NodeState, NodeView, IncidentView, QuarantineView};
+pub use node::{Eviction, IncidentView, NodeDrain, NodeState, NodeView, QuarantineView};
 pub use output::{OutputList, OutputView};
 pub use page::Page;
 pub use pool::{MachineSizeView, NodeCounts, PoolDelete, PoolView, SizeView};

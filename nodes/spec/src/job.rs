@@ -37,7 +37,6 @@ pub use input::{DataInput, DataKind, InputMode, JobInput};
 use labels::LABELS;
 pub use limits::JobLimits;
 pub use output::{JobOutput, OutputMode};
-pub use stall_rules::StallRuleSpec;
 pub use queue::{JobTier, Priority, QueueSettings};
 pub(crate) use remote_data::read_mounts;
 pub use remote_data::{
@@ -46,6 +45,7 @@ pub use remote_data::{
 pub use resources::{DockerArgs, GpuAmount, JobResources};
 pub(crate) use resources::{memory, vcpu};
 pub use service::{Service, ServiceKind};
+pub use stall_rules::StallRuleSpec;
 
 use crate::data_path::DataPath;
 use crate::error::{ErrorLocation, SpecError, SpecProblem};

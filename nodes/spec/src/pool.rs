@@ -7,8 +7,8 @@ use indexmap::IndexMap;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use tidegate_scheduler::command::QueueOrder;
-use tidegate_scheduler::stall::StallRules;
 use tidegate_scheduler::policy::PoolPolicy;
+use tidegate_scheduler::stall::StallRules;
 
 use crate::error::SpecError;
 use crate::fields::{Field, Fields, MAX_SECONDS, MapSchema};

@@ -89,13 +89,17 @@ fn a_stalled_gang_restarts_elsewhere_from_its_checkpoint_until_its_restarts_are_
     assert_eq!(stopping_after(&mut cluster, 39), 0);
     assert_eq!(stopping_after(&mut cluster, 2), 2);
     cluster.end_stopped();
-    let resumed: Vec<_> = cluster.executions[2..].iter().map(|start| (start.attempt, start.checkpoint)).collect();
+    let resumed: Vec<_> =
+        cluster.executions[2..].iter().map(|start| (start.attempt, start.checkpoint)).collect();
     assert_eq!(resumed, [(2, Some(SAVED)); 2]);
     assert!(cluster.running().iter().all(|(node, _)| first.iter().all(|(before, _)| before != node)));
     report_all(&mut cluster, &[NoProgress]);
     assert_eq!(stopping_after(&mut cluster, 61), 2);
     cluster.end_stopped();
-    assert_eq!(failure(&cluster), "stalled: no progress for 60 seconds (`on_stall` of the job), and `max_restarts` is reached");
+    assert_eq!(
+        failure(&cluster),
+        "stalled: no progress for 60 seconds (`on_stall` of the job), and `max_restarts` is reached"
+    );
 }
 
 #[test]
@@ -103,7 +107,9 @@ fn a_new_rule_of_the_pool_applies_unless_the_job_has_its_own() {
     let mut cluster = training(1, after_a_minute(StallAction::Report));
     let fail = after_a_minute(StallAction::Fail);
     let rules = Box::new(StallRules { no_progress: fail, idle_gpus: fail });
-    cluster.execute(ClientCommand::SetStallRules { workspace: "default".into(), pool: "main".into(), rules }).unwrap();
+    cluster
+        .execute(ClientCommand::SetStallRules { workspace: "default".into(), pool: "main".into(), rules })
+        .unwrap();
     report_all(&mut cluster, &[NoProgress]);
     assert_eq!(stopping_after(&mut cluster, 61), 0);
     report_all(&mut cluster, &[IdleGpus]);

@@ -33,7 +33,7 @@ fn script(_: &Assignment) -> AttemptScript {
         finalize: Micros(5),
         end: End::Succeeded,
         saves: None,
-stall: None,
+        stall: None,
     }
 }
 

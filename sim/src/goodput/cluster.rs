@@ -28,15 +28,21 @@ impl QuietCluster {
     pub(super) fn new(nodes: u32, rule: Option<StallRule>) -> QuietCluster {
         let limits = Limits { lease: LEASE, lost_after: LEASE.after(LEASE), ..Limits::default() };
         let member = Member { id: 1, founders: vec![1] };
-        let core = Core::new(&member, Loaded::of(State::new()), Restored::default(), limits, moment(Millis(0)));
-        let mut cluster = QuietCluster { now: Millis(0), core: core.expect("the disk is empty"), events: Vec::new() };
+        let core =
+            Core::new(&member, Loaded::of(State::new()), Restored::default(), limits, moment(Millis(0)));
+        let mut cluster =
+            QuietCluster { now: Millis(0), core: core.expect("the disk is empty"), events: Vec::new() };
         cluster.run_effects();
         let capacity = Resources { vcpu: 1, ..Resources::default() };
         let size = VmSize { name: "s".into(), family: "s".into(), capacity, hourly_price_micros: 0 };
         let pool = PoolSettings { min_instances: nodes, ..PoolSettings::new(POOL, size, nodes) };
         cluster.ask(ClientCommand::ApplyPool(Box::new(pool)));
         let rules = Box::new(StallRules { no_progress: rule, idle_gpus: None });
-        cluster.ask(ClientCommand::SetStallRules { workspace: DEFAULT_WORKSPACE.into(), pool: POOL.into(), rules });
+        cluster.ask(ClientCommand::SetStallRules {
+            workspace: DEFAULT_WORKSPACE.into(),
+            pool: POOL.into(),
+            rules,
+        });
         cluster
     }
 
@@ -50,7 +56,11 @@ impl QuietCluster {
 
     pub(super) fn cancel(&mut self, run: RunId) {
         let run = self.core.state().run(run).expect("the run is open").name.to_string();
-        self.ask(ClientCommand::Cancel(RunSelector { workspace: DEFAULT_WORKSPACE.into(), run, element: None }));
+        self.ask(ClientCommand::Cancel(RunSelector {
+            workspace: DEFAULT_WORKSPACE.into(),
+            run,
+            element: None,
+        }));
     }
 
     pub(super) fn hear(&mut self, node: NodeId, message: FromWorker) {
@@ -68,7 +78,9 @@ impl QuietCluster {
         while let Some(effect) = self.core.poll_effect() {
             match effect {
                 Effect::Persist(persist) => self.step(Input::Persisted { number: persist.number }),
-                Effect::Provision { node } => self.hear(node, FromWorker::Attach { incarnation: 1, attempts: Vec::new() }),
+                Effect::Provision { node } => {
+                    self.hear(node, FromWorker::Attach { incarnation: 1, attempts: Vec::new() })
+                }
                 Effect::Release { node } => self.step(Input::Provider { node, event: ProviderEvent::Gone }),
                 Effect::Record(event) => self.events.push(event.what),
                 Effect::Reply { result, .. } => {
@@ -84,7 +96,9 @@ impl QuietCluster {
                 | Effect::Lead { .. }
                 | Effect::Follow
                 | Effect::Members => {}
-                Effect::Removed | Effect::Unsupported(_) | Effect::Unreadable { .. } => panic!("the controller has stopped"),
+                Effect::Removed | Effect::Unsupported(_) | Effect::Unreadable { .. } => {
+                    panic!("the controller has stopped")
+                }
             }
         }
     }

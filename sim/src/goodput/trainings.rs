@@ -68,7 +68,8 @@ impl SimulatedTraining {
         let by_chance = HEALTHY_NODE_FAILS / u64::from(self.nodes);
         let hangs = random.exponential(if is_on_bad_node { BAD_NODE_HANGS } else { by_chance });
         let own = self.bug.map_or((self.work_left, TrainingFate::Completes), |bug| (MINUTE, bug));
-        let (works, fate) = own.min((hangs, TrainingFate::Hangs)).min((random.exponential(by_chance), TrainingFate::Crashes));
+        let (works, fate) =
+            own.min((hangs, TrainingFate::Hangs)).min((random.exponential(by_chance), TrainingFate::Crashes));
         (Millis(START_UP + works), fate)
     }
 

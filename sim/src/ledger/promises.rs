@@ -5,13 +5,13 @@ use super::{ACCOUNT, GRACE, HOURLY_PRICE, SECOND_PRICE};
 use crate::cloud::Cloud;
 use crate::provider::PACING;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_scheduler::{Limits, State};
-use tidegate_scheduler::rental::{ListedVm, VmState};
 use tidegate_scheduler::allowance::Period;
 use tidegate_scheduler::command::SpendingLimits;
 use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_scheduler::rental::{ListedVm, VmState};
 use tidegate_scheduler::state::nodes::NodePhase;
 use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_scheduler::{Limits, State};
 use tidegate_sim_base::Micros;
 
 /// The seconds that a leader may take to learn what has happened to a VM.
@@ -31,8 +31,8 @@ pub(super) struct MoneyPromises {
     billed: u64,
     excused: u64,
     vms: BTreeSet<u64>,
-/// From when the leader can know that the VM of a node has vanished.
-vanished: BTreeMap<NodeId, Micros>,
+    /// From when the leader can know that the VM of a node has vanished.
+    vanished: BTreeMap<NodeId, Micros>,
     started: Micros,
     /// Since when the monthly limit has been reached.
     spent_since: Option<Micros>,
@@ -83,15 +83,16 @@ impl MoneyPromises {
             let known_at = self.vanished.entry(id).or_insert(Micros(u64::MAX));
             *known_at = now.after(Micros::millis(unknown_for.0)).min(*known_at);
             if now.since(*known_at) > Micros::seconds(NOTICING) {
-                self.broken.push(format!("M6 vanished VMs are noticed: {id} is still {:?}, and billed", node.phase));
+                self.broken
+                    .push(format!("M6 vanished VMs are noticed: {id} is still {:?}, and billed", node.phase));
             }
         }
     }
 
     pub(super) fn restarted(&mut self, now: Micros, state: &State) {
         self.started = now;
-// A new leader trusts every node again.
-self.vanished.clear();
+        // A new leader trusts every node again.
+        self.vanished.clear();
         self.excused += BRIDGED * state.nodes().count() as u64;
     }
 

@@ -17,7 +17,8 @@ fn measure(handling: StallHandling, seeds: u64) -> (f64, usize) {
         hours.len(),
         hours.get(hours.len() / 2),
     );
-    let wrong: Vec<_> = weeks.iter().enumerate().filter(|(_, week)| !week.false_quarantines.is_empty()).collect();
+    let wrong: Vec<_> =
+        weeks.iter().enumerate().filter(|(_, week)| !week.false_quarantines.is_empty()).collect();
     assert!(wrong.is_empty(), "healthy nodes are quarantined in these seeds: {wrong:#?}");
     (goodput, hours.len())
 }

@@ -363,16 +363,15 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
     let nodes = core.state().nodes().filter(|(_, node)| node.pool == id);
     let has_machines = core.state().machines().has_pool(id);
     let rented = core.state().rentals().pool(id);
-let of_provider = match ProviderSettings::of(core.state(), id) {
-            Ok(ProviderSettings::Machines(machines)) => machine_pools::file_settings(machines),
-            Ok(ProviderSettings::Rented(own)) => rented.map_or(Value::Null, |rented| {
-                rented_pools::file_settings(&settings.region, &own, &rented.terms)
-            }),
-            // As they are stored, also if this release cannot use them.
-            Ok(ProviderSettings::Local(_)) | Err(_) => {
-                serde_json::from_slice(&settings.provider).unwrap_or(Value::Null)
-            }
-        };
+    let of_provider = match ProviderSettings::of(core.state(), id) {
+        Ok(ProviderSettings::Machines(machines)) => machine_pools::file_settings(machines),
+        Ok(ProviderSettings::Rented(own)) => rented
+            .map_or(Value::Null, |rented| rented_pools::file_settings(&settings.region, &own, &rented.terms)),
+        // As they are stored, also if this release cannot use them.
+        Ok(ProviderSettings::Local(_)) | Err(_) => {
+            serde_json::from_slice(&settings.provider).unwrap_or(Value::Null)
+        }
+    };
     PoolView {
         provider: rented
             .map_or(if has_machines { "static" } else { "local" }, |_| &settings.region)
@@ -408,7 +407,7 @@ let of_provider = match ProviderSettings::of(core.state(), id) {
         drained: core.state().pool_drain(id).map(str::to_owned),
         boot_failures: pool.boot_failures,
         last_failure: pool.last_failure.clone(),
-tidegate: stall_rules::added_to(of_provider, pool.stall_rules),
+        tidegate: stall_rules::added_to(of_provider, pool.stall_rules),
     }
 }
 

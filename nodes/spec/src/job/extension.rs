@@ -6,12 +6,12 @@ mod array;
 pub use after::{After, DependsOn};
 pub use array::{ArrayElements, ArrayIndices};
 
-use tidegate_scheduler::stall::StallRules;
 use indexmap::IndexMap;
 use serde::Serialize;
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::machine::Labels;
 use tidegate_scheduler::policy::Topology;
+use tidegate_scheduler::stall::StallRules;
 use tidegate_scheduler::time::WallMicros;
 
 use super::StallRuleSpec;

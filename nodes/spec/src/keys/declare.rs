@@ -147,7 +147,7 @@ impl KeySlot for String {
 }
 
 impl KeySlot for u64 {
- type Read = Self;
+    type Read = Self;
 }
 
 impl KeySlot for DataPath {

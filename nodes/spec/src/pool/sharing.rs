@@ -1,9 +1,9 @@
 //! Tidegate's own pool settings: what makes its nodes, the pool's team, and how runs share the nodes.
 
-use tidegate_scheduler::stall::StallRules;
 use indexmap::IndexMap;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
+use tidegate_scheduler::stall::StallRules;
 use tidegate_scheduler::time::Millis;
 
 use crate::error::SpecError;
@@ -25,8 +25,8 @@ pub const POOL_SETTINGS: [&str; 13] = [
     "checkpoint_store",
     "shared_directories",
     "mounts",
-"on_stall",
-"on_idle_gpus",
+    "on_stall",
+    "on_idle_gpus",
 ];
 
 /// The key of [`POOL_SETTINGS`] that is most similar to `key`, if `key` looks like a typo of it.
@@ -47,7 +47,7 @@ pub(crate) struct PoolSharing {
     pub(crate) team: Option<String>,
     pub(crate) order: QueueOrder,
     pub(crate) policy: PoolPolicy,
-pub(crate) stall_rules: StallRules,
+    pub(crate) stall_rules: StallRules,
     pub(crate) mounts: IndexMap<String, MountRequest>,
     pub(crate) checkpoint_store: Option<String>,
     pub(crate) shared_directories: Vec<String>,
@@ -77,8 +77,12 @@ impl PoolSharing {
                 "checkpoint_store" => sharing.checkpoint_store = Some(value.text()?),
                 "shared_directories" => sharing.shared_directories = absolute_paths(&value)?,
                 "mounts" => sharing.mounts = read_mounts(&value)?,
-"on_stall" => sharing.stall_rules.no_progress = Some(StallRuleSpec::read_keys(&value)?.for_stalls()),
-"on_idle_gpus" => sharing.stall_rules.idle_gpus = Some(StallRuleSpec::read_keys(&value)?.for_idle_gpus()),
+                "on_stall" => {
+                    sharing.stall_rules.no_progress = Some(StallRuleSpec::read_keys(&value)?.for_stalls())
+                }
+                "on_idle_gpus" => {
+                    sharing.stall_rules.idle_gpus = Some(StallRuleSpec::read_keys(&value)?.for_idle_gpus())
+                }
                 _ => {}
             }
         }

@@ -122,7 +122,7 @@ impl State {
     /// Asks an attempt and its gang to stop, if a rule is still due.
     pub(super) fn stop_stalled(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<()> {
         let stop = self.due_stop(fence, self.now)?;
-for member in self.members_with(fence).map(|(member, _)| member).collect::<Vec<_>>() {
+        for member in self.members_with(fence).map(|(member, _)| member).collect::<Vec<_>>() {
             if let Some(stalls) = self.stalls.get_mut(&member) {
                 stalls.stop = Some(stop.clone());
                 self.ask_to_stop(member, StopCause::Stalled, context);

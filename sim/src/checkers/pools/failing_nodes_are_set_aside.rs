@@ -62,7 +62,8 @@ impl FailingNodesAreSetAside {
         let works = |slot: &&Slot| is_elsewhere(at.before, slot.run) || is_elsewhere(at.after, slot.run);
         if at.after.quarantine_evidence(id).is_some() {
             // The member of a gang on this node may not have ended yet.
-            let failed = self.failed_on.values().filter(|nodes| nodes.contains(&id)).count() + node.attempts.len();
+            let failed =
+                self.failed_on.values().filter(|nodes| nodes.contains(&id)).count() + node.attempts.len();
             if failed < 5 {
                 return Some("fewer than five runs failed there");
             }

@@ -53,7 +53,8 @@ fn decided(commands: &[Command], state: &State) -> BTreeMap<PoolId, PoolDecision
             }
             PlanCommand::ReleaseNode { node, reason } => {
                 // A bad node is replaced whatever the size of its pool; another checker judges its quarantine.
-                let is_replaced = *reason == ReleaseReason::Unusable && state.quarantine_evidence(*node).is_some();
+                let is_replaced =
+                    *reason == ReleaseReason::Unusable && state.quarantine_evidence(*node).is_some();
                 if let Some(entry) = state.node(*node).filter(|_| !is_replaced) {
                     decided.entry(entry.pool).or_default().releases.push((*node, *reason));
                 }

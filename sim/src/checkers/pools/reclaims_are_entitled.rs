@@ -115,7 +115,9 @@ impl Checker for ReclaimsAreEntitled {
         }
         let moves = QuotaMoves::of(at.before, at.commands);
         for (node, pool) in &moves.reclaimed {
-if moves.is_only_move(at.before, *pool) { coverage.mark(Mark::ReclaimJudged); }
+            if moves.is_only_move(at.before, *pool) {
+                coverage.mark(Mark::ReclaimJudged);
+            }
             if let Some(objection) = moves.objection(at.before, *node, *pool) {
                 problems
                     .push(format!("S10 reclaim: entry {}: {pool} takes {node}, but {objection}", at.index));

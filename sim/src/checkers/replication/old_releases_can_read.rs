@@ -16,12 +16,16 @@ fn unreadable<'a>(
 ) -> Vec<String> {
     let later = |command: &&Command| match command {
         Command::Client { command, .. } => command.since() > version,
-Command::Plan(PlanCommand::StopStalled { .. }) | Command::Observed(Observation::Stalls { .. }) => version < STALLS,
+        Command::Plan(PlanCommand::StopStalled { .. }) | Command::Observed(Observation::Stalls { .. }) => {
+            version < STALLS
+        }
         Command::Plan(_) | Command::Observed(_) => false,
     };
     let commands = commands.iter().filter(later).map(|command| format!("{command:?}"));
     let events = events.filter(|what| {
-if matches!(what, What::Spent { .. }) { return version < STALLS; }
+        if matches!(what, What::Spent { .. }) {
+            return version < STALLS;
+        }
         version < JOB_SETTINGS
             && matches!(
                 what,

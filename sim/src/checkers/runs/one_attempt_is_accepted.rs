@@ -35,12 +35,15 @@ impl OneAttemptIsAccepted {
     fn was_said(report: &Report, at: &AppliedEntry<'_>, problems: &mut Vec<String>) {
         let on = at.before.attempt(report.fence).map(|attempt| attempt.node);
         let is_stalled = matches!(report.end, End::Stalled { .. })
-            && (at.before.attempt(report.fence).is_some_and(|attempt| attempt.stopping == Some(StopCause::Stalled))
+            && (at
+                .before
+                .attempt(report.fence)
+                .is_some_and(|attempt| attempt.stopping == Some(StopCause::Stalled))
                 || super::stalls_follow_rules::stopped(at).contains(&report.fence));
         let said = |command: &Command| match command {
             Command::Observed(Observation::Ended { node, report: said }) => {
                 let end = if is_stalled && said.end != End::Succeeded { &said.end } else { &report.end };
-**said == Report { end: end.clone(), ..report.clone() } && Some(*node) == on
+                **said == Report { end: end.clone(), ..report.clone() } && Some(*node) == on
             }
             _ => false,
         };

@@ -44,12 +44,16 @@ impl StallsFollowRules {
         let stopped = stopped(at);
         // A member that the entry neither stops nor leaves running has ended earlier in it.
         let is_member = |other: &Fence| {
-            (*other == fence || run.gang().is_some()) && (stopped.contains(other) || at.after.attempt(*other).is_some())
+            (*other == fence || run.gang().is_some())
+                && (stopped.contains(other) || at.after.attempt(*other).is_some())
         };
         let members: Vec<Fence> = run.elements.placed().map(|(_, member)| member).filter(is_member).collect();
         let due = |rule: Option<StallRule>, kinds: &[StallKind]| {
             let rule = rule.filter(|rule| rule.action != StallAction::Report)?;
-            members.iter().all(|member| self.has_lasted(*member, kinds, &rule, at.after.now())).then_some(rule)
+            members
+                .iter()
+                .all(|member| self.has_lasted(*member, kinds, &rule, at.after.now()))
+                .then_some(rule)
         };
         let rules = at.before.stall_rules(attempt.slot.run);
         let rule = due(rules.no_progress, &[StallKind::NoProgress, StallKind::Silent])
@@ -66,7 +70,8 @@ impl StallsFollowRules {
 
 impl Checker for StallsFollowRules {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
-        let mut broken = |what: String| problems.push(format!("stalls follow rules: entry {}: {what}", at.index));
+        let mut broken =
+            |what: String| problems.push(format!("stalls follow rules: entry {}: {what}", at.index));
         let stopped = stopped(at);
         for command in at.commands {
             if let Command::Observed(Observation::Stalls { node, stalls }) = command {
@@ -87,7 +92,10 @@ impl Checker for StallsFollowRules {
                 _ => continue,
             };
             if self.restarts.remove(&fence) == Some(!has_restarted) {
-                broken(format!("{fence} {} against its rule", if has_restarted { "restarts" } else { "fails" }));
+                broken(format!(
+                    "{fence} {} against its rule",
+                    if has_restarted { "restarts" } else { "fails" }
+                ));
             }
         }
     }

@@ -33,8 +33,8 @@ struct LiveAttempt {
     node: NodeId,
     /// The attempt was stopped for others, so its end does not count.
     for_others: bool,
-/// A rule for stalls has stopped it, and decides whether it fails.
-is_stalled: bool,
+    /// A rule for stalls has stopped it, and decides whether it fails.
+    is_stalled: bool,
 }
 
 #[derive(Default)]
@@ -69,7 +69,9 @@ impl TriesAreCounted {
     /// Notes the end of an attempt; returns whether it was stopped for others or for a stall.
     fn attempt_ended(&mut self, slot: Slot) -> bool {
         let fence = self.live.iter().find(|(_, live)| live.slot == slot).map(|(fence, _)| *fence);
-        fence.and_then(|fence| self.live.remove(&fence)).is_some_and(|live| live.for_others || live.is_stalled)
+        fence
+            .and_then(|fence| self.live.remove(&fence))
+            .is_some_and(|live| live.for_others || live.is_stalled)
     }
 
     fn requeued(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
@@ -143,7 +145,10 @@ impl TriesAreCounted {
                 self.runs.insert(*run, RunTries { retries: submit.retries, is_gang, ..RunTries::default() });
             }
             What::Started { slot, fence, node, .. } => {
-                self.live.insert(*fence, LiveAttempt { slot: *slot, node: *node, for_others: false, is_stalled: false });
+                self.live.insert(
+                    *fence,
+                    LiveAttempt { slot: *slot, node: *node, for_others: false, is_stalled: false },
+                );
             }
             What::Preempted { fence, .. } => {
                 self.live.get_mut(fence)?.for_others = true;

@@ -5,9 +5,9 @@ use super::Draw;
 use crate::agent::ScriptedStall;
 use crate::workload::{PlannedRequest, WorkloadMix};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, Submit};
-use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::job::{Job, JobSettings};
 use tidegate_scheduler::message::Assignment;
+use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::stall::{StallAction, StallKind, StallRule, StallRules};
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::{Micros, Random};
@@ -24,11 +24,16 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     let mix = &WorkloadMix { after: 0, elements_max: 3, gangs: 800_000, serverless: 0, ..mix.clone() };
     let mut draw = Draw { random, sizes, mix, span, planned: Vec::new(), runs: Vec::new(), commands: 0 };
     // In the other pools, gangs rarely get their turn.
-    let pool = PoolSettings { region: POOL.into(), policy: draw.policy(u64::MAX), ..PoolSettings::new(POOL, super::size(2, 0, 0), 4) };
+    let pool = PoolSettings {
+        region: POOL.into(),
+        policy: draw.policy(u64::MAX),
+        ..PoolSettings::new(POOL, super::size(2, 0, 0), 4)
+    };
     draw.command(Micros::seconds(3), ClientCommand::ApplyPool(Box::new(pool)));
     for number in 0..16 {
         let need = Need::Part(Resources { vcpu: 1 + number % 2, ..Resources::default() });
-        let submit = Submit { name: format!("{NAME}{number}"), pool: Some(POOL.into()), need, ..draw.submit() };
+        let submit =
+            Submit { name: format!("{NAME}{number}"), pool: Some(POOL.into()), need, ..draw.submit() };
         let rules = StallRules { no_progress: rule(&mut draw.random), idle_gpus: rule(&mut draw.random) };
         let mut settings = JobSettings::default();
         settings.stall_rules = (!rules.is_empty()).then(|| Box::new(rules));
@@ -41,7 +46,11 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
 fn rule(random: &mut Random) -> Option<StallRule> {
     let actions = [StallAction::Restart, StallAction::Restart, StallAction::Fail, StallAction::Report];
     let action = *actions.get(random.below(5) as usize)?;
-    Some(StallRule { after: Millis::seconds(random.between(3..=25)), action, max_restarts: random.below(3) as u16 })
+    Some(StallRule {
+        after: Millis::seconds(random.between(3..=25)),
+        action,
+        max_restarts: random.below(3) as u16,
+    })
 }
 
 /// How an attempt of one of these runs stands still. The members of a gang mostly do so in the same way.

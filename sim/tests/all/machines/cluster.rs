@@ -366,6 +366,6 @@ fn script(seed: u64, start: &Assignment) -> AttemptScript {
         finalize: Micros::millis(random.between(1..=100)),
         end: End::Succeeded,
         saves: None,
-stall: None,
+        stall: None,
     }
 }

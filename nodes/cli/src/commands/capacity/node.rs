@@ -158,7 +158,7 @@ fn page(node: &NodeView) -> String {
         ("labels", Some(labels(&node.labels))),
         ("pool", Some(node.pool.clone())),
         ("state", Some(format!("{}, for {}", state(node), span(node.for_seconds)))),
-("evidence", node.quarantine.as_ref().map(incidents)),
+        ("evidence", node.quarantine.as_ref().map(incidents)),
         ("requested", Some(format!("{} ago", span(node.age_seconds)))),
         ("domain", node.domain.clone()),
         ("address", node.address.clone()),

@@ -324,8 +324,8 @@ fn pool_table(pool: &PoolView) -> String {
         ("preemption", Some(preemption(pool))),
         ("headroom", (pool.headroom > 0).then(|| format!("{} more than in use", pool.headroom))),
         ("fallbacks", Some(pool.fallbacks.join(", "))),
-("on stall", stall_rule(&pool.tidegate["on_stall"])),
-("idle GPUs", stall_rule(&pool.tidegate["on_idle_gpus"])),
+        ("on stall", stall_rule(&pool.tidegate["on_stall"])),
+        ("idle GPUs", stall_rule(&pool.tidegate["on_idle_gpus"])),
         ("conda", pool.tidegate["conda"].as_bool().map(on_or_off)),
         ("containers", pool.tidegate["containers"].as_bool().map(on_or_off)),
         ("location", of_vms(pool.location.clone()).filter(|_| rental.is_none())),
@@ -350,7 +350,8 @@ fn drained(pool: &PoolView, why: &str) -> String {
 
 /// A rule for stalls or idle GPUs, if the pool has it.
 fn stall_rule(rule: &serde_json::Value) -> Option<String> {
-    let limit = rule["max_restarts"].as_u64().map(|most| format!(" (max_restarts: {most})")).unwrap_or_default();
+    let limit =
+        rule["max_restarts"].as_u64().map(|most| format!(" (max_restarts: {most})")).unwrap_or_default();
     Some(format!("{} after {}{limit}", rule["action"].as_str()?, span(rule["after"].as_f64()?)))
 }
 

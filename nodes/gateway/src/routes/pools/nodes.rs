@@ -1,6 +1,5 @@
 //! Lists, shows, evicts and drains nodes.
 
-use tidegate_scheduler::state::failures::{NodeIncident, QuarantineEvidence};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -11,10 +10,11 @@ use crate::use_view::with_agent;
 use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, get, post, web};
 use serde::Deserialize;
-use tidegate_api::{Eviction, NodeDrain, NodeState, NodeView, IncidentView, QuarantineView, Page, Timestamp};
+use tidegate_api::{Eviction, IncidentView, NodeDrain, NodeState, NodeView, Page, QuarantineView, Timestamp};
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_scheduler::state::failures::{NodeIncident, QuarantineEvidence};
 use tidegate_scheduler::state::nodes::Node;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal};

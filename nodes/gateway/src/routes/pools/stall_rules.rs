@@ -9,7 +9,11 @@ use tidegate_scheduler::{Refusal, version};
 use tidegate_spec::PoolSpec;
 
 /// The command that gives a pool the rules of its file; `None` if it has them already.
-pub(super) async fn change(app: &App, workspace: String, spec: &PoolSpec) -> ApiResult<Option<ClientCommand>> {
+pub(super) async fn change(
+    app: &App,
+    workspace: String,
+    spec: &PoolSpec,
+) -> ApiResult<Option<ClientCommand>> {
     let state = app.read(|core| core.state().fork()).await?;
     let known = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &spec.name));
     let rules = spec.stall_rules();
