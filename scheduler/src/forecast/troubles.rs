@@ -66,10 +66,7 @@ fn troubles(state: &State, index: &Index, now: Now, id: PoolId, pool: &Pool) -> 
                 .and_then(|machine| machine.problem.as_ref()),
         };
         let Some(reason) = reason else { continue };
-        let node = node.to_string();
-        let machine = machine.map_or("", |machine| &machine.name);
-        let data = [("node", node.as_str()), ("machine", machine), ("pool", name), ("reason", reason)];
-        found.push((format!("node {node}"), WebhookEvent::new("node.set_aside", &data)));
+        found.push(state.node_trouble(node, name, reason));
     }
     found
 }

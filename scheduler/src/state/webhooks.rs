@@ -4,7 +4,7 @@ use super::State;
 use crate::asset::{AssetKey, AssetKind};
 use crate::command::{AssetChange, AssetCommand, Outcome, TroubleKey, WebhookCommand, WebhookEvent};
 use crate::event::{Ending, Event, What};
-use crate::ids::RunId;
+use crate::ids::{NodeId, RunId};
 use crate::limits::agreed;
 use crate::page_map::PageMap;
 use crate::time::{Millis, WallMicros};
@@ -163,6 +163,24 @@ impl State {
         let data = [("run", &*run.name), ("owner", self.owner(id)), ("pool", pool), ("reason", reason)];
         let event = WebhookEvent::new(kind, &data);
         self.webhooks.enqueue(&workspace, event, self.wall);
+    }
+
+    /// The subject and the event for a node that is taken out of use.
+    pub(crate) fn node_trouble(&self, node: NodeId, pool: &str, reason: &str) -> (String, WebhookEvent) {
+        let machine = self.machines.node(node).map_or("", |machine| &machine.name);
+        let node = node.to_string();
+        let data = [("node", node.as_str()), ("machine", machine), ("pool", pool), ("reason", reason)];
+        (format!("node {node}"), WebhookEvent::new("node.set_aside", &data))
+    }
+
+    /// Reports a quarantine at once, since a VM may be replaced before the leader next looks for troubles.
+    pub(super) fn notify_quarantine(&mut self, node: NodeId, reason: &str) -> Option<()> {
+        let pool = &self.pool(self.node(node)?.pool)?.settings;
+        self.webhooks.of_workspace(&pool.workspace).next()?;
+        let (subject, event) = self.node_trouble(node, &pool.name, reason);
+        let begun = vec![(TroubleKey { workspace: pool.workspace.clone(), subject }, event)];
+        self.apply_webhook(&WebhookCommand::Troubles { begun, ended: Vec::new() });
+        Some(())
     }
 
     pub(super) fn apply_webhook(&mut self, command: &WebhookCommand) -> Outcome {

@@ -174,7 +174,7 @@ fn history_gets_the_stalls_before_and_after_the_last_checkpoint() {
 
 #[test]
 fn a_node_on_which_the_runs_of_several_owners_stall_is_replaced() {
-    let mut cluster = ManualCluster::new();
+    let mut cluster = with_hooks(ManualCluster::new());
     cluster.apply_pool(pool("main", 4, 12, 12));
     let bad = NodeId(1);
     for round in 0..12 {
@@ -199,5 +199,6 @@ fn a_node_on_which_the_runs_of_several_owners_stall_is_replaced() {
     assert!(node == bad && reason.contains("attempts failed or stalled, against 0 of"), "{node}: {reason}");
     assert!(cluster.core.state().has_been(bad));
     assert_eq!(cluster.workers.len(), 12);
+    assert_eq!(told(&mut cluster).matches("node.set_aside").count(), 1);
     cluster.check();
 }

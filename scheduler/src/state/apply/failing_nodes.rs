@@ -109,6 +109,7 @@ impl State {
             format!("quarantined until it is replaced: {evidence}")
         };
         self.cordon(id, false, &reason, context);
+        self.notify_quarantine(id, &reason);
         // These failures are explained now, so they must not count against the other nodes of their gangs.
         self.outcomes.get_mut(&pool)?.forget(id);
         let until = Some(self.now.after(Millis::seconds(LONG_QUARANTINE_DAYS * 86_400)));
