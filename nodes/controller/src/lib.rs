@@ -56,6 +56,7 @@ pub use leader_watch::{LEADER_TIMEOUT, LeaderWatch};
 pub use leadership::Leadership;
 pub use links::enter::NotEntered;
 pub use links::live_log::{LiveLog, LogPiece, LogUnavailable};
+pub use links::stacks::StacksUnavailable;
 pub use links::network::{NetworkError, stored_authority};
 pub use membership::{Membership, MembershipError, read as membership};
 pub use process::blockages::{PendingEntry, PendingWork};

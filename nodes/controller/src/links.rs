@@ -9,3 +9,4 @@ pub(crate) mod nodes;
 pub(crate) mod peers;
 pub(crate) mod refusal_log;
 pub(crate) mod samples;
+pub(crate) mod stacks;

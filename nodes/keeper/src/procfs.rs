@@ -63,7 +63,7 @@ pub fn process(pid: i32) -> Option<ProcfsProcess> {
 }
 
 /// Reads a file of a process. It may not be UTF-8: the kernel cuts a process's name after 15 bytes, even within a character.
-pub(super) fn read_text(pid: i32, file: &str) -> Option<String> {
+pub fn read_text(pid: i32, file: &str) -> Option<String> {
     let bytes = fs::read(format!("/proc/{pid}/{file}")).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
@@ -109,7 +109,7 @@ pub(super) fn adopted() -> io::Result<Vec<i32>> {
 }
 
 /// The value of a variable in the environment that a process was started with.
-pub(super) fn environment_variable(pid: i32, name: &str) -> Option<String> {
+pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
     let environment = fs::read(Path::new("/proc").join(pid.to_string()).join("environ")).ok()?;
     let value = environment
         .split(|&byte| byte == 0)

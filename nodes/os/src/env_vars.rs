@@ -155,4 +155,6 @@ names! {
     TF_CONFIG, RAY_ADDRESS, RAY_AUTH_TOKEN;
     /// Read: the numbers that `mpirun` gives a rank.
     OMPI_COMM_WORLD_RANK, OMPI_COMM_WORLD_LOCAL_RANK;
+    /// Read: the number that `srun` gives a task.
+    SLURM_PROCID;
 }

@@ -47,8 +47,16 @@ pub fn find_tool(named: Option<&Path>, usual: &[&str]) -> Option<PathBuf> {
 
 /// The same for `uv`. The wheel installs it beside this program, in a directory that need not be in `PATH`.
 pub fn find_uv(named: Option<&Path>) -> Option<PathBuf> {
-    let beside = || Some(std::env::current_exe().ok()?.with_file_name("uv"));
-    find_tool(named, &["uv"]).or_else(|| beside().filter(|uv| named.is_none() && is_executable(uv)))
+    find_tool(named, &["uv"]).or_else(|| beside_this_program("uv").filter(|_| named.is_none()))
+}
+
+/// Finds `py-spy`, which the wheel installs as it does `uv`.
+pub fn find_py_spy() -> Option<PathBuf> {
+    find_program(&["py-spy"]).or_else(|| beside_this_program("py-spy"))
+}
+
+fn beside_this_program(name: &str) -> Option<PathBuf> {
+    Some(std::env::current_exe().ok()?.with_file_name(name)).filter(|file| is_executable(file))
 }
 
 /// Whether this process may execute the file.

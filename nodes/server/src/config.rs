@@ -127,6 +127,9 @@ pub struct WorkerSettings {
     /// Seconds that a command must have run before it is [told that it reserved too
     /// much](./usage.md#notes-about-unused-resources). Default: 60.
     pub usage_notes_after: Option<u64>,
+    /// The least number of seconds without progress after which a run is [marked as stalled](./stalls.md). With 0, only runs
+    /// that have an `on_stall` rule are. Default: 1800.
+    pub stall_after: Option<u64>,
     /// Variables of the server that commands and `uv` see beside `PATH`, `HOME` and similar ones, such as proxies.
     pub pass_environment: Vec<String>,
     /// The program that makes virtual environments and installs projects. Default: `uv` in `PATH`, or beside `tidegate`.

@@ -44,6 +44,7 @@ impl ServerConfig {
             ("retention.runs", json!(self.retention.runs)),
             ("workers.local", json!(self.workers.local)),
             ("workers.lost_after", json!(self.workers.lost_after)),
+            ("workers.stall_after", json!(self.workers.stall_after)),
             ("workers.usage_notes_after", json!(self.workers.usage_notes_after)),
         ]);
         shared.extend(

@@ -34,6 +34,9 @@ pub struct Artifacts {
     /// The inputs that the node has read from datastores. Encoded as a fourth value.
     #[serde(skip)]
     pub inputs: Vec<ObservedInput>,
+    /// The [`StackDump`](crate::stacks::StackDump) of its last stall. Encoded as a fifth value.
+    #[serde(skip)]
+    pub stacks: Option<StoredLog>,
 }
 
 /// What a node has found at the address of an input. A result is reused only while the same is there.
@@ -67,7 +70,7 @@ impl Artifacts {
     /// Encodes the value for `Report::artifacts`.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded");
-        let has_fourth = !self.inputs.is_empty();
+        let has_fourth = !self.inputs.is_empty() || self.stacks.is_some();
         let has_third = self.disk_was_full || has_fourth;
         if self.order.is_some() || self.usage.is_some() || has_third {
             stored::append(&(&self.order, &self.usage), &mut bytes);
@@ -77,6 +80,9 @@ impl Artifacts {
         }
         if has_fourth {
             stored::append(&self.inputs, &mut bytes);
+        }
+        if self.stacks.is_some() {
+            stored::append(&self.stacks, &mut bytes);
         }
         bytes
     }
@@ -89,14 +95,15 @@ impl Artifacts {
             ((artifacts.order, artifacts.usage), bytes) =
                 stored::read_first(bytes).map_err(|error| Error::Syntax(error.to_string()))?;
             (artifacts.disk_was_full, bytes) = stored::read_first(bytes).unwrap_or_default();
-            (artifacts.inputs, _) = stored::read_first(bytes).unwrap_or_default();
+            (artifacts.inputs, bytes) = stored::read_first(bytes).unwrap_or_default();
+(artifacts.stacks, _) = stored::read_first(bytes).unwrap_or_default();
         }
         Ok(artifacts)
     }
 
     /// The digests of all logs and folders.
     pub fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
-        let logs = [&self.stdout, &self.stderr, &self.order].into_iter().flatten().map(|log| log.digest);
+        let logs = [&self.stdout, &self.stderr, &self.order, &self.stacks].into_iter().flatten().map(|log| log.digest);
         logs.chain(self.default).chain(self.named.iter().map(|(_, digest)| *digest))
     }
 }

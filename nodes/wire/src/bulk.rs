@@ -14,6 +14,7 @@
 //! | `LocateStore` | | `Store` or `Refused` |
 //! | `PutSmall` | | `Stored` or `Refused` |
 //! | `ReadLog` | | `Data`…, then `LogEnd`; or `Missing`, or `Refused` |
+//! | `Stacks` | | as for `ReadLog`; the bytes are a [`StackDump`](crate::stacks::StackDump) |
 //! | `GetSecrets` | | `Secrets` or `Refused` |
 //! | `Enter` | as [`enter`](crate::enter) says | as there |
 //! | `Serve` | as [`serve`](crate::serve) says | as there |
@@ -163,6 +164,13 @@ pub enum BulkRequest {
     CheckBlob { digest: Digest },
     /// Asks where the receiver's blobs are, for a node on the same machine.
     LocateStore,
+    /// Asks for the Python stacks of an attempt.
+    Stacks {
+        /// The attempt's fencing number.
+        fence: u64,
+        /// Whether to send those of its last stall, rather than read them now.
+        of_stall: bool,
+    },
 }
 
 /// A reply to a [`BulkRequest`].
@@ -272,6 +280,7 @@ impl BulkRequest {
             | Self::ReadLog { .. }
             | Self::CopyLogs
             | Self::Serve { .. }
+            | Self::Stacks { .. }
             | Self::Samples => Ok(()),
         }
     }

@@ -8,6 +8,7 @@
 //! - [`history`]: the position up to which run history was copied.
 //! - [`artifacts`]: the logs and outputs that an attempt stored.
 //! - [`usage`]: what a node and its attempts use.
+//! - [`stacks`]: where the Python processes of an attempt are.
 //!
 //! These are plain values. The transport encodes them as MessagePack, so field order and variant names are part
 //! of the protocol.
@@ -22,6 +23,7 @@ pub mod node;
 mod payload;
 pub mod peer;
 pub mod serve;
+pub mod stacks;
 pub mod usage;
 
 pub use digest::{Digest, NotADigest};

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::message::{FromWorker, Report, ToWorker};
+use tidegate_scheduler::time::Millis;
 
 /// A message from a controller to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -29,6 +30,8 @@ pub enum ToNode {
     RenewCertificates,
     /// The cluster's configuration for this node. The leader sends it when the agent attaches, and after each change.
     Configure(NodeConfiguration),
+    /// The least time without progress that is a stall, for runs without a rule; 0 if there is none. It follows `Configure`.
+    StallAfter(Millis),
 }
 
 /// What takes the place of the same keys in an agent's file.

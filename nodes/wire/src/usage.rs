@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, time::SystemTime};
 
 use serde::{Deserialize, Serialize};
+use tidegate_scheduler::time::WallMicros;
 
 /// The most attempts that a node measures, because a sample must fit into one frame.
 pub const MAX_ATTEMPTS: usize = 2048;
@@ -73,6 +74,19 @@ pub struct AttemptUsage {
     pub cpu_milli: Gauge,
     pub memory_mib: Gauge,
     pub gpus: Vec<GpuUsage>,
+    /// Controllers of earlier releases cannot read this in a sample.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saves: Option<SaveTimes>,
+}
+
+/// What the times of an attempt's checkpoint files tell.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SaveTimes {
+    /// When the checkpoint that it began with was written; 0 if it began without one.
+    pub resumed_from: WallMicros,
+    pub count: u64,
+    /// How long the program has taken to write all of them.
+    pub millis: u64,
 }
 
 /// What an attempt has used of one GPU.

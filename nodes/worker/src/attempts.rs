@@ -20,6 +20,7 @@ use tidegate_scheduler::{
     command::OnDisconnect,
     ids::Fence,
     message::{Assignment, End, FromWorker, StopCause, ToWorker},
+    stall::StallReport,
     time::{Millis, Moment, WallMicros},
 };
 use tracing::Span;
@@ -34,6 +35,7 @@ mod recover;
 mod running_reports;
 mod silence;
 mod stage;
+mod stalls;
 #[cfg(test)]
 mod tests;
 
@@ -98,6 +100,10 @@ pub(crate) struct Attempts {
     unreported: BTreeSet<Fence>,
     /// Ends that go to the leader together with later ones.
     held_ends: Vec<Parcel>,
+    /// The setting `workers.stall_after`, once a leader has sent it.
+    stall_after: Option<Millis>,
+    /// `None` until the commands were first looked at.
+    stalls: Option<Vec<StallReport>>,
     actions: Vec<Action>,
 }
 
@@ -123,6 +129,8 @@ impl Attempts {
             leaving: false,
             unreported: BTreeSet::new(),
             held_ends: Vec::new(),
+stall_after: None,
+stalls: None,
             actions: Vec::new(),
         }
     }
@@ -162,6 +170,7 @@ impl Attempts {
         let incarnation = self.settings.incarnation;
         self.actions.push(Action::Say(FromWorker::Attach { incarnation, attempts }));
         self.report_eviction();
+        self.report_stalls();
         for (fence, attempt) in &self.known {
             self.actions.extend(attempt.repeated_reports(*fence).map(Action::Say));
             match &attempt.stage {
@@ -209,7 +218,10 @@ impl Attempts {
             ToWorker::Renewed { sent, lost_after } => self.on_renewed(sent, lost_after),
             ToWorker::Valid { sent, fences } => self.valid = (sent, fences),
             ToWorker::TimeLimit { fence, limit } => self.on_time_limit(fence, limit),
-            ToWorker::StallTimes { .. } | ToWorker::Stalled { .. } => {}
+            ToWorker::StallTimes { fence, no_progress, idle_gpus } => {
+                self.on_stall_times(fence, stalls::RuleTimes { no_progress, idle_gpus });
+            }
+            ToWorker::Stalled { fence } => self.actions.push(Action::KeepStacks(fence)),
             // Handled above, for any controller.
             ToWorker::Attach { .. } => {}
         }

@@ -17,6 +17,7 @@ mod paths;
 mod restore;
 mod saver;
 mod snapshot;
+mod timing;
 mod unfinished;
 mod upload;
 mod working_copy;
@@ -32,8 +33,10 @@ use tidegate_remote::RemoteError;
 use tidegate_scheduler::{
     ids::{ContentId, Fence},
     message::{Assignment, ToWorker},
+    time::WallMicros,
 };
 use tidegate_store::{StoreError, TreeError, checkpoint::DamagedCheckpoint};
+use tidegate_wire::usage::SaveTimes;
 use tokio::sync::watch;
 
 use crate::{link::BlobTransferError, prepare::Preparer};
@@ -84,9 +87,24 @@ struct SavingAttempt {
     saver: tokio::sync::Mutex<Option<Box<saver::CheckpointSaver>>>,
     /// The checkpoint that the controllers have acknowledged last.
     kept: watch::Sender<Option<ContentId>>,
+    activity: Mutex<SaveActivity>,
+}
+
+/// What others may know of an attempt's saves without waiting for its saver.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SaveActivity {
+    /// When the program last wrote to a checkpoint; 0 if it has not.
+    pub(crate) last_write: WallMicros,
+    /// Further writes are not seen meanwhile.
+    pub(crate) is_sending: bool,
+    pub(crate) times: Option<SaveTimes>,
 }
 
 impl NodeCheckpoints {
+    pub(crate) fn activity(&self, fence: Fence) -> SaveActivity {
+        locked(&self.attempts).get(&fence).map(|attempt| *locked(&attempt.activity)).unwrap_or_default()
+    }
+
     fn attempt(&self, fence: Fence) -> Arc<SavingAttempt> {
         locked(&self.attempts).entry(fence).or_default().clone()
     }

@@ -7,6 +7,7 @@
 //! setup.*       what the setup command of the pool printed, and whether it has succeeded
 //! keeper.*      files of the keeper
 //! usage         peak and mean of the attempts that run, for a later agent
+//! paces         how they have advanced, likewise
 //! cache/        contents fetched from the controllers
 //! envs/         environments that were built
 //! bin/          programs that every command finds in its PATH
@@ -19,6 +20,7 @@
 //!   code-files    the files of its code as they were before the command
 //!   report        how it ended, until a controller has acknowledged that
 //!   own/          if it executes as another user: all of the above but the last three and the logs
+//!   stacks        its Python stacks at its last stall
 //!   spool         what it has logged while no controller answered
 //!   run-started   exists once its command has started the job's MLflow run
 //! spare/N/      the folder of an ended attempt, to be used by the next
@@ -101,6 +103,10 @@ impl WorkerFolder {
 
     pub(crate) fn usage(&self) -> PathBuf {
         self.root.join("usage")
+    }
+
+    pub(crate) fn paces(&self) -> PathBuf {
+        self.root.join("paces")
     }
 
     pub(crate) fn cache(&self) -> PathBuf {
@@ -282,6 +288,10 @@ impl AttemptFolder {
 
     pub(crate) fn stderr(&self) -> PathBuf {
         self.root.join("stderr")
+    }
+
+    pub(crate) fn stacks(&self) -> PathBuf {
+        self.root.join("stacks")
     }
 
     pub(crate) fn assignment(&self) -> PathBuf {

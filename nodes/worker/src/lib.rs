@@ -11,6 +11,7 @@
 //!                           │ data       fetches, mounts and sends what is in datastores
 //!                           │ finish     stores logs and outputs, and makes the report
 //!                           │ usage      measures CPU, memory and GPUs
+//!                           │ stalls     notices commands that stop advancing, and reads their stacks
 //!                           │ enter      starts commands of people inside attempts
 //!                           │ run_api    passes requests of runs on, and keeps what they log
 //!                           ▼ link       transfers blobs and live logs
@@ -48,6 +49,7 @@ mod run;
 mod run_api;
 mod setup;
 mod shared_memory;
+mod stalls;
 mod threads;
 mod usage;
 

@@ -266,5 +266,6 @@ fn record(
         notes: chosen.note.iter().cloned().collect(),
         knows_code_files: true,
         checkpoint_caveat: None,
+        purpose: None,
     }
 }

@@ -28,7 +28,7 @@ use std::{
 
 use subtle::ConstantTimeEq;
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_scheduler::ids::Fence;
+use tidegate_scheduler::{ids::Fence, time::WallMicros};
 use tidegate_store::Digest;
 use tidegate_transport::link::Link;
 use tokio::sync::watch;
@@ -52,6 +52,15 @@ pub(crate) struct RunApi {
     /// The attempts that have sent a request or written an event file.
     logs: Mutex<HashMap<Fence, Arc<AttemptCalls>>>,
     readers: Mutex<HashMap<Fence, Arc<tokio::sync::Mutex<EventReader>>>>,
+}
+
+/// When an attempt has last used the API; 0 if it has not.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct LastCalls {
+    /// Also one from an event file.
+    pub(crate) metric: WallMicros,
+    /// A request that does not log, such as the wait for another run.
+    pub(crate) request: WallMicros,
 }
 
 struct PortAccess {
@@ -95,6 +104,10 @@ impl RunApi {
     /// The folder that containers must see for `PYTHONPATH`.
     pub(crate) fn python_hook(&self) -> Option<PathBuf> {
         self.access.as_ref().map(|access| access.hook.clone())
+    }
+
+    pub(crate) fn last_calls(&self, fence: Fence) -> LastCalls {
+        locked(&self.logs).get(&fence).map(|log| *locked(&log.last)).unwrap_or_default()
     }
 
     pub(crate) fn has_logged(&self, fence: Fence) -> bool {

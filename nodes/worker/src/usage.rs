@@ -94,6 +94,11 @@ impl NodeMeter {
         self.sample.attempts.retain(|fence, _| self.attempts.contains_key(fence));
     }
 
+    /// What an attempt uses, and its processes, as of the last reading.
+    pub(crate) fn attempt(&mut self, fence: u64) -> Option<(&mut AttemptUsage, &[i32])> {
+        Some((self.sample.attempts.get_mut(&fence)?, &self.attempts.get(&fence)?.pids))
+    }
+
     /// Adds an answer of `nvidia-smi` to the attempts that ran when it was asked.
     pub(crate) fn add_gpus(&mut self, answer: Result<Vec<QueriedGpu>, GpuQueryError>, fences: &[u64]) {
         let problem = answer.as_ref().err().map(ToString::to_string);

@@ -105,6 +105,7 @@ async fn answer_node(
         | BulkRequest::LocateStore
         | BulkRequest::ReadLog { .. }
         | BulkRequest::Enter { .. }
+        | BulkRequest::Stacks { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => {}
@@ -186,6 +187,7 @@ pub(crate) async fn answer_locally(
         BulkRequest::GetSecrets { .. } => refused(TransferError::Protocol("only nodes get secrets")),
         BulkRequest::Enter { .. }
         | BulkRequest::Api { .. }
+        | BulkRequest::Stacks { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. } => refused(TransferError::Protocol("a controller has no attempts")),
     };

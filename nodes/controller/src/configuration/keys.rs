@@ -12,6 +12,7 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 pub(super) const OUTPUTS_DAYS: &str = "retention.outputs_days";
 pub(super) const USAGE_NOTES: &str = "workers.usage_notes_after";
+pub(super) const STALL_AFTER: &str = "workers.stall_after";
 pub(super) const LOCAL_NODES: &str = "workers.local";
 pub(super) const LOG_LIMIT: &str = "logs.limit_mib";
 pub(super) const CONDA: &str = "preparation.conda";
@@ -20,7 +21,7 @@ pub(super) const ENVIRONMENTS: &str = "environments.";
 pub(super) const SIZES: &str = "sizes.";
 
 /// All keys but those of the two tables.
-pub(super) const SINGLE: [&str; 9] = [
+pub(super) const SINGLE: [&str; 10] = [
     LOG_LIMIT,
     CONDA,
     CONTAINERS,
@@ -29,6 +30,7 @@ pub(super) const SINGLE: [&str; 9] = [
     RETENTION_RUNS,
     LOCAL_NODES,
     LOST_AFTER,
+    STALL_AFTER,
     USAGE_NOTES,
 ];
 
@@ -67,6 +69,7 @@ pub(super) fn default(key: &str) -> Value {
         RETENTION_DAYS => json!(limits.retention.0 / 86_400_000),
         RETENTION_RUNS => json!(limits.retained_runs),
         LOST_AFTER => json!(limits.lost_after.0 / 1000),
+        STALL_AFTER => json!(1800),
         USAGE_NOTES => json!(60),
         LOG_LIMIT => json!(256),
         CONDA | CONTAINERS | LOCAL_NODES => json!(false),

@@ -47,8 +47,12 @@ impl LiveLog {
         offset: u64,
         follow: bool,
     ) -> Result<LiveLog, LogUnavailable> {
-        let request = BulkRequest::ReadLog { fence: fence.0, stream, offset, follow };
-        let stream = link.open_bulk(&request).await;
+        LiveLog::ask(link, &BulkRequest::ReadLog { fence: fence.0, stream, offset, follow }).await
+    }
+
+    /// Sends a request that is answered as one for a log is.
+    pub(super) async fn ask(link: &Link, request: &BulkRequest) -> Result<LiveLog, LogUnavailable> {
+        let stream = link.open_bulk(request).await;
         let stream = stream.map_err(|error| LogUnavailable::Failed(error.to_string()))?;
         Ok(LiveLog { stream, ended: false })
     }

@@ -7,6 +7,7 @@ use tidegate_keeper::protocol::{AttemptStatus, FromKeeper, ToKeeper};
 use tidegate_scheduler::{
     ids::{ContentId, Fence},
     message::{FromWorker, Progress},
+    stall::StallReport,
     time::{Millis, Moment},
 };
 use tidegate_wire::node::{FromNode, ToNode};
@@ -29,6 +30,7 @@ use crate::{
     link::PrintingAttempts,
     prepare::Preparer,
     setup::Setup,
+    stalls::stacks,
     threads::FileThreads,
 };
 
@@ -167,6 +169,7 @@ impl AgentActor {
                     self.order(order);
                 }
                 Action::Notify(fence, notice) => self.notify(fence, notice),
+                Action::KeepStacks(fence) => self.keep_stacks(fence),
                 Action::Finish(finish) => self.finish(finish, ctx.address()),
                 Action::Follow(link) => self.link.do_send(Follow(link)),
                 Action::Say(message @ FromWorker::Attach { .. }) => {
@@ -275,6 +278,8 @@ pub(super) enum AgentEvent {
         fence: Fence,
         progress: Progress,
     },
+    /// All stalls of the node, as of the latest reading.
+    Stalls(Vec<StallReport>),
     /// A mount of a command has died.
     LostData(Fence),
     /// A checkpoint of a command is in the store.
@@ -320,6 +325,7 @@ impl Handler<AgentEvent> for AgentActor {
                 self.attempts.on_removed_from_cluster();
             }
             AgentEvent::Progressed { fence, progress } => self.attempts.on_progress(now, fence, progress),
+            AgentEvent::Stalls(stalls) => self.attempts.on_stalls(stalls),
             AgentEvent::LostData(fence) => self.attempts.order_stop(fence),
             AgentEvent::Saved { fence, content } => self.attempts.on_saved(now, fence, content),
         }
@@ -339,6 +345,7 @@ impl AgentActor {
             ToNode::Body { id, body } => self.preparer.bodies().put(id, &body),
             ToNode::SetUp { command } => self.set_up(command, ctx.address()),
             ToNode::RenewCertificates => (self.renew)(),
+            ToNode::StallAfter(least) => self.attempts.set_stall_after(least),
             ToNode::Configure(from_leader) => {
                 match crate::config::live::LiveConfig::merged(&self.preparer.config, &from_leader) {
                     Ok(live) => self.preparer.environments.configure(live),
@@ -420,11 +427,22 @@ impl Handler<FindCommand> for AgentActor {
     type Result = MessageResult<FindCommand>;
 
     fn handle(&mut self, FindCommand(fence): FindCommand, _: &mut Context<AgentActor>) -> Self::Result {
-        let found = self.attempts.command_pid(fence).and_then(|pid| {
-            let keeper = self.keeper_pid.ok_or(EnterRefusal::NodeStarting)?;
-            Ok(RunningCommand { fence, pid, keeper, program: self.keeper.launch.program.clone() })
-        });
-        MessageResult(found)
+        MessageResult(self.running_command(fence))
+    }
+}
+
+impl AgentActor {
+    fn running_command(&self, fence: Fence) -> Result<RunningCommand, EnterRefusal> {
+        let pid = self.attempts.command_pid(fence)?;
+        let keeper = self.keeper_pid.ok_or(EnterRefusal::NodeStarting)?;
+        Ok(RunningCommand { fence, pid, keeper, program: self.keeper.launch.program.clone() })
+    }
+
+    fn keep_stacks(&self, fence: Fence) {
+        match self.running_command(fence) {
+            Ok(command) => drop(actix::spawn(stacks::keep(command, self.preparer.node.attempt(fence).stacks()))),
+            Err(error) => tracing::debug!(%fence, %error, "the stacks of a stall are not taken"),
+        }
     }
 }
 

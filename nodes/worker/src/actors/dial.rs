@@ -33,6 +33,7 @@ use crate::{
     enter,
     folder::WorkerFolder,
     link::{LogRequest, copy_logs, instance, serve},
+    stalls::stacks,
 };
 
 /// Most messages taken from the link at once.
@@ -175,13 +176,18 @@ async fn answer(
     node: &WorkerFolder,
     agent: &Addr<AgentActor>,
 ) -> Result<(), BulkError> {
+    let find = async |fence| agent.send(FindCommand(Fence(fence))).await.unwrap_or(Err(enter::EnterRefusal::AgentStopping));
     let (fence, log, offset, follow) = match request {
         BulkRequest::ReadLog { fence, stream, offset, follow } => (fence, stream, offset, follow),
         BulkRequest::Serve { fence } => return instance::join(&node.attempt(Fence(fence)), stream).await,
         BulkRequest::Enter { fence, order } => {
-            let found = agent.send(FindCommand(Fence(fence))).await;
-            let found = found.unwrap_or(Err(enter::EnterRefusal::AgentStopping));
-            return enter::attend(found, &node.attempt(Fence(fence)), order, stream).await;
+            return enter::attend(find(fence).await, &node.attempt(Fence(fence)), order, stream).await;
+        }
+        BulkRequest::Stacks { fence, of_stall: true } => {
+            return stacks::send(stacks::kept(node.attempt(Fence(fence)).stacks()).await, stream).await;
+        }
+        BulkRequest::Stacks { fence, of_stall: false } => {
+            return stacks::send(Ok(stacks::take(find(fence).await).await), stream).await;
         }
         _ => {
             let reason = "a node only serves logs: send other requests to a controller".to_owned();

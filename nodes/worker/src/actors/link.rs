@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, MessageResult};
 use tidegate_scheduler::message::FromWorker;
 use tidegate_transport::{close::CloseCode, endpoint::Endpoint, link::Link};
-use tidegate_wire::node::FromNode;
+use tidegate_wire::node::{FromNode, STALLS_PROTOCOL};
 use tokio::sync::watch;
 
 use super::{agent::AgentActor, dial::ControllerDialer, leader_sender::LeaderSender};
@@ -310,6 +310,11 @@ impl Handler<SendToLeader> for ControllerLinksActor {
         SendToLeader { link, message }: SendToLeader,
         _: &mut Context<ControllerLinksActor>,
     ) {
+        if matches!(message, FromNode::Say(FromWorker::Stalls(_)))
+            && self.open.get(&link).is_some_and(|(_, open)| open.protocol() < STALLS_PROTOCOL)
+        {
+            return;
+        }
         if let Some(sender) = self.sender.as_ref().filter(|sender| sender.id() == link) {
             sender.send(message);
         }

@@ -12,15 +12,17 @@ use std::{
 use actix::{Addr, Context, Handler, Message, MessageResult};
 use tidegate_scheduler::message::Assignment;
 use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link, tls::Identity};
+use tidegate_wire::node::STALLS_PROTOCOL;
 use tidegate_wire::usage::{AttemptUsage, NodeSample, NodeVitals, unix_seconds};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
-use super::agent::AgentActor;
+use super::agent::{AgentActor, AgentEvent};
 use crate::{
     attempts::Finish,
     clock::AgentClock,
     folder::DiskSpace,
     gpus::NodeGpus,
+    stalls::{StallWatch, WatchedCommand},
     threads::detached,
     usage::{GpuQueryError, MeasuredCommand, NodeMeter, QueriedGpu, query_gpus},
 };
@@ -54,6 +56,7 @@ struct VitalsFiles {
 /// What the agent knows that the sampler needs.
 struct SamplingTargets {
     commands: Vec<MeasuredCommand>,
+    watched: Vec<WatchedCommand>,
     /// Why the memory of runs is not limited, if it is not.
     unlimited: Option<String>,
 }
@@ -118,11 +121,12 @@ impl AgentActor {
             last: None,
         };
         let meter = NodeMeter::open(self.preparer.node.usage());
+        let stall_watch = StallWatch::open(self.preparer.clone());
         let (samples, latest) = watch::channel(Arc::new(meter.sample.clone()));
         self.sample = Some(latest);
         let files = VitalsFiles { folder: config.folder.clone(), identity: config.identity.clone() };
         actix::spawn(async move {
-            if let Err(error) = sample(meter, gpus, files, &samples, agent).await {
+            if let Err(error) = sample(meter, stall_watch, gpus, files, &samples, agent).await {
                 tracing::error!(%error, "what runs use is no longer measured; restart the agent");
                 samples.send_replace(Arc::default());
             }
@@ -136,12 +140,14 @@ impl AgentActor {
         // peak of the keeper that started it.
         let seen = Some(finish.ending.max_rss_kib.div_ceil(1024)).filter(|mib| *mib > 64);
         usage.memory_mib.peak = usage.memory_mib.peak.max(seen.unwrap_or(0));
+        usage.saves = self.preparer.checkpoints.activity(finish.assignment.fence).times.or(usage.saves);
         Some(usage)
     }
 }
 
 async fn sample(
     mut meter: NodeMeter,
+    mut stall_watch: StallWatch,
     mut gpus: GpuPoller,
     files: VitalsFiles,
     samples: &watch::Sender<Arc<NodeSample>>,
@@ -154,7 +160,7 @@ async fn sample(
     loop {
         sleep(INTERVAL).await;
         let Ok(listed) = agent.send(ListMeasured).await else { return Ok(()) };
-        let Some(SamplingTargets { commands, unlimited }) = listed else { continue };
+        let Some(SamplingTargets { commands, watched, unlimited }) = listed else { continue };
         let began = Instant::now();
         let is_busy = !commands.is_empty();
         if began >= next_reading
@@ -164,14 +170,17 @@ async fn sample(
             let saves = is_busy && began >= next_save;
             let read = move || {
                 meter.read(commands);
+let stalls = stall_watch.read(&watched, &mut meter);
                 let took = began.elapsed();
-                if saves && let Err(error) = meter.save() {
-                    tracing::debug!(%error, "peak and mean of running attempts would not survive a restart now");
+                if saves && let Err(error) = meter.save().and_then(|()| stall_watch.save()) {
+                    tracing::debug!(%error, "the readings of running attempts would not survive a restart now");
                 }
-                (meter, took)
+                (meter, stall_watch, stalls, took)
             };
-            let (read, took) = detached(read).await?;
+            let (read, watching, stalls, took) = detached(read).await?;
             meter = read;
+stall_watch = watching;
+agent.do_send(AgentEvent::Stalls(stalls));
             next_reading = began + pause(INTERVAL, took);
             next_idle_reading = began + IDLE_INTERVAL;
             if saves {
@@ -213,6 +222,9 @@ pub(super) async fn send_samples(
         if let Some(vitals) = &mut sample.vitals {
             vitals.clock = unix_seconds(SystemTime::now());
         }
+        if link.protocol() < STALLS_PROTOCOL {
+sample.attempts.values_mut().for_each(|usage| usage.saves = None);
+}
         stream.send.message(&sample).await?;
         tokio::select! {
             Ok(()) = latest.changed() => {}
@@ -244,7 +256,7 @@ impl Handler<ListMeasured> for AgentActor {
         };
         let unlimited = (!self.limits_memory).then(|| self.confinement.clone());
         let commands = old_enough.map(|(assignment, pid, _)| measured(assignment, pid)).collect();
-        MessageResult(Some(SamplingTargets { commands, unlimited }))
+        MessageResult(Some(SamplingTargets { commands, watched: self.attempts.watched_commands(), unlimited }))
     }
 }
 

@@ -24,6 +24,8 @@ pub(crate) enum Action {
     Order(Arc<ToKeeper>),
     /// Write the notice file that tells an attempt's command to stop.
     Notify(Fence, Notice),
+    /// Read the stacks of a stalled attempt, and keep them with its logs.
+    KeepStacks(Fence),
     /// Store what an attempt left behind, and make its report. Always answered by `on_finished`.
     Finish(Box<Finish>),
     /// Send messages on this link from now on: its controller leads.
@@ -150,4 +152,7 @@ pub(crate) struct AttemptRecord {
     /// What the user should know about the path of the checkpoint directory, once the command saves there.
     #[serde(default)]
     pub(crate) checkpoint_caveat: Option<String>,
+    /// `None` if an earlier release prepared it: then it is not watched for stalls.
+    #[serde(default)]
+    pub(crate) purpose: Option<crate::stalls::CommandPurpose>,
 }

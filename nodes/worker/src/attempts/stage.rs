@@ -13,6 +13,7 @@ use tracing::Span;
 use super::{
     Parcel, ToKeeper,
     action::{AttemptEnding, AttemptRecord},
+    stalls::RuleTimes,
 };
 use crate::contract::NoticeReason;
 
@@ -72,6 +73,7 @@ pub(super) struct AgentAttempt {
     /// The controllers have given it up, so they take no checkpoint of it.
     pub(super) is_superseded: bool,
     pub(super) record: Option<Arc<AttemptRecord>>,
+    pub(super) rule_times: RuleTimes,
     pub(super) disk_full: bool,
     /// How long it was frozen, which the keeper reports when the command has ended.
     pub(super) frozen: Option<FrozenTime>,
@@ -100,6 +102,7 @@ impl AgentAttempt {
             saved: None,
             is_superseded: false,
             record: None,
+rule_times: RuleTimes::default(),
             disk_full: false,
             frozen: None,
             pid: None,

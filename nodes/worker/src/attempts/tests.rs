@@ -179,6 +179,7 @@ fn record(fence: u64) -> AttemptRecord {
     AttemptRecord {
         knows_code_files: true,
         checkpoint_caveat: None,
+        purpose: None,
         assignment: assignment(fence, OnDisconnect::Continue),
         outputs: vec![],
         environment: "host".into(),
@@ -228,6 +229,7 @@ fn text(action: &Action) -> String {
             ToKeeper::Forget { fences } => format!("order forget {fences:?}"),
             other => format!("order {other:?}"),
         },
+        Action::KeepStacks(fence) => format!("keep stacks {}", fence.0),
         Action::Notify(fence, notice) => format!("notify {} {:?} {}", fence.0, notice.why, notice.left.0),
         Action::Finish(finish) => {
             let notes = if finish.notes.is_empty() { String::new() } else { format!(" {:?}", finish.notes) };

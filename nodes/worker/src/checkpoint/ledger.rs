@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_store::checkpoint::CheckpointRecord;
+use tidegate_wire::usage::SaveTimes;
 
 use super::{datastore::CheckpointDatastore, snapshot::FileStamps, working_copy::WorkingCopy};
 use crate::folder::AttemptFolder;
@@ -20,6 +21,8 @@ pub(super) struct CheckpointLedger {
     pub(super) datastore: Option<CheckpointDatastore>,
     #[serde(default)]
     pub(super) working_copy: Option<WorkingCopy>,
+    #[serde(default)]
+    pub(super) times: SaveTimes,
 }
 
 impl CheckpointLedger {

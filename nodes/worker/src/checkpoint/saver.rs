@@ -24,6 +24,7 @@ use super::{
     ledger::CheckpointLedger,
     rank,
     snapshot::{FileStamp, FileStamps, Snapshot, StampKind, place_of, scan, with_role},
+    timing::SaveTimer,
     unfinished::{is_part_of_save, is_whole, open_files},
 };
 use crate::{
@@ -82,6 +83,7 @@ pub(super) struct CheckpointSaver {
     pub(super) ledger: CheckpointLedger,
     /// What the user was told, by its topic.
     pub(super) notes: BTreeMap<String, String>,
+    pub(super) timer: SaveTimer,
     folder: AttemptFolder,
     attempt: AttemptRecord,
     remote: LeaderClient,
@@ -108,6 +110,7 @@ impl CheckpointSaver {
             pending: None,
             unfinished: BTreeMap::new(),
             notes: BTreeMap::new(),
+timer: SaveTimer::default(),
             folder,
             attempt,
             ledger,
@@ -133,6 +136,7 @@ impl CheckpointSaver {
     pub(super) fn commit(&mut self, ledger: CheckpointLedger) -> io::Result<()> {
         self.mark_handled(ledger.stamps.clone());
         self.ledger = ledger;
+        self.timer.count(&self.ledger.stamps, &mut self.ledger.times);
         if let Some(caveat) = self.attempt.checkpoint_caveat.take() {
             self.tell("path", caveat);
         }
@@ -173,6 +177,7 @@ impl CheckpointSaver {
         if self.ledger.working_copy.is_some() {
             self.scan_due = began + began.elapsed() * SCAN_PAUSE;
         }
+        self.timer.observe(&self.folder, &stamps, &self.ledger.stamps);
         let take = || Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger);
         let snapshot = self.has_changes(&stamps).then(take).transpose()?;
         drop(acting);

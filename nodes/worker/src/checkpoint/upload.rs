@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
+use tidegate_os::locked;
 use tidegate_scheduler::{
     ids::{ContentId, Fence},
     message::End,
@@ -16,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    CheckpointError, rank,
+    CheckpointError, SaveActivity, rank,
     saver::{CheckpointSaver, NewSave},
 };
 use crate::{attempts::Finish, data::UNSENT, prepare::Preparer, threads::spawn_blocking};
@@ -145,7 +146,16 @@ impl SaverTurn<'_> {
         let (result, saver) =
             spawn_blocking(move || (work(&mut saver), saver)).await.map_err(io::Error::from)?;
         *self.saver = Some(saver);
+        self.publish(false);
         result
+    }
+
+    fn publish(&self, is_sending: bool) {
+        let attempts = locked(&self.preparer.checkpoints.attempts);
+        if let (Some(attempt), Some(saver)) = (attempts.get(&self.fence), self.saver.as_ref()) {
+            let times = Some(saver.ledger.times);
+            *locked(&attempt.activity) = SaveActivity { last_write: saver.timer.last_write, is_sending, times };
+        }
     }
 
     async fn take_saver(&mut self) -> io::Result<Box<CheckpointSaver>> {
@@ -181,6 +191,7 @@ impl SaverTurn<'_> {
 
     async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
         let Some(new) = self.with(make).await?.map(Arc::new) else { return Ok(()) };
+        self.publish(true);
         let sent = self.send(&new).await;
         // Drop the save on another thread even after a failure: deleting the last links to large files takes time.
         let commit = move |saver: &mut CheckpointSaver| {

@@ -22,6 +22,8 @@ const LIGHT_BYTES: u64 = 64 << 10;
 const AFFECTED_BYTES: u64 = 64 << 10;
 /// A run that wrote less than this did not fill the disk: others did.
 const FILLED_BYTES: u64 = 32 << 20;
+/// A shorter command cannot have stalled, so it is spared the search for its stacks.
+const WATCHED_MICROS: u64 = 1_000_000;
 
 /// The results of an attempt, collected but not stored.
 #[derive(Debug)]
@@ -167,6 +169,7 @@ impl CollectedResults {
 
     fn collect_logs(&mut self, folder: &AttemptFolder, limit: u64, effort: Effort) {
         let cut = self.finish.ending.log_cut.then_some(limit);
+        let may_have_stalled = self.finish.ending.ended.0.abs_diff(self.finish.ending.started.0) >= WATCHED_MICROS;
         let most = if effort == Effort::Light { LIGHT_BYTES } else { u64::MAX };
         let mut log = |path: PathBuf, name| match logs::collect(&path, cut, most, &mut self.contents) {
             Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
@@ -194,6 +197,9 @@ impl CollectedResults {
         if self.artifacts.stdout.is_some() && self.artifacts.stderr.is_some() {
             self.artifacts.order =
                 log(tidegate_keeper::order_file(&folder.stdout()), "the order of the logs");
+        }
+        if may_have_stalled {
+            self.artifacts.stacks = log(folder.stacks(), "the dump of its stacks");
         }
     }
 

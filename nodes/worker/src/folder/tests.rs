@@ -38,6 +38,7 @@ pub(crate) fn record(fence: u64) -> AttemptRecord {
     AttemptRecord {
         knows_code_files: true,
         checkpoint_caveat: None,
+        purpose: None,
         assignment: assignment(fence),
         outputs: vec!["model".into()],
         environment: "host".into(),

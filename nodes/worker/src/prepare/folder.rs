@@ -108,6 +108,7 @@ impl Preparer {
         record.notes.extend(self.base.warning(assignment));
         record.notes.extend_from_slice(checkpoint.notes());
         record.checkpoint_caveat = place.caveat;
+        record.purpose = Some(crate::stalls::CommandPurpose::of(&job.spec));
         folder.write_record(&record).map_err(in_folder)?;
         tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })

@@ -12,13 +12,14 @@ use tidegate_store::Digest;
 use tokio::{sync::watch, time};
 
 use super::{
+    LastCalls,
     known_runs::KnownRuns,
     locked,
     metric_sources::MetricSources,
     relay::{ApiRelay, JsonAnswer},
     spool::{self, LoggingCall, Spool},
 };
-use crate::{attempts::attempt_span, folder::AttemptFolder};
+use crate::{attempts::attempt_span, clock::AgentClock, folder::AttemptFolder};
 
 /// How long a run waits for a controller before its node answers.
 pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(5);
@@ -48,6 +49,7 @@ pub(super) struct AttemptCalls {
     pub(super) naming: tokio::sync::Mutex<()>,
     /// The idempotency keys of requests that their client was told to send again.
     pub(super) unanswered: Mutex<HashMap<Digest, u128>>,
+    pub(super) last: Mutex<LastCalls>,
     spool: Mutex<Spool>,
     /// Changes to or from `Empty` only while the spool is locked.
     state: watch::Sender<SpoolState>,
@@ -69,6 +71,7 @@ impl AttemptCalls {
             sources: Mutex::new(MetricSources::open(folder.root().join("metric-sources"))),
             naming: tokio::sync::Mutex::default(),
             unanswered: Mutex::default(),
+last: Mutex::default(),
             spool: Mutex::new(spool),
             state: watch::Sender::new(if is_empty { SpoolState::Empty } else { SpoolState::Stalled }),
             refused: Mutex::default(),
@@ -81,6 +84,10 @@ impl AttemptCalls {
 
     /// Sends a call and returns the controller's answer, or appends it to the spool and returns `None`.
     pub(super) async fn write(self: &Arc<Self>, call: &LoggingCall) -> io::Result<Option<JsonAnswer>> {
+        // A thread of MLflow logs `system/` metrics, and goes on while the training hangs.
+        if call.items("metrics").iter().filter_map(|point| point["key"].as_str()).any(|key| !key.starts_with("system/")) {
+            locked(&self.last).metric = AgentClock.now().wall;
+        }
         if locked(&self.spool).is_empty()
             && let Some(answer) = self.send(call, 0, ANSWER_WAIT).await
         {

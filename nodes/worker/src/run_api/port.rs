@@ -86,6 +86,7 @@ async fn answer(api: &RunApi, mut request: Request) -> Result<Response<BoxBody>,
     if request.method() == Method::POST && request.path().ends_with("/mlflow/traces") {
         locked(&log.runs).has_sent_trace = true;
     }
+    locked(&log.last).request = crate::clock::AgentClock.now().wall;
     pass_on(&log, &request, body).await.map(stream)
 }
 

@@ -88,6 +88,7 @@ async fn answer(
         | BulkRequest::GetSecrets { .. }
         | BulkRequest::Enter { .. }
         | BulkRequest::Api { .. }
+        | BulkRequest::Stacks { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => BulkReply::Missing,

@@ -1,0 +1,76 @@
+//! Fetches the Python stacks of an attempt, from its node or from the store.
+
+use super::live_log::{LiveLog, LogPiece, LogUnavailable};
+use crate::controller::Controller;
+use std::time::Duration;
+use thiserror::Error;
+use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_scheduler::stored::{self, Unreadable};
+use tidegate_transport::link::Link;
+use tidegate_wire::artifacts::StoredLog;
+use tidegate_wire::bulk::BulkRequest;
+use tidegate_wire::node::STALLS_PROTOCOL;
+use tidegate_wire::stacks::{MAX_DUMP_BYTES, StackDump};
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+
+/// Why the stacks of an attempt cannot be shown.
+#[derive(Debug, Error)]
+pub enum StacksUnavailable {
+    #[error("its node does not answer")]
+    NoAnswer,
+    #[error("its agent is too old to read stacks; upgrade it")]
+    OldAgent,
+    #[error("no stacks were kept")]
+    NotKept,
+    #[error("its stacks take more than {MAX_DUMP_BYTES} bytes")]
+    TooLarge,
+    #[error("its stacks are damaged: {0}")]
+    Damaged(#[from] Unreadable),
+    #[error("its stacks cannot be fetched: {0}")]
+    Transfer(String),
+}
+
+impl From<LogUnavailable> for StacksUnavailable {
+    fn from(error: LogUnavailable) -> Self {
+        match error {
+            LogUnavailable::NotConnected(_) => Self::NoAnswer,
+            LogUnavailable::Gone => Self::NotKept,
+            LogUnavailable::Failed(reason) => Self::Transfer(reason),
+        }
+    }
+}
+
+impl Controller {
+    /// The stacks of an attempt that is on its node: as they are now, or as they were at its last stall.
+    pub async fn stacks_on_node(&self, node: NodeId, fence: Fence, of_stall: bool) -> Result<StackDump, StacksUnavailable> {
+        let link = self.0.handles.node_links.link(node).ok_or(StacksUnavailable::NoAnswer)?;
+        if link.protocol() < STALLS_PROTOCOL {
+            return Err(StacksUnavailable::OldAgent);
+        }
+        let fetching = fetch(&link, BulkRequest::Stacks { fence: fence.0, of_stall });
+        tokio::time::timeout(ANSWER_WITHIN, fetching).await.unwrap_or(Err(StacksUnavailable::NoAnswer))
+    }
+
+    /// The stacks that an attempt has stored with its logs.
+    pub async fn stored_stacks(&self, stacks: &StoredLog) -> Result<StackDump, StacksUnavailable> {
+        if stacks.kept > MAX_DUMP_BYTES as u64 {
+            return Err(StacksUnavailable::TooLarge);
+        }
+        let bytes = self.blobs().get(stacks.digest).await;
+        let bytes = bytes.map_err(|error| StacksUnavailable::Transfer(error.to_string()))?;
+        Ok(stored::read(&bytes.ok_or(StacksUnavailable::NotKept)?)?)
+    }
+}
+
+async fn fetch(link: &Link, request: BulkRequest) -> Result<StackDump, StacksUnavailable> {
+    let mut pieces = LiveLog::ask(link, &request).await?;
+    let mut bytes = Vec::new();
+    while let Some(LogPiece::Data(piece)) = pieces.next().await.transpose()? {
+        bytes.extend(piece);
+        if bytes.len() > MAX_DUMP_BYTES {
+            return Err(StacksUnavailable::TooLarge);
+        }
+    }
+    Ok(stored::read(&bytes)?)
+}

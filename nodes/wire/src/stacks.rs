@@ -1,0 +1,44 @@
+//! The Python stacks of an attempt's processes, which its node reads with py-spy.
+//!
+//! They travel and are stored in the format of [`tidegate_scheduler::stored`].
+
+use serde::{Deserialize, Serialize};
+use tidegate_scheduler::time::WallMicros;
+
+/// The most bytes of one encoded [`StackDump`].
+pub const MAX_DUMP_BYTES: usize = 1 << 20;
+
+/// The stacks of one attempt at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackDump {
+    pub taken: WallMicros,
+    pub processes: Vec<DumpedProcess>,
+    /// What could not be read, as text for people.
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DumpedProcess {
+    pub pid: i32,
+    pub parent: i32,
+    /// From the variables that it was started with, which it may have inherited.
+    pub rank: Option<u32>,
+    pub local_rank: Option<u32>,
+    /// The main thread comes first.
+    pub threads: Vec<DumpedThread>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DumpedThread {
+    pub name: String,
+    /// The innermost call comes first.
+    pub frames: Vec<DumpedFrame>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DumpedFrame {
+    pub function: String,
+    /// The path from its top package on, which is the same on all nodes.
+    pub file: String,
+    pub line: u32,
+}

@@ -1,0 +1,62 @@
+//! Says which commands are watched for stalls, and tells the leader when a stall begins or ends.
+
+use tidegate_scheduler::stall::StallReport;
+
+use super::{AttemptStage, Attempts, Fence, FromWorker, Millis, stage::AgentAttempt};
+use crate::stalls::{CommandPurpose, WatchedCommand};
+
+/// The times of the rules that an attempt's job or pool has.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct RuleTimes {
+    pub(super) no_progress: Option<Millis>,
+    pub(super) idle_gpus: Option<Millis>,
+}
+
+impl Attempts {
+    /// Takes the cluster's setting, which only a leader that knows stalls sends.
+    pub(crate) fn set_stall_after(&mut self, least: Millis) {
+        if self.stall_after.replace(least).is_none() {
+            self.report_stalls();
+        }
+    }
+
+    pub(super) fn on_stall_times(&mut self, fence: Fence, times: RuleTimes) {
+        if let Some(attempt) = self.known.get_mut(&fence) {
+            attempt.rule_times = times;
+        }
+    }
+
+    pub(crate) fn watched_commands(&self) -> Vec<WatchedCommand> {
+        let setting = self.stall_after.filter(|least| least.0 > 0);
+        let watched = |attempt: &AgentAttempt| {
+            let purpose = attempt.record.as_ref()?.purpose.filter(|purpose| *purpose != CommandPurpose::Endpoint)?;
+            let AgentAttempt { assignment, rule_times, .. } = attempt;
+            let stall_after = setting.into_iter().chain(rule_times.no_progress).min();
+            Some(WatchedCommand {
+                fence: assignment.fence,
+                instance: assignment.gang.as_ref().map(|_| assignment.slot.element),
+                is_excused: self.leader.current().is_none() || assignment.is_leased && !self.has_lease(),
+                stall_after: stall_after.filter(|_| purpose == CommandPurpose::Batch),
+                idle_after: rule_times.idle_gpus,
+            })
+        };
+        self.known.values().filter(|attempt| matches!(attempt.stage, AttemptStage::Running)).filter_map(watched).collect()
+    }
+
+    /// Takes the stalls that the latest reading has found.
+    pub(crate) fn on_stalls(&mut self, stalls: Vec<StallReport>) {
+        let key = |stall: &StallReport| (stall.fence, stall.kind);
+        let has_changed = self.stalls.as_ref().is_none_or(|known| !known.iter().map(key).eq(stalls.iter().map(key)));
+        self.stalls = Some(stalls);
+        if has_changed {
+            self.report_stalls();
+        }
+    }
+
+    /// A restarted agent says nothing before its first reading: an empty list would end the stalls that go on.
+    pub(super) fn report_stalls(&mut self) {
+        if let Some(stalls) = self.stalls.clone().filter(|_| self.stall_after.is_some()) {
+            self.say(FromWorker::Stalls(stalls));
+        }
+    }
+}

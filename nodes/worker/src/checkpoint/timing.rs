@@ -1,0 +1,91 @@
+//! Finds out from the times of its files when a program saves, and how long that takes it.
+
+use std::{collections::BTreeMap, fs, time::UNIX_EPOCH};
+
+use tidegate_scheduler::time::WallMicros;
+use tidegate_store::checkpoint::SavedRole;
+use tidegate_wire::usage::SaveTimes;
+
+use super::snapshot::{FileStamp, FileStamps, place_of, with_role};
+use crate::folder::AttemptFolder;
+
+/// Files that are written with a shorter gap belong to one save.
+const GAP_MICROS: u64 = 500_000;
+
+#[derive(Debug, Default)]
+pub(super) struct SaveTimer {
+    /// When the program began to write each file that is not stored yet.
+    begun: BTreeMap<String, u64>,
+    /// The end of the last save that was counted.
+    counted_to: u64,
+    pub(super) last_write: WallMicros,
+}
+
+fn modified(stamp: &FileStamp) -> u64 {
+    stamp.modified.max(0).cast_unsigned() / 1000
+}
+
+/// The times of an attempt that has begun with these files.
+pub(super) fn at_start(restored: &FileStamps) -> SaveTimes {
+    let files = with_role(restored, SavedRole::State).filter(|(_, stamp)| stamp.is_file());
+    let newest = files.map(|(_, stamp)| modified(stamp)).max();
+    SaveTimes { resumed_from: WallMicros(newest.unwrap_or(0)), ..SaveTimes::default() }
+}
+
+impl SaveTimer {
+    /// Notes the files that differ from the `stored` ones. Blocks.
+    pub(super) fn observe(&mut self, folder: &AttemptFolder, found: &FileStamps, stored: &FileStamps) {
+        let mut known = std::mem::take(&mut self.begun);
+        for (path, stamp) in with_role(found, SavedRole::State) {
+            let before = stored.get(path);
+            if !stamp.is_file() || before == Some(stamp) {
+                continue;
+            }
+            // A file that is overwritten keeps its time of birth, so only its first change that is seen tells.
+            let born = || {
+                let time = fs::symlink_metadata(place_of(folder, path)).ok()?.created().ok()?;
+                let is_new = before.is_none_or(|before| before.inode != stamp.inode);
+                Some(time.duration_since(UNIX_EPOCH).ok().filter(|_| is_new)?.as_micros() as u64)
+            };
+            self.begun.insert(path.clone(), known.remove(path).or_else(born).unwrap_or(modified(stamp)));
+            self.last_write = self.last_write.max(WallMicros(modified(stamp)));
+        }
+    }
+
+    /// Adds the time in which the files of a stored save were written.
+    pub(super) fn count(&mut self, saved: &FileStamps, times: &mut SaveTimes) {
+        let is_saved = |path: &String, begun: &mut u64| saved.get(path).is_some_and(|stamp| modified(stamp) >= *begun);
+        let mut writes: Vec<(u64, u64)> =
+            self.begun.extract_if(.., is_saved).map(|(path, begun)| (begun, modified(&saved[&path]))).collect();
+        writes.sort_unstable();
+        for (begun, ended) in writes {
+            if begun > self.counted_to + GAP_MICROS {
+                times.count += 1;
+                self.counted_to = begun;
+            }
+            times.millis += ended.saturating_sub(self.counted_to) / 1000;
+            self.counted_to = self.counted_to.max(ended);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint::snapshot::StampKind;
+
+    #[test]
+    fn files_that_are_written_together_are_one_save() {
+        let mut timer = SaveTimer::default();
+        let mut saved = FileStamps::new();
+        for (path, begun, ended) in [("1/model", 100, 104), ("1/optimizer", 102, 110), ("2/model", 200, 206)] {
+            timer.begun.insert(path.to_owned(), begun * 1_000_000);
+            let kind = StampKind::File { executable: false };
+            saved.insert(path.to_owned(), FileStamp { kind, inode: 1, size: 1, modified: ended * 1_000_000_000 });
+        }
+        let mut times = SaveTimes::default();
+        timer.count(&saved, &mut times);
+        assert_eq!((times.count, times.millis), (2, 16_000));
+        assert_eq!(at_start(&saved).resumed_from, WallMicros(206_000_000));
+    }
+}

@@ -1,0 +1,206 @@
+//! Judges from a series of readings whether a command has stalled. It reads no clock and no file.
+
+use serde::{Deserialize, Serialize};
+use tidegate_scheduler::{stall::StallKind, time::Millis};
+
+/// A stall lasts this many times as long as the longest pause before it.
+const PAUSE_FACTOR: u64 = 10;
+/// A command has a pace once it has advanced in this many readings.
+const LEAST_ADVANCES: u32 = 3;
+/// Output that ends within this fraction of the least stall may be the messages of a start.
+const START_DIVISOR: u64 = 6;
+/// From this mean use on a command computes, in thousandths of a CPU.
+const COMPUTING_MILLI: u64 = 100;
+/// Transfers are averaged over this time, so that the bursts of a monitoring thread hide no stall.
+const TRANSFER_WINDOW_MS: u64 = 60_000;
+/// The slowest transfers that count, in bytes a second. Threads that only monitor read far more than they write.
+const WRITE_RATE: u64 = 16 << 10;
+const READ_RATE: u64 = 1 << 20;
+
+/// What a command has done since the previous reading.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct PaceReading {
+    /// The time that counts; 0 while the command may be held up by Tidegate itself.
+    pub(super) millis: u64,
+    pub(super) has_printed: bool,
+    /// It has logged a metric, reported its progress or written a checkpoint.
+    pub(super) has_reported: bool,
+    /// It has asked the API for something, or its checkpoint is being sent.
+    pub(super) uses_cluster: bool,
+    pub(super) cpu_milli: u64,
+    pub(super) read_bytes: u64,
+    pub(super) written_bytes: u64,
+}
+
+/// How a command has advanced so far. Times are in milliseconds.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct CommandPace {
+    /// False for the further instances of a distributed run. They often write only a rare checkpoint or warning, so their
+    /// long pauses do not keep the run from being stalled.
+    pub(super) sets_pace: bool,
+    advances: u32,
+    has_reported: bool,
+    /// The time since its first advance, and what that was at its latest.
+    age: u64,
+    age_at_advance: u64,
+    longest_pause: u64,
+    /// The time since its last sign of life, and the CPU that it has used meanwhile in thousandths.
+    quiet: u64,
+    quiet_cpu: u64,
+    window: TransferWindow,
+    /// Only a sign of life ends a stall, even if the settings change.
+    stall: Option<StallKind>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct TransferWindow {
+    millis: u64,
+    read_bytes: u64,
+    written_bytes: u64,
+}
+
+impl TransferWindow {
+    /// Returns true at the end of a window in which data was moved.
+    fn add(&mut self, reading: &PaceReading, length: u64) -> bool {
+        self.millis += reading.millis;
+        self.read_bytes += reading.read_bytes;
+        self.written_bytes += reading.written_bytes;
+        if self.millis <= length {
+            return false;
+        }
+        let Self { millis, read_bytes, written_bytes } = std::mem::take(self);
+        written_bytes > WRITE_RATE * millis / 1000 || read_bytes > READ_RATE * millis / 1000
+    }
+}
+
+impl CommandPace {
+    /// `least` is the shortest stall; `None` if stalls are not wanted.
+    pub(super) fn add(&mut self, reading: &PaceReading, least: Option<Millis>) {
+        let window = least.map_or(TRANSFER_WINDOW_MS, |least| TRANSFER_WINDOW_MS.min(least.0 / 4));
+        let has_advanced = reading.has_printed || reading.has_reported;
+        if self.advances > 0 {
+ self.age += reading.millis;
+}
+        if self.window.add(reading, window) || reading.uses_cluster || has_advanced {
+            self.end_pause(has_advanced);
+            self.has_reported |= reading.has_reported;
+            return;
+        }
+        self.quiet += reading.millis;
+        self.quiet_cpu += reading.millis * reading.cpu_milli;
+        let Some(least) = least.filter(|least| self.quiet >= least.0) else { return };
+        if self.quiet >= self.longest_pause * PAUSE_FACTOR && self.used_to_advance(least) {
+            self.stall = Some(StallKind::NoProgress);
+        } else if !self.used_to_advance(least) || !self.sets_pace {
+            self.stall.get_or_insert(StallKind::Silent);
+        }
+    }
+
+    fn end_pause(&mut self, has_advanced: bool) {
+        // Someone who copies files out of a stalled run does not show that such pauses are normal.
+        if self.advances > 0 && (has_advanced || self.stall.is_none()) {
+            self.longest_pause = self.longest_pause.max(self.quiet);
+        }
+        if has_advanced {
+            self.age_at_advance = self.age;
+            self.advances = self.advances.saturating_add(1);
+            // Its own output and checkpoints are no transfer.
+            self.window = TransferWindow::default();
+        }
+        self.quiet = 0;
+        self.quiet_cpu = 0;
+        self.stall = None;
+    }
+
+    /// A busy CPU excuses only a command that has printed nothing since its start: a waiting collective spins too.
+    fn used_to_advance(&self, least: Millis) -> bool {
+        let is_past_start = self.has_reported || self.age_at_advance >= least.0 / START_DIVISOR;
+        self.advances >= LEAST_ADVANCES && (is_past_start || self.quiet_cpu < self.quiet * COMPUTING_MILLI)
+    }
+
+    /// The kind of its stall, and how long it has been quiet.
+    pub(super) fn stall(&self) -> Option<(StallKind, Millis)> {
+        Some((self.stall?, Millis(self.quiet)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SPINS: PaceReading = PaceReading {
+        millis: 1000,
+        has_printed: false,
+        has_reported: false,
+        uses_cluster: false,
+        cpu_milli: 1000,
+        read_bytes: 20_000,
+        written_bytes: 500,
+    };
+    const PRINTS: PaceReading = PaceReading { has_printed: true, ..SPINS };
+    const SLEEPS: PaceReading = PaceReading { cpu_milli: 5, ..SPINS };
+
+    /// Plays phases of so many minutes with the default setting. Returns the minutes at which stalls begin.
+    fn alarms(phases: &[(u64, PaceReading)]) -> Vec<u64> {
+        let mut pace = CommandPace::default();
+        let mut alarms = Vec::new();
+        let readings = phases.iter().flat_map(|(minutes, reading)| (0..minutes * 60).map(move |_| reading));
+        for (second, reading) in (1..).zip(readings) {
+            let before = pace.stall;
+            pace.add(reading, Some(Millis::seconds(1800)));
+            if pace.stall == Some(StallKind::NoProgress) && pace.stall != before {
+                alarms.push(second / 60);
+            }
+        }
+        alarms
+    }
+
+    #[test]
+    fn a_training_that_spins_stalls_after_the_least_time() {
+        assert_eq!(alarms(&[(10, PRINTS), (600, SPINS)]), [40]);
+        assert_eq!(alarms(&[(1, PaceReading { has_reported: true, ..SPINS }), (600, SPINS)]), [31]);
+    }
+
+    #[test]
+    fn evaluations_may_take_ten_times_the_longest_pause() {
+        let epochs = [(10, PRINTS), (20, SPINS), (10, PRINTS), (100, SPINS), (10, PRINTS), (2000, SPINS)];
+        assert_eq!(alarms(&epochs), [150 + 1000]);
+    }
+
+    #[test]
+    fn a_first_evaluation_beyond_the_least_time_is_an_alarm_only_if_it_reads_nothing() {
+        assert_eq!(alarms(&[(10, PRINTS), (45, SPINS)].repeat(3)), [40]);
+        assert!(alarms(&[(10, PRINTS), (45, PaceReading { read_bytes: 2 << 20, ..SPINS })].repeat(3)).is_empty());
+    }
+
+    #[test]
+    fn a_program_that_prints_only_at_its_start_stalls_only_if_it_does_not_compute() {
+        assert!(alarms(&[(600, SLEEPS)]).is_empty());
+        assert!(alarms(&[(2, PRINTS), (600, SPINS)]).is_empty());
+        assert!(alarms(&[(2, PRINTS), (20, PaceReading { read_bytes: 2 << 20, ..SPINS }), (600, SPINS)]).is_empty());
+        assert_eq!(alarms(&[(2, PRINTS), (600, SLEEPS)]), [32]);
+    }
+
+    #[test]
+    fn a_slow_download_and_a_wait_for_the_cluster_are_no_stall() {
+        for waits in [PaceReading { written_bytes: 20_000, ..SLEEPS }, PaceReading { uses_cluster: true, ..SLEEPS }] {
+            assert!(alarms(&[(10, PRINTS), (600, waits)]).is_empty());
+        }
+    }
+
+    #[test]
+    fn only_the_first_instance_makes_its_gang_wait_for_its_own_pauses() {
+        for (sets_pace, expected) in [(true, None), (false, Some(StallKind::Silent))] {
+            let mut pace = CommandPace { sets_pace, ..CommandPace::default() };
+            for reading in [PRINTS, PaceReading { millis: 3_600_000, ..SPINS }].repeat(4) {
+                pace.add(&reading, Some(Millis::seconds(1800)));
+            }
+            assert_eq!(pace.stall, expected);
+        }
+    }
+
+    #[test]
+    fn frozen_time_is_neither_a_stall_nor_a_pause() {
+        assert_eq!(alarms(&[(10, PRINTS), (600, PaceReading::default()), (10, PRINTS), (600, SPINS)]), [650]);
+    }
+}

@@ -1,0 +1,65 @@
+//! Tells commands that should advance by themselves from those that wait for people or requests.
+
+use serde::{Deserialize, Serialize};
+use tidegate_spec::{CommandJob, ServiceKind};
+
+/// How the command of a deployment's instance begins.
+const ENDPOINT: &str = "exec tidegate inside serve ";
+/// How the command of a worker of the Python client's executor begins.
+const EXECUTOR: &str = "exec sh \"$AZURE_ML_INPUT_start\" serve ";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CommandPurpose {
+    Batch,
+    /// It never stalls, but its GPUs may idle.
+    Interactive,
+    /// It is not watched at all.
+    Endpoint,
+}
+
+impl CommandPurpose {
+    pub(crate) fn of(job: &CommandJob) -> Self {
+        let mut services = job.services.iter().flatten().filter_map(|(_, service)| service.kind);
+        if job.command.starts_with(ENDPOINT) {
+            Self::Endpoint
+        } else if job.tidegate.on_stall.is_some() {
+            // Trainings declare services too, for debugging. The job's own rule says what it is.
+            Self::Batch
+        } else if services.any(|kind| kind != ServiceKind::TensorBoard) || waits_for_people(&job.command) {
+            Self::Interactive
+        } else {
+            Self::Batch
+        }
+    }
+}
+
+fn waits_for_people(command: &str) -> bool {
+    let words = command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
+    let names: Vec<&str> = words.filter_map(|word| word.rsplit('/').next()).filter(|name| !name.is_empty()).collect();
+    let starts_server = (0..names.len()).any(|at| {
+        matches!(
+            names[at..],
+            ["jupyter", "lab" | "notebook" | "server", ..]
+                | ["jupyter-lab" | "jupyter-notebook" | "code-server", ..]
+                | ["marimo", "edit", ..]
+        )
+    });
+    starts_server
+        || command.starts_with(EXECUTOR)
+        || matches!(names[..], ["sleep", _] | [.., "sleep", "infinity"] | [.., "tail", "-f", "null"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notebooks_and_placeholders_wait_for_people() {
+        for command in ["sleep 8h", "pip install x && sleep infinity", "tail -f /dev/null", ".venv/bin/jupyter lab --port 1"] {
+            assert!(waits_for_people(command), "{command}");
+        }
+        for command in ["sleep 5; python train.py", "jupyter nbconvert --execute a.ipynb", "python train.py; sleep 5"] {
+            assert!(!waits_for_people(command), "{command}");
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Reads the Python stacks of an attempt's processes with py-spy.
+//!
+//! py-spy has the agent's rights, so it is the machine's program and never one of the run's environment.
+
+use std::{
+    io::{self, Read},
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream};
+use serde::Deserialize;
+use tidegate_keeper::{
+    counters::{MachineProcesses, RunCounters},
+    procfs::{self, ProcfsProcess},
+};
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    command::exchange,
+    env_vars,
+    search_path::find_py_spy,
+};
+use tidegate_scheduler::stored;
+use tidegate_transport::{bulk::BulkStream, error::BulkError};
+use tidegate_wire::{
+    bulk::{BlobData, BulkRefusal, BulkReply, MAX_DATA},
+    stacks::{DumpedFrame, DumpedProcess, DumpedThread, MAX_DUMP_BYTES, StackDump},
+};
+use tokio::sync::Semaphore;
+
+use crate::{
+    clock::AgentClock,
+    enter::{EnterRefusal, RunningCommand},
+    link::open_log,
+    threads::detached,
+};
+
+const AT_ONCE: usize = 8;
+/// Limits the calls of py-spy on the node, however many people ask.
+static CALLS: Semaphore = Semaphore::const_new(AT_ONCE);
+const CALL_LIMIT: Duration = Duration::from_secs(8);
+/// The process is not paused, so a stack can change while it is read.
+const TRIES: usize = 4;
+const MAX_PROCESSES: usize = 128;
+const MAX_THREADS: usize = 32;
+const MAX_FRAMES: usize = 200;
+const MAX_TEXT: usize = 200;
+/// The part of a dump that is left for its problems.
+const PROBLEM_BYTES: usize = MAX_PROCESSES << 10;
+
+#[derive(Debug, thiserror::Error)]
+enum DumpError {
+    #[error("py-spy is not in the PATH of the node's agent; install it there, such as by `pip install py-spy`")]
+    NotInstalled,
+    #[error("the run has no Python process")]
+    NoPython,
+    #[error("the agent may not read it; run the agent as root, or set the sysctl `kernel.yama.ptrace_scope` to 0")]
+    Forbidden,
+    #[error("py-spy failed: {0}")]
+    Failed(String),
+    #[error("py-spy's answer cannot be read; it must be release 0.4 or later")]
+    Unreadable(#[from] serde_json::Error),
+    #[error(transparent)]
+    NotRunning(#[from] EnterRefusal),
+    #[error("py-spy failed: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// A thread, as `py-spy dump --json` prints it.
+#[derive(Deserialize)]
+struct SpiedThread {
+    thread_name: Option<String>,
+    os_thread_id: Option<i64>,
+    frames: Vec<SpiedFrame>,
+}
+
+#[derive(Deserialize)]
+struct SpiedFrame {
+    name: String,
+    filename: String,
+    short_filename: Option<String>,
+    line: i32,
+}
+
+/// Returns an encoded [`StackDump`], which also says what has gone wrong.
+pub(crate) async fn take(command: Result<RunningCommand, EnterRefusal>) -> Vec<u8> {
+    let mut dump = StackDump { taken: AgentClock.now().wall, ..StackDump::default() };
+    if let Err(error) = fill(&mut dump, command).await {
+        dump.problems.push(error.to_string());
+    }
+    stored::write(&dump)
+}
+
+/// Takes the stacks of a stall, and writes them to the file that is stored with the attempt's logs.
+pub(crate) async fn keep(command: RunningCommand, file: PathBuf) {
+    let bytes = take(Ok(command)).await;
+    let written = detached(move || atomic_file::write(&file, bytes, PRIVATE, Durability::Unsynced)).await;
+    if let Err(error) = written.flatten() {
+        tracing::warn!(%error, "cannot keep the stacks of a stalled attempt");
+    }
+}
+
+/// Reads what [`keep`] has written.
+pub(crate) async fn kept(file: PathBuf) -> io::Result<Vec<u8>> {
+    let read = move || {
+        let mut bytes = Vec::new();
+        open_log(&file)?.take(MAX_DUMP_BYTES as u64).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    };
+    detached(read).await?
+}
+
+/// Answers a controller's request.
+pub(crate) async fn send(dump: io::Result<Vec<u8>>, mut stream: BulkStream) -> Result<(), BulkError> {
+    for piece in dump.as_deref().unwrap_or_default().chunks(MAX_DATA) {
+        stream.send.message(&BulkReply::Data(BlobData(piece.to_vec()))).await?;
+    }
+    let end = match dump {
+        Ok(bytes) => BulkReply::LogEnd { len: bytes.len() as u64, complete: true },
+        Err(error) if error.kind() == io::ErrorKind::NotFound => BulkReply::Missing,
+        Err(error) => BulkReply::Refused { reason: BulkRefusal::Other(error.to_string()) },
+    };
+    stream.send.message(&end).await?;
+    stream.send.delivered().await
+}
+
+async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal>) -> Result<(), DumpError> {
+    let command = command?;
+    let processes = detached(move || python_processes(&command)).await?;
+    if processes.is_empty() {
+        return Err(DumpError::NoPython);
+    }
+    let program = &find_py_spy().ok_or(DumpError::NotInstalled)?;
+    let calls = processes.iter().copied().take(MAX_PROCESSES).map(|process| async move {
+        // The semaphore is never closed.
+        let _permit = CALLS.acquire().await;
+        let program = program.clone();
+        (process, detached(move || dump_process(&program, process)).await)
+    });
+    let mut answers = stream::iter(calls).buffered(AT_ONCE);
+    let mut left_out = processes.len().saturating_sub(MAX_PROCESSES);
+    let mut bytes = PROBLEM_BYTES;
+    while let Some((process, answer)) = answers.next().await {
+        match answer? {
+            // Its id may now be that of a process of someone else.
+            _ if !process.is_alive() => {}
+            Ok(dumped) => {
+                bytes += stored::write(&dumped).len();
+                if bytes <= MAX_DUMP_BYTES { dump.processes.push(dumped) } else { left_out += 1 }
+            }
+            Err(error) => dump.problems.push(format!("process {}: {error}", process.pid)),
+        }
+    }
+    if left_out > 0 {
+        dump.problems.push(format!("the {left_out} youngest of its {} Python processes are left out", processes.len()));
+    }
+    Ok(())
+}
+
+/// The oldest come first, so ranks come before their data loaders.
+fn python_processes(command: &RunningCommand) -> Vec<ProcfsProcess> {
+    let mut counters = RunCounters::new(command.fence.0, command.pid.cast_signed(), command.keeper.cast_signed());
+    let pids = counters.read(&MachineProcesses::default()).into_iter().flat_map(|reading| reading.pids);
+    let mut processes: Vec<_> = pids.filter(|pid| has_interpreter(*pid)).filter_map(procfs::process).collect();
+    processes.sort_unstable_by_key(|process| (process.started_boot_us, process.pid));
+    processes
+}
+
+/// A process's name does not tell: it is that of a script, or a title that the program has set.
+fn has_interpreter(pid: i32) -> bool {
+    let maps = procfs::read_text(pid, "maps").unwrap_or_default();
+    let mut files = maps.lines().filter_map(|line| Some(line.rsplit_once('/')?.1));
+    files.any(|file| file.starts_with("python") || file.starts_with("libpython"))
+}
+
+fn dump_process(program: &Path, ProcfsProcess { pid, parent, .. }: ProcfsProcess) -> Result<DumpedProcess, DumpError> {
+    let mut threads = ask_py_spy(program, pid)?;
+    let is_main = |thread: &SpiedThread| {
+        thread.os_thread_id == Some(pid.into()) || thread.thread_name.as_deref() == Some("MainThread")
+    };
+    if let Some(main) = threads.iter().position(is_main) {
+        threads.swap(0, main);
+    }
+    let number = |name: &str| procfs::environment_variable(pid, name)?.parse::<u32>().ok();
+    Ok(DumpedProcess {
+        pid,
+        parent,
+        rank: [env_vars::RANK, env_vars::OMPI_COMM_WORLD_RANK, env_vars::SLURM_PROCID].into_iter().find_map(number),
+        local_rank: number(env_vars::LOCAL_RANK),
+        threads: threads.iter().take(MAX_THREADS).map(SpiedThread::dumped).collect(),
+    })
+}
+
+fn ask_py_spy(program: &Path, pid: i32) -> Result<Vec<SpiedThread>, DumpError> {
+    let mut complaint = String::new();
+    for _ in 0..TRIES {
+        let mut command = Command::new(program);
+        // Pausing would hang on a process that is frozen or waits in a driver.
+        command.args(["dump", "--json", "--nonblocking", "--pid", &pid.to_string()]);
+        let output = exchange(&mut command, Vec::new(), CALL_LIMIT)?;
+        if output.status.success() {
+            return Ok(serde_json::from_slice(&output.stdout)?);
+        }
+        complaint = shortened(String::from_utf8_lossy(&output.stderr).trim().lines().next().unwrap_or("it gave no reason"));
+    }
+    // Opening this file takes the same right as py-spy needs.
+    match std::fs::File::open(format!("/proc/{pid}/mem")) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(DumpError::Forbidden),
+        _ => Err(DumpError::Failed(complaint)),
+    }
+}
+
+impl SpiedThread {
+    fn dumped(&self) -> DumpedThread {
+        let frame = |frame: &SpiedFrame| DumpedFrame {
+            function: shortened(&frame.name),
+            file: shortened(frame.short_filename.as_ref().unwrap_or(&frame.filename)),
+            line: frame.line.try_into().unwrap_or(0),
+        };
+        DumpedThread {
+            name: shortened(self.thread_name.as_deref().unwrap_or_default()),
+            frames: self.frames.iter().take(MAX_FRAMES).map(frame).collect(),
+        }
+    }
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().filter(|letter| !letter.is_control()).take(MAX_TEXT).collect()
+}
