@@ -76,10 +76,12 @@ pub use provider::{
 };
 pub use quota::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
 pub use resource_use::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, TopItem};
+pub use run::goodput::{GoodputReport, GoodputView, GroupGoodput, RunGoodput, SaveAdvice};
 pub use run::many::{
     ChosenElements, ChosenRuns, ElementRange, ElementSummary, FailureGroup, FailuresOnNode, RefusedRun,
     RunCounts, TouchedRuns,
 };
+pub use run::stalls::{PoolStalls, RunStacks, StackFrame, StackGroup, StackProcess, StackThread, StallView};
 pub use run::tree::{ChildView, StepPreview};
 pub use run::trials::{SweepView, TrialCounts, TrialOrder, TrialState, TrialView, TrialsQuery};
 pub use run::{

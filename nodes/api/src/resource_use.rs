@@ -101,6 +101,9 @@ pub struct TopItem {
     /// When its command started. Only while that runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
+    /// When it last advanced. Only while it is stalled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stalled_since: Option<Timestamp>,
     /// What is reserved for it, in amounts also if that is a whole node.
     pub reserved: NeedView,
     /// Absent in the first seconds of its command, and while its node is not connected.

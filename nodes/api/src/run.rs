@@ -1,6 +1,8 @@
 //! Types for runs, their elements and their attempts.
 
+pub(crate) mod goodput;
 pub(crate) mod many;
+pub(crate) mod stalls;
 pub(crate) mod tree;
 pub(crate) mod trials;
 
@@ -143,6 +145,9 @@ pub struct RunSummary {
     /// Progress that the running command reports. For a distributed run, that of its first instance. Absent for arrays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<ProgressView>,
+    /// The longest current stall of the run, or of a run below it. A stalled run is still `Running`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stall: Option<stalls::StallView>,
     /// When the run was submitted.
     pub submitted_at: Option<Timestamp>,
     /// When its first command started.
@@ -401,6 +406,9 @@ pub struct AttemptView {
     /// Its node is silent or was lost, so its log is what had reached the controllers until then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_may_lack_end: bool,
+    /// It has ended, and the stacks of its last stall were kept.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stacks: bool,
 }
 
 /// One element of an array run.

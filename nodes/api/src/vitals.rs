@@ -67,6 +67,9 @@ pub struct VitalsView {
     /// What they have not been able to move for a minute or more, the oldest first.
     #[serde(default)]
     pub blockages: Vec<BlockageView>,
+    /// The stalled runs of each pool.
+    #[serde(default)]
+    pub stalls: Vec<crate::PoolStalls>,
 }
 
 /// One of a controller's background loops, such as the one that submits the runs of schedules.

@@ -9,6 +9,7 @@ mod data;
 mod endpoints;
 mod providers;
 mod runs;
+mod stalls;
 mod tracking;
 
 pub use access::AuditSelection;

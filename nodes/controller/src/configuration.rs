@@ -20,7 +20,9 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::configuration::{Configuration, RETENTION_DAYS};
 use tidegate_scheduler::time::Millis;
 use tidegate_transport::link::MessageClass;
-use tidegate_wire::node::{CONFIGURE_PROTOCOL, NodeConfiguration, PACKAGES_PROTOCOL, STALLS_PROTOCOL, ToNode};
+use tidegate_wire::node::{
+    CONFIGURE_PROTOCOL, NodeConfiguration, PACKAGES_PROTOCOL, STALLS_PROTOCOL, ToNode,
+};
 use tokio::sync::watch;
 
 /// The values that hold at one moment. The core reads its own keys from the state.
@@ -157,7 +159,9 @@ impl LiveSettings {
                 && link.protocol() >= PACKAGES_PROTOCOL,
         });
         let stall_after = ToNode::StallAfter(Millis::seconds(settings.number(keys::STALL_AFTER)));
-        for message in [message].into_iter().chain((link.protocol() >= STALLS_PROTOCOL).then_some(stall_after)) {
+        for message in
+            [message].into_iter().chain((link.protocol() >= STALLS_PROTOCOL).then_some(stall_after))
+        {
             if let Err(error) = link.try_send(MessageClass::Control, &message) {
                 tracing::warn!(%node, %error, "a node gets the configuration only when it connects again");
             }

@@ -41,6 +41,7 @@ mod run_watch;
 mod server;
 mod serving;
 mod sse;
+mod stall_view;
 mod startup_responder;
 mod unused;
 mod use_view;

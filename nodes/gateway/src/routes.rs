@@ -57,11 +57,13 @@ fn by_role() -> Vec<Route> {
         User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::ticket, sign_in::end],
         InWorkspace(Reader) => [
             runs::element_summary::summary, past::timeline::timeline, past::series::of_run, portal::plan::ask,
+            runs::stacks::stacks, past::goodput::of_run,
         ],
         InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements],
         InWorkspaces(Reader) => [
             runs::many::counts, past::changes::follow, past::events::list, past::interruptions::report,
             past::series::of_pools, pools::overview::map, pools::overview::holders, storage::list,
+            past::goodput::report,
         ],
         Anywhere(Reader) => [
             status::status, sizes::list, controllers::list, workspaces::list, quotas::list,

@@ -96,14 +96,17 @@ impl Artifacts {
                 stored::read_first(bytes).map_err(|error| Error::Syntax(error.to_string()))?;
             (artifacts.disk_was_full, bytes) = stored::read_first(bytes).unwrap_or_default();
             (artifacts.inputs, bytes) = stored::read_first(bytes).unwrap_or_default();
-(artifacts.stacks, _) = stored::read_first(bytes).unwrap_or_default();
+            (artifacts.stacks, _) = stored::read_first(bytes).unwrap_or_default();
         }
         Ok(artifacts)
     }
 
     /// The digests of all logs and folders.
     pub fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
-        let logs = [&self.stdout, &self.stderr, &self.order, &self.stacks].into_iter().flatten().map(|log| log.digest);
+        let logs = [&self.stdout, &self.stderr, &self.order, &self.stacks]
+            .into_iter()
+            .flatten()
+            .map(|log| log.digest);
         logs.chain(self.default).chain(self.named.iter().map(|(_, digest)| *digest))
     }
 }

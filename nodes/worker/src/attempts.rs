@@ -129,8 +129,8 @@ impl Attempts {
             leaving: false,
             unreported: BTreeSet::new(),
             held_ends: Vec::new(),
-stall_after: None,
-stalls: None,
+            stall_after: None,
+            stalls: None,
             actions: Vec::new(),
         }
     }

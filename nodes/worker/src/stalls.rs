@@ -83,7 +83,8 @@ impl ChangeMark {
 impl StallWatch {
     /// Continues with what an earlier agent has saved.
     pub(crate) fn open(preparer: Arc<Preparer>) -> Self {
-        let saved = fs::read(preparer.node.paces()).and_then(|bytes| stored::read(&bytes).map_err(io::Error::other));
+        let saved =
+            fs::read(preparer.node.paces()).and_then(|bytes| stored::read(&bytes).map_err(io::Error::other));
         let commands = saved.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(%error, "the watch for stalls of running attempts starts anew");
@@ -95,7 +96,12 @@ impl StallWatch {
 
     /// Writes what a later agent needs to continue. Blocks.
     pub(crate) fn save(&self) -> io::Result<()> {
-        atomic_file::write(&self.preparer.node.paces(), stored::write(&self.commands), PRIVATE, Durability::Unsynced)
+        atomic_file::write(
+            &self.preparer.node.paces(),
+            stored::write(&self.commands),
+            PRIVATE,
+            Durability::Unsynced,
+        )
     }
 
     /// Looks at these commands, forgets all others, and returns their stalls. The meter gets the times of their saves. Blocks.
@@ -114,14 +120,22 @@ impl StallWatch {
             watch.is_prepared = watch.is_prepared || !is_preparing(&folder);
             if watch.is_prepared {
                 let cpu_milli = usage.cpu_milli.latest.unwrap_or(0);
-                let reading = PaceReading { millis, cpu_milli, ..watch.look(&self.preparer, fence, &folder, pids) };
+                let reading =
+                    PaceReading { millis, cpu_milli, ..watch.look(&self.preparer, fence, &folder, pids) };
                 watch.pace.sets_pace = command.instance.is_none_or(|instance| instance == 0);
                 watch.pace.add(&reading, command.stall_after);
                 watch.add_gpus(usage, millis, command.idle_after);
             }
-            let stall = watch.pace.stall().filter(|(kind, _)| *kind != StallKind::Silent || command.instance.is_some());
+            let stall = watch
+                .pace
+                .stall()
+                .filter(|(kind, _)| *kind != StallKind::Silent || command.instance.is_some());
             let idle = watch.is_idle_reported.then_some((StallKind::IdleGpus, watch.gpus_idle));
-            stalls.extend(stall.into_iter().chain(idle).map(|(kind, quiet)| StallReport { fence, kind, quiet }));
+            stalls.extend(stall.into_iter().chain(idle).map(|(kind, quiet)| StallReport {
+                fence,
+                kind,
+                quiet,
+            }));
             self.commands.insert(fence.0, watch);
         }
         // The next agent must not contradict what the leader is about to be told.
@@ -136,14 +150,21 @@ impl StallWatch {
 }
 
 impl CommandWatch {
-    fn look(&mut self, preparer: &Preparer, fence: Fence, folder: &AttemptFolder, pids: &[i32]) -> PaceReading {
+    fn look(
+        &mut self,
+        preparer: &Preparer,
+        fence: Fence,
+        folder: &AttemptFolder,
+        pids: &[i32],
+    ) -> PaceReading {
         let calls = preparer.api.last_calls(fence);
         let saves = preparer.checkpoints.activity(fence);
         let (read, written) = transferred(pids);
         let (read_before, written_before) = std::mem::replace(&mut self.transferred, (read, written));
         // `|` lets every mark take its new value.
         PaceReading {
-            has_printed: self.stdout.update(last_write(&folder.stdout())) | self.stderr.update(last_write(&folder.stderr())),
+            has_printed: self.stdout.update(last_write(&folder.stdout()))
+                | self.stderr.update(last_write(&folder.stderr())),
             has_reported: self.progress.update(last_write(&folder.progress()))
                 | self.metrics.update(calls.metric.0)
                 | self.checkpoint.update(saves.last_write.0),
@@ -175,7 +196,9 @@ fn is_preparing(folder: &AttemptFolder) -> bool {
 /// A number that changes with each write to a file; 0 if it is empty or absent.
 fn last_write(file: &Path) -> u64 {
     let found = fs::symlink_metadata(file).ok().filter(|found| found.len() > 0);
-    found.map_or(0, |found| found.mtime().wrapping_mul(1_000_000_000).wrapping_add(found.mtime_nsec()).cast_unsigned())
+    found.map_or(0, |found| {
+        found.mtime().wrapping_mul(1_000_000_000).wrapping_add(found.mtime_nsec()).cast_unsigned()
+    })
 }
 
 /// The bytes that processes and their ended children have read and written. Reads of mapped files are only in `read_bytes`.

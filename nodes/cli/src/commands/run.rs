@@ -7,6 +7,7 @@ mod copy;
 pub(super) mod download;
 pub(super) mod exec;
 pub(super) mod explain;
+mod goodput;
 mod keep;
 pub(super) mod list;
 mod logs;
@@ -15,6 +16,7 @@ pub(super) mod names;
 mod open;
 mod retry;
 pub(crate) mod show;
+mod stacks;
 pub(super) mod tracked;
 mod tree;
 mod trials;
@@ -35,6 +37,7 @@ use self::names::{NameUse, resolve_name, resolve_tracked_name};
 use self::open::RunOpenArgs;
 use self::retry::RunRetryArgs;
 use self::show::RunShowArgs;
+use self::stacks::RunStacksArgs;
 use self::trials::{RunBestArgs, RunTrialsArgs};
 use self::wait::RunWaitArgs;
 use crate::error::CliError;
@@ -58,6 +61,8 @@ pub(crate) enum RunCommand {
     Best(RunBestArgs),
     /// Print the output of a run
     Logs(RunLogsArgs),
+    /// Print the Python stacks of all ranks, to find where a run hangs
+    Stacks(RunStacksArgs),
     /// Start a command or a shell inside a running run
     Exec(RunExecArgs),
     /// Copy files into a running run, or out of it
@@ -100,6 +105,7 @@ impl RunCommand {
             | RunCommand::Trials(RunTrialsArgs { name })
             | RunCommand::Best(RunBestArgs { name, .. })
             | RunCommand::Logs(RunLogsArgs { name, .. })
+            | RunCommand::Stacks(RunStacksArgs { name, .. })
             | RunCommand::Explain(RunExplainArgs { name, .. })
             | RunCommand::Download(RunDownloadArgs { name, .. })
             | RunCommand::Wait(RunWaitArgs { name, .. }) => (std::slice::from_mut(name), NameUse::Read),
@@ -141,6 +147,7 @@ impl RunCommand {
             RunCommand::Best(best) => best.run(format, client),
             RunCommand::Move(runs) => runs.run(format, client),
             RunCommand::Logs(logs) => logs.run(format, client),
+            RunCommand::Stacks(stacks) => stacks.run(format, client),
             RunCommand::Exec(exec) => exec.run(format, client),
             RunCommand::Cp(copy) => copy.run(format, client),
             RunCommand::Open(open) => open.run(format, client),

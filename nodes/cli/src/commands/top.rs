@@ -161,6 +161,8 @@ fn run_row(item: &TopItem, indices: Option<&ArrayIndices>) -> [String; 8] {
     let gpus = usage.iter().flat_map(|usage| &usage.gpus);
     let [load, gpu_memory] =
         gpu_cells(gpus.map(|gpu| (now(gpu.load_percent), now(gpu.memory_mib), gpu.total_memory_mib)));
-    let time = between(item.started_at.as_ref(), None);
+    let stalled =
+        item.stalled_since.as_ref().map(|since| format!(" (stalled {})", between(Some(since), None)));
+    let time = between(item.started_at.as_ref(), None) + &stalled.unwrap_or_default();
     [name, item.owner.clone(), item.node.clone(), time, cpu, memory, load, gpu_memory]
 }

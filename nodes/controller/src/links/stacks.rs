@@ -43,7 +43,12 @@ impl From<LogUnavailable> for StacksUnavailable {
 
 impl Controller {
     /// The stacks of an attempt that is on its node: as they are now, or as they were at its last stall.
-    pub async fn stacks_on_node(&self, node: NodeId, fence: Fence, of_stall: bool) -> Result<StackDump, StacksUnavailable> {
+    pub async fn stacks_on_node(
+        &self,
+        node: NodeId,
+        fence: Fence,
+        of_stall: bool,
+    ) -> Result<StackDump, StacksUnavailable> {
         let link = self.0.handles.node_links.link(node).ok_or(StacksUnavailable::NoAnswer)?;
         if link.protocol() < STALLS_PROTOCOL {
             return Err(StacksUnavailable::OldAgent);

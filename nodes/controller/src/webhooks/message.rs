@@ -47,6 +47,7 @@ fn sentence(workspace: &str, event: &WebhookEvent) -> String {
         "run.completed" => run("completed"),
         "run.failed" => run("failed"),
         "run.canceled" => run("was cancelled"),
+        "run.stalled" => run("is stalled"),
         "pool.cannot_grow" => format!("pool {} cannot grow", of("pool")),
         "node.set_aside" => {
             format!("node {}{} of pool {} takes no runs", of("node"), with(" on ", "machine"), of("pool"))

@@ -2,6 +2,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod events;
+pub(crate) mod goodput;
 pub(crate) mod interruptions;
 pub(crate) mod series;
 pub(crate) mod timeline;

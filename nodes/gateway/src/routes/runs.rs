@@ -19,6 +19,7 @@ mod pipeline_preview;
 pub(crate) mod resubmit;
 mod retry;
 pub(crate) mod show;
+pub(crate) mod stacks;
 pub(crate) mod submit;
 pub(crate) mod top;
 pub(crate) mod tracked;

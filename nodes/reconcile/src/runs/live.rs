@@ -4,7 +4,7 @@ use crate::error::ReconcileResult;
 use crate::runs::states;
 use crate::services::Services;
 use crate::trees::explain::UnknownName;
-use tidegate_api::{BandName, ElementCounts, RunState};
+use tidegate_api::{BandName, ElementCounts, RunState, StallView, Timestamp};
 use tidegate_scheduler::command::TrialVerdict;
 use tidegate_scheduler::ids::{Fence, RunId, Slot};
 use tidegate_scheduler::job::JobSettings;
@@ -52,6 +52,7 @@ pub struct LiveRun {
     /// How long ended runs are kept.
     pub retention: Millis,
     pub progress: Option<Progress>,
+    pub stall: Option<StallView>,
     pub submitted: WallMicros,
     /// Start of the earliest command that still runs, if its agent has reported it. For a pipeline, of its first step.
     pub started: Option<WallMicros>,
@@ -122,6 +123,7 @@ impl LiveRun {
             settings: state.settings(id).cloned().unwrap_or_default(),
             retention: core.limits().retention,
             progress: progress(core, run),
+            stall: stall(core, id, run_state),
             submitted: run.submitted,
             started: started(core, run).or_else(|| Some(state.run(first_step?)?.submitted)),
         }
@@ -143,6 +145,22 @@ fn progress(core: &Core, run: &Run) -> Option<Progress> {
     let one = run.elements.count() == 1 || run.gang().is_some();
     let (_, fence) = run.elements.placed().next().filter(|_| one)?;
     core.watch().progress(fence).cloned()
+}
+
+/// The longest stall of a run or below it. Lists hide steps and trials, so their parent shows it.
+fn stall(core: &Core, id: RunId, run_state: RunState) -> Option<StallView> {
+    if run_state.is_over() || run_state == RunState::Queued {
+        return None;
+    }
+    let state = core.state();
+    let is_below =
+        |run| std::iter::successors(Some(run), |run| state.trees().parent(*run)).any(|above| above == id);
+    let stalled =
+        state.stalled_attempts().filter_map(|(fence, since)| Some((state.attempt(fence)?.slot, since)));
+    let (slot, since) = stalled.filter(|(slot, _)| is_below(slot.run)).min_by_key(|(_, since)| *since)?;
+    let run = state.run(slot.run)?;
+    let element = (run.elements.count() > 1 && run.gang().is_none()).then_some(slot.element);
+    Some(StallView { since: Timestamp::of(since)?, run: run.name.to_string(), element })
 }
 
 fn started(core: &Core, run: &Run) -> Option<WallMicros> {

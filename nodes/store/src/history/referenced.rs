@@ -224,7 +224,10 @@ impl<'a> ReferencedBlobs<'a> {
     fn report(&mut self, report: &Report, with_outputs: bool) {
         match Artifacts::decode(&report.artifacts) {
             Ok(artifacts) => {
-                for log in [&artifacts.stdout, &artifacts.stderr, &artifacts.order, &artifacts.stacks].into_iter().flatten() {
+                for log in [&artifacts.stdout, &artifacts.stderr, &artifacts.order, &artifacts.stacks]
+                    .into_iter()
+                    .flatten()
+                {
                     self.digests.insert(log.digest);
                 }
                 let trees =

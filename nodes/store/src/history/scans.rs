@@ -53,6 +53,42 @@ impl RunHistory {
         })?)
     }
 
+    /// Shows the attempts of a run to `visit`, sorted by element, and then the oldest first.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn scan_attempts(&self, run: RunId, visit: &mut dyn FnMut(AttemptRow)) -> Result<(), HistoryError> {
+        let query =
+            format!("SELECT {} FROM attempts WHERE run = ?1 ORDER BY element, fence", rows::ATTEMPT_COLUMNS);
+        Ok(self.inner.readers.read(|db| {
+            db.prepare_cached(&query)?
+                .query_map([run.0], rows::attempt)?
+                .try_for_each(|row| row.map(&mut *visit))
+        })?)
+    }
+
+    /// The newest attempts of the runs in a pool. Only those whose result was not accepted have their reports.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn newest_attempts_in(
+        &self,
+        workspace: &str,
+        pool: &str,
+        limit: u32,
+    ) -> Result<Vec<AttemptRow>, HistoryError> {
+        let query =
+            "SELECT a.fence, a.log_index, a.run, a.element, a.attempt, a.node, a.placed, a.ended, a.reason,
+                iif(a.reason IS NULL, NULL, a.report)
+            FROM attempts a CROSS JOIN runs r ON r.run = a.run
+            WHERE r.workspace = ?1 AND r.pool = ?2 ORDER BY a.fence DESC LIMIT ?3";
+        let values = (workspace, pool, limit);
+        Ok(self
+            .inner
+            .readers
+            .read(|db| db.prepare_cached(query)?.query_map(values, rows::attempt)?.collect())?)
+    }
+
     /// The last attempt of each failed element of a run: up to `limit`, sorted by element.
     ///
     /// # Errors

@@ -440,7 +440,9 @@ impl AgentActor {
 
     fn keep_stacks(&self, fence: Fence) {
         match self.running_command(fence) {
-            Ok(command) => drop(actix::spawn(stacks::keep(command, self.preparer.node.attempt(fence).stacks()))),
+            Ok(command) => {
+                drop(actix::spawn(stacks::keep(command, self.preparer.node.attempt(fence).stacks())))
+            }
             Err(error) => tracing::debug!(%fence, %error, "the stacks of a stall are not taken"),
         }
     }

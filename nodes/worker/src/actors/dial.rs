@@ -176,7 +176,9 @@ async fn answer(
     node: &WorkerFolder,
     agent: &Addr<AgentActor>,
 ) -> Result<(), BulkError> {
-    let find = async |fence| agent.send(FindCommand(Fence(fence))).await.unwrap_or(Err(enter::EnterRefusal::AgentStopping));
+    let find = async |fence| {
+        agent.send(FindCommand(Fence(fence))).await.unwrap_or(Err(enter::EnterRefusal::AgentStopping))
+    };
     let (fence, log, offset, follow) = match request {
         BulkRequest::ReadLog { fence, stream, offset, follow } => (fence, stream, offset, follow),
         BulkRequest::Serve { fence } => return instance::join(&node.attempt(Fence(fence)), stream).await,

@@ -170,7 +170,7 @@ async fn sample(
             let saves = is_busy && began >= next_save;
             let read = move || {
                 meter.read(commands);
-let stalls = stall_watch.read(&watched, &mut meter);
+                let stalls = stall_watch.read(&watched, &mut meter);
                 let took = began.elapsed();
                 if saves && let Err(error) = meter.save().and_then(|()| stall_watch.save()) {
                     tracing::debug!(%error, "the readings of running attempts would not survive a restart now");
@@ -179,8 +179,8 @@ let stalls = stall_watch.read(&watched, &mut meter);
             };
             let (read, watching, stalls, took) = detached(read).await?;
             meter = read;
-stall_watch = watching;
-agent.do_send(AgentEvent::Stalls(stalls));
+            stall_watch = watching;
+            agent.do_send(AgentEvent::Stalls(stalls));
             next_reading = began + pause(INTERVAL, took);
             next_idle_reading = began + IDLE_INTERVAL;
             if saves {
@@ -223,8 +223,8 @@ pub(super) async fn send_samples(
             vitals.clock = unix_seconds(SystemTime::now());
         }
         if link.protocol() < STALLS_PROTOCOL {
-sample.attempts.values_mut().for_each(|usage| usage.saves = None);
-}
+            sample.attempts.values_mut().for_each(|usage| usage.saves = None);
+        }
         stream.send.message(&sample).await?;
         tokio::select! {
             Ok(()) = latest.changed() => {}
@@ -256,7 +256,11 @@ impl Handler<ListMeasured> for AgentActor {
         };
         let unlimited = (!self.limits_memory).then(|| self.confinement.clone());
         let commands = old_enough.map(|(assignment, pid, _)| measured(assignment, pid)).collect();
-        MessageResult(Some(SamplingTargets { commands, watched: self.attempts.watched_commands(), unlimited }))
+        MessageResult(Some(SamplingTargets {
+            commands,
+            watched: self.attempts.watched_commands(),
+            unlimited,
+        }))
     }
 }
 

@@ -102,7 +102,7 @@ impl AgentAttempt {
             saved: None,
             is_superseded: false,
             record: None,
-rule_times: RuleTimes::default(),
+            rule_times: RuleTimes::default(),
             disk_full: false,
             frozen: None,
             pid: None,

@@ -29,7 +29,8 @@ impl Attempts {
     pub(crate) fn watched_commands(&self) -> Vec<WatchedCommand> {
         let setting = self.stall_after.filter(|least| least.0 > 0);
         let watched = |attempt: &AgentAttempt| {
-            let purpose = attempt.record.as_ref()?.purpose.filter(|purpose| *purpose != CommandPurpose::Endpoint)?;
+            let purpose =
+                attempt.record.as_ref()?.purpose.filter(|purpose| *purpose != CommandPurpose::Endpoint)?;
             let AgentAttempt { assignment, rule_times, .. } = attempt;
             let stall_after = setting.into_iter().chain(rule_times.no_progress).min();
             Some(WatchedCommand {
@@ -40,13 +41,18 @@ impl Attempts {
                 idle_after: rule_times.idle_gpus,
             })
         };
-        self.known.values().filter(|attempt| matches!(attempt.stage, AttemptStage::Running)).filter_map(watched).collect()
+        self.known
+            .values()
+            .filter(|attempt| matches!(attempt.stage, AttemptStage::Running))
+            .filter_map(watched)
+            .collect()
     }
 
     /// Takes the stalls that the latest reading has found.
     pub(crate) fn on_stalls(&mut self, stalls: Vec<StallReport>) {
         let key = |stall: &StallReport| (stall.fence, stall.kind);
-        let has_changed = self.stalls.as_ref().is_none_or(|known| !known.iter().map(key).eq(stalls.iter().map(key)));
+        let has_changed =
+            self.stalls.as_ref().is_none_or(|known| !known.iter().map(key).eq(stalls.iter().map(key)));
         self.stalls = Some(stalls);
         if has_changed {
             self.report_stalls();

@@ -195,7 +195,9 @@ impl FetchedCheckpoint {
                 stamps.remove(&entry.path);
             }
         }
-        CheckpointLedger { times: super::timing::at_start(&stamps), stamps, ..ledger }.write(folder).map_err(in_folder)
+        CheckpointLedger { times: super::timing::at_start(&stamps), stamps, ..ledger }
+            .write(folder)
+            .map_err(in_folder)
     }
 
     /// Moves a downloaded file into place, so that it takes disk space only once. Further files with the same content are

@@ -110,7 +110,7 @@ impl CheckpointSaver {
             pending: None,
             unfinished: BTreeMap::new(),
             notes: BTreeMap::new(),
-timer: SaveTimer::default(),
+            timer: SaveTimer::default(),
             folder,
             attempt,
             ledger,

@@ -54,9 +54,13 @@ impl SaveTimer {
 
     /// Adds the time in which the files of a stored save were written.
     pub(super) fn count(&mut self, saved: &FileStamps, times: &mut SaveTimes) {
-        let is_saved = |path: &String, begun: &mut u64| saved.get(path).is_some_and(|stamp| modified(stamp) >= *begun);
-        let mut writes: Vec<(u64, u64)> =
-            self.begun.extract_if(.., is_saved).map(|(path, begun)| (begun, modified(&saved[&path]))).collect();
+        let is_saved =
+            |path: &String, begun: &mut u64| saved.get(path).is_some_and(|stamp| modified(stamp) >= *begun);
+        let mut writes: Vec<(u64, u64)> = self
+            .begun
+            .extract_if(.., is_saved)
+            .map(|(path, begun)| (begun, modified(&saved[&path])))
+            .collect();
         writes.sort_unstable();
         for (begun, ended) in writes {
             if begun > self.counted_to + GAP_MICROS {
@@ -78,10 +82,14 @@ mod tests {
     fn files_that_are_written_together_are_one_save() {
         let mut timer = SaveTimer::default();
         let mut saved = FileStamps::new();
-        for (path, begun, ended) in [("1/model", 100, 104), ("1/optimizer", 102, 110), ("2/model", 200, 206)] {
+        for (path, begun, ended) in [("1/model", 100, 104), ("1/optimizer", 102, 110), ("2/model", 200, 206)]
+        {
             timer.begun.insert(path.to_owned(), begun * 1_000_000);
             let kind = StampKind::File { executable: false };
-            saved.insert(path.to_owned(), FileStamp { kind, inode: 1, size: 1, modified: ended * 1_000_000_000 });
+            saved.insert(
+                path.to_owned(),
+                FileStamp { kind, inode: 1, size: 1, modified: ended * 1_000_000_000 },
+            );
         }
         let mut times = SaveTimes::default();
         timer.count(&saved, &mut times);

@@ -154,7 +154,8 @@ impl SaverTurn<'_> {
         let attempts = locked(&self.preparer.checkpoints.attempts);
         if let (Some(attempt), Some(saver)) = (attempts.get(&self.fence), self.saver.as_ref()) {
             let times = Some(saver.ledger.times);
-            *locked(&attempt.activity) = SaveActivity { last_write: saver.timer.last_write, is_sending, times };
+            *locked(&attempt.activity) =
+                SaveActivity { last_write: saver.timer.last_write, is_sending, times };
         }
     }
 

@@ -169,7 +169,8 @@ impl CollectedResults {
 
     fn collect_logs(&mut self, folder: &AttemptFolder, limit: u64, effort: Effort) {
         let cut = self.finish.ending.log_cut.then_some(limit);
-        let may_have_stalled = self.finish.ending.ended.0.abs_diff(self.finish.ending.started.0) >= WATCHED_MICROS;
+        let may_have_stalled =
+            self.finish.ending.ended.0.abs_diff(self.finish.ending.started.0) >= WATCHED_MICROS;
         let most = if effort == Effort::Light { LIGHT_BYTES } else { u64::MAX };
         let mut log = |path: PathBuf, name| match logs::collect(&path, cut, most, &mut self.contents) {
             Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {

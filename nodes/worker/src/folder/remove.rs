@@ -46,9 +46,17 @@ pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
     }
     node.unlink_temporary()?;
     ignore_absent(fs::remove_dir(node.runs()))?;
-    for file in
-        ["setup.log", "setup.done", "setup.outcome", "apt.conf", "usage", "paces", "api", "incarnation", "lock"]
-    {
+    for file in [
+        "setup.log",
+        "setup.done",
+        "setup.outcome",
+        "apt.conf",
+        "usage",
+        "paces",
+        "api",
+        "incarnation",
+        "lock",
+    ] {
         ignore_absent(fs::remove_file(root.join(file)))?;
     }
     // The folder may contain other files, which are not ours.

@@ -71,7 +71,7 @@ impl AttemptCalls {
             sources: Mutex::new(MetricSources::open(folder.root().join("metric-sources"))),
             naming: tokio::sync::Mutex::default(),
             unanswered: Mutex::default(),
-last: Mutex::default(),
+            last: Mutex::default(),
             spool: Mutex::new(spool),
             state: watch::Sender::new(if is_empty { SpoolState::Empty } else { SpoolState::Stalled }),
             refused: Mutex::default(),
@@ -85,7 +85,12 @@ last: Mutex::default(),
     /// Sends a call and returns the controller's answer, or appends it to the spool and returns `None`.
     pub(super) async fn write(self: &Arc<Self>, call: &LoggingCall) -> io::Result<Option<JsonAnswer>> {
         // A thread of MLflow logs `system/` metrics, and goes on while the training hangs.
-        if call.items("metrics").iter().filter_map(|point| point["key"].as_str()).any(|key| !key.starts_with("system/")) {
+        if call
+            .items("metrics")
+            .iter()
+            .filter_map(|point| point["key"].as_str())
+            .any(|key| !key.starts_with("system/"))
+        {
             locked(&self.last).metric = AgentClock.now().wall;
         }
         if locked(&self.spool).is_empty()

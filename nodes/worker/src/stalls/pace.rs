@@ -79,8 +79,8 @@ impl CommandPace {
         let window = least.map_or(TRANSFER_WINDOW_MS, |least| TRANSFER_WINDOW_MS.min(least.0 / 4));
         let has_advanced = reading.has_printed || reading.has_reported;
         if self.advances > 0 {
- self.age += reading.millis;
-}
+            self.age += reading.millis;
+        }
         if self.window.add(reading, window) || reading.uses_cluster || has_advanced {
             self.end_pause(has_advanced);
             self.has_reported |= reading.has_reported;
@@ -170,20 +170,27 @@ mod tests {
     #[test]
     fn a_first_evaluation_beyond_the_least_time_is_an_alarm_only_if_it_reads_nothing() {
         assert_eq!(alarms(&[(10, PRINTS), (45, SPINS)].repeat(3)), [40]);
-        assert!(alarms(&[(10, PRINTS), (45, PaceReading { read_bytes: 2 << 20, ..SPINS })].repeat(3)).is_empty());
+        assert!(
+            alarms(&[(10, PRINTS), (45, PaceReading { read_bytes: 2 << 20, ..SPINS })].repeat(3)).is_empty()
+        );
     }
 
     #[test]
     fn a_program_that_prints_only_at_its_start_stalls_only_if_it_does_not_compute() {
         assert!(alarms(&[(600, SLEEPS)]).is_empty());
         assert!(alarms(&[(2, PRINTS), (600, SPINS)]).is_empty());
-        assert!(alarms(&[(2, PRINTS), (20, PaceReading { read_bytes: 2 << 20, ..SPINS }), (600, SPINS)]).is_empty());
+        assert!(
+            alarms(&[(2, PRINTS), (20, PaceReading { read_bytes: 2 << 20, ..SPINS }), (600, SPINS)])
+                .is_empty()
+        );
         assert_eq!(alarms(&[(2, PRINTS), (600, SLEEPS)]), [32]);
     }
 
     #[test]
     fn a_slow_download_and_a_wait_for_the_cluster_are_no_stall() {
-        for waits in [PaceReading { written_bytes: 20_000, ..SLEEPS }, PaceReading { uses_cluster: true, ..SLEEPS }] {
+        for waits in
+            [PaceReading { written_bytes: 20_000, ..SLEEPS }, PaceReading { uses_cluster: true, ..SLEEPS }]
+        {
             assert!(alarms(&[(10, PRINTS), (600, waits)]).is_empty());
         }
     }

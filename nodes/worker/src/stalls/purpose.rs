@@ -35,7 +35,8 @@ impl CommandPurpose {
 
 fn waits_for_people(command: &str) -> bool {
     let words = command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
-    let names: Vec<&str> = words.filter_map(|word| word.rsplit('/').next()).filter(|name| !name.is_empty()).collect();
+    let names: Vec<&str> =
+        words.filter_map(|word| word.rsplit('/').next()).filter(|name| !name.is_empty()).collect();
     let starts_server = (0..names.len()).any(|at| {
         matches!(
             names[at..],
@@ -55,10 +56,17 @@ mod tests {
 
     #[test]
     fn notebooks_and_placeholders_wait_for_people() {
-        for command in ["sleep 8h", "pip install x && sleep infinity", "tail -f /dev/null", ".venv/bin/jupyter lab --port 1"] {
+        for command in [
+            "sleep 8h",
+            "pip install x && sleep infinity",
+            "tail -f /dev/null",
+            ".venv/bin/jupyter lab --port 1",
+        ] {
             assert!(waits_for_people(command), "{command}");
         }
-        for command in ["sleep 5; python train.py", "jupyter nbconvert --execute a.ipynb", "python train.py; sleep 5"] {
+        for command in
+            ["sleep 5; python train.py", "jupyter nbconvert --execute a.ipynb", "python train.py; sleep 5"]
+        {
             assert!(!waits_for_people(command), "{command}");
         }
     }

@@ -51,11 +51,15 @@ const PROBLEM_BYTES: usize = MAX_PROCESSES << 10;
 
 #[derive(Debug, thiserror::Error)]
 enum DumpError {
-    #[error("py-spy is not in the PATH of the node's agent; install it there, such as by `pip install py-spy`")]
+    #[error(
+        "py-spy is not in the PATH of the node's agent; install it there, such as by `pip install py-spy`"
+    )]
     NotInstalled,
     #[error("the run has no Python process")]
     NoPython,
-    #[error("the agent may not read it; run the agent as root, or set the sysctl `kernel.yama.ptrace_scope` to 0")]
+    #[error(
+        "the agent may not read it; run the agent as root, or set the sysctl `kernel.yama.ptrace_scope` to 0"
+    )]
     Forbidden,
     #[error("py-spy failed: {0}")]
     Failed(String),
@@ -153,16 +157,21 @@ async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal
         }
     }
     if left_out > 0 {
-        dump.problems.push(format!("the {left_out} youngest of its {} Python processes are left out", processes.len()));
+        dump.problems.push(format!(
+            "the {left_out} youngest of its {} Python processes are left out",
+            processes.len()
+        ));
     }
     Ok(())
 }
 
 /// The oldest come first, so ranks come before their data loaders.
 fn python_processes(command: &RunningCommand) -> Vec<ProcfsProcess> {
-    let mut counters = RunCounters::new(command.fence.0, command.pid.cast_signed(), command.keeper.cast_signed());
+    let mut counters =
+        RunCounters::new(command.fence.0, command.pid.cast_signed(), command.keeper.cast_signed());
     let pids = counters.read(&MachineProcesses::default()).into_iter().flat_map(|reading| reading.pids);
-    let mut processes: Vec<_> = pids.filter(|pid| has_interpreter(*pid)).filter_map(procfs::process).collect();
+    let mut processes: Vec<_> =
+        pids.filter(|pid| has_interpreter(*pid)).filter_map(procfs::process).collect();
     processes.sort_unstable_by_key(|process| (process.started_boot_us, process.pid));
     processes
 }
@@ -174,7 +183,10 @@ fn has_interpreter(pid: i32) -> bool {
     files.any(|file| file.starts_with("python") || file.starts_with("libpython"))
 }
 
-fn dump_process(program: &Path, ProcfsProcess { pid, parent, .. }: ProcfsProcess) -> Result<DumpedProcess, DumpError> {
+fn dump_process(
+    program: &Path,
+    ProcfsProcess { pid, parent, .. }: ProcfsProcess,
+) -> Result<DumpedProcess, DumpError> {
     let mut threads = ask_py_spy(program, pid)?;
     let is_main = |thread: &SpiedThread| {
         thread.os_thread_id == Some(pid.into()) || thread.thread_name.as_deref() == Some("MainThread")
@@ -186,7 +198,9 @@ fn dump_process(program: &Path, ProcfsProcess { pid, parent, .. }: ProcfsProcess
     Ok(DumpedProcess {
         pid,
         parent,
-        rank: [env_vars::RANK, env_vars::OMPI_COMM_WORLD_RANK, env_vars::SLURM_PROCID].into_iter().find_map(number),
+        rank: [env_vars::RANK, env_vars::OMPI_COMM_WORLD_RANK, env_vars::SLURM_PROCID]
+            .into_iter()
+            .find_map(number),
         local_rank: number(env_vars::LOCAL_RANK),
         threads: threads.iter().take(MAX_THREADS).map(SpiedThread::dumped).collect(),
     })
@@ -202,7 +216,9 @@ fn ask_py_spy(program: &Path, pid: i32) -> Result<Vec<SpiedThread>, DumpError> {
         if output.status.success() {
             return Ok(serde_json::from_slice(&output.stdout)?);
         }
-        complaint = shortened(String::from_utf8_lossy(&output.stderr).trim().lines().next().unwrap_or("it gave no reason"));
+        complaint = shortened(
+            String::from_utf8_lossy(&output.stderr).trim().lines().next().unwrap_or("it gave no reason"),
+        );
     }
     // Opening this file takes the same right as py-spy needs.
     match std::fs::File::open(format!("/proc/{pid}/mem")) {

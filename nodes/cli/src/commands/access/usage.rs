@@ -6,7 +6,7 @@ use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::table;
 use clap::Args;
-use tidegate_api::UsageView;
+use tidegate_api::{GroupGoodput, UsageView};
 use tidegate_client::Client;
 
 #[derive(Debug, Args)]
@@ -20,12 +20,24 @@ pub(crate) struct UsageArgs {
     /// Show what each workspace stores, and what takes the most room
     #[arg(long, conflicts_with_all = ["month", "user"])]
     storage: bool,
+    /// Show the share of time that was kept work, by pool and team
+    #[arg(long, conflicts_with = "storage")]
+    goodput: bool,
 }
 
 impl UsageArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         if self.storage {
             return storage::show(format, client);
+        }
+        if self.goodput {
+            return format.print(&client.goodput(self.month, self.user)?, |report| {
+                format!(
+                    "{}\n\n{}",
+                    goodput_table("POOL", &report.pools),
+                    goodput_table("TEAM", &report.teams)
+                )
+            });
         }
         let page = client.usage(self.month, self.user)?;
         format.print(&page, |page| {
@@ -34,6 +46,24 @@ impl UsageArgs {
             table(headings, page.items.iter().map(row))
         })
     }
+}
+
+fn goodput_table(kind: &'static str, groups: &[GroupGoodput]) -> String {
+    let rows = groups.iter().map(|GroupGoodput { workspace, name, time }| {
+        let share = |seconds: f64| format!("{:.1}%", seconds / time.total_seconds * 100.0);
+        [
+            workspace.clone(),
+            if name.is_empty() { "-".to_owned() } else { name.clone() },
+            format!("{:.2}", time.total_seconds / 3600.0),
+            share(time.kept_seconds),
+            share(time.queue_seconds),
+            share(time.start_seconds),
+            share(time.lost_seconds),
+            share(time.stalled_seconds),
+            share(time.storing_seconds),
+        ]
+    });
+    table(["WORKSPACE", kind, "HOURS", "GOODPUT", "QUEUED", "STARTING", "LOST", "STALLED", "STORING"], rows)
 }
 
 fn row(item: &UsageView) -> [String; 8] {

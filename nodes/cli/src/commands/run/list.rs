@@ -131,11 +131,14 @@ impl RunListArgs {
     }
 }
 
-/// Explains the first held run and the first blocked one. Many blockages usually have one cause.
+/// Explains the first held, stalled and blocked run. Many blockages usually have one cause.
 fn note_obstacles(runs: &[RunSummary], client: &Client) {
     if let Some(held) = runs.iter().find(|run| run.held) {
         let release = format!("tidegate run release {}{}", held.name, client.workspace_option());
         note(format_args!("held runs do not start; `{release}` lets one start"));
+    }
+    if let Some(stall) = runs.iter().find_map(super::stacks::stall_sentence) {
+        note(stall);
     }
     if let Some(warning) = runs.iter().find_map(|run| run.warnings.first()) {
         note(format_args!("warning: {warning}"));
@@ -166,6 +169,7 @@ pub(crate) fn note_next_page(cursor: &Option<String>) {
 fn state(run: &RunSummary) -> String {
     match &run.progress {
         _ if !run.warnings.is_empty() => format!("{} (blocked)", run.state),
+        _ if run.stall.is_some() => format!("{} (stalled)", run.state),
         Some(progress) => format!("{} {:.0}%", run.state, progress.done * 100.0),
         None if run.held => format!("{} (held)", run.state),
         None => run.state.to_string(),

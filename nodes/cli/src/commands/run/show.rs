@@ -3,7 +3,7 @@
 use super::download::remote_outputs;
 use super::metrics::paragraphs;
 use super::tracked::{is_own, is_unknown_run, seconds, state};
-use super::tree;
+use super::{goodput, stacks, tree};
 use crate::array_index::element_at;
 use crate::commands::submit::commit_of;
 use crate::error::CliError;
@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tidegate_api::{
     AfterView, AttemptView, BandName, ChildView, DependsOnName, NeedView, ProgressView, RunDetails,
-    RunSettings, RunState, SweepView, Timestamp, TrackedRun,
+    RunGoodput, RunSettings, RunState, SweepView, Timestamp, TrackedRun,
 };
 use tidegate_client::{Client, ClientError, TrackedSelection};
 use tidegate_scheduler::forecast::in_workspace;
@@ -81,18 +81,11 @@ impl RunShowArgs {
         };
         let tracked = tracked.filter(|run| !run.params.is_empty() || !run.metrics.is_empty());
         let cause = is_table.then(|| last_lines(client, &details, Some(details.element))).flatten();
-        format.print(&ShownRun { details, failures, tracked, tree, trials }, |run| {
-            let failures = run.failures.as_ref().map(|failures| {
-                let groups: Vec<_> = failures.iter().map(|group| group.by_index(&run.details)).collect();
-                let part = part_name(&run.details);
-                format!("\n\n{}", failure_table(&groups, &name, part, &client.workspace_option()))
-            });
-            let tree =
-                run.tree.as_ref().map(|tree| format!("\n\n{}", tree::table(&run.details.summary, tree)));
-            page(&run.details)
-                + &tree
-                    .or(run.trials.as_ref().map(|sweep| format!("\n\n{}", trials::table(sweep))))
-                    .unwrap_or_default()
+        let goodput = goodput::fetch(client, &details)?;
+        format.print(&ShownRun { details, goodput, failures, tracked, tree, trials }, |run| {
+            let failures = run.failure_table(client);
+            page(&run.details, run.goodput.as_ref())
+                + &run.children_table().unwrap_or_default()
                 + &measured
                 + &waits
                 + &failures.unwrap_or_default()
@@ -196,6 +189,8 @@ struct ShownRun {
     #[serde(flatten)]
     details: RunDetails,
     #[serde(skip_serializing_if = "Option::is_none")]
+    goodput: Option<RunGoodput>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     failures: Option<Vec<SameFailures>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tracked: Option<TrackedRun>,
@@ -206,7 +201,24 @@ struct ShownRun {
     trials: Option<SweepView>,
 }
 
-fn page(details: &RunDetails) -> String {
+impl ShownRun {
+    fn failure_table(&self, client: &Client) -> Option<String> {
+        let groups: Vec<_> =
+            self.failures.as_ref()?.iter().map(|group| group.by_index(&self.details)).collect();
+        let part = part_name(&self.details);
+        Some(format!(
+            "\n\n{}",
+            failure_table(&groups, &self.details.summary.name, part, &client.workspace_option())
+        ))
+    }
+
+    fn children_table(&self) -> Option<String> {
+        let steps = self.tree.as_ref().map(|tree| tree::table(&self.details.summary, tree));
+        Some(format!("\n\n{}", steps.or_else(|| self.trials.as_ref().map(trials::table))?))
+    }
+}
+
+fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
     let run = &details.summary;
     let moment = |moment: &Option<Timestamp>| moment.as_ref().map(|moment| moment.0.clone());
     let last = details.attempts.last();
@@ -216,6 +228,7 @@ fn page(details: &RunDetails) -> String {
         ("name", Some(run.name.clone())),
         ("display name", run.display_name.as_deref().map(|name| one_line(name).into_owned())),
         ("state", Some(run.state.to_string())),
+        ("stalled", stacks::stall_sentence(run).or_else(|| stacks::past_stall(details))),
         ("held", run.held.then(|| in_workspace(&release, &run.workspace))),
         ("part of", run.parent.clone()),
         ("progress", run.progress.as_ref().map(progress).or_else(|| of_children(details))),
@@ -256,6 +269,8 @@ fn page(details: &RunDetails) -> String {
                 .map(|most| format!("to a dedicated pool after {}", count(most.into(), "eviction"))),
         ),
         ("interrupted", interruptions(details)),
+        ("goodput", spent.and_then(|spent| spent.time.as_ref()).map(goodput::line)),
+        ("advice", spent.and_then(|spent| Some(spent.advice.as_ref()?.text.clone()))),
         ("cost", details.cost.as_ref().map(crate::commands::capacity::cost::of_run)),
         ("checkpoint", details.checkpointed_at.as_ref().map(|at| format!("{} ago", between(Some(at), None)))),
         ("environment", last.and_then(|attempt| attempt.environment.clone())),
@@ -264,16 +279,17 @@ fn page(details: &RunDetails) -> String {
         ("outputs", Some(details.outputs.join(", "))),
         ("notes", Some(details.notes.join("\n"))),
     ]);
-    if details.attempts.is_empty() {
-        return head;
-    }
-    let of = if run.count > 1 {
+    if details.attempts.is_empty() { head } else { format!("{head}\n\n{}", titled_attempts(details)) }
+}
+
+fn titled_attempts(details: &RunDetails) -> String {
+    let of = if details.summary.count > 1 {
         let one = if details.gang.is_some() { "instance" } else { "element" };
         format!("attempts of {one} {}", ArrayIndices::of_job(&details.job).index(details.element))
     } else {
         "attempts".to_owned()
     };
-    format!("{head}\n\n{of}\n{}", attempts(&details.attempts))
+    format!("{of}\n{}", attempts(&details.attempts))
 }
 
 /// Whether the limits that the run has asked for are enforced. `tidegate doctor` and the JSON have the mechanism and the reasons.
@@ -475,7 +491,7 @@ mod tests {
         details["max_concurrent"] = json!(4);
         details["after"] = json!([{"run": "clean", "on": "completed", "ended": "Completed"}, {"run": "other", "on": "failed"}]);
         let details: RunDetails = serde_json::from_value(details).unwrap();
-        insta::assert_snapshot!(page(&details));
+        insta::assert_snapshot!(page(&details, None));
     }
 
     #[test]
@@ -510,7 +526,7 @@ mod tests {
             "attempts": [{"attempt": 4, "fence": "f9.1", "node": "n2", "state": "Running"}],
         });
         let details: RunDetails = serde_json::from_value(details).unwrap();
-        insta::assert_snapshot!(page(&details));
+        insta::assert_snapshot!(page(&details, None));
     }
 
     #[test]

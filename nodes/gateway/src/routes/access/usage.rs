@@ -13,11 +13,11 @@ use utoipa::IntoParams;
 #[into_params(parameter_in = Query)]
 pub(crate) struct UsageQuery {
     /// Only runs of this workspace.
-    workspace: Option<String>,
+    pub(crate) workspace: Option<String>,
     /// Only this month in UTC, such as `2027-03`. If absent, all that are remembered: two years.
-    month: Option<String>,
+    pub(crate) month: Option<String>,
     /// Only runs of this user.
-    user: Option<String>,
+    pub(crate) user: Option<String>,
 }
 
 /// Lists what the runs of each user and team have used, by month.
@@ -30,10 +30,7 @@ pub(crate) struct UsageQuery {
 #[get("/api/v1/usage")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<UsageQuery>) -> ApiResult {
     let UsageQuery { workspace, month, user } = query.into_inner();
-    if let Some(month) = month.as_ref().filter(|month| !is_month(month)) {
-        let month: String = month.chars().take(40).collect();
-        return Err(bad_request(format!("`{month}` is no month; use a form such as 2027-03")).at("month"));
-    }
+    check_month(month.as_deref())?;
     let all = app
         .read(|core| {
             let state = core.state();
@@ -64,6 +61,14 @@ fn view(key: &UsageKey, workspace: String, used: &Used) -> UsageView {
         vcpu_hours: used.vcpu as f64 / HOUR,
         gpu_hours: used.gpu as f64 / 1000.0 / HOUR,
     }
+}
+
+pub(crate) fn check_month(month: Option<&str>) -> ApiResult<()> {
+    if let Some(month) = month.filter(|month| !is_month(month)) {
+        let month: String = month.chars().take(40).collect();
+        return Err(bad_request(format!("`{month}` is no month; use a form such as 2027-03")).at("month"));
+    }
+    Ok(())
 }
 
 fn is_month(text: &str) -> bool {

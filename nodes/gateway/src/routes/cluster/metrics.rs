@@ -14,7 +14,7 @@ const STATES: [NodeState; 9] = {
 };
 
 /// Each name after `tidegate_`, with its meaning. A name that ends in `_total` is a counter, and any other a gauge.
-const FAMILIES: [(&str, &str); 34] = [
+const FAMILIES: [(&str, &str); 36] = [
     ("build_info", "1, with the controller's number and release"),
     ("has_leader", "Whether a majority has just confirmed a leader"),
     ("is_leader", "Whether this controller leads"),
@@ -35,6 +35,8 @@ const FAMILIES: [(&str, &str); 34] = [
     ("pool_nodes", "Nodes of a pool by state"),
     ("pool_open_runs", "Runs that are queued or running"),
     ("pool_queued_elements", "Runs and elements of arrays that wait"),
+    ("pool_stalled_runs", "Runs that have stopped advancing"),
+    ("pool_stalled_gpus", "GPUs that stalled runs hold"),
     ("pool_boot_failures", "Failures in a row to create a node"),
     ("pool_evictions_total", "Nodes that the provider has evicted"),
     ("machine_up", "Whether a machine that joined can be used"),
@@ -158,6 +160,11 @@ impl MetricSeries {
             if let Some(rental) = &pool.rental {
                 self.add_spending(&[("scope", "pool"), labels[0], labels[1]], &rental.spending);
             }
+        }
+        for stalls in &vitals.stalls {
+            let labels = [("workspace", &*stalls.workspace), ("pool", &stalls.pool)];
+            self.add("pool_stalled_runs", &labels, stalls.runs as f64);
+            self.add("pool_stalled_gpus", &labels, stalls.gpus);
         }
         for provider in &vitals.providers {
             let label = ("provider", &*provider.name);

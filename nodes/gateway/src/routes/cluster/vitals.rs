@@ -55,6 +55,7 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         failing_webhooks: failing.map(|(key, queue)| webhooks::view(key, queue)).collect(),
         reconcilers: app.health.views(),
         blockages: app.controller.pending_work().blockages(),
+        stalls: crate::stall_view::by_pool(&state),
         clock: unix_seconds(SystemTime::now()),
         ..cluster
     })

@@ -5,7 +5,7 @@ use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, ElementPosition, LiveRun};
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::{unused, use_view, vocabulary};
+use crate::{stall_view, unused, use_view, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -84,6 +84,7 @@ pub(crate) async fn show(
     details.notes.extend(reuse.await?);
     details.notes.extend(live_view::storage_note(&app, run.state));
     details.notes.extend(live_view::blockage_notes(&app, &run.workspace, &run.name));
+    details.notes.extend(app.read(move |core| stall_view::notes(core.state(), slot)).await?);
     details.notes.extend(unused::notes(&app, &run).await?);
     if let ElementPosition::Placed { fence, node, .. } = position
         && let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence.to_string())
@@ -230,6 +231,7 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
             done: f64::from(progress.permille) / 1000.0,
             message: progress.message.clone(),
         }),
+        stall: run.stall.clone(),
         submitted_at: Timestamp::of(run.submitted),
         started_at: row
             .started
@@ -282,6 +284,7 @@ fn view(run: &LiveRun, attempt: &HistoryAttempt, position: ElementPosition) -> A
             .as_ref()
             .map(|artifacts| artifacts.confinement.clone())
             .filter(|text| !text.is_empty()),
+        has_stacks: attempt.artifacts.as_ref().is_some_and(|artifacts| artifacts.stacks.is_some()),
         log_may_lack_end: live == Some(tidegate_api::RunState::NotResponding) || attempt.log_may_lack_end(),
     }
 }

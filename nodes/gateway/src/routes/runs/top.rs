@@ -71,6 +71,7 @@ fn item(core: &Core, fence: Fence, attempt: &Attempt, query: &TopQuery) -> Optio
         pool: pool.clone(),
         node: attempt.node.to_string(),
         started_at: live_view::running_since(core, fence).and_then(Timestamp::of),
+        stalled_since: state.stalled_since(fence).and_then(Timestamp::of),
         reserved: NeedView {
             whole_node: run.need == Need::WholeNode,
             ..live_view::need(&Need::Part(attempt.granted()))

@@ -1,0 +1,33 @@
+//! The goodput in `tidegate run show`.
+
+use crate::error::CliError;
+use crate::table::span;
+use tidegate_api::{GoodputView, RunDetails, RunGoodput};
+use tidegate_client::{Client, ClientError};
+
+/// The server reads every attempt, which would make `run show` slow for a larger array.
+const MAX_ELEMENTS: u32 = 10_000;
+
+/// `None` for a very large array, and if the server is of an earlier release.
+pub(super) fn fetch(client: &Client, details: &RunDetails) -> Result<Option<RunGoodput>, CliError> {
+    if details.summary.count > MAX_ELEMENTS {
+        return Ok(None);
+    }
+    match client.run_goodput(&details.summary.name) {
+        Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
+        goodput => Ok(Some(goodput?)),
+    }
+}
+
+pub(super) fn line(time: &GoodputView) -> String {
+    let parts = [
+        (time.queue_seconds, "queued"),
+        (time.start_seconds, "starting"),
+        (time.lost_seconds, "lost"),
+        (time.stalled_seconds, "stalled"),
+        (time.storing_seconds, "storing"),
+    ];
+    let visible = parts.into_iter().filter(|(seconds, _)| *seconds >= 0.05);
+    let rest: String = visible.map(|(seconds, name)| format!(", {} {name}", span(seconds))).collect();
+    format!("{:.0}% ({} of kept work{rest})", time.goodput * 100.0, span(time.kept_seconds))
+}

@@ -1,0 +1,109 @@
+//! `tidegate run stacks` prints where the Python processes of a run are.
+
+use crate::array_index::element_at;
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::printable::one_line;
+use crate::table::between;
+use anyhow::anyhow;
+use clap::Args;
+use tidegate_api::{RunDetails, RunSummary, StackGroup};
+use tidegate_client::Client;
+use tidegate_scheduler::forecast::in_workspace;
+use tidegate_spec::ArrayIndices;
+
+#[derive(Debug, Args)]
+pub(crate) struct RunStacksArgs {
+    /// Name of the run
+    pub(super) name: String,
+    /// Only show this array element or instance
+    #[arg(long, value_name = "N", alias = "instance")]
+    element: Option<u32>,
+    /// Show the stacks that were kept when this attempt stalled
+    #[arg(long, value_name = "N")]
+    attempt: Option<u32>,
+    /// Also show other threads, launchers and data loaders
+    #[arg(long)]
+    all: bool,
+}
+
+impl RunStacksArgs {
+    pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let stacks =
+            client.run_stacks(&self.name, element_at(client, &self.name, self.element)?, self.attempt)?;
+        let problems: Vec<_> = stacks.problems.iter().map(|problem| one_line(problem)).collect();
+        if stacks.groups.is_empty() {
+            return Err(anyhow!("there are no stacks of run {}: {}", self.name, problems.join("\n")).into());
+        }
+        if let Some(taken) = stacks.taken_at.as_ref().filter(|_| stacks.of_stall) {
+            note(format_args!(
+                "these stacks were taken when attempt {} stalled, at {}",
+                stacks.attempt, taken.0
+            ));
+        }
+        if let Some(process) = stacks.groups[0].processes.first().filter(|_| self.element.is_none()) {
+            let details = client.run(&self.name, None)?;
+            if let Some(index) = array_index(&details, process.element) {
+                note(format_args!("this is element {index}; --element chooses another"));
+            }
+        }
+        format.print(&stacks, |stacks| {
+            let with_helpers = self.all || stacks.groups.iter().all(|group| group.helper);
+            let shown = stacks.groups.iter().filter(|group| with_helpers || !group.helper);
+            let mut paragraphs: Vec<String> = shown.map(|group| paragraph(group, self.all)).collect();
+            if paragraphs.len() < stacks.groups.len() {
+                paragraphs
+                    .push("--all also shows helper processes, such as launchers and data loaders".to_owned());
+            }
+            paragraphs.join("\n\n")
+        })?;
+        problems.iter().for_each(|problem| note(format_args!("warning: {problem}")));
+        Ok(())
+    }
+}
+
+/// The index by which people know an element; `None` if the run is no array.
+fn array_index(details: &RunDetails, element: u32) -> Option<u32> {
+    (details.summary.count > 1 && details.gang.is_none()).then(|| ArrayIndices::of_job(&details.job).index(element))
+}
+
+fn paragraph(group: &StackGroup, all_threads: bool) -> String {
+    let mut lines = vec![group.title.clone()];
+    for (position, thread) in group.threads.iter().enumerate().take(if all_threads { usize::MAX } else { 1 })
+    {
+        if position > 0 {
+            lines.push(format!("  thread {}", thread.name));
+        }
+        lines.extend(
+            thread
+                .frames
+                .iter()
+                .map(|frame| format!("    {} ({}:{})", frame.function, frame.file, frame.line)),
+        );
+    }
+    lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n")
+}
+
+/// Says for how long a run has been stalled, and how to find out where.
+pub(super) fn stall_sentence(run: &RunSummary) -> Option<String> {
+    let stall = run.stall.as_ref()?;
+    let part = if stall.element.is_some() { "an element of " } else { "" };
+    let time = between(Some(&stall.since), None);
+    let text = format!(
+        "{part}run {0} has made no progress for {time}; `tidegate run stacks {0}` shows where it is",
+        stall.run
+    );
+    Some(in_workspace(&text, &run.workspace))
+}
+
+/// Points to the stacks of the last attempt that has stalled and ended.
+pub(super) fn past_stall(details: &RunDetails) -> Option<String> {
+    let run = &details.summary;
+    let attempt = details.attempts.iter().rfind(|attempt| attempt.has_stacks)?.attempt;
+    let element = array_index(details, details.element).map(|index| format!(" --element {index}")).unwrap_or_default();
+    let text = format!(
+        "in attempt {attempt}; `tidegate run stacks {}{element} --attempt {attempt}` shows where",
+        run.name
+    );
+    Some(in_workspace(&text, &run.workspace))
+}

@@ -1,0 +1,34 @@
+//! Typed calls about the stacks and the goodput of runs.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::{present, segment};
+use std::time::Duration;
+use tidegate_api::{GoodputReport, RunGoodput, RunStacks};
+
+/// The server waits for nodes that hang, or reads much of its history.
+const SERVER_WAIT: Duration = Duration::from_secs(60);
+
+impl Client {
+    /// The Python stacks of a run: as they are now, or as they were when an attempt stalled.
+    pub fn run_stacks(
+        &self,
+        name: &str,
+        element: Option<u32>,
+        attempt: Option<u32>,
+    ) -> Result<RunStacks, ClientError> {
+        let text = |number: Option<u32>| number.map(|number| number.to_string());
+        let query = present([("element", text(element)), ("attempt", text(attempt))]);
+        self.get_with_wait(&format!("/runs/{}/stacks", segment(name)), &query, SERVER_WAIT)
+    }
+
+    /// How the time of a run was spent.
+    pub fn run_goodput(&self, name: &str) -> Result<RunGoodput, ClientError> {
+        self.get_with_wait(&format!("/runs/{}/goodput", segment(name)), &[], SERVER_WAIT)
+    }
+
+    /// The goodput of each pool and team.
+    pub fn goodput(&self, month: Option<String>, user: Option<String>) -> Result<GoodputReport, ClientError> {
+        self.get_with_wait("/goodput", &present([("month", month), ("user", user)]), SERVER_WAIT)
+    }
+}

@@ -1,0 +1,181 @@
+//! Divides the time of attempts into the parts of goodput. It reads nothing.
+
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+use tidegate_api::GoodputView;
+use tidegate_scheduler::stall::SpentTime;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_wire::usage::SaveTimes;
+
+/// The moments of an attempt, in their order. Those that it has not reached are the present.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct AttemptMoments {
+    pub(super) number: u32,
+    pub(super) queued: WallMicros,
+    pub(super) placed: WallMicros,
+    pub(super) started: WallMicros,
+    pub(super) exited: WallMicros,
+    pub(super) ended: WallMicros,
+    pub(super) fate: AttemptFate,
+    pub(super) spent: SpentTime,
+    pub(super) saves: Option<SaveTimes>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum AttemptFate {
+    /// It runs, has succeeded, or was cancelled and not retried.
+    #[default]
+    Kept,
+    Failed,
+    /// It was evicted, preempted, lost, or restarted by a rule.
+    Interrupted,
+}
+
+/// The parts of goodput, each in microseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct TimeParts {
+    pub(super) kept: u64,
+    queue: u64,
+    start: u64,
+    pub(super) lost: u64,
+    stalled: u64,
+    storing: u64,
+}
+
+impl AddAssign for TimeParts {
+    fn add_assign(&mut self, other: Self) {
+        self.kept += other.kept;
+        self.queue += other.queue;
+        self.start += other.start;
+        self.lost += other.lost;
+        self.stalled += other.stalled;
+        self.storing += other.storing;
+    }
+}
+
+impl TimeParts {
+    /// The mean of so many instances; `None` if no time was spent.
+    pub(super) fn view(self, instances: u32) -> Option<GoodputView> {
+        let total = self.kept + self.queue + self.start + self.lost + self.stalled + self.storing;
+        let seconds = |micros: u64| (micros / u64::from(instances)) as f64 / 1e6;
+        (total > 0).then(|| GoodputView {
+            goodput: self.kept as f64 / total as f64,
+            total_seconds: seconds(total),
+            kept_seconds: seconds(self.kept),
+            queue_seconds: seconds(self.queue),
+            start_seconds: seconds(self.start),
+            lost_seconds: seconds(self.lost),
+            stalled_seconds: seconds(self.stalled),
+            storing_seconds: seconds(self.storing),
+        })
+    }
+}
+
+pub(super) type VisitAttempt<'a> = dyn FnMut(&AttemptMoments, TimeParts) + 'a;
+
+/// Divides attempts that share their checkpoints: those of one element, or of all instances of a distributed run.
+pub(super) fn divide(attempts: &[AttemptMoments], visit: &mut VisitAttempt<'_>) {
+    let mut by_number: BTreeMap<u32, Vec<&AttemptMoments>> = BTreeMap::new();
+    for attempt in attempts {
+        by_number.entry(attempt.number).or_default().push(attempt);
+    }
+    // A stored checkpoint may be incomplete, or only add to a log. What later attempts resumed from is what was kept.
+    let mut resumed_from = WallMicros(u64::MAX);
+    for instances in by_number.values().rev() {
+        let stored = instances.iter().filter_map(|instance| instance.spent.saved).max().unwrap_or_default();
+        // The instances of a distributed run have the fate of the one that ended it.
+        let fates = [AttemptFate::Interrupted, AttemptFate::Failed];
+        let fate = fates.into_iter().find(|fate| instances.iter().any(|instance| instance.fate == *fate));
+        for instance in instances {
+            let attempt = AttemptMoments { fate: fate.unwrap_or_default(), ..**instance };
+            visit(&attempt, parts(&attempt, stored.min(resumed_from)));
+        }
+        let resumed = instances.iter().filter_map(|instance| Some(instance.saves?.resumed_from)).max();
+        resumed_from = resumed_from.min(resumed.unwrap_or(resumed_from));
+    }
+}
+
+fn parts(attempt: &AttemptMoments, saved: WallMicros) -> TimeParts {
+    // The clocks of nodes and leaders may disagree, so each moment is kept between its neighbours.
+    let placed = attempt.placed.0;
+    let ended = attempt.ended.0.max(placed);
+    let started = attempt.started.0.clamp(placed, ended);
+    let exited = attempt.exited.0.clamp(started, ended);
+    let stalled = attempt.spent.stalled.0.saturating_mul(1000).min(exited - started);
+    let unsaved = exited - saved.0.clamp(started, exited);
+    let lost = match attempt.fate {
+        AttemptFate::Kept => 0,
+        // Its logs may have been stored once more after a stall, which then looks as if it preceded a save.
+        _ if attempt.spent.saved >= Some(attempt.exited) => {
+            unsaved.saturating_sub(stalled)
+        }
+        _ => unsaved.saturating_sub(attempt.spent.stalled_since_save.0.saturating_mul(1000)),
+    };
+    let worked = exited - started - stalled;
+    TimeParts {
+        kept: worked.saturating_sub(lost),
+        queue: placed.saturating_sub(attempt.queued.0),
+        start: started - placed,
+        lost: lost.min(worked),
+        stalled,
+        storing: ended - exited,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_scheduler::time::Millis;
+
+    const MINUTE: u64 = 60_000_000;
+
+    fn attempt(number: u32, minutes: [u64; 5], fate: AttemptFate, saved: Option<u64>) -> AttemptMoments {
+        let [queued, placed, started, exited, ended] = minutes.map(|minute| WallMicros(minute * MINUTE));
+        let spent =
+            SpentTime { saved: saved.map(|minute| WallMicros(minute * MINUTE)), ..SpentTime::default() };
+        AttemptMoments { number, queued, placed, started, exited, ended, fate, spent, saves: None }
+    }
+
+    /// The minutes that were kept, queued, starting, lost, stalled and storing.
+    fn minutes(attempts: &[AttemptMoments]) -> [u64; 6] {
+        let mut sum = TimeParts::default();
+        divide(attempts, &mut |_, parts| sum += parts);
+        [sum.kept, sum.queue, sum.start, sum.lost, sum.stalled, sum.storing].map(|part| part / MINUTE)
+    }
+
+    /// The example of `docs/reference/goodput.md`.
+    #[test]
+    fn an_eviction_and_a_stall_are_divided_as_on_paper() {
+        let evicted = attempt(1, [0, 10, 12, 92, 92], AttemptFate::Interrupted, Some(72));
+        let mut stalled = attempt(2, [92, 100, 102, 232, 233], AttemptFate::Interrupted, Some(162));
+        stalled.spent.stalled = Millis::seconds(3600);
+        stalled.spent.stalled_since_save = Millis::seconds(3600);
+        let completed = attempt(3, [233, 235, 237, 397, 400], AttemptFate::Kept, Some(357));
+        assert_eq!(minutes(&[evicted, stalled, completed]), [280, 20, 6, 30, 60, 4]);
+    }
+
+    #[test]
+    fn only_the_checkpoint_that_was_resumed_from_keeps_work() {
+        let failed = attempt(1, [0, 0, 0, 100, 100], AttemptFate::Failed, Some(99));
+        for kept in [0, 60] {
+            let saves = Some(SaveTimes { resumed_from: WallMicros(kept * MINUTE), ..SaveTimes::default() });
+            let next = AttemptMoments { saves, ..attempt(2, [100; 5], AttemptFate::Kept, None) };
+            assert_eq!(minutes(&[failed, next]), [kept, 0, 0, 100 - kept, 0, 0]);
+        }
+    }
+
+    #[test]
+    fn the_checkpoint_of_one_instance_keeps_the_work_of_all() {
+        let instances =
+            [Some(70), None].map(|saved| attempt(1, [0, 0, 0, 100, 100], AttemptFate::Failed, saved));
+        assert_eq!(minutes(&instances), [140, 0, 0, 60, 0, 0]);
+    }
+
+    #[test]
+    fn a_wrong_clock_on_the_node_adds_no_time() {
+        assert_eq!(
+            minutes(&[attempt(1, [0, 10, 5, 500, 20], AttemptFate::Kept, None)]),
+            [10, 10, 0, 0, 0, 0]
+        );
+    }
+}

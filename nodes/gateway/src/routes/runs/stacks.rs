@@ -1,0 +1,126 @@
+//! Shows where the Python processes of a run are, or were when it stalled.
+
+mod fold;
+
+use crate::app::{App, blocking};
+use crate::history_view::{self, HistoryAttempt};
+use crate::live_view::{self, LiveRun};
+use crate::problem::{ApiError, ApiResult, not_found};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::{HttpResponse, get, web};
+use fold::InstanceDump;
+use futures_util::{StreamExt, stream};
+use serde::Deserialize;
+use tidegate_api::{RunStacks, Timestamp};
+use tidegate_controller::StacksUnavailable;
+use tidegate_scheduler::ids::Slot;
+use tidegate_wire::artifacts::StoredLog;
+use tidegate_wire::stacks::StackDump;
+use utoipa::IntoParams;
+
+/// How many nodes are asked at once.
+const AT_ONCE: usize = 128;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct StacksQuery {
+    /// Only this element or instance. If absent, all instances of a distributed run; of an array, the element that has been
+    /// stalled longest, or else the first.
+    element: Option<u32>,
+    /// Return the stacks that were kept when this attempt stalled.
+    attempt: Option<u32>,
+}
+
+/// Returns the Python stacks of a run's processes, with equal ones folded.
+///
+/// Those of a running run are read now, by py-spy on its nodes. Any other run has those of its last stall.
+#[utoipa::path(operation_id = "run_stacks", tag = "runs", params(("name" = String, Path, description = "The run"), StacksQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The stacks", body = RunStacks),
+))]
+#[get("/api/v1/runs/{name}/stacks")]
+pub(crate) async fn stacks(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    query: web::Query<StacksQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
+    let attempts = attempts_of(&app, &run, query.element).await?;
+    let newest = |is_wanted: fn(&HistoryAttempt) -> bool| {
+        attempts.iter().filter(|(_, found)| is_wanted(found)).map(|(_, found)| found.attempt).max()
+    };
+    let running = newest(|found| found.ended.is_none());
+    let attempt = query
+        .attempt
+        .or(running)
+        .or(newest(|found| stored(found).is_some()))
+        .ok_or_else(|| no_stacks(&run))?;
+    let of_stall = query.attempt.is_some() || running.is_none();
+    let app = &app;
+    let wanted =
+        attempts.iter().filter(|(_, found)| found.attempt == attempt && (of_stall || found.ended.is_none()));
+    let fetches = wanted.map(|(element, found)| async move {
+        let dump = fetch(app, found, of_stall).await;
+        let dump = dump
+            .unwrap_or_else(|error| StackDump { problems: vec![error.to_string()], ..StackDump::default() });
+        InstanceDump { element: *element, node: found.node, dump }
+    });
+    let dumps: Vec<InstanceDump> = stream::iter(fetches).buffered(AT_ONCE).collect().await;
+    if dumps.is_empty() {
+        return Err(not_found(format!("run {} has no attempt {attempt}", run.name)));
+    }
+    let folded = blocking(move || {
+        let taken_at = dumps.iter().filter_map(|instance| Timestamp::of(instance.dump.taken)).min();
+        let problems = fold::problems(&dumps);
+        Ok::<_, ApiError>(RunStacks { attempt, of_stall, taken_at, groups: fold::groups(&dumps), problems })
+    });
+    Ok(HttpResponse::Ok().json(folded.await?))
+}
+
+/// All attempts of the elements that are meant, each with its element.
+async fn attempts_of(
+    app: &App,
+    run: &LiveRun,
+    element: Option<u32>,
+) -> ApiResult<Vec<(u32, HistoryAttempt)>> {
+    let stalled = run.stall.as_ref().filter(|stall| stall.run == run.name).and_then(|stall| stall.element);
+    let first = live_view::element(run, element.or(stalled))?;
+    let past = if run.gang.is_some() && element.is_none() { run.count } else { first.element + 1 };
+    history_view::query(app, move |history| {
+        let mut all = Vec::new();
+        for element in first.element..past {
+            for row in history.attempts(Slot { element, ..first })? {
+                all.push((element, HistoryAttempt::read(row)?));
+            }
+        }
+        Ok(all)
+    })
+    .await
+}
+
+fn stored(attempt: &HistoryAttempt) -> Option<&StoredLog> {
+    attempt.artifacts.as_ref()?.stacks.as_ref()
+}
+
+async fn fetch(app: &App, attempt: &HistoryAttempt, of_stall: bool) -> Result<StackDump, StacksUnavailable> {
+    if attempt.ended.is_none() {
+        return app.controller.stacks_on_node(attempt.node, attempt.fence, of_stall).await;
+    }
+    app.controller.stored_stacks(stored(attempt).ok_or(StacksUnavailable::NotKept)?).await
+}
+
+fn no_stacks(run: &LiveRun) -> ApiError {
+    let name = &run.name;
+    let detail = if run.settings.tree.has_steps {
+        format!(
+            "run {name} has no processes of its own; name one of the runs that `tidegate run show {name}` lists"
+        )
+    } else if run.count > 1 && run.gang.is_none() {
+        format!(
+            "this element of run {name} is not running and has not stalled; choose another with `--element`"
+        )
+    } else {
+        format!("run {name} is not running, and stacks are kept only when a run stalls")
+    };
+    ApiError::new(409, "not-running", "The run is not running", detail)
+}

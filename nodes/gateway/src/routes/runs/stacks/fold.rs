@@ -1,0 +1,187 @@
+//! Groups the processes of a run by their stacks, so that the one which differs stands out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::{StackFrame, StackGroup, StackProcess, StackThread};
+use tidegate_scheduler::ids::NodeId;
+use tidegate_wire::stacks::{DumpedFrame, DumpedProcess, DumpedThread, StackDump};
+
+/// A process whose main thread is in one of these files only starts or serves the ranks.
+const HELPER_FILES: [&str; 7] = [
+    "torch/distributed/launcher/",
+    "torch/utils/data/_utils/worker.py",
+    "torch/_inductor/compile_worker/__main__.py",
+    "accelerate/commands/launch.py",
+    "deepspeed/launcher/",
+    "multiprocessing/resource_tracker.py",
+    "tidegate_cluster.py",
+];
+/// A rank whose innermost call is in one of these probably waits for the others.
+const COLLECTIVE_FILES: [&str; 5] =
+    ["torch/distributed/", "torch/autograd/", "torch/nn/parallel/", "torch/cuda/", "deepspeed/comm/"];
+/// A title or a problem names at most so many nodes.
+const NAMED_NODES: usize = 4;
+
+pub(super) struct InstanceDump {
+    pub(super) element: u32,
+    pub(super) node: NodeId,
+    pub(super) dump: StackDump,
+}
+
+fn main_stack(process: &DumpedProcess) -> &[DumpedFrame] {
+    process.threads.first().map_or(&[], |thread| &thread.frames)
+}
+
+fn is_in(file: &str, places: &[&str]) -> bool {
+    places.iter().any(|place| file.contains(place))
+}
+
+fn is_known_helper(process: &DumpedProcess) -> bool {
+    main_stack(process).iter().any(|frame| {
+        is_in(&frame.file, &HELPER_FILES)
+            || frame.file.ends_with("torch/multiprocessing/spawn.py") && frame.function == "join"
+    })
+}
+
+/// The children of a rank inherit its variables.
+fn is_helper(process: &DumpedProcess, dump: &StackDump) -> bool {
+    let is_its_rank = |parent: &DumpedProcess| {
+        parent.pid == process.parent
+            && (parent.rank, parent.local_rank) == (process.rank, process.local_rank)
+            && !is_known_helper(parent)
+    };
+    is_known_helper(process) || process.rank.is_some() && dump.processes.iter().any(is_its_rank)
+}
+
+pub(super) fn groups(dumps: &[InstanceDump]) -> Vec<StackGroup> {
+    let mut by_stack = BTreeMap::new();
+    let mut ranks = BTreeSet::new();
+    // Where a program starts its ranks itself, they all have the variable of their instance.
+    let mut are_ranks_unique = true;
+    for InstanceDump { element, node, dump } in dumps {
+        for process in &dump.processes {
+            let helper = is_helper(process, dump);
+            are_ranks_unique &= helper || process.rank.is_none_or(|rank| ranks.insert(rank));
+            let group = by_stack.entry((helper, main_stack(process))).or_insert_with(|| StackGroup {
+                title: String::new(),
+                helper,
+                processes: Vec::new(),
+                threads: process.threads.iter().map(thread_view).collect(),
+            });
+            group.processes.push(StackProcess {
+                rank: process.rank,
+                element: *element,
+                node: node.to_string(),
+                pid: process.pid,
+            });
+        }
+    }
+    let mut groups: Vec<StackGroup> = by_stack.into_values().collect();
+    for group in &mut groups {
+        if group.helper || !are_ranks_unique {
+            group.processes.iter_mut().for_each(|process| process.rank = None);
+        }
+        group.title = title(group);
+    }
+    groups.sort_by_key(|group| {
+        (group.helper, group.processes.len(), waits_for_others(group), group.processes[0].rank)
+    });
+    groups
+}
+
+fn waits_for_others(group: &StackGroup) -> bool {
+    let innermost = group.threads.first().and_then(|thread| thread.frames.first());
+    innermost.is_some_and(|frame| is_in(&frame.file, &COLLECTIVE_FILES))
+}
+
+fn thread_view(thread: &DumpedThread) -> StackThread {
+    let frames = thread.frames.iter().cloned().map(|DumpedFrame { function, file, line }| StackFrame {
+        function,
+        file,
+        line,
+    });
+    StackThread { name: thread.name.clone(), frames: frames.collect() }
+}
+
+fn title(group: &StackGroup) -> String {
+    let nodes = node_names(group.processes.iter().map(|process| process.node.clone()).collect());
+    let ranks: Option<BTreeSet<u32>> = group.processes.iter().map(|process| process.rank).collect();
+    let kind = if group.helper { "helper process" } else { "process" };
+    match (&group.processes[..], ranks) {
+        ([only], Some(ranks)) => format!("rank {} on {nodes} (process {})", ranges(ranks), only.pid),
+        ([only], None) => format!("{kind} {} on {nodes}", only.pid),
+        (_, Some(ranks)) => format!("ranks {} on {nodes}", ranges(ranks)),
+        (all, None) => format!("{} {kind}es on {nodes}", all.len()),
+    }
+}
+
+/// Such as `0-2, 4`.
+fn ranges(ranks: BTreeSet<u32>) -> String {
+    let ranks = Vec::from_iter(ranks);
+    let ranges = ranks.chunk_by(|before, after| before + 1 == *after).map(|range| match range {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => range[0].to_string(),
+    });
+    ranges.collect::<Vec<_>>().join(", ")
+}
+
+fn node_names(mut nodes: Vec<String>) -> String {
+    nodes.dedup();
+    if nodes.len() > NAMED_NODES { format!("{} nodes", nodes.len()) } else { nodes.join(", ") }
+}
+
+/// Each problem once, with the nodes that have it.
+pub(super) fn problems(dumps: &[InstanceDump]) -> Vec<String> {
+    let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for instance in dumps {
+        for problem in &instance.dump.problems {
+            nodes.entry(problem).or_default().push(instance.node.to_string());
+        }
+    }
+    nodes.into_iter().map(|(problem, nodes)| format!("on {}: {problem}", node_names(nodes))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WAITS: &str = "torch/distributed/distributed_c10d.py";
+    const TORCHRUN: &str = "torch/distributed/launcher/api.py";
+
+    /// Each process is its parent, its rank and its file. Their ids count from 1.
+    fn titles(processes: &[(i32, u32, &str)]) -> Vec<String> {
+        let processes = (1..).zip(processes).map(|(pid, (parent, rank, file))| {
+            let frames = vec![DumpedFrame { function: "main".to_owned(), file: (*file).to_owned(), line: 1 }];
+            let threads = vec![DumpedThread { name: String::new(), frames }];
+            DumpedProcess { pid, parent: *parent, rank: Some(*rank), local_rank: None, threads }
+        });
+        let dump = StackDump { processes: processes.collect(), ..StackDump::default() };
+        groups(&[InstanceDump { element: 0, node: NodeId(1), dump }])
+            .into_iter()
+            .map(|group| group.title)
+            .collect()
+    }
+
+    #[test]
+    fn the_odd_rank_comes_first_and_launchers_and_loaders_last() {
+        let ranks = [(0, 0, TORCHRUN), (1, 0, WAITS), (1, 1, WAITS), (1, 2, "train.py"), (1, 3, WAITS)];
+        assert_eq!(
+            titles(&[&ranks[..], &[(2, 0, "load.py"), (3, 1, "load.py")]].concat()),
+            [
+                "rank 2 on n1 (process 4)",
+                "ranks 0-1, 3 on n1",
+                "helper process 1 on n1",
+                "2 helper processes on n1"
+            ]
+        );
+    }
+
+    #[test]
+    fn of_two_ranks_the_one_outside_a_collective_is_odd() {
+        assert_eq!(titles(&[(0, 0, WAITS), (0, 1, "train.py")])[0], "rank 1 on n1 (process 2)");
+    }
+
+    #[test]
+    fn an_inherited_rank_is_not_shown() {
+        assert_eq!(titles(&[(0, 0, WAITS), (0, 0, "train.py")]), ["process 2 on n1", "process 1 on n1"]);
+    }
+}

@@ -1,0 +1,51 @@
+//! Describes the stalls and idle GPUs that the core knows of.
+
+use crate::vocabulary;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::{PoolStalls, format_wall};
+use tidegate_scheduler::State;
+use tidegate_scheduler::duration::span;
+use tidegate_scheduler::ids::Slot;
+use tidegate_scheduler::stall::{StallAction, StallRule};
+use tidegate_scheduler::state::elements::ElementState;
+
+/// Says what will become of an element that stands still.
+pub(crate) fn notes(state: &State, slot: Slot) -> Vec<String> {
+    let Some(ElementState::Placed(fence)) = state.element(slot) else { return Vec::new() };
+    let rules = state.stall_rules(slot.run);
+    let stalled = state.stalled_since(fence).map(|_| match stopped_after(rules.no_progress) {
+        Some(time) => format!("`on_stall` stops it after {time} without progress"),
+        None => "it keeps running while it is stalled; `tidegate.on_stall` can restart or fail such runs"
+            .to_owned(),
+    });
+    let idle = state
+        .gpus_idle_since(fence)
+        .map(|since| format!("its GPUs have been idle since {}", format_wall(since)));
+    stalled.into_iter().chain(idle).collect()
+}
+
+fn stopped_after(rule: Option<StallRule>) -> Option<String> {
+    rule.filter(|rule| rule.action != StallAction::Report).map(|rule| span(rule.after.0 as f64 / 1000.0))
+}
+
+/// Has an item for every pool, so that a metric returns to 0.
+pub(crate) fn by_pool(state: &State) -> Vec<PoolStalls> {
+    let mut stalled = BTreeMap::new();
+    for attempt in state.stalled_attempts().filter_map(|(fence, _)| state.attempt(fence)) {
+        let Some(node) = state.node(attempt.node) else { continue };
+        let (runs, gpus) = stalled.entry(node.pool).or_insert((BTreeSet::new(), 0.0));
+        runs.insert(attempt.slot.run);
+        *gpus += vocabulary::gpus(attempt.granted().gpu_milli);
+    }
+    let pools = state.pools().map(|(id, pool)| {
+        let (runs, gpus) = stalled.remove(&id).unwrap_or_default();
+        let settings = &pool.settings;
+        PoolStalls {
+            workspace: settings.workspace.clone(),
+            pool: settings.name.clone(),
+            runs: runs.len() as u64,
+            gpus,
+        }
+    });
+    pools.collect()
+}
