@@ -1,6 +1,7 @@
 //! Data assets, the workspace's own datastore, and what admission makes of addresses.
 
 mod clients;
+mod large_files;
 mod published;
 
 use std::fs;

@@ -1,9 +1,10 @@
 //! Content is readable only through a workspace that has it.
 
-use crate::cluster::GatewayCluster;
+use crate::cluster::{GatewayCluster, wait_for};
 use crate::harness::{TestGateway, job};
 use crate::users::create;
 use serde_json::{Value, json};
+use std::io::Write;
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 /// A user at one controller.
@@ -147,4 +148,27 @@ fn passwords_in_urls_are_hidden_and_secrets_are_checked() {
     }
     assert_eq!(submit("copy", "****").problem(), "hidden-password");
     assert!(submit("s", "${{secrets.index}}").json()["detail"].as_str().unwrap().contains("index"));
+}
+
+#[test]
+fn a_broken_upload_is_continued_only_by_its_user() {
+    let server = TestGateway::start();
+    let [ann, _, bob] = with_pools(&server);
+    let content = "weights ".repeat(32_769);
+    let path = format!("/api/v1/blobs/{}", Digest::of(content.as_bytes()));
+    let head = |token: &str, offset: &str, length: usize| {
+        let host = server.address;
+        format!("PUT {path} HTTP/1.1\nHost: {host}\nAuthorization: Bearer {token}\nUpload-Offset: {offset}\nContent-Length: {length}")
+    };
+    let offset = |token: &str| ContentUser(&server, token).send(&format!("POST {path}/upload"), "").1;
+    let mut broken = server.begin(&head(&ann, "0", content.len()));
+    broken.write_all(&content.as_bytes()[..262_144]).unwrap();
+    wait_for("the first bytes", || offset(&ann).contains(r#""offset":262144"#).then_some(()));
+    drop(broken);
+    assert!(offset(&bob).contains(r#""offset":0"#));
+
+    let rest = |token: &str, offset: &str| server.raw_with_body(&head(token, offset, 8), "weights ").0;
+    assert_eq!([rest(&bob, "262144"), rest(&ann, "-1"), rest(&ann, &u64::MAX.to_string())], [409, 400, 413]);
+    assert_eq!(rest(&ann, "262144"), 201);
+    assert!(ContentUser(&server, &ann).reads(&content) && !ContentUser(&server, &bob).reads(&content));
 }

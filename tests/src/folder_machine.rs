@@ -1,0 +1,66 @@
+//! A machine that joins a cluster, and is only a folder on this host.
+
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt,
+    process::{Child, Command, Stdio},
+};
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use crate::{CommandResult, TestCluster, wait};
+
+/// A machine with running agents. It leaves the cluster when it is dropped.
+#[derive(Debug)]
+pub struct FolderMachine {
+    agents: Child,
+    leave: Command,
+}
+
+impl FolderMachine {
+    /// Joins the pool `lab`, and waits until runs can start.
+    pub fn join(
+        cluster: &TestCluster,
+        name: &str,
+        (cpus, gpus): (u32, u32),
+        options: &[&str],
+    ) -> Result<FolderMachine> {
+        let listing = format!("#!/bin/sh\n[ \"$1\" = -L ] && seq -f 'GPU %g: Test' 0 $(({gpus} - 1))\n");
+        let program = cluster.home().write(&format!("{name}-bin/nvidia-smi"), listing)?;
+        fs::set_permissions(&program, Permissions::from_mode(0o755))?;
+        let path = format!("{}:{}", program.with_file_name("").display(), std::env::var("PATH")?);
+        let worker = |action: &str| {
+            let mut command = cluster.command();
+            command
+                .args(["worker", action, "--data", name])
+                .env("PATH", &path)
+                .env("MARKS", cluster.home().path());
+            command
+        };
+        let token = cluster.json(["token", "create", "--for", "worker", "--pool", "lab"])?;
+        let token = token["token"].as_str().context("no token")?;
+        let size = ["--cpus", &cpus.to_string(), "--memory", &format!("{cpus}Gi")];
+        CommandResult::run(worker("join").args([token, "--name", name]).args(size).args(options))?
+            .succeeded()?;
+        let machine =
+            FolderMachine { agents: worker("run").stdout(Stdio::null()).spawn()?, leave: worker("leave") };
+        wait_for_machine(cluster, name, "idle")?;
+        Ok(machine)
+    }
+}
+
+impl Drop for FolderMachine {
+    fn drop(&mut self) {
+        let left = CommandResult::run(&mut self.leave).and_then(CommandResult::succeeded);
+        let ended = self.agents.kill().and_then(|()| self.agents.wait());
+        assert!(std::thread::panicking() || (left.is_ok() && ended.is_ok()), "{left:?}, {ended:?}");
+    }
+}
+
+/// Waits until the node of a machine is in this state, and returns it.
+pub fn wait_for_machine(cluster: &TestCluster, name: &str, state: &str) -> Result<Value> {
+    let node = || Ok(cluster.json(["node", "show", name])?["items"][0].clone());
+    wait::until_value(&format!("{name} to be {state}"), node, |node| node["state"] == state)
+}
+

@@ -1,0 +1,107 @@
+//! Large files on their way between clients, controllers and nodes: damage is found and repaired, and uploads are resumed.
+
+use std::{
+    fs::{self, File, Permissions},
+    io::{self, Read},
+    net::{Shutdown, TcpListener, TcpStream},
+    os::unix::fs::{FileExt, PermissionsExt},
+    path::{Path, PathBuf},
+    thread,
+};
+
+use anyhow::Result;
+use tidegate_store::Digest;
+use tidegate_tests::{CommandResult, FolderMachine, Replicas, TestCluster, wait};
+
+use super::{printed, refused};
+
+const SIZE: usize = 6_000_000;
+const WRITE: &str = "command: yes | head -c 6000000 > ${{outputs.m}}/w\noutputs: {m: {type: uri_folder}}\n";
+const READ: &str = "command: yes | head -c 6000000 | cmp - ${{inputs.m}}/w\ninputs: {m: {path: 'azureml://jobs/write/outputs/m'}}\n";
+
+fn content() -> Vec<u8> {
+    b"y\n".repeat(SIZE / 2)
+}
+
+fn stored_file(data: &Path) -> PathBuf {
+    let hex = Digest::of(&content()).hex();
+    data.join("store/blobs/blobs").join(&hex[..2]).join(&hex[2..])
+}
+
+fn damage(data: &Path) -> Result<()> {
+    let file = stored_file(data);
+    fs::set_permissions(&file, Permissions::from_mode(0o600))?;
+    Ok(File::options().write(true).open(file)?.write_all_at(b"!", 5_000_000)?)
+}
+
+#[test]
+fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("write.yml", WRITE)?;
+    cluster.home().write("read.yml", READ)?;
+    printed(&cluster, "submit write.yml --name write --wait")?;
+    damage(cluster.data())?;
+    refused(&cluster, "run download write", "is damaged")?;
+
+    let _machine = FolderMachine::join(&cluster, "machine", (2, 0), &[])?;
+    for pool in ["default", "lab"] {
+        printed(&cluster, &format!("submit write.yml --pool {pool} --wait"))?;
+        damage(cluster.data())?;
+        printed(&cluster, &format!("submit read.yml --pool {pool} --name {pool}"))?;
+        let shown = || Ok(cluster.run(pool)?.to_string());
+        wait::until_value("the damage to be named", shown, |run| run.contains("is damaged on the controller's disk"))?;
+        printed(&cluster, &format!("submit write.yml --pool {pool} --wait"))?;
+        printed(&cluster, &format!("submit read.yml --pool {pool} --wait"))?;
+    }
+    printed(&cluster, "run download write")?;
+    assert!(fs::read(cluster.home().path().join("write/named/m/w"))? == content());
+    let incoming = || Ok(fs::read_dir(cluster.data().join("store/blobs/incoming"))?.count());
+    wait::until_value("unused parts to be dropped", incoming, |files| *files == 0).map(drop)
+}
+
+#[test]
+fn a_damaged_copy_is_replaced_from_another_controller() -> Result<()> {
+    let mut replicas = Replicas::found(3)?;
+    replicas.start_all()?;
+    replicas.caller(0).apply_pool("one", &serde_json::json!({"type": "amlcompute", "max_instances": 1}))?;
+    replicas.home().write("write.yml", WRITE)?;
+    replicas.home().write("read.yml", READ)?;
+    let typed = |line: &str| replicas.tidegate(0, &line.split(' ').collect::<Vec<_>>())?.succeeded();
+    typed("submit write.yml --pool one --name write --wait")?;
+    let all_have_it = || Ok((0..3).all(|at| stored_file(replicas.data(at)).exists()).then_some(()));
+    wait::until("all controllers to have the file", all_have_it)?;
+    for (at, line) in [(0, "run download write"), (replicas.leader()?.at, "submit read.yml --pool one --wait")] {
+        damage(replicas.data(at))?;
+        typed(line)?;
+        assert!(fs::read(stored_file(replicas.data(at)))? == content(), "{line}");
+    }
+    replicas.finish()
+}
+
+#[test]
+fn an_upload_arrives_although_no_connection_carries_the_whole_file() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let proxy = TcpListener::bind("127.0.0.1:0")?;
+    let url = format!("http://{}", proxy.local_addr()?);
+    let address = cluster.address();
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (client, _) = proxy.accept()?;
+            let server = TcpStream::connect(address)?;
+            let mut answers = server.try_clone()?;
+            let mut back = client.try_clone()?;
+            thread::spawn(move || io::copy(&mut answers, &mut back));
+            thread::spawn(move || {
+                io::copy(&mut (&client).take(SIZE as u64 / 2), &mut &server)?;
+                client.shutdown(Shutdown::Both).and(server.shutdown(Shutdown::Both))
+            });
+        }
+    });
+    cluster.home().write("set/w", content())?;
+    cluster.home().write("job.yml", "command: ls\ninputs: {m: {path: set}}\n")?;
+    let mut submit = cluster.command();
+    submit.args(["submit", "job.yml", "--hold"]).env("TIDEGATE_SERVER", url).env("TIDEGATE_TOKEN", cluster.token()?);
+    CommandResult::run(&mut submit)?.succeeded()?;
+    assert!(fs::read(stored_file(cluster.data()))? == content());
+    Ok(())
+}
