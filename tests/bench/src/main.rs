@@ -19,6 +19,7 @@ mod failover;
 mod hyperqueue;
 mod job;
 mod kueue;
+mod large_files;
 mod latency;
 mod long_queue;
 mod lost_machines;
@@ -84,6 +85,9 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("tracking_api", tracking::api),
     ("tracking_beside_array", tracking::beside_array),
     ("small_files", small_files::measure),
+    ("large_hops", large_files::hops),
+    ("large_scaling", large_files::scaling),
+    ("large_checkpoint", large_files::checkpoint::measure),
     ("environments", environments::measure),
     ("datastores", datastores::measure),
     ("python_calls", python_calls::measure),
