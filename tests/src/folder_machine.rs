@@ -63,4 +63,3 @@ pub fn wait_for_machine(cluster: &TestCluster, name: &str, state: &str) -> Resul
     let node = || Ok(cluster.json(["node", "show", name])?["items"][0].clone());
     wait::until_value(&format!("{name} to be {state}"), node, |node| node["state"] == state)
 }
-

@@ -25,17 +25,21 @@ struct HopTimes {
 
 pub(crate) fn hops(report: &mut BenchReport) -> Result<()> {
     let mib = size_mib()?;
-    report.title(&format!("Each hop of a file of {mib} MiB, relative to the longer of cp with sync and openssl"));
+    report.title(&format!(
+        "Each hop of a file of {mib} MiB, relative to the longer of cp with sync and openssl"
+    ));
     let rounds = (0..ROUNDS).map(|_| round(mib)).collect::<Result<Vec<_>>>()?;
     let copy = median(rounds.iter().map(|times| times.copy));
     let hash = median(rounds.iter().map(|times| times.hash));
-    let mut figures = vec![BenchFigure::new("large_cp_and_sync", copy, "s"), BenchFigure::new("large_openssl", hash, "s")];
+    let mut figures =
+        vec![BenchFigure::new("large_cp_and_sync", copy, "s"), BenchFigure::new("large_openssl", hash, "s")];
     for (index, hop) in HOPS.iter().enumerate() {
         let all: Vec<f64> = rounds.iter().map(|times| times.hops[index]).collect();
         let seconds = median(all.iter().copied());
         figures.extend([
             BenchFigure::new(format!("large_{hop}"), seconds, "s").with("mib", mib).with("rounds", all),
-            BenchFigure::new(format!("large_{hop}_ratio"), seconds / copy.max(hash), "ratio").target(FigureBound::Below(1.3)),
+            BenchFigure::new(format!("large_{hop}_ratio"), seconds / copy.max(hash), "ratio")
+                .target(FigureBound::Below(1.3)),
         ]);
     }
     report.add("large_hops", figures, None)
@@ -48,10 +52,12 @@ pub(crate) fn scaling(report: &mut BenchReport) -> Result<()> {
     let [before, large, after] = [round(mib)?, round(4 * mib)?, round(mib)?];
     let scaled = |name: &str, seconds: &dyn Fn(&HopTimes) -> f64| {
         let small = f64::midpoint(seconds(&before), seconds(&after));
-        let figure = BenchFigure::new(format!("large_{name}_scaling"), seconds(&large) / (4.0 * small), "ratio");
+        let figure =
+            BenchFigure::new(format!("large_{name}_scaling"), seconds(&large) / (4.0 * small), "ratio");
         figure.with("seconds", seconds(&large)).with("seconds_of_small", small)
     };
-    let mut figures = vec![scaled("cp_and_sync", &|times| times.copy), scaled("openssl", &|times| times.hash)];
+    let mut figures =
+        vec![scaled("cp_and_sync", &|times| times.copy), scaled("openssl", &|times| times.hash)];
     for (index, hop) in HOPS.iter().enumerate() {
         figures.push(scaled(hop, &|times| times.hops[index]).target(FigureBound::Below(1.2)));
     }
@@ -99,7 +105,11 @@ fn size_mib() -> Result<u64> {
 }
 
 fn write_random(home: &TestHome, name: &str, mib: u64) -> Result<()> {
-    shell(home, &format!("openssl enc -aes-128-ctr -pbkdf2 -k x < /dev/zero | head -c {mib}M > {name} && sync -f .")).map(drop)
+    shell(
+        home,
+        &format!("openssl enc -aes-128-ctr -pbkdf2 -k x < /dev/zero | head -c {mib}M > {name} && sync -f ."),
+    )
+    .map(drop)
 }
 
 fn run(cluster: &TestCluster, name: &str, yaml: &str) -> Result<()> {
@@ -132,6 +142,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 
 fn peak_mib(pid: i32) -> Result<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).context("no peak of memory")?;
+    let kib =
+        status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).context("no peak of memory")?;
     Ok(kib.parse::<f64>()? / 1024.0)
 }

@@ -49,7 +49,9 @@ fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() 
         damage(cluster.data())?;
         printed(&cluster, &format!("submit read.yml --pool {pool} --name {pool}"))?;
         let shown = || Ok(cluster.run(pool)?.to_string());
-        wait::until_value("the damage to be named", shown, |run| run.contains("is damaged on the controller's disk"))?;
+        wait::until_value("the damage to be named", shown, |run| {
+            run.contains("is damaged on the controller's disk")
+        })?;
         printed(&cluster, &format!("submit write.yml --pool {pool} --wait"))?;
         printed(&cluster, &format!("submit read.yml --pool {pool} --wait"))?;
     }
@@ -70,7 +72,9 @@ fn a_damaged_copy_is_replaced_from_another_controller() -> Result<()> {
     typed("submit write.yml --pool one --name write --wait")?;
     let all_have_it = || Ok((0..3).all(|at| stored_file(replicas.data(at)).exists()).then_some(()));
     wait::until("all controllers to have the file", all_have_it)?;
-    for (at, line) in [(0, "run download write"), (replicas.leader()?.at, "submit read.yml --pool one --wait")] {
+    for (at, line) in
+        [(0, "run download write"), (replicas.leader()?.at, "submit read.yml --pool one --wait")]
+    {
         damage(replicas.data(at))?;
         typed(line)?;
         assert!(fs::read(stored_file(replicas.data(at)))? == content(), "{line}");
@@ -100,7 +104,10 @@ fn an_upload_arrives_although_no_connection_carries_the_whole_file() -> Result<(
     cluster.home().write("set/w", content())?;
     cluster.home().write("job.yml", "command: ls\ninputs: {m: {path: set}}\n")?;
     let mut submit = cluster.command();
-    submit.args(["submit", "job.yml", "--hold"]).env("TIDEGATE_SERVER", url).env("TIDEGATE_TOKEN", cluster.token()?);
+    submit
+        .args(["submit", "job.yml", "--hold"])
+        .env("TIDEGATE_SERVER", url)
+        .env("TIDEGATE_TOKEN", cluster.token()?);
     CommandResult::run(&mut submit)?.succeeded()?;
     assert!(fs::read(stored_file(cluster.data()))? == content());
     Ok(())

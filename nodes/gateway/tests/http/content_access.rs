@@ -158,7 +158,9 @@ fn a_broken_upload_is_continued_only_by_its_user() {
     let path = format!("/api/v1/blobs/{}", Digest::of(content.as_bytes()));
     let head = |token: &str, offset: &str, length: usize| {
         let host = server.address;
-        format!("PUT {path} HTTP/1.1\nHost: {host}\nAuthorization: Bearer {token}\nUpload-Offset: {offset}\nContent-Length: {length}")
+        format!(
+            "PUT {path} HTTP/1.1\nHost: {host}\nAuthorization: Bearer {token}\nUpload-Offset: {offset}\nContent-Length: {length}"
+        )
     };
     let offset = |token: &str| ContentUser(&server, token).send(&format!("POST {path}/upload"), "").1;
     let mut broken = server.begin(&head(&ann, "0", content.len()));

@@ -17,9 +17,13 @@ const NAME: &str = "large_checkpoint";
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     let mib = size_mib()?;
-    report.title(&format!("A checkpoint of {mib} MiB in four files over the network, relative to rsync over ssh"));
+    report.title(&format!(
+        "A checkpoint of {mib} MiB in four files over the network, relative to rsync over ssh"
+    ));
     let path = env::var("PATH")? + ":/usr/sbin";
-    let Some(sshd) = env::split_paths(&path).map(|folder| folder.join("sshd")).find(|program| program.exists()) else {
+    let Some(sshd) =
+        env::split_paths(&path).map(|folder| folder.join("sshd")).find(|program| program.exists())
+    else {
         report.skipped(NAME, "it needs OpenSSH's sshd");
         return Ok(());
     };
@@ -46,7 +50,11 @@ fn round(home: &TestHome, mib: u64) -> Result<[f64; 3]> {
 
     let cluster = TestCluster::up()?;
     let _machine = FolderMachine::join(&cluster, "machine", (2, 0), &[])?;
-    run(&cluster, "save", &format!("command: mv {here}/shard-* $TIDEGATE_CHECKPOINT_DIR && touch {here}/saved\ncompute: lab"))?;
+    run(
+        &cluster,
+        "save",
+        &format!("command: mv {here}/shard-* $TIDEGATE_CHECKPOINT_DIR && touch {here}/saved\ncompute: lab"),
+    )?;
     Ok([rsync, rsync + sync, seconds_since(&home.path().join("saved"))?])
 }
 
@@ -64,7 +72,8 @@ impl LoopbackSshd {
             "ListenAddress {address}\nHostKey {here}/key\nAuthorizedKeysFile {here}/key.pub\nAuthenticationMethods publickey\n\
              StrictModes no\nPidFile none\nLogLevel FATAL\n"
         );
-        let server = LoopbackSshd(home.command(program).arg("-Def").arg(home.write("sshd_config", config)?).spawn()?);
+        let server =
+            LoopbackSshd(home.command(program).arg("-Def").arg(home.write("sshd_config", config)?).spawn()?);
         wait::until("sshd to listen", || Ok(TcpStream::connect(address).ok()))?;
         Ok(server)
     }
