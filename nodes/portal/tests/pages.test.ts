@@ -21,7 +21,7 @@ test("sign-in asks for a token, keeps only a key, and returns to the page", asyn
   assert.deepEqual(await findings(page), []);
   await page.getByLabel("token").fill(cluster.token);
   await page.keyboard.press("Enter");
-  await page.getByText("No run fits these filters").waitFor();
+  await page.getByText("No jobs match these filters").waitFor();
   assert.ok(!(await page.evaluate(() => JSON.stringify(localStorage))).includes(cluster.token));
   await page.getByRole("button", { name: "Sign out" }).click();
   await page.getByLabel("token").waitFor();
@@ -47,8 +47,8 @@ for (const hand of ["mouse", "keyboard"] as const) {
     const page = await signedIn(cluster);
     const use = person(page, hand);
     await use(page.getByRole("link", { name: "Runs", exact: true }));
-    await use(page.getByLabel("Tick resnet-deep"));
-    await use(page.getByLabel("Tick resnet-fast"));
+    await use(page.getByLabel("Select resnet-deep"));
+    await use(page.getByLabel("Select resnet-fast"));
     await use(page.getByRole("main").getByRole("link", { name: "Compare" }));
     const cells = (name: string) =>
       page
@@ -56,7 +56,7 @@ for (const hand of ["mouse", "keyboard"] as const) {
         .getByRole("cell")
         .allInnerTexts();
     await page.getByRole("img", { name: "loss" }).waitFor();
-    const [deep, fast] = (await cells("loss")).map(Number.parseFloat);
+    const [deep, fast] = (await cells("loss lowest")).map(Number.parseFloat);
     assert.ok(Number(deep) < Number(fast));
     assert.deepEqual(await cells("inputs.rate"), ["0.003", "0.1"]);
     assert.deepEqual(await cells("command"), [], "what is the same is left out");
@@ -133,7 +133,7 @@ test("a contributor and a read-only session cannot cancel, and the owner cancels
   await watcher.locator(".side").getByText("read-only").waitFor();
   assert.ok(await watcher.getByRole("button", { name: "Cancel" }).isDisabled());
   const page = await signedIn(cluster, "/runs");
-  for (const name of ["publish", "embed-corpus"]) await page.getByLabel(`Tick ${name}`).check();
+  for (const name of ["publish", "embed-corpus"]) await page.getByLabel(`Select ${name}`).check();
   await page.getByRole("button", { name: "Cancel", exact: true }).click();
   assert.deepEqual(await findings(page), []);
   await page.getByRole("button", { name: "Cancel 2 runs, 2 elements on nodes" }).click();
@@ -162,8 +162,8 @@ test("all runs that fit a filter are cancelled, also those on other pages", asyn
   const job = { command: "true", compute: "azureml:large", experiment_name: "mistake" };
   await cluster.ask("/api/v1/runs:batch", { runs: Array.from({ length: 101 }, () => ({ job })) });
   const page = await signedIn(cluster, "/runs?experiment=mistake");
-  await page.getByLabel("Tick all on this page").check();
-  for (const name of ["Select all 101 that fit", "Cancel", "Cancel 101 runs"])
+  await page.getByLabel("Select all on this page").check();
+  for (const name of ["Select all 101 matching", "Cancel", "Cancel 101 runs"])
     await page.getByRole("button", { name, exact: true }).click();
   await page.getByRole("link", { name: "Canceled 101" }).waitFor();
   assert.equal((await show("finetune-llama")).state, "Queued");

@@ -115,6 +115,7 @@ export const ADDRESSES = [
   "/runs/tokenize?tab=elements",
   "/runs/nightly",
   "/runs/find-rate",
+  "/experiments/pets",
   "/compare?runs=resnet-fast,resnet-deep",
   "/submit?like=resnet-deep",
   "/models/pets",

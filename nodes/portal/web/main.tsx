@@ -2,12 +2,21 @@ import "./style/base.css";
 import "./style/frame.css";
 import "./style/parts.css";
 import "./style/run.css";
+import "./style/experiment.css";
 import "./pages/cluster/cluster.css";
 import { render } from "preact";
 import { App } from "./frame/App";
 import { asError, sessionKey } from "./frame/api";
+import { addressOfMlflowLink } from "./frame/mlflow-links";
 import { go } from "./frame/router";
 import { returnFromIssuer, signIn } from "./frame/session";
+
+function followMlflowLink() {
+  const to = addressOfMlflowLink(location);
+  if (to) go(to, { replace: true });
+}
+followMlflowLink();
+addEventListener("hashchange", followMlflowLink);
 
 const codeOfLink = () => new URLSearchParams(location.hash.slice(1)).get("code");
 // A link that is pasted into a tab with the same page does not load it again.

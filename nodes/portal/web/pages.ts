@@ -1,7 +1,6 @@
 // Every page. To add one, write its file in pages/ and add a line here.
 import type { ComponentType } from "preact";
 import { later } from "./frame/later";
-import { Compare } from "./pages/Compare";
 import { Now } from "./pages/Now";
 import { Run } from "./pages/Run";
 import { Runs } from "./pages/Runs";
@@ -20,7 +19,13 @@ export const PAGES: Entry[] = [
   { path: "/", view: Now, nav: { title: "Overview", group: "Work", icon: "now", key: "h" } },
   { path: "/runs", view: Runs, nav: { title: "Runs", group: "Work", icon: "runs", key: "r" } },
   { path: "/runs/:name", view: Run },
-  { path: "/compare", view: Compare, nav: { title: "Compare", group: "Work", icon: "compare" } },
+  {
+    path: "/experiments",
+    view: later("Experiments"),
+    nav: { title: "Experiments", group: "Work", icon: "experiment", key: "x" },
+  },
+  { path: "/experiments/:name", view: later("Experiment") },
+  { path: "/compare", view: later("Compare"), nav: { title: "Compare", group: "Work", icon: "compare" } },
   { path: "/submit", view: later("Submit") },
   { path: "/schedules", view: later("Schedules"), nav: { title: "Schedules", group: "Work", icon: "wait", key: "s" } },
   { path: "/schedules/:name", view: later("Schedule") },

@@ -1,11 +1,14 @@
 import type { ComponentType } from "preact";
 import { Show, useLoad } from "../parts";
 
-/** A page of pages/later.ts, by its name there. */
-export function later(page: keyof typeof import("../pages/later")): ComponentType<{ name: string }> {
-  return ({ name }) => {
-    const pages = useLoad(page, () => import("../pages/later"), { live: false });
-    const View = pages.data?.[page];
-    return <Show of={pages}>{() => View && <View name={name} />}</Show>;
+type Views = typeof import("../pages/later");
+
+/** A page or a part of one from pages/later.ts, by its name there. */
+export function later<Name extends keyof Views>(name: Name): Views[Name] {
+  const Lazy = (props: object) => {
+    const views = useLoad(name, () => import("../pages/later"), { live: false });
+    const View = views.data?.[name] as ComponentType | undefined;
+    return <Show of={views}>{() => View && <View {...props} />}</Show>;
   };
+  return Lazy as Views[Name];
 }

@@ -1,5 +1,5 @@
+// Runs side by side: their curves, then their metrics, settings, time and cost against a baseline.
 import {
-  asError,
   bytes,
   Card,
   changed,
@@ -11,11 +11,8 @@ import {
   money,
   Notice,
   Page,
-  type Paged,
   param,
   plural,
-  RunBadge,
-  RunLink,
   route,
   type Schema,
   Show,
@@ -26,122 +23,127 @@ import {
   visible,
   workspace,
 } from "../parts";
-import { between, flatten, isVariable } from "./run/cells";
-import { type Curves, curvesOf, MetricCharts } from "./run/Metrics";
+import { Charts } from "./experiment/Charts";
+import { byImportance, entry, KIND_TITLES, STATISTICS, splitList } from "./experiment/keys";
+import { charted, findRuns, pageOf, type TrackedRun, TrackedState, timesOf } from "./experiment/runs";
+import { between, flatten, isVariable, MOST_COMPARED, RunState } from "./run/cells";
 
-const MOST = 20;
+/** A run that does not exist has only its name, and one from a notebook has no job. */
+type Side = { name: string; tracked?: TrackedRun; job?: Schema<"RunDetails"> };
+type Row = { title: string; note?: string; values: (string | number | undefined)[]; format?: (value: number) => string };
 
-type Side = { name: string; run?: Schema<"RunDetails">; tracked?: Schema<"TrackedRun">; curves?: Curves; missing?: string };
-type Row = { title: string; values: (string | number | undefined)[]; format?: (value: number) => string };
-
-async function sideOf(name: string, signal: AbortSignal): Promise<Side> {
-  const scope = { workspace: workspace.value };
-  try {
-    const run = await get<Schema<"RunDetails">>(route`/runs/${name}`, scope, signal);
-    const own = run.count > 1 ? `${name}[0]` : name;
-    const [tracked, curves] = await Promise.all([
-      get<Paged<Schema<"TrackedRun">>>("/tracked-runs", { ...scope, runs: own }, signal),
-      curvesOf(own, scope.workspace, signal),
-    ]);
-    return { name, run, tracked: tracked.items[0], curves };
-  } catch (thrown) {
-    if (asError(thrown).status !== 404) throw thrown;
-    return { name, missing: "There is no such run" };
-  }
+async function sidesOf(names: string[], signal: AbortSignal): Promise<Side[]> {
+  const runs = await findRuns(names, signal);
+  const sideOf = async (name: string, tracked?: TrackedRun): Promise<Side> => {
+    if (!tracked?.is_job || !tracked.job) return { name, tracked };
+    const query = { workspace: workspace.value, element: tracked.element };
+    return { name, tracked, job: await get<Schema<"RunDetails">>(route`/runs/${tracked.job}`, query, signal) };
+  };
+  return Promise.all(names.map((name, index) => sideOf(name, runs[index])));
 }
 
 export function Compare() {
-  const names = [...new Set(param("runs")?.split(",").filter(Boolean))];
-  const fits = names.length > 1 && names.length <= MOST;
-  const sides = useLoad(fits ? names.join() : undefined, (signal) => Promise.all(names.map((name) => sideOf(name, signal))), {
-    live: false,
-  });
+  const names = splitList(param("runs"));
+  const fits = names.length > 1 && names.length <= MOST_COMPARED;
+  const sides = useLoad(fits ? names.join() : undefined, (signal) => sidesOf(names, signal), { live: 10 });
   if (!fits) {
     return (
       <Page title="Compare">
         <Card>
           <Empty
-            title={names.length > MOST ? `At most ${MOST} runs fit side by side` : "Tick two runs"}
+            title={names.length > 1 ? `Compare takes up to ${MOST_COMPARED} runs` : "Select two or more runs"}
             commands={["tidegate run compare FIRST SECOND"]}
           >
-            Choose them in <a href={link("/runs")}>the list of runs</a> to see what you changed, and what that did.
+            Select them in <a href={link("/runs", { tab: "metrics" })}>the list of runs</a> to see what you changed, and what that
+            did.
           </Empty>
         </Card>
       </Page>
     );
   }
-  const actions = (
+  const switches = (
     <>
-      <Switch name="same" label="Also equal settings" />
-      <Switch name="values" label="Values of variables" />
-      <button type="button" onClick={sides.reload}>
-        Refresh
-      </button>
+      <Switch name="same" label="Show equal settings" />
+      <Switch name="values" label="Show values of variables" />
     </>
   );
   return (
-    <Page title={`Compare ${plural(names.length, "run")}`} about="What you changed, and what that did" actions={actions}>
+    <Page title={`Compare ${plural(names.length, "run")}`}>
       <Show of={sides}>
-        {(all) => {
-          const curves = all.flatMap((side, paint) =>
-            side.curves && Object.keys(side.curves.metrics).length ? [{ ...side.curves, paint }] : [],
-          );
-          return (
-            <>
-              {all.some(({ run }) => run && run.count > 1) && (
-                <Notice>Of an array, metrics, attempts, CPU time and memory are those of its first element.</Notice>
-              )}
-              <Card>
-                <Differences sides={all} />
-              </Card>
-              {curves.length > 0 && <MetricCharts runs={curves} />}
-            </>
-          );
-        }}
+        {(all) => (
+          <>
+            {all.some(({ tracked }) => tracked?.is_job && tracked.element != null) && (
+              <Notice>
+                For an array, this shows the element in brackets. The result and the cost are those of the whole array.
+              </Notice>
+            )}
+            {metricRows(all).length > 0 && <Charts runs={charted(all.map(({ tracked }) => tracked))} batch={2} />}
+            <Card title="Differences" actions={switches}>
+              <Differences sides={all} />
+            </Card>
+          </>
+        )}
       </Show>
     </Page>
   );
 }
 
-function groupsOf(sides: Side[]): [string, Row[]][] {
-  const rowsOf = (maps: Record<string, string | number>[]): Row[] =>
-    [...new Set(maps.flatMap(Object.keys))].sort().map((title) => ({ title, values: maps.map((map) => map[title]) }));
-  const differing = (rows: Row[]) =>
-    rows.filter(({ values }) => param("same") || new Set(values.filter((_, at) => sides[at]?.run)).size > 1);
-  const each = (
-    title: string,
-    format: Row["format"],
-    value: (run: Schema<"RunDetails">) => number | string | null | undefined,
-  ): Row => ({
+/** A run that overfits ends worse than it has been, so the last value alone would mislead. */
+function metricRows(sides: Side[]): Row[] {
+  const metrics = byImportance(sides.flatMap(({ tracked }) => Object.keys(tracked?.metrics ?? {})));
+  return metrics.flatMap((title) => {
+    const summaries = sides.map(({ tracked }) => tracked && entry(tracked.metrics, title));
+    const hasCurve = summaries.some((summary) => summary && summary.count > 1);
+    return STATISTICS.filter((statistic) => hasCurve || statistic === "last").map((statistic) => ({
+      title,
+      note: hasCurve ? KIND_TITLES[statistic].toLowerCase() : undefined,
+      values: summaries.map((summary) => summary && Number(summary[statistic])),
+    }));
+  });
+}
+
+/** A side without a map, such as a notebook's run among jobs, makes no row differ. */
+function settingRows(maps: (Record<string, string> | undefined)[]): Row[] {
+  const titles = [...new Set(maps.flatMap((map) => Object.keys(map ?? {})))].sort();
+  return titles
+    .map((title) => ({ title, values: maps.map((map) => map && entry(map, title)) }))
+    .filter(({ values }) => param("same") || new Set(values.filter((_, index) => maps[index])).size > 1);
+}
+
+function settingsOf({ job }: Side) {
+  const { name: _name, display_name: _displayName, ...settings } = flatten(job?.job);
+  return job && settings;
+}
+
+function effortRows(sides: Side[]): Row[] {
+  const row = (title: string, format: Row["format"], value: (side: Side) => number | string | null | undefined): Row => ({
     title,
     format,
-    values: sides.map(({ run }) => (run && value(run)) ?? undefined),
+    values: sides.map((side) => value(side) ?? undefined),
   });
-  const lasts = sides.map(({ tracked }) =>
-    Object.fromEntries(Object.entries(tracked?.metrics ?? {}).map(([key, { last }]) => [key, Number(last)])),
-  );
-  const settings = sides.map(({ run, tracked }) => {
-    const { name: _name, display_name: _shown, ...job } = flatten(run?.job);
-    return { ...job, ...flatten(tracked?.params, "parameter") };
-  });
-  const efforts = [
-    each("Result", undefined, (run) => run.result),
-    each("Waited", duration, (run) => run.started_at && between(run.submitted_at, run.started_at)),
-    each("Took", duration, (run) => between(run.started_at, run.ended_at)),
-    each("CPU time", duration, (run) => run.attempts.at(-1)?.cpu_seconds),
-    each(
-      "Peak memory",
-      (mib) => bytes(mib * 2 ** 20),
-      (run) => run.attempts.at(-1)?.max_rss_mib,
-    ),
-    each("Attempts", figure, (run) => run.attempts.length),
-    each("Evictions", figure, (run) => run.evictions),
-    each("Cost", money, (run) => run.cost?.total),
+  const mebibytes = (amount: number) => bytes(amount * 2 ** 20);
+  const rows = [
+    row("Result", undefined, ({ job }) => job?.result),
+    row("Queue time", duration, ({ job, tracked }) => job?.started_at && between(job.submitted_at, tracked?.started)),
+    row("Duration", duration, ({ tracked }) => tracked && between(timesOf(tracked).started_at, tracked.ended)),
+    row("CPU time", duration, ({ job }) => job?.attempts.at(-1)?.cpu_seconds),
+    row("Peak memory", mebibytes, ({ job }) => job?.attempts.at(-1)?.max_rss_mib),
+    row("Attempts", figure, ({ job }) => job?.attempts.length),
+    row("Evictions", figure, ({ job }) => job?.evictions),
+    row("Cost", money, ({ job }) => job?.cost?.total),
+  ];
+  return rows.filter(({ values }) => values.some((value) => value !== undefined));
+}
+
+function groupsOf(sides: Side[]): [title: string, rows: Row[]][] {
+  const settings = [
+    ...settingRows(sides.map(({ tracked }) => tracked?.params)).map((row) => ({ ...row, note: "parameter" })),
+    ...settingRows(sides.map(settingsOf)),
   ];
   return [
-    ["Metrics, last value", rowsOf(lasts)],
-    [param("same") ? "Settings" : "Settings that differ", differing(rowsOf(settings))],
-    ["Time and cost", efforts.filter(({ values }) => values.some((value) => value !== undefined))],
+    [param("same") ? "Settings" : "Settings that differ", settings],
+    ["Metrics", metricRows(sides)],
+    ["Time and cost", effortRows(sides)],
   ];
 }
 
@@ -167,6 +169,28 @@ function Cell({ row: { title, values, format = figure }, at, base }: { row: Row;
   );
 }
 
+function SideHeading({ side: { name, tracked, job }, paint, isBaseline }: { side: Side; paint: number; isBaseline: boolean }) {
+  return (
+    <th scope="col">
+      <div class="stack">
+        <strong>
+          <Swatch paint={paint} />
+          {tracked ? <a href={pageOf(tracked)}>{visible(tracked.name || name)}</a> : visible(name)}
+        </strong>
+        {job?.display_name && visible(job.name)}
+        {tracked ? (
+          <span class="row">
+            {job && tracked.element == null ? <RunState run={job} /> : <TrackedState run={tracked} />}
+            {isBaseline ? <span class="tag">Baseline</span> : <a href={changed({ baseline: name })}>Set as baseline</a>}
+          </span>
+        ) : (
+          "There is no such run"
+        )}
+      </div>
+    </th>
+  );
+}
+
 function Differences({ sides }: { sides: Side[] }) {
   const base = Math.max(
     0,
@@ -178,25 +202,8 @@ function Differences({ sides }: { sides: Side[] }) {
         <thead>
           <tr>
             <td />
-            {sides.map(({ name, run, missing }, at) => (
-              <th key={name} scope="col">
-                <div class="stack">
-                  <strong>
-                    <Swatch paint={at} />
-                    {run ? <RunLink name={name}>{run.display_name}</RunLink> : visible(name)}
-                  </strong>
-                  {run?.display_name && visible(name)}
-                  <span class="row">
-                    {run ? <RunBadge state={run.state} /> : missing}
-                    {run &&
-                      (at === base ? (
-                        <span class="tag">Baseline</span>
-                      ) : (
-                        <a href={changed({ baseline: name })}>Make it the baseline</a>
-                      ))}
-                  </span>
-                </div>
-              </th>
+            {sides.map((side, at) => (
+              <SideHeading key={side.name} side={side} paint={at} isBaseline={at === base} />
             ))}
           </tr>
         </thead>
@@ -209,11 +216,13 @@ function Differences({ sides }: { sides: Side[] }) {
               </th>
             </tr>
             {rows.map((row) => (
-              <tr key={row.title}>
-                <th scope="row">{visible(row.title)}</th>
-                {sides.map(({ name, run }, at) => (
+              <tr key={`${row.title} ${row.note}`}>
+                <th scope="row">
+                  {visible(row.title)} {row.note && <span class="tag">{row.note}</span>}
+                </th>
+                {sides.map(({ name, tracked }, at) => (
                   <td key={name} class="text">
-                    {run && <Cell row={row} at={at} base={base} />}
+                    {tracked && <Cell row={row} at={at} base={base} />}
                   </td>
                 ))}
               </tr>

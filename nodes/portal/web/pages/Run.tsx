@@ -1,5 +1,6 @@
 // The page of a job: its head, actions and tabs.
 import { useRef } from "preact/hooks";
+import { later } from "../frame/later";
 import {
   Action,
   command,
@@ -27,26 +28,24 @@ import { ElementField, Elements } from "./run/Elements";
 import { JobSettings } from "./run/JobSettings";
 import { Log } from "./run/Log";
 import { Delete } from "./run/Manage";
-import { Metrics } from "./run/Metrics";
 import { Outputs } from "./run/Outputs";
 import { Overview } from "./run/Overview";
 import { Register } from "./run/Register";
 
 type Details = Schema<"RunDetails">;
 
+const Metrics = later("Metrics");
+const MetricsOfChildren = later("MetricsOfChildren");
+const Tracked = later("Tracked");
+
 export function Run({ name }: { name: string }) {
   const run = useGet<Details>(route`/runs/${name}`, { workspace: workspace.value, element: param("element") }, { every: 10 });
   const last = useLast(run.data, !run.error);
+  if (run.error?.status === 404 && !param("element")) return <Tracked name={name} notFound={run.error} />;
   if (!last) {
     return (
       <Page title={name} above={[["Runs", "/runs"]]}>
         <Show of={run}>{() => null}</Show>
-        {run.error?.status === 404 && (
-          <p class="muted">
-            Ended runs are removed after a time, 30 days unless the server is set up otherwise. The run may also be in another
-            workspace.
-          </p>
-        )}
       </Page>
     );
   }
@@ -65,7 +64,8 @@ function Found({ run }: { run: Details }) {
   const views = {
     overview: ["Overview", Overview],
     ...(run.count > 1 && { elements: ["Elements", Elements] as const }),
-    ...(!hasSteps && { logs: ["Logs", Log] as const, metrics: ["Metrics", Metrics] as const }),
+    ...(!hasSteps && { logs: ["Logs", Log] as const }),
+    metrics: ["Metrics", hasSteps ? MetricsOfChildren : Metrics],
     outputs: ["Outputs", Outputs],
     settings: ["Settings", Settings],
   } as const;

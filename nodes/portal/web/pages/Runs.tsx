@@ -1,4 +1,6 @@
+// The list of jobs, and the tab that has them together with tracked runs.
 import { useMemo, useState } from "preact/hooks";
+import { later } from "../frame/later";
 import {
   Action,
   ApiError,
@@ -22,7 +24,9 @@ import {
   param,
   plural,
   type Query,
+  Redirect,
   roleFor,
+  route,
   type Schema,
   Search,
   Sentence,
@@ -37,11 +41,22 @@ import {
   withQuery,
   workspace,
 } from "../parts";
-import { keyOf, nameColumn, ON_NODES, Progress, type RunCounts, type RunRow, stateColumn, took } from "./run/cells";
+import {
+  keyOf,
+  MOST_COMPARED,
+  nameColumn,
+  ON_NODES,
+  Progress,
+  type RunCounts,
+  type RunRow,
+  stateColumn,
+  took,
+} from "./run/cells";
 
 const FILTERS = ["state", "text", "pool", "since", "mine", "children", "experiment", "owner", "team", "tag"];
-const GROUPS = { All: "", Waiting: "Queued", Running: ON_NODES, Completed: "Completed", Failed: "Failed", Canceled: "Canceled" };
-const MOST_COMPARED = 20;
+const GROUPS = { All: "", Queued: "Queued", Running: ON_NODES, Completed: "Completed", Failed: "Failed", Canceled: "Canceled" };
+
+const Results = later("Results");
 
 const named = (names: string): Query => ({ workspace: workspace.value, names, children: true, limit: 1000 });
 
@@ -76,7 +91,58 @@ function useDetails(rows: RunRow[]) {
   return [detailed, details] as const;
 }
 
+/** The tabs have different orders and filters, so only the experiment and the search carry over. */
+const addressOfTab = (tab: string) => link("/runs", { tab, experiment: param("experiment"), text: param("text") });
+
+function RunTabs() {
+  const isMetrics = param("tab") === "metrics";
+  return (
+    <nav class="tabs" aria-label="Parts of this page">
+      <a href={addressOfTab("jobs")} aria-current={isMetrics ? undefined : "true"}>
+        Jobs
+      </a>
+      <a href={addressOfTab("metrics")} aria-current={isMetrics ? "true" : undefined}>
+        Metrics and parameters
+      </a>
+    </nav>
+  );
+}
+
 export function Runs() {
+  if (param("tab") !== "metrics") return <Jobs />;
+  const experiment = param("experiment");
+  if (experiment) return <Redirect to={link(route`/experiments/${experiment}`, { text: param("text") })} />;
+  return (
+    <Page title="Runs" actions={<small>Jobs and MLflow runs in the workspace {workspace.value ?? "default"}</small>}>
+      <RunTabs />
+      <Results />
+    </Page>
+  );
+}
+
+/** Where there are only runs from notebooks, it leads on to those. */
+function NoJobs() {
+  const mayLeadOn = !param("tab") && !param("cursor") && FILTERS.every((name) => name === "experiment" || !param(name));
+  const query = { workspace: workspace.value, experiment: param("experiment"), limit: 1 };
+  const tracked = useGet<Paged<Schema<"TrackedRun">>>(mayLeadOn ? "/tracked-runs" : undefined, query, { live: false });
+  if (tracked.data?.items.length) return <Redirect to={addressOfTab("metrics")} />;
+  return (
+    <Card>
+      {FILTERS.some(param) || param("cursor") ? (
+        <Empty title="No jobs match these filters">
+          <a href={link("/runs", { tab: "jobs" })}>Clear filters</a>, or <a href={addressOfTab("metrics")}>include MLflow runs</a>
+          .
+        </Empty>
+      ) : (
+        <Empty title="No jobs yet" commands={["tidegate submit -- python3 train.py"]}>
+          In the directory of your program, submit a command or a job file.
+        </Empty>
+      )}
+    </Card>
+  );
+}
+
+function Jobs() {
   const filter: Query = { workspace: workspace.value, ...Object.fromEntries(FILTERS.map((name) => [name, param(name)])) };
   const [list, showNew] = useSteadyRows({ ...filter, sort: param("sort"), cursor: param("cursor") });
   const counts = useGet<RunCounts>("/runs:counts", filter, { live: 2 }).data;
@@ -108,6 +174,7 @@ export function Runs() {
       <p class="unseen" role="status">
         {said}
       </p>
+      <RunTabs />
       <Chips
         name="state"
         label="States"
@@ -144,17 +211,7 @@ export function Runs() {
       <Show of={list}>
         {({ rows, next }) =>
           rows.length === 0 ? (
-            <Card>
-              {FILTERS.some(param) || param("cursor") ? (
-                <Empty title="No run fits these filters">
-                  <a href={link("/runs")}>Clear filters</a>
-                </Empty>
-              ) : (
-                <Empty title="No run yet" commands={["tidegate submit -- python3 train.py"]}>
-                  In the folder of your program, submit a command or a job file.
-                </Empty>
-              )}
-            </Card>
+            <NoJobs />
           ) : (
             <>
               <Card>
@@ -201,7 +258,7 @@ function RunTable({ runs, ticks }: { runs: RunRow[]; ticks: { keys: Set<string>;
         columns={[
           { ...nameColumn, sort: "name" },
           stateColumn,
-          { title: "Progress or cause", kind: "text", minor: true, cell: (run) => <span class="muted">{detail(run)}</span> },
+          { title: "Progress or reason", kind: "text", minor: true, cell: (run) => <span class="muted">{detail(run)}</span> },
           {
             title: "Experiment",
             kind: "name",
@@ -215,7 +272,7 @@ function RunTable({ runs, ticks }: { runs: RunRow[]; ticks: { keys: Set<string>;
           { title: "Pool", minor: true, cell: (run) => run.pool },
           new Set(rows.map((run) => run.owner)).size > 1 && { title: "Owner", minor: true, cell: (run) => run.owner },
           { title: "Submitted", sort: "submitted", minor: true, cell: (run) => <Time at={run.submitted_at} /> },
-          { title: "Took", sort: "took", kind: "number", minor: true, cell: took },
+          { title: "Duration", sort: "took", kind: "number", minor: true, cell: took },
           rows.some((run) => run.total_cost != null) && {
             title: "Cost",
             sort: "cost",
@@ -258,7 +315,7 @@ function Selection({ runs, filter, fitting = 0, keep }: SelectionProps) {
       if (refusals.length)
         throw new ApiError(
           409,
-          `${plural(refusals.length, "run")} refused, and still ticked:\n${refusals.slice(0, 20).join("\n")}`,
+          `${plural(refusals.length, "run")} refused, and still selected:\n${refusals.slice(0, 20).join("\n")}`,
         );
     };
     const commands = all ? [] : places.map((place) => command("run", verb, ...names(place), ...inWorkspace(place)));
@@ -280,11 +337,11 @@ function Selection({ runs, filter, fitting = 0, keep }: SelectionProps) {
   const broken = runs.filter((run) => run.elements.failed + run.elements.canceled > 0);
   const onNodes = open.reduce((sum, run) => sum + (run.children ?? run.elements).running, 0);
   return (
-    <section class="selection row" aria-label="Ticked runs">
-      <strong>{all ? `All ${count(all)} runs that fit` : plural(runs.length, "run")}</strong>
+    <section class="selection row" aria-label="Selected runs">
+      <strong>{all ? `All ${count(all)} matching runs` : plural(runs.length, "run")}</strong>
       {!all && fitting > runs.length && (
         <button type="button" onClick={() => setAll({ filter: withQuery("", filter), amount: fitting })}>
-          Select all {count(fitting)} that fit
+          Select all {count(fitting)} matching
         </button>
       )}
       {!all &&

@@ -1,4 +1,6 @@
 // The pages that are fetched when the first of them is opened, so that the first page stays small.
+
+export { Compare } from "./Compare";
 export { Cost } from "./cluster/Cost";
 export { Interruptions } from "./cluster/Interruptions";
 export { NodePage, Nodes } from "./cluster/Nodes";
@@ -7,6 +9,11 @@ export { PoolPage, Pools } from "./cluster/Pools";
 export { Quota } from "./cluster/Quota";
 export { Data, DataAsset, Datastore } from "./Data";
 export { Endpoint, Endpoints } from "./Endpoints";
+export { Experiment, Experiments } from "./Experiments";
+export { Results } from "./experiment/Results";
 export { Model, Models } from "./Models";
+export { Metrics, MetricsOfChildren } from "./run/Metrics";
+export { Sweep } from "./run/Sweep";
 export { Schedule, Schedules } from "./Schedules";
 export { Submit } from "./Submit";
+export { Tracked } from "./Tracked";

@@ -1,23 +1,50 @@
 // Lines or stacked bars, as SVG. The same numbers are a table below, for those who do not see the picture.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { type Axis, clamp, DAY_MS, extent, horizontalAxis, type Interval, logAxis, valueAxis, xText } from "./chart/axis";
+import { nearest, type Point, pathThrough, type Series, stretches } from "./chart/series";
 import { figure, visible } from "./format";
-import { colour, type Paint, Swatch } from "./marks";
+import { colour, Swatch } from "./marks";
 import { Table } from "./Table";
 
-/** Points are in the order of x. One that is not finite leaves a gap. */
-export type Series = { name: string; points: [x: number, y: number][]; paint?: Paint };
+export { extent, type Interval, logAxis, valueAxis, xText } from "./chart/axis";
+export { type Point, type Series, smoothed } from "./chart/series";
 
 type ChartProps = {
   label: string;
   series: Series[];
-  /** What x is: milliseconds since 1970 as `time` or `day`, or a number with this name. */
+  /** What x is: milliseconds since 1970 as `time` or `day`, milliseconds as `elapsed`, or a number with this name. */
   x?: string;
   format?: (y: number) => string;
   /** `area` is a line that is filled down to zero. */
   kind?: "line" | "area" | "bars";
   log?: boolean;
   height?: number;
+  /** The part of x that is shown; all if absent. */
+  range?: Interval;
+  /** Gets the range that was dragged over, or none after a double click. */
+  onZoom?: (range?: Interval) => void;
+  /** Smoothed lines alone set the vertical axis, and their spreads are cut off. */
+  isSmoothed?: boolean;
 };
+
+/** The rectangle in which the series are drawn, in pixels, with its axes. */
+type Plot = {
+  left: number;
+  width: number;
+  bottom: number;
+  xAxis: Axis;
+  yAxis: Axis;
+  barWidth: number;
+  px: (x: number) => number;
+  py: (y: number) => number;
+};
+
+const TOP = 8;
+const DASHES = [undefined, "6 4", "1 4", "9 4 1 4"];
+/** The most series in a legend or a tooltip. */
+const MOST_NAMED = 12;
+/** A shorter drag is a click. */
+const LEAST_DRAG = 6;
 
 export function useWidth() {
   const ref = useRef<HTMLDivElement>(null);
@@ -31,138 +58,77 @@ export function useWidth() {
   return [ref, width] as const;
 }
 
-export function extent(values: number[]): [number, number] {
-  const finite = values.filter(Number.isFinite);
-  return finite.length ? [finite.reduce((a, b) => Math.min(a, b)), finite.reduce((a, b) => Math.max(a, b))] : [0, 1];
+const allX = (series: Series[]) => [...new Set(series.flatMap(({ points }) => points.map(([x]) => x)))].sort((a, b) => a - b);
+const valueAt = ({ points }: Series, x: number) => points.find((point) => point[0] === x)?.[1];
+const stackedAt = (series: Series[], x: number) => series.reduce((sum, one) => sum + (valueAt(one, x) ?? 0), 0);
+
+function plotOf(chart: ChartProps, outerWidth: number, outerHeight: number): Plot {
+  const { series, x: unit = "time", kind = "line" } = chart;
+  const xs = allX(series);
+  const valuesOf = ({ points, spread = [] }: Series) =>
+    [...points, ...(chart.isSmoothed ? [] : spread)].flatMap(([, ...values]) => values);
+  const ys = kind === "bars" ? xs.map((x) => stackedAt(series, x)) : series.flatMap(valuesOf);
+  const yAxis = (chart.log ? logAxis : valueAxis)(kind === "line" ? ys : [0, ...ys], chart.format);
+
+  const left = 14 + 6.5 * extent(yAxis.ticks.map(({ text }) => text.length))[1];
+  const width = Math.max(1, outerWidth - left - 16);
+  const bottom = outerHeight - 24;
+  const loneGap = unit === "day" ? DAY_MS : unit === "time" ? 120_000 : 2;
+  const gap = xs.length > 1 ? extent(xs.slice(1).map((x, index) => x - (xs[index] ?? 0)))[0] : loneGap;
+  const padding = kind === "bars" || xs.length < 2 ? gap / 2 : 0;
+  const range = chart.range ?? [extent(xs)[0] - padding, extent(xs)[1] + padding];
+  const xAxis = horizontalAxis(range, unit, width, xs.every(Number.isInteger));
+  return {
+    left,
+    width,
+    bottom,
+    xAxis,
+    yAxis,
+    barWidth: clamp((0.7 * width * gap) / (range[1] - range[0]), [1, 48]),
+    px: (x) => left + xAxis.place(x) * width,
+    py: (y) => bottom - yAxis.place(y) * (bottom - TOP),
+  };
 }
 
-/** Round numbers from at most `low` to at least `high`. */
-function ticks(low: number, high: number, wanted: number, least = 0): number[] {
-  const rough = (high - low) / wanted;
-  const power = 10 ** Math.floor(Math.log10(rough));
-  const step = Math.max(least, power * ([1, 2, 5].find((factor) => factor * power >= rough) ?? 10));
-  const first = Math.floor(low / step);
-  return Array.from({ length: Math.ceil(high / step) - first + 1 }, (_, at) => (first + at) * step);
-}
-
-function timeTicks(low: number, high: number, wanted: number, inDays: boolean): number[] {
-  const steps = [1, 5, 15, 30, 60, 120, 300, 900, 1800, 3600, 7200, 10800, 21600, 43200].filter(() => !inDays);
-  const rough = (high - low) / wanted / 1000;
-  const step = 1000 * (steps.find((seconds) => seconds >= rough) ?? 86400 * Math.ceil(rough / 86400));
-  const shift = inDays ? 0 : new Date(low).getTimezoneOffset() * 60000;
-  const first = Math.ceil((low - shift) / step) * step + shift;
-  return Array.from({ length: Math.floor((high - first) / step) + 1 }, (_, at) => first + at * step);
-}
-
-function xText(x: number, kind: string, span: number, isExact = false): string {
-  const date = new Date(x);
-  const day = date.toLocaleDateString("en-US", { month: "short", day: "numeric", timeZone: kind === "day" ? "UTC" : undefined });
-  if (kind !== "time") return kind === "day" ? day : figure(x);
-  const time = date.toTimeString().slice(0, span < 600_000 ? 8 : 5);
-  return isExact ? `${day}, ${time}` : span > 3 * 86400_000 ? day : time;
-}
-
-export function Chart({ label, series, x = "time", format = figure, kind = "line", log = false, height = 200 }: ChartProps) {
+export function Chart(props: ChartProps) {
+  const { label, kind, height = 200 } = props;
   const [box, width] = useWidth();
-  const [pointer, setPointer] = useState<number>();
   const [isTable, setTable] = useState(false);
-  const xs = [...new Set(series.flatMap(({ points }) => points.map(([at]) => at)))].sort((a, b) => a - b);
-  const values = series.map(({ points }) => new Map(points));
-  const below = (index: number, at: number) => values.slice(0, index).reduce((sum, value) => sum + (value.get(at) ?? 0), 0);
-  const scaled = (y: number) => (log ? Math.log10(y) : y);
-  const ys =
-    kind === "bars" ? xs.map((at) => below(series.length, at)) : series.flatMap(({ points }) => points.map(([, y]) => scaled(y)));
-  const [least, most] = extent(kind === "line" ? ys : [0, ...ys]);
-  const margin = most - least > Math.abs(most) * 1e-9 ? 0 : Math.abs(most) / 10 || 1;
-  const yTicks = ticks(least - (kind === "line" ? margin : 0), most + margin, 5, !log && ys.every(Number.isInteger) ? 1 : 0);
-  const yText = (y: number) => format(log ? 10 ** y : y);
-  const [y0, y1] = extent(yTicks);
-  const gap = xs.length > 1 ? extent(xs.slice(1).map((at, index) => at - (xs[index] ?? 0)))[0] : x === "day" ? 86400_000 : 2;
-  const pad = kind === "bars" || xs.length < 2 ? gap / 2 : 0;
-  const [x0, x1] = [extent(xs)[0] - pad, extent(xs)[1] + pad];
-  const left = 12 + 6.5 * extent(yTicks.map((y) => yText(y).length))[1];
-  const px = (at: number) => left + ((at - x0) / (x1 - x0)) * (width - left - 20);
-  const py = (y: number) => 8 + ((y1 - y) / (y1 - y0)) * (height - 32);
-  const wanted = Math.max(2, width / 110);
-  const xTicks =
-    x === "time" || x === "day"
-      ? timeTicks(x0, x1, wanted, x === "day")
-      : ticks(x0, x1, wanted, xs.every(Number.isInteger) ? 1 : 0);
-  const near =
-    pointer === undefined || !xs.length
-      ? undefined
-      : xs.reduce((a, b) => (Math.abs(px(b) - pointer) < Math.abs(px(a) - pointer) ? b : a));
-  const bar = Math.max(1, Math.min(48, (px(gap) - px(0)) * 0.7));
-  const draw = ({ points, paint }: Series, index: number) => {
-    const color = colour(paint ?? index);
-    if (kind === "bars") {
-      const d = points.map(([at, y]) => `M${px(at) - bar / 2} ${py(below(index, at))}v${py(y) - py(0)}h${bar}v${py(0) - py(y)}z`);
-      return <path d={d.join("")} style={{ fill: color }} />;
-    }
-    const isDrawn = (at: number) => Number.isFinite(scaled(points[at]?.[1] ?? Number.NaN));
-    const d = points
-      .map(([at, y], n) => (isDrawn(n) ? `${isDrawn(n - 1) ? "L" : "M"}${px(at).toFixed(1)} ${py(scaled(y)).toFixed(1)}h0` : ""))
-      .join("");
-    return (
-      <g style={{ color }}>
-        {kind === "area" && d && <path class="area" d={`${d}V${py(0)}H${px(points[0]?.[0] ?? 0)}z`} />}
-        <path class={points.length > 1 ? "line" : "line dot"} d={d} />
-      </g>
-    );
-  };
-  // Thinned series have different steps, so each tells its own nearest point.
-  const told = ({ points }: Series, at: number) => {
-    const [first, last] = [points[0], points.at(-1)];
-    if (!first || !last || at < first[0] || at > last[0]) return undefined;
-    const [found, y] = points.reduce((a, b) => (Math.abs(b[0] - at) < Math.abs(a[0] - at) ? b : a));
-    return kind === "bars" && found !== at ? undefined : format(y);
-  };
-  const legend = (at?: number) =>
-    series.map((one, index) => (
-      <span key={one.name}>
-        <Swatch paint={one.paint ?? index} />
-        <span class="clip">{visible(one.name)}</span> {at !== undefined && <b>{told(one, at) ?? "–"}</b>}
-      </span>
-    ));
+  const [highlighted, highlight] = useState<string>();
+  const series = props.series.map((one, index) => ({ ...one, paint: one.paint ?? index }));
+  const plot = plotOf(props, width, height);
+  const isDimmed = (one: Series) => one.name !== highlighted && series.some(({ name }) => name === highlighted);
+  // An inner SVG cuts off what is outside the axes, but for the width of a dot.
+  const clip = { x: plot.left - 4, y: TOP - 4, width: plot.width + 8, height: plot.bottom - TOP + 8 };
   return (
     <div class="chart" ref={box}>
-      <svg
-        role="img"
-        aria-label={label}
-        height={height}
-        onPointerMove={(event) => setPointer(event.clientX - event.currentTarget.getBoundingClientRect().left)}
-        onPointerLeave={() => setPointer(undefined)}
-      >
+      <svg role="img" aria-label={label} height={height}>
         {width > 0 && (
           <>
-            {yTicks.map((y) => (
-              <g key={y}>
-                <path class="grid" d={`M${left} ${Math.round(py(y)) + 0.5}H${width}`} />
-                <text x={left - 8} y={py(y) + 4} text-anchor="end">
-                  {yText(y)}
-                </text>
-              </g>
-            ))}
-            {xTicks
-              .filter((at) => at >= x0 && at <= x1)
-              .map((at) => (
-                <text key={at} x={px(at)} y={height - 6} text-anchor={x === "time" && px(at) > width - 26 ? "end" : "middle"}>
-                  {xText(at, x, x1 - x0)}
-                </text>
-              ))}
-            {series.map(draw)}
-            {near !== undefined && <path class="cursor" d={`M${px(near)} 8V${height - 24}`} />}
+            <Axes plot={plot} outerWidth={width} />
+            <svg {...clip} viewBox={`${clip.x} ${clip.y} ${clip.width} ${clip.height}`} aria-hidden="true">
+              {series.map((one) => !isDimmed(one) && drawSpread(plot, one))}
+              {drawMarks(plot, series)}
+              {kind === "bars"
+                ? series.map((one, index) => drawBars(plot, one, series.slice(0, index)))
+                : series.toReversed().map((one) => (
+                    <g key={one.name} opacity={isDimmed(one) ? 0.15 : 1}>
+                      {drawLine(plot, one, kind === "area")}
+                    </g>
+                  ))}
+            </svg>
           </>
         )}
       </svg>
-      {near !== undefined && (
-        <div class="tip" style={px(near) > width / 2 ? { right: `${width - px(near) + 12}px` } : { left: `${px(near) + 12}px` }}>
-          <small>{x === "time" || x === "day" ? xText(near, x, x1 - x0, true) : `${x} ${figure(near)}`}</small>
-          {legend(near)}
-        </div>
-      )}
+      <Pointer {...props} series={series} plot={plot} />
       <div class="legend">
-        {series.length > 1 && legend()}
+        {series.length > 1 &&
+          series.slice(0, MOST_NAMED).map((one) => (
+            <span key={one.name} onPointerEnter={() => highlight(one.name)} onPointerLeave={() => highlight(undefined)}>
+              <SeriesName series={one} />
+            </span>
+          ))}
+        {series.length > MOST_NAMED && <span>and {series.length - MOST_NAMED} more</span>}
         <button
           type="button"
           class="plain"
@@ -173,21 +139,203 @@ export function Chart({ label, series, x = "time", format = figure, kind = "line
           Table
         </button>
       </div>
-      {isTable && (
-        <Table
-          label={label}
-          rows={xs}
-          rowKey={(at) => at}
-          columns={[
-            { title: x, cell: (at) => xText(at, x, x1 - x0, true) },
-            ...series.map(({ name }, index) => ({
-              title: name,
-              kind: "number" as const,
-              cell: (at: number) => (values[index]?.has(at) ? format(values[index].get(at) ?? 0) : ""),
-            })),
-          ]}
-        />
-      )}
+      {isTable && <Numbers {...props} />}
     </div>
+  );
+}
+
+function Axes({ plot, outerWidth }: { plot: Plot; outerWidth: number }) {
+  return (
+    <>
+      {plot.yAxis.ticks.map(({ value, text }) => (
+        <g key={value}>
+          <path class="grid" d={`M${plot.left} ${Math.round(plot.py(value)) + 0.5}H${outerWidth}`} />
+          <text x={plot.left - 8} y={plot.py(value) + 4} text-anchor="end">
+            {text}
+          </text>
+        </g>
+      ))}
+      {plot.xAxis.ticks.map(({ value, text }) => {
+        const halfText = text.length * 3.3;
+        return (
+          <text
+            key={value}
+            x={clamp(plot.px(value), [halfText, outerWidth - halfText])}
+            y={plot.bottom + 18}
+            text-anchor="middle"
+          >
+            {text}
+          </text>
+        );
+      })}
+    </>
+  );
+}
+
+function drawLine({ px, py }: Plot, { points, paint = 0, dash = 0 }: Series, isFilled: boolean) {
+  const parts = stretches(points.map(([x, y]): Point => [px(x), py(y)]));
+  const filled = (part: Point[]) => `${pathThrough(part)}V${py(0)}H${part[0]?.[0]}z`;
+  return (
+    <g style={{ color: colour(paint) }}>
+      {isFilled && <path class="area" d={parts.map(filled).join("")} />}
+      <path
+        class={parts.some((part) => part.length > 1) ? "line" : "line dot"}
+        stroke-dasharray={DASHES[dash % DASHES.length]}
+        d={parts.map(pathThrough).join("")}
+      />
+    </g>
+  );
+}
+
+function drawSpread({ px, py, yAxis }: Plot, { spread, paint = 0 }: Series) {
+  if (!spread) return null;
+  const inside = (y: number) => py(clamp(y, yAxis.range));
+  const parts = stretches(spread.map(([x, low, high]): [number, number, number] => [px(x), inside(low), inside(high)]));
+  const outlines = parts.map((part) =>
+    pathThrough([...part.map(([x, low]): Point => [x, low]), ...part.map(([x, , high]): Point => [x, high]).reverse()]),
+  );
+  return <path class="band" style={{ color: colour(paint) }} d={outlines.join("")} />;
+}
+
+function drawBars({ px, py, barWidth }: Plot, { points, paint = 0 }: Series, below: Series[]) {
+  const bar = ([x, y]: Point) =>
+    `M${px(x) - barWidth / 2} ${py(stackedAt(below, x))}v${py(y) - py(0)}h${barWidth}v${py(0) - py(y)}z`;
+  return <path d={points.map(bar).join("")} style={{ fill: colour(paint) }} />;
+}
+
+/** A mark has its label only where that does not cover the one before. */
+function drawMarks(plot: Plot, series: Series[]) {
+  const marks = series.flatMap(({ marks = [], paint = 0 }) => marks.map(({ x, text }) => ({ left: plot.px(x), text, paint })));
+  const right = plot.left + plot.width;
+  let freeFrom = 0;
+  return marks
+    .filter(({ left }) => left >= plot.left && left <= right)
+    .sort((a, b) => a.left - b.left)
+    .map(({ left, text, paint }) => {
+      const room = text.length * 6 + 4;
+      const start = left + room > right ? left - room : left + 4;
+      const isLabelled = start >= freeFrom;
+      if (isLabelled) freeFrom = start + room;
+      return (
+        <g key={`${paint} ${left}`}>
+          <path class="cursor" style={{ stroke: colour(paint) }} d={`M${left} ${TOP}V${plot.bottom}`} />
+          <text x={start} y={TOP + 12}>
+            {isLabelled && text}
+          </text>
+        </g>
+      );
+    });
+}
+
+export function SeriesName({ series: { name, paint = 0, dash }, value }: { series: Series; value?: string }) {
+  return (
+    <span class="series-name">
+      {dash === undefined ? (
+        <Swatch paint={paint} />
+      ) : (
+        <svg width="24" height="10" aria-hidden="true" style={{ stroke: colour(paint) }}>
+          <path d="M1 5h17" stroke-dasharray={DASHES[dash % DASHES.length]} />
+        </svg>
+      )}
+      <span class="clip">{visible(name)}</span> {value && <b>{value}</b>}
+    </span>
+  );
+}
+
+/** Lies over the plot, so that moving the pointer does not draw the series again. */
+function Pointer({ plot, ...chart }: ChartProps & { plot: Plot }) {
+  const [pointer, setPointer] = useState<Point>();
+  const dragStart = useRef<number | undefined>(undefined);
+  const [low, high] = plot.xAxis.range;
+  const xAt = (pixel: number) => low + ((pixel - plot.left) / plot.width) * (high - low);
+  const follow = (event: PointerEvent) => {
+    const box = (event.currentTarget as Element).getBoundingClientRect();
+    const pixel = clamp(event.clientX - box.left, [plot.left, plot.left + plot.width]);
+    setPointer([pixel, event.clientY - box.top]);
+    return pixel;
+  };
+  const draggedTo = (pixel: number) => {
+    const start = dragStart.current ?? pixel;
+    return Math.abs(pixel - start) >= LEAST_DRAG ? extent([start, pixel]) : undefined;
+  };
+  const press = (event: PointerEvent) => {
+    const pixel = follow(event);
+    if (!chart.onZoom || event.button !== 0) return;
+    dragStart.current = pixel;
+    (event.currentTarget as Element).setPointerCapture(event.pointerId);
+  };
+  const release = (event: PointerEvent) => {
+    const pixels = draggedTo(follow(event));
+    dragStart.current = undefined;
+    if (pixels) chart.onZoom?.([xAt(pixels[0]), xAt(pixels[1])]);
+  };
+  const leave = () => {
+    dragStart.current = undefined;
+    setPointer(undefined);
+  };
+  const dragged = pointer && draggedTo(pointer[0]);
+  return (
+    <div
+      class={chart.onZoom ? "pointer zooms" : "pointer"}
+      aria-hidden="true"
+      style={{ height: `${plot.bottom}px` }}
+      onPointerDown={press}
+      onPointerMove={follow}
+      onPointerUp={release}
+      onPointerLeave={leave}
+      onDblClick={() => chart.onZoom?.(undefined)}
+    >
+      {dragged && <i class="dragged" style={{ left: `${dragged[0]}px`, width: `${dragged[1] - dragged[0]}px` }} />}
+      {pointer && !dragged && <Tooltip chart={chart} plot={plot} wantedX={xAt(pointer[0])} pointerY={pointer[1]} />}
+    </div>
+  );
+}
+
+function Tooltip({ chart, plot, wantedX, pointerY }: { chart: ChartProps; plot: Plot; wantedX: number; pointerY: number }) {
+  const { x: unit = "time", format = figure } = chart;
+  const shown = chart.series.flatMap(({ points }) => points).filter(([x]) => x === clamp(x, plot.xAxis.range));
+  const x = nearest(shown, wantedX)?.[0];
+  if (x === undefined) return null;
+  // Lines may have different steps, so each gives its own nearest point, unless it has ended.
+  const rows = chart.series.flatMap((series) => {
+    const point = nearest(series.points, x);
+    const reach = extent(series.points.map(([at]) => at));
+    const isHere = chart.kind === "bars" ? point?.[0] === x : x === clamp(x, reach);
+    return point && isHere ? [{ series, point, distance: Math.abs(plot.py(point[1]) - pointerY) }] : [];
+  });
+  const closest = rows.toSorted((a, b) => a.distance - b.distance).slice(0, MOST_NAMED);
+  const left = plot.px(x);
+  const side = left > plot.left + plot.width / 2 ? { "--right": `calc(100% - ${left - 12}px)` } : { "--left": `${left + 12}px` };
+  return (
+    <>
+      <i class="rule" style={{ left: `${left}px` }} />
+      <div class="tip" style={side}>
+        <small>
+          {unit === "time" || unit === "day" ? xText(x, unit) : `${unit} ${xText(x, unit)}`}
+          {chart.isSmoothed && ", smoothed"}
+        </small>
+        {closest
+          .sort((a, b) => b.point[1] - a.point[1])
+          .map(({ series, point }) => {
+            const elsewhere = Math.abs(plot.px(point[0]) - left) > 3 ? ` at ${xText(point[0], unit)}` : "";
+            return <SeriesName key={series.name} series={series} value={format(point[1]) + elsewhere} />;
+          })}
+      </div>
+    </>
+  );
+}
+
+function Numbers({ label, series, x: unit = "time", format = figure }: ChartProps) {
+  const columns = series.map(({ name, points }) => {
+    const texts = new Map(points.map(([x, y]) => [x, format(y)]));
+    return { title: name, kind: "number" as const, cell: (x: number) => texts.get(x) };
+  });
+  return (
+    <Table
+      label={label}
+      rows={allX(series)}
+      rowKey={(x) => x}
+      columns={[{ title: unit, cell: (x) => xText(x, unit) }, ...columns]}
+    />
   );
 }

@@ -5,11 +5,15 @@ import { visible } from "./format";
 
 export type Column<Row> = {
   title: string;
+  /** Stands above the title, and tells columns with the same title apart. */
+  note?: string;
   cell: (row: Row) => ComponentChildren;
   /** `number` stands right; `text` wraps and takes the free width; `name` is cut with an ellipsis. */
   kind?: "number" | "text" | "name";
   /** Its title sets `sort` in the address to this key, and then to `-key`. The page does the sorting. */
   sort?: string;
+  /** The first click sets `-key`. */
+  descendingFirst?: boolean;
   /** Left out on a narrow screen. */
   minor?: boolean;
 };
@@ -38,6 +42,7 @@ export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, ticks 
     ticks?.set(ticked.current);
   };
   const classes = (column: Column<Row>) => `${column.kind ?? ""} ${column.minor ? "minor" : ""}`;
+  const keyOf = ({ note, title }: Column<Row>) => `${note} ${title}`;
   const isAll = keys.length > 0 && keys.every((key) => ticks?.keys.has(key));
   return (
     // biome-ignore lint/a11y/useSemanticElements: it scrolls, so the keyboard must reach it, and it is no set of fields
@@ -49,14 +54,14 @@ export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, ticks 
               <th class="tick">
                 <input
                   type="checkbox"
-                  aria-label="Tick all on this page"
+                  aria-label="Select all on this page"
                   checked={isAll}
                   onClick={() => tick(0, keys.length, !isAll)}
                 />
               </th>
             )}
             {shown.map((column) => (
-              <Heading key={column.title} {...column} class={classes(column)} order={param("sort") ?? sorted} />
+              <Heading key={keyOf(column)} column={column} class={classes(column)} order={param("sort") ?? sorted} />
             ))}
           </tr>
         </thead>
@@ -67,7 +72,7 @@ export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, ticks 
                 <td class="tick">
                   <input
                     type="checkbox"
-                    aria-label={`Tick ${ticks.name?.(row) ?? keys[at]}`}
+                    aria-label={`Select ${ticks.name?.(row) ?? keys[at]}`}
                     checked={ticks.keys.has(keys[at] ?? "")}
                     onClick={(event) => tick(event.shiftKey ? last.current : at, at, event.currentTarget.checked)}
                   />
@@ -76,7 +81,7 @@ export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, ticks 
               {shown.map((column) => {
                 const content = column.cell(row);
                 return (
-                  <td key={column.title} class={classes(column)}>
+                  <td key={keyOf(column)} class={classes(column)}>
                     {typeof content === "string" ? visible(content) : content}
                   </td>
                 );
@@ -89,15 +94,19 @@ export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, ticks 
   );
 }
 
-function Heading({ title, sort, order, class: classes }: { title: string; sort?: string; order?: string; class: string }) {
+function Heading<Row>({ column, order, class: classes }: { column: Column<Row>; order?: string; class: string }) {
+  const { title, note, sort, descendingFirst } = column;
   const direction = sort && order === sort ? "ascending" : sort && order === `-${sort}` ? "descending" : undefined;
+  const descendsNext = direction ? direction === "ascending" : descendingFirst;
+  const text = (
+    <>
+      {note && <span class="note">{note} </span>}
+      {visible(title)}
+    </>
+  );
   return (
     <th scope="col" class={classes} aria-sort={direction}>
-      {sort ? (
-        <a href={changed({ sort: order === sort ? `-${sort}` : sort, cursor: undefined })}>{visible(title)}</a>
-      ) : (
-        visible(title)
-      )}
+      {sort ? <a href={changed({ sort: descendsNext ? `-${sort}` : sort, cursor: undefined })}>{text}</a> : text}
     </th>
   );
 }

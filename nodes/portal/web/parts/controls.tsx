@@ -3,7 +3,16 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { changed, param, setParams } from "../frame/router";
 import { count } from "./format";
 
-export function Search({ name, label }: { name: string; label: string }) {
+type ControlProps = {
+  name: string;
+  label: string;
+  /** For a control that does not change the rows of the list, so that its page stays. */
+  keepsPage?: boolean;
+};
+
+const paging = (keepsPage?: boolean) => (keepsPage ? {} : { cursor: undefined });
+
+export function Search({ name, label, keepsPage }: ControlProps) {
   const [text, setText] = useState(param(name) ?? "");
   const timer = useRef(0);
   useEffect(() => setText(param(name) ?? ""), [param(name)]);
@@ -11,7 +20,7 @@ export function Search({ name, label }: { name: string; label: string }) {
   const type = (value: string) => {
     setText(value);
     clearTimeout(timer.current);
-    timer.current = window.setTimeout(() => setParams({ [name]: value, cursor: undefined }, { replace: true }), 250);
+    timer.current = window.setTimeout(() => setParams({ [name]: value, ...paging(keepsPage) }, { replace: true }), 250);
   };
   return (
     <input
@@ -25,14 +34,14 @@ export function Search({ name, label }: { name: string; label: string }) {
 }
 
 /** The option with the empty value is the default. */
-export function Choice({ name, label, options }: { name: string; label: string; options: [value: string, text: string][] }) {
+export function Choice({ name, label, options, keepsPage }: ControlProps & { options: [value: string, text: string][] }) {
   const value = param(name) ?? "";
   const all = options.some(([known]) => known === value) ? options : [...options, [value, value]];
   return (
     <select
       aria-label={label}
       value={value}
-      onChange={(event) => setParams({ [name]: event.currentTarget.value, cursor: undefined })}
+      onChange={(event) => setParams({ [name]: event.currentTarget.value, ...paging(keepsPage) })}
     >
       {all.map(([key, text]) => (
         <option key={key} value={key}>
@@ -67,13 +76,13 @@ export function Chips({
   );
 }
 
-export function Switch({ name, label }: { name: string; label: string }) {
+export function Switch({ name, label, keepsPage }: ControlProps) {
   return (
     <label class="row tight">
       <input
         type="checkbox"
         checked={!!param(name)}
-        onChange={() => setParams({ [name]: !param(name), cursor: undefined }, { replace: true })}
+        onChange={() => setParams({ [name]: !param(name), ...paging(keepsPage) }, { replace: true })}
       />
       {label}
     </label>

@@ -119,7 +119,11 @@ export function Command({ text }: { text: string }) {
 /** A tone, or the number of one of the colours for series. */
 export type Paint = Tone | number;
 
-export const colour = (paint: Paint) => (typeof paint === "number" ? `var(--series-${paint % 8})` : `var(--${paint}-fill)`);
+export function colour(paint: Paint): string {
+  if (typeof paint !== "number") return `var(--${paint}-fill)`;
+  // Beyond the palette, the golden angle keeps neighbours apart.
+  return paint < 8 ? `var(--series-${paint})` : `oklch(${paint % 2 ? 0.74 : 0.56} 0.16 ${(paint * 137.5) % 360})`;
+}
 
 type MeterProps = {
   /** The sentence that says the same. */

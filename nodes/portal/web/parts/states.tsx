@@ -1,13 +1,21 @@
 // What stands in the place of data: that it loads, that there is none, or why it did not come.
 import type { ComponentChildren } from "preact";
+import { useEffect } from "preact/hooks";
 import type { ApiError } from "../frame/api";
 import type { Loaded } from "../frame/load";
+import { go } from "../frame/router";
 import { Icon } from "./Icon";
 import { Command, Sentence, type Tone } from "./marks";
 
 export function Show<Data>({ of, children }: { of: Loaded<Data>; children: (data: Data) => ComponentChildren }) {
   if (of.data !== undefined) return <>{children(of.data)}</>;
   if (of.error) return <Failure error={of.error} retry={of.reload} />;
+  return <div class="loading" role="status" aria-label="Loading" />;
+}
+
+/** Leads on to another address, which replaces this one in the browser's history. */
+export function Redirect({ to }: { to: string }) {
+  useEffect(() => go(to, { replace: true }), [to]);
   return <div class="loading" role="status" aria-label="Loading" />;
 }
 

@@ -1,97 +1,23 @@
+// The tab with what a run has logged, and with its use of CPU, memory and GPUs.
 import {
   bytes,
   Card,
   Chart,
-  Choice,
-  Empty,
   Facts,
   figure,
-  get,
   hasEnded,
+  link,
   type Paged,
+  Pager,
   param,
   route,
   type Schema,
-  Search,
-  type Series,
   Show,
-  Switch,
   useGet,
-  useLoad,
 } from "../../parts";
-import { type Readings, seriesOf } from "./cells";
-
-const MOST_CHARTS = 24;
-
-export type Curves = { name: string; paint?: number; metrics: Schema<"MetricHistories">["metrics"] };
-
-export async function curvesOf(name: string, workspace: string | undefined, signal: AbortSignal): Promise<Curves> {
-  const { metrics } = await get<Schema<"MetricHistories">>(
-    route`/tracked-runs/${name}/metrics`,
-    { workspace, max_points: 400 },
-    signal,
-  );
-  return { name, metrics };
-}
-
-/** A chart for each metric, with a line for each run. */
-export function MetricCharts({ runs }: { runs: Curves[] }) {
-  const wanted = param("metric")?.toLowerCase() ?? "";
-  const keys = [...new Set(runs.flatMap(({ metrics }) => Object.keys(metrics)))]
-    .filter((key) => key.toLowerCase().includes(wanted))
-    .sort();
-  const byTime = param("x") === "time";
-  const lineOf = ({ name, paint, metrics }: Curves, key: string): Series[] => {
-    const points = metrics[key] ?? [];
-    const began = Math.min(...points.map((point) => point.time_ms));
-    const placed = points.map((point): [number, number] => [
-      byTime ? (point.time_ms - began) / 1000 : point.step,
-      Number(point.value),
-    ]);
-    return points.length ? [{ name, paint, points: placed.sort((a, b) => a[0] - b[0]) }] : [];
-  };
-  return (
-    <>
-      <div class="row filters">
-        <Search name="metric" label="Search metrics" />
-        <Choice
-          name="x"
-          label="Horizontal axis"
-          options={[
-            ["", "By step"],
-            ["time", "By seconds"],
-          ]}
-        />
-        <Switch name="log" label="Logarithmic" />
-        {(keys.length > MOST_CHARTS || keys.length === 0) && (
-          <span class="muted">
-            {Math.min(keys.length, MOST_CHARTS)} of {keys.length} metrics that fit are drawn.
-          </span>
-        )}
-      </div>
-      <div class="columns">
-        {keys.slice(0, MOST_CHARTS).map((key) => {
-          const series = runs.flatMap((run) => lineOf(run, key));
-          return (
-            <Card
-              key={key}
-              title={key}
-              actions={
-                runs.length === 1 && (
-                  <span class="muted">
-                    last <b>{figure(series[0]?.points.at(-1)?.[1] ?? 0)}</b>
-                  </span>
-                )
-              }
-            >
-              <Chart label={key} series={series} x={byTime ? "second" : "step"} log={!!param("log")} />
-            </Card>
-          );
-        })}
-      </div>
-    </>
-  );
-}
+import { Charts, ChartsOf } from "../experiment/Charts";
+import { charted, MOST_CHARTED, type TrackedRun } from "../experiment/runs";
+import { type Readings, seriesOf, trackedName } from "./cells";
 
 const mib = (amount: number) => bytes(amount * 2 ** 20);
 const USES: [key: string, title: string, format: (y: number) => string][] = [
@@ -101,35 +27,61 @@ const USES: [key: string, title: string, format: (y: number) => string][] = [
   ["gpu_memory_mib", "GPU memory", mib],
 ];
 
+/** The curves of the steps of a pipeline, or of the trials of a sweep. */
+export function MetricsOfChildren({ run }: { run: Schema<"RunDetails"> }) {
+  const query = { workspace: run.workspace, cursor: param("cursor"), limit: MOST_CHARTED };
+  const tree = useGet<Paged<Schema<"ChildView">>>(route`/runs/${run.name}/tree`, query, { live: 5 });
+  const shortName = (name: string) => (name.startsWith(`${run.name}-`) ? name.slice(run.name.length + 1) : name);
+  const labelOf = ({ name, parent, step, is_trial }: Schema<"ChildView">) => {
+    if (!is_trial) return shortName(name ?? "");
+    return parent === run.name ? `Trial ${step}` : `Trial ${step} of ${shortName(parent)}`;
+  };
+  return (
+    <Show of={tree}>
+      {({ items, next_cursor }) => (
+        <>
+          <ChartsOf names={items.flatMap(({ name }) => name ?? [])} labels={items.filter(({ name }) => name).map(labelOf)} />
+          <Pager shown={items.length} next={next_cursor} />
+        </>
+      )}
+    </Show>
+  );
+}
+
+/** What the job has logged to its own run, with a link to those of other elements and those that its program has started. */
+function Logged({ run }: { run: Schema<"RunDetails"> }) {
+  const scope = { workspace: run.workspace };
+  const own = useGet<Paged<TrackedRun>>("/tracked-runs", { ...scope, runs: trackedName(run) }, { live: 3 });
+  const newest = useGet<Paged<TrackedRun>>("/tracked-runs", { ...scope, job: run.name, limit: 2 }, { live: 10 });
+  const all = link("/runs", { tab: "metrics", where: `tags.tidegate.run = '${run.name}'` });
+  return (
+    <Show of={own}>
+      {({ items: [logged] }) => (
+        <>
+          {(newest.data?.items.length ?? 0) > 1 && (
+            <p class="muted">
+              This job has logged to several runs. <a href={all}>View all</a>
+            </p>
+          )}
+          <Charts runs={charted([logged])} />
+          {logged && Object.keys(logged.params).length > 0 && (
+            <Card title="Parameters">
+              <Facts items={Object.entries(logged.params)} />
+            </Card>
+          )}
+        </>
+      )}
+    </Show>
+  );
+}
+
 export function Metrics({ run }: { run: Schema<"RunDetails"> }) {
-  const name = run.count > 1 ? `${run.name}[${run.element}]` : run.name;
-  const pace = { live: hasEnded(run.state) ? 30 : 3, every: hasEnded(run.state) ? undefined : 5 };
-  const curves = useLoad(`${name} ${run.state}`, (signal) => curvesOf(name, run.workspace, signal), pace);
-  const params =
-    useGet<Paged<Schema<"TrackedRun">>>("/tracked-runs", { workspace: run.workspace, runs: name }, pace).data?.items[0]?.params ??
-    {};
+  const pace = hasEnded(run.state) ? { live: 30 } : { live: 3, every: 5 };
   const use = useGet<Readings>(route`/runs/${run.name}/series`, { workspace: run.workspace, element: run.element }, pace);
   return (
     <>
-      <Show of={curves}>
-        {(own) =>
-          Object.keys(own.metrics).length > 0 ? (
-            <MetricCharts runs={[own]} />
-          ) : (
-            <Card>
-              <Empty title="It has logged no metric" commands={["tidegate metric loss=0.3 --step 1"]}>
-                A run logs with MLflow, with TensorBoard's files, or with this command.
-              </Empty>
-            </Card>
-          )
-        }
-      </Show>
-      {Object.keys(params).length > 0 && (
-        <Card title="Parameters">
-          <Facts items={Object.entries(params)} />
-        </Card>
-      )}
-      <h2>What it uses</h2>
+      <Logged run={run} />
+      <h2>Resource usage</h2>
       <Show of={use}>
         {(readings) => {
           const measured = USES.filter(([key]) => readings.values[key]?.some((value) => value !== null));

@@ -1,4 +1,5 @@
 // The first tab of a job: why it is queued, its timeline, attempts and details.
+import { later } from "../../frame/later";
 import {
   bytes,
   Card,
@@ -36,10 +37,11 @@ import { LogText } from "./log-text";
 import { EditTags, Keep, tagsOf } from "./Manage";
 import { useModelLinks } from "./Register";
 import { Steps } from "./Steps";
-import { Sweep } from "./Sweep";
 import { Why } from "./Why";
 
 type Props = { run: Schema<"RunDetails"> };
+
+const Sweep = later("Sweep");
 
 export function Overview({ run }: Props) {
   const kind = flatten(run.job).type;

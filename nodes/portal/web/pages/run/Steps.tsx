@@ -7,7 +7,6 @@ import {
   type Paged,
   Pager,
   param,
-  RunBadge,
   RunLink,
   route,
   type Schema,
@@ -16,15 +15,17 @@ import {
   useGet,
   visible,
 } from "../../parts";
-import { took } from "./cells";
+import { StateBadge, took } from "./cells";
 
 type Step = Schema<"ChildView">;
 
 const [WIDTH, HEIGHT, GAP_X, GAP_Y] = [184, 66, 52, 18];
 
-const titleOf = (step: Step) => step.step ?? step.name ?? "";
+const titleOf = (step: Step) => (step.is_trial ? `Trial ${step.step}` : (step.step ?? step.name ?? ""));
+/** With all attempts, as on the other pages. */
+const durationOf = (step: Step) => took({ started_at: step.run_started_at, ended_at: step.run_ended_at });
 const stateOf = (step: Step) =>
-  step.state ? <RunBadge state={step.state} held={step.held} /> : <Badge tone="idle">Not begun</Badge>;
+  step.state ? <StateBadge {...step} state={step.state} /> : <Badge tone="idle">Not started</Badge>;
 
 export function Steps({ run }: { run: Schema<"RunDetails"> }) {
   const tree = useGet<Paged<Step>>(route`/runs/${run.name}/tree`, { workspace: run.workspace, cursor: param("cursor") });
@@ -63,11 +64,23 @@ export function Steps({ run }: { run: Schema<"RunDetails"> }) {
                     ),
                 },
                 { title: "Pool", minor: true, cell: (step) => step.pool },
-                { title: "Took", kind: "number", cell: took },
+                { title: "Duration", kind: "number", cell: durationOf },
                 items.some((step) => step.cost) && {
                   title: "Cost",
                   kind: "number",
                   cell: (step) => step.cost && money(step.cost.total),
+                },
+                {
+                  title: "Logs",
+                  minor: true,
+                  cell: (step) =>
+                    step.name &&
+                    step.pool &&
+                    step.run_started_at && (
+                      <RunLink name={step.name} tab="logs">
+                        Logs
+                      </RunLink>
+                    ),
                 },
               ]}
             />
@@ -140,7 +153,7 @@ function Graph({ steps }: { steps: Step[] }) {
               >
                 <strong class="clip">{visible(titleOf(step))}</strong>
                 <span class="row spread">
-                  {stateOf(step)} <small>{step.reused_from ? "reused" : took(step)}</small>
+                  {stateOf(step)} <small>{step.reused_from ? "reused" : durationOf(step)}</small>
                 </span>
               </Tag>
             )

@@ -1,7 +1,6 @@
-// The trials of a sweep: the best one, parallel coordinates, and a table.
+// The trials of a sweep: the best one, their curves, parallel coordinates, and a table.
 import { useState } from "preact/hooks";
 import {
-  Badge,
   Card,
   Chart,
   Choice,
@@ -10,11 +9,11 @@ import {
   extent,
   figure,
   link,
+  logAxis,
   money,
   Notice,
   Pager,
   param,
-  RunBadge,
   RunLink,
   route,
   type Schema,
@@ -24,9 +23,12 @@ import {
   Table,
   useGet,
   useWidth,
+  valueAxis,
   visible,
 } from "../../parts";
-import { took } from "./cells";
+import { ChartsOf } from "../experiment/Charts";
+import { MOST_CHARTED } from "../experiment/runs";
+import { StateBadge, took } from "./cells";
 
 type Trial = Schema<"TrialView">;
 type Trials = Schema<"SweepView">;
@@ -45,6 +47,11 @@ function Found({ sweep }: { sweep: Trials }) {
   const [ticks, setTicks] = useState(new Set<string>());
   const valued = items.filter((trial) => trial.value != null);
   const compared = ticks.size > 1 ? [...ticks] : items.slice(0, 5).map((trial) => trial.name);
+  // By number, so that a trial keeps its colour when the ranking changes.
+  const drawn = items
+    .filter((trial) => ticks.size === 0 || ticks.has(trial.name))
+    .slice(0, MOST_CHARTED)
+    .sort((a, b) => a.number - b.number);
   let record = Number.NaN;
   const records = valued
     .toSorted((a, b) => a.number - b.number)
@@ -65,7 +72,7 @@ function Found({ sweep }: { sweep: Trials }) {
       />
       {compared.length > 1 && (
         <a class="button" href={link("/compare", { runs: compared.join() })}>
-          Compare {ticks.size > 1 ? `${ticks.size} ticked` : `the first ${compared.length}`}
+          Compare {ticks.size > 1 ? `${ticks.size} selected` : `the first ${compared.length}`}
         </a>
       )}
     </>
@@ -87,11 +94,22 @@ function Found({ sweep }: { sweep: Trials }) {
           />
         )}
         <Stat label="Completed" value={count(counts.completed)} note={`of ${count(sweep.planned)}, ${sweep.sampling} sampling`} />
-        <Stat label="Running" value={count(counts.running)} note={`${count(counts.queued)} waiting`} />
-        <Stat label="Stopped early" value={count(counts.stopped)} />
+        <Stat label="Running" value={count(counts.running)} note={`${count(counts.queued)} queued`} />
+        <Stat label="Stopped" value={count(counts.stopped)} />
         <Stat label="Failed" value={count(counts.failed)} tone={counts.failed ? "bad" : undefined} />
         {sweep.cost && <Stat label="Cost" value={money(sweep.cost.total)} />}
       </div>
+      {(ticks.size || items.length) > MOST_CHARTED && (
+        <p class="muted">The curves are those of the first {MOST_CHARTED} trials in the table. Select others to see theirs.</p>
+      )}
+      {drawn.length > 0 && (
+        <ChartsOf
+          names={drawn.map(({ name }) => name)}
+          labels={drawn.map(({ number }) => `Trial ${number}`)}
+          main={metric}
+          batch={2}
+        />
+      )}
       {metric && valued.length > 0 && (
         <div class="with-aside">
           <Card
@@ -114,7 +132,7 @@ function Found({ sweep }: { sweep: Trials }) {
       )}
       <Card title="Trials" actions={actions}>
         {items.length === 0 ? (
-          <Empty title="No trial has begun" />
+          <Empty title="No trial has started" />
         ) : (
           <Table
             label="Trials"
@@ -133,7 +151,9 @@ function Found({ sweep }: { sweep: Trials }) {
               },
               {
                 title: "State",
-                cell: ({ state }) => (state === "Stopped" ? <Badge tone="idle">Stopped</Badge> : <RunBadge state={state} />),
+                cell: ({ state }) => (
+                  <StateBadge state={state === "Stopped" ? "Canceled" : state} stopped_early={state === "Stopped"} />
+                ),
               },
               !!metric && { title: metric, kind: "number", cell: ({ value }) => value != null && <b>{figure(value)}</b> },
               ...sweep.parameters.map((name) => ({
@@ -141,13 +161,23 @@ function Found({ sweep }: { sweep: Trials }) {
                 kind: "number" as const,
                 cell: (trial: Trial) => shown(trial.values[name]),
               })),
-              { title: "Took", kind: "number", minor: true, cell: took },
+              { title: "Duration", kind: "number", minor: true, cell: took },
               {
                 title: "Note",
                 kind: "text",
                 minor: true,
                 cell: (trial) =>
                   trial.reused_from ? `reused from ${trial.reused_from}` : trial.state !== "Completed" && trial.result,
+              },
+              {
+                title: "Logs",
+                minor: true,
+                cell: (trial) =>
+                  trial.started_at && (
+                    <RunLink name={trial.name} tab="logs">
+                      Logs
+                    </RunLink>
+                  ),
               },
             ]}
           />
@@ -170,11 +200,14 @@ function axisOf(values: unknown[]) {
     };
   }
   const [low, high] = extent(values);
-  const isLog = low > 0 && high / low > 100;
-  const place = (value: unknown) =>
-    isLog ? Math.log(Number(value) / low) / Math.log(high / low) : (Number(value) - low) / (high - low);
-  const marks = distinct.length <= 4 ? [...new Set(values)] : [low, isLog ? Math.sqrt(low * high) : (low + high) / 2, high];
-  return { place, labels: marks.map((value) => ({ text: figure(value), at: place(value) })) };
+  const { place, ticks } = low > 0 && high / low > 100 ? logAxis(values) : valueAxis(values);
+  // A few short numbers are the choices of the search space, and say more than round ones.
+  const areChoices = distinct.length <= 4 && values.every((value) => String(value).length <= 6);
+  const marks = areChoices ? [...new Set(values)].map((value) => ({ value, text: shown(value) })) : ticks;
+  return {
+    place: (value: unknown) => place(Number(value)),
+    labels: marks.map(({ value, text }) => ({ text, at: place(value) })),
+  };
 }
 
 function Parallel({ sweep, trials, ticks }: { sweep: Trials; trials: Trial[]; ticks: Set<string> }) {

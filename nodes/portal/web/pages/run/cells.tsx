@@ -1,5 +1,6 @@
 // How a run is shown in a row, on every page that lists runs.
 import {
+  Badge,
   type Column,
   clock,
   count,
@@ -22,6 +23,8 @@ export type RunCounts = Schema<"RunCounts">;
 export type Readings = Schema<"SeriesView">;
 
 export const ON_NODES = "Preparing,Starting,Running,Finalizing,NotResponding,CancelRequested";
+
+export const MOST_COMPARED = 20;
 
 export const keyOf = (run: { workspace: string; name: string }) => `${run.workspace}/${run.name}`;
 
@@ -66,11 +69,16 @@ export const nameColumn: Column<RunRow> = {
   },
 };
 
+/** A trial that its sweep has stopped is Stopped on every page, although its run counts as canceled. */
+export function StateBadge({ state, held, stopped_early }: Pick<RunRow, "state" | "held" | "stopped_early">) {
+  return stopped_early ? <Badge tone="idle">Stopped</Badge> : <RunBadge state={state} held={held} />;
+}
+
 /** The API gives an array the state of its elements on nodes. With short ones that flickers, and says "Finalizing" long before the end. */
-export function RunState({ run }: { run: Pick<RunRow, "state" | "held" | "elements"> }) {
+export function RunState({ run }: { run: Pick<RunRow, "state" | "held" | "stopped_early" | "elements"> }) {
   const { queued, completed, failed } = run.elements;
   const isMidway = queued > 0 && completed + failed > 0 && ["Preparing", "Starting", "Finalizing"].includes(run.state);
-  return <RunBadge state={isMidway ? "Running" : run.state} held={run.held} />;
+  return <StateBadge state={isMidway ? "Running" : run.state} held={run.held} stopped_early={run.stopped_early} />;
 }
 
 export const stateColumn: Column<RunRow> = { title: "State", cell: (run) => <RunState run={run} /> };
@@ -83,14 +91,15 @@ export function Progress({ run }: { run: RunRow }) {
     Object.values(counts).reduce((sum, part) => sum + part, 0),
   );
   if (all > 1 || run.children) {
-    const label = Object.entries(counts).flatMap(([state, amount]) => (amount ? [`${count(amount)} ${state}`] : []));
+    const word = (state: string) => (state === "canceled" && run.children ? "stopped or canceled" : state);
+    const label = Object.entries(counts).flatMap(([state, amount]) => (amount ? [`${count(amount)} ${word(state)}`] : []));
     const paints = { completed: "good", failed: "bad", canceled: "idle", running: "busy" } as const;
     const parts = Object.entries(paints).map(([state, paint]) => ({ value: counts[state as keyof typeof paints], paint }));
     return (
       <span class="progress">
         <Meter label={label.join(", ") || plural(all, "step")} parts={parts} max={all} />
         <span>
-          {count(counts.completed)} / {count(all)}
+          {count(counts.completed + counts.failed + counts.canceled)} / {count(all)} ended
           {counts.failed > 0 && `, ${count(counts.failed)} failed`}
         </span>
       </span>
@@ -107,6 +116,9 @@ export function Progress({ run }: { run: RunRow }) {
     </span>
   );
 }
+
+/** The name under which an element logs. All instances of a distributed run log to one run. */
+export const trackedName = (run: Schema<"RunDetails">) => (run.count > 1 && !run.gang ? `${run.name}[${run.element}]` : run.name);
 
 /** Nested maps as one map with keys such as `resources.gpus`. */
 export function flatten(value: unknown, prefix = ""): Record<string, string> {

@@ -1,0 +1,10 @@
+// MLflow's clients print links to MLflow's own interface: the tracking URI, and a page after `#`.
+import { withQuery } from "./router";
+
+/** The portal's address for such a link; `undefined` for any other address. */
+export function addressOfMlflowLink({ pathname, hash }: Location): string | undefined {
+  const [, experiment, run] = /^#\/experiments\/(\w*)(?:\/runs\/(\w+))?/.exec(hash) ?? [];
+  if (experiment === undefined) return undefined;
+  const workspace = /^\/mlflow\/([^/]+)/.exec(pathname)?.[1] ?? new URLSearchParams(hash.split("?")[1]).get("workspace");
+  return run ? withQuery(`/runs/${run}`, { workspace }) : withQuery("/experiments", { id: experiment, workspace });
+}

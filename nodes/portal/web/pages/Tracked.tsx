@@ -1,0 +1,121 @@
+// The page of a run that is no job: one from a notebook, or one that a job's program has started.
+import {
+  type ApiError,
+  Card,
+  Facts,
+  Failure,
+  get,
+  link,
+  Page,
+  type Paged,
+  param,
+  Redirect,
+  RunLink,
+  route,
+  Show,
+  Tabs,
+  Time,
+  UserText,
+  useLoad,
+  visible,
+  workspace,
+} from "../parts";
+import { Charts } from "./experiment/Charts";
+import { charted, findRuns, pageOf, quotedPattern, type TrackedRun, TrackedState, timesOf } from "./experiment/runs";
+import { took } from "./run/cells";
+
+/** The run with this id, or else some with this name, which need not be unique. */
+async function lookUp(name: string, signal: AbortSignal): Promise<TrackedRun[]> {
+  const [byId] = await findRuns([name], signal);
+  if (byId) return [byId];
+  const query = { workspace: workspace.value, filter: `name = ${quotedPattern(name)}`, limit: 2 };
+  return (await get<Paged<TrackedRun>>("/tracked-runs", query, signal)).items;
+}
+
+/** Takes over the address of a run when no job has that name. */
+export function Tracked({ name, notFound }: { name: string; notFound: ApiError }) {
+  const found = useLoad(name, (signal) => lookUp(name, signal), { live: 3 });
+  const [run, namesake] = found.data ?? [];
+  if (namesake) return <Redirect to={link("/runs", { tab: "metrics", where: `name = ${quotedPattern(name)}` })} />;
+  if (run?.id === name && !run.is_job) return <Found run={run} />;
+  if (run && run.job !== name) return <Redirect to={pageOf(run)} />;
+  return (
+    <Page title={name} above={[["Runs", "/runs"]]}>
+      <Show of={found}>
+        {() => (
+          <>
+            <Failure error={notFound} />
+            <p class="muted">
+              The run may be in another workspace. Ended runs also expire, after 30 days unless the server is set up otherwise.
+            </p>
+          </>
+        )}
+      </Show>
+    </Page>
+  );
+}
+
+function Found({ run }: { run: TrackedRun }) {
+  const views = [
+    { key: "metrics", title: "Metrics", content: <Charts runs={charted([run])} /> },
+    { key: "details", title: "Details", content: <Details run={run} /> },
+  ];
+  const current = views.find(({ key }) => key === param("tab")) ?? views[0];
+  return (
+    <Page
+      title={run.name || run.id}
+      above={[
+        ["Experiments", "/experiments"],
+        [visible(run.experiment), route`/experiments/${run.experiment}`],
+      ]}
+      badge={
+        <span role="status">
+          <TrackedState run={run} />
+        </span>
+      }
+      about={
+        <>
+          Started <Time at={run.started} /> by {run.user} · Logged with MLflow
+        </>
+      }
+    >
+      <Tabs current={current?.key ?? ""} tabs={views.map(({ key, title }) => [key, title])} />
+      {current?.content}
+    </Page>
+  );
+}
+
+function Details({ run }: { run: TrackedRun }) {
+  const nested = link("/runs", { tab: "metrics", where: `tags.mlflow.parentRunId = '${run.id}'` });
+  return (
+    <div class="columns">
+      <LoggedTexts title="Parameters" texts={run.params} />
+      <div class="stack wide">
+        <Card title="About" actions={<a href={nested}>View nested runs</a>}>
+          <Facts
+            items={[
+              ["Run ID", run.id],
+              ["Job", run.job && <RunLink name={run.job} element={run.element} />],
+              ["Parent run", run.parent && <RunLink name={run.parent} />],
+              ["Duration", took(timesOf(run))],
+            ]}
+          />
+        </Card>
+        <LoggedTexts title="Tags" texts={run.tags} />
+      </div>
+    </div>
+  );
+}
+
+function LoggedTexts({ title, texts }: { title: string; texts: Record<string, string> }) {
+  const entries = Object.entries(texts);
+  return (
+    <Card title={title}>
+      {entries.length === 0 ? (
+        <p class="muted">None were logged.</p>
+      ) : (
+        <Facts items={entries.map(([key, text]) => [key, <UserText key={key} text={text} />])} />
+      )}
+    </Card>
+  );
+}

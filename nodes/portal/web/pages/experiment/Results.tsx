@@ -1,0 +1,252 @@
+// Jobs and tracked runs with their metrics and parameters, beside the curves of the selected ones. The address holds the view.
+import {
+  Card,
+  type Column,
+  changed,
+  Empty,
+  figure,
+  Icon,
+  link,
+  Notice,
+  type Paged,
+  Pager,
+  param,
+  plural,
+  RUN_TONES,
+  route,
+  type Schema,
+  Search,
+  Show,
+  Swatch,
+  Switch,
+  setParams,
+  Table,
+  Time,
+  useGet,
+  useLoad,
+  visible,
+  workspace,
+} from "../../parts";
+import { MOST_COMPARED, took } from "../run/cells";
+import { Charts } from "./Charts";
+import { ColumnPicker, Filter } from "./controls";
+import { defaultColumns, entry, joinList, KIND_TITLES, keyText, parseKey, type RunKey, splitList, usualStatistic } from "./keys";
+import {
+  type ChartedRun,
+  charted,
+  findRuns,
+  MOST_CHARTED,
+  pageOf,
+  quotedPattern,
+  referenceOf,
+  stateOf,
+  type TrackedRun,
+  TrackedState,
+  timesOf,
+  useKept,
+} from "./runs";
+
+type Keys = Schema<"TrackedRunKeys">;
+
+/** So many rows are charted while none is selected. */
+const CHARTED_BY_DEFAULT = 5;
+
+const selection = () => splitList(param("runs"));
+const sortKey = () => parseKey(param("sort")?.replace(/^-/, "") ?? "");
+
+function filterText(): string | undefined {
+  const where = param("where");
+  if (!param("text")) return where;
+  const byName = `name ILIKE ${quotedPattern(`%${param("text")}%`)}`;
+  return where ? `${byName} AND (${where})` : byName;
+}
+
+/** The column that the table is sorted by is always among them. */
+function columnsOf(keys?: Keys): RunKey[] {
+  const named = splitList(param("columns")).flatMap((text) => parseKey(text) ?? []);
+  const columns = param("columns") || !keys ? named : defaultColumns(keys);
+  const sorted = sortKey();
+  return sorted && !columns.map(keyText).includes(keyText(sorted)) ? [sorted, ...columns] : columns;
+}
+
+/** Without `experiment`, it has the runs of the whole workspace. */
+export function Results({ experiment }: { experiment?: string }) {
+  const scope = { workspace: workspace.value, experiment };
+  const filter = filterText();
+  const order = param("sort")?.replace(/^-(.*)/s, "$1 DESC");
+  const query = { ...scope, filter, order_by: order, cursor: param("cursor"), limit: MOST_CHARTED };
+  const page = useKept(useGet<Paged<TrackedRun>>("/tracked-runs", query, { live: 5 }));
+  // The default columns are those of all runs, so that filtering by a parameter does not remove its column.
+  const allKeys = useGet<Keys>("/tracked-runs:keys", scope, { live: 10 });
+  const filteredKeys = useGet<Keys>(filter ? "/tracked-runs:keys" : undefined, { ...scope, filter }, { live: 10 });
+  const keys = filter ? filteredKeys.data : allKeys.data;
+  const offered = keys?.total ? keys : allKeys.data;
+  const columns = columnsOf(allKeys.data);
+  return (
+    <>
+      <div class="row filters">
+        <Search name="text" label="Search by name" />
+        <Filter keys={offered} isWrong={page.error?.status === 400} />
+        {offered && <ColumnPicker keys={offered} columns={columns} />}
+        <Switch name="table" label="Hide charts" keepsPage />
+      </div>
+      <Show of={allKeys}>
+        {() => (
+          <Show of={page}>
+            {(found) =>
+              found.items.length === 0 ? (
+                <NoRuns isFiltered={!!filter || !!param("cursor")} />
+              ) : (
+                <Panes page={found} total={keys?.total} columns={columns} isBusy={page.isBusy} experiment={experiment} />
+              )
+            }
+          </Show>
+        )}
+      </Show>
+    </>
+  );
+}
+
+function NoRuns({ isFiltered }: { isFiltered: boolean }) {
+  return (
+    <Card>
+      {isFiltered ? (
+        <Empty title="No runs match these filters">
+          <a href={changed({ where: undefined, text: undefined, cursor: undefined })}>Clear filters</a>
+        </Empty>
+      ) : (
+        <Empty title="No runs yet">Jobs appear here, and so do runs that you log with MLflow.</Empty>
+      )}
+    </Card>
+  );
+}
+
+type PanesProps = { page: Paged<TrackedRun>; total?: number; columns: RunKey[]; isBusy: boolean; experiment?: string };
+
+function Panes({ page, total, columns, isBusy, experiment }: PanesProps) {
+  const selected = selection().slice(0, MOST_CHARTED);
+  // A selection outlasts paging and filtering.
+  const offPage = selected.filter((reference) => !page.items.some((run) => referenceOf(run) === reference));
+  const ask = async (signal: AbortSignal) => {
+    const found = await findRuns(offPage, signal);
+    return new Map(offPage.map((reference, index) => [reference, found[index]]));
+  };
+  const others = useKept(useLoad(offPage.join(), ask, { live: offPage.length > 0 && 5 }));
+  const find = (reference: string) => page.items.find((run) => referenceOf(run) === reference) ?? others.data?.get(reference);
+  const firstRows = page.items.filter((run) => Object.keys(run.metrics).length > 0).slice(0, CHARTED_BY_DEFAULT);
+  const runs = charted(selected.length > 0 ? selected.map(find) : firstRows);
+  const gone = offPage.filter((reference) => others.data?.has(reference) && !find(reference));
+  const hasCharts = !param("table");
+  return (
+    <div class={hasCharts ? "results with-charts" : "results"}>
+      <div class="stack" aria-busy={isBusy}>
+        <Card title={total === undefined ? "Runs" : plural(total, "run")} actions={<SelectionActions />}>
+          <RunsTable rows={page.items} columns={columns} charted={hasCharts ? runs : []} experiment={experiment} />
+        </Card>
+        <Pager shown={page.items.length} total={total} next={page.next_cursor} />
+      </div>
+      {hasCharts && (
+        <section class="stack" aria-label="Charts">
+          {gone.length > 0 && <Notice tone="warn">These selected runs no longer exist: {visible(gone.join(", "))}</Notice>}
+          {selection().length > MOST_CHARTED && <Notice>The charts show the first {MOST_CHARTED} selected runs.</Notice>}
+          <Show of={others}>{() => <Charts runs={runs} main={sortKey()?.name} batch={6} />}</Show>
+        </section>
+      )}
+    </div>
+  );
+}
+
+function SelectionActions() {
+  const selected = selection();
+  if (selected.length === 0) return <small>Select runs to chart or compare them</small>;
+  return (
+    <>
+      <span class="muted">{selected.length} selected</span>
+      <button type="button" class="plain" onClick={() => setParams({ runs: undefined })}>
+        Clear
+      </button>
+      {selected.length > MOST_COMPARED && <small>Compare takes up to {MOST_COMPARED} runs</small>}
+      {selected.length > 1 && selected.length <= MOST_COMPARED && (
+        <a class="button primary" href={link("/compare", { runs: selected.join(), smooth: param("smooth"), log: param("log") })}>
+          Compare
+        </a>
+      )}
+    </>
+  );
+}
+
+function valueColumn(key: RunKey): Column<TrackedRun> {
+  const { kind, name } = key;
+  const heading = { title: name, note: KIND_TITLES[kind], sort: keyText(key) };
+  if (kind === "params" || kind === "tags") {
+    return { ...heading, cell: (run) => <LoggedText text={entry(run[kind], name)} /> };
+  }
+  const cell = (run: TrackedRun) => {
+    const value = entry(run.metrics, name)?.[kind];
+    return value === undefined ? <span class="muted">–</span> : <span title={String(value)}>{figure(Number(value))}</span>;
+  };
+  return { ...heading, kind: "number", cell, descendingFirst: (kind === "last" ? usualStatistic(name) : kind) === "max" };
+}
+
+/** Shown as it was logged, except that a long fraction is rounded: cutting it could hide its exponent. */
+function LoggedText({ text }: { text?: string }) {
+  if (text === undefined) return <span class="muted">–</span>;
+  return (
+    <span class="clip logged" title={visible(text)}>
+      {/^-?\d+\.\d{9,}(e-?\d+)?$/.test(text) ? figure(Number(text)) : visible(text.slice(0, 100))}
+    </span>
+  );
+}
+
+type TableProps = { rows: TrackedRun[]; columns: RunKey[]; charted: ChartedRun[]; experiment?: string };
+
+function RunsTable({ rows, columns, charted, experiment }: TableProps) {
+  const name = (run: TrackedRun) => {
+    const paint = charted.find((line) => line.run.id === run.id)?.paint;
+    const tone = RUN_TONES[stateOf(run)];
+    return (
+      <span class="run-name">
+        {paint === undefined ? <i class="swatch" /> : <Swatch paint={paint} />}
+        <a class="clip" href={pageOf(run)} title={visible(run.name)}>
+          {visible(run.name || run.id)}
+        </a>
+        {/* The column of states is often scrolled out of view. */}
+        {stateOf(run) !== "Completed" && (
+          <span data-tone={tone} title={run.stopped_early ? "Stopped" : stateOf(run)}>
+            <Icon name={tone} />
+          </span>
+        )}
+      </span>
+    );
+  };
+  const select = (keys: Set<string>) => setParams({ runs: joinList([...keys]) }, { replace: true });
+  const state: Column<TrackedRun> = { title: "State", sort: "status", cell: (run) => <TrackedState run={run} /> };
+  return (
+    <Table
+      label="Runs with their metrics and parameters"
+      rows={rows}
+      rowKey={referenceOf}
+      sorted="-start_time"
+      ticks={{ keys: new Set(selection()), set: select, name: (run) => run.name }}
+      columns={[
+        { title: "Run", kind: "name", sort: "name", cell: name },
+        ...columns.map(valueColumn),
+        state,
+        !experiment && {
+          title: "Experiment",
+          kind: "name",
+          sort: "experiment",
+          cell: (run) => <a href={link(route`/experiments/${run.experiment}`)}>{visible(run.experiment)}</a>,
+        },
+        new Set(rows.map((run) => run.user)).size > 1 && { title: "Owner", cell: (run) => run.user },
+        {
+          title: "Started",
+          sort: "start_time",
+          descendingFirst: true,
+          cell: (run) => stateOf(run) !== "Queued" && <Time at={run.started} />,
+        },
+        { title: "Duration", sort: "duration", kind: "number", cell: (run) => took(timesOf(run)) },
+      ]}
+    />
+  );
+}

@@ -1,0 +1,70 @@
+// Jobs and runs that were logged from elsewhere, as one kind of row.
+import { useRef } from "preact/hooks";
+import { asError, get, type Loaded, link, type Paged, route, type Schema, workspace } from "../../parts";
+import { StateBadge } from "../run/cells";
+
+export type TrackedRun = Schema<"TrackedRun">;
+
+/** A run in a chart. Its label tells it from the others there. */
+export type ChartedRun = { run: TrackedRun; label: string; paint: number };
+
+export const MOST_CHARTED = 50;
+
+const STATES: Record<string, Schema<"RunState">> = {
+  SCHEDULED: "Queued",
+  RUNNING: "Running",
+  FINISHED: "Completed",
+  FAILED: "Failed",
+  KILLED: "Canceled",
+};
+
+export const stateOf = (run: TrackedRun) => STATES[run.status] ?? "Running";
+
+export function TrackedState({ run }: { run: TrackedRun }) {
+  return <StateBadge state={stateOf(run)} stopped_early={run.stopped_early} />;
+}
+
+/** What addresses, the API and commands call a run: its job, or else its id. */
+export function referenceOf({ id, job, is_job, element }: TrackedRun): string {
+  if (!is_job || !job) return id;
+  return element == null ? job : `${job}[${element}]`;
+}
+
+export function pageOf({ id, job, is_job, element }: TrackedRun): string {
+  return is_job && job ? link(route`/runs/${job}`, { element }) : link(route`/runs/${id}`);
+}
+
+/** A job that still waits has its submission as its start. */
+export const timesOf = (run: TrackedRun) => ({ started_at: stateOf(run) === "Queued" ? null : run.started, ended_at: run.ended });
+
+/** A text in a filter. A backslash cannot come before a quote there, so a pattern's `_` stands for it. */
+export const quotedPattern = (text: string) => `'${text.replaceAll("'", "''").replaceAll("\\", "_")}'`;
+
+/** The runs in the order of their references, with `undefined` for each that does not exist. */
+export async function findRuns(references: string[], signal: AbortSignal): Promise<(TrackedRun | undefined)[]> {
+  if (references.length === 0) return [];
+  try {
+    return (await get<Paged<TrackedRun>>("/tracked-runs", { workspace: workspace.value, runs: references.join() }, signal)).items;
+  } catch (thrown) {
+    if (asError(thrown).status !== 404) throw thrown;
+    if (references.length === 1) return [undefined];
+    return (await Promise.all(references.map((reference) => findRuns([reference], signal)))).flat();
+  }
+}
+
+/** Gives runs their colours by position. Runs that share a name get their job or the start of their id after it. */
+export function charted(runs: (TrackedRun | undefined)[], labels: string[] = []): ChartedRun[] {
+  return runs.flatMap((run, paint) => {
+    if (!run) return [];
+    const isShared = runs.some((other) => other?.name === run.name && other.id !== run.id);
+    const name = isShared ? `${run.name} (${run.is_job ? referenceOf(run) : run.id.slice(0, 6)})` : run.name;
+    return [{ run, paint, label: labels[paint] ?? name }];
+  });
+}
+
+/** Keeps the previous answer on the page while the next one loads, so that sorting or zooming does not flash. */
+export function useKept<Data>(loaded: Loaded<Data>): Loaded<Data> & { isBusy: boolean } {
+  const kept = useRef(loaded.data);
+  kept.current = loaded.error ? loaded.data : (loaded.data ?? kept.current);
+  return { ...loaded, data: kept.current, isBusy: loaded.data === undefined && !loaded.error };
+}
