@@ -87,9 +87,11 @@ impl ServerToken {
                 last_used: token.last_used,
             },
         };
+let sign_in = named.and_then(|(_, token)| token.sign_in.as_ref());
         match holder.expires.filter(|expires| *expires <= wall()) {
-            None => Ok(holder),
-            Some(at) if named.is_some_and(|(_, token)| token.sign_in.is_some()) => {
+            // Renewals will move the expiry of a sign-in, up to its end.
+None => Ok(TokenHolder { expires: sign_in.map(|sign_in| sign_in.ends).or(holder.expires), ..holder }),
+            Some(at) if sign_in.is_some() => {
                 Err(unauthorized(&format!(
                     "the sign-in of user {name} expired at {}; sign in again with `tidegate login`",
                     format_wall(at)
