@@ -87,16 +87,16 @@ impl ServerToken {
                 last_used: token.last_used,
             },
         };
-let sign_in = named.and_then(|(_, token)| token.sign_in.as_ref());
+        let sign_in = named.and_then(|(_, token)| token.sign_in.as_ref());
         match holder.expires.filter(|expires| *expires <= wall()) {
             // Renewals will move the expiry of a sign-in, up to its end.
-None => Ok(TokenHolder { expires: sign_in.map(|sign_in| sign_in.ends).or(holder.expires), ..holder }),
-            Some(at) if sign_in.is_some() => {
-                Err(unauthorized(&format!(
-                    "the sign-in of user {name} expired at {}; sign in again with `tidegate login`",
-                    format_wall(at)
-                )))
+            None => {
+                Ok(TokenHolder { expires: sign_in.map(|sign_in| sign_in.ends).or(holder.expires), ..holder })
             }
+            Some(at) if sign_in.is_some() => Err(unauthorized(&format!(
+                "the sign-in of user {name} expired at {}; sign in again with `tidegate login`",
+                format_wall(at)
+            ))),
             Some(at) => Err(expired(name, named.map(|(token_name, _)| token_name), &format_wall(at))),
         }
     }

@@ -35,6 +35,9 @@ impl State {
     ) -> CommandReply {
         check_name(BrokenRule::RunName.text(), &submit.name)?;
         check_name("workspace", &submit.workspace)?;
+        if let Some(owner) = &settings.owner {
+            self.users.check_mapped(owner, &submit.name)?;
+        }
         let mut submit = Cow::Borrowed(submit);
         if let Some(team) = &submit.scheduling.team {
             check_name("team", team)?;

@@ -73,6 +73,20 @@ impl Users {
         Err(Refusal::OtherTeam { user: principal::user_of(principal).to_owned(), own: own.join(", ") })
     }
 
+    /// Where users have Unix users, agents are root. No owner has created a person, so none has chosen to let it run as root.
+    pub(crate) fn check_mapped(&self, principal: &str, run: &str) -> Result<(), Refusal> {
+        let is_unmapped =
+            self.account(principal).and_then(User::person).is_some() && self.unix_user(principal).is_none();
+        if !is_unmapped || self.unix_users.keys().all(|name| self.check_known(name).is_err()) {
+            return Ok(());
+        }
+        let user = principal::user_of(principal);
+        let reason = format!(
+            "this cluster maps users to Unix users, and {user} has none yet; ask an owner of the cluster to map one"
+        );
+        Err(Refusal::BadRun { run: run.to_owned(), reason })
+    }
+
     /// Refuses a change that the issuer's next answer would undo, or that would let a person in without the issuer.
     pub(super) fn check_local(&self, name: &str) -> Result<(), Refusal> {
         match self.get(name).and_then(User::person) {

@@ -339,9 +339,10 @@ fn roles(user: &UserView) -> String {
     let name = |role: RoleName| AccessRole::from(role).name();
     let cluster = user.cluster.map(|role| name(role).to_owned());
     let within = user.workspaces.iter().map(|(workspace, role)| {
-let teams = user.person.as_ref().and_then(|person| person.teams.get(workspace));
-let teams = teams.map(|teams| format!(" (team {})", teams.join(" or "))).unwrap_or_default();
-format!("{} in {workspace}{teams}", name(*role))});
+        let teams = user.person.as_ref().and_then(|person| person.teams.get(workspace));
+        let teams = teams.map(|teams| format!(" (team {})", teams.join(" or "))).unwrap_or_default();
+        format!("{} in {workspace}{teams}", name(*role))
+    });
     let all: Vec<String> = cluster.into_iter().chain(within).collect();
     if all.is_empty() { "none".to_owned() } else { all.join(", ") }
 }
