@@ -157,6 +157,41 @@ test("a reader of one workspace begins there, sees only its runs, and is refused
   await owner.locator(".page-head").getByText("Completed").waitFor();
 });
 
+test("another workspace can be chosen on any page, and the overview charts only that one", async () => {
+  await filled();
+  await cluster.sh("tidegate workspace set lab --max-running 10");
+  const page = await signedIn(cluster, "/datastores/workspaceblobstore");
+  const series = page.waitForRequest(/v1\/series/);
+  await page.getByLabel("Workspace", { exact: true }).selectOption("lab");
+  assert.match((await series).url(), /workspace=lab/);
+});
+
+test("the field for the element follows the back button", async () => {
+  await filled();
+  const page = await signedIn(cluster, "/runs/tokenize?tab=logs&element=3");
+  const field = page.getByRole("spinbutton");
+  const fetched = page.waitForResponse(/logs.*element=5/);
+  await field.fill("5");
+  await field.press("Enter");
+  await fetched;
+  await page.goBack();
+  await until("the field has the earlier element", async () => (await field.inputValue()) === "3");
+});
+
+test("a refresh is not lost while an earlier request is under way", async () => {
+  await filled();
+  const page = await signedIn(cluster, "/runs/finetune-llama");
+  // Without timers, no request is a periodic one.
+  await page.evaluate(() => Object.assign(window, { setTimeout: () => 0 }));
+  let requests = 0;
+  page.on("request", (request) => request.url().includes("/explain") && requests++);
+  await page.getByRole("button", { name: "Refresh" }).evaluate((button: HTMLElement) => {
+    button.click();
+    button.click();
+  });
+  await until("both are sent", async () => requests === 2);
+});
+
 test("all runs that fit a filter are cancelled, also those on other pages", async () => {
   await filled();
   const job = { command: "true", compute: "azureml:large", experiment_name: "mistake" };

@@ -103,13 +103,15 @@ function Navigation({ path }: { path: string }) {
   const workspaces = useGet<Paged<Schema<"WorkspaceView">>>("/workspaces", {}, { live: 30 }).data?.items ?? [];
   const names = [...new Set([...workspaces.map(({ name }) => name), ...(workspace.value ? [workspace.value] : [])])];
   const top = `/${path.split("/")[1]}`;
+  // What a page shows need not exist in another workspace, and not every page has a list above it.
+  const list = LISTED.some((page) => page.path === top) ? top : "/";
   return (
     <nav aria-label="Pages">
       {(names.length > 1 || workspace.value) && (
         <select
           aria-label="Workspace"
           value={workspace.value ?? ""}
-          onChange={(event) => go(withQuery(top, { workspace: event.currentTarget.value }))}
+          onChange={(event) => go(withQuery(list, { workspace: event.currentTarget.value }))}
         >
           {may("reader", "default") && <option value="">All workspaces</option>}
           {names.map((name) => (

@@ -42,6 +42,7 @@ export function useLoad<Data>(
     let notBefore = 0;
     let isBusy = false;
     let isFailing = false;
+    let isReloadWanted = false;
     const schedule = () => {
       clearTimeout(timer);
       if (isBusy || stop.signal.aborted || !isVisible.peek()) return;
@@ -54,7 +55,10 @@ export function useLoad<Data>(
       if (seconds < Infinity) timer = window.setTimeout(load, Math.max(startedAt + seconds * 1000, notBefore) - Date.now());
     };
     const load = async () => {
+      // The answer that is under way may be older than the change for which the caller reloads.
+      isReloadWanted = isBusy;
       if (isBusy) return;
+      clearTimeout(timer);
       isBusy = true;
       startedAt = Date.now();
       seenChanges = changes.peek();
@@ -75,7 +79,8 @@ export function useLoad<Data>(
       // Back off from a slow server, for twice as long as its answer took.
       isBusy = false;
       notBefore = Date.now() + Math.min(2 * (Date.now() - startedAt), 10_000);
-      schedule();
+      if (isReloadWanted) load();
+      else schedule();
     };
     latest.current.reload = load;
     load();

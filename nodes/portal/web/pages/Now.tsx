@@ -141,7 +141,7 @@ function Activity() {
   const running = useGet<Paged<RunRow>>("/runs", { ...scope, state: ON_NODES, limit: 5 }, { every: 10 });
   const failed = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Failed", limit: 5 }, { live: 3 });
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 2 });
-  const day = useGet<Readings>("/series", { since: "24h" }, { live: false, every: 60 });
+  const day = useGet<Readings>("/series", { workspace: workspace.value, since: "24h" }, { live: false, every: 60 });
   const viewAll = (path: string, state?: string) => <a href={link(path, { state })}>View all</a>;
   return (
     <>

@@ -1,4 +1,5 @@
 // The elements of an array, with its failures grouped by cause.
+import { useLayoutEffect, useRef } from "preact/hooks";
 import {
   Action,
   ApiError,
@@ -43,6 +44,11 @@ type FieldProps = Props & { label: string; element?: number; choose: (element: n
 export function ElementField({ run, label, element, choose }: FieldProps) {
   const indices = indicesOf(run);
   const value = element === undefined ? undefined : indices.value(element);
+  const input = useRef<HTMLInputElement>(null);
+  // Not `value`: each refresh of the page would undo what is being typed.
+  useLayoutEffect(() => {
+    if (input.current) input.current.value = element === undefined ? "" : String(indices.index(element));
+  }, [element]);
   const change = ({ currentTarget: box }: { currentTarget: HTMLInputElement }) => {
     if (!box.value) return;
     const chosen = indices.element(box.valueAsNumber);
@@ -52,7 +58,7 @@ export function ElementField({ run, label, element, choose }: FieldProps) {
   return (
     <label class="row muted">
       {label}
-      <input type="number" defaultValue={element === undefined ? "" : indices.index(element)} onChange={change} />
+      <input ref={input} type="number" onChange={change} />
       {visible(value === undefined ? `of ${indices.text}` : `with the value ${value}`).slice(0, 80)}
     </label>
   );
