@@ -76,6 +76,7 @@ export async function fill({ sh, write }: Pick<Cluster, "sh" | "write">) {
     "score.py": "def init(): pass\ndef run(text): return text\n",
     "pipeline.yml": JSON.stringify(PIPELINE),
     "sweep.yml": SWEEP,
+    "schedule.yml": "{name: retrain, trigger: {type: cron, expression: '0 3 29 2 *'}, create_job: ./train.yml}",
     "cpu.yml": poolFile("cpu", "Standard_D8s_v5", 2),
     "large.yml": poolFile("large", "Standard_E16s_v5", 2),
   };
@@ -100,6 +101,7 @@ export async function fill({ sh, write }: Pick<Cluster, "sh" | "write">) {
     tidegate model register pets outputs/model --run resnet-deep
     tidegate model set pets:2 --alias champion
     mkdir -p ../photos/cats; echo tabby > ../photos/cats/labels.txt; echo cats > ../photos/classes.txt
+    tidegate schedule apply schedule.yml
     tidegate data register photos ../photos
     tidegate deploy pets@champion --script score.py --pool cpu`);
 }
@@ -118,6 +120,7 @@ export const ADDRESSES = [
   "/experiments/pets",
   "/compare?runs=resnet-fast,resnet-deep",
   "/submit?like=resnet-deep",
+  "/schedules/retrain",
   "/models/pets",
   "/data?tab=datastores",
   "/data/photos",

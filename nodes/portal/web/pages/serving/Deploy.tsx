@@ -19,6 +19,7 @@ import {
   send,
   useGet,
 } from "../../parts";
+import { flatten } from "../run/cells";
 
 type Version = Schema<"ModelView">;
 type Endpoint = Schema<"EndpointStatus">;
@@ -223,6 +224,15 @@ async function createDeployment(model: Version, name: string, settings: Settings
 async function replaceModel(model: Version, deployment: string) {
   const scope = { workspace: model.workspace };
   const { definition: before } = await get<Schema<"AssetView">>(route`/deployments/${deployment}/versions/latest`, scope);
-  const definition = { ...before, model: referenceTo(model), pinned: undefined };
+  const definition: Record<string, unknown> = { ...before, model: referenceTo(model), pinned: undefined };
+  // A scoring script in the model's files is replaced with them.
+  const earlier = flatten(before);
+  const code = earlier["code_configuration.code"];
+  if (code && code === earlier["pinned.job.inputs.model.path"]) {
+    definition.code_configuration = {
+      code: definitionOf(model).path,
+      scoring_script: earlier["code_configuration.scoring_script"],
+    };
+  }
   await send("PUT", route`/deployments/${deployment}`, { definition }, scope);
 }
