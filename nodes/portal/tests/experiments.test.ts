@@ -161,3 +161,19 @@ test("every instance of a distributed run shows the run's metrics", async () => 
   const page = await signedIn(cluster, "/runs/gang?tab=metrics&element=1");
   await page.getByRole("row", { name: "loss 0.5" }).waitFor();
 });
+
+test("a sweep shows its seeds in full, and a failed trial sets no record", async () => {
+  const file = `
+    type: sweep
+    compute: azureml:cpu
+    trial: {command: 'if test \${{search_space.seed}} = 1; then tidegate metric loss=1; exit 1; fi; tidegate metric loss=5'}
+    sampling_algorithm: grid
+    search_space: {seed: {type: choice, values: [6687881544318117707, 1]}}
+    objective: {goal: minimize, primary_metric: loss}`;
+  await cluster.write("seeds.yml", file);
+  await cluster.sh("tidegate submit seeds.yml --name seeds --wait");
+  const page = await signedIn(cluster, "/runs/seeds");
+  await page.getByRole("cell", { name: "6687881544318117707" }).waitFor();
+  await page.getByLabel("Table of Best loss").click();
+  assert.deepEqual(await page.locator(".chart td.number").allInnerTexts(), ["5"]);
+});

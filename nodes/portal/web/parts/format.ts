@@ -12,6 +12,9 @@ export function figure(value: number): string {
   return value.toLocaleString("en-US", size >= 1000 ? { maximumFractionDigits: 0 } : { maximumSignificantDigits: 4 });
 }
 
+/** As it was written, except that a long fraction is rounded: cutting it off could hide its exponent. */
+export const parameterText = (text: string) => (/^-?\d+\.\d{9,}(e-?\d+)?$/.test(text) ? figure(Number(text)) : visible(text));
+
 export function duration(seconds: number): string {
   if (seconds > 0 && seconds < 0.1) return `${Math.ceil(seconds * 1000)} ms`;
   if (seconds < 9.95) return `${count(Math.max(seconds, 0))} s`;

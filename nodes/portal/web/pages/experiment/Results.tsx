@@ -11,6 +11,7 @@ import {
   type Paged,
   Pager,
   param,
+  parameterText,
   plural,
   RUN_TONES,
   route,
@@ -188,12 +189,11 @@ function valueColumn(key: RunKey): Column<TrackedRun> {
   return { ...heading, kind: "number", cell, descendingFirst: (kind === "last" ? usualStatistic(name) : kind) === "max" };
 }
 
-/** Shown as it was logged, except that a long fraction is rounded: cutting it could hide its exponent. */
 function LoggedText({ text }: { text?: string }) {
   if (text === undefined) return <span class="muted">–</span>;
   return (
     <span class="clip logged" title={visible(text)}>
-      {/^-?\d+\.\d{9,}(e-?\d+)?$/.test(text) ? figure(Number(text)) : visible(text.slice(0, 100))}
+      {parameterText(text.slice(0, 100))}
     </span>
   );
 }

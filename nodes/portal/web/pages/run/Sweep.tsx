@@ -1,5 +1,6 @@
 // The trials of a sweep: the best one, their curves, parallel coordinates, and a table.
 import { useState } from "preact/hooks";
+import { parseExact, textOf, WrittenNumber } from "../../frame/json";
 import {
   Card,
   Chart,
@@ -13,18 +14,22 @@ import {
   money,
   Notice,
   Pager,
+  type Point,
   param,
+  parameterText,
   RunLink,
+  request,
   route,
   type Schema,
   Sentence,
   Show,
   Stat,
   Table,
-  useGet,
+  useLoad,
   useWidth,
   valueAxis,
   visible,
+  withQuery,
 } from "../../parts";
 import { ChartsOf } from "../experiment/Charts";
 import { MOST_CHARTED } from "../experiment/runs";
@@ -33,12 +38,34 @@ import { StateBadge, took } from "./cells";
 type Trial = Schema<"TrialView">;
 type Trials = Schema<"SweepView">;
 
-const shown = (value: unknown) =>
-  typeof value === "number" ? figure(value) : typeof value === "string" ? visible(value) : (JSON.stringify(value) ?? "");
+const shown = (value: unknown) => parameterText(textOf(value));
+
+/** The values of parameters keep their spelling, so that a seed has all its digits. */
+async function fetchTrials(path: string, signal: AbortSignal): Promise<Trials> {
+  const text = await (await request(path, {}, { signal })).text();
+  const sweep: Trials = JSON.parse(text);
+  const exact = parseExact(text) as Trials;
+  return {
+    ...sweep,
+    best: sweep.best && { ...sweep.best, values: exact.best?.values ?? {} },
+    items: sweep.items.map((trial, index) => ({ ...trial, values: exact.items[index]?.values ?? {} })),
+  };
+}
+
+/** The best value after each trial. A failed trial is never the best. */
+function records({ items, goal }: Trials): Point[] {
+  const better = goal === "minimize" ? Math.min : Math.max;
+  const points: Point[] = [];
+  for (const { number, value, state } of items.toSorted((a, b) => a.number - b.number)) {
+    if (value != null && state !== "Failed") points.push([number, better(points.at(-1)?.[1] ?? value, value)]);
+  }
+  return points;
+}
 
 export function Sweep({ run }: { run: Schema<"RunDetails"> }) {
   const query = { workspace: run.workspace, order: param("order") ?? "best", cursor: param("cursor"), limit: 300 };
-  const sweep = useGet<Trials>(route`/runs/${run.name}/trials`, query, { live: 2, every: 10 });
+  const path = withQuery(route`/runs/${run.name}/trials`, query);
+  const sweep = useLoad(path, (signal) => fetchTrials(path, signal), { live: 2, every: 10 });
   return <Show of={sweep}>{(trials) => <Found sweep={trials} />}</Show>;
 }
 
@@ -52,13 +79,6 @@ function Found({ sweep }: { sweep: Trials }) {
     .filter((trial) => ticks.size === 0 || ticks.has(trial.name))
     .slice(0, MOST_CHARTED)
     .sort((a, b) => a.number - b.number);
-  let record = Number.NaN;
-  const records = valued
-    .toSorted((a, b) => a.number - b.number)
-    .map(({ number, value }): [number, number] => {
-      record = Number.isNaN(record) ? (value ?? 0) : Math[sweep.goal === "minimize" ? "min" : "max"](record, value ?? 0);
-      return [number, record];
-    });
   const actions = (
     <>
       <Choice
@@ -120,12 +140,15 @@ function Found({ sweep }: { sweep: Trials }) {
           >
             <Parallel sweep={sweep} trials={valued} ticks={ticks} />
           </Card>
-          <Card title={`Best ${metric} so far`}>
+          <Card
+            title={`Best ${metric} so far`}
+            actions={(sweep.next_cursor || param("cursor")) && <small>Among the trials of this page</small>}
+          >
             <Chart
               label={`Best ${metric} after each trial`}
               x="trial"
               height={262}
-              series={[{ name: metric, points: records }]}
+              series={[{ name: metric, points: records(sweep) }]}
             />
           </Card>
         </div>
@@ -158,6 +181,7 @@ function Found({ sweep }: { sweep: Trials }) {
               !!metric && { title: metric, kind: "number", cell: ({ value }) => value != null && <b>{figure(value)}</b> },
               ...sweep.parameters.map((name) => ({
                 title: name,
+                note: "Parameter",
                 kind: "number" as const,
                 cell: (trial: Trial) => shown(trial.values[name]),
               })),
@@ -191,7 +215,7 @@ function Found({ sweep }: { sweep: Trials }) {
 /** Places values between 0 and 1. Numbers that span more than two powers of ten get a logarithmic axis. */
 function axisOf(values: unknown[]) {
   const distinct = [...new Set(values.map(shown))];
-  if (!values.every((value) => typeof value === "number") || distinct.length === 1) {
+  if (!values.every((value) => typeof value === "number" || value instanceof WrittenNumber) || distinct.length === 1) {
     distinct.sort();
     const at = (text: string) => (distinct.length > 1 ? distinct.indexOf(text) / (distinct.length - 1) : 0.5);
     return {
@@ -199,13 +223,15 @@ function axisOf(values: unknown[]) {
       labels: distinct.filter((_, n) => n % Math.ceil(distinct.length / 10) === 0).map((text) => ({ text, at: at(text) })),
     };
   }
-  const [low, high] = extent(values);
-  const { place, ticks } = low > 0 && high / low > 100 ? logAxis(values) : valueAxis(values);
+  const numberOf = (value: unknown) => Number(textOf(value));
+  const numbers = values.map(numberOf);
+  const [low, high] = extent(numbers);
+  const { place, ticks } = low > 0 && high / low > 100 ? logAxis(numbers) : valueAxis(numbers);
   // A few short numbers are the choices of the search space, and say more than round ones.
-  const areChoices = distinct.length <= 4 && values.every((value) => String(value).length <= 6);
-  const marks = areChoices ? [...new Set(values)].map((value) => ({ value, text: shown(value) })) : ticks;
+  const areChoices = distinct.length <= 4 && values.every((value) => textOf(value).length <= 6);
+  const marks = areChoices ? distinct.map((text) => ({ value: Number(text), text })) : ticks;
   return {
-    place: (value: unknown) => place(Number(value)),
+    place: (value: unknown) => place(numberOf(value)),
     labels: marks.map(({ value, text }) => ({ text, at: place(value) })),
   };
 }
