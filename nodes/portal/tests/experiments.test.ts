@@ -177,3 +177,18 @@ test("a sweep shows its seeds in full, and a failed trial sets no record", async
   await page.getByLabel("Table of Best loss").click();
   assert.deepEqual(await page.locator(".chart td.number").allInnerTexts(), ["5"]);
 });
+
+test("a change of all matching runs reports a refusal that is on another page", async () => {
+  await cluster.write("empty.yml", poolFile("empty", "Standard_D4s_v5", 0));
+  await cluster.sh("tidegate pool apply empty.yml");
+  const job = { command: "true", compute: "azureml:empty" };
+  await cluster.ask("/api/v1/runs:batch", {
+    runs: Array.from({ length: 101 }, (_, index) => ({ name: `queued-${index}`, job })),
+  });
+  const page = await signedIn(cluster, "/runs?pool=empty");
+  await page.route(/runs:cancel/, (route) => route.fulfill({ json: { refused: [{ name: "queued-0", detail: "not yours" }] } }));
+  await page.getByLabel("Select all on this page").check();
+  for (const name of ["Select all 101 matching", "Cancel", "Cancel 101 runs"])
+    await page.getByRole("button", { name, exact: true }).click();
+  await page.getByRole("alert").getByText("queued-0: not yours").waitFor();
+});

@@ -311,7 +311,8 @@ function Selection({ runs, filter, fitting = 0, keep }: SelectionProps) {
           refused.add(keyOf({ workspace: place || (where ?? ""), name }));
         }
       }
-      keep(refused);
+      // The refused runs may be on other pages. Selecting only those would close the dialog that names them.
+      if (!all || refusals.length === 0) keep(refused);
       if (refusals.length)
         throw new ApiError(
           409,
