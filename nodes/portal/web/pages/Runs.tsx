@@ -2,20 +2,14 @@
 import { useMemo, useState } from "preact/hooks";
 import { later } from "../frame/later";
 import {
-  Action,
-  ApiError,
   Card,
   Chips,
   Choice,
   changed,
   clock,
-  command,
-  count,
   Empty,
   Failure,
   get,
-  hasEnded,
-  inWorkspace,
   link,
   money,
   Page,
@@ -25,14 +19,12 @@ import {
   plural,
   type Query,
   Redirect,
-  roleFor,
   route,
   type Schema,
   Search,
   Sentence,
   Show,
   Switch,
-  send,
   Table,
   Time,
   useGet,
@@ -41,26 +33,17 @@ import {
   withQuery,
   workspace,
 } from "../parts";
-import {
-  keyOf,
-  MOST_COMPARED,
-  nameColumn,
-  ON_NODES,
-  Progress,
-  type RunCounts,
-  type RunRow,
-  stateColumn,
-  took,
-} from "./run/cells";
+import { keyOf, nameColumn, ON_NODES, Progress, type RunCounts, type RunRow, stateColumn, took } from "./run/cells";
+import { Selection } from "./run/Selection";
 
 const FILTERS = ["state", "text", "pool", "since", "mine", "children", "experiment", "owner", "team", "tag"];
 const GROUPS = { All: "", Queued: "Queued", Running: ON_NODES, Completed: "Completed", Failed: "Failed", Canceled: "Canceled" };
 
 const Results = later("Results");
 
-const named = (names: string): Query => ({ workspace: workspace.value, names, children: true, limit: 1000 });
+const byNames = (names: string): Query => ({ workspace: workspace.value, names, children: true, limit: 1000 });
 
-/** Rows keep their places: one that no longer fits stays, and new ones wait until they are asked for. */
+/** Rows keep their places: one that no longer matches stays, and new ones wait until they are asked for. */
 function useSteadyRows(query: Query) {
   const [round, setRound] = useState(0);
   const key = withQuery("", { ...query, round });
@@ -69,9 +52,9 @@ function useSteadyRows(query: Query) {
     const fresh = await get<Paged<RunRow>>("/runs", query, signal);
     if (!first.page?.items.length) first.page = fresh;
     const shown = new Set(first.page.items.map(keyOf));
-    const fitting = new Set(fresh.items.map(keyOf));
-    const names = first.page.items.flatMap((run) => (fitting.has(keyOf(run)) ? [] : [run.name])).join();
-    const others = names ? (await get<Paged<RunRow>>("/runs", named(names), signal)).items : [];
+    const matching = new Set(fresh.items.map(keyOf));
+    const names = first.page.items.flatMap((run) => (matching.has(keyOf(run)) ? [] : [run.name])).join();
+    const others = names ? (await get<Paged<RunRow>>("/runs", byNames(names), signal)).items : [];
     const known = new Map([...others, ...fresh.items].map((run) => [keyOf(run), run]));
     const rows = [...shown].flatMap((name) => known.get(name) ?? []);
     return { rows, next: first.page.next_cursor, added: fresh.items.filter((run) => !shown.has(keyOf(run))).length };
@@ -81,7 +64,7 @@ function useSteadyRows(query: Query) {
 
 /** Reasons and costs take the server long behind a long queue, so the rows do not wait for them. */
 function useDetails(rows: RunRow[]) {
-  const query = { ...named(rows.map((run) => run.name).join()), details: true };
+  const query = { ...byNames(rows.map((run) => run.name).join()), details: true };
   const details = useGet<Paged<RunRow>>("/runs", query, { live: 5, every: 15 });
   const known = new Map(details.data?.items.map((run) => [keyOf(run), run]));
   const detailed = rows.map((run) => {
@@ -142,39 +125,17 @@ function NoJobs() {
   );
 }
 
-function Jobs() {
-  const filter: Query = { workspace: workspace.value, ...Object.fromEntries(FILTERS.map((name) => [name, param(name)])) };
-  const [list, showNew] = useSteadyRows({ ...filter, sort: param("sort"), cursor: param("cursor") });
-  const counts = useGet<RunCounts>("/runs:counts", filter, { live: 2 }).data;
+function JobFilters({ counts }: { counts?: RunCounts }) {
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 30 }).data?.items ?? [];
-  const [ticks, setTicks] = useState(new Set<string>());
-  // In the order of the ticks: the first is the baseline of a comparison.
-  const ticked = [...ticks].flatMap((key) => list.data?.rows.find((run) => keyOf(run) === key) ?? []);
   const inStates = (states: string) =>
     counts &&
     Object.entries(counts.states).reduce(
       (sum, [state, amount]) => sum + (!states || states.split(",").includes(state) ? amount : 0),
       0,
     );
-  const added = list.data?.added ?? 0;
-  // A screen reader hears the number at most every ten seconds.
-  const said = useMemo(() => counts && plural(counts.total, "run"), [!counts, Math.floor(clock.value / 10_000)]);
-  const news = added > 0 && `${added === 100 ? "100 or more new runs" : plural(added, "new run")}: show`;
   return (
-    <Page
-      title="Runs"
-      actions={
-        news && (
-          <button type="button" class="primary" onClick={showNew}>
-            {news}
-          </button>
-        )
-      }
-    >
-      <p class="unseen" role="status">
-        {said}
-      </p>
-      <RunTabs />
+    <>
+      {" "}
       <Chips
         name="state"
         label="States"
@@ -208,6 +169,37 @@ function Jobs() {
           </a>
         ))}
       </div>
+    </>
+  );
+}
+
+function Jobs() {
+  const filter: Query = { workspace: workspace.value, ...Object.fromEntries(FILTERS.map((name) => [name, param(name)])) };
+  const [list, showNew] = useSteadyRows({ ...filter, sort: param("sort"), cursor: param("cursor") });
+  const counts = useGet<RunCounts>("/runs:counts", filter, { live: 2 }).data;
+  const [selection, setSelection] = useState(new Set<string>());
+  // In the order of selection: the first is the baseline of a comparison.
+  const selected = [...selection].flatMap((key) => list.data?.rows.find((run) => keyOf(run) === key) ?? []);
+  const added = list.data?.added ?? 0;
+  // A screen reader hears the number at most every ten seconds.
+  const announcement = useMemo(() => counts && plural(counts.total, "run"), [!counts, Math.floor(clock.value / 10_000)]);
+  const newRunsLabel = added > 0 && `${added === 100 ? "100 or more new runs" : plural(added, "new run")}: show`;
+  return (
+    <Page
+      title="Runs"
+      actions={
+        newRunsLabel && (
+          <button type="button" class="primary" onClick={showNew}>
+            {newRunsLabel}
+          </button>
+        )
+      }
+    >
+      <p class="unseen" role="status">
+        {announcement}
+      </p>
+      <RunTabs />
+      <JobFilters counts={counts} />
       <Show of={list}>
         {({ rows, next }) =>
           rows.length === 0 ? (
@@ -215,15 +207,15 @@ function Jobs() {
           ) : (
             <>
               <Card>
-                <RunTable runs={rows} ticks={{ keys: ticks, set: setTicks }} />
+                <RunTable runs={rows} selection={{ keys: selection, set: setSelection }} />
               </Card>
               <Pager shown={rows.length} total={counts?.total} next={next} />
-              {ticked.length > 0 && (
+              {selected.length > 0 && (
                 <Selection
-                  runs={ticked}
+                  runs={selected}
                   filter={filter}
-                  fitting={ticked.length === rows.length ? counts?.total : undefined}
-                  keep={setTicks}
+                  matching={selected.length === rows.length ? counts?.total : undefined}
+                  select={setSelection}
                 />
               )}
             </>
@@ -234,7 +226,7 @@ function Jobs() {
   );
 }
 
-function RunTable({ runs, ticks }: { runs: RunRow[]; ticks: { keys: Set<string>; set: (keys: Set<string>) => void } }) {
+function RunTable({ runs, selection }: { runs: RunRow[]; selection: { keys: Set<string>; set: (keys: Set<string>) => void } }) {
   const [rows, { error, reload }] = useDetails(runs);
   const states = param("state")?.toLowerCase().split(",");
   const detail = (run: RunRow) => {
@@ -253,7 +245,7 @@ function RunTable({ runs, ticks }: { runs: RunRow[]; ticks: { keys: Set<string>;
         rows={rows}
         rowKey={keyOf}
         sorted="-submitted"
-        ticks={{ ...ticks, name: (run) => run.name }}
+        selection={{ ...selection, name: (run) => run.name }}
         faded={(run) => !!states && !states.includes(run.state.toLowerCase())}
         columns={[
           { ...nameColumn, sort: "name" },
@@ -283,86 +275,5 @@ function RunTable({ runs, ticks }: { runs: RunRow[]; ticks: { keys: Set<string>;
         ]}
       />
     </>
-  );
-}
-
-type SelectionProps = { runs: RunRow[]; filter: Query; fitting?: number; keep: (keys: Set<string>) => void };
-
-function Selection({ runs, filter, fitting = 0, keep }: SelectionProps) {
-  const [chosenAll, setAll] = useState<{ filter: string; amount: number }>();
-  const all = chosenAll?.filter === withQuery("", filter) && fitting > 0 ? chosenAll.amount : undefined;
-  const where = runs[0]?.workspace;
-  const isOnePlace = runs.every((run) => run.workspace === where);
-  const change = (verb: "cancel" | "retry", these: RunRow[], title: string) => {
-    const places = [...new Set(these.map((run) => run.workspace))];
-    const names = (place: string) => these.filter((run) => run.workspace === place).map((run) => run.name);
-    const run = async () => {
-      const refusals: string[] = [];
-      const refused = new Set<string>();
-      for (const place of all ? [""] : places) {
-        const answer = await send<Schema<"TouchedRuns">>(
-          "POST",
-          `/runs:${verb}`,
-          all ? { expected: all } : { names: names(place) },
-          all ? filter : { workspace: place },
-        );
-        for (const { name, detail } of answer.refused ?? []) {
-          refusals.push(`${name}: ${detail}`);
-          refused.add(keyOf({ workspace: place || (where ?? ""), name }));
-        }
-      }
-      // The refused runs may be on other pages. Selecting only those would close the dialog that names them.
-      if (!all || refusals.length === 0) keep(refused);
-      if (refusals.length)
-        throw new ApiError(
-          409,
-          `${plural(refusals.length, "run")} refused, and still selected:\n${refusals.slice(0, 20).join("\n")}`,
-        );
-    };
-    const commands = all ? [] : places.map((place) => command("run", verb, ...names(place), ...inWorkspace(place)));
-    return (
-      (all || these.length > 0) && (
-        <Action
-          label={verb === "cancel" ? "Cancel" : "Retry"}
-          title={title}
-          commands={commands}
-          run={run}
-          workspace={where}
-          needs={all || these.some((one) => roleFor(one) === "contributor") ? "contributor" : "operator"}
-          look={verb === "cancel" ? "danger" : undefined}
-        />
-      )
-    );
-  };
-  const open = runs.filter((run) => !hasEnded(run.state));
-  const broken = runs.filter((run) => run.elements.failed + run.elements.canceled > 0);
-  const onNodes = open.reduce((sum, run) => sum + (run.children ?? run.elements).running, 0);
-  return (
-    <section class="selection row" aria-label="Selected runs">
-      <strong>{all ? `All ${count(all)} matching runs` : plural(runs.length, "run")}</strong>
-      {!all && fitting > runs.length && (
-        <button type="button" onClick={() => setAll({ filter: withQuery("", filter), amount: fitting })}>
-          Select all {count(fitting)} matching
-        </button>
-      )}
-      {!all &&
-        runs.length > 1 &&
-        (runs.length <= MOST_COMPARED && isOnePlace ? (
-          <a class="button primary" href={link("/compare", { runs: runs.map((run) => run.name).join(), workspace: where })}>
-            Compare
-          </a>
-        ) : (
-          <span class="muted">Compare takes up to {MOST_COMPARED} runs of one workspace</span>
-        ))}
-      {change("retry", broken, `Retry ${plural(all ?? broken.length, "run")}`)}
-      {change(
-        "cancel",
-        open,
-        all ? `Cancel ${plural(all, "run")}` : `Cancel ${plural(open.length, "run")}, ${plural(onNodes, "element")} on nodes`,
-      )}
-      <button type="button" class="plain" onClick={() => keep(new Set())}>
-        Clear
-      </button>
-    </section>
   );
 }

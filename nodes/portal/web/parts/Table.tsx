@@ -1,3 +1,4 @@
+// A table whose order is in the address, and whose rows can be selected.
 import type { ComponentChildren } from "preact";
 import { useRef } from "preact/hooks";
 import { changed, param } from "../frame/router";
@@ -26,37 +27,38 @@ type TableProps<Row> = {
   /** The order that holds while the address names none. */
   sorted?: string;
   faded?: (row: Row) => boolean;
-  ticks?: { keys: Set<string>; set: (keys: Set<string>) => void; name?: (row: Row) => string };
+  selection?: { keys: Set<string>; set: (keys: Set<string>) => void; name?: (row: Row) => string };
 };
 
-export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, ticks }: TableProps<Row>) {
+export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, selection }: TableProps<Row>) {
   const shown = columns.filter((column) => !!column);
   const keys = rows.map((row) => String(rowKey(row)));
-  const last = useRef(0);
-  const ticked = useRef(new Set<string>());
-  ticked.current = ticks?.keys ?? ticked.current;
-  const tick = (from: number, to: number, on: boolean) => {
-    ticked.current = new Set(ticked.current);
-    for (const key of keys.slice(Math.min(from, to), Math.max(from, to) + 1)) ticked.current[on ? "add" : "delete"](key);
-    last.current = to;
-    ticks?.set(ticked.current);
+  const lastClicked = useRef(0);
+  // A keyboard shortcut clicks two rows before the page is drawn again, and the second click must see the first.
+  const selected = useRef(new Set<string>());
+  selected.current = selection?.keys ?? selected.current;
+  const selectRange = (from: number, to: number, on: boolean) => {
+    selected.current = new Set(selected.current);
+    for (const key of keys.slice(Math.min(from, to), Math.max(from, to) + 1)) selected.current[on ? "add" : "delete"](key);
+    lastClicked.current = to;
+    selection?.set(selected.current);
   };
   const classes = (column: Column<Row>) => `${column.kind ?? ""} ${column.minor ? "minor" : ""}`;
   const keyOf = ({ note, title }: Column<Row>) => `${note} ${title}`;
-  const isAll = keys.length > 0 && keys.every((key) => ticks?.keys.has(key));
+  const isAll = keys.length > 0 && keys.every((key) => selection?.keys.has(key));
   return (
     // biome-ignore lint/a11y/useSemanticElements: it scrolls, so the keyboard must reach it, and it is no set of fields
     <div class="table" tabIndex={0} role="group" aria-label={label}>
       <table>
         <thead>
           <tr>
-            {ticks && (
+            {selection && (
               <th class="tick">
                 <input
                   type="checkbox"
                   aria-label="Select all on this page"
                   checked={isAll}
-                  onClick={() => tick(0, keys.length, !isAll)}
+                  onClick={() => selectRange(0, keys.length, !isAll)}
                 />
               </th>
             )}
@@ -68,13 +70,13 @@ export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, ticks 
         <tbody>
           {rows.map((row, at) => (
             <tr key={keys[at]} class={faded?.(row) ? "faded" : undefined}>
-              {ticks && (
+              {selection && (
                 <td class="tick">
                   <input
                     type="checkbox"
-                    aria-label={`Select ${ticks.name?.(row) ?? keys[at]}`}
-                    checked={ticks.keys.has(keys[at] ?? "")}
-                    onClick={(event) => tick(event.shiftKey ? last.current : at, at, event.currentTarget.checked)}
+                    aria-label={`Select ${selection.name?.(row) ?? keys[at]}`}
+                    checked={selection.keys.has(keys[at] ?? "")}
+                    onClick={(event) => selectRange(event.shiftKey ? lastClicked.current : at, at, event.currentTarget.checked)}
                   />
                 </td>
               )}

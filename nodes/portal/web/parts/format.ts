@@ -4,7 +4,7 @@ export const count = (value: number) => value.toLocaleString("en-US", { maximumF
 
 export const plural = (amount: number, noun: string) => `${count(amount)} ${noun}${amount === 1 ? "" : "s"}`;
 
-/** Four digits that matter. */
+/** Rounds to four significant digits. */
 export function figure(value: number): string {
   const size = Math.abs(value);
   if (!Number.isFinite(value)) return String(value);
@@ -19,13 +19,13 @@ export function duration(seconds: number): string {
   if (seconds > 0 && seconds < 0.1) return `${Math.ceil(seconds * 1000)} ms`;
   if (seconds < 9.95) return `${count(Math.max(seconds, 0))} s`;
   const whole = Math.round(seconds);
-  const two = (large: number, unit: string, small: number, next: string) => {
+  const inTwoUnits = (large: number, unit: string, small: number, next: string) => {
     const rest = Math.floor((whole % large) / small);
     return `${Math.floor(whole / large)} ${unit}${rest ? ` ${rest} ${next}` : ""}`;
   };
   if (whole < 60) return `${whole} s`;
-  if (whole < 3600) return two(60, "min", 1, "s");
-  return whole < 86400 ? two(3600, "h", 60, "min") : two(86400, "d", 3600, "h");
+  if (whole < 3600) return inTwoUnits(60, "min", 1, "s");
+  return whole < 86400 ? inTwoUnits(3600, "h", 60, "min") : inTwoUnits(86400, "d", 3600, "h");
 }
 
 export function bytes(size: number): string {

@@ -227,7 +227,7 @@ function RunsTable({ rows, columns, charted, experiment }: TableProps) {
       rows={rows}
       rowKey={referenceOf}
       sorted="-start_time"
-      ticks={{ keys: new Set(selection()), set: select, name: (run) => run.name }}
+      selection={{ keys: new Set(selection()), set: select, name: (run) => run.name }}
       columns={[
         { title: "Run", kind: "name", sort: "name", cell: name },
         ...columns.map(valueColumn),

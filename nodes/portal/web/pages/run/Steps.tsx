@@ -19,7 +19,11 @@ import { StateBadge, took } from "./cells";
 
 type Step = Schema<"ChildView">;
 
-const [WIDTH, HEIGHT, GAP_X, GAP_Y] = [184, 66, 52, 18];
+// The box of a step and the gaps between boxes, in pixels.
+const WIDTH = 184;
+const HEIGHT = 66;
+const GAP_X = 52;
+const GAP_Y = 18;
 
 const titleOf = (step: Step) => (step.is_trial ? `Trial ${step.step}` : (step.step ?? step.name ?? ""));
 /** With all attempts, as on the other pages. */
@@ -105,19 +109,21 @@ function layOut(steps: Step[]) {
   for (const step of steps) {
     const needs = (step.needs ?? []).flatMap((name) => known.get(name) ?? []);
     const column = Math.max(-1, ...needs.map((need) => need.column)) + 1;
-    const reach = (from: Place): Place =>
-      from.column === column - 1
-        ? from
-        : reach(columns[from.column + 1]?.find((it) => !it.step && it.from[0] === from) ?? put(from.column + 1, [from]));
-    known.set(titleOf(step), put(column, needs.map(reach), step));
+    const routeHere = (from: Place): Place => {
+      if (from.column === column - 1) return from;
+      // Edges from the same step share their way through a column.
+      const shared = columns[from.column + 1]?.find((place) => !place.step && place.from[0] === from);
+      return routeHere(shared ?? put(from.column + 1, [from]));
+    };
+    known.set(titleOf(step), put(column, needs.map(routeHere), step));
   }
   const room = (place: Place) => (place.step ? HEIGHT : 0) + GAP_Y;
   const heightOf = (places: Place[]) => places.reduce((sum, place) => sum + room(place), 0);
   const height = Math.max(...columns.map(heightOf));
   for (const places of columns) {
-    const pull = (place: Place) => place.from.reduce((sum, from) => sum + from.y, 0) / (place.from.length || 1);
+    const meanSourceY = (place: Place) => place.from.reduce((sum, from) => sum + from.y, 0) / (place.from.length || 1);
     let y = (height - heightOf(places)) / 2;
-    for (const place of places.sort((a, b) => pull(a) - pull(b))) {
+    for (const place of places.sort((a, b) => meanSourceY(a) - meanSourceY(b))) {
       place.y = y + room(place) / 2;
       y += room(place);
     }
@@ -130,10 +136,12 @@ function Graph({ steps }: { steps: Step[] }) {
   const { places, width, height } = layOut(steps);
   const left = (column: number) => column * (WIDTH + GAP_X);
   const edges = places.flatMap(({ column, y, from, step }) =>
-    from.map(
-      (start) =>
-        `M${left(column) - GAP_X} ${start.y}c${GAP_X / 2} 0 ${GAP_X / 2 - 6} ${y - start.y} ${GAP_X - 6} ${y - start.y}h${step ? "5m-5-4l5 4-5 4" : WIDTH + 6}`,
-    ),
+    from.map((start) => {
+      const drop = y - start.y;
+      const bend = `M${left(column) - GAP_X} ${start.y}c${GAP_X / 2} 0 ${GAP_X / 2 - 6} ${drop} ${GAP_X - 6} ${drop}`;
+      const arrowhead = "h5m-5-4l5 4-5 4";
+      return bend + (step ? arrowhead : `h${WIDTH + 6}`);
+    }),
   );
   return (
     <section class="graph" tabIndex={0} aria-label="Graph of the steps">

@@ -38,7 +38,7 @@ import { StateBadge, took } from "./cells";
 type Trial = Schema<"TrialView">;
 type Trials = Schema<"SweepView">;
 
-const shown = (value: unknown) => parameterText(textOf(value));
+const valueText = (value: unknown) => parameterText(textOf(value));
 
 /** The values of parameters keep their spelling, so that a seed has all its digits. */
 async function fetchTrials(path: string, signal: AbortSignal): Promise<Trials> {
@@ -70,33 +70,14 @@ export function Sweep({ run }: { run: Schema<"RunDetails"> }) {
 }
 
 function Found({ sweep }: { sweep: Trials }) {
-  const { metric, best, counts, items } = sweep;
-  const [ticks, setTicks] = useState(new Set<string>());
-  const valued = items.filter((trial) => trial.value != null);
-  const compared = ticks.size > 1 ? [...ticks] : items.slice(0, 5).map((trial) => trial.name);
+  const { metric, items } = sweep;
+  const [selection, setSelection] = useState(new Set<string>());
+  const scored = items.filter((trial) => trial.value != null);
   // By number, so that a trial keeps its colour when the ranking changes.
   const drawn = items
-    .filter((trial) => ticks.size === 0 || ticks.has(trial.name))
+    .filter((trial) => selection.size === 0 || selection.has(trial.name))
     .slice(0, MOST_CHARTED)
     .sort((a, b) => a.number - b.number);
-  const actions = (
-    <>
-      <Choice
-        name="order"
-        label="Order"
-        options={[
-          ["", "Best first"],
-          ["number", "By number"],
-          ["newest", "Newest first"],
-        ]}
-      />
-      {compared.length > 1 && (
-        <a class="button" href={link("/compare", { runs: compared.join() })}>
-          Compare {ticks.size > 1 ? `${ticks.size} selected` : `the first ${compared.length}`}
-        </a>
-      )}
-    </>
-  );
   return (
     <>
       {sweep.notes?.map((note) => (
@@ -104,22 +85,8 @@ function Found({ sweep }: { sweep: Trials }) {
           <Sentence text={note} />
         </Notice>
       ))}
-      <div class="stats">
-        {metric && (
-          <Stat
-            label={`Best ${visible(metric)}`}
-            value={best?.value == null ? "–" : figure(best.value)}
-            note={best ? `trial ${best.number}` : "no value yet"}
-            href={best ? link(route`/runs/${best.name}`) : undefined}
-          />
-        )}
-        <Stat label="Completed" value={count(counts.completed)} note={`of ${count(sweep.planned)}, ${sweep.sampling} sampling`} />
-        <Stat label="Running" value={count(counts.running)} note={`${count(counts.queued)} queued`} />
-        <Stat label="Stopped" value={count(counts.stopped)} />
-        <Stat label="Failed" value={count(counts.failed)} tone={counts.failed ? "bad" : undefined} />
-        {sweep.cost && <Stat label="Cost" value={money(sweep.cost.total)} />}
-      </div>
-      {(ticks.size || items.length) > MOST_CHARTED && (
+      <Totals sweep={sweep} />
+      {(selection.size || items.length) > MOST_CHARTED && (
         <p class="muted">The curves are those of the first {MOST_CHARTED} trials in the table. Select others to see theirs.</p>
       )}
       {drawn.length > 0 && (
@@ -130,7 +97,7 @@ function Found({ sweep }: { sweep: Trials }) {
           batch={2}
         />
       )}
-      {metric && valued.length > 0 && (
+      {metric && scored.length > 0 && (
         <div class="with-aside">
           <Card
             title="Parameters and result"
@@ -138,7 +105,7 @@ function Found({ sweep }: { sweep: Trials }) {
               <small>{(sweep.next_cursor || param("cursor")) && "The trials of this page. "}Stronger lines are better.</small>
             }
           >
-            <Parallel sweep={sweep} trials={valued} ticks={ticks} />
+            <Parallel sweep={sweep} trials={scored} selection={selection} />
           </Card>
           <Card
             title={`Best ${metric} so far`}
@@ -153,74 +120,125 @@ function Found({ sweep }: { sweep: Trials }) {
           </Card>
         </div>
       )}
-      <Card title="Trials" actions={actions}>
-        {items.length === 0 ? (
-          <Empty title="No trial has started" />
-        ) : (
-          <Table
-            label="Trials"
-            rows={items}
-            rowKey={(trial) => trial.name}
-            ticks={{ keys: ticks, set: setTicks }}
-            columns={[
-              {
-                title: "Trial",
-                cell: (trial) => (
-                  <>
-                    <RunLink name={trial.name}>{`Trial ${trial.number}`}</RunLink>{" "}
-                    {trial.name === best?.name && <span class="tag">best</span>}
-                  </>
-                ),
-              },
-              {
-                title: "State",
-                cell: ({ state }) => (
-                  <StateBadge state={state === "Stopped" ? "Canceled" : state} stopped_early={state === "Stopped"} />
-                ),
-              },
-              !!metric && { title: metric, kind: "number", cell: ({ value }) => value != null && <b>{figure(value)}</b> },
-              ...sweep.parameters.map((name) => ({
-                title: name,
-                note: "Parameter",
-                kind: "number" as const,
-                cell: (trial: Trial) => shown(trial.values[name]),
-              })),
-              { title: "Duration", kind: "number", minor: true, cell: took },
-              {
-                title: "Note",
-                kind: "text",
-                minor: true,
-                cell: (trial) =>
-                  trial.reused_from ? `reused from ${trial.reused_from}` : trial.state !== "Completed" && trial.result,
-              },
-              {
-                title: "Logs",
-                minor: true,
-                cell: (trial) =>
-                  trial.started_at && (
-                    <RunLink name={trial.name} tab="logs">
-                      Logs
-                    </RunLink>
-                  ),
-              },
-            ]}
-          />
-        )}
-      </Card>
+      <TrialTable sweep={sweep} selection={selection} setSelection={setSelection} />
       <Pager shown={items.length} next={sweep.next_cursor} />
     </>
   );
 }
 
+function Totals({ sweep }: { sweep: Trials }) {
+  const { metric, best, counts } = sweep;
+  return (
+    <div class="stats">
+      {metric && (
+        <Stat
+          label={`Best ${visible(metric)}`}
+          value={best?.value == null ? "–" : figure(best.value)}
+          note={best ? `trial ${best.number}` : "no value yet"}
+          href={best ? link(route`/runs/${best.name}`) : undefined}
+        />
+      )}
+      <Stat label="Completed" value={count(counts.completed)} note={`of ${count(sweep.planned)}, ${sweep.sampling} sampling`} />
+      <Stat label="Running" value={count(counts.running)} note={`${count(counts.queued)} queued`} />
+      <Stat label="Stopped" value={count(counts.stopped)} />
+      <Stat label="Failed" value={count(counts.failed)} tone={counts.failed ? "bad" : undefined} />
+      {sweep.cost && <Stat label="Cost" value={money(sweep.cost.total)} />}
+    </div>
+  );
+}
+
+type TrialTableProps = { sweep: Trials; selection: Set<string>; setSelection: (names: Set<string>) => void };
+
+function TrialTable({ sweep, selection, setSelection }: TrialTableProps) {
+  const { metric, best, items } = sweep;
+  const compared = selection.size > 1 ? [...selection] : items.slice(0, 5).map((trial) => trial.name);
+  const actions = (
+    <>
+      <Choice
+        name="order"
+        label="Order"
+        options={[
+          ["", "Best first"],
+          ["number", "By number"],
+          ["newest", "Newest first"],
+        ]}
+      />
+      {compared.length > 1 && (
+        <a class="button" href={link("/compare", { runs: compared.join() })}>
+          Compare {selection.size > 1 ? `${selection.size} selected` : `the first ${compared.length}`}
+        </a>
+      )}
+    </>
+  );
+  return (
+    <Card title="Trials" actions={actions}>
+      {items.length === 0 ? (
+        <Empty title="No trial has started" />
+      ) : (
+        <Table
+          label="Trials"
+          rows={items}
+          rowKey={(trial) => trial.name}
+          selection={{ keys: selection, set: setSelection }}
+          columns={[
+            {
+              title: "Trial",
+              cell: (trial) => (
+                <>
+                  <RunLink name={trial.name}>{`Trial ${trial.number}`}</RunLink>{" "}
+                  {trial.name === best?.name && <span class="tag">best</span>}
+                </>
+              ),
+            },
+            {
+              title: "State",
+              cell: ({ state }) => (
+                <StateBadge state={state === "Stopped" ? "Canceled" : state} stopped_early={state === "Stopped"} />
+              ),
+            },
+            !!metric && { title: metric, kind: "number", cell: ({ value }) => value != null && <b>{figure(value)}</b> },
+            ...sweep.parameters.map((name) => ({
+              title: name,
+              note: "Parameter",
+              kind: "number" as const,
+              cell: (trial: Trial) => valueText(trial.values[name]),
+            })),
+            { title: "Duration", kind: "number", minor: true, cell: took },
+            {
+              title: "Note",
+              kind: "text",
+              minor: true,
+              cell: (trial) =>
+                trial.reused_from ? `reused from ${trial.reused_from}` : trial.state !== "Completed" && trial.result,
+            },
+            {
+              title: "Logs",
+              minor: true,
+              cell: (trial) =>
+                trial.started_at && (
+                  <RunLink name={trial.name} tab="logs">
+                    Logs
+                  </RunLink>
+                ),
+            },
+          ]}
+        />
+      )}
+    </Card>
+  );
+}
+
 /** Places values between 0 and 1. Numbers that span more than two powers of ten get a logarithmic axis. */
 function axisOf(values: unknown[]) {
-  const distinct = [...new Set(values.map(shown))];
+  const distinct = [...new Set(values.map(valueText))];
   if (!values.every((value) => typeof value === "number" || value instanceof WrittenNumber) || distinct.length === 1) {
     distinct.sort();
     const at = (text: string) => (distinct.length > 1 ? distinct.indexOf(text) / (distinct.length - 1) : 0.5);
     return {
-      place: (value: unknown) => at(shown(value)),
-      labels: distinct.filter((_, n) => n % Math.ceil(distinct.length / 10) === 0).map((text) => ({ text, at: at(text) })),
+      place: (value: unknown) => at(valueText(value)),
+      labels: distinct
+        .filter((_, index) => index % Math.ceil(distinct.length / 10) === 0)
+        .map((text) => ({ text, at: at(text) })),
     };
   }
   const numberOf = (value: unknown) => Number(textOf(value));
@@ -236,20 +254,20 @@ function axisOf(values: unknown[]) {
   };
 }
 
-function Parallel({ sweep, trials, ticks }: { sweep: Trials; trials: Trial[]; ticks: Set<string> }) {
-  const [box, room] = useWidth();
-  const [pointed, point] = useState<Trial>();
+function Parallel({ sweep, trials, selection }: { sweep: Trials; trials: Trial[]; selection: Set<string> }) {
+  const [box, available] = useWidth();
+  const [hovered, setHovered] = useState<Trial>();
   const columns = [
     ...sweep.parameters.map((name) => ({ name, of: (trial: Trial) => trial.values[name] })),
     { name: sweep.metric ?? "", of: (trial: Trial): unknown => trial.value },
   ];
   const axes = columns.map((column) => ({ ...column, ...axisOf(trials.map(column.of)) }));
-  const width = Math.max(room, axes.length * 90);
+  const width = Math.max(available, axes.length * 90);
   const x = (index: number) => 64 + (index * (width - 128)) / (axes.length - 1);
   const y = (at: number) => 245 - at * 210;
   const half = (x(1) - x(0)) / 2;
   const worstFirst = trials.toSorted((a, b) => ((a.value ?? 0) - (b.value ?? 0)) * (sweep.goal === "minimize" ? -1 : 1));
-  const told = pointed ?? sweep.best;
+  const described = hovered ?? sweep.best;
   return (
     <>
       <section class="parallel" ref={box} tabIndex={0} aria-label="Parallel coordinates">
@@ -258,20 +276,22 @@ function Parallel({ sweep, trials, ticks }: { sweep: Trials; trials: Trial[]; ti
           height={256}
           role="img"
           aria-label="A line for each trial through its values; the table of trials has the same"
-          onPointerLeave={() => point(undefined)}
+          onPointerLeave={() => setHovered(undefined)}
         >
           {worstFirst.map((trial, rank) => {
             const ys = axes.map((axis) => y(axis.place(axis.of(trial))));
-            const isMarked = trial.name === told?.name || ticks.has(trial.name);
+            const isMarked = trial.name === described?.name || selection.has(trial.name);
             return (
               <path
                 key={trial.name}
                 class={isMarked ? "trial marked" : "trial"}
                 style={{ opacity: isMarked ? 1 : 0.25 + 0.7 * ((rank + 1) / trials.length) ** 3 }}
                 d={ys
-                  .map((at, n) => (n ? `C${x(n) - half} ${ys[n - 1]} ${x(n) - half} ${at} ${x(n)} ${at}` : `M${x(0)} ${at}`))
+                  .map((at, index) =>
+                    index ? `C${x(index) - half} ${ys[index - 1]} ${x(index) - half} ${at} ${x(index)} ${at}` : `M${x(0)} ${at}`,
+                  )
                   .join("")}
-                onPointerEnter={() => point(trial)}
+                onPointerEnter={() => setHovered(trial)}
               />
             );
           })}
@@ -290,12 +310,12 @@ function Parallel({ sweep, trials, ticks }: { sweep: Trials; trials: Trial[]; ti
           ))}
         </svg>
       </section>
-      {told && (
+      {described && (
         <p class="legend">
-          <RunLink name={told.name}>{`${told === sweep.best ? "Best: trial" : "Trial"} ${told.number}`}</RunLink>
+          <RunLink name={described.name}>{`${described === sweep.best ? "Best: trial" : "Trial"} ${described.number}`}</RunLink>
           {axes.map(({ name, of }) => (
             <span key={name}>
-              {visible(name)} <b class="clip">{shown(of(told))}</b>
+              {visible(name)} <b class="clip">{valueText(of(described))}</b>
             </span>
           ))}
         </p>

@@ -39,16 +39,8 @@ export function took(run: { started_at?: string | null; ended_at?: string | null
 
 export function seriesOf({ times, values }: Readings, key: string, name: string, paint?: Series["paint"]): Series {
   const points = times.map((at, index): [number, number] => [at * 1000, values[key]?.[index] ?? Number.NaN]);
-  return {
-    name,
-    paint,
-    points: points.slice(
-      Math.max(
-        0,
-        points.findIndex(([, y]) => !Number.isNaN(y)),
-      ),
-    ),
-  };
+  const firstReading = points.findIndex(([, y]) => !Number.isNaN(y));
+  return { name, paint, points: points.slice(Math.max(0, firstReading)) };
 }
 
 export const nameColumn: Column<RunRow> = {
@@ -83,7 +75,7 @@ export function RunState({ run }: { run: Pick<RunRow, "state" | "held" | "stoppe
 
 export const stateColumn: Column<RunRow> = { title: "State", cell: (run) => <RunState run={run} /> };
 
-/** How far an array, a pipeline or a run that tells its progress has got. */
+/** How far an array, a pipeline or a run that reports its progress has come. */
 export function Progress({ run }: { run: RunRow }) {
   const counts = run.children ?? run.elements;
   const all = Math.max(
