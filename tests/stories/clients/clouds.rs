@@ -56,6 +56,8 @@ impl RentingCluster {
         ensure!(checks["items"].to_string().contains("permissions"), "{checks}");
         self.cloud.set(json!({"throttle": 4}))?;
         self.submit("five", "spot", &self.until("five-end"), 5)?;
+        // The back-off after throttling can take half of the time that one wait has.
+        self.cloud.wait_until("five VMs", |now| now.billed().count() == 5)?;
         self.wait_for("pool show spot", |pool| pool["nodes"]["running"] == 5)?;
         let report = self.cloud.set(json!({"empty_lists": true}))?;
         ensure!(
