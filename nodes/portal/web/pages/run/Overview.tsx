@@ -33,9 +33,11 @@ import {
   visible,
 } from "../../parts";
 import { between, flatten, Progress, took } from "./cells";
+import { Goodput } from "./Goodput";
 import { LogText } from "./log-text";
 import { EditTags, Keep, tagsOf } from "./Manage";
 import { useModelLinks } from "./Register";
+import { Stall } from "./Stall";
 import { Steps } from "./Steps";
 import { Why } from "./Why";
 
@@ -55,6 +57,7 @@ export function Overview({ run }: Props) {
           {run.count > 1 && <a href={changed({ tab: "elements" })}>See which elements</a>}
         </Notice>
       )}
+      <Stall run={run} />
       {run.notes.map((note) => (
         <Notice key={note}>
           <Sentence text={note} />
@@ -65,6 +68,7 @@ export function Overview({ run }: Props) {
       <div class="with-aside">
         <div class="stack wide">
           {kind !== "sweep" && kind !== "pipeline" && <Timeline run={run} />}
+          <Goodput run={run} />
           {run.attempts.length > 0 && <LastLines run={run} />}
           {run.attempts.length > 0 && <Attempts run={run} />}
           <Events run={run} />
@@ -81,7 +85,7 @@ const PHASES: Record<string, [title: string, paint: Paint]> = {
   boot: ["Node booting", 2],
   preparing: ["Preparing", 4],
   running: ["Running", "busy"],
-  lost: ["Lost to interruptions", "bad"],
+  lost: ["Interrupted attempts", "bad"],
   storing: ["Finalizing", "good"],
 };
 

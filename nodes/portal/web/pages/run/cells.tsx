@@ -67,7 +67,8 @@ export function StateBadge({ state, held, stopped_early }: Pick<RunRow, "state" 
 }
 
 /** The API gives an array the state of its elements on nodes. With short ones that flickers, and says "Finalizing" long before the end. */
-export function RunState({ run }: { run: Pick<RunRow, "state" | "held" | "stopped_early" | "elements"> }) {
+export function RunState({ run }: { run: Pick<RunRow, "state" | "held" | "stopped_early" | "elements" | "stall"> }) {
+  if (run.stall && run.state === "Running") return <Badge tone="warn">Stalled</Badge>;
   const { queued, completed, failed } = run.elements;
   const isMidway = queued > 0 && completed + failed > 0 && ["Preparing", "Starting", "Finalizing"].includes(run.state);
   return <StateBadge state={isMidway ? "Running" : run.state} held={run.held} stopped_early={run.stopped_early} />;

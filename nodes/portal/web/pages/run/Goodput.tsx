@@ -1,0 +1,45 @@
+// The share of a run's time that was kept work, and what took the rest.
+import { Card, duration, hasEnded, Meter, route, type Schema, Sentence, Show, Swatch, useGet } from "../../parts";
+
+const PARTS = [
+  ["kept_seconds", "Kept work", "busy"],
+  ["queue_seconds", "Queued", "wait"],
+  ["start_seconds", "Starting", 4],
+  ["lost_seconds", "Lost work", "bad"],
+  ["stalled_seconds", "Stalled", "warn"],
+  ["storing_seconds", "Storing", "good"],
+] as const;
+
+/** The server reads every attempt, which is too slow for a larger array. */
+const MAX_ELEMENTS = 10_000;
+
+export function Goodput({ run }: { run: Schema<"RunDetails"> }) {
+  const goodput = useGet<Schema<"RunGoodput">>(
+    run.count > MAX_ELEMENTS ? undefined : route`/runs/${run.name}/goodput`,
+    { workspace: run.workspace },
+    { live: 10, every: hasEnded(run.state) ? undefined : 10 },
+  );
+  const time = goodput.data?.time;
+  if (!time && !goodput.error) return null;
+  const parts = PARTS.map(([key, title, paint]) => ({ title, paint, value: time?.[key] ?? 0 })).filter(({ value }) => value > 0);
+  return (
+    <Card title={time ? `Goodput: ${Math.round(time.goodput * 100)}%` : "Goodput"}>
+      <Show of={goodput}>
+        {({ advice }) => (
+          <>
+            <Meter parts={parts} label={parts.map(({ title, value }) => `${title} ${duration(value)}`).join(", ")} />
+            <div class="legend">
+              {parts.map(({ title, paint, value }) => (
+                <span key={title}>
+                  <Swatch paint={paint} />
+                  {title} <b>{duration(value)}</b>
+                </span>
+              ))}
+            </div>
+            {advice && <Sentence text={advice.text} />}
+          </>
+        )}
+      </Show>
+    </Card>
+  );
+}
