@@ -30,6 +30,7 @@ mod replicas;
 mod rig;
 mod schedules;
 mod secrets;
+mod stalls;
 mod support;
 mod transfers;
 mod trees;

@@ -25,7 +25,7 @@ fn number(value: &Value) -> f64 {
 }
 
 /// The folder has the stand-in for `nvidia-smi`, and must outlive the server.
-fn with_three_gpus() -> Result<(TestCluster, TempDir)> {
+pub(crate) fn with_three_gpus() -> Result<(TestCluster, TempDir)> {
     let folder = tempfile::tempdir()?;
     let file = |name| folder.path().join(name);
     fs::write(file("nvidia-smi"), NVIDIA_SMI)?;
@@ -36,7 +36,7 @@ fn with_three_gpus() -> Result<(TestCluster, TempDir)> {
     Ok((options.argument("--config").argument(file("server.toml")).up()?, folder))
 }
 
-fn prints(cluster: &TestCluster, command: &[&str], texts: &[&str]) -> Result<()> {
+pub(crate) fn prints(cluster: &TestCluster, command: &[&str], texts: &[&str]) -> Result<()> {
     let printed = cluster.tidegate(command)?.succeeded()?;
     let all = format!("{}{}", printed.stdout, printed.stderr);
     assert!(texts.iter().all(|text| all.contains(text)), "{texts:?}: {printed}");

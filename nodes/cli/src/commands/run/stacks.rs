@@ -64,7 +64,8 @@ impl RunStacksArgs {
 
 /// The index by which people know an element; `None` if the run is no array.
 fn array_index(details: &RunDetails, element: u32) -> Option<u32> {
-    (details.summary.count > 1 && details.gang.is_none()).then(|| ArrayIndices::of_job(&details.job).index(element))
+    (details.summary.count > 1 && details.gang.is_none())
+        .then(|| ArrayIndices::of_job(&details.job).index(element))
 }
 
 fn paragraph(group: &StackGroup, all_threads: bool) -> String {
@@ -100,7 +101,8 @@ pub(super) fn stall_sentence(run: &RunSummary) -> Option<String> {
 pub(super) fn past_stall(details: &RunDetails) -> Option<String> {
     let run = &details.summary;
     let attempt = details.attempts.iter().rfind(|attempt| attempt.has_stacks)?.attempt;
-    let element = array_index(details, details.element).map(|index| format!(" --element {index}")).unwrap_or_default();
+    let element =
+        array_index(details, details.element).map(|index| format!(" --element {index}")).unwrap_or_default();
     let text = format!(
         "in attempt {attempt}; `tidegate run stacks {}{element} --attempt {attempt}` shows where",
         run.name

@@ -106,9 +106,7 @@ fn parts(attempt: &AttemptMoments, saved: WallMicros) -> TimeParts {
     let lost = match attempt.fate {
         AttemptFate::Kept => 0,
         // Its logs may have been stored once more after a stall, which then looks as if it preceded a save.
-        _ if attempt.spent.saved >= Some(attempt.exited) => {
-            unsaved.saturating_sub(stalled)
-        }
+        _ if attempt.spent.saved >= Some(attempt.exited) => unsaved.saturating_sub(stalled),
         _ => unsaved.saturating_sub(attempt.spent.stalled_since_save.0.saturating_mul(1000)),
     };
     let worked = exited - started - stalled;

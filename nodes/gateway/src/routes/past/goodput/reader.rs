@@ -67,7 +67,9 @@ pub(super) fn fate(row: &AttemptRow) -> AttemptFate {
         (_, Some(reason)) if requeue_reason::cause(reason) == Some(StopCause::GangBroken) => {
             AttemptFate::Failed
         }
-        (None | Some(End::Stopped | End::System { .. } | End::Stalled { .. }), Some(_)) => AttemptFate::Interrupted,
+        (None | Some(End::Stopped | End::System { .. } | End::Stalled { .. }), Some(_)) => {
+            AttemptFate::Interrupted
+        }
         _ => AttemptFate::Failed,
     }
 }
