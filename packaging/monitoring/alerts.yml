@@ -98,6 +98,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.scope }} {{ $labels.pool }}{{ $labels.provider }} has spent nine tenths of its money for this month."
+      - alert: TidegateGpusHeldByStalledRuns
+        expr: tidegate_pool_stalled_gpus > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Runs that have stopped advancing hold {{ $value }} GPUs of pool {{ $labels.pool }}."
       - alert: TidegateReconcilerFails
         expr: increase(tidegate_reconciler_failures_total[15m]) > 0
         labels: {severity: warning}

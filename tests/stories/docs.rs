@@ -196,6 +196,7 @@ pages! {
     guides_rest: "docs/guides/rest.md",
     guides_runs: "docs/guides/runs.md",
     guides_schedules: "docs/guides/schedules.md",
+    guides_stalls: "docs/guides/stalls.md",
     guides_sweeps: "docs/guides/sweeps.md",
     guides_usage: "docs/guides/usage.md",
     migrate_azure_ml: "docs/migrate/azure-ml.md",

@@ -33,7 +33,10 @@ fn a_stall_is_told_everywhere_outlasts_its_agent_and_ends_with_progress() -> Res
     cluster.apply("type: amlcompute\nname: four\nsize: Standard_D4s_v3\nmax_instances: 1\n")?;
     cluster.tidegate(["config", "set", "workers.stall_after", "2"])?.succeeded()?;
     let go = cluster.home().path().join("go");
-    let hangs = format!("{STEPS}; until test -e {}; do sleep 0.2; done; while echo on; do sleep 0.2; done", go.display());
+    let hangs = format!(
+        "{STEPS}; until test -e {}; do sleep 0.2; done; while echo on; do sleep 0.2; done",
+        go.display()
+    );
     for (name, command, mut job) in [
         ("silent", "echo started; sleep 600", json!({})),
         ("notebook", &hangs, json!({"services": {"lab": {"type": "jupyter_lab"}}})),
@@ -50,7 +53,10 @@ fn a_stall_is_told_everywhere_outlasts_its_agent_and_ends_with_progress() -> Res
     prints(&cluster, &["top"], &["(stalled "])?;
     prints(&cluster, &["usage", "--goodput"], &["four", "STALLED", "TEAM"])?;
     let metrics = cluster.caller()?.send("GET /metrics", b"")?.body;
-    assert!(metrics.contains("tidegate_pool_stalled_runs{workspace=\"default\",pool=\"four\"} 1\n"), "{metrics}");
+    assert!(
+        metrics.contains("tidegate_pool_stalled_runs{workspace=\"default\",pool=\"four\"} 1\n"),
+        "{metrics}"
+    );
 
     let agents = cluster.agents()?;
     cluster.kill_controller()?;
@@ -103,13 +109,19 @@ fn the_work_after_the_checkpoint_is_lost_although_its_log_was_stored_later() -> 
         let text = run.pointer(pointer).and_then(Value::as_str).context("a time")?;
         Ok(tidegate_api::Timestamp(text.to_owned()).micros().context("a valid time")? as f64 / 1e6)
     };
-    let kept = saved - at("/attempts/0/started_at")? + at("/attempts/1/ended_at")? - at("/attempts/1/started_at")?;
+    let kept =
+        saved - at("/attempts/0/started_at")? + at("/attempts/1/ended_at")? - at("/attempts/1/started_at")?;
     let total = at("/ended_at")? - at("/submitted_at")?;
     let lost = at("/attempts/0/ended_at")? - saved;
     let time = time_of(&cluster, "twice")?;
-    for (key, expected) in [("kept_seconds", kept), ("lost_seconds", lost), ("total_seconds", total), ("goodput", kept / total)] {
+    for (key, expected) in
+        [("kept_seconds", kept), ("lost_seconds", lost), ("total_seconds", total), ("goodput", kept / total)]
+    {
         // The API cuts times to milliseconds.
-        assert!(time[key].as_f64().is_some_and(|found| (found - expected).abs() < 0.01), "{key}: {expected}, {time}");
+        assert!(
+            time[key].as_f64().is_some_and(|found| (found - expected).abs() < 0.01),
+            "{key}: {expected}, {time}"
+        );
     }
     let report = cluster.json(["usage", "--goodput"])?;
     assert_eq!([&report["pools"][0]["time"], &report["teams"][0]["time"]], [&time; 2]);

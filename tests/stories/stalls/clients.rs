@@ -23,7 +23,9 @@ fn the_odd_rank_comes_first_during_a_stall_and_after_the_end() -> Result<()> {
     let Some(py_spy) = python_tool(test, "py-spy")? else { return Ok(()) };
     let programs = tempfile::tempdir()?;
     symlink(py_spy, programs.path().join("py-spy"))?;
-    let cluster = TestCluster::options().variable("PATH", format!("{}:{}", programs.path().display(), env::var("PATH")?)).up()?;
+    let cluster = TestCluster::options()
+        .variable("PATH", format!("{}:{}", programs.path().display(), env::var("PATH")?))
+        .up()?;
     cluster.apply("type: amlcompute\nname: two\nsize: Standard_D2s_v3\nmax_instances: 2\n")?;
     let job = json!({
         "compute": "two", "resources": {"instance_count": 2},
@@ -33,8 +35,13 @@ fn the_odd_rank_comes_first_during_a_stall_and_after_the_end() -> Result<()> {
     submit(&cluster, "train", TRAINING, job)?;
     let check = || -> Result<String> {
         let printed = cluster.tidegate(["run", "stacks", "train"])?.succeeded()?;
-        let lines: Vec<&str> = printed.stdout.lines().filter_map(|line| line.trim().split(" on ").next()).collect();
-        assert_eq!(lines, ["rank 2", "<module> (<string>:6)", "", "ranks 0-1, 3", "<module> (<string>:7)"], "{printed}");
+        let lines: Vec<&str> =
+            printed.stdout.lines().filter_map(|line| line.trim().split(" on ").next()).collect();
+        assert_eq!(
+            lines,
+            ["rank 2", "<module> (<string>:6)", "", "ranks 0-1, 3", "<module> (<string>:7)"],
+            "{printed}"
+        );
         Ok(printed.stderr)
     };
     wait::until_value("the stall", || stall_of(&cluster, "train"), Value::is_object)?;
