@@ -116,7 +116,7 @@ test("the best of 200 logged runs is found, compared, registered, deployed and c
   );
   const page = await signedIn(cluster, "/experiments");
   await page.getByRole("link", { name: "wine" }).click();
-  await page.getByRole("columnheader", { name: /loss/ }).getByRole("link").click();
+  await page.getByRole("link", { name: "Lowest loss" }).click();
   await page.locator("tbody tr:first-child", { hasText: "try-37" }).waitFor();
   for (const row of [0, 1, 2]) await page.locator("tbody [type=checkbox]").nth(row).check();
   await page
@@ -167,10 +167,11 @@ test("the artifacts of a logged run are shown without running, and it is tagged 
   await page.getByText("The first 200 rows").waitFor();
   assert.equal(await page.evaluate(() => localStorage.ran), undefined);
 
-  await visit(page, `/runs/${id}`);
-  await act(page, "Edit tags", { Key: "draft" }, { audit: true });
+  await visit(page, `/runs/${id}?tab=details`);
+  await act(page, "Edit tags", { Key: "draft", Value: "yes" }, { audit: true });
+  await fact(page, "draft").waitFor();
   for (const name of ["Edit tags", "Remove draft", "Save"]) await page.getByRole("button", { name }).click();
-  await fact(page, "Tags").waitFor({ state: "detached" });
+  await fact(page, "draft").waitFor({ state: "detached" });
   await act(page, "Delete");
   await assert.rejects(ask(`/api/v1/tracked-runs?runs=${id}`), /no run/);
 });

@@ -23,6 +23,9 @@ import {
 import { Charts } from "./experiment/Charts";
 import { charted, findRuns, pageOf, quotedPattern, type TrackedRun, TrackedState, timesOf } from "./experiment/runs";
 import { took } from "./run/cells";
+import { Delete, EditTags, tagsOf } from "./run/Manage";
+import { Outputs } from "./run/Outputs";
+import { Register, useModelLinks } from "./run/Register";
 
 /** The run with this id, or else some with this name, which need not be unique. */
 async function lookUp(name: string, signal: AbortSignal): Promise<TrackedRun[]> {
@@ -56,8 +59,10 @@ export function Tracked({ name, notFound }: { name: string; notFound: ApiError }
 }
 
 function Found({ run }: { run: TrackedRun }) {
+  const target = { name: run.id, workspace: workspace.value ?? "default", owner: run.user };
   const views = [
     { key: "metrics", title: "Metrics", content: <Charts runs={charted([run])} /> },
+    { key: "outputs", title: "Outputs", content: <Outputs run={target} /> },
     { key: "details", title: "Details", content: <Details run={run} /> },
   ];
   const current = views.find(({ key }) => key === param("tab")) ?? views[0];
@@ -68,6 +73,13 @@ function Found({ run }: { run: TrackedRun }) {
         ["Experiments", "/experiments"],
         [visible(run.experiment), route`/experiments/${run.experiment}`],
       ]}
+      actions={
+        <>
+          <EditTags run={target} tags={tagsOf(target, run)} />
+          <Delete run={target} title={run.name || run.id} />
+          <Register run={target} />
+        </>
+      }
       badge={
         <span role="status">
           <TrackedState run={run} />
@@ -86,6 +98,7 @@ function Found({ run }: { run: TrackedRun }) {
 }
 
 function Details({ run }: { run: TrackedRun }) {
+  const models = useModelLinks(run, workspace.value ?? "default");
   const nested = link("/runs", { tab: "metrics", where: `tags.mlflow.parentRunId = '${run.id}'` });
   return (
     <div class="columns">
@@ -95,6 +108,7 @@ function Details({ run }: { run: TrackedRun }) {
           <Facts
             items={[
               ["Run ID", run.id],
+              ["Registered as", models],
               ["Job", run.job && <RunLink name={run.job} element={run.element} />],
               ["Parent run", run.parent && <RunLink name={run.parent} />],
               ["Duration", took(timesOf(run))],
