@@ -138,7 +138,7 @@ impl OidcIssuer {
     }
 
     /// A person's groups according to refreshed tokens, which need not include an ID token.
-    pub fn groups_now(&self, subject: &str, tokens: &IssuedTokens) -> Result<Vec<String>, OidcError> {
+    pub fn groups_now(&self, subject: &str, tokens: &IssuedTokens) -> Result<Option<Vec<String>>, OidcError> {
         let person = match tokens.id_token {
             Some(_) => self.identify(tokens, None)?,
             None => self.user_info(tokens)?.ok_or(OidcError::NoIdToken)?,
@@ -146,7 +146,7 @@ impl OidcIssuer {
         if person.subject != subject {
             return Err(IdTokenFault::Subject.into());
         }
-        Ok(person.groups.unwrap_or_default())
+        Ok(person.groups)
     }
 
     /// Asks the UserInfo endpoint for what the ID token leaves out.

@@ -43,7 +43,7 @@ test("the portal's button signs a person in and returns to the page, and signing
 test("a person without a group, and a link from a stranger, are refused with a reason", async () => {
   issuer.people.set("2", { preferred_username: "guest", groups: ["sales"] });
   const page = await inPortal("2");
-  await page.getByText(/guest is in no group.*sales/i).waitFor();
+  await page.getByText(/\(guest\) is in no group.*sales/i).waitFor();
   assert.deepEqual(await findings(page), []);
   assert.doesNotMatch(await cluster.sh("tidegate user list"), /guest/);
   await page.goto("/signed-in?code=theirs&state=theirs");

@@ -13,7 +13,7 @@ use crate::problem::{ApiError, ApiResult, not_found};
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, get, post, web};
 use flow::{FlowGrant, PendingSignIn, SESSION_PREFIX};
-use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
+use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use std::num::NonZeroU32;
 use std::sync::{Arc, LazyLock};
 use tidegate_admission::shares::{budgets, on_thread};
@@ -32,10 +32,10 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_store::Digest;
 
 /// Anyone can have a controller call the issuer, which may answer a flood by refusing renewals too.
-static ISSUER_CALLS: LazyLock<DefaultDirectRateLimiter> = LazyLock::new(|| {
-    const EACH_SECOND: NonZeroU32 = NonZeroU32::new(20).unwrap();
+static REQUESTS_BY_ADDRESS: LazyLock<DefaultKeyedRateLimiter<String>> = LazyLock::new(|| {
+    const EACH_SECOND: NonZeroU32 = NonZeroU32::new(10).unwrap();
     const BURST: NonZeroU32 = NonZeroU32::new(200).unwrap();
-    RateLimiter::direct(Quota::per_second(EACH_SECOND).allow_burst(BURST))
+    RateLimiter::keyed(Quota::per_second(EACH_SECOND).allow_burst(BURST))
 });
 
 /// Tells whether people can sign in at an issuer.
@@ -55,7 +55,8 @@ pub(crate) async fn methods(app: web::Data<App>) -> ApiResult {
     (status = 200, description = "Where the person signs in", body = SignInFlow),
 ))]
 #[post("/api/v1/sign-in:begin")]
-pub(crate) async fn begin(app: web::Data<App>, wanted: JsonBody<SignInBegin>) -> ApiResult {
+pub(crate) async fn begin(app: web::Data<App>, request: HttpRequest, wanted: JsonBody<SignInBegin>) -> ApiResult {
+count(&request)?;
     let seal = |grant| PendingSignIn::new(grant, wanted.session).seal(&app);
     let begun = match &wanted.origin {
         Some(origin) if !issuer_of(&app)?.settings.may_redirect_to(origin) => {
@@ -99,6 +100,7 @@ pub(crate) async fn finish(
     request: HttpRequest,
     given: JsonBody<SignInFinish>,
 ) -> ApiResult {
+let from = count(&request)?;
     let settings = &issuer_of(&app)?.settings;
     let PendingSignIn { grant, token_name, .. } = PendingSignIn::open(&app, &given.flow)?;
     let answer = match grant {
@@ -110,7 +112,6 @@ pub(crate) async fn finish(
     };
     let progress = match answer {
         Ok((claims, tokens)) => {
-            let from = address_text(request.peer_addr().map(|peer| peer.ip()));
             let signed_in = admit(&app, claims, tokens.refresh_token, token_name, from).await?;
             SignInProgress { signed_in: Some(signed_in), slow_down: false }
         }
@@ -165,7 +166,7 @@ async fn admit(
         follow_groups(app, &person, rights).await?;
         return Err(without_role(&claims, settings.groups_claim()));
     }
-    let secret = random_secret();
+    let secret = format!("{}{}", super::users::PREFIX, random_secret());
     let digest = Digest::of(secret.as_bytes());
     let token = ContentId::from(digest);
     let renewable = refresh_token.is_some();
@@ -196,15 +197,26 @@ async fn admit(
 }
 
 fn without_role(claims: &PersonClaims, groups_claim: &str) -> ApiError {
-    let who = claims.name.as_ref().unwrap_or(&claims.subject);
+    let who = format!("the account {:.100} ({:.100})", claims.subject, claims.name.as_deref().unwrap_or("no name"));
     let groups = match &claims.groups {
         None => format!("has sent no claim `{groups_claim}`"),
         Some(groups) if groups.is_empty() => "names no groups".to_owned(),
         Some(groups) => format!("names these: {:.500}", groups.join(", ")),
     };
     refused(format!(
-        "{who:.100} is in no group that `sign_in.roles` gives a role; ask an operator. The issuer {groups}"
+        "{who} is in no group that `sign_in.roles` gives a role; ask an operator. The issuer {groups}"
     ))
+}
+
+/// Counts a request against the rate of its address, and returns that address.
+fn count(request: &HttpRequest) -> ApiResult<String> {
+    let from = address_text(request.peer_addr().map(|peer| peer.ip()));
+    REQUESTS_BY_ADDRESS.retain_recent();
+    if REQUESTS_BY_ADDRESS.check_key(&from).is_err() {
+        let detail = format!("too many sign-ins come from {from}; try again");
+        return Err(ApiError::new(429, "too-many-requests", "Too many requests", detail));
+    }
+    Ok(from)
 }
 
 fn issuer_of(app: &App) -> ApiResult<&Arc<OidcIssuer>> {
@@ -218,14 +230,6 @@ async fn ask_issuer<T: Send + 'static>(
     ask: impl FnOnce(&OidcIssuer) -> T + Send + 'static,
 ) -> ApiResult<T> {
     let issuer = issuer_of(app)?.clone();
-    if ISSUER_CALLS.check().is_err() {
-        return Err(ApiError::new(
-            429,
-            "too-many-requests",
-            "Too many requests",
-            "too many sign-ins are under way; try again",
-        ));
-    }
     Ok(on_thread(&budgets::SIGN_INS, erase(move || ask(&issuer))).await?.restore::<T>())
 }
 

@@ -25,7 +25,7 @@ use tidegate_store::Digest;
 use utoipa::IntoParams;
 
 /// Scanners for leaked secrets find tokens by this beginning.
-const PREFIX: &str = "tgu_";
+pub(super) const PREFIX: &str = "tgu_";
 /// The hexadecimal digits that follow: 172 bits.
 const DIGITS: usize = 43;
 /// Ten years. A token that is to last longer needs no expiry.

@@ -1,8 +1,8 @@
 //! Waits on loopback for the browser that the issuer sends back.
 
 use anyhow::Context as _;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const MAX_HEAD_BYTES: u64 = 64 << 10;
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct RedirectListener {
-    listener: TcpListener,
+    listeners: Vec<TcpListener>,
     pub(super) port: u16,
 }
 
@@ -24,36 +24,45 @@ pub(super) struct BrowserVisit {
 
 impl RedirectListener {
     pub(super) fn bind(port: u16) -> anyhow::Result<RedirectListener> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(|| {
-            format!("cannot wait for the browser at port {port}; end any other `tidegate login`, or add `--with code`")
-        })?;
-        Ok(RedirectListener { port: listener.local_addr()?.port(), listener })
-    }
+let advice = || format!("cannot wait for the browser at port {port}; end any other `tidegate login`, or add `--with code`");
+let first = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(advice)?;
+let port = first.local_addr()?.port();
+// `localhost` has two addresses, and another user who listens at the second would get the browser.
+let listeners = match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
+Ok(second) => vec![first, second],
+Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(error).with_context(advice),
+// The machine has no IPv6.
+Err(_) => vec![first],
+};
+Ok(RedirectListener { listeners, port })
+}
 
     /// Any web page can send requests here, so only the one with this `state` counts.
     pub(super) fn wait(self, state: String) -> anyhow::Result<BrowserVisit> {
         let (found, visits) = mpsc::channel();
-        thread::spawn(move || {
-            for stream in self.listener.incoming().flatten() {
-                let found = found.clone();
-                let wanted = format!("state={state}");
-                // Browsers open spare connections, on which they send nothing.
-                thread::spawn(move || match BrowserVisit::read(stream) {
-                    Some(visit) if visit.query.split('&').any(|pair| pair == wanted) => {
-                        drop(found.send(visit))
-                    }
-                    Some(visit) => visit.answer(
-                        "`tidegate login` waits for another sign-in. Open the link that it has printed.",
-                    ),
-                    None => {}
-                });
-            }
-        });
+for listener in self.listeners {
+let found = found.clone();
+let wanted = format!("state={state}");
+thread::spawn(move || accept(&listener, &wanted, &found));
+}
         visits
             .recv_timeout(Duration::from_mins(15))
             .ok()
             .context("nobody has signed in within 15 minutes; nothing was saved")
     }
+}
+
+fn accept(listener: &TcpListener, wanted: &str, found: &mpsc::Sender<BrowserVisit>) {
+    thread::scope(|scope| {
+        for stream in listener.incoming().map_while(Result::ok) {
+            // Browsers open spare connections, on which they send nothing.
+            scope.spawn(move || match BrowserVisit::read(stream) {
+                Some(visit) if visit.query.split('&').any(|pair| pair == wanted) => drop(found.send(visit)),
+                Some(visit) => visit.answer("`tidegate login` waits for another sign-in. Open its link."),
+                None => {}
+            });
+        }
+    });
 }
 
 impl BrowserVisit {
@@ -73,5 +82,27 @@ impl BrowserVisit {
         );
         // The tab may be closed already. The terminal shows the result too.
         drop(self.stream.write_all(response.as_bytes()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_visit_with_the_right_state_ends_the_wait() {
+        let listener = RedirectListener::bind(0).unwrap();
+        let port = listener.port;
+        assert!(TcpListener::bind((Ipv6Addr::LOCALHOST, port)).is_err());
+        let waiting = thread::spawn(move || listener.wait("ours".into()).unwrap().query);
+        let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
+        let _spare = connect();
+        for state in ["theirs", "ours"] {
+            let mut browser = connect();
+            write!(browser, "GET {SIGN_IN_PATH}?state={state} HTTP/1.1\r\n\r\n").unwrap();
+            let answer = std::io::read_to_string(browser).unwrap();
+            assert_eq!(answer.contains("another sign-in"), state == "theirs");
+        }
+        assert_eq!(waiting.join().unwrap(), "state=ours");
     }
 }
