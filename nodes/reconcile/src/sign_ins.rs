@@ -100,11 +100,15 @@ async fn renew(app: &Services, issuer: &Arc<OidcIssuer>, due: DueSignIn) -> Reco
     };
     let confirmed = match groups {
         Ok(Some(groups)) => follow_groups(app, &person, issuer.settings.rights_of(&groups)).await,
-Ok(None) => {
-let claim = issuer.settings.groups_claim();
-tracing::warn!(user, claim, "a renewal lacks the claim with the groups, so the person has no role");
-follow_groups(app, &person, GroupRights::default()).await
-}
+        Ok(None) => {
+            let claim = issuer.settings.groups_claim();
+            tracing::warn!(
+                user,
+                claim,
+                "a renewal lacks the claim with the groups, so the person has no role"
+            );
+            follow_groups(app, &person, GroupRights::default()).await
+        }
         Err(cause) => Err(failed(cause).into()),
     };
     let lifetime = confirmed.is_ok().then(|| issuer.settings.lifetime());

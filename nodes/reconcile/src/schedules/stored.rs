@@ -94,14 +94,15 @@ impl StoredSchedule {
         use tidegate_scheduler::access::AccessRole::Contributor;
         let users = controller.users();
         let ScheduleDefinition { owner, owner_created, .. } = &self.definition;
-let person = users.account(owner).filter(|user| user.person().is_some());
+        let person = users.account(owner).filter(|user| user.person().is_some());
         let why = if user_created(controller, owner) != Some(*owner_created) {
             "was deleted"
         } else if users.role(owner, Some(&self.key.workspace)) < Some(Contributor) {
             "is no contributor of the workspace"
-        } else if person.and_then(|user| user.expires).is_some_and(|ends| ends <= tidegate_controller::wall()) {
-"has not signed in for 30 days"
-} else {
+        } else if person.and_then(|user| user.expires).is_some_and(|ends| ends <= tidegate_controller::wall())
+        {
+            "has not signed in for 30 days"
+        } else {
             return None;
         };
         Some(format!("its owner {owner} {why}; the user who applies the schedule again becomes its owner"))

@@ -55,8 +55,12 @@ pub(crate) async fn methods(app: web::Data<App>) -> ApiResult {
     (status = 200, description = "Where the person signs in", body = SignInFlow),
 ))]
 #[post("/api/v1/sign-in:begin")]
-pub(crate) async fn begin(app: web::Data<App>, request: HttpRequest, wanted: JsonBody<SignInBegin>) -> ApiResult {
-count(&request)?;
+pub(crate) async fn begin(
+    app: web::Data<App>,
+    request: HttpRequest,
+    wanted: JsonBody<SignInBegin>,
+) -> ApiResult {
+    count(&request)?;
     let seal = |grant| PendingSignIn::new(grant, wanted.session).seal(&app);
     let begun = match &wanted.origin {
         Some(origin) if !issuer_of(&app)?.settings.may_redirect_to(origin) => {
@@ -100,7 +104,7 @@ pub(crate) async fn finish(
     request: HttpRequest,
     given: JsonBody<SignInFinish>,
 ) -> ApiResult {
-let from = count(&request)?;
+    let from = count(&request)?;
     let settings = &issuer_of(&app)?.settings;
     let PendingSignIn { grant, token_name, .. } = PendingSignIn::open(&app, &given.flow)?;
     let answer = match grant {
@@ -197,7 +201,8 @@ async fn admit(
 }
 
 fn without_role(claims: &PersonClaims, groups_claim: &str) -> ApiError {
-    let who = format!("the account {:.100} ({:.100})", claims.subject, claims.name.as_deref().unwrap_or("no name"));
+    let who =
+        format!("the account {:.100} ({:.100})", claims.subject, claims.name.as_deref().unwrap_or("no name"));
     let groups = match &claims.groups {
         None => format!("has sent no claim `{groups_claim}`"),
         Some(groups) if groups.is_empty() => "names no groups".to_owned(),

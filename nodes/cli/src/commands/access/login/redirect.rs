@@ -24,27 +24,31 @@ pub(super) struct BrowserVisit {
 
 impl RedirectListener {
     pub(super) fn bind(port: u16) -> anyhow::Result<RedirectListener> {
-let advice = || format!("cannot wait for the browser at port {port}; end any other `tidegate login`, or add `--with code`");
-let first = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(advice)?;
-let port = first.local_addr()?.port();
-// `localhost` has two addresses, and another user who listens at the second would get the browser.
-let listeners = match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
-Ok(second) => vec![first, second],
-Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(error).with_context(advice),
-// The machine has no IPv6.
-Err(_) => vec![first],
-};
-Ok(RedirectListener { listeners, port })
-}
+        let advice = || {
+            format!(
+                "cannot wait for the browser at port {port}; end any other `tidegate login`, or add `--with code`"
+            )
+        };
+        let first = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(advice)?;
+        let port = first.local_addr()?.port();
+        // `localhost` has two addresses, and another user who listens at the second would get the browser.
+        let listeners = match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
+            Ok(second) => vec![first, second],
+            Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(error).with_context(advice),
+            // The machine has no IPv6.
+            Err(_) => vec![first],
+        };
+        Ok(RedirectListener { listeners, port })
+    }
 
     /// Any web page can send requests here, so only the one with this `state` counts.
     pub(super) fn wait(self, state: String) -> anyhow::Result<BrowserVisit> {
         let (found, visits) = mpsc::channel();
-for listener in self.listeners {
-let found = found.clone();
-let wanted = format!("state={state}");
-thread::spawn(move || accept(&listener, &wanted, &found));
-}
+        for listener in self.listeners {
+            let found = found.clone();
+            let wanted = format!("state={state}");
+            thread::spawn(move || accept(&listener, &wanted, &found));
+        }
         visits
             .recv_timeout(Duration::from_mins(15))
             .ok()
