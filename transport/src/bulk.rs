@@ -56,7 +56,7 @@ impl BulkSend {
     /// The message is too large, the peer has abandoned the stream, or the link has closed.
     pub async fn message<T: Serialize + ?Sized>(&mut self, message: &T) -> Result<(), BulkError> {
         let frame = frame::encode(message, self.max_frame)?;
-        self.stream.write_all(&frame).await.map_err(BulkError::write)
+        self.stream.write_chunk(frame.into()).await.map_err(BulkError::write)
     }
 
     /// Starts a body of exactly `len` bytes, which the caller then writes to the returned writer.
@@ -203,7 +203,8 @@ async fn read_body(stream: &mut RecvStream, max: usize) -> Result<Vec<u8>, BulkE
     let mut body = Vec::new();
     while body.len() < len {
         let have = body.len();
-        body.resize(len.min(have + have.max(KEEP_BYTES)), 0);
+        // Each step copies what has arrived, so a piece of a blob must not take many.
+        body.resize(len.min(KEEP_BYTES.max(have * 8)), 0);
         stream.read_exact(&mut body[have..]).await.map_err(BulkError::read)?;
     }
     Ok(body)

@@ -91,9 +91,13 @@ impl Endpoint {
         let shared = Arc::new(HandshakeSettings { trust, config, hello, transport });
         let socket = socket::bind(address, shared.config.socket_buffer)?;
         let server = shared.server(&tls)?;
-        let quic =
-            quinn::Endpoint::new(quic::endpoint(identity), server, socket, Arc::new(quinn::TokioRuntime))
-                .map_err(|source| EndpointBindError::Socket { address, source })?;
+        let quic = quinn::Endpoint::new(
+            quic::endpoint(identity, &shared.config),
+            server,
+            socket,
+            Arc::new(quinn::TokioRuntime),
+        )
+        .map_err(|source| EndpointBindError::Socket { address, source })?;
         let (done, accepted) = mpsc::channel(shared.config.max_handshakes);
         tokio::spawn(accept::run(quic.clone(), shared.clone(), done));
         Ok(Self(Arc::new(EndpointState {

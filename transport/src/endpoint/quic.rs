@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quinn::{
-    ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt,
+    ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt,
     crypto::rustls::{NoInitialCipherSuite, QuicClientConfig, QuicServerConfig},
     rustls,
 };
@@ -13,12 +13,17 @@ use crate::{config::Config, error::TlsError, tls::Identity};
 
 /// Streams that every link has: two for messages and one for the version handshake.
 const FIXED_STREAMS: u64 = 3;
+/// Most of the work of a transfer is per packet, so links probe for jumbo frames. Quinn passes ten packets to the kernel at
+/// once, which takes at most 64 KiB.
+const JUMBO_PACKET_BYTES: u16 = 6400;
 
 pub(super) fn transport(config: &Config) -> TransportConfig {
     let window = config.stream_window as u64;
     let bulk = u64::from(config.max_bulk_streams);
     // Large enough for the windows of all streams at once, so that unread bulk streams cannot block messages.
     let connection_window = window * (bulk + FIXED_STREAMS);
+    let mut discovery = MtuDiscoveryConfig::default();
+    discovery.upper_bound(JUMBO_PACKET_BYTES);
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_uni_streams(VarInt::from_u32(2))
@@ -28,6 +33,7 @@ pub(super) fn transport(config: &Config) -> TransportConfig {
         .send_window(config.send_window as u64)
         .keep_alive_interval(Some(config.keep_alive))
         .max_idle_timeout(Some(idle_timeout(config.idle_timeout)))
+        .mtu_discovery_config(Some(discovery))
         .initial_rtt(config.initial_rtt)
         .datagram_receive_buffer_size(None);
     transport
@@ -44,11 +50,15 @@ fn idle_timeout(timeout: Duration) -> IdleTimeout {
 
 /// Derives connection ids and reset tokens from the identity. A killed and restarted process can then tell its peers at
 /// once that it has forgotten their connections (a stateless reset); otherwise they would wait for the idle timeout.
-pub(super) fn endpoint(identity: &Identity) -> EndpointConfig {
+pub(super) fn endpoint(identity: &Identity, settings: &Config) -> EndpointConfig {
     let mut config = EndpointConfig::new(Arc::new(identity.derived_key(b"quic reset tokens")));
     let ids = ring::hmac::sign(&identity.derived_key(b"quic connection ids"), b"key");
     let id_key = ids.as_ref().iter().take(8).fold(0, |key, &byte| key << 8 | u64::from(byte));
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
+    // The receive buffer grows with the packets, which only pays where the results of many nodes arrive.
+    if !settings.accept.is_empty() {
+        config.max_udp_payload_size(JUMBO_PACKET_BYTES).expect("QUIC allows packets of this size");
+    }
     config
 }
 
