@@ -122,7 +122,7 @@ impl StallWatch {
                 let cpu_milli = usage.cpu_milli.latest.unwrap_or(0);
                 let reading =
                     PaceReading { millis, cpu_milli, ..watch.look(&self.preparer, fence, &folder, pids) };
-                watch.pace.sets_pace = command.instance.is_none_or(|instance| instance == 0);
+                watch.pace.instance = command.instance;
                 watch.pace.add(&reading, command.stall_after);
                 watch.add_gpus(usage, millis, command.idle_after);
             }

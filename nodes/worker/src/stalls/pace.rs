@@ -35,9 +35,8 @@ pub(super) struct PaceReading {
 /// How a command has advanced so far. Times are in milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct CommandPace {
-    /// False for the further instances of a distributed run. They often write only a rare checkpoint or warning, so their
-    /// long pauses do not keep the run from being stalled.
-    pub(super) sets_pace: bool,
+    /// Its number in its distributed run, if it belongs to one.
+    pub(super) instance: Option<u32>,
     advances: u32,
     has_reported: bool,
     /// The time since its first advance, and what that was at its latest.
@@ -91,7 +90,8 @@ impl CommandPace {
         let Some(least) = least.filter(|least| self.quiet >= least.0) else { return };
         if self.quiet >= self.longest_pause * PAUSE_FACTOR && self.used_to_advance(least) {
             self.stall = Some(StallKind::NoProgress);
-        } else if !self.used_to_advance(least) || !self.sets_pace {
+        } else if !self.used_to_advance(least) || self.instance > Some(0) {
+            // Further instances often write only a rare checkpoint or warning, so the run does not wait for their pauses.
             self.stall.get_or_insert(StallKind::Silent);
         }
     }
@@ -115,7 +115,9 @@ impl CommandPace {
     /// A busy CPU excuses only a command that has printed nothing since its start: a waiting collective spins too.
     fn used_to_advance(&self, least: Millis) -> bool {
         let is_past_start = self.has_reported || self.age_at_advance >= least.0 / START_DIVISOR;
-        self.advances >= LEAST_ADVANCES && (is_past_start || self.quiet_cpu < self.quiet * COMPUTING_MILLI)
+        // An idle instance may be a driver whose workers compute.
+        let is_idle = self.instance.is_none() && self.quiet_cpu < self.quiet * COMPUTING_MILLI;
+        self.advances >= LEAST_ADVANCES && (is_past_start || is_idle)
     }
 
     /// The kind of its stall, and how long it has been quiet.
@@ -197,13 +199,22 @@ mod tests {
 
     #[test]
     fn only_the_first_instance_makes_its_gang_wait_for_its_own_pauses() {
-        for (sets_pace, expected) in [(true, None), (false, Some(StallKind::Silent))] {
-            let mut pace = CommandPace { sets_pace, ..CommandPace::default() };
+        for (instance, expected) in [(Some(0), None), (Some(1), Some(StallKind::Silent))] {
+            let mut pace = CommandPace { instance, ..CommandPace::default() };
             for reading in [PRINTS, PaceReading { millis: 3_600_000, ..SPINS }].repeat(4) {
                 pace.add(&reading, Some(Millis::seconds(1800)));
             }
             assert_eq!(pace.stall, expected);
         }
+    }
+
+    #[test]
+    fn a_driver_that_prints_only_at_its_start_may_wait_for_silent_workers() {
+        let mut pace = CommandPace { instance: Some(0), ..CommandPace::default() };
+        for reading in [PRINTS, PRINTS, PRINTS, PaceReading { millis: 3_600_000, ..SLEEPS }] {
+            pace.add(&reading, Some(Millis::seconds(1800)));
+        }
+        assert_eq!(pace.stall, Some(StallKind::Silent));
     }
 
     #[test]
