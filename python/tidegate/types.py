@@ -81,6 +81,20 @@ class KeepAnswer(TypedDict):
     keep_until: NotRequired[Timestamp | None]
 
 
+class IncidentView(TypedDict):
+    ended: NotRequired[Timestamp | None]
+    run: str
+    stalled: bool
+
+
+class QuarantineView(TypedDict):
+    attempts: int
+    attempts_elsewhere: int
+    failures: int
+    failures_elsewhere: int
+    incidents: list[IncidentView]
+
+
 NodeState = Literal["requested", "booting", "idle", "running", "silent", "draining", "unusable", "leaving", "drained"]
 
 
@@ -116,6 +130,7 @@ class NodeView(TypedDict):
     memory_mib: NotRequired[int]
     name: str
     pool: str
+    quarantine: NotRequired[QuarantineView | None]
     reason: NotRequired[str | None]
     runs: list[str]
     state: NodeState
@@ -266,6 +281,12 @@ class ProgressView(TypedDict):
     message: NotRequired[str]
 
 
+class StallView(TypedDict):
+    element: NotRequired[int | None]
+    run: str
+    since: Timestamp
+
+
 class RunSummary(TypedDict):
     children: NotRequired[ElementCounts | None]
     command: NotRequired[str | None]
@@ -283,9 +304,11 @@ class RunSummary(TypedDict):
     pool: str
     progress: NotRequired[ProgressView | None]
     result: NotRequired[str | None]
+    stall: NotRequired[StallView | None]
     started_at: NotRequired[Timestamp | None]
     state: RunState
     steps: NotRequired[int | None]
+    stopped_early: NotRequired[bool]
     submitted_at: NotRequired[Timestamp | None]
     total_cost: NotRequired[float | None]
     wait_reason: NotRequired[str | None]
@@ -342,6 +365,7 @@ class AttemptView(TypedDict):
     environment: NotRequired[str | None]
     exit_code: NotRequired[int | None]
     fence: str
+    has_stacks: NotRequired[bool]
     log_may_lack_end: NotRequired[bool]
     max_rss_mib: NotRequired[float | None]
     node: str
@@ -515,11 +539,18 @@ class Touched(TypedDict):
 RoleName = Literal["reader", "contributor", "operator", "owner"]
 
 
+class PersonView(TypedDict):
+    issuer: str
+    subject: str
+    teams: dict[str, list[str]]
+
+
 class UserView(TypedDict):
     cluster: NotRequired[RoleName | None]
     created_at: NotRequired[Timestamp | None]
     expires_at: NotRequired[Timestamp | None]
     name: str
+    person: NotRequired[PersonView | None]
     requests_per_second: NotRequired[int | None]
     unix_user: NotRequired[str | None]
     workspaces: dict[str, RoleName]
@@ -536,6 +567,8 @@ class AssetView(TypedDict):
     latest: bool
     name: str
     owner: NotRequired[str | None]
+    run: NotRequired[str | None]
+    run_id: NotRequired[str | None]
     stage: NotRequired[str | None]
     tags: NotRequired[dict[str, str]]
     version: str
@@ -558,6 +591,7 @@ class TrackedRun(TypedDict):
     ended: NotRequired[Timestamp | None]
     experiment: str
     id: str
+    is_job: NotRequired[bool]
     job: NotRequired[str | None]
     metrics: dict[str, MetricSummary]
     name: str
@@ -565,6 +599,7 @@ class TrackedRun(TypedDict):
     parent: NotRequired[str | None]
     started: NotRequired[Timestamp | None]
     status: str
+    stopped_early: NotRequired[bool]
     tags: dict[str, str]
     user: str
 
