@@ -349,7 +349,7 @@ fn drained(pool: &PoolView, why: &str) -> String {
 }
 
 /// A rule for stalls or idle GPUs, if the pool has it.
-fn stall_rule(rule: &serde_json::Value) -> Option<String> {
+fn stall_rule(rule: &Value) -> Option<String> {
     let limit =
         rule["max_restarts"].as_u64().map(|most| format!(" (max_restarts: {most})")).unwrap_or_default();
     Some(format!("{} after {}{limit}", rule["action"].as_str()?, span(rule["after"].as_f64()?)))
