@@ -145,14 +145,10 @@ impl TriesAreCounted {
                 self.runs.insert(*run, RunTries { retries: submit.retries, is_gang, ..RunTries::default() });
             }
             What::Started { slot, fence, node, .. } => {
-                self.live.insert(
-                    *fence,
-                    LiveAttempt { slot: *slot, node: *node, for_others: false, is_stalled: false },
-                );
+                let live = LiveAttempt { slot: *slot, node: *node, for_others: false, is_stalled: false };
+self.live.insert(*fence, live);
             }
-            What::Preempted { fence, .. } => {
-                self.live.get_mut(fence)?.for_others = true;
-            }
+            What::Preempted { fence, .. } => self.live.get_mut(fence)?.for_others = true,
             What::Node {
                 node, change: NodeChange::Evicted { .. } | NodeChange::Reclaimed { .. }, ..
             } => {
