@@ -76,7 +76,7 @@ pub struct NodeView {
     pub quarantine: Option<QuarantineView>,
 }
 
-/// Why a node is quarantined. An attempt of a distributed run counts once.
+/// Why a node is quarantined. An attempt of a distributed run counts once, and so do the repeated failures of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct QuarantineView {
     /// Number of attempts that ended on the node, from the earliest incident on.

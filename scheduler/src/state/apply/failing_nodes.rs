@@ -64,6 +64,7 @@ impl State {
             slot: Slot { element, ..slot },
             root: self.trees.ancestors(slot.run).last().unwrap_or(slot.run),
             owner: fnv1a(FNV_OFFSET, self.owner(slot.run).as_bytes()),
+            size: nodes.len() as u32,
             nodes: nodes.into_iter().collect(),
             kind,
             ended: self.wall,

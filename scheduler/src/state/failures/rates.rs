@@ -3,6 +3,7 @@
 //! The test asks how likely the node's latest failures would be on a healthy node. Each failure is rated by the worst of three
 //! records elsewhere: that of all attempts, of the same owner, and of gangs of a similar size. A program that fails everywhere
 //! therefore weighs nothing. One that has only ever run on this node cannot be rated, so few failures of one owner count.
+//! Stalls are much rarer than other failures, so they are also tested alone.
 
 use crate::ids::{NodeId, RunId, Slot};
 use crate::page_map::PageMap;
@@ -18,6 +19,9 @@ const MOST_REMEMBERED: usize = 4096;
 const FEWEST_INCIDENTS: usize = 5;
 /// So many runs of one owner count although they have not succeeded elsewhere.
 const UNPROVEN_PER_OWNER: usize = 2;
+
+const STALLS: &[OutcomeKind] = &[OutcomeKind::Stalled];
+const ALL_FAILURES: &[OutcomeKind] = &[OutcomeKind::Failed, OutcomeKind::Stalled];
 
 /// The probability 1, in fixed point.
 const CERTAIN: u128 = 1 << 64;
@@ -42,7 +46,9 @@ pub(crate) struct AttemptOutcome {
     pub(crate) root: RunId,
     /// A hash of the owner's name.
     pub(crate) owner: u64,
-    /// In ascending order.
+    /// On how many nodes it ran.
+    pub(crate) size: u32,
+    /// In ascending order. If the element has failed several times, only the nodes that all those attempts had in common.
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) kind: OutcomeKind,
     pub(crate) ended: WallMicros,
@@ -58,7 +64,7 @@ impl AttemptOutcome {
     }
 }
 
-/// How many of some attempts have failed or stalled. A gang counts once.
+/// How many of some attempts have failed or stalled. A gang counts once, and so do the repeated failures of an element.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureRate {
     pub failures: u32,
@@ -66,9 +72,9 @@ pub struct FailureRate {
 }
 
 impl FailureRate {
-    fn of<'a>(outcomes: impl Iterator<Item = &'a AttemptOutcome>) -> FailureRate {
+    fn of<'a>(outcomes: impl Iterator<Item = &'a AttemptOutcome>, kinds: &[OutcomeKind]) -> FailureRate {
         outcomes.fold(FailureRate::default(), |rate, outcome| FailureRate {
-            failures: rate.failures + u32::from(outcome.is_failure()),
+            failures: rate.failures + u32::from(kinds.contains(&outcome.kind)),
             attempts: rate.attempts + 1,
         })
     }
@@ -117,11 +123,23 @@ pub(crate) struct RecentOutcomes(PageMap<u64, AttemptOutcome>);
 
 impl RecentOutcomes {
     pub(crate) fn add(&mut self, outcome: AttemptOutcome, pool_size: u32) {
+        // Another failure of the same element is no new evidence, but it clears the nodes that took no part in it.
+        if outcome.is_failure()
+            && let Some(earlier) = self.failure_of(outcome.slot)
+        {
+            return earlier.nodes.retain(|node| outcome.ran_on(*node));
+        }
         self.0.insert(self.0.last().map_or(0, |(number, _)| number + 1), outcome);
         while self.0.len() > (pool_size as usize * WINDOW).clamp(FEWEST_REMEMBERED, MOST_REMEMBERED) {
             let Some((oldest, _)) = self.0.iter().next() else { return };
             self.0.remove(&oldest);
         }
+    }
+
+    fn failure_of(&mut self, slot: Slot) -> Option<&mut AttemptOutcome> {
+        let (number, _) =
+            self.0.iter().rev().find(|(_, outcome)| outcome.slot == slot && outcome.is_failure())?;
+        self.0.get_mut(&number)
     }
 
     /// Drops the outcomes in which a node took part.
@@ -144,14 +162,9 @@ impl RecentOutcomes {
             return None;
         }
         let elsewhere: Vec<_> = latest().filter(|outcome| !outcome.ran_on(node)).collect();
-        let (span, incidents) = unlikely_failures(&here, &elsewhere, FEWEST_INCIDENTS, NO_ACCIDENT)?;
-        // A healthy node fails as often as a bad one with which it shares its gangs.
-        let neighbours: BTreeSet<NodeId> =
-            incidents.iter().flat_map(|incident| &incident.nodes).copied().collect();
-        for neighbour in neighbours.into_iter().filter(|neighbour| *neighbour != node) {
-            let apart: Vec<_> = here.iter().copied().filter(|outcome| !outcome.ran_on(neighbour)).collect();
-            unlikely_failures(&apart, &elsewhere, 2, NOT_THE_NEIGHBOUR)?;
-        }
+        let (span, incidents) = [STALLS, ALL_FAILURES]
+            .into_iter()
+            .find_map(|kinds| own_failures(node, &here, &elsewhere, kinds))?;
         let describe = |incident: &AttemptOutcome| NodeIncident {
             run: name(incident.slot.run),
             has_stalled: incident.kind == OutcomeKind::Stalled,
@@ -159,10 +172,28 @@ impl RecentOutcomes {
         };
         Some(QuarantineEvidence {
             incidents: incidents.into_iter().map(describe).collect(),
-            here: FailureRate::of(here.into_iter().take(span)),
-            elsewhere: FailureRate::of(elsewhere.into_iter()),
+            here: FailureRate::of(here.into_iter().take(span), ALL_FAILURES),
+            elsewhere: FailureRate::of(elsewhere.into_iter(), ALL_FAILURES),
         })
     }
+}
+
+/// The [`unlikely_failures`] of a node, unless another node could explain them.
+fn own_failures<'a>(
+    node: NodeId,
+    here: &[&'a AttemptOutcome],
+    elsewhere: &[&'a AttemptOutcome],
+    kinds: &[OutcomeKind],
+) -> Option<(usize, Vec<&'a AttemptOutcome>)> {
+    let (span, incidents) = unlikely_failures(here, elsewhere, kinds, FEWEST_INCIDENTS, NO_ACCIDENT)?;
+    // A healthy node fails as often as a bad one with which it shares its gangs.
+    let neighbours: BTreeSet<NodeId> =
+        incidents.iter().flat_map(|incident| &incident.nodes).copied().collect();
+    for neighbour in neighbours.into_iter().filter(|neighbour| *neighbour != node) {
+        let apart: Vec<_> = here.iter().copied().filter(|outcome| !outcome.ran_on(neighbour)).collect();
+        unlikely_failures(&apart, elsewhere, kinds, 2, NOT_THE_NEIGHBOUR)?;
+    }
+    Some((span, incidents))
 }
 
 /// Goes back through a node's outcomes until it has found at least `fewest` failures of unrelated runs that together are less
@@ -170,6 +201,7 @@ impl RecentOutcomes {
 fn unlikely_failures<'a>(
     here: &[&'a AttemptOutcome],
     elsewhere: &[&'a AttemptOutcome],
+    kinds: &[OutcomeKind],
     fewest: usize,
     limit: u128,
 ) -> Option<(usize, Vec<&'a AttemptOutcome>)> {
@@ -185,7 +217,7 @@ fn unlikely_failures<'a>(
             chance = chance * (counted + successes) / successes;
             continue;
         }
-        if incidents.iter().any(|incident| incident.root == outcome.root) {
+        if !kinds.contains(&outcome.kind) || incidents.iter().any(|incident| incident.root == outcome.root) {
             continue;
         }
         if !elsewhere.iter().any(|other| other.slot == outcome.slot && !other.is_failure()) {
@@ -195,9 +227,9 @@ fn unlikely_failures<'a>(
             unproven_owners.push(outcome.owner);
         }
         let known = || elsewhere.iter().chain(&incidents).copied();
-        let of_all = FailureRate::of(known());
-        let of_owner = FailureRate::of(known().filter(|other| other.owner == outcome.owner));
-        let of_size = FailureRate::of(known().filter(|other| other.nodes.len() * 2 > outcome.nodes.len()));
+        let of_all = FailureRate::of(known(), kinds);
+        let of_owner = FailureRate::of(known().filter(|other| other.owner == outcome.owner), kinds);
+        let of_size = FailureRate::of(known().filter(|other| other.size * 2 > outcome.size), kinds);
         chance = of_all.times(chance).max(of_owner.times(chance)).max(of_size.times(chance));
         chance = chance * (counted + 1 + successes) / (counted + 1);
         incidents.push(outcome);
@@ -215,8 +247,12 @@ mod tests {
 
     fn add(pool: &mut RecentOutcomes, run: u64, owner: u64, nodes: &[u64], kind: OutcomeKind) {
         let slot = Slot { run: RunId(run), element: 0 };
+        let size = nodes.len() as u32;
         let nodes = nodes.iter().copied().map(NodeId).collect();
-        pool.add(AttemptOutcome { slot, root: slot.run, owner, nodes, kind, ended: WallMicros(1) }, 100);
+        pool.add(
+            AttemptOutcome { slot, root: slot.run, owner, size, nodes, kind, ended: WallMicros(1) },
+            100,
+        );
     }
 
     /// A pool in which four owners have had 400 runs, every `nth` of which has failed.
@@ -234,13 +270,13 @@ mod tests {
 
     #[test]
     fn failures_count_only_if_they_are_rare_elsewhere() {
-        for (nth, is_bad) in [(101, true), (3, false)] {
+        for (nth, kind, is_bad) in [(101, Failed, true), (3, Failed, false), (3, Stalled, true)] {
             let mut pool = pool_failing_every(nth);
             for run in 0..8 {
                 add(&mut pool, 100 + run, 0, &[1], Succeeded);
-                add(&mut pool, run, run % 4, &[1], Stalled);
+                add(&mut pool, run, run % 4, &[1], kind);
             }
-            assert_eq!(is_blamed(&pool, 1), is_bad, "{nth}");
+            assert_eq!(is_blamed(&pool, 1), is_bad, "{nth} {kind:?}");
         }
     }
 
@@ -251,6 +287,15 @@ mod tests {
         assert!(!is_blamed(&pool, 1));
         (0..30).for_each(|run| add(&mut pool, run, run % 2, &[2], Succeeded));
         assert!(is_blamed(&pool, 1));
+    }
+
+    #[test]
+    fn a_run_that_also_fails_elsewhere_does_not_count() {
+        let mut pool = pool_failing_every(101);
+        (0..8).for_each(|run| add(&mut pool, run, run % 4, &[1], Failed));
+        assert!(is_blamed(&pool, 1));
+        (0..8).for_each(|run| add(&mut pool, run, run % 4, &[2], Failed));
+        assert!(!is_blamed(&pool, 1) && !is_blamed(&pool, 2));
     }
 
     #[test]

@@ -146,7 +146,7 @@ impl TriesAreCounted {
             }
             What::Started { slot, fence, node, .. } => {
                 let live = LiveAttempt { slot: *slot, node: *node, for_others: false, is_stalled: false };
-self.live.insert(*fence, live);
+                self.live.insert(*fence, live);
             }
             What::Preempted { fence, .. } => self.live.get_mut(fence)?.for_others = true,
             What::Node {
