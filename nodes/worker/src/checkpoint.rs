@@ -39,7 +39,10 @@ use tidegate_store::{StoreError, TreeError, checkpoint::DamagedCheckpoint};
 use tidegate_wire::usage::SaveTimes;
 use tokio::sync::watch;
 
-use crate::{link::BlobTransferError, prepare::Preparer};
+use crate::{
+    link::{BlobTransferError, FinalDigests},
+    prepare::Preparer,
+};
 
 use paths::CheckpointPaths;
 pub(crate) use paths::CheckpointPlace;
@@ -87,6 +90,7 @@ struct SavingAttempt {
     saver: tokio::sync::Mutex<Option<Box<saver::CheckpointSaver>>>,
     /// The checkpoint that the controllers have acknowledged last.
     kept: watch::Sender<Option<ContentId>>,
+    final_digests: FinalDigests,
     activity: Mutex<SaveActivity>,
 }
 
@@ -107,6 +111,11 @@ impl NodeCheckpoints {
 
     fn attempt(&self, fence: Fence) -> Arc<SavingAttempt> {
         locked(&self.attempts).entry(fence).or_default().clone()
+    }
+
+    /// What the save after the command's end has hashed. It includes outputs, which the results need again.
+    pub(crate) fn final_digests(&self, fence: Fence) -> FinalDigests {
+        locked(&self.attempts).get(&fence).map(|attempt| attempt.final_digests.clone()).unwrap_or_default()
     }
 
     pub(crate) fn on_controller(&self, message: &ToWorker) {

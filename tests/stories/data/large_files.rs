@@ -4,7 +4,7 @@ use std::{
     fs::{self, File, Permissions},
     io::{self, Read},
     net::{Shutdown, TcpListener, TcpStream},
-    os::unix::fs::{FileExt, PermissionsExt},
+    os::unix::fs::{FileExt, MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
     thread,
 };
@@ -110,5 +110,34 @@ fn an_upload_arrives_although_no_connection_carries_the_whole_file() -> Result<(
         .env("TIDEGATE_TOKEN", cluster.token()?);
     CommandResult::run(&mut submit)?.succeeded()?;
     assert!(fs::read(stored_file(cluster.data()))? == content());
+    Ok(())
+}
+
+#[test]
+fn a_local_output_is_read_once_and_linked_unless_a_checkpoint_has_it() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster
+        .home()
+        .write("linked.yml", "command: yes | head -c 6000000 > outputs/w; stat -c %i outputs/w\n")?;
+    let inode = printed(&cluster, "submit linked.yml --stream")?;
+    assert_eq!(inode.trim(), stored_file(cluster.data()).metadata()?.ino().to_string());
+
+    let pids: Vec<i32> =
+        cluster.agents()?.iter().map(|agent| agent.pid).chain(cluster.server_pid()).collect();
+    let read_by = |pid: &i32| -> Result<usize> {
+        Ok(fs::read_to_string(format!("/proc/{pid}/io"))?
+            .split_whitespace()
+            .nth(1)
+            .unwrap_or_default()
+            .parse()?)
+    };
+    let read = || pids.iter().map(read_by).sum::<Result<usize>>();
+    let before = read()?;
+    cluster.home().write(
+        "saved.yml",
+        WRITE.replace("yes", "yes n").replace("/w", "/w; date > $TIDEGATE_CHECKPOINT_DIR/step"),
+    )?;
+    printed(&cluster, "submit saved.yml --wait")?;
+    assert_eq!((read()? - before) / SIZE, 1);
     Ok(())
 }

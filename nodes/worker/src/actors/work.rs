@@ -277,16 +277,7 @@ impl AttemptFinisher {
     fn collect(&self, finish: Box<Finish>, effort: Effort) -> Result<CollectedResults, Box<Finish>> {
         let limit = self.preparer.environments.live().log_limit_bytes;
         let for_failure = finish.clone();
-        let collect = || {
-            finish::collect(
-                &self.preparer.node,
-                &self.preparer.remote,
-                finish,
-                &self.confinement,
-                limit,
-                effort,
-            )
-        };
+        let collect = || finish::collect(&self.preparer, finish, &self.confinement, limit, effort);
         catch_panic(collect)
             .unwrap_or_else(|fault| Ok(finish::without_results(for_failure, &fault.to_string())))
     }

@@ -31,7 +31,7 @@ use crate::{
     attempts::{AttemptEnding, AttemptRecord},
     environments::PreparationLog,
     folder::{AttemptFolder, make, relative_path},
-    link::{ContentSource, EarlySender, FilePart, LeaderClient, UploadContents, open_log},
+    link::{ContentSource, EarlySender, FilePart, FinalDigests, LeaderClient, UploadContents, open_log},
     prepare::Preparer,
 };
 
@@ -87,6 +87,7 @@ pub(super) struct CheckpointSaver {
     folder: AttemptFolder,
     attempt: AttemptRecord,
     remote: LeaderClient,
+    final_digests: FinalDigests,
     aliases: Vec<PathBuf>,
     /// The files as of the last check that left nothing to store.
     handled: FileStamps,
@@ -104,6 +105,7 @@ impl CheckpointSaver {
         Ok(Self {
             aliases: preparer.checkpoint_paths().aliases(&attempt.assignment),
             remote: preparer.remote.clone(),
+            final_digests: preparer.checkpoints.final_digests(attempt.assignment.fence),
             handled: ledger.stamps.clone(),
             logs_due: Instant::now(),
             scan_due: Instant::now(),
@@ -371,7 +373,8 @@ impl CheckpointSaver {
             linked: Vec::new(),
         };
         if new.ledger.datastore.is_none() {
-            new.contents.send_early(EarlySender::new(&self.remote, None));
+            let known = if end.is_some() { self.final_digests.clone() } else { FinalDigests::default() };
+            new.contents.send_early(EarlySender::new(&self.remote, None, known));
         }
         let save = self.read_entries(&mut new, end.is_none())?;
         drop(acting);

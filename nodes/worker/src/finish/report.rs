@@ -11,7 +11,8 @@ use crate::{
     attempts::{Finish, Parcel},
     data::UNSENT,
     folder::{AttemptFolder, DiskSpace, InputLinks, StoredReport, WorkerFolder},
-    link::{EarlySender, LeaderClient, UploadContents},
+    link::{EarlySender, UploadContents},
+    prepare::Preparer,
 };
 
 /// Reports with more content than this are not kept in memory until they are acknowledged.
@@ -82,14 +83,13 @@ pub(crate) enum Effort {
 ///
 /// With [`Effort::Light`], there is too much to collect; nothing was done then.
 pub(crate) fn collect(
-    node: &WorkerFolder,
-    remote: &LeaderClient,
+    preparer: &Preparer,
     finish: Box<Finish>,
     confinement: &str,
     log_limit_bytes: u64,
     effort: Effort,
 ) -> Result<CollectedResults, Box<Finish>> {
-    let folder = node.attempt(finish.assignment.fence);
+    let folder = preparer.node.attempt(finish.assignment.fence);
     let record = finish.record.clone();
     let artifacts = Artifacts {
         environment: record.as_ref().map(|record| record.environment.clone()).unwrap_or_default(),
@@ -129,7 +129,8 @@ pub(crate) fn collect(
     }
     if much {
         found.replace_input_links(&folder);
-        found.contents.send_early(EarlySender::new(remote, Some(folder.files().to_owned())));
+        let known = preparer.checkpoints.final_digests(found.finish.assignment.fence);
+        found.contents.send_early(EarlySender::new(&preparer.remote, Some(folder.files().to_owned()), known));
     }
     let limit = found.finish.assignment.settings.keep_bytes;
     let beside =

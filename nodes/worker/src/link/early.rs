@@ -26,12 +26,16 @@ use crate::threads::spawn_blocking;
 /// While this many files of the node are under way, the network is busy enough.
 static SENDING: Semaphore = Semaphore::const_new(AT_ONCE);
 
+/// The digests of files that no longer change, by the names of their parts.
+pub(crate) type FinalDigests = Arc<Mutex<BTreeMap<Digest, Digest>>>;
+
 /// Hashes the files of one upload. On drop, the controller is rid of those that were not stored.
 #[derive(Debug)]
 pub(crate) struct EarlySender {
     remote: LeaderClient,
     /// The folder of an attempt whose processes have all ended.
     disposable: Option<PathBuf>,
+    known: FinalDigests,
     /// By the digest of the file; `None` for files that could not be read.
     parts: Mutex<BTreeMap<Option<Digest>, Vec<EarlyPart>>>,
 }
@@ -50,8 +54,8 @@ enum EarlyWay {
 }
 
 impl EarlySender {
-    pub(crate) fn new(remote: &LeaderClient, disposable: Option<PathBuf>) -> Self {
-        Self { remote: remote.clone(), disposable, parts: Mutex::default() }
+    pub(crate) fn new(remote: &LeaderClient, disposable: Option<PathBuf>, known: FinalDigests) -> Self {
+        Self { remote: remote.clone(), disposable, known, parts: Mutex::default() }
     }
 
     /// The digest and number of the first bytes of a file, up to `most`. Blocks.
@@ -64,6 +68,9 @@ impl EarlySender {
         // A restarted agent finds the same name, and continues the transfer.
         let version = (self.remote.node, found.dev(), found.ino(), len, found.mtime(), found.mtime_nsec());
         let name = Digest::of(format!("{version:?}").as_bytes());
+        if let Some(digest) = locked(&self.known).get(&name) {
+            return Ok((*digest, len));
+        }
         let mut file = Arc::new(file);
         // The agent's thread begins, because this one may have only the rights of the run's user.
         let beginning = begin(
@@ -79,6 +86,7 @@ impl EarlySender {
             _ => file.rewind().and_then(|()| digest_of(&mut file.take(len))),
         };
         let digest = hashed.as_ref().ok().map(|(digest, _)| *digest);
+        locked(&self.known).extend(digest.map(|digest| (name, digest)));
         locked(&self.parts).entry(digest).or_default().push(EarlyPart { name, way });
         hashed
     }
