@@ -22,7 +22,7 @@ pub(crate) const DESCRIPTION: &str = "A unique key of 1 to 255 visible ASCII cha
 /// Describes the key of requests that need none.
 pub(crate) const IGNORED: &str = "Accepted and ignored: the request does the same when it is sent again";
 /// Paths of requests that do the same when they are sent again. They ignore the key.
-pub(crate) const IGNORED_BY: [&str; 30] = [
+pub(crate) const IGNORED_BY: [&str; 29] = [
     "/api/v1/providers/{name}/delete-vms",
     "/api/v1/authority/end-renewal",
     "/api/v1/authority/renew",
@@ -44,7 +44,6 @@ pub(crate) const IGNORED_BY: [&str; 30] = [
     "/api/v1/shells",
     "/api/v1/sign-in:begin",
     "/api/v1/sign-in:finish",
-    "/api/v1/sign-in:end",
     "/api/v1/tickets",
     "/api/v1/take-over",
     "/api/v1/tracked-runs/{name}",

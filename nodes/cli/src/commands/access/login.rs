@@ -123,7 +123,7 @@ pub(crate) fn logout(global: &GlobalOptions) -> Result<(), CliError> {
     let client = global.client()?;
     let saved = contexts.find(client.servers())?.filter(|context| client.token() == Some(&context.token));
     let context = saved.ok_or_else(|| {
-        CliError::Usage("the token in use was not saved by `tidegate login`; unset TIDEGATE_TOKEN".to_owned())
+        CliError::Usage("you are not logged in, or TIDEGATE_TOKEN overrides the saved token".to_owned())
     })?;
     match client.end_sign_in() {
         Ok(()) => {}

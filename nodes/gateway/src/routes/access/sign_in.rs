@@ -153,7 +153,7 @@ pub(crate) async fn end(
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Gives a token to a person whom the issuer has confirmed, if a group gives that person a role.
+/// Gives a token to a person that the issuer has confirmed, if a group gives that person a role.
 async fn admit(
     app: &App,
     claims: PersonClaims,
