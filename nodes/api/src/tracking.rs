@@ -2,7 +2,7 @@
 
 pub(crate) mod experiment;
 
-use crate::Timestamp;
+use crate::{RunState, Timestamp};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -57,6 +57,12 @@ pub struct TrackedRun {
     pub user: String,
     /// `SCHEDULED`, `RUNNING`, `FINISHED`, `FAILED` or `KILLED`.
     pub status: String,
+    /// The state in the list of jobs, which says more than `status`. Only for the own run of a whole job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<RunState>,
+    /// `true` while that job is held.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
     /// `true` for a trial that its sweep has stopped, by its policy or at a limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopped_early: bool,

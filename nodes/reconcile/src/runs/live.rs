@@ -59,7 +59,7 @@ pub struct LiveRun {
 }
 
 /// Whether a run is a trial that its sweep has stopped, by its policy or at a limit.
-pub fn is_stopped_trial(core: &Core, id: RunId) -> bool {
+fn is_stopped_trial(core: &Core, id: RunId) -> bool {
     let verdict = core.state().trees().trial(id).and_then(|trial| trial.verdict.as_ref());
     let was_cut_short = |run| matches!(states::run_state(core, run), RunState::Canceled | RunState::Failed);
     matches!(verdict, Some(TrialVerdict::Poor(_) | TrialVerdict::OverLimit(_)))

@@ -14,12 +14,14 @@ use crate::routes::mlflow::runs::PAGE_BYTES;
 use crate::routes::parameters::{self, WorkspaceQuery};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{
     MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, Page, Timestamp, TrackedRun,
 };
-use tidegate_reconcile::runs::live::is_stopped_trial;
+use tidegate_reconcile::runs::live::LiveRun;
 use tidegate_reconcile::runs::tracking::{self, run_key};
 use tidegate_scheduler::Refusal;
+use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{
@@ -63,17 +65,15 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery
         Some(names) => (named(&app, &workspace, names, &query).await?, None),
         None => matching(&app, workspace, &query).await?,
     };
-    let jobs: Vec<_> = runs.iter().map(|run| run.job.as_ref().map(|job| job.run)).collect();
-    let facts = app.read(|core| {
-        let of_job = |job| TrackedJobFacts {
-            owner: core.state().owner(job).to_owned(),
-            stopped_early: is_stopped_trial(core, job),
-        };
-        jobs.into_iter().map(|job| job.map(of_job)).collect::<Vec<_>>()
+    let jobs: BTreeSet<RunId> = runs.iter().filter_map(|run| run.job.as_ref().map(|job| job.run)).collect();
+    let jobs = app.read(|core| {
+        // The elements of an array share their job, so it is read once.
+        let live = |id| Some((id, LiveRun::of(core, id, core.state().run(id)?)));
+        jobs.into_iter().filter_map(live).collect::<BTreeMap<_, _>>()
     });
-    let facts = facts.await?;
+    let jobs = jobs.await?;
     let found = runs.len();
-    let items = history_view::query(&app, |history| views_of_page(history, runs, facts)).await?;
+    let items = history_view::query(&app, move |history| views_of_page(history, runs, &jobs)).await?;
     if items.len() < found {
         if query.runs.is_some() {
             let detail =
@@ -86,23 +86,18 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery
     Ok(HttpResponse::Ok().json(Page::<TrackedRun> { items, next_cursor }))
 }
 
-/// What only the core knows of the job that a run belongs to.
-struct TrackedJobFacts {
-    owner: String,
-    stopped_early: bool,
-}
-
 /// The first runs, up to the one that fills a page.
 fn views_of_page(
     history: &RunHistory,
     runs: Vec<TrackedItem>,
-    jobs: Vec<Option<TrackedJobFacts>>,
+    jobs: &BTreeMap<RunId, LiveRun>,
 ) -> ApiResult<Vec<TrackedRun>> {
     let mut views = Vec::new();
     let mut bytes = 0;
-    for (run, job) in runs.into_iter().zip(jobs) {
+    for run in runs {
+        let job = run.job.as_ref().and_then(|job| jobs.get(&job.run));
         for (run, values) in history.with_values(vec![run])? {
-            let shown = view(run, &values, job.as_ref());
+            let shown = view(run, &values, job);
             bytes += serde_json::to_vec(&shown).map_err(problem::internal)?.len();
             views.push(shown);
         }
@@ -194,8 +189,10 @@ fn time(millis: i64) -> Option<Timestamp> {
     Timestamp::of(WallMicros(u64::try_from(millis).ok()?.saturating_mul(1000)))
 }
 
-fn view(run: TrackedItem, values: &ItemValues, job: Option<&TrackedJobFacts>) -> TrackedRun {
+fn view(run: TrackedItem, values: &ItemValues, job: Option<&LiveRun>) -> TrackedRun {
     let is_job = run.job.as_ref().is_some_and(|job| job.fence.is_none());
+    let element = run.job.as_ref().and_then(|job| job.element);
+    let whole_job = job.filter(|_| is_job && element.is_none());
     let summaries = values.metrics.iter().map(|(key, all)| {
         let [last, min, max] = [all.last.value, all.min, all.max].map(MetricValue);
         (key.clone(), MetricSummary { last, min, max, step: all.last.step, count: all.count })
@@ -204,12 +201,14 @@ fn view(run: TrackedItem, values: &ItemValues, job: Option<&TrackedJobFacts>) ->
         id: run.key,
         name: run.name,
         experiment: run.experiment_name,
-        element: run.job.as_ref().and_then(|job| job.element),
+        element,
         job: run.job.map(|job| job.name),
         parent: values.text(ValueKind::Tag, "mlflow.parentRunId").map(str::to_owned),
         is_job,
         user: job.map_or(run.owner, |job| job.owner.clone()),
-        stopped_early: is_job && job.is_some_and(|job| job.stopped_early),
+        state: whole_job.map(|job| job.state),
+        held: whole_job.is_some_and(|job| job.held),
+        stopped_early: whole_job.is_some_and(|job| job.stopped_early),
         status: run.status,
         started: time(run.started),
         ended: run.ended.and_then(time),

@@ -76,3 +76,13 @@ fn points_are_placed_by_step_by_their_number_or_by_the_time_since_the_runs_first
     assert_eq!(places("key=plain"), json!([0, 1]));
     assert_eq!(places("key=plain&by_time=true"), json!([10, 30]));
 }
+
+#[test]
+fn the_run_of_a_job_has_the_state_of_the_job() {
+    let server = TestGateway::with_pool();
+    submit(&server, "job", 1);
+    assert!(server.post("/runs/job/hold", &json!({})).status < 300);
+    let runs = server.get(&format!("/tracked-runs?runs=job,{}", new_run(&server, "notebook"))).json();
+    assert_eq!(each(&runs["items"], "state"), json!(["Queued", null]));
+    assert_eq!(each(&runs["items"], "held"), json!([true, null]));
+}

@@ -212,7 +212,7 @@ function RunsTable({ rows, columns, charted, experiment }: TableProps) {
         </a>
         {/* The column of states is often scrolled out of view. */}
         {stateOf(run) !== "Completed" && (
-          <span data-tone={tone} title={run.stopped_early ? "Stopped" : stateOf(run)}>
+          <span data-tone={tone}>
             <Icon name={tone} />
           </span>
         )}

@@ -18,10 +18,10 @@ const STATES: Record<string, Schema<"RunState">> = {
   KILLED: "Canceled",
 };
 
-export const stateOf = (run: TrackedRun) => STATES[run.status] ?? "Running";
+export const stateOf = (run: TrackedRun) => run.state ?? STATES[run.status] ?? "Running";
 
 export function TrackedState({ run }: { run: TrackedRun }) {
-  return <StateBadge state={stateOf(run)} stopped_early={run.stopped_early} />;
+  return <StateBadge state={stateOf(run)} held={run.held} stopped_early={run.stopped_early} />;
 }
 
 /** What addresses, the API and commands call a run: its job, or else its id. */
