@@ -80,9 +80,11 @@ export function ColumnPicker({ keys, columns }: { keys: Keys; columns: RunKey[] 
         {matching.slice(0, MOST_LISTED).map(({ key: name, differs }) => (
           <div key={name} class="row">
             <span class="grow">{kind === "metrics" ? visible(name) : box({ kind, name }, name)}</span>
-            {kind === "metrics"
-              ? STATISTICS.map((statistic) => box({ kind: statistic, name }, KIND_TITLES[statistic]))
-              : differs && <span class="tag">differs</span>}
+            {kind === "metrics" ? (
+              <span>{STATISTICS.map((statistic) => box({ kind: statistic, name }, KIND_TITLES[statistic]))}</span>
+            ) : (
+              differs && <span class="tag">differs</span>
+            )}
           </div>
         ))}
         {matching.length > MOST_LISTED && <small>Search to find the other {count(matching.length - MOST_LISTED)}.</small>}

@@ -1,6 +1,5 @@
 // The tab with what a run has logged, and with its use of CPU, memory and GPUs.
 import {
-  bytes,
   Card,
   Chart,
   Facts,
@@ -9,9 +8,11 @@ import {
   link,
   type Paged,
   Pager,
+  type Point,
   param,
   route,
   type Schema,
+  type Series,
   Show,
   useGet,
 } from "../../parts";
@@ -19,13 +20,20 @@ import { Charts, ChartsOf } from "../experiment/Charts";
 import { charted, MOST_CHARTED, type TrackedRun } from "../experiment/runs";
 import { type Readings, seriesOf, trackedName } from "./cells";
 
-const mib = (amount: number) => bytes(amount * 2 ** 20);
-const USES: [key: string, title: string, format: (y: number) => string][] = [
-  ["vcpu", "CPU, in vCPU", figure],
-  ["memory_mib", "Memory", mib],
-  ["gpu_percent", "GPU load", (percent) => `${figure(percent)} %`],
-  ["gpu_memory_mib", "GPU memory", mib],
+const USES: [key: string, title: string, unit: string][] = [
+  ["vcpu", "CPU", "vCPU"],
+  ["memory_mib", "Memory", "MiB"],
+  ["gpu_percent", "GPU load", "%"],
+  ["gpu_memory_mib", "GPU memory", "MiB"],
 ];
+
+/** Large amounts of memory are drawn in GiB, so that the ticks are round in that unit. */
+function UsageChart({ series, unit }: { series: Series; unit: string }) {
+  const inGiB = unit === "MiB" && series.points.some(([, amount]) => amount >= 1024);
+  const points = series.points.map(([time, amount]): Point => [time, inGiB ? amount / 1024 : amount]);
+  const format = (amount: number) => `${figure(amount)} ${inGiB ? "GiB" : unit}`;
+  return <Chart label={series.name} kind="area" height={160} format={format} series={[{ ...series, points }]} />;
+}
 
 /** The curves of the steps of a pipeline, or of the trials of a sweep. */
 export function MetricsOfChildren({ run }: { run: Schema<"RunDetails"> }) {
@@ -92,9 +100,9 @@ export function Metrics({ run }: { run: Schema<"RunDetails"> }) {
             </p>
           ) : (
             <div class="columns">
-              {measured.map(([key, title, format]) => (
+              {measured.map(([key, title, unit]) => (
                 <Card key={key} title={title}>
-                  <Chart label={title} kind="area" height={160} format={format} series={[seriesOf(readings, key, title, 2)]} />
+                  <UsageChart series={seriesOf(readings, key, title, 2)} unit={unit} />
                 </Card>
               ))}
             </div>

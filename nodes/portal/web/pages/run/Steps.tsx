@@ -57,6 +57,7 @@ export function Steps({ run }: { run: Schema<"RunDetails"> }) {
                 { title: "Needs", kind: "text", minor: true, cell: (step) => step.needs?.join(", ") },
                 {
                   title: "Result",
+                  minor: true,
                   kind: "text",
                   cell: (step) =>
                     step.reused_from ? (
