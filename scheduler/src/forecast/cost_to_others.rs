@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const COMPARED: usize = 8;
 /// How many steps each of the two futures may take.
 const STEPS: usize = 2048;
+/// A future also ends after so many promotions: once it is a day long, it would change every queued run.
+const PROMOTIONS: usize = 2048;
 
 /// The names of the runs that a change stops or delays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,8 +98,9 @@ fn follow(
     let mut stopped = BTreeSet::new();
     let mut starts = BTreeMap::new();
     let mut has_started = false;
+    let mut promotions = 0;
     for _ in 0..STEPS {
-        if has_started && starts.len() == compared.len() {
+        if (has_started && starts.len() == compared.len()) || promotions > PROMOTIONS {
             break;
         }
         let Some(events) = simulation.step() else { break };
@@ -108,6 +111,7 @@ fn follow(
                 What::Started { slot, .. } if compared.contains(&slot.run) => {
                     starts.entry(slot.run).or_insert(simulation.elapsed());
                 }
+                What::Promoted { .. } => promotions += 1,
                 _ => {}
             }
         }
