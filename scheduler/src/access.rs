@@ -6,7 +6,7 @@ mod report;
 mod tokens;
 
 pub use people::{AFTER_SIGN_IN, GroupRights, NewSignIn, Person, PersonId, SignIn};
-pub use report::{AccessReport, REFUSED_ACTION, RefusedRequest};
+pub use report::{AccessReport, AuditedRefusal, REFUSED_ACTION};
 pub use tokens::{DEFAULT_TOKEN, NamedToken};
 
 use crate::ids::ContentId;

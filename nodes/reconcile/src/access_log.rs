@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tidegate_controller::wall;
 use tidegate_os::locked;
-use tidegate_scheduler::access::{AccessReport, RefusedRequest, Requester, principal};
+use tidegate_scheduler::access::{AccessReport, AuditedRefusal, Requester, principal};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::time::WallMicros;
@@ -38,7 +38,7 @@ pub struct AccessLog(Mutex<UnreportedAccess>);
 #[derive(Default)]
 struct UnreportedAccess {
     used: BTreeSet<(String, ContentId)>,
-    refused: Vec<RefusedRequest>,
+    refused: Vec<AuditedRefusal>,
     of_users: RefusalBudget,
     of_strangers: RefusalBudget,
 }
@@ -77,10 +77,10 @@ impl RefusalBudget {
     }
 
     /// The entries that say how many refusals were omitted.
-    fn summaries(self, others: &str) -> Vec<RefusedRequest> {
+    fn summaries(self, others: &str) -> Vec<AuditedRefusal> {
         let others = (Requester { user: String::new(), from: others.to_owned() }, self.omitted_of_others);
         let all = self.callers.into_values().map(|counts| (counts.by, counts.omitted)).chain([others]);
-        let summary = |(by, omitted)| RefusedRequest {
+        let summary = |(by, omitted)| AuditedRefusal {
             by,
             workspace: None,
             what: format!("{omitted} more, which are not listed"),
@@ -108,7 +108,7 @@ impl AccessLog {
             None => unreported.of_strangers.admits(&by.from, &by),
         };
         if is_logged {
-            unreported.refused.push(RefusedRequest {
+            unreported.refused.push(AuditedRefusal {
                 by,
                 workspace: workspace.map(printable),
                 what: printable(what),
@@ -175,7 +175,7 @@ mod tests {
         let entries = log.take_report(false).refused;
         assert_eq!(entries.len(), 100 + 20 + 1);
         assert_eq!(entries[120].what, "GET /??[2J");
-        let line = |entry: &RefusedRequest| format!("{}/{}: {}", entry.by.user, entry.by.from, entry.what);
+        let line = |entry: &AuditedRefusal| format!("{}/{}: {}", entry.by.user, entry.by.from, entry.what);
         let summaries: Vec<String> = log.take_report(true).refused.iter().map(line).collect();
         assert_eq!(
             summaries,

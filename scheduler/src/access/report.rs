@@ -12,12 +12,12 @@ pub const REFUSED_ACTION: &str = "request.refused";
 pub struct AccessReport {
     /// The name of a user, and the digest of one of that user's tokens.
     pub used: Vec<(String, ContentId)>,
-    pub refused: Vec<RefusedRequest>,
+    pub refused: Vec<AuditedRefusal>,
 }
 
 /// An entry of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefusedRequest {
+pub struct AuditedRefusal {
     /// The user is empty if the request has not proved who sent it.
     pub by: Requester,
     pub workspace: Option<String>,

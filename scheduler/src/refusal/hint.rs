@@ -95,6 +95,7 @@ impl Refusal {
             Self::UserExists(user) => {
                 around("", RenewToken { user: user.clone(), has_expired: false }, " makes a new token for it")
             }
+            Self::UnknownToken { .. } => around("", list("user tokens"), " shows them"),
             Self::UnknownUser(_) => around("", list("user"), " shows them"),
             Self::LastOwner(_) => around("make another one first, with ", CreateOwner, ""),
             _ => return None,
@@ -128,7 +129,6 @@ impl Refusal {
             }
             Self::OtherSecretsKey => "try again",
             Self::TokenExists { .. } => "choose another name, or revoke that token first",
-            Self::UnknownToken { .. } => "`tidegate user tokens list` shows them",
             Self::SignsInAtIssuer(_) => "change the groups or `sign_in.roles`, or create a named token",
             Self::OtherTeam { .. } => "name one of them, and a pool that belongs to no other team",
             Self::TokenInUse => "try again, and a new one is made",

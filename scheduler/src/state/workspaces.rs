@@ -29,6 +29,7 @@ pub struct StorageLimit {
 }
 
 impl StorageLimit {
+    /// Whether the workspace takes no new work.
     pub fn is_reached(self) -> bool {
         self.used_bytes >= self.max_bytes
     }

@@ -14,7 +14,7 @@ use tidegate_store::Digest;
 /// Digest of the token in the server's data folder, whose user owns the cluster until the token is revoked.
 pub(crate) struct ServerToken(Digest);
 
-/// Whom a valid token stands for.
+/// The principal that a valid token stands for.
 #[derive(Debug)]
 pub(crate) struct TokenHolder {
     pub(crate) principal: String,

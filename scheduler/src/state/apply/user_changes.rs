@@ -2,7 +2,7 @@
 
 use super::{ApplyContext, State, audit};
 use crate::access::{
-    AccessReport, AccessRole, FORMER, REFUSED_ACTION, RefusedRequest, Requester, SERVER_USER, User,
+    AccessReport, AccessRole, AuditedRefusal, FORMER, REFUSED_ACTION, Requester, SERVER_USER, User,
     UserChange, principal,
 };
 use crate::command::{ClientCommand, Outcome};
@@ -100,7 +100,7 @@ impl State {
         for (user, digest) in &report.used {
             self.users.note_use(user, digest, self.wall);
         }
-        for RefusedRequest { by: Requester { user, from }, workspace, what } in report.refused.clone() {
+        for AuditedRefusal { by: Requester { user, from }, workspace, what } in report.refused.clone() {
             context.event(What::Requested {
                 user,
                 from,

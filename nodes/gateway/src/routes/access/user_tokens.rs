@@ -20,7 +20,7 @@ const DEFAULT_LIFETIME: Millis = Millis::seconds(90 * 24 * 3600);
 
 /// Lists the tokens of a user, without their secrets.
 ///
-/// Users see their own tokens, and owners those of the users whom they manage.
+/// Users see their own tokens, and owners those of the users that they manage.
 #[utoipa::path(operation_id = "list_user_tokens", tag = "users", params(("name" = String, Path, description = "The user")), responses(
     (status = 200, description = "The default token, then the named ones", body = Page<UserTokenView>),
 ))]
