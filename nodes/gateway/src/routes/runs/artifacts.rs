@@ -11,6 +11,7 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use tidegate_api::{OutputView, Page};
 use tidegate_reconcile::runs::artifacts::tree_of;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_store::tracking::{ItemKind, StoredFile, TrackedItem, ValueKind};
 use tidegate_store::{Digest, RunHistory};
 use utoipa::IntoParams;
@@ -26,6 +27,8 @@ pub(crate) struct ArtifactsQuery {
 }
 
 /// Lists the folders of a tracked run that have files: `artifacts`, and `models/NAME` for each model that it has logged.
+///
+/// The newest model comes first.
 #[utoipa::path(operation_id = "list_artifacts_of_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), ArtifactsQuery,
 ), responses(
@@ -96,6 +99,7 @@ fn folders(
             models.extend(history.tracked(workspace, ItemKind::Model, id)?.filter(|model| !model.is_deleted));
         }
     }
+    models.compact_sort_by_key(|model| std::cmp::Reverse(model.started));
     for model in &models {
         let is_shared = models.iter().any(|other| other.name == model.name && other.key != model.key);
         let name = if is_shared { format!("{}-{}", model.name, model.key) } else { model.name.clone() };

@@ -43,9 +43,11 @@ export function Files({ roots, children }: { roots: FileRoot[]; children?: Compo
   return (
     <div class="with-tree">
       <Card>
-        {roots.map((shown) => (
-          <Root key={shown.key} root={shown} />
-        ))}
+        <div class="stack tree">
+          {roots.map((shown) => (
+            <Root key={shown.key} root={shown} />
+          ))}
+        </div>
         {children}
       </Card>
       {root ? (

@@ -75,7 +75,7 @@ export function Delete({ run, title = run.name }: { run: AnyRun; title?: string 
 export function tagsOf(run: AnyRun, tracked?: Schema<"TrackedRun">): TagMap {
   const logged = Object.entries(tracked?.tags ?? {});
   if (isJob(run) && logged.length === 0) return run.tags;
-  return Object.fromEntries(logged.filter(([key]) => !key.startsWith("mlflow.")));
+  return Object.fromEntries(logged.filter(([key]) => !key.startsWith("mlflow.") && key !== "tidegate.run"));
 }
 
 export function EditTags({ run, tags }: { run: AnyRun; tags: TagMap }) {

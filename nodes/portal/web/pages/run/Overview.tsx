@@ -172,9 +172,9 @@ function Attempts({ run }: Props) {
         columns={[
           { title: "Log", cell: ({ attempt }) => <a href={changed({ tab: "logs", attempt })}>Attempt {attempt}</a> },
           { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
-          { title: "Node", cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
+          { title: "Node", minor: true, cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
           { title: "Result", kind: "text", cell: ({ result }) => result },
-          { title: "Duration", kind: "number", cell: took },
+          { title: "Duration", kind: "number", minor: true, cell: took },
           {
             title: "Peak memory",
             kind: "number",

@@ -60,7 +60,7 @@ async function artifactsOf(run: AnyRun, signal: AbortSignal): Promise<RunDirecto
     const modelId = model?.match(/-(m-[0-9a-f]{32})$/)?.[1];
     return {
       key: `mlflow:${name}`,
-      title: model ? `Logged model ${model}` : "Artifacts",
+      title: model ? `Logged model: ${modelId ? model.replace(`-${modelId}`, ` (${modelId.slice(0, 8)})`) : model}` : "Artifacts",
       path: `${base}/${encodePath(name)}/`,
       query,
       version: tree,
