@@ -3,11 +3,11 @@ import { Card, duration, hasEnded, Meter, route, type Schema, Sentence, Show, Sw
 
 const PARTS = [
   ["kept_seconds", "Kept work", "busy"],
-  ["queue_seconds", "Queued", "wait"],
-  ["start_seconds", "Starting", 4],
+  ["queue_seconds", "Queued or booting", "wait"],
+  ["start_seconds", "Preparing", 4],
   ["lost_seconds", "Lost work", "bad"],
   ["stalled_seconds", "Stalled", "warn"],
-  ["storing_seconds", "Storing", "good"],
+  ["storing_seconds", "Finalizing", "good"],
 ] as const;
 
 /** The server reads every attempt, which is too slow for a larger array. */
