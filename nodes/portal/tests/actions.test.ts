@@ -1,4 +1,5 @@
 // What can be done with each kind of run, and the way from a logged run to an endpoint's answer.
+// The tests share one server, and go on from where the last one ended.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import type { Page } from "playwright-core";
@@ -148,6 +149,49 @@ test("a new version keeps the settings of its deployment, and a refused one leav
   const { definition } = await ask("/api/v1/deployments/wine.default/versions/latest");
   assert.deepEqual([definition.model, definition.compute], ["azureml:wine:2", "cpu"]);
   assert.equal(definition.code_configuration.code, (await ask("/api/v1/models/wine/versions/2")).definition.path);
+});
+
+test("a model is served by a script of its run's code, or by a command", async () => {
+  await write("score.py", "def init(): pass\ndef run(text): return 'from the code'\n");
+  await sh(
+    "tidegate submit job.yml --name coded --set code=. --wait; tidegate model register coded --run coded --output-name model",
+  );
+  const page = await signedIn(cluster);
+  for (const isCommand of [false, true]) {
+    await visit(page, "/models/coded");
+    await page.getByRole("button", { name: "Deploy" }).click();
+    await page.getByLabel("Endpoint", { exact: true }).fill(isCommand ? "by-command" : "by-script");
+    await page.getByLabel("Pool").fill("cpu");
+    await page.getByLabel("Environment").selectOption({ label: "Same as run coded" });
+    if (isCommand) {
+      await page.getByLabel("Serve with").selectOption("command");
+      await page.getByLabel("Command").fill("python3 -m http.server -b 127.0.0.1 -d $TIDEGATE_MODEL_DIR $TIDEGATE_PORT");
+    }
+    await page.getByRole("dialog").getByRole("button", { name: "Deploy" }).click();
+    await page.getByLabel("Request body").fill(isCommand ? "" : "{}");
+    if (isCommand) await page.getByLabel("Path").fill("/weights");
+    await page.getByRole("button", { name: "Send request" }).click();
+    assert.match(await page.locator(".reply").innerText(), isCommand ? /707 1\.0/ : /from the code/);
+    await act(page, "Delete");
+  }
+});
+
+test("each kind of run is released, held, canceled and retried", async () => {
+  await sh("tidegate pool drain cpu");
+  const page = await signedIn(cluster);
+  const kinds = {
+    single: "",
+    array: "",
+    gang: "",
+    pipeline: "--set settings.force_rerun=true",
+    sweep: "--set is_deterministic=false",
+  };
+  for (const [run, options] of Object.entries(kinds)) {
+    await sh(`tidegate submit --like ${run} --name ${run}-held --hold ${options}`);
+    await visit(page, `/runs/${run}-held?tab=settings`);
+    for (const button of ["Release", "Hold", "Cancel", "Retry in place"]) await act(page, button);
+    assert.notEqual((await ask(`/api/v1/runs/${run}-held`)).state, "Canceled");
+  }
 });
 
 test("the artifacts of a logged run are shown without running, and it is tagged and deleted", async () => {
