@@ -90,7 +90,7 @@ async fn renew(app: &Services, issuer: &Arc<OidcIssuer>, due: DueSignIn) -> Reco
         Ok(answer) => answer,
         Err(OidcError::Denied(reason)) => {
             tracing::info!(user, reason, "the issuer has ended a sign-in");
-            return store(app, UserChange::RevokeToken { name: user, token_name }, Some(FROM_ISSUER)).await;
+            return end(app, user, token_name).await;
         }
         Err(cause) => return Err(failed(cause).into()),
     };
@@ -114,6 +114,18 @@ async fn renew(app: &Services, issuer: &Arc<OidcIssuer>, due: DueSignIn) -> Reco
     let lifetime = confirmed.is_ok().then(|| issuer.settings.lifetime());
     store(app, UserChange::RenewSignIn { name: user, token_name, refresh_token, lifetime }, None).await?;
     confirmed
+}
+
+/// Drops the refresh token first, because a revoked sign-in that has one is kept for its renewals.
+async fn end(app: &Services, name: String, token_name: String) -> ReconcileResult<()> {
+    let expire = UserChange::RenewSignIn {
+        name: name.clone(),
+        token_name: token_name.clone(),
+        refresh_token: Vec::new(),
+        lifetime: Some(Millis(0)),
+    };
+    store(app, expire, None).await?;
+    store(app, UserChange::RevokeToken { name, token_name }, Some(FROM_ISSUER)).await
 }
 
 /// Gives a person who has a user these roles and teams, and no others.

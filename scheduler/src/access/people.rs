@@ -59,6 +59,9 @@ pub struct SignIn {
     pub confirmed: WallMicros,
     /// No renewal reaches beyond this time.
     pub ends: WallMicros,
+    /// The token is revoked. Renewals go on, so that the person's named tokens and schedules still follow the groups.
+    #[serde(default)]
+    pub signed_out: bool,
 }
 
 /// A sign-in that the issuer has just confirmed.
@@ -83,6 +86,12 @@ impl User {
     /// `None` for a local user, who was created by an owner.
     pub fn person(&self) -> Option<&Person> {
         self.person.as_ref()
+    }
+
+    /// Whether the user is a person whose roles may be stale, because the issuer no longer confirms any sign-in.
+    pub fn is_unconfirmed(&self, now: WallMicros) -> bool {
+        self.person().is_some()
+            && !self.tokens().any(|(_, token)| token.sign_in.is_some() && token.expires > Some(now))
     }
 
     /// Whether the user is a person with exactly these roles and teams.

@@ -31,6 +31,11 @@ impl NamedToken {
         NamedToken { digest, created, expires, last_used: None, ceiling, sign_in: None }
     }
 
+    /// Whether this is a revoked sign-in, which is kept only for its renewals.
+    pub fn is_signed_out(&self) -> bool {
+        self.sign_in.as_ref().is_some_and(|sign_in| sign_in.signed_out)
+    }
+
     /// Whether the token may create or replace tokens of its user. Those would outlive its expiry and its revocation.
     pub fn may_create_tokens(&self) -> bool {
         self.sign_in.is_some()
@@ -38,14 +43,14 @@ impl NamedToken {
 }
 
 impl User {
-    /// The user's named tokens, including those that have expired.
+    /// The user's named tokens, including those that have expired or are signed out.
     pub fn tokens(&self) -> impl Iterator<Item = (&str, &NamedToken)> {
         self.tokens.iter().map(|(name, token)| (name.as_str(), token))
     }
 
     /// The named token with this digest, and its name.
     pub fn named_token(&self, digest: &ContentId) -> Option<(&str, &NamedToken)> {
-        self.tokens().find(|(_, token)| token.digest == *digest)
+        self.tokens().find(|(_, token)| token.digest == *digest && !token.is_signed_out())
     }
 
     /// When a named token expires. None outlasts the default token, whose expiry is how an owner limits a user's stay.

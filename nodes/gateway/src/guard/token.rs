@@ -68,8 +68,8 @@ impl ServerToken {
         let digest = ContentId::from(given);
         let (name, user) = users.with_token(&digest).ok_or_else(|| {
             unauthorized(
-                "the token is wrong or was replaced or revoked, or its user was deleted; run `tidegate login` to sign in again \
-                 or to enter a new token, which an owner can give you",
+                "the token is wrong or was replaced or revoked, its user was deleted, or the issuer has ended its sign-in; \
+                 run `tidegate login` to sign in again or to enter a new token, which an owner can give you",
             )
         })?;
         let named = user.named_token(&digest);
@@ -89,6 +89,10 @@ impl ServerToken {
         };
         let sign_in = named.and_then(|(_, token)| token.sign_in.as_ref());
         match holder.expires.filter(|expires| *expires <= wall()) {
+            None if user.is_unconfirmed(wall()) => Err(unauthorized(&format!(
+                "the tokens of user {name} are suspended, because the issuer no longer confirms that person; they work \
+                 again when {name} signs in with `tidegate login`"
+            ))),
             // Renewals will move the expiry of a sign-in, up to its end.
             None => {
                 Ok(TokenHolder { expires: sign_in.map(|sign_in| sign_in.ends).or(holder.expires), ..holder })

@@ -217,6 +217,29 @@ fn a_sign_in_expires_without_the_issuer_and_returns_with_it() {
 }
 
 #[test]
+fn named_tokens_follow_the_issuer_after_a_sign_out() {
+    let rig = SignInRig::start(&json!({"renew_after": 1}));
+    let token = granted(&rig.sign_in(&json!({})), "token");
+    let created = rig.server.post("/users/ann/tokens", &json!({"name": "ci"})).json();
+    let named = created["token"].as_str().unwrap();
+    let listed = || rig.server.get("/users/ann/tokens").json()["items"].take();
+    assert!(rig.get(&token, "/whoami").1.contains(listed()[1]["expires_at"].as_str().unwrap()));
+    assert_eq!(send(&rig.server, &token, "POST", "/sign-in:end", &json!({})).0, 204);
+    assert_eq!(listed().as_array().unwrap().len(), 1);
+    assert_eq!(rig.get(named, "/runs").0, 200);
+
+    let answers = |text: &str| wait_for(text, || rig.get(named, "/runs").1.contains(text).then_some(()));
+    rig.issuer.answer("/me", 200, json!({"sub": "1", "groups": ["sales"]}));
+    rig.issuer.answer("/token", 200, json!({"access_token": "a"}));
+    answers("needs the role");
+    assert_eq!(rig.get(&token, "/whoami").0, 401);
+    rig.issuer.answer("/token", 400, json!({"error": "invalid_grant"}));
+    answers("suspended");
+    granted(&rig.sign_in(&json!({})), "token");
+    assert_eq!(rig.get(named, "/whoami").0, 200);
+}
+
+#[test]
 fn without_an_issuer_nobody_signs_in() {
     let server = TestGateway::start();
     assert_eq!(server.get("/sign-in").json(), json!({}));

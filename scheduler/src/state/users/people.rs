@@ -115,7 +115,12 @@ impl Users {
         user.make_room_for_sign_in();
         let expires = wall.after(new.lifetime.min(new.longest));
         let ends = if new.refresh_token.is_empty() { expires } else { wall.after(new.longest) };
-        let sign_in = Some(SignIn { refresh_token: new.refresh_token.clone(), confirmed: wall, ends });
+        let sign_in = Some(SignIn {
+            refresh_token: new.refresh_token.clone(),
+            confirmed: wall,
+            ends,
+            signed_out: false,
+        });
         let token =
             NamedToken { sign_in, ..NamedToken::new(new.token, wall, Some(expires), AccessRole::Owner) };
         user.tokens.insert(new.token_name.clone(), token);
@@ -159,9 +164,27 @@ impl Users {
 }
 
 impl User {
+    /// Of all revoked sign-ins, keeps the one with which the issuer can be asked about the person for longest.
+    pub(super) fn keep_for_renewals(&mut self, token_name: &str, mut revoked: NamedToken) {
+        let Some(sign_in) = &mut revoked.sign_in else { return };
+        let ends = sign_in.ends;
+        let has_longer = self
+            .tokens
+            .values()
+            .filter_map(|token| token.sign_in.as_ref())
+            .any(|kept| kept.signed_out && kept.ends > ends);
+        if sign_in.refresh_token.is_empty() || has_longer {
+            return;
+        }
+        sign_in.signed_out = true;
+        self.tokens.retain(|_, token| !token.is_signed_out());
+        self.tokens.insert(token_name.to_owned(), revoked);
+    }
+
     /// At the limit, the sign-in that was unused for longest ends. A refusal could lock the person out.
     fn make_room_for_sign_in(&mut self) {
-        let sign_ins = || self.tokens().filter(|(_, token)| token.sign_in.is_some());
+        let sign_ins =
+            || self.tokens().filter(|(_, token)| token.sign_in.is_some() && !token.is_signed_out());
         if sign_ins().count() < agreed::SIGN_INS_OF_PERSON {
             return;
         }

@@ -59,7 +59,10 @@ impl Users {
 
     pub(super) fn revoke_token(&mut self, name: &str, token_name: &str) -> Result<(), Refusal> {
         let unknown = || Refusal::UnknownToken { user: name.to_owned(), token: format!("{token_name:.300}") };
-        self.user_mut(name)?.tokens.remove(token_name).map(drop).ok_or_else(unknown)
+        let user = self.user_mut(name)?;
+        let revoked = user.tokens.remove(token_name).ok_or_else(unknown)?;
+        user.keep_for_renewals(token_name, revoked);
+        Ok(())
     }
 
     /// Does nothing if the token has been revoked since its use.

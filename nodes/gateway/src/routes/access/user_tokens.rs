@@ -10,7 +10,9 @@ use actix_web::{HttpRequest, HttpResponse, delete, get, post, web};
 use tidegate_api::{NamedTokenCreate, Page, RoleName, Timestamp, UserToken, UserTokenView};
 use tidegate_controller::wall;
 use tidegate_scheduler::Refusal;
-use tidegate_scheduler::access::{AccessRole, DEFAULT_TOKEN, SERVER_USER, User, UserChange, principal};
+use tidegate_scheduler::access::{
+    AccessRole, DEFAULT_TOKEN, NamedToken, SERVER_USER, User, UserChange, principal,
+};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
@@ -149,11 +151,17 @@ fn views(user: &User) -> Vec<UserTokenView> {
         expired: expires.is_some_and(|expires| expires <= wall()),
         last_used_at: last_used.and_then(Timestamp::of),
     };
-    let named = user.tokens().map(|(name, token)| UserTokenView {
-        role: Some(RoleName::from(token.ceiling)).filter(|role| *role != RoleName::Owner),
-        created_at: Timestamp::of(token.created),
-        ..view(name, user.expiry_of(token), token.last_used)
-    });
+    let expiry = |token: &NamedToken| match &token.sign_in {
+        // Renewals will move the expiry of a sign-in, up to its end.
+        Some(sign_in) if token.expires > Some(wall()) => Some(sign_in.ends),
+        Some(_) | None => user.expiry_of(token),
+    };
+    let named =
+        user.tokens().filter(|(_, token)| !token.is_signed_out()).map(|(name, token)| UserTokenView {
+            role: Some(RoleName::from(token.ceiling)).filter(|role| *role != RoleName::Owner),
+            created_at: Timestamp::of(token.created),
+            ..view(name, expiry(token), token.last_used)
+        });
     let default = user.person().is_none().then(|| view(DEFAULT_TOKEN, user.expires, user.last_used()));
     default.into_iter().chain(named).collect()
 }
