@@ -52,15 +52,22 @@ pub(crate) fn note(app: &App, request: &RequestHead, peer: Option<IpAddr>, respo
     let caller = request.caller.as_ref();
     let from = caller.map_or_else(|| address_text(peer), |caller| caller.from.clone());
     // A stranger must not write into the log of a workspace.
-    let workspace = caller.and(route).and_then(|route| workspace_of(app, request, route.need));
+    let workspace = caller.and(route).and_then(|route| workspace_of(app, request, route.need, reason));
     app.access_log.refused(caller.map(Caller::user), &from, workspace.as_deref(), &what);
 }
 
-fn workspace_of(app: &App, request: &RequestHead, need: RouteNeed) -> Option<String> {
+fn workspace_of(app: &App, request: &RequestHead, need: RouteNeed, reason: &str) -> Option<String> {
+    if let Some(rest) = request.path().strip_prefix("/api/v1/workspaces/") {
+        return rest.split('/').next().map(|name| format!("{name:.200}"));
+    }
     let (named, _) = request.workspace(need, &app.controller.users()).ok()?;
     match need {
         RouteNeed::InWorkspace(_) => named.or_else(|| Some(DEFAULT_WORKSPACE.to_owned())),
-        RouteNeed::InWorkspaces(_) | RouteNeed::Anywhere(_) => named,
+        RouteNeed::InWorkspaces(_) | RouteNeed::Anywhere(_) => named.or_else(|| {
+            // The body may have named another workspace, so only the reason tells whether the default one was meant.
+            let is_default = reason.ends_with(&format!(" workspace {DEFAULT_WORKSPACE}"));
+            is_default.then(|| DEFAULT_WORKSPACE.to_owned())
+        }),
         RouteNeed::Open | RouteNeed::User | RouteNeed::InCluster(_) => None,
     }
 }

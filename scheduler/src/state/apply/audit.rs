@@ -184,7 +184,8 @@ impl State {
         let in_scope = |scope: Option<&str>| {
             let teams = scope.and_then(|workspace| rights.teams.get(workspace));
             let teams = teams.map(|teams| format!(" teams={}", teams.join(","))).unwrap_or_default();
-            plain.clone().within(scope).with(&format!("role={}{teams}", or_none(rights.roles.within(scope))))
+            let key = if scope.is_some() { "role" } else { "cluster_role" };
+            plain.clone().within(scope).with(&format!("{key}={}{teams}", or_none(rights.roles.within(scope))))
         };
         scopes.into_iter().map(in_scope).collect()
     }

@@ -5,6 +5,7 @@ use crate::error::CliError;
 use crate::output::note;
 use tidegate_api::{BuildTool, PreparationView, Problem, StatusView};
 use tidegate_client::Client;
+use tidegate_os::env_vars::TIDEGATE_RUN_TOKEN;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::pools::{DEFAULT_POOL, SERVERLESS};
 use tidegate_spec::{CommandJob, EnvironmentRef, azure_environment};
@@ -51,6 +52,13 @@ pub(in crate::commands) fn require(
 /// The server's status, with what the nodes of the job's pool build. A server that does not answer is reported elsewhere, or has
 /// accepted the run already.
 pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {
+    // The token of a run may not read the status, and asking would put a refusal into the audit log.
+    if client
+        .token()
+        .is_some_and(|token| std::env::var(TIDEGATE_RUN_TOKEN).is_ok_and(|of_run| of_run == *token))
+    {
+        return None;
+    }
     let client = client.clone().without_retries();
     let mut status = client.status().ok()?;
     let oldest_pool = || {

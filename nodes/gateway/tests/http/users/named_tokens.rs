@@ -158,3 +158,16 @@ fn refused_requests_are_audited_without_secrets_at_a_bounded_rate() {
     assert!(!all.to_string().contains("s3cret"), "{all}");
     assert_eq!(refused("&workspace=default"), json!([all[0]]));
 }
+
+#[test]
+fn a_workspace_lists_refused_submissions_and_changes_of_its_limits() {
+    let server = TestGateway::with_pool();
+    let ann = UserClient::new(&server, "ann", "reader", "default");
+    for line in ["POST /runs", "PUT /workspaces/default/storage-limit"] {
+        assert_eq!(ann.send(line, &json!({})).0, 403, "{line}");
+    }
+    wait_for("both refusals to be logged", || {
+        let page = server.get("/audit?action=request.refused&workspace=default").json();
+        (page["items"].as_array().unwrap().len() == 2).then_some(())
+    });
+}
