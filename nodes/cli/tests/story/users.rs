@@ -86,4 +86,22 @@ fn a_run_that_fills_its_workspace_keeps_its_results() {
     let usage = run_as(&home, &ci, "usage --storage").ok();
     assert!(usage.contains("2.0 MiB  outputs  big"), "{usage}");
     assert_eq!(home.run("usage -o json").json()["items"][0]["user"], "ann");
+    let doctor = home.run("doctor");
+    assert!(doctor.out.contains("workspace default stores 2.0 MiB"), "{doctor:?}");
+}
+
+#[test]
+fn results_that_may_surprise_are_explained() {
+    let home = StoryHome::new();
+    let _up = home.up("");
+    home.run("user create ann --role owner --expires 12h").ok();
+    for (line, expected) in [
+        ("workspace set lab --max-storage 1Mi", "created workspace lab"),
+        ("audit --action user.signin", "no entry matches"),
+        ("user tokens create board --user ann --role reader", "at most the role reader"),
+        ("user tokens create ci --user ann --expires never", "ends with its user's access"),
+    ] {
+        let done = home.run(line);
+        assert!(done.code == 0 && done.err.contains(expected), "{done:?}");
+    }
 }

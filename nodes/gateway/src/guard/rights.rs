@@ -72,7 +72,28 @@ pub(crate) fn check(
         RouteNeed::InWorkspaces(role) => (role, workspace),
         RouteNeed::InCluster(role) => (role, None),
     };
-    Ok(require_role(users, user, role, scope)?)
+    let Err(fault) = require_role(users, user, role, scope) else { return Ok(()) };
+    let is_person = users.account(user).is_some_and(|account| account.person().is_some());
+    let may_mean_another = scope == Some(DEFAULT_WORKSPACE)
+        && users.role(user, scope).is_none()
+        && users.roles(user).highest() >= Some(role);
+    if is_person && !may_mean_another && role <= principal::split(user).1 {
+        return Err(missing_group(need, user, role, scope));
+    }
+    Err(fault.into())
+}
+
+/// The usual advice would fail, because no owner can grant a role to a person who signs in at an issuer.
+fn missing_group(need: RouteNeed, user: &str, role: AccessRole, workspace: Option<&str>) -> ApiError {
+    let place = match workspace {
+        Some(name) => format!("in workspace {name:.300}"),
+        None if matches!(need, RouteNeed::InCluster(_)) => "for the whole cluster".to_owned(),
+        None => "in a workspace".to_owned(),
+    };
+    let detail = format!("user {user} needs the role `{role}` {place}");
+    ApiError::new(403, "not-allowed", "The user lacks the role", detail).hinted(Hint::plain(
+        "your roles come from your groups at the issuer, so ask an operator which group gives this one",
+    ))
 }
 
 /// The user has named no workspace, and has the role only in `own`.

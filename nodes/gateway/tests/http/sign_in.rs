@@ -178,7 +178,8 @@ fn a_person_is_a_subject_and_has_only_what_the_groups_give_now() {
     assert_eq!(granted(&sign_in("3", "admin", "lab"), "user"), "admin-2");
     assert_eq!(rig.get(&token, "/runs").0, 200);
     assert_refused(&sign_in("1", "ann", "sales"), "sales");
-    assert_eq!(rig.get(&token, "/runs").0, 403);
+    let (status, text) = rig.get(&token, "/runs");
+    assert!(status == 403 && text.contains("groups at the issuer") && !text.contains("user grant"), "{text}");
 }
 
 #[test]

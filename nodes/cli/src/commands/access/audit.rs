@@ -2,7 +2,7 @@
 
 use crate::commands::run::list::note_next_page;
 use crate::error::CliError;
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, note};
 use crate::table::table;
 use clap::Args;
 use tidegate_api::AuditEntry;
@@ -27,11 +27,17 @@ pub(crate) struct AuditArgs {
 impl AuditArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let AuditArgs { action, user, limit, cursor } = self;
+        let has_action = action.is_some();
         let page = client.audit(AuditSelection { action, user, limit, cursor })?;
         format.print(&page, |page| {
             table(["TIME", "USER", "FROM", "ACTION", "WORKSPACE", "TARGET"], page.items.iter().map(row))
         })?;
         if format == OutputFormat::Table {
+            if has_action && page.items.is_empty() {
+                note(
+                    "no entry matches; `--action` takes a whole action, such as `user.sign-in`, or its first part, such as `user`",
+                );
+            }
             note_next_page(&page.next_cursor);
         }
         Ok(())

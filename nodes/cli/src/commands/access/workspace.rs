@@ -68,12 +68,16 @@ impl FromStr for RunLimitArg {
 
 impl WorkspaceSetArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let known = all(client)?.items.into_iter().find(|workspace| workspace.name == self.name);
         let limited =
             self.max_storage.map(|limit| client.set_storage_limit(&self.name, &limit)).transpose()?;
         let set = match limited {
             Some(workspace) if self.max_running.is_none() && self.max_open.is_none() => workspace,
-            Some(_) | None => self.limit_runs(client)?,
+            Some(_) | None => self.limit_runs(client, known.as_ref())?,
         };
+        if known.is_none() {
+            note(format_args!("created workspace {}, which did not exist", set.name));
+        }
         if set.max_storage_bytes.is_some() && set.storage_bytes >= set.max_storage_bytes {
             note(format_args!(
                 "warning: workspace {} has reached its storage limit, and takes no new runs or uploads",
@@ -83,8 +87,7 @@ impl WorkspaceSetArgs {
         format.print(&set, |workspace| workspaces(std::slice::from_ref(workspace)))
     }
 
-    fn limit_runs(&self, client: &Client) -> Result<WorkspaceView, CliError> {
-        let known = all(client)?.items.into_iter().find(|workspace| workspace.name == self.name);
+    fn limit_runs(&self, client: &Client, known: Option<&WorkspaceView>) -> Result<WorkspaceView, CliError> {
         let (max_running, max_open) = known.map_or((None, None), |known| (known.max_running, known.max_open));
         let limits = WorkspaceLimits {
             max_running: self.max_running.map_or(max_running, |most| most.0),

@@ -5,10 +5,11 @@ mod reconcilers;
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
+use crate::table::size;
 use checks::{ControllerAnswer, DoctorFinding, DoctorReport, Severity};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
-use tidegate_api::{ControllerRole, ControllerView, VitalsView};
+use tidegate_api::{ControllerRole, ControllerView, VitalsView, WorkspaceView};
 use tidegate_client::{Client, ClientError};
 
 /// How long the other controllers get to answer. One without a leader needs at least a second.
@@ -16,10 +17,32 @@ const VITALS_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let first = client.clone().without_retries().vitals()?;
-    let report = checks::check(&ask_all(client, first));
-    format.print(&report, text)?;
+    let mut report = checks::check(&ask_all(client, first));
     let has_failed = report.items.iter().any(|finding| finding.result == Severity::Failed);
+    // The list needs a leader, whose absence the other checks report.
+    if !has_failed && let Ok(workspaces) = client.clone().without_retries().workspaces() {
+        report.items.extend(workspaces.items.iter().filter_map(full_workspace));
+    }
+    format.print(&report, text)?;
     if has_failed { Err(CliError::Command(1)) } else { Ok(()) }
+}
+
+fn full_workspace(workspace: &WorkspaceView) -> Option<DoctorFinding> {
+    let limit = workspace.max_storage_bytes?;
+    let stored = workspace.storage_bytes.filter(|stored| *stored >= limit)?;
+    let name = &workspace.name;
+    Some(DoctorFinding {
+        check: "workspaces",
+        result: Severity::Warning,
+        text: format!(
+            "workspace {name} stores {} with a limit of {}, so it takes no new runs",
+            size(stored),
+            size(limit)
+        ),
+        remedy: format!(
+            "see `tidegate usage --storage`, or run `tidegate workspace set {name} --max-storage SIZE`"
+        ),
+    })
 }
 
 /// The first answer, and those of the other controllers. Clocks are made comparable: each is as at the first answer.

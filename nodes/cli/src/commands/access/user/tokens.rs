@@ -65,7 +65,20 @@ impl UserTokensCommand {
             UserTokensCommand::Create(NamedTokenCreateArgs { name, role, expires, of }) => {
                 let UserTokenCreate { ttl_s, never_expires } = expires.unwrap_or_default();
                 let wanted = NamedTokenCreate { name, role: role.map(Into::into), ttl_s, never_expires };
-                print_token(format, client, &client.create_named_token(&of.name(client)?, &wanted)?)
+                let made = client.create_named_token(&of.name(client)?, &wanted)?;
+                if let Some(role) = wanted.role {
+                    note(format_args!(
+                        "token {} has at most the role {}",
+                        wanted.name,
+                        AccessRole::from(role)
+                    ));
+                }
+                if never_expires && made.expires_at.is_some() {
+                    note(
+                        "a named token ends with its user's access: 30 days after the latest sign-in, or when a local user's default token expires",
+                    );
+                }
+                print_token(format, client, &made)
             }
             UserTokensCommand::List(of) => format.print(&client.user_tokens(&of.name(client)?)?, |page| {
                 table(["NAME", "ROLE", "CREATED", "EXPIRES", "LAST USED"], page.items.iter().map(row))
