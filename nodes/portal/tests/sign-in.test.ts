@@ -104,8 +104,6 @@ test("a sign-in outlasts an outage, new keys and a new leader, and a run outlast
   await assert.rejects(cluster.sh(`TIDEGATE_TOKEN=${token} tidegate whoami`), /tidegate login/);
   ben.groups = ["research"];
   await until("the named token still follows the groups", async () => /ben: contributor/.test(await whoami("ci")));
-  issuer.people.delete("4");
-  await until("the named token is suspended", async () => /suspended/.test(await whoami("ci")));
   await cluster.sh("touch ~/done; tidegate run wait training");
   const audit = await cluster.sh("tidegate audit --user ben -o json");
   for (const action of ["user.sign-in", "user.groups", "user.revoke-token"]) assert.ok(audit.includes(action), audit);

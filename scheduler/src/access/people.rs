@@ -88,12 +88,6 @@ impl User {
         self.person.as_ref()
     }
 
-    /// Whether the user is a person whose roles may be stale, because the issuer no longer confirms any sign-in.
-    pub fn is_unconfirmed(&self, now: WallMicros) -> bool {
-        self.person().is_some()
-            && !self.tokens().any(|(_, token)| token.sign_in.is_some() && token.expires > Some(now))
-    }
-
     /// Whether the user is a person with exactly these roles and teams.
     pub fn has_rights(&self, rights: &GroupRights) -> bool {
         self.roles == rights.roles && self.person().is_some_and(|person| person.teams == rights.teams)

@@ -89,10 +89,6 @@ impl ServerToken {
         };
         let sign_in = named.and_then(|(_, token)| token.sign_in.as_ref());
         match holder.expires.filter(|expires| *expires <= wall()) {
-            None if user.is_unconfirmed(wall()) => Err(unauthorized(&format!(
-                "the tokens of user {name} are suspended, because the issuer no longer confirms that person; they work \
-                 again when {name} signs in with `tidegate login`"
-            ))),
             // Renewals will move the expiry of a sign-in, up to its end.
             None => {
                 Ok(TokenHolder { expires: sign_in.map(|sign_in| sign_in.ends).or(holder.expires), ..holder })

@@ -234,10 +234,6 @@ fn named_tokens_follow_the_issuer_after_a_sign_out() {
     rig.issuer.answer("/token", 200, json!({"access_token": "a"}));
     answers("needs the role");
     assert_eq!(rig.get(&token, "/whoami").0, 401);
-    rig.issuer.answer("/token", 400, json!({"error": "invalid_grant"}));
-    answers("suspended");
-    granted(&rig.sign_in(&json!({})), "token");
-    assert_eq!(rig.get(named, "/whoami").0, 200);
 }
 
 #[test]
