@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 import pytest
-from conftest import is_dead, until
+from conftest import is_dead, skipped, until
 
 import tidegate
 from tidegate._modes import finish
@@ -28,7 +28,8 @@ def test_a_call_outlives_its_program_and_runs_the_code_of_its_submission(client,
     module = f"import tidegate\n@tidegate.function(python={bare_python!r}, pool='functions')\ndef double(x): return 2 * x\n"
     (folder / "own.py").write_text(module)
     script = "import own; own.double.options(name='doubled', hold=True).spawn(21)"
-    for _ in "the name is a key", "so this adds nothing":
+    # The name is an idempotency key, so the second submission adds nothing.
+    for _ in range(2):
         subprocess.check_call([sys.executable, "-c", script], env=os.environ | client.variables())
     (folder / "own.py").write_text("raise SystemExit")
     call = tidegate.Call.from_name("doubled")
@@ -60,7 +61,8 @@ def test_a_method_gets_its_object(remote):
         def apply(self, x):
             return self.factor * x
 
-    (scale := Scale()).factor = 3
+    scale = Scale()
+    scale.factor = 3
     assert scale.apply(2) == Scale.apply(scale, 2) == scale.apply.options(name="scaled").remote(2) == 6
     with pytest.raises(tidegate.Refused, match="holds the arguments"):
         scale.apply.options(name="scaled").spawn(4)
@@ -103,7 +105,8 @@ def test_a_call_that_waits_for_a_future_fails_with_it_or_is_cancelled(remote):
     first = concurrent.futures.Future()
     with pytest.raises(tidegate.Refused, match="no pool named absent"):
         remote(abs).options(pool="absent").spawn(first)
-    failed, cancelled = remote(abs).spawn(first), remote(abs).spawn(first)
+    failed = remote(abs).spawn(first)
+    cancelled = remote(abs).spawn(first)
     behind = remote(abs).options(after=cancelled).spawn(1)
     with pytest.raises(concurrent.futures.TimeoutError, match="waits for its arguments"):
         failed.result(0)
@@ -190,8 +193,8 @@ def test_cancelled_means_that_every_process_is_gone(remote):
 
 def test_a_call_out_of_memory_names_limit_and_peak(remote):
     call = remote(lambda: len(b"x" * (300 << 20))).options(memory="100Mi").spawn()
-    if call.exception() is None and os.environ.get("TIDEGATE_FAULTS") != "required":
-        pytest.skip("this machine lets the server make no cgroups")
+    if call.exception() is None:
+        skipped("this machine lets the server make no cgroups")
     with pytest.raises(tidegate.CallFailed, match=r"out of memory.*allows it 100 MiB, and its peak was \d+ MiB"):
         call.result()
 

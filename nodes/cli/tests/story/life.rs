@@ -1,10 +1,10 @@
 //! Starting, stopping and killing a server.
 
-use crate::harness::{DEADLINE, StoryHome, UpProcess};
+use crate::cluster::until;
+use crate::harness::{StoryHome, UpProcess};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 #[test]
 fn files_of_up_are_private() {
@@ -169,15 +169,12 @@ fn ctrl_c_while_following_does_not_stop_the_run() {
     home.until("run show j -o json", |run| run["state"] == "Running");
     let pid = child.id().to_string();
     // The signal handler is set after the run was submitted.
-    let since = Instant::now();
-    while since.elapsed() < DEADLINE {
-        let caught = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let mask = caught.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap().trim().to_owned();
-        if u64::from_str_radix(&mask, 16).unwrap() & 2 != 0 {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    until("the command handles SIGINT", || {
+        const SIGINT_BIT: u64 = 1 << 1;
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap();
+        u64::from_str_radix(caught.trim(), 16).unwrap() & SIGINT_BIT != 0
+    });
     assert!(std::process::Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130), "{output:?}");

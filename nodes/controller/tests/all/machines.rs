@@ -137,7 +137,8 @@ fn a_copy_of_a_connected_machine_is_refused_and_a_reboot_is_not() {
         assert_eq!(refusal(link.closed().await).0, CloseCode::Replaced);
         // After a reboot the machine dials until its earlier link is known to be closed.
         first.close("the machine reboots").await;
-        while attach(&copy, address).await.is_err() {}
+        let redial = async { while attach(&copy, address).await.is_err() {} };
+        tokio::time::timeout(TIME_LIMIT, redial).await.expect("the rebooted machine is accepted in time");
         running.stop().await;
     });
 }
@@ -219,8 +220,8 @@ fn a_revoked_machine_is_refused_by_every_controller_and_is_released() {
         // First its run is lost. Then its provider confirms that it is gone, although these controllers share no folder of
         // nodes.
         until(&leader, "the node is gone", |core| core.state().node(NODE).is_none()).await;
-        for one in running {
-            one.stop().await;
+        for member in running {
+            member.stop().await;
         }
     });
 }

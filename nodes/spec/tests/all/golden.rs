@@ -67,13 +67,16 @@ fn compare_job(row: &ExampleFile, mut wanted: Value, mut got: Value) {
         wanted.remove("displayName");
         assert_eq!(got.remove("displayName"), None, "{}", row.path);
     }
-    let code = wanted.remove("codeId");
-    let has_code = got.remove("codeId");
-    assert_eq!(code.is_some(), has_code.is_some(), "{}: codeId", row.path);
-    let environment = (wanted.remove("environmentId").unwrap(), got.remove("environmentId").unwrap());
+    let wanted_code = wanted.remove("codeId");
+    let got_code = got.remove("codeId");
+    assert_eq!(wanted_code.is_some(), got_code.is_some(), "{}: codeId", row.path);
+    let wanted_environment = wanted.remove("environmentId").unwrap();
+    let got_environment = got.remove("environmentId").unwrap();
     let anonymous = |id: &Value| id.as_str().is_some_and(|id| id.contains("CliV2AnonymousEnvironment"));
-    assert_eq!(anonymous(&environment.0), anonymous(&environment.1), "{}: environmentId", row.path);
-    assert!(anonymous(&environment.0) || environment.0 == environment.1, "{}: {environment:?}", row.path);
+    assert_eq!(anonymous(&wanted_environment), anonymous(&got_environment), "{}: environmentId", row.path);
+    if !anonymous(&wanted_environment) {
+        assert_eq!(wanted_environment, got_environment, "{}", row.path);
+    }
     match (wanted.remove("computeId"), got.remove("computeId")) {
         (Some(wanted), Some(got)) => assert!(same_last_part(&wanted, &got), "{}: {wanted} {got}", row.path),
         (wanted, got) => assert_eq!(wanted, got, "{}: computeId", row.path),
@@ -99,7 +102,8 @@ fn command_jobs_give_the_azure_ml_clients_rest_body() {
     let mut compared = 0;
     for row in rows(&azureml).iter().filter(|row| row.kind == "job.command" && row.accepted) {
         let wanted = golden(&azureml, row, "/jobs/")["properties"].clone();
-        let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
+        let document =
+            read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|error| panic!("{error}"));
         compare_job(row, wanted, rest_body(&document)["properties"].clone());
         let Document::Command(job) = document else { panic!("{}: not a job", row.path) };
         assert_round_trip(&job);
@@ -114,7 +118,8 @@ fn sweeps_give_the_azure_ml_clients_rest_body() {
     let rows: Vec<_> = rows(&azureml).into_iter().filter(|row| row.kind == "job.sweep").collect();
     assert!(!rows.is_empty());
     for row in &rows {
-        let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
+        let document =
+            read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|error| panic!("{error}"));
         let [wanted, got] = [golden(&azureml, row, "/jobs/"), rest_body(&document)].map(|mut body| {
             let trial = body["properties"]["trial"].take().as_object().cloned().unwrap();
             body["properties"].as_object_mut().unwrap().extend(trial);
@@ -154,7 +159,8 @@ fn pools_give_the_azure_ml_clients_rest_body() {
     let Some(azureml) = shared() else { return };
     let mut compared = 0;
     for row in rows(&azureml).iter().filter(|row| row.kind == "compute.amlcompute" && row.accepted) {
-        let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
+        let document =
+            read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(rest_body(&document), golden(&azureml, row, "/computes/"), "{}", row.path);
         let Document::Pool(pool) = document else { panic!("{}: not a pool", row.path) };
         let value = serde_json::to_value(&*pool).unwrap();
@@ -185,8 +191,12 @@ fn schedules_give_the_azure_ml_clients_rest_body() {
 #[test]
 fn automl_for_tables_is_accepted_and_other_tasks_are_refused_by_name() {
     let Some(azureml) = shared() else { return };
-    for row in rows(&azureml).iter().filter(|row| row.kind == "job.automl" && row.accepted) {
-        let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
+    let mut rows = rows(&azureml);
+    rows.retain(|row| row.kind == "job.automl" && row.accepted);
+    assert!(!rows.is_empty());
+    for row in rows {
+        let document =
+            read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|error| panic!("{error}"));
         let said = document.findings().first().map(ToString::to_string);
         let is_right = said.as_ref().map_or(row.class == "A1", |said| said.contains("the task `text_"));
         assert!(is_right && document.kind() == row.kind, "{}: {said:?}", row.path);
@@ -202,7 +212,8 @@ fn spark_jobs_components_and_steps_are_accepted() {
     });
     assert_eq!(rows.len(), 17);
     for row in rows {
-        let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
+        let document =
+            read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(document.findings().first().map(ToString::to_string), None);
     }
 }

@@ -53,12 +53,15 @@ async fn a_keeper_killed_at_any_moment_loses_no_exit_and_repeats_no_run() {
                 fence += 1;
             }
             // From round to round, more runs have ended before the keeper dies.
-            let through = (death % 6) * 4;
-            for done in first..first + u64::from(through) {
+            let ended_count = (death % 6) * 4;
+            for done in first..first + u64::from(ended_count) {
                 node.exit(done).await;
             }
             node.kill_keeper().await;
             let listed = node.list().await;
+            for done in first..first + u64::from(ended_count) {
+                assert!(listed.iter().any(|attempt| attempt.fence == done), "the exit of {done} is lost");
+            }
             for attempt in listed.iter().filter(|attempt| attempt.fence >= first) {
                 let KeeperPhase::Exited(exit) = &attempt.phase else {
                     panic!("{attempt:?} after the keeper died");
@@ -66,7 +69,7 @@ async fn a_keeper_killed_at_any_moment_loses_no_exit_and_repeats_no_run() {
                 match exit.outcome {
                     CommandOutcome::Code(3) => {}
                     CommandOutcome::Lost { .. } => {
-                        assert!(attempt.fence >= first + u64::from(through), "{attempt:?}")
+                        assert!(attempt.fence >= first + u64::from(ended_count), "{attempt:?}")
                     }
                     _ => panic!("{attempt:?}"),
                 }
