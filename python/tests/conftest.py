@@ -81,12 +81,13 @@ def until(is_reached: Callable[[], object]) -> None:
 def bare_python(client: tidegate.LocalServer, tmp_path_factory: pytest.TempPathFactory) -> str:
     """An interpreter without any package, as on another machine. The pool `functions` has room for it on any machine."""
     client.put_pool("functions", size="Standard_D8s_v3", max_instances=1)
-    venv.create(folder := tmp_path_factory.mktemp("bare"), symlinks=True)
+    folder = tmp_path_factory.mktemp("bare")
+    venv.create(folder, symlinks=True)
     return str(folder / "bin/python")
 
 
 def is_dead(pid: str) -> bool:
-    """Also true of a process that only waits for its parent to note its end."""
+    """Whether the process has ended. A zombie counts as dead."""
     try:
         return Path(f"/proc/{int(pid)}/stat").read_text().rpartition(") ")[2][0] in "ZX"
     except (FileNotFoundError, ProcessLookupError):

@@ -51,20 +51,24 @@ class Scoring(unittest.TestCase):
         Path("parts").mkdir()
         Path("parts/a.csv").write_text("zip,size\n" + "10115,0.5\n" * 60)
         Path("parts/b.csv").write_text("zip,size\n02134,#DIV/0!\n")
-        table = read_table(Path("parts"), reader := TableReader())
+        reader = TableReader()
+        table = read_table(Path("parts"), reader)
         self.assertEqual((set(table.zip), table["size"].sum()), ({"10115", "02134"}, 30))
         self.assertEqual(reader.notes, ["row 61 of `size` has '#DIV/0!', which is read as a missing value"])
 
     def test_versions_that_become_one_number_are_reported(self) -> None:
-        read("version,a\n" + "3.1,a\n3.10,a\n3.9,a\n" * 60, reader := TableReader())
+        reader = TableReader()
+        read("version,a\n" + "3.1,a\n3.10,a\n3.9,a\n" * 60, reader)
         self.assertRegex(reader.notes[0], "row 2 of `version` has '3.10'.* the same number as '3.1'")
 
     def test_a_model_that_chooses_the_decimal_mark_says_so(self) -> None:
-        read('price,a\n"1,500",a\n', reader := TableReader(Purpose.REQUEST, {"price": "raw_number"}))
+        reader = TableReader(Purpose.REQUEST, {"price": "raw_number"})
+        read('price,a\n"1,500",a\n', reader)
         self.assertIn("the decimal mark of the training table", reader.notes[0])
 
     def test_a_sum_by_chance_is_no_row_of_totals(self) -> None:
-        read("flag,change\n1,1\n" + "0,1\n0,-1\n" * 20 + "1,1\n", reader := TableReader())
+        reader = TableReader()
+        read("flag,change\n1,1\n" + "0,1\n0,-1\n" * 20 + "1,1\n", reader)
         self.assertEqual(reader.notes, [])
 
     def test_other_columns_tell_the_decimal_mark(self) -> None:

@@ -24,7 +24,8 @@ def serve():
 
     def start(answer, tls=None):
         server = HTTPServer(("127.0.0.1", 0), type("Handler", (BaseHTTPRequestHandler,), {"do_GET": answer, "do_POST": answer}))
-        server.socket = tls.wrap_socket(server.socket, server_side=True) if tls else server.socket
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
         servers.append(server)
         return f"127.0.0.1:{server.server_port}"
@@ -50,8 +51,8 @@ def test_a_change_whose_answer_is_lost_is_made_once(client, serve):
 
 def test_a_log_a_wait_and_calls_outlast_the_leader(tmp_path):
     with tidegate.up(controllers=3) as cluster:
-        leader = cluster.status()["controllers"]
-        leader = next(controller["id"] for controller in leader if controller["leader"])
+        controllers = cluster.status()["controllers"]
+        leader = next(controller["id"] for controller in controllers if controller["leader"])
         # It asks the leader first.
         servers = cluster.servers[leader - 1 :] + cluster.servers[: leader - 1]
         client = tidegate.Client(",".join(servers), token=cluster.variables()["TIDEGATE_TOKEN"])
@@ -98,7 +99,8 @@ def secure(tmp_path_factory):
 
 def test_a_user_calls_functions_by_https_on_a_machine_that_has_joined(secure, tmp_path, monkeypatch):
     url, home = secure
-    worker, machine = [tidegate.program(), "worker"], {"env": os.environ | {"HOME": str(tmp_path), "TIDEGATE_WORKER_DATA": "w"}}
+    worker = [tidegate.program(), "worker"]
+    machine = {"env": os.environ | {"HOME": str(tmp_path), "TIDEGATE_WORKER_DATA": "w"}}
     monkeypatch.setenv("XDG_CONFIG_HOME", str(home))
     admin = tidegate.Client(context=url)
     ann = tidegate.Client(url, token=admin.request("POST", "/users", {"name": "ann", "role": "contributor"})["token"])
@@ -127,11 +129,13 @@ def test_a_context_brings_its_token_and_its_ca_which_may_be_renewed(secure, tmp_
     assert asyncio.run(tidegate.AsyncClient(url).whoami())["name"] == "admin"
 
     # The same CA has certified this one, but not for HTTPS.
-    member, asked = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
+    member = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    asked = []
     member.load_cert_chain(home / "data/tls/controller.pem")
     both = f"https://{serve(asked.append, member)},{url}"
     for other in tidegate.Client(url), tidegate.AsyncClient(url):
-        other._link.servers, other._link._token = both.split(","), client._link._token
+        other._link.servers = both.split(",")
+        other._link._token = client._link._token
         other._link._authority = client._link._authority
         answer = other.whoami()
         assert (asyncio.run(answer) if asyncio.iscoroutine(answer) else answer)["name"] == "admin"

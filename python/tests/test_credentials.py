@@ -12,7 +12,8 @@ from tidegate.functions import modules
 
 @pytest.fixture
 def package(folder: Path) -> Path:
-    (package := folder / "with_key").mkdir()
+    package = folder / "with_key"
+    package.mkdir()
     for name in ("__init__.py", "words.txt", "id_ed25519"):
         (package / name).touch()
     return package

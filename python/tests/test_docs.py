@@ -14,4 +14,6 @@ def test_a_page_prints_what_it_shows(page, folder):
     (folder / "page.py").write_text("\n".join(blocks(page, "python")))
     printed = iter(subprocess.check_output([sys.executable, "page.py"], text=True).splitlines())
     shown = "".join(blocks(page, "printed")).splitlines()
-    assert shown and [line for line in shown if line not in printed] == []
+    assert shown
+    # `in` consumes the iterator, so the lines must also be printed in this order.
+    assert [line for line in shown if line not in printed] == []

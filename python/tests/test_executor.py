@@ -66,8 +66,8 @@ def test_exceptions_come_back_with_their_tracebacks(executor):
             super().__init__(f"{code}: {text}")
             self.code = code
 
-    def fail(how):
-        raise Own(7, "seven") if how else ValueError(threading.Lock())
+    def fail(is_picklable):
+        raise Own(7, "seven") if is_picklable else ValueError(threading.Lock())
 
     error = executor.submit(fail, True).exception()
     assert (type(error), str(error), error.code) == (Own, "7: seven", 7)
@@ -81,7 +81,8 @@ def test_exceptions_come_back_with_their_tracebacks(executor):
 
 
 def test_what_cannot_be_pickled_is_named(executor, monkeypatch):
-    lock, table = threading.Lock(), bytes(3 << 20)
+    lock = threading.Lock()
+    table = bytes(3 << 20)
     with pytest.raises(pickle.PicklingError, match="argument 2 of max cannot be sent.*inside the function"):
         executor.submit(max, 1, lock)
     with pytest.raises(pickle.PicklingError, match="argument 1 of print"):
@@ -157,7 +158,8 @@ def locked():
     with multiprocessing.get_context("spawn").Pool(1) as pool:
         return pool.map(scale, [1])
 """
-    exec(source, script := {"__name__": "__main__"})  # noqa: S102
+    script = {"__name__": "__main__"}
+    exec(source, script)  # noqa: S102
     for method in ("fork", "spawn", "forkserver"):
         assert executor.submit(script["work"], method, script["scale"]).result() == [3, 6]
     future = executor.submit(script["locked"])
@@ -179,7 +181,8 @@ def use():
     count, other = count + 1, other + 1
     return model, seen, count, other, State.lock.locked()
 """
-    exec(source, script := {"__name__": "__main__"})  # noqa: S102
+    script = {"__name__": "__main__"}
+    exec(source, script)  # noqa: S102
     options = {"initializer": script["prepare"], "initargs": ["large", folder / "there"]}
     with tidegate.Executor(1, python=bare_python, pool="functions", **options) as executor:
         assert "in prepare" in str(executor.submit(script["use"]).exception().__cause__)
@@ -198,7 +201,8 @@ def test_an_idle_executor_gives_way_to_one_that_waits(client, monkeypatch):
 
 
 def test_another_python_is_refused_with_both_versions(client, folder):
-    (old := folder / "old").write_text("#!/bin/sh\necho 3.6\n")
+    old = folder / "old"
+    old.write_text("#!/bin/sh\necho 3.6\n")
     old.chmod(0o755)
     with tidegate.Executor(2, python=old, pool="functions") as executor:
         for future in [executor.submit(abs, 1) for _ in range(5)]:
@@ -219,7 +223,7 @@ def test_a_need_that_no_node_meets_is_refused_at_once(client):
         tidegate.Executor(environment=["six"])
 
 
-def test_a_result_of_two_gigabytes_arrives_with_advice(executor, caplog, monkeypatch):
+def test_a_large_result_arrives_with_advice(executor, caplog, monkeypatch):
     # The whole size is too slow for every run of the tests: set the variable to 2000000000.
     size = int(os.environ.get("LARGE_RESULT_BYTES", "20000000"))
     monkeypatch.setattr("tidegate.functions.outcomes.LARGE_RESULT", min(size // 2, 1 << 30))
@@ -228,15 +232,22 @@ def test_a_result_of_two_gigabytes_arrives_with_advice(executor, caplog, monkeyp
     assert "write such data to shared storage" in caplog.text
 
 
-def test_large_data_goes_once_and_as_it_was(client, monkeypatch):
-    sent, send = [], wire.Stream.send
-    monkeypatch.setattr(wire.Stream, "send", lambda self, kind, *rest: sent.append(kind) or send(self, kind, *rest))
+def test_large_arguments_are_sent_once_and_each_call_gets_a_fresh_copy(client, monkeypatch):
+    sent = []
+    send = wire.Stream.send
+
+    def recording_send(self, kind, *rest):
+        sent.append(kind)
+        return send(self, kind, *rest)
+
+    monkeypatch.setattr(wire.Stream, "send", recording_send)
 
     def spoil(array, words, number):
         array += 1
         return int(array.sum()) + len(words) + number
 
-    array, words = numpy.zeros(100_000, dtype=int), ["word"] * 10_000
+    array = numpy.zeros(100_000, dtype=int)
+    words = ["word"] * 10_000
     with tidegate.Executor(1, pool="functions") as executor:
         futures = [executor.submit(spoil, array, words, number) for number in range(5)]
         assert [future.result() for future in futures] == [110_000 + number for number in range(5)]
@@ -263,13 +274,15 @@ with tidegate.Executor(1, python={bare_python!r}, pool="functions") as executor:
 
 
 def test_an_edit_without_a_reload_is_named_once(folder, monkeypatch, caplog):
-    (file := folder / "edited.py").touch()
+    file = folder / "edited.py"
+    file.touch()
     monkeypatch.syspath_prepend(folder)
     monkeypatch.setattr(sys, "dont_write_bytecode", False)
     module = importlib.import_module("edited")
-    for second, then in ((1, id), (1, id), (2, importlib.reload), (3, id)):
+    for second, is_reloaded in ((1, False), (1, False), (2, True), (3, False)):
         os.utime(file, (second, second))
-        then(module)
+        if is_reloaded:
+            importlib.reload(module)
         modules.snapshot()
     del sys.modules["edited"]
     assert caplog.text.count("edited.py has changed") == 2
@@ -289,8 +302,14 @@ def test_too_large_modules_name_their_largest_file(folder, monkeypatch):
 
 
 def test_output_is_live_and_a_call_outlasts_its_connection(executor, folder, capsys, monkeypatch):
-    sockets, read = set(), websocket.Command.read
-    monkeypatch.setattr(websocket.Command, "read", lambda self: sockets.add(self.socket) or read(self))
+    sockets = set()
+    read = websocket.Command.read
+
+    def recording_read(self):
+        sockets.add(self.socket)
+        return read(self)
+
+    monkeypatch.setattr(websocket.Command, "read", recording_read)
     future = executor.submit(waiter(folder / "go"))
     until(lambda: future.stdout().endswith("\n"))
     until(lambda: sockets)
@@ -304,10 +323,12 @@ def test_output_is_live_and_a_call_outlasts_its_connection(executor, folder, cap
 def test_a_stream_goes_on_after_a_cut_at_any_byte():
     messages = [(wire.CALL, 1, b"short"), (wire.PART, 0, os.urandom(2 * wire.PIECE)), (wire.BYE, 0, b"")]
     for cut in (0, 3, 13, 20, wire.PIECE + 40, 2 * wire.PIECE + 50):
-        sender, receiver = wire.Stream(), wire.Stream()
+        sender = wire.Stream()
+        receiver = wire.Stream()
         for message in messages:
             sender.send(*message)
-        sender.advance(len(data := sender.unsent(cut + 9)))
+        data = sender.unsent(cut + 9)
+        sender.advance(len(data))
         arrived = receiver.receive(data[:cut])
         sender.resume(receiver.received)
         arrived += receiver.receive(sender.unsent(1 << 20))
@@ -366,7 +387,8 @@ def test_calls_end_although_no_thread_can_start(client, monkeypatch):
 
 def test_an_idle_interpreter_ends_and_a_later_call_gets_a_new_one(client):
     with tidegate.Executor(1, pool="functions", idle_timeout=0) as executor:
-        (first := executor.submit(os.getpid)).result()
+        first = executor.submit(os.getpid)
+        first.result()
         client.run(first.run).wait()
         assert executor.submit(os.getpid).result() != first.result()
 
@@ -389,7 +411,8 @@ def test_an_executor_without_needs_executes_in_its_caller(executor):
 
 
 def test_ctrl_c_ends_the_wait_and_the_next_call_works(executor, folder):
-    future, behind = executor.submit(waiter(folder / "never")), executor.submit(abs, executor.submit(abs, 1))
+    future = executor.submit(waiter(folder / "never"))
+    behind = executor.submit(abs, executor.submit(abs, 1))
     until(future.stdout)
     main = threading.get_ident()
 

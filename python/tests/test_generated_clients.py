@@ -50,7 +50,8 @@ def test_java_compiles_and_submits(generate, printed_by):
     write("Hello.java", blocks(PAGE, "java")[0])
     # The generator's archive has all libraries of the client but this annotation, so the test needs no registry of Maven.
     write("Generated.java", "package javax.annotation; public @interface Generated { String value(); String comments(); }")
-    sources, libraries = [*Path().glob("*.java"), *Path("java/src/main").rglob("*.java")], f"classes:{CLIENTS['generator']()}"
+    sources = [*Path().glob("*.java"), *Path("java/src/main").rglob("*.java")]
+    libraries = f"classes:{CLIENTS['generator']()}"
     quickly = [f"-J{option}" for option in CLIENTS["SHORT_RUN"]]
     subprocess.check_call(["javac", *quickly, "-proc:none", "-cp", libraries, "-d", "classes", *sources])
     assert printed_by("java", "-cp", libraries, "Hello") == PRINTED["java"]

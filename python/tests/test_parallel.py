@@ -23,12 +23,12 @@ def score(client: tidegate.LocalServer, script: str, data: dict[str, str], **key
     task = {"code": "src", "entry_script": "score.py", "append_row_to": "${{outputs.o}}/rows", **keys.pop("task", {})}
     job = {"type": "parallel", "inputs": {"d": data}, "input_data": "${{inputs.d}}", "outputs": {"o": {}}, "task": task, **keys}
     name = client.submit(job).name
-    said = typed(client, "run", "wait", name) + typed(client, "logs", f"{name}-shards", "--all")
-    typed(client, "run", "download", f"{name}-merge", "--all")
+    said = cli_output(client, "run", "wait", name) + cli_output(client, "logs", f"{name}-shards", "--all")
+    cli_output(client, "run", "download", f"{name}-merge", "--all")
     return said, Path(f"{name}-merge")
 
 
-def typed(client: tidegate.LocalServer, *words: str) -> str:
+def cli_output(client: tidegate.LocalServer, *words: str) -> str:
     """What a command prints for this server."""
     variables = {**os.environ, "TIDEGATE_SERVER": client.servers[0], "TIDEGATE_TOKEN": (client.data / "token").read_text().strip()}
     ended = subprocess.run([tidegate.program(), *words], env=variables, capture_output=True, text=True, check=False)
@@ -115,7 +115,8 @@ def test_a_run_fails_and_says_why(client: tidegate.LocalServer, files: Any, scri
 
 def test_a_table_gives_the_rows_of_one_process(client: tidegate.LocalServer) -> None:
     Path("t.csv").write_text("n,kind\n" + "".join(f"{n},k{n % 3}\n" for n in range(100_000)))
-    table, variables = {"type": "uri_file", "path": "t.csv"}, {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
+    table = {"type": "uri_file", "path": "t.csv"}
+    variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
     keys = {"resources": {"instance_count": 2}, "environment_variables": variables}
     header = {"program_arguments": "--append_row_dataframe_header True"}
     said, got = score(client, "def run(t): return t.assign(n=t.n * 2)", table, mini_batch_size="10kb", task=header, **keys)
@@ -128,7 +129,8 @@ def test_a_table_gives_the_rows_of_one_process(client: tidegate.LocalServer) -> 
 
 def test_the_result_names_a_missing_row_and_an_error_cell(client: tidegate.LocalServer) -> None:
     Path("t.csv").write_text("id,size\n007,1\n008,#DIV/0!\n009,3\n")
-    table, variables = {"type": "uri_file", "path": "t.csv"}, {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
+    table = {"type": "uri_file", "path": "t.csv"}
+    variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
     said, got = score(client, "def run(t): return t.dropna()", table, mini_batch_size="1kb", environment_variables=variables)
     assert "2 scored, 1 failed; row 2 of `size` has '#DIV/0!'" in said
     assert (got / "named/o/rows").read_text() == "007 1\n009 3\n"
@@ -193,7 +195,7 @@ def public(client: tidegate.LocalServer) -> Iterator[Path]:
         skipped(f"{jobs} is missing")
     client.put_pool("cpu-cluster", size="Standard_D2s_v3", max_instances=4)
     yield jobs
-    typed(client, "pool", "delete", "cpu-cluster")
+    cli_output(client, "pool", "delete", "cpu-cluster")
 
 
 def test_public_pipelines_run_unchanged(client: tidegate.LocalServer, public: Path) -> None:
@@ -206,8 +208,8 @@ def test_public_pipelines_run_unchanged(client: tidegate.LocalServer, public: Pa
         variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
         runs[end] = client.submit(Path(folder, "pipeline.yml"), env=variables).name
     for end, name in runs.items():
-        said = typed(client, "run", "wait", name)
-        assert "Completed" in said and end in said, typed(client, "logs", name)
+        said = cli_output(client, "run", "wait", name)
+        assert "Completed" in said and end in said, cli_output(client, "logs", name)
 
 
 def test_a_batch_endpoint_scores_with_an_mlflow_model_without_code(client: tidegate.LocalServer) -> None:
@@ -219,10 +221,9 @@ def test_a_batch_endpoint_scores_with_an_mlflow_model_without_code(client: tideg
     deployment = {"endpoint_name": "e", "name": "d", "model": {"path": "model"}, "environment_variables": variables}
     # The packages of this machine, in place of those of the model's conda.yaml.
     Path("d.yml").write_text(json.dumps({**deployment, "environment": "azureml:any"}))
-    assert "created" in typed(client, "batch-endpoint", "apply", "--name", "e") and "created" in typed(
-        client, "batch-deployment", "apply", "d.yml"
-    )
+    assert "created" in cli_output(client, "batch-endpoint", "apply", "--name", "e")
+    assert "created" in cli_output(client, "batch-deployment", "apply", "d.yml")
     run = client.invoke_batch("e", "new.csv", name="no-code")
-    assert "2 rows returned" in typed(client, "run", "wait", run.name)
-    typed(client, "run", "download", run.name)
+    assert "2 rows returned" in cli_output(client, "run", "wait", run.name)
+    cli_output(client, "run", "download", run.name)
     assert Path("no-code/named/score/predictions.csv").read_text() == "yes,new.csv\nno,new.csv\n"

@@ -122,7 +122,8 @@ def test_a_package_that_only_the_function_imports_is_part_of_its_step(folder, mo
 
     (folder / "src" / file).parent.mkdir(parents=True)
     (folder / "src" / file).write_text("import indirect, json, yaml")
-    before, after = written("rate = 1"), written("rate = 2")
+    before = written("rate = 1")
+    after = written("rate = 2")
     assert {name for name in before if name.startswith("module_")} >= {"module_late", "module_indirect"}
     assert before["module_indirect"] != after["module_indirect"]
     assert "module_yaml" not in before and "late" not in sys.modules
@@ -164,7 +165,8 @@ def test_only_a_change_of_what_a_function_uses_changes_its_step(folder):
         return list(yaml.safe_load((place / "both.yml").read_text())["jobs"].values())
 
     first, second = steps(folder, SCRIPT)
-    (other := folder.parent / "other").mkdir()
+    other = folder.parent / "other"
+    other.mkdir()
     assert steps(other, "# moved down\n" + SCRIPT) == [first, second]
     for changed in steps(other, SCRIPT.replace("return helper", "return 1 + helper")), steps(other, SCRIPT, "size = max"):
         assert changed[0] == first and changed[1] != second

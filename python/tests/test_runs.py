@@ -160,7 +160,8 @@ def test_lists_have_all_pages_of_their_workspace(client):
     other.request("POST", "/runs:batch", {"runs": [held] * 120})
     assert other.dry_run("true", pool="small")["pool"] == "small"
     assert [pool["name"] for pool in other.pools()] == ["small"]
-    first, everything = other.runs(), other.runs(["Queued", "Running"], limit=None)
+    first = other.runs()
+    everything = other.runs(["Queued", "Running"], limit=None)
     assert (len(first), first.has_more, len(everything), everything.has_more) == (100, True, 120, False)
     assert repr(first).endswith("and 50 more rows\nthe server has more: raise `limit`")
 
@@ -183,10 +184,11 @@ def test_waits_of_asyncio_run_side_by_side_and_can_be_cancelled(client):
 
 
 def test_a_forked_child_and_its_parent_get_their_own_answers(client):
-    parents, childs = (client.submit("true", hold=True) for _ in range(2))
-    parents.status()
+    parent_run, child_run = (client.submit("true", hold=True) for _ in range(2))
+    parent_run.status()
     child = os.fork()
-    run, is_right = parents if child else childs, False
+    run = parent_run if child else child_run
+    is_right = False
     try:
         is_right = all(run.status()["name"] == run.name for _ in range(100))
     finally:

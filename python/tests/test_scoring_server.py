@@ -109,7 +109,8 @@ def start(processes: list[subprocess.Popen[str]]) -> Start:
     def start(script: str | None, *options: str, python: str = sys.executable) -> tuple[subprocess.Popen[str], int]:
         Path("score.py").write_text(script or "")
         command = [python, "-B", SERVE, *(["--script", "score.py"] if script else []), *options]
-        processes.append(server := subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True))
+        server = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True)
+        processes.append(server)
         assert server.stdout
         return server, int(server.stdout.readline().rpartition(":")[2])
 
@@ -170,7 +171,8 @@ def test_pieces_arrive_at_once_probes_pass_meanwhile_and_a_stop_waits_for_the_an
 
 def test_a_broken_stream_is_an_error(start: Start) -> None:
     _, port = start(GATED, "--max-body", "10", "--concurrency", "2")
-    broken, whole = send(port, "POST", "/score", "0"), send(port, "POST", "/score", "1")
+    broken = send(port, "POST", "/score", "0")
+    whole = send(port, "POST", "/score", "1")
     Path("go").touch()
     with pytest.raises(http.client.IncompleteRead):
         broken.read()
@@ -202,7 +204,8 @@ mlflow.sklearn.save_model(model, "model", signature=signature, pip_requirements=
 def test_an_mlflow_model_needs_no_code(start: Start) -> None:
     subprocess.run([tool("mlflow3"), "-c", SAVE_MODEL], check=True)
     _, port = start(None, "--model", "model", python=tool("mlflow3"))
-    table, predicted = {"columns": ["b", "a"], "data": [[0, 1], [0, 0]]}, ["yes", "no"]
+    table = {"columns": ["b", "a"], "data": [[0, 1], [0, 0]]}
+    predicted = ["yes", "no"]
     for body, wanted in [
         ({"input_data": table}, predicted),
         ({"input_data": [[1, 0], [0, 0]]}, predicted),
@@ -243,8 +246,10 @@ uvicorn.Server(uvicorn.Config(scoring_server.init(mlflow.pyfunc.load_model("mode
 
 
 def test_an_mlflow_model_answers_as_on_mlflows_server(start: Start, processes: list[subprocess.Popen[str]]) -> None:
-    command, variables = [tool("mlflow3"), "-c", SAVE_ECHO + SERVE_AS_MLFLOW], {**os.environ, "MLFLOW_DISABLE_TELEMETRY": "true"}
-    processes.append(oracle := subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, text=True, start_new_session=True))
+    command = [tool("mlflow3"), "-c", SAVE_ECHO + SERVE_AS_MLFLOW]
+    variables = {**os.environ, "MLFLOW_DISABLE_TELEMETRY": "true"}
+    oracle = subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, text=True, start_new_session=True)
+    processes.append(oracle)
     assert oracle.stdout
     theirs = int(oracle.stdout.readline())
     _, ours = start(None, "--model", "model", python=tool("mlflow3"))
@@ -263,6 +268,7 @@ def test_an_mlflow_model_answers_as_on_mlflows_server(start: Start, processes: l
             lines = [row, row.values(), {**row, name: cell}.values()]
             requests.append(("".join(",".join(map(str, line)) + "\n" for line in lines), {"Content-Type": "text/csv"}))
     for request in requests:
-        got, wanted = send(ours, "POST", "/score", *request), send(theirs, "POST", "/invocations", *request)
+        got = send(ours, "POST", "/score", *request)
+        wanted = send(theirs, "POST", "/invocations", *request)
         assert got.status == wanted.status, request
         assert got.status == 400 or got.read() == wanted.read(), request

@@ -55,7 +55,8 @@ def test_a_named_folder_keeps_the_runs_is_not_uploaded_and_no_context_is_saved(f
 def test_a_second_server_has_a_warning_and_all_its_clients_learn_of_its_end(client, caplog):
     with tidegate.up():
         assert "has a server already" in caplog.text
-        other, executor = tidegate.Client(), tidegate.Executor(hold=True)
+        other = tidegate.Client()
+        executor = tidegate.Executor(hold=True)
         futures = [executor.submit(abs, 1), tidegate.function(abs, hold=True).spawn(1)]
     executor.shutdown()
     assert not concurrent.futures.wait(futures).not_done

@@ -3,7 +3,7 @@
 use crate::harness::{CliOutput, StoryHome};
 use std::fs::File;
 
-fn refused(home: &StoryHome, line: &str, words: &[&str]) -> CliOutput {
+fn assert_refused(home: &StoryHome, line: &str, words: &[&str]) -> CliOutput {
     let done = home.run(line);
     assert_eq!(done.code, 2, "{done:?}");
     for word in words {
@@ -16,39 +16,42 @@ fn refused(home: &StoryHome, line: &str, words: &[&str]) -> CliOutput {
 fn a_refusal_says_whether_tidegate_or_only_the_command_lacks_something() {
     let home = StoryHome::new();
     home.write("model.yml", "{type: custom_model, name: m, path: .}");
-    refused(&home, "spec model.yml", &["`spec` does not print"]);
+    assert_refused(&home, "spec model.yml", &["`spec` does not print"]);
     home.write("git.yml", "{type: git, name: g}");
-    refused(&home, "spec git.yml", &["not supported yet", "datastores"]);
+    assert_refused(&home, "spec git.yml", &["not supported yet", "datastores"]);
 }
 
 #[test]
 fn wrong_files_are_refused_with_their_line_without_a_server() {
     let home = StoryHome::new();
     home.write("slip.yml", "command: echo\nenvironment: azureml:e\nexperiment_nme: x\n");
-    let done =
-        refused(&home, "submit slip.yml", &["slip.yml:3:1: experiment_nme: unknown key", "experiment_name"]);
+    let done = assert_refused(
+        &home,
+        "submit slip.yml",
+        &["slip.yml:3:1: experiment_nme: unknown key", "experiment_name"],
+    );
     assert!(done.err.contains("│ experiment_nme: x"), "the message must show the line: {done:?}");
     home.write("broken.yml", "command: [\n");
-    refused(&home, "submit broken.yml", &["broken.yml", "malformed"]);
+    assert_refused(&home, "submit broken.yml", &["broken.yml", "malformed"]);
     home.write("type.yml", "command: echo\nenvironment: azureml:e\nlimits: {timeout: soon}\n");
-    refused(&home, "submit type.yml", &["type.yml:3", "limits.timeout"]);
+    assert_refused(&home, "submit type.yml", &["type.yml:3", "limits.timeout"]);
     home.write(
         "two.yml",
         "command: echo\nenvironment: azureml:e\ncompute: local\nservices: {a: {properties: {k: v}}}\n",
     );
-    refused(&home, "submit two.yml", &["compute", "services", "not supported yet"]);
+    assert_refused(&home, "submit two.yml", &["compute", "services", "not supported yet"]);
     File::create(home.path().join("big.yml")).unwrap().set_len(50_000_000).unwrap();
-    refused(&home, "submit big.yml", &["too large", "50000000"]);
-    refused(&home, "submit none.yml", &["none.yml", "cannot be read"]);
+    assert_refused(&home, "submit big.yml", &["too large", "50000000"]);
+    assert_refused(&home, "submit none.yml", &["none.yml", "cannot be read"]);
     home.write("pool.yml", "type: amlcompute\nname: p\n");
-    refused(&home, "submit pool.yml", &["tidegate pool apply"]);
-    refused(&home, "pool apply slip.yml", &["slip.yml:3"]);
+    assert_refused(&home, "submit pool.yml", &["tidegate pool apply"]);
+    assert_refused(&home, "pool apply slip.yml", &["slip.yml:3"]);
     home.job("job.yml", "echo", "");
-    refused(&home, "pool apply job.yml", &["tidegate submit"]);
-    refused(&home, "submit job.yml --set nothing", &["KEY=VALUE"]);
-    refused(&home, "submit job.yml --set limits.timeout=soon", &["limits.timeout"]);
-    refused(&home, "submit job.yml --dry-run --wait", &["cannot be used with"]);
-    refused(&home, "status --server ftp://h", &["https://HOST:PORT"]);
+    assert_refused(&home, "pool apply job.yml", &["tidegate submit"]);
+    assert_refused(&home, "submit job.yml --set nothing", &["KEY=VALUE"]);
+    assert_refused(&home, "submit job.yml --set limits.timeout=soon", &["limits.timeout"]);
+    assert_refused(&home, "submit job.yml --dry-run --wait", &["cannot be used with"]);
+    assert_refused(&home, "status --server ftp://h", &["https://HOST:PORT"]);
     assert_eq!(home.run("submit job.yml").code, 4, "no server is running");
 }
 
@@ -57,11 +60,11 @@ fn local_code_is_checked_before_it_is_uploaded() {
     let home = StoryHome::new();
     let _up = home.up("");
     home.job("gone.yml", "echo", "code: ./gone");
-    refused(&home, "submit gone.yml", &["gone.yml:3:1: code:", "cannot be read"]);
+    assert_refused(&home, "submit gone.yml", &["gone.yml:3:1: code:", "cannot be read"]);
     home.write("src/a.txt", "a");
     std::os::unix::fs::symlink("/nowhere/at/all", home.path().join("src/away")).unwrap();
     home.job("away.yml", "echo", "code: ./src");
-    refused(&home, "submit away.yml", &["away", "leads to nothing", ".amlignore"]);
+    assert_refused(&home, "submit away.yml", &["away", "leads to nothing", ".amlignore"]);
     let list = home.run("run list -o json").json();
     assert_eq!(list["items"].as_array().unwrap().len(), 0, "nothing was queued");
 }

@@ -35,22 +35,23 @@ pub(crate) fn kill(pid: &str) {
 /// The name of the leader's slot.
 fn leader(home: &StoryHome) -> String {
     let list = home.until("controller list -o json", |list| {
-        list["items"].as_array().is_some_and(|all| all.iter().any(|one| one["leader"] == true))
+        list["items"].as_array().is_some_and(|all| all.iter().any(|controller| controller["leader"] == true))
     });
-    let leads = list["items"].as_array().unwrap().iter().find(|one| one["leader"] == true).unwrap();
-    format!("c{}", leads["id"])
+    let leader =
+        list["items"].as_array().unwrap().iter().find(|controller| controller["leader"] == true).unwrap();
+    format!("c{}", leader["id"])
 }
 
 /// The numbers of the voters that the leader is in contact with.
 fn voters(list: &Value) -> Vec<u64> {
     let all = list["items"].as_array().into_iter().flatten();
-    all.filter(|one| one["role"] == "voter" && one["heard"] == true)
-        .filter_map(|one| one["id"].as_u64())
+    all.filter(|controller| controller["role"] == "voter" && controller["heard"] == true)
+        .filter_map(|controller| controller["id"].as_u64())
         .collect()
 }
 
 /// Writes a job that runs until a file exists. Returns the path of that file.
-fn gated(home: &StoryHome, name: &str) -> PathBuf {
+fn write_gated_job(home: &StoryHome, name: &str) -> PathBuf {
     let gate = home.path().join(format!("{name}.gate"));
     let command = format!("echo one; until test -e {}; do sleep 0.05; done; echo two", gate.display());
     home.job(&format!("{name}.yml"), &command, "resources: {cpus: 1}");
@@ -64,7 +65,7 @@ fn runs_survive_a_killed_leader() {
     let mut up = home.up("--controllers 3");
     home.install_program();
     let pids = ["c1", "c2", "c3"].map(|slot| pid(&up, slot));
-    let gate = gated(&home, "a");
+    let gate = write_gated_job(&home, "a");
     home.run("submit a.yml --name a").ok();
     home.until("run show a -o json", |run| run["state"] == "Running");
     let follow = home.command("run logs -f a").stdout(std::process::Stdio::piped()).spawn().unwrap();
@@ -140,9 +141,9 @@ fn controllers_share_a_context_and_a_token_and_their_count_stays() {
 
 /// Overwrites some bytes in the middle of the newest log file.
 fn damage(log: &Path) {
-    let newest = fs::read_dir(log).unwrap().map(|entry| entry.unwrap().path());
+    let files = fs::read_dir(log).unwrap().map(|entry| entry.unwrap().path());
     let newest =
-        newest.filter(|path| path.extension().is_some_and(|ending| ending == "raftlog")).max().unwrap();
+        files.filter(|path| path.extension().is_some_and(|ending| ending == "raftlog")).max().unwrap();
     let file = fs::File::options().read(true).write(true).open(&newest).unwrap();
     let at = file.metadata().unwrap().len() / 2;
     let mut bytes = [0; 64];
@@ -187,7 +188,7 @@ fn a_controller_without_data_is_replaced() {
 fn controllers_stop_with_their_supervisor_and_runs_continue() {
     let home = StoryHome::new();
     let mut up = home.up("--controllers 3");
-    let gate = gated(&home, "a");
+    let gate = write_gated_job(&home, "a");
     home.run("submit a.yml --name a").ok();
     home.until("run show a -o json", |run| run["state"] == "Running");
     let pids = ["c1", "c2", "c3"].map(|slot| pid(&up, slot));

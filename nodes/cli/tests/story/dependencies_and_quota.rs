@@ -9,7 +9,7 @@ const ONE_CPU: &str = "resources: {cpus: 1}";
 fn has_reason(explanation: &Value, reason: &str) -> bool {
     explanation["reasons"]
         .as_array()
-        .is_some_and(|all| all.iter().any(|one| one["details"]["reason"] == reason))
+        .is_some_and(|entries| entries.iter().any(|entry| entry["details"]["reason"] == reason))
 }
 
 #[test]
@@ -115,8 +115,8 @@ fn two_teams_share_quota_of_a_family() {
     let explanation = home.run("run explain vision").ok();
     assert!(explanation.contains("8 of 8 are used"), "{explanation}");
     let quotas = home.run("quota list -o json").json();
-    let of = |quota: &&Value| quota["family"] == family && quota.get("workspace").is_none();
-    let line = quotas["items"].as_array().unwrap().iter().find(of).unwrap();
+    let is_wanted = |quota: &&Value| quota["family"] == family && quota.get("workspace").is_none();
+    let line = quotas["items"].as_array().unwrap().iter().find(is_wanted).unwrap();
     assert_eq!((&line["used"], &line["limit"]), (&json!(8), &json!(8)), "{quotas}");
 
     // Nominal quota of a team.
@@ -165,8 +165,8 @@ fn quota_import_sets_the_limits_of_az_vm_list_usage() {
     );
     let quotas = home.run("quota list -o json").json();
     let limit = |family: Option<&str>, tier: &str| {
-        let of = |quota: &&Value| quota["family"].as_str() == family && quota["tier"] == tier;
-        let found = quotas["items"].as_array().unwrap().iter().find(of);
+        let is_wanted = |quota: &&Value| quota["family"].as_str() == family && quota["tier"] == tier;
+        let found = quotas["items"].as_array().unwrap().iter().find(is_wanted);
         found.map(|quota| (quota["region"].clone(), quota["limit"].clone()))
     };
     let wanted = |limit: u64| Some((json!("eastus"), json!(limit)));

@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tidegate_transport::tls::ClusterCa;
 
 /// A controller in the foreground, which is stopped when dropped.
@@ -19,14 +19,13 @@ struct MemberProcess<'a> {
     server: String,
 }
 
-/// Returns addresses with free ports.
-fn ports(count: usize) -> Vec<SocketAddr> {
+fn free_addresses(count: usize) -> Vec<SocketAddr> {
     let held: Vec<UdpSocket> = (0..count).map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
     held.iter().map(|socket| socket.local_addr().unwrap()).collect()
 }
 
 /// The number for the controller's next record.
-fn records(home: &StoryHome, name: &str) -> usize {
+fn next_record_number(home: &StoryHome, name: &str) -> usize {
     (1..).find(|count| !home.path().join(format!("{name}.{count}")).exists()).unwrap()
 }
 
@@ -54,7 +53,7 @@ impl<'a> MemberProcess<'a> {
         let mut child = home
             .command(&format!(
                 "controller run -o json --config {name}.toml --record {name}.{} {join}",
-                records(home, name)
+                next_record_number(home, name)
             ))
             .stdout(Stdio::piped())
             .stderr(log)
@@ -102,16 +101,19 @@ impl Drop for MemberProcess<'_> {
 }
 
 /// The numbers and roles of the controllers that the leader is in contact with.
-fn table(list: &Value) -> Vec<(u64, String)> {
-    let all = list["items"].as_array().into_iter().flatten().filter(|one| one["heard"] == true);
-    all.map(|one| (one["id"].as_u64().unwrap(), one["role"].as_str().unwrap().to_owned())).collect()
+fn reachable_roles(list: &Value) -> Vec<(u64, String)> {
+    let all = list["items"].as_array().into_iter().flatten().filter(|controller| controller["heard"] == true);
+    all.map(|controller| {
+        (controller["id"].as_u64().unwrap(), controller["role"].as_str().unwrap().to_owned())
+    })
+    .collect()
 }
 
 fn voters(ids: &[u64]) -> Vec<(u64, String)> {
     ids.iter().map(|id| (*id, "voter".to_owned())).collect()
 }
 
-fn are_private(home: &StoryHome, names: &[&str]) {
+fn assert_private(home: &StoryHome, names: &[&str]) {
     for name in names {
         let mode = fs::metadata(home.path().join(name)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
@@ -141,11 +143,11 @@ fn add_needs_a_writable_bundle_file(home: &StoryHome, options: &str) {
 #[test]
 fn controllers_join_lead_and_leave() {
     let home = StoryHome::new();
-    let at = ports(5);
+    let at = free_addresses(5);
     let done =
         home.run(&format!("controller init --cluster sea --out b {} {} {} -o json", at[0], at[1], at[2]));
     assert_eq!(done.json().as_array().map(Vec::len), Some(3), "{done:?}");
-    are_private(&home, &["b/c1.join", "b/c3.token"]);
+    assert_private(&home, &["b/c1.join", "b/c3.token"]);
     let again = home.run(&format!("controller init --out b {}", at[0]));
     assert!(again.code == 2 && again.err.contains("is there already"), "{again:?}");
     init_writes_all_bundles_or_none(&home, &at);
@@ -157,7 +159,7 @@ fn controllers_join_lead_and_leave() {
     assert_eq!(fs::read_dir(home.path().join("b")).unwrap().count(), 0, "used bundles must be removed");
     let options = format!("--token {} --server {},{},{}", token.trim(), c1.server, c2.server, c3.server);
     let list = format!("controller list -o json {options}");
-    home.until(&list, |list| table(list) == voters(&[1, 2, 3]));
+    home.until(&list, |list| reachable_roles(list) == voters(&[1, 2, 3]));
 
     home.run(&format!("controller lead c3 {options}")).ok();
     home.until(&list, |list| list["items"][2]["leader"] == true);
@@ -166,20 +168,20 @@ fn controllers_join_lead_and_leave() {
 
     add_needs_a_writable_bundle_file(&home, &options);
     home.run(&format!("controller add --out c4.join {options}")).ok();
-    are_private(&home, &["c4.join", "c4.token"]);
+    assert_private(&home, &["c4.join", "c4.token"]);
     let mut c4 = start("c4", at[3], "c4.join");
-    home.until(&list, |list| table(list) == voters(&[1, 2, 3, 4]));
+    home.until(&list, |list| reachable_roles(list) == voters(&[1, 2, 3, 4]));
     home.run(&format!("controller add --learner --out c5.join {options}")).ok();
     let c5 = start("c5", at[4], "c5.join");
     let learner = (5, "learner".to_owned());
-    home.until(&list, |list| table(list).last() == Some(&learner));
+    home.until(&list, |list| reachable_roles(list).last() == Some(&learner));
     let answered = home.run(&format!("status -o json --token {} --server {}", token.trim(), c5.server));
     assert_eq!(answered.json()["controller"], 3, "every controller forwards requests to the leader");
 
     home.run(&format!("controller remove 1 {options}")).ok();
     assert_eq!(c1.ended(), 0);
     assert!(c1.log().contains("was removed from cluster sea"), "{}", c1.log());
-    home.until(&list, |list| table(list).starts_with(&voters(&[2, 3, 4])));
+    home.until(&list, |list| reachable_roles(list).starts_with(&voters(&[2, 3, 4])));
 
     // A restarted controller keeps its number and does not need its bundle.
     c2.terminate();
@@ -199,9 +201,9 @@ fn controllers_join_lead_and_leave() {
     home.run(&format!("controller add --replaces 4 --out c6.join {options}")).ok();
     let c6 = MemberProcess::start(&home, "c6", at[3], Some("c6.join"));
     home.until(&list, |list| {
-        let known = table(list);
+        let known = reachable_roles(list);
         known.contains(&(6, "voter".to_owned()))
-            && list["items"].as_array().unwrap().iter().all(|one| one["id"] != 4)
+            && list["items"].as_array().unwrap().iter().all(|controller| controller["id"] != 4)
     });
     drop((c2, c3, c5, c6));
     records_replay_without_difference(&home, &["c1.1", "c2.1", "c2.2", "c3.1", "c5.1", "c6.1"]);
@@ -210,7 +212,7 @@ fn controllers_join_lead_and_leave() {
 #[test]
 fn the_token_of_a_user_is_not_saved_beside_a_bundle() {
     let home = StoryHome::new();
-    let at = ports(1);
+    let at = free_addresses(1);
     home.run(&format!("controller init --out b {}", at[0])).ok();
     let token = fs::read_to_string(home.path().join("b/c1.token")).unwrap();
     let c1 = MemberProcess::start(&home, "c1", at[0], Some("b/c1.join"));
@@ -227,7 +229,7 @@ fn the_token_of_a_user_is_not_saved_beside_a_bundle() {
 #[test]
 fn a_machine_can_leave_after_the_only_controller_was_replaced() {
     let home = StoryHome::new();
-    let at = ports(2);
+    let at = free_addresses(2);
     home.run(&format!("controller init --out b {}", at[0])).ok();
     let token = fs::read_to_string(home.path().join("b/c1.token")).unwrap();
     let start =
@@ -243,7 +245,7 @@ fn a_machine_can_leave_after_the_only_controller_was_replaced() {
 
     home.run("controller add --out c2.join").ok();
     let c2 = start("c2", at[1], "c2.join");
-    home.until("controller list -o json", |list| table(list) == voters(&[1, 2]));
+    home.until("controller list -o json", |list| reachable_roles(list) == voters(&[1, 2]));
     home.run("controller add --replaces 1 --out c3.join").ok();
     let both = home.run("controller remove 3");
     assert!(
@@ -253,7 +255,7 @@ fn a_machine_can_leave_after_the_only_controller_was_replaced() {
     assert_eq!(c1.ended(), 0);
     login(&c2.server);
     home.run("submit job.yml --wait").ok();
-    // It leaves, which only c2 can accept.
+    // Dropping the machine runs `worker leave`, which only c2 is left to accept.
     drop(machine);
 }
 
@@ -268,7 +270,7 @@ fn records_replay_without_difference(home: &StoryHome, records: &[&str]) {
 #[test]
 fn a_single_controller_runs_jobs_and_keeps_its_folder() {
     let home = StoryHome::new();
-    let at = ports(2);
+    let at = free_addresses(2);
     home.run(&format!("controller init --out b {}", at[0])).ok();
     home.run(&format!("controller init --cluster other --out o {}", at[1])).ok();
     let token = fs::read_to_string(home.path().join("b/c1.token")).unwrap();
@@ -304,7 +306,7 @@ fn http_get(address: SocketAddr, path: &str) -> String {
 #[test]
 fn a_controller_answers_503_while_it_reads_its_log() {
     let home = StoryHome::new();
-    let listen = ports(1)[0];
+    let listen = free_addresses(1)[0];
     let http = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     home.run(&format!("controller init --out b {listen}")).ok();
     let token = fs::read_to_string(home.path().join("b/c1.token")).unwrap();
@@ -322,6 +324,7 @@ fn a_controller_answers_503_while_it_reads_its_log() {
     let since = Instant::now();
     while http_get(http, "/healthz").is_empty() {
         assert!(since.elapsed() < DEADLINE, "no answer: {}", member.log());
+        std::thread::sleep(Duration::from_millis(20));
     }
     for path in ["/readyz", "/api/v1/status"] {
         let answer = http_get(http, path);

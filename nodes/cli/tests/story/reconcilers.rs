@@ -75,14 +75,14 @@ impl BuggyServer {
                 logger,
             });
             let shared = server.clone();
-            let told = tokio::task::spawn_blocking(move || {
+            let outcome = tokio::task::spawn_blocking(move || {
                 shared.log_in();
                 story(&shared);
             })
             .await;
             running.drain(true).await;
             running.stop().await.unwrap();
-            told.unwrap();
+            outcome.unwrap();
         });
     }
 
@@ -96,7 +96,7 @@ impl BuggyServer {
         self.logger.is_armed.store(false, Ordering::SeqCst);
     }
 
-    /// Waits until `doctor` says this of the reconcilers, and returns its only finding about them.
+    /// Waits until `doctor` has exactly one finding about reconcilers and it contains `text`. Returns that finding.
     fn finding(&self, text: &str) -> Value {
         let began = Instant::now();
         loop {

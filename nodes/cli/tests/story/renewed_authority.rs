@@ -15,7 +15,10 @@ use tidegate_transport::tls::web::{WebClient, WebTrust};
 use tidegate_transport::tls::{CaCert, ClusterCa, PeerRole};
 
 /// The agents of a machine that has joined, which leaves when dropped.
-pub(crate) struct MachineAgents<'a>(&'a StoryHome, Option<Child>);
+pub(crate) struct MachineAgents<'a> {
+    home: &'a StoryHome,
+    process: Option<Child>,
+}
 
 impl<'a> MachineAgents<'a> {
     pub(crate) fn join(home: &'a StoryHome) -> MachineAgents<'a> {
@@ -25,14 +28,15 @@ impl<'a> MachineAgents<'a> {
         let again = home.run(&format!("worker join {token} --name other --data m1"));
         assert!(again.err.contains("keeps its pool") && again.err.contains("m1 has joined"), "{}", again.err);
         let log = File::create(home.path().join("m1.log")).unwrap();
-        MachineAgents(home, Some(home.command("worker run --data m1").stderr(log).spawn().unwrap()))
+        let process = home.command("worker run --data m1").stderr(log).spawn().unwrap();
+        MachineAgents { home, process: Some(process) }
     }
 }
 
 impl Drop for MachineAgents<'_> {
     fn drop(&mut self) {
-        let left = self.0.run("worker leave --data m1");
-        let Some(mut agents) = self.1.take() else { return };
+        let left = self.home.run("worker leave --data m1");
+        let Some(mut agents) = self.process.take() else { return };
         if std::thread::panicking() {
             // A second panic would abort the test program.
             drop(agents.kill());
@@ -64,7 +68,7 @@ fn start_runs(home: &StoryHome) -> PathBuf {
     gate
 }
 
-/// Whether a server shows a client that knows only this authority that it belongs to the cluster.
+/// Whether a client that trusts only `authority` accepts the server's certificate.
 fn is_accepted(server: &str, authority: &ClusterCa) -> bool {
     let socket = TcpStream::connect(server.trim_start_matches("https://")).unwrap();
     let client = WebClient::new(WebTrust::Fingerprint(authority.fingerprint())).unwrap();
@@ -83,7 +87,7 @@ fn connect(issuer: &ClusterCa, known: &CaCert, role: PeerRole, to: SocketAddr) -
     })
 }
 
-/// What the former key signs is worth nothing any more, for a node as for a controller.
+/// Asserts that every controller rejects node and controller certificates that the former key has signed.
 fn the_former_key_is_refused(home: &StoryHome, up: &UpProcess<'_>, former: &ClusterCa) {
     let present = CaCert::load(&up.data.join("c1/tls/ca.pem")).unwrap();
     let list = home.run("controller list -o json").json();
@@ -104,7 +108,8 @@ fn the_key_of_the_cluster_is_replaced_under_its_runs() {
     home.write("tls.toml", "http.tls = true\nworkers.leave_after = 20\n");
     let up = home.up("--controllers 3 --config tls.toml");
     let former = ClusterCa::load(&up.data.join("c1/tls")).unwrap();
-    let [frequent, seldom] = [(); 2].map(|()| laptop(&up, &former));
+    let frequent = laptop(&up, &former);
+    let seldom = laptop(&up, &former);
     let value = File::open(home.write("value", "hunter2")).unwrap();
     assert!(home.command("secret set service").stdin(value).status().unwrap().success());
     let machine = MachineAgents::join(&home);
@@ -134,7 +139,7 @@ fn the_key_of_the_cluster_is_replaced_under_its_runs() {
     // A controller that starts again has the new authority on its disk.
     kill(&pid(&up, "c2"));
     home.until("controller list -o json", |list| {
-        list["items"].as_array().is_some_and(|all| all.iter().all(|one| one["heard"] == true))
+        list["items"].as_array().is_some_and(|all| all.iter().all(|controller| controller["heard"] == true))
     });
     fs::write(&gate, "").unwrap();
     for name in ["local", "joined"] {

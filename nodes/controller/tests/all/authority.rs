@@ -31,7 +31,7 @@ fn a_controller_that_was_away_gets_the_new_authority() {
             running.push(install_and_start(&data(bundle.id), bundle, *listen, Limits::default()).await);
         }
         let at = wait_for_leader(&running).await;
-        // The version rises once all have told what they support, so none may leave before.
+        // The version rises once all controllers have reported theirs, so none may stop before then.
         let leader = running[at].controller.clone();
         let risen = async {
             while leader.read(|core| core.state().version()).await.unwrap() < NEWEST {
@@ -42,7 +42,7 @@ fn a_controller_that_was_away_gets_the_new_authority() {
         let away = running.remove((at + 1) % 3);
         let id = away.controller.membership().id;
         let former = away.controller.authority().fingerprint();
-        // Its bundle has the former CA. It is used only later.
+        // The invited controller gets a bundle with the former CA, and joins only during the renewal.
         let leader = running[wait_for_leader(&running).await].controller.clone();
         let invited = leader.invite(None, None, false, None).await.unwrap();
         away.stop().await;
@@ -52,25 +52,25 @@ fn a_controller_that_was_away_gets_the_new_authority() {
         let new = leader.read(|core| core.state().authority().renewal().unwrap().new.id).await.unwrap();
         let new = Fingerprint(new.0);
         assert_ne!(new, former);
-        for one in &running {
-            wait_for_authority(one, new, true).await;
+        for member in &running {
+            wait_for_authority(member, new, true).await;
         }
         let listen = addresses[id as usize - 1];
         running.push(start_controller(&data(id), listen, Limits::default()).await);
         running.push(install_and_start(&data(4), &invited, addresses[3], Limits::default()).await);
-        for one in &running {
-            wait_for_authority(one, new, true).await;
+        for member in &running {
+            wait_for_authority(member, new, true).await;
         }
         let leader = running[wait_for_leader(&running).await].controller.clone();
         let end = async {
-            // Until all controllers that are connected have told that they have it.
+            // This is refused until every connected controller has confirmed the new CA.
             while leader.end_renewal(None).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         tokio::time::timeout(TIME_LIMIT, end).await.expect("the renewal ends in time");
-        for one in &running {
-            wait_for_authority(one, new, false).await;
+        for member in &running {
+            wait_for_authority(member, new, false).await;
         }
         // They still reach each other, and start again.
         let last = running.pop().unwrap();
@@ -82,8 +82,8 @@ fn a_controller_that_was_away_gets_the_new_authority() {
             .expect("it follows in time")
             .unwrap();
         last.stop().await;
-        for one in running {
-            one.stop().await;
+        for member in running {
+            member.stop().await;
         }
     });
 }

@@ -61,8 +61,8 @@ fn a_follower_knows_the_phase_and_the_progress_of_a_run() {
         }
         let status = follower.read(|core| core.leader_status()).await.unwrap();
         assert_eq!(status.controller, ControllerId(leader.membership().id));
-        for one in running {
-            one.stop().await;
+        for member in running {
+            member.stop().await;
         }
     });
 }

@@ -37,8 +37,8 @@ pub(crate) async fn start_controller(data: &Path, listen: SocketAddr, limits: Li
 pub(crate) async fn wait_for_leader(running: &[RunningController]) -> usize {
     tokio::time::timeout(TIME_LIMIT, async {
         loop {
-            for (at, one) in running.iter().enumerate() {
-                if one.controller.leadership().borrow().leading {
+            for (at, member) in running.iter().enumerate() {
+                if member.controller.leadership().borrow().leading {
                     return at;
                 }
             }
@@ -125,8 +125,8 @@ fn a_new_cluster_waits_for_its_last_founder_with_a_command_of_a_later_version() 
         assert_eq!(leader.ask(None, delete.clone()).await, Err(Refusal::NotUpgraded));
         let (reply, last) = tokio::join!(leader.ask_leader(None, delete), begin(2));
         assert_eq!(reply, Err(Refusal::UnknownRun("x".to_owned())));
-        for one in running.into_iter().chain([last]) {
-            one.stop().await;
+        for member in running.into_iter().chain([last]) {
+            member.stop().await;
         }
     });
 }
@@ -190,8 +190,8 @@ fn three_controllers_replicate_fail_over_and_replace_one() {
             let answer = running[first].controller.ask(None, submit(&format!("run-{n}"), "a body")).await;
             assert!(matches!(answer, Ok(Outcome::Submitted { known: false, .. })), "{answer:?}");
         }
-        for one in &running {
-            assert_eq!(run_names(one).await.len(), 20);
+        for member in &running {
+            assert_eq!(run_names(member).await.len(), 20);
         }
         // A follower refuses commands.
         let other = (first + 1) % 3;
@@ -226,8 +226,8 @@ fn three_controllers_replicate_fail_over_and_replace_one() {
             .await
             .expect("the removed controller learns of it in time");
         old.stop().await;
-        for one in running {
-            one.stop().await;
+        for member in running {
+            member.stop().await;
         }
     });
 }
@@ -250,8 +250,8 @@ fn new_voters_have_all_files_and_a_deleted_history_is_copied() {
             running.push(install_and_start(&data(id), &invite, addresses[id - 1], limits()).await);
         }
         crate::machines::until(&first, "three vote", |core| core.members().voters.len() == 3).await;
-        for one in &running {
-            assert_eq!(one.controller.blobs().local().missing(&uploads).unwrap(), []);
+        for member in &running {
+            assert_eq!(member.controller.blobs().local().missing(&uploads).unwrap(), []);
         }
 
         let count = crate::restart::submit_until_snapshot(&running[0], &data(3)).await;
@@ -260,8 +260,8 @@ fn new_voters_have_all_files_and_a_deleted_history_is_copied() {
         std::fs::remove_file(data(3).join("store/history.db")).unwrap();
         running.push(start_controller(&data(3), addresses[2], limits()).await);
         wait_for_history(&running[2], count).await;
-        for one in running {
-            one.stop().await;
+        for member in running {
+            member.stop().await;
         }
     });
 }

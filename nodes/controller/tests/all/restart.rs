@@ -73,8 +73,12 @@ fn the_only_controller_does_not_start_without_its_history_until_that_is_given_up
         running.stop().await;
     });
     let whole = std::fs::read(&file).unwrap();
-    for damage in [|file| std::fs::remove_file(file), |file| std::fs::write(file, "")] as [fn(_) -> _; 2] {
-        damage(&file).unwrap();
+    for is_deleted in [true, false] {
+        if is_deleted {
+            std::fs::remove_file(&file).unwrap();
+        } else {
+            std::fs::write(&file, "").unwrap();
+        }
         for _ in 0..2 {
             let refused = actix::System::new().block_on(begin()).err().expect("refused").to_string();
             assert!(refused.starts_with(file.to_str().unwrap()), "{refused}");

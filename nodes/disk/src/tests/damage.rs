@@ -34,7 +34,8 @@ fn a_flipped_bit_before_the_last_record_is_refused() {
         let ends = if is_last_file { starts.len() - 2 } else { starts.len() - 1 };
         let mut places = vec![0, 54, 68];
         for record in [0, ends / 2, ends - 1] {
-            let (start, end) = (starts[record], starts[record + 1]);
+            let start = starts[record];
+            let end = starts[record + 1];
             places.extend([
                 start,
                 start + 5,
@@ -113,9 +114,9 @@ fn a_log_without_its_files_is_refused() {
 #[test]
 fn an_emptied_log_is_refused() {
     let source = tempfile::tempdir().expect("a temporary directory");
-    let (_folder, mut log, _) = open(source.path());
+    let (folder, mut log, _) = open(source.path());
     fill(&mut log, 1..=3, 1);
-    drop((log, _folder));
+    drop((log, folder));
     let file = record_files(source.path()).remove(0);
     let whole = fs::read(&file).expect("the file can be read");
     for len in [0, 10, super::super::record::FILE_HEADER] {
@@ -133,13 +134,14 @@ fn an_emptied_log_is_refused() {
 #[test]
 fn a_log_that_lacks_a_committed_entry_is_refused() {
     let source = tempfile::tempdir().expect("a temporary directory");
-    let (_folder, mut log, _) = open(source.path());
+    let (folder, mut log, _) = open(source.path());
     fill(&mut log, 1..=5, 1);
     // The next record's hard state marks entry 5 as committed. Then the record of entry 5 is removed.
     log.append(&[write(vec![], committed(1, 5))]).expect("the log accepts the write");
-    drop((log, _folder));
+    drop((log, folder));
     let file = record_files(source.path()).remove(0);
-    let (starts, whole) = (record_starts(&file), fs::read(&file).expect("the file can be read"));
+    let starts = record_starts(&file);
+    let whole = fs::read(&file).expect("the file can be read");
     let [.., start, end, _] = starts[..] else { panic!("{starts:?}") };
     let without_the_fifth = [&whole[..start], &whole[end..]].concat();
     fs::write(&file, without_the_fifth).expect("the file can be written");

@@ -61,7 +61,8 @@ fn write_until(log: &mut DurableLog, mut done: impl FnMut(&DurableLog, Option<Lo
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         assert!(Instant::now() < deadline, "the expected state was not reached within a minute");
-        let (index, commit) = (log.last_index() + 1, log.last_index());
+        let index = log.last_index() + 1;
+        let commit = log.last_index();
         let entry = LogEntry { data: vec![index as u8; 3000], ..entry(index, 1) };
         let refused = log.append(&[write(vec![entry], committed(1, commit))]).err();
         if done(log, refused) {
@@ -126,7 +127,7 @@ fn a_full_disk_stops_the_log_only_after_its_reserve_is_used() {
         log.entries(last - 9, last + 51, usize::MAX)
             .expect("the log returns the entries")
             .iter()
-            .all(|it| it.data == vec![it.index as u8; 3000])
+            .all(|stored| stored.data == vec![stored.index as u8; 3000])
     );
 }
 

@@ -210,7 +210,10 @@ fn random_operations_match_a_plain_list() {
         let mut random = StdRng::seed_from_u64(seed);
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (folder, mut log, _) = open(dir.path());
-        let (mut expected, mut first, mut commit, mut term) = (Vec::new(), 1u64, 0u64, 1);
+        let mut expected = Vec::new();
+        let mut first = 1u64;
+        let mut commit = 0u64;
+        let mut term = 1;
         for _ in 0..150 {
             let last = first + expected.len() as u64 - 1;
             match random.random_range(0..20) {

@@ -24,7 +24,7 @@ fn a_last_record_cut_at_any_byte_is_removed() {
         copy(source.path(), case.path());
         let torn = case.path().join("log").join(name);
         fs::write(&torn, &whole[..cut]).expect("the file can be written");
-        let (_folder, mut log, recovered) = open(case.path());
+        let (folder, mut log, recovered) = open(case.path());
         assert_eq!((recovered.first_index, recovered.last_index), (1, 2), "cut at {cut}");
         assert_eq!(all(&log), [entry(1, 1), entry(2, 1)], "cut at {cut}");
         // A remainder that consists of zeros looks like allocated space and is not reported. It holds no data.
@@ -35,7 +35,6 @@ fn a_last_record_cut_at_any_byte_is_removed() {
         assert_eq!(reported, expected, "cut at {cut}");
         fill(&mut log, 3..=4, 2);
         drop(log);
-        let folder = _folder;
         let (log, recovered) = DurableLog::open(&folder, small_options()).expect("the log opens");
         assert_eq!(recovered.torn_tail, None, "cut at {cut}");
         assert_eq!(all(&log), [entry(1, 1), entry(2, 1), entry(3, 2), entry(4, 2)], "cut at {cut}");

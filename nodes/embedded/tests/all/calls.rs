@@ -1,3 +1,5 @@
+//! Results, errors, keys and cancellation of function calls.
+
 use crate::support::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +28,7 @@ async fn errors_panics_and_time_limits_are_retried_and_reach_the_caller() -> Tes
     );
     let id = scheduler.submit(Work::new("fails", 3).retries(1).retry_pause(Duration::ZERO)).await?;
     assert_eq!(failure(&scheduler, &id).await, WorkFailure::Error("attempt 2".into()));
-    let id = scheduler.submit(Work::new("panics", [0; 0])).await?;
+    let id = scheduler.submit(Work::new("panics", Vec::<u32>::new())).await?;
     assert_eq!(failure(&scheduler, &id).await, WorkFailure::Panicked("no first".into()));
     let id = scheduler.submit(Work::new("first-hangs", ()).time_limit(Duration::from_millis(1))).await?;
     assert_eq!(failure(&scheduler, &id).await, WorkFailure::TimedOut);
@@ -76,7 +78,9 @@ async fn held_work_waits_for_its_release_and_a_key_adds_it_once() -> Tested {
     scheduler.shutdown().await?;
     let mut seen = Vec::new();
     while let Some(event) = events.next().await {
-        seen.extend((!matches!(event, WorkEvent::Node { .. })).then_some(event));
+        if !matches!(event, WorkEvent::Node { .. }) {
+            seen.push(event);
+        }
     }
     use WorkEvent::{Ended, Started, Submitted};
     assert!(
@@ -110,11 +114,12 @@ async fn a_key_that_has_ended_is_never_skipped_in_silence_and_can_run_again() ->
 async fn work_is_cancelled_only_when_its_function_has_ended() -> Tested {
     let started = Arc::new(Notify::new());
     let has_ended = Arc::new(AtomicBool::new(false));
-    let shared = (started.clone(), has_ended.clone());
+    let start_signal = started.clone();
+    let end_flag = has_ended.clone();
     let blocks = move |(): (), call: CallContext| {
-        shared.0.notify_one();
+        start_signal.notify_one();
         tokio::runtime::Handle::current().block_on(call.stopping());
-        shared.1.store(call.is_stopping(), Ordering::SeqCst);
+        end_flag.store(call.is_stopping(), Ordering::SeqCst);
         Ok(7)
     };
     let scheduler =
@@ -167,7 +172,7 @@ async fn an_array_has_errors_in_place_and_a_gang_starts_again_as_a_whole() -> Te
         [Some(2); 3]
     );
     assert_eq!(values(Work::new("even", ()).array(4)).await?, [Some(0), None, Some(2), None]);
-    assert_eq!(values(Work::new("even", ()).gang(2).array(5)).await?.len(), 5, "the later word counts");
+    assert_eq!(values(Work::new("even", ()).gang(2).array(5)).await?.len(), 5, "`array` overrides `gang`");
 
     let id = scheduler.submit(Work::new("one-fails", ()).key("pair").gang(2)).await?;
     let errors =

@@ -1,3 +1,5 @@
+//! The example programs run, and the web service survives killed replicas.
+
 use crate::support::{SECRET, Tested, addresses};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -35,7 +37,10 @@ mod web_service {
     #[ignore = "started by each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn"]
     fn replica() -> Result<(), BoxError> {
         // The pipe closes with the test, however that ends.
-        std::thread::spawn(|| std::process::exit(std::io::stdin().lines().count() as i32));
+        std::thread::spawn(|| {
+            std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).unwrap();
+            std::process::exit(0)
+        });
         main()
     }
 }
@@ -116,7 +121,9 @@ fn each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn() -
     let seen = seen.into_inner()?;
     for (path, result) in &seen {
         // A result names its replica and attempt, so a second accepted one would differ.
-        (0..3).for_each(|at| assert_eq!(ask(at, 0, path, None), *result, "{path} at replica {}", at + 1));
+        for at in 0..3 {
+            assert_eq!(ask(at, 0, path, None), *result, "{path} at replica {}", at + 1);
+        }
     }
     assert!(seen.values().any(|result| !result.contains("\"attempt\":1}")), "no kill has hit a function");
     Ok(())

@@ -1,3 +1,5 @@
+//! A scheduler with a data directory keeps its work over restarts.
+
 use crate::support::*;
 use std::time::Duration;
 use tidegate_disk::{DataFolder, DurableLog, LogOptions};

@@ -1,3 +1,5 @@
+//! Three replicas in one process: failover, replacement and wrong settings.
+
 use crate::support::*;
 use crate::waiting::nesting;
 use std::time::Duration;
@@ -41,7 +43,7 @@ async fn all_replicas_return_on_new_ports_and_a_late_one_gets_results_by_a_snaps
         one.submit(echo(number).key(format!("n{number}"))).await?;
         assert_eq!(two.wait::<u64>(&format!("n{number}").into()).await?, number);
     }
-    // Each replica has one of the calls, and the second finds no majority for its farewell.
+    // Each replica has one of the calls, and the second to shut down has no majority to record that.
     one.submit(Work::new("hangs", ()).array(2)).await?;
     until_interrupted_for_free(&two, 2, 0).await;
     one.shutdown().await?;

@@ -1,3 +1,5 @@
+//! Retries of failed calls, and the pauses between them.
+
 use crate::support::*;
 use std::time::Duration;
 use tidegate_embedded::tidegate_scheduler::event::NodeChange;

@@ -1,3 +1,5 @@
+//! Priorities, quota, preemption and custom sources of nodes.
+
 use crate::support::*;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,3 +1,5 @@
+//! Functions, waits and assertions that the tests share.
+
 use std::time::Duration;
 use tidegate_embedded::{
     BoxError, CallContext, Scheduler, SchedulerBuilder, SchedulerError, Work, WorkEvent, WorkEvents,
@@ -69,13 +71,13 @@ pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
 
 pub(crate) async fn until_explained(scheduler: &Scheduler, id: &WorkId, part: &str) {
     let has_part = |why: String| {
-        assert_own_words(&why);
+        assert_no_server_terms(&why);
         why.contains(part)
     };
     until(async || scheduler.explain(id).await.is_ok_and(|why| has_part(why.to_string()))).await;
 }
 
-/// Waits until `calls` run that were interrupted at least `times` times, and asserts that none has lost a try.
+/// Waits until `calls` running calls have each been interrupted at least `times` times. Asserts that this cost no retry.
 pub(crate) async fn until_interrupted_for_free(scheduler: &Scheduler, calls: usize, times: u32) {
     until(async || {
         let state = scheduler.state().await.expect("the scheduler runs");
@@ -97,12 +99,12 @@ pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 pub(crate) fn assert_error<T: std::fmt::Debug>(result: Result<T, SchedulerError>, part: &str) {
     let text = result.expect_err(part).to_string();
     assert!(text.contains(part), "{text}");
-    assert_own_words(&text);
+    assert_no_server_terms(&text);
 }
 
 #[track_caller]
-fn assert_own_words(text: &str) {
-    let of_server = [
+fn assert_no_server_terms(text: &str) {
+    let server_terms = [
         "tidegate ",
         "the run ",
         "run name",
@@ -113,5 +115,5 @@ fn assert_own_words(text: &str) {
         "controller",
         "marker",
     ];
-    assert!(!text.starts_with("run ") && !of_server.iter().any(|word| text.contains(word)), "{text}");
+    assert!(!text.starts_with("run ") && !server_terms.iter().any(|word| text.contains(word)), "{text}");
 }

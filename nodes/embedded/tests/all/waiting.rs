@@ -1,3 +1,5 @@
+//! Forecasts, work that can never start, and deadlocks of nested work.
+
 use crate::support::*;
 use std::sync::{Arc, OnceLock};
 use tidegate_embedded::tidegate_scheduler::time::Millis;
@@ -26,7 +28,8 @@ async fn work_that_can_never_start_is_refused_or_ends_its_waits() -> Tested {
 #[tokio::test]
 async fn only_a_forecast_simulates_the_queue() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).limit(1).start().await?;
-    let timed = |work: Work| work.scheduling(|all| all.expected_time = Some(Millis::seconds(600)));
+    let timed =
+        |work: Work| work.scheduling(|scheduling| scheduling.expected_time = Some(Millis::seconds(600)));
     let first = hanging(&scheduler, timed).await?;
     let id = scheduler.submit(echo(1)).await?;
     let why = scheduler.explain(&id).await?.to_string();

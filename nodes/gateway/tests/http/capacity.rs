@@ -3,7 +3,7 @@
 use crate::harness::{TestGateway, job};
 use serde_json::{Value, json};
 
-fn with(server: &TestGateway, name: &str, more: Value) -> crate::harness::HttpReply {
+fn submit_with(server: &TestGateway, name: &str, more: Value) -> crate::harness::HttpReply {
     let mut job = job();
     job.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     server.post("/runs", &json!({"name": name, "job": job}))
@@ -60,7 +60,7 @@ fn several_instances_form_one_run() {
     let server = TestGateway::with_pool();
     let own =
         json!({"expected_time": "10m", "topology": "required", "dedicated_after": 2, "preemptible": false});
-    let answer = with(&server, "three", json!({"resources": {"instance_count": 3}, "tidegate": own}));
+    let answer = submit_with(&server, "three", json!({"resources": {"instance_count": 3}, "tidegate": own}));
     assert_eq!(answer.status, 201, "{answer:?}");
     let run = server.get("/runs/three").json();
     for (key, value) in [
@@ -82,7 +82,7 @@ fn several_instances_form_one_run() {
 fn a_run_without_a_pool_goes_to_a_pool_of_its_size_or_tier() {
     let server = TestGateway::with_pool();
     let pool = |name: &str, more: Value| {
-        let answer = with(&server, name, more);
+        let answer = submit_with(&server, name, more);
         assert_eq!(answer.status, 201, "{answer:?}");
         server.get(&format!("/runs/{name}")).json()["pool"].as_str().unwrap().to_owned()
     };
@@ -98,10 +98,10 @@ fn a_run_without_a_pool_goes_to_a_pool_of_its_size_or_tier() {
     assert_eq!(shown["fallbacks"].as_array().unwrap().len(), 2, "it has fallbacks: {shown}");
     assert_eq!(pool("plain-still", json!({})), "default");
 
-    let unknown = with(&server, "x", json!({"resources": {"instance_type": "Standard_F2s_v9"}}));
+    let unknown = submit_with(&server, "x", json!({"resources": {"instance_type": "Standard_F2s_v9"}}));
     assert_eq!(unknown.problem(), "unknown-size");
     assert_eq!(unknown.json()["key"], "job.resources.instance_type");
-    let huge = with(
+    let huge = submit_with(
         &server,
         "x",
         json!({"queue_settings": {"job_tier": "standard"}, "resources": {"cpus": 10_000}}),

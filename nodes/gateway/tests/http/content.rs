@@ -59,7 +59,6 @@ fn a_job_needs_its_folder_tree_and_all_files_stored() {
     assert_eq!(submit("a", &job).status, 201);
     job["code"] = json!(format!("tree:{}", Digest::of(b"code")));
     assert_eq!(submit("b", &job).problem(), "not-a-tree");
-    job["code"] = Value::Null;
     job["inputs"] = json!({"x": {"type": "uri_file", "path": format!("blob:{}", Digest::of(b"none"))}});
     job.as_object_mut().unwrap().remove("code");
     assert_eq!(submit("b", &job).json()["key"], "job.inputs.x.path");
@@ -206,7 +205,11 @@ fn a_workspace_refuses_runs_above_its_limit() {
     assert!(refused.problem() == "too-many-runs" && refused.text.contains("wait for some"), "{refused:?}");
     let reasons = server.get("/runs/a/explain").json();
     assert!(
-        reasons["reasons"].as_array().unwrap().iter().any(|r| r["details"]["reason"] == "workspace_limit")
+        reasons["reasons"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|reason| reason["details"]["reason"] == "workspace_limit")
     );
     let brief = server.get("/runs/a/explain?reasons_only=true").json();
     assert_eq!(brief["reasons"][0], reasons["reasons"][0]);

@@ -13,7 +13,8 @@ struct ContentUser<'a>(&'a TestGateway, &'a str);
 
 impl ContentUser<'_> {
     fn send(self, request: &str, body: &str) -> (u16, String) {
-        let (ContentUser(server, token), length) = (self, body.len());
+        let ContentUser(server, token) = self;
+        let length = body.len();
         let head = format!(
             "{request} HTTP/1.1\nHost: {}\nAuthorization: Bearer {token}\nContent-Length: {length}",
             server.address
@@ -43,13 +44,15 @@ impl ContentUser<'_> {
     }
 }
 
+/// Makes a pool in the workspaces `a` and `b`. Returns the tokens of ann and abe, who work in `a`, and of bob in `b`.
 fn with_pools(server: &TestGateway) -> [String; 3] {
     for workspace in ["a", "b"] {
         let pool = json!({"type": "amlcompute", "max_instances": 0});
         let made = server.put(&format!("/pools/default?workspace={workspace}"), &pool);
         assert!(made.status < 300, "{made:?}");
     }
-    [("ann", "a"), ("abe", "a"), ("bob", "b")].map(|(name, of)| create(server, name, "contributor", &[of]))
+    [("ann", "a"), ("abe", "a"), ("bob", "b")]
+        .map(|(name, workspace)| create(server, name, "contributor", &[workspace]))
 }
 
 fn input(content: &str) -> Value {
@@ -61,7 +64,9 @@ fn an_upload_belongs_to_its_user_until_a_run_names_it() {
     let cluster = GatewayCluster::start();
     let tokens = with_pools(cluster.server(cluster.leader()));
     let at = |id| [0, 1, 2].map(|user| ContentUser(cluster.server(id), &tokens[user]));
-    let ([ann, ..], [ann_elsewhere, ..], [_, abe, bob]) = (at(1), at(2), at(3));
+    let [ann, ..] = at(1);
+    let [ann_elsewhere, ..] = at(2);
+    let [_, abe, bob] = at(3);
     assert_eq!(ann.upload("data", ""), 201);
     assert!(ann_elsewhere.reads("data") && !abe.reads("data") && !bob.reads("data"));
     let (status, answer) = ann_elsewhere.submit("a", "inputs", input("data"));
@@ -75,7 +80,7 @@ fn an_upload_belongs_to_its_user_until_a_run_names_it() {
 }
 
 #[test]
-fn a_digest_gives_nothing_to_another_workspace() {
+fn knowing_a_digest_gives_no_access_to_content_of_another_workspace() {
     let server = TestGateway::start();
     let tokens = with_pools(&server);
     let [ann, abe, bob] = [0, 1, 2].map(|user| ContentUser(&server, &tokens[user]));

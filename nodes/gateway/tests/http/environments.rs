@@ -25,7 +25,11 @@ fn a_run_keeps_the_version_that_it_was_submitted_with() {
     let versions = [(None, "a"), (None, "a"), (None, "b"), (Some("1"), "a")]
         .map(|(version, image)| put(&server, version, image))
         .map(|(status, view)| (status, view["version"].as_str().unwrap().to_owned()));
-    assert_eq!(versions, [(201, "1"), (200, "1"), (201, "2"), (200, "1")].map(|(s, v)| (s, v.to_owned())));
+    assert_eq!(
+        versions,
+        [(201, "1"), (200, "1"), (201, "2"), (200, "1")]
+            .map(|(status, version)| (status, version.to_owned()))
+    );
     let (status, refused) = put(&server, Some("1"), "b");
     assert_eq!((status, refused["type"].as_str()), (409, Some("urn:tidegate:problem:environment-exists")));
 

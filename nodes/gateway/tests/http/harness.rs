@@ -236,6 +236,7 @@ impl TestGateway {
         format!("Bearer {TOKEN}")
     }
 
+    /// A path is relative to `/api/v1`, unless it starts with `/~`, which stands for the root of the server.
     fn url(&self, path: &str) -> String {
         let prefix = if path.starts_with("/~") { "" } else { "/api/v1" };
         format!("http://{}{prefix}{}", self.address, path.trim_start_matches("/~"))
@@ -246,7 +247,8 @@ impl TestGateway {
         let header = |name: &str| {
             answer.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
         };
-        let (kind, allow) = (header("content-type"), header("allow"));
+        let kind = header("content-type");
+        let allow = header("allow");
         let bytes = answer.body_mut().read_to_vec().unwrap();
         let text = String::from_utf8_lossy(&bytes).into_owned();
         HttpReply { status: answer.status().as_u16(), kind, allow, bytes, text }

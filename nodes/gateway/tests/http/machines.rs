@@ -16,17 +16,17 @@ fn token(server: &TestGateway, wanted: &Value) -> String {
     write_secret(&JoinTokenText::decode(&text).unwrap().secret)
 }
 
-fn lab(server: &TestGateway, uses: u32) -> String {
+fn worker_token(server: &TestGateway, uses: u32) -> String {
     token(server, &json!({"for": "worker", "pool": "lab", "uses": uses}))
 }
 
-fn machine(secret: &str, name: &str, request: &str) -> Value {
+fn join_request(secret: &str, name: &str, request: &str) -> Value {
     let has = json!({"vcpu": 4, "memory_mib": 8192});
     json!({"secret": secret, "machine": {"name": name, "request": request, "has": has, "labels": {"room": "b12"}}})
 }
 
 fn join(server: &TestGateway, secret: &str, name: &str, key: &MachineKey) -> HttpReply {
-    server.post_openly("/join", &machine(secret, name, &key.request(name).unwrap()))
+    server.post_openly("/join", &join_request(secret, name, &key.request(name).unwrap()))
 }
 
 fn renew(server: &TestGateway, key: &MachineKey) -> HttpReply {
@@ -36,8 +36,9 @@ fn renew(server: &TestGateway, key: &MachineKey) -> HttpReply {
 #[test]
 fn a_machine_joins_renews_its_certificate_and_is_revoked() {
     let server = TestGateway::start();
-    let secret = lab(&server, 2);
-    let (first, second) = (MachineKey::generate().unwrap(), MachineKey::generate().unwrap());
+    let secret = worker_token(&server, 2);
+    let first = MachineKey::generate().unwrap();
+    let second = MachineKey::generate().unwrap();
     let joined = join(&server, &secret, "m1", &first);
     assert_eq!(joined.status, 200, "{joined:?}");
     let member = &joined.json()["machine"];
@@ -72,7 +73,7 @@ fn a_machine_joins_renews_its_certificate_and_is_revoked() {
 fn a_machine_can_be_revoked_by_its_name() {
     let server = TestGateway::start();
     let key = MachineKey::generate().unwrap();
-    join(&server, &lab(&server, 1), "gpu-box", &key);
+    join(&server, &worker_token(&server, 1), "gpu-box", &key);
     assert_eq!(server.post("/nodes/gpu-box/revoke", &json!({})).json()["name"], "n1");
     assert_eq!(renew(&server, &key).problem(), "unknown-machine");
     assert_eq!(server.post("/nodes/gpu-box/revoke", &json!({})).problem(), "not-found");
@@ -86,7 +87,7 @@ fn tokens_that_cannot_be_used_are_refused() {
         let refused = join(&server, wrong, "m1", &key);
         assert_eq!((refused.status, refused.problem().as_str()), (403, "bad-join-token"), "{wrong}");
     }
-    let secret = lab(&server, 1);
+    let secret = worker_token(&server, 1);
     let id = server.get("/tokens").json()["items"][0]["id"].as_str().unwrap().to_owned();
     assert_eq!(server.delete(&format!("/tokens/{}", &id[..3])).problem(), "not-found");
     assert_eq!(server.delete(&format!("/tokens/{id}")).status, 204);
@@ -104,7 +105,7 @@ fn tokens_that_cannot_be_used_are_refused() {
 fn a_token_for_controllers_gives_a_bundle_and_admits_no_machine() {
     let server = TestGateway::start();
     let key = MachineKey::generate().unwrap();
-    let workers = lab(&server, 1);
+    let workers = worker_token(&server, 1);
     let controllers = token(&server, &json!({"for": "controller", "voter": false}));
     assert_eq!(join(&server, &controllers, "m1", &key).problem(), "other-join-token");
     assert_eq!(server.post_openly("/join", &json!({"secret": workers})).problem(), "other-join-token");
@@ -130,19 +131,19 @@ fn wrong_requests_are_refused_with_the_reason() {
     }
     assert_eq!(server.post_openly("/tokens", &json!({"for": "controller"})).problem(), "unauthorized");
 
-    let secret = lab(&server, 1);
+    let secret = worker_token(&server, 1);
     let request = MachineKey::generate().unwrap().request("m1").unwrap();
     let cut = &request[..request.len() / 2];
-    assert_eq!(server.post_openly("/join", &machine(&secret, "m1", cut)).problem(), "bad-request");
+    assert_eq!(server.post_openly("/join", &join_request(&secret, "m1", cut)).problem(), "bad-request");
     assert_eq!(server.post_openly("/certificates", &json!({"request": cut})).problem(), "bad-request");
     let long = format!("{request}{}", "\n".repeat(20_000));
-    assert_eq!(server.post_openly("/join", &machine(&secret, "m1", &long)).problem(), "too-large");
+    assert_eq!(server.post_openly("/join", &join_request(&secret, "m1", &long)).problem(), "too-large");
     assert_eq!(server.post_openly("/certificates", &json!({"request": long})).problem(), "too-large");
     let huge = "x".repeat(200_000);
     assert_eq!(server.post_openly("/join", &json!({"secret": huge})).problem(), "too-large");
-    assert_eq!(server.post_openly("/join", &machine(&secret, "m 1", &request)).problem(), "bad-name");
+    assert_eq!(server.post_openly("/join", &join_request(&secret, "m 1", &request)).problem(), "bad-name");
     // None of them has used the token.
-    assert_eq!(server.post_openly("/join", &machine(&secret, "m1", &request)).status, 200);
+    assert_eq!(server.post_openly("/join", &join_request(&secret, "m1", &request)).status, 200);
 }
 
 #[test]

@@ -9,7 +9,7 @@ fn with_runs() -> TestGateway {
     let server = TestGateway::with_pool();
     for name in ["c", "a", "d", "b"] {
         let mut job = job();
-        if name < "c" {
+        if matches!(name, "a" | "b") {
             job["tidegate"] = json!({"team": "nlp"});
         }
         assert_eq!(server.post("/runs", &json!({"name": name, "job": job, "count": 3})).status, 201);
@@ -18,9 +18,10 @@ fn with_runs() -> TestGateway {
     server
 }
 
-/// The names on all pages of two.
+/// Lists runs in pages of two, and joins their one-letter names.
 fn names(server: &TestGateway, query: &str) -> String {
-    let (mut names, mut cursor) = (String::new(), String::new());
+    let mut names = String::new();
+    let mut cursor = String::new();
     loop {
         let page = server.get(&format!("/runs?limit=2&{query}{cursor}")).json();
         names.extend(page["items"].as_array().unwrap().iter().map(|run| run["name"].as_str().unwrap()));
@@ -90,7 +91,7 @@ fn many_runs_are_changed_by_name_or_by_a_filter_with_the_expected_number() {
 }
 
 #[test]
-fn changes_and_events_tell_of_one_workspace() {
+fn changes_and_events_are_filtered_by_workspace() {
     let server = with_runs();
     let head = format!("Host: {}\nAuthorization: Bearer {TOKEN}\nAccept: text/event-stream", server.address);
     assert_eq!(server.put("/pools/default?workspace=lab", &json!({"max_instances": 0})).status, 200);

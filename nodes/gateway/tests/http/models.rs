@@ -35,7 +35,7 @@ pub(crate) fn ask(server: &TestGateway, line: &str, body: Value) -> Value {
 }
 
 /// Makes the model `m`, and a run with the folder `model`. Returns the request for a version of it, and the path of its file.
-fn logged(server: &TestGateway) -> (Value, String) {
+fn log_model(server: &TestGateway) -> (Value, String) {
     ask(server, "POST registered-models/create", json!({"name": "m"}));
     let run = ask(server, "POST runs/create", json!({"experiment_id": "0"}))["run"]["info"].take();
     let folder = run["artifact_uri"].as_str().unwrap();
@@ -44,6 +44,7 @@ fn logged(server: &TestGateway) -> (Value, String) {
     (json!({"name": "m", "source": format!("{folder}/model"), "run_id": run["run_id"]}), file)
 }
 
+/// The path from which version 1 of the model `m` serves its weights.
 fn own_file(server: &TestGateway) -> String {
     let uri =
         ask(server, "GET model-versions/get-download-uri?name=m&version=1", Value::Null)["artifact_uri"]
@@ -54,7 +55,7 @@ fn own_file(server: &TestGateway) -> String {
 #[test]
 fn artifacts_and_models_are_listed_and_read_like_outputs() {
     let server = TestGateway::start();
-    let (version, _) = logged(&server);
+    let (version, _) = log_model(&server);
     let artifacts = format!("/tracked-runs/{}/artifacts/artifacts", version["run_id"].as_str().unwrap());
     ask(&server, "POST model-versions/create", version);
     assert_eq!(server.get(&artifacts).json()[0]["path"], "model");
@@ -69,7 +70,7 @@ fn artifacts_and_models_are_listed_and_read_like_outputs() {
 #[test]
 fn a_version_keeps_its_bytes_until_it_is_deleted() {
     let server = TestGateway::start();
-    let (version, file) = logged(&server);
+    let (version, file) = log_model(&server);
     let run = version["run_id"].as_str().unwrap().to_owned();
     ask(&server, "POST model-versions/create", version);
     let own = own_file(&server);
@@ -121,7 +122,7 @@ fn a_version_keeps_the_code_of_its_run_but_not_the_data() {
 #[test]
 fn a_second_user_copies_a_version_whose_run_is_gone() {
     let server = TestGateway::start();
-    let (version, _) = logged(&server);
+    let (version, _) = log_model(&server);
     let run = version["run_id"].clone();
     ask(&server, "POST model-versions/create", version);
     ask(
@@ -154,22 +155,24 @@ fn a_second_user_copies_a_version_whose_run_is_gone() {
 #[test]
 fn a_source_is_absolute_and_agrees_with_the_ids_beside_it() {
     let server = TestGateway::start();
-    let (version, _) = logged(&server);
+    let (version, _) = log_model(&server);
     ask(&server, "POST model-versions/create", version.clone());
     let local = json!({"name": "local", "artifact_location": "file:///store"});
     let local =
         ask(&server, "POST runs/create", ask(&server, "POST experiments/create", local))["run"]["info"]
             .take();
-    let (run, folder) = (local["run_id"].as_str().unwrap(), local["artifact_uri"].as_str().unwrap());
+    let run = local["run_id"].as_str().unwrap();
+    let folder = local["artifact_uri"].as_str().unwrap();
     let model =
         ask(&server, "POST logged-models", json!({"experiment_id": "0", "source_run_id": version["run_id"]}));
     let model = model["model"]["info"]["model_id"].as_str().unwrap();
-    let (relative, outside) = ("without relative path references", "To use a local path");
+    let relative = "without relative path references";
+    let outside = "To use a local path";
     for (source, run_id, model_id, words) in [
         ("runs:/made/up", "", "", ""),
         ("mlflow-artifacts://host:9000/a/..../", run, "", ""),
         (&folder.replace("file://", "file://localhost"), run, "", ""),
-        (&format!("{}/./model", &folder[7..]), run, "", ""),
+        (&format!("{}/./model", folder.trim_start_matches("file://")), run, "", ""),
         (folder, "", "", outside),
         (&format!("{folder}/../other"), run, "", outside),
         (&format!("{folder}2"), run, "", outside),
@@ -228,11 +231,12 @@ fn a_prompt_is_no_model_and_keeps_its_text() {
 #[test]
 fn another_workspace_gets_neither_the_source_nor_the_files_of_a_version() {
     let server = TestGateway::start();
-    let (version, _) = logged(&server);
+    let (version, _) = log_model(&server);
     ask(&server, "POST model-versions/create", version.clone());
-    let (guest, reader) =
-        (create(&server, "guest", "owner", &["lab"]), create(&server, "reader", "reader", &["default"]));
-    let (in_lab, creation) = ((guest.as_str(), "/mlflow/lab"), "POST model-versions/create");
+    let guest = create(&server, "guest", "owner", &["lab"]);
+    let reader = create(&server, "reader", "reader", &["default"]);
+    let in_lab = (guest.as_str(), "/mlflow/lab");
+    let creation = "POST model-versions/create";
     assert_eq!(send(&server, in_lab, "POST registered-models/create", &json!({"name": "m"})).0, 200);
     let run = &version["run_id"];
     for foreign in [
@@ -301,7 +305,8 @@ fn aliases_and_stages_move_and_searches_find_them() {
 fn errors_have_the_codes_and_words_of_mlflow() {
     let server = TestGateway::start();
     ask(&server, "POST registered-models/create", json!({"name": "m"}));
-    let (invalid, missing) = ("INVALID_PARAMETER_VALUE", "RESOURCE_DOES_NOT_EXIST");
+    let invalid = "INVALID_PARAMETER_VALUE";
+    let missing = "RESOURCE_DOES_NOT_EXIST";
     let alias = |alias: &str| json!({"name": "m", "alias": alias, "version": "1"});
     for (line, body, code, words) in [
         (

@@ -54,7 +54,8 @@ fn every_route_refuses_every_user_who_lacks_its_role() {
         let restricted = leader.post("/users/ann/tokens", &json!({"name": role, "role": role})).json();
         users.push((restricted["token"].as_str().unwrap().to_owned(), Some(rank), "cluster"));
     }
-    let (servers, mut refused) = ([leader, cluster.followers(cluster.leader())[0]], 0);
+    let servers = [leader, cluster.followers(cluster.leader())[0]];
+    let mut refused = 0;
     for (method, path, operation) in operations(leader) {
         let need = operation["x-role"].as_str().unwrap();
         let Some((role, scope)) = need.split_once(" in ") else {
@@ -72,9 +73,9 @@ fn every_route_refuses_every_user_who_lacks_its_role() {
         let (same, others) = spellings(&path);
         // Each user tries several spellings, and each spelling is tried.
         let mut all = same.iter().chain(&others).cycle();
-        let each = (same.len() + others.len()).div_ceil(lacking.clone().count()).max(2);
+        let per_user = (same.len() + others.len()).div_ceil(lacking.clone().count()).max(2);
         for (token, rank, place) in lacking {
-            for spelling in all.by_ref().take(each).chain([&path]) {
+            for spelling in all.by_ref().take(per_user).chain([&path]) {
                 let server = servers[refused % 2];
                 // The body never comes, so the answer shows that it was not read.
                 let target = format!("{spelling}?workspace=default");
@@ -100,8 +101,8 @@ fn a_refusal_does_not_tell_what_another_workspace_has() {
     let run = json!({"name": "r", "workspace": "default", "job": job});
     let refusals = || {
         [("", &run), (":dry-run", &run), (":batch", &json!({"runs": [run]}))].map(|(route, body)| {
-            let (body, head) =
-                (body.to_string(), head(&server, &token, "POST", &format!("/api/v1/runs{route}")));
+            let body = body.to_string();
+            let head = head(&server, &token, "POST", &format!("/api/v1/runs{route}"));
             let text = server.raw_with_body(&format!("{head}\nContent-Length: {}", body.len()), &body).1;
             text.split_once("\r\n\r\n").unwrap().1.to_owned()
         })
@@ -113,7 +114,7 @@ fn a_refusal_does_not_tell_what_another_workspace_has() {
 }
 
 #[test]
-fn requests_that_last_end_with_their_right() {
+fn open_requests_end_when_their_user_loses_access() {
     let server = TestGateway::with_pool();
     assert_eq!(server.post("/runs", &json!({"name": "r", "job": job()})).status, 201);
     let open = |name: &str| {

@@ -19,7 +19,10 @@ fn every_operation_is_fully_described() {
                 path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')).collect();
             let parameters = operation.parameters.as_deref().unwrap_or_default();
             for name in names {
-                assert!(parameters.iter().any(|p| p.name == name), "{path} does not describe {name}");
+                assert!(
+                    parameters.iter().any(|parameter| parameter.name == name),
+                    "{path} does not describe {name}"
+                );
             }
         }
     }

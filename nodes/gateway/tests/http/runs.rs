@@ -126,7 +126,7 @@ fn a_run_is_shown_in_full() {
         .as_array()
         .unwrap()
         .iter()
-        .map(|r| r["details"]["reason"].as_str().unwrap())
+        .map(|reason| reason["details"]["reason"].as_str().unwrap())
         .collect();
     assert_eq!(reasons, ["capacity", "pool_max"], "{explained}");
     assert!(explained["reasons"][1]["text"].as_str().unwrap().contains("max_instances"));

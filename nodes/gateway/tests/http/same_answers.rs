@@ -86,7 +86,8 @@ fn reads_and_changes_go_on_when_the_leader_dies_before_it_answers() {
     std::thread::scope(|scope| {
         let reading = scope.spawn(|| followers[0].get("/runs/one"));
         let changing = scope.spawn(|| followers[1].post("/runs/one/cancel?element=1", &json!({})));
-        let (read, changed) = (reading.join().unwrap(), changing.join().unwrap());
+        let read = reading.join().unwrap();
+        let changed = changing.join().unwrap();
         assert_eq!(read.status, 200, "{read:?}");
         assert_eq!((changed.status, changed.json()["elements"].as_u64()), (200, Some(1)), "{changed:?}");
     });

@@ -6,7 +6,7 @@ use crate::harness::{TOKEN, TestGateway, job};
 use crate::users::{create, send};
 use serde_json::{Value, json};
 
-fn made(server: &TestGateway, bearer: &str, path: &str, body: &Value, key: &str) -> String {
+fn create_credential(server: &TestGateway, bearer: &str, path: &str, body: &Value, key: &str) -> String {
     let (status, text) = send(server, bearer, "POST", path, body);
     assert!(status == 201 && text.contains("cache-control: no-store"), "{text}");
     let answer: Value = serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap();
@@ -14,7 +14,7 @@ fn made(server: &TestGateway, bearer: &str, path: &str, body: &Value, key: &str)
 }
 
 fn session(server: &TestGateway, token: &str, read_only: bool) -> String {
-    made(server, token, "/sessions", &json!({"read_only": read_only}), "key")
+    create_credential(server, token, "/sessions", &json!({"read_only": read_only}), "key")
 }
 
 fn status(server: &TestGateway, bearer: &str, method: &str, path: &str) -> u16 {
@@ -24,7 +24,8 @@ fn status(server: &TestGateway, bearer: &str, method: &str, path: &str) -> u16 {
 #[test]
 fn a_session_has_the_present_roles_of_its_user_on_every_controller_until_the_token_changes() {
     let cluster = GatewayCluster::start();
-    let (leader, follower) = (cluster.server(cluster.leader()), cluster.followers(cluster.leader())[0]);
+    let leader = cluster.server(cluster.leader());
+    let follower = cluster.followers(cluster.leader())[0];
     assert_eq!(leader.post("/runs", &json!({"name": "r", "job": job()})).status, 201);
     let key = session(follower, &create(leader, "ann", "reader", &["default"]), false);
     for server in [leader, follower] {
@@ -49,7 +50,8 @@ fn a_session_has_the_present_roles_of_its_user_on_every_controller_until_the_tok
 #[test]
 fn a_read_only_session_is_a_reader_and_no_session_makes_a_lasting_secret() {
     let server = TestGateway::with_pool();
-    let (reading, full) = (session(&server, TOKEN, true), session(&server, TOKEN, false));
+    let reading = session(&server, TOKEN, true);
+    let full = session(&server, TOKEN, false);
     for (method, path, operation) in operations(&server) {
         let need = operation["x-role"].as_str().unwrap();
         if need.contains(" in ") && !need.starts_with("reader") {
@@ -72,7 +74,7 @@ fn a_read_only_session_is_a_reader_and_no_session_makes_a_lasting_secret() {
 #[test]
 fn a_code_gives_one_session() {
     let server = TestGateway::start();
-    let code = json!({"code": made(&server, TOKEN, "/sessions:code", &json!({"read_only": true}), "code")});
+    let code = json!({"code": create_credential(&server, TOKEN, "/sessions:code", &json!({"read_only": true}), "code")});
     assert_eq!(status(&server, code["code"].as_str().unwrap(), "GET", "/status"), 401);
     let first = server.post_openly("/sessions:redeem", &code).json();
     assert_eq!(first["read_only"], true, "{first}");
@@ -85,8 +87,9 @@ fn a_ticket_opens_one_path_for_what_its_user_may_read() {
     let server = TestGateway::with_pool();
     assert_eq!(server.post("/runs", &json!({"name": "r", "job": job()})).status, 201);
     let token = create(&server, "ann", "contributor", &["default"]);
-    let ticket =
-        |path: &str| made(&server, &token, "/tickets", &json!({"path": path, "name": "a b/ü.json"}), "url");
+    let ticket = |path: &str| {
+        create_credential(&server, &token, "/tickets", &json!({"path": path, "name": "a b/ü.json"}), "url")
+    };
     let fetch =
         |method: &str, url: &str| server.raw(&format!("{method} {url} HTTP/1.1\nHost: {}", server.address));
     let url = ticket("/api/v1/runs/r");

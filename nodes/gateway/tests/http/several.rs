@@ -122,7 +122,8 @@ fn changes_are_made_once_while_the_leader_changes() {
     let stopped = AtomicBool::new(false);
     let (retried, submitted) = std::thread::scope(|scope| {
         let followers = cluster.followers(leader);
-        let (one, two) = (followers[0], followers[1]);
+        let one = followers[0];
+        let two = followers[1];
         // Retrying an element twice fails, so a repeated change would be noticed.
         let retrying = scope.spawn(|| {
             let mut retried = 0;
@@ -187,7 +188,9 @@ fn event_streams_ask_clients_to_reconnect_when_the_leader_changes() {
         found.unwrap_or_else(|| panic!("no line contains `{part}`"))
     };
     let mut streams: Vec<_> = (1..=3).map(|id| follow(cluster.server(id), "wait")).collect();
-    streams.iter_mut().for_each(|lines| drop(until(lines, "\"Queued\"")));
+    for lines in &mut streams {
+        until(lines, "\"Queued\"");
+    }
     let mut logs = follow(followers[0], "logs?follow=true");
     until(&mut logs, "200 OK");
     let next = (1..=3).find(|id| *id != leader).unwrap();
@@ -199,7 +202,9 @@ fn event_streams_ask_clients_to_reconnect_when_the_leader_changes() {
         assert!(lines.all(|line| !line.starts_with("event:")), "the stream must end without more events");
     }
     let mut streams: Vec<_> = (1..=3).map(|id| follow(cluster.server(id), "wait")).collect();
-    streams.iter_mut().for_each(|lines| drop(until(lines, "\"Queued\"")));
+    for lines in &mut streams {
+        until(lines, "\"Queued\"");
+    }
     assert_eq!(followers[0].post("/runs/one/cancel", &json!({})).status, 200);
     for lines in &mut streams {
         until(lines, "\"Canceled\"");

@@ -50,7 +50,7 @@ fn bodies_that_never_end_hold_up_only_their_own_user() {
 }
 
 #[test]
-fn searches_and_queries_cannot_grow() {
+fn oversized_searches_and_queries_are_refused() {
     let server = TestGateway::start();
     let tiny_values = json!({"more": vec![0; 200_001]});
     for (search, error) in [
@@ -69,7 +69,7 @@ fn searches_and_queries_cannot_grow() {
 }
 
 #[test]
-fn pipelines_cannot_grow() {
+fn pipelines_that_expand_beyond_the_limits_are_refused() {
     let server = TestGateway::with_pool();
     let step = json!({"command": "true"});
     let defaults = json!({"default_step": {"environment_variables": many(1000, &json!(""))}});

@@ -138,14 +138,18 @@ fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
     assert_eq!(models[0], models[1], "a repeated request makes no second model");
     let model = models[0]["model"]["info"]["model_id"].as_str().unwrap();
     let folder = format!("{FILES}/0/{run}/artifacts");
-    let head = format!("PUT {}/cut HTTP/1.1\nHost: {}\nContent-Length: 99", &folder[2..], server.address);
+    let head = format!(
+        "PUT {}/cut HTTP/1.1\nHost: {}\nContent-Length: 99",
+        folder.trim_start_matches("/~"),
+        server.address
+    );
     server.begin(&format!("{head}\nAuthorization: Bearer {TOKEN}")).write_all(b"half").unwrap();
     assert_eq!(server.put_bytes(&format!("{folder}/d/a%20b"), b"notes").status, 200);
     assert_eq!(server.put_bytes(&format!("{FILES}/0/models/{model}/artifacts/w"), b"weights").status, 200);
     assert_eq!(server.put_bytes(&format!("{folder}/d"), b"a directory").status, 400);
     let files = ask(&server, &format!("GET artifacts/list?run_id={run}"), Value::Null)["files"].take();
     assert_eq!(files, json!([{"path": "d", "is_dir": true}]));
-    let head = format!("GET {}/d/a%20b HTTP/1.1\nHost: {}", &folder[2..], server.address);
+    let head = format!("GET {}/d/a%20b HTTP/1.1\nHost: {}", folder.trim_start_matches("/~"), server.address);
     let (_, text) = server.raw(&format!("{head}\nAuthorization: Bearer {TOKEN}"));
     assert!(text.contains("content-length: 5") && text.ends_with("notes"), "{text}");
 
@@ -170,14 +174,15 @@ fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
 #[test]
 fn jobs_and_other_runs_are_filtered_sorted_and_paged_by_what_they_measured() {
     let server = TestGateway::with_pool();
-    [("silent", 1), ("job", 1), ("array", 3)]
-        .into_iter()
-        .for_each(|(name, count)| submit(&server, name, count));
+    for (name, count) in [("silent", 1), ("job", 1), ("array", 3)] {
+        submit(&server, name, count);
+    }
     log(&server, "job", "10", &[json!(0.1), json!("NaN")]);
     log(&server, "array[2]", "9", &[json!(3), json!(0.9877892926438473)]);
     log(&server, &new_run(&server, "notebook"), "1e-3", &[json!("Infinity")]);
     let names = |path: &str| {
-        let (mut names, mut cursor) = (Vec::new(), String::new());
+        let mut names = Vec::new();
+        let mut cursor = String::new();
         loop {
             let page =
                 server.get(&format!("{path}&limit=1{cursor}").replace(' ', "%20").replace('<', "%3C")).json();
@@ -257,9 +262,11 @@ fn graphql_selects_from_the_answers_of_the_other_routes() {
 #[test]
 fn thinned_histories_keep_their_extremes_and_long_values_stay_whole() {
     let server = TestGateway::start();
-    let (run, long) = (new_run(&server, "a"), "x".repeat(9000));
+    let run = new_run(&server, "a");
+    let long = "x".repeat(9000);
     let mut losses = vec![json!(1); 1000];
-    (losses[333], losses[777]) = (json!(50), json!(-50));
+    losses[333] = json!(50);
+    losses[777] = json!(-50);
     ask(&server, "POST runs/log-parameter", json!({"run_id": run, "key": "long", "value": long}));
     let metrics: Value = losses.into_iter().enumerate().map(|(step, loss)| point(step, loss)).collect();
     ask(&server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics}));
@@ -294,7 +301,8 @@ fn every_answered_point_is_on_all_controllers_while_the_leader_is_lost() {
     let followers = cluster.followers(lost);
     std::thread::scope(|scope| {
         for client in 0..4 {
-            let (server, log) = (followers[client % 2], &log);
+            let server = followers[client % 2];
+            let log = &log;
             scope.spawn(move || (0..25).for_each(|step| log(server, 25 * client + step)));
         }
         log(followers[0], 0);

@@ -82,7 +82,8 @@ fn each_user_has_keys_of_its_own() {
         let user = UserClient::new(&server, name, "contributor", "default");
         assert_eq!(user.send_as("1", &format!("PUT /secrets/{name}"), &json!({"value": "x"})).0, 204);
         let submit = || user.send_as("2", "POST /runs", &json!({"job": job()}));
-        let (first, again) = (submit(), submit());
+        let first = submit();
+        let again = submit();
         assert_eq!((first.0, again.0), (201, 200), "{first:?}");
         first.1["name"].clone()
     });
@@ -91,7 +92,8 @@ fn each_user_has_keys_of_its_own() {
 
 #[test]
 fn a_repeated_request_gets_the_same_token_from_every_controller() {
-    let (cluster, other) = (GatewayCluster::start(), TestGateway::start());
+    let cluster = GatewayCluster::start();
+    let other = TestGateway::start();
     let leader = cluster.leader();
     let first = UserClient::admin(cluster.followers(leader)[0]);
     let user = json!({"name": "ann", "role": "reader", "ttl_s": 3600});
@@ -161,7 +163,8 @@ fn an_operator_lists_the_join_tokens_of_its_workspace() {
 #[test]
 fn what_executes_as_the_agent_needs_a_role_for_the_cluster() {
     let server = TestGateway::start();
-    let (admin, ann) = (UserClient::admin(&server), UserClient::new(&server, "ann", "owner", "default"));
+    let admin = UserClient::admin(&server);
+    let ann = UserClient::new(&server, "ann", "owner", "default");
     let apply = |user: &UserClient<'_>, more: Value| {
         let mut own = json!({"provider": "static", "cpus": 1, "memory": "1Gi"});
         own.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());

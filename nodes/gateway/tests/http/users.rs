@@ -156,8 +156,8 @@ fn each_role_may_make_only_its_own_changes() {
 fn a_user_sees_nothing_outside_its_workspaces() {
     let server = TestGateway::with_pool();
     assert_eq!(server.post("/runs", &json!({"name": "theirs", "job": job()})).status, 201);
-    let (far, near) =
-        (create(&server, "far", "owner", &["lab"]), create(&server, "near", "reader", &["default"]));
+    let far = create(&server, "far", "owner", &["lab"]);
+    let near = create(&server, "near", "reader", &["default"]);
     let api = server.get("/~/openapi.json").json();
     let open = ["/healthz", "/readyz", "/openapi.json", "/api/v1/program", "/api/v1/blobs/{digest}"];
     let for_all = [

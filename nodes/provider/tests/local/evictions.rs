@@ -54,7 +54,7 @@ fn an_evicted_node_ends_after_its_notice_and_is_never_created_again() {
         rig.is_gone(1)
     });
     assert!(!is_there(pid) && !rig.file(1, "").exists());
-    // The node is not created again, as long as it is wanted.
+    // The node is not created again, although it is still wanted.
     rig.reconcile(&wanted, later);
     let mut rig = rig.restart();
     rig.reconcile(&wanted, later);
@@ -73,7 +73,7 @@ fn low_priority_nodes_are_evicted_at_their_pools_rate_and_dedicated_ones_stay() 
     rig.reconcile(&wanted, start);
     rig.reconcile(&wanted, start);
     let next = rig.provider.next_wakeup().unwrap();
-    assert!(next <= start + Duration::from_secs(1), "agents are checked more often than every second");
+    assert!(next <= start + Duration::from_secs(1), "agents must be checked at least once a second");
     assert_eq!(evictions(&rig), 0);
     // At 20 % per hour, none of eight nodes survives 10,000 hours.
     rig.reconcile(&wanted, start + HOUR * 10_000);
@@ -122,7 +122,9 @@ fn a_draining_node_is_neither_removed_nor_created() {
     rig.until(&wanted, "the agent to start", |rig| rig.pid(1).is_some());
     let pid = rig.pid(1).unwrap();
     wanted.extend(low_priority([2], r#""seed":1"#));
-    wanted.iter_mut().for_each(|order| order.is_made = false);
+    for order in &mut wanted {
+        order.is_made = false;
+    }
     let mut rig = rig.restart();
     rig.reconcile(&wanted, Instant::now());
     rig.reconcile(&wanted, Instant::now());

@@ -16,7 +16,7 @@ fn script_that_does_not_leave(on_term: &str) -> String {
     format!("trap : TERM HUP\nsetsid sh -c 'trap \"{on_term}\" TERM; {run}' &\nwhile :; do sleep 0.02; done")
 }
 
-fn number(rig: &Rig, name: &str) -> Option<i32> {
+fn pid_in_file(rig: &Rig, name: &str) -> Option<i32> {
     rig.read(1, name).trim().parse().ok()
 }
 
@@ -42,9 +42,10 @@ fn start_node_with_run(on_term: &str) -> (Rig, [i32; 3]) {
     let mut rig =
         Rig::with(TestFolder::new(&script_that_does_not_leave(on_term)), |config| config.keeper_grace = HOUR);
     rig.until(&orders([1]), "the run to start", |rig| {
-        number(rig, "run").is_some() && number(rig, "keeper").is_some()
+        pid_in_file(rig, "run").is_some() && pid_in_file(rig, "keeper").is_some()
     });
-    let processes = [rig.pid(1).unwrap(), number(&rig, "keeper").unwrap(), number(&rig, "run").unwrap()];
+    let processes =
+        [rig.pid(1).unwrap(), pid_in_file(&rig, "keeper").unwrap(), pid_in_file(&rig, "run").unwrap()];
     (rig, processes)
 }
 

@@ -35,10 +35,8 @@ fn a_node_fails_when_its_agent_dies_ten_times_in_a_row() {
     wait_for("the node to fail", || {
         rig.reconcile(&wanted, now);
         let wakeup = rig.provider.next_wakeup();
-        if let Some(pause) =
-            wakeup.map(|at| (at - now).as_millis()).filter(|pause| *pause != 200 || pauses.len() == 1)
-        {
-            pauses.push(pause);
+        if let Some(wakeup) = wakeup {
+            pauses.push((wakeup - now).as_millis());
         }
         now = wakeup.unwrap_or(now).min(now + Duration::from_secs(5));
         rig.failure(1).is_some()

@@ -187,7 +187,7 @@ pub(crate) fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Whether the process exists, even if it has only not been reaped yet.
+/// Whether the process exists, even as a zombie.
 pub(crate) fn is_there(pid: i32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }

@@ -235,7 +235,7 @@ fn an_array_is_refused_as_a_trial_and_as_the_writer_of_one_file() {
 }
 
 #[test]
-fn a_registered_component_that_names_itself_ends() {
+fn a_registered_component_that_names_itself_is_refused() {
     let step = json!({"component": "azureml:itself"});
     let jobs: serde_json::Map<String, Value> = (0..50).map(|at| (format!("s{at}"), step.clone())).collect();
     let pipeline = json!({"jobs": jobs});

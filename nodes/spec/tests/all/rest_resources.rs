@@ -5,7 +5,7 @@ use tidegate_spec::{BatchDeploymentFile, RestKind, read_rest, write_rest};
 
 const WORKSPACE: &str = "/subscriptions/s/workspaces/w";
 
-/// The keys for a body, which an answer must keep.
+/// Reads a REST body into keys, and asserts that they survive being written and read again.
 fn keys(kind: RestKind, properties: Value) -> Value {
     let body = json!({"properties": properties});
     let keys = read_rest(kind, &body, &mut |_| None).unwrap().keys;
@@ -14,7 +14,9 @@ fn keys(kind: RestKind, properties: Value) -> Value {
         _ => keys.clone(),
     };
     let again = read_rest(kind, &write_rest(kind, &stored, WORKSPACE), &mut |_| None).unwrap().keys;
-    keys.as_object().unwrap().iter().for_each(|(key, value)| assert_eq!(&again[key], value, "{key}"));
+    for (key, value) in keys.as_object().unwrap() {
+        assert_eq!(&again[key], value, "{key}");
+    }
     keys
 }
 

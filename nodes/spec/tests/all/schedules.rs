@@ -96,7 +96,7 @@ fn only_the_last_time_of_an_outage_gets_a_run_and_none_from_before_a_change() {
     assert_eq!(decide(since, next, false), Submit { due: next, missed: 0 });
     assert_eq!(decide(since, next, true), Skip { due: next, missed: 0 });
     assert_eq!(decide(since, since + 86_400, false), Submit { due, missed: 23 });
-    // Also a clock that was set back repeats nothing.
+    // No run is repeated if the clock is set back.
     assert_eq!(decide(due, since, false), Wait(Some(due + 3600)));
 }
 

@@ -16,7 +16,7 @@ fn session<'a>(server: &'a TestGateway, of: &UserClient<'_>, read_only: bool) ->
 }
 
 #[test]
-fn each_token_ends_by_itself_on_every_controller() {
+fn tokens_are_revoked_separately_on_every_controller() {
     let cluster = GatewayCluster::start();
     let follower = cluster.followers(cluster.leader())[0];
     let ann = UserClient::new(cluster.server(cluster.leader()), "ann", "contributor", "default");
@@ -41,7 +41,7 @@ fn each_token_ends_by_itself_on_every_controller() {
 }
 
 #[test]
-fn a_named_token_outlasts_neither_itself_nor_its_user() {
+fn a_named_token_cannot_create_tokens_or_outlast_its_user() {
     let server = TestGateway::start();
     let made = server.post("/users", &json!({"name": "ann", "role": "reader", "ttl_s": 3600})).json();
     let ann = UserClient::of(&server, &made);
@@ -81,7 +81,7 @@ fn only_users_and_their_managers_reach_tokens() {
 }
 
 #[test]
-fn a_smaller_role_has_no_way_to_the_larger_one() {
+fn a_restricted_token_cannot_gain_the_role_of_its_user() {
     let server = TestGateway::with_pool();
     let ann =
         UserClient::of(&server, &server.post("/users", &json!({"name": "ann", "role": "owner"})).json());

@@ -10,7 +10,7 @@ use super::{golden, is_generated, rows, shared};
 pub(super) const KINDS: [&str; 3] = ["job.pipeline", "component.command", "component.pipeline"];
 
 /// The client makes these up, or they say how a body was made.
-const NO_MEANING: [&str; 7] =
+const IGNORED_KEYS: [&str; 7] =
     ["_source", "$schema", "name", "version", "isArchived", "sourceJobId", "additional_includes"];
 
 /// Each value of a body by its dotted key, without what only the Azure ML service can choose. A component that the client has
@@ -30,22 +30,23 @@ fn flatten(key: &str, value: &Value, requests: &[Value], all: &mut BTreeMap<Stri
             if spec["_source"] == "YAML.JOB" && spec["$schema"].is_null() {
                 spec.as_object_mut()
                     .unwrap()
-                    .retain(|key, _| ["type", "command", "code", "environment"].contains(&&**key));
+                    .retain(|key, _| ["type", "command", "code", "environment"].contains(&key.as_str()));
             }
             return flatten(&format!("{parent}.componentSpec"), &spec, requests, all);
         }
         ("is_deterministic", Value::Bool(true)) | ("optional", Value::Bool(false)) => return,
         ("displayName", _) if is_generated(value) => return,
-        _ if NO_MEANING.contains(&name) => return,
+        _ if IGNORED_KEYS.contains(&name) => return,
         ("code", _) => "uploaded".to_owned(),
         ("environment", _) if value.is_object() || text.contains("CliV2AnonymousEnvironment") => {
             "inline".to_owned()
         }
         ("computeId" | "default_compute" | "default_datastore" | "uri", _) => last,
         (_, Value::Object(map)) => {
-            return map
-                .iter()
-                .for_each(|(name, value)| flatten(&format!("{key}.{name}"), value, requests, all));
+            for (name, value) in map {
+                flatten(&format!("{key}.{name}"), value, requests, all);
+            }
+            return;
         }
         _ => text.parse::<f64>().map_or(text, |number| number.to_string()),
     };
@@ -58,7 +59,8 @@ fn pipelines_and_components_are_read_as_the_azure_ml_client_reads_them_or_refuse
     let mut compared = 0;
     let mut wrong = Vec::new();
     for row in rows(&azureml).iter().filter(|row| KINDS.contains(&row.kind.as_str()) && row.accepted) {
-        let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
+        let document =
+            read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(document.kind(), row.kind, "{}", row.path);
         if let Some(finding) = document.findings().first() {
             let must_run = ["R0", "R1"].contains(&row.class.as_str());
@@ -74,7 +76,7 @@ fn pipelines_and_components_are_read_as_the_azure_ml_client_reads_them_or_refuse
         let recorded = std::fs::read_to_string(azureml.join(format!("golden/{}.json", row.path))).unwrap();
         let recorded: Value = serde_json::from_str(&recorded).unwrap();
         let (under, part) =
-            if row.kind == KINDS[0] { ("/jobs/", "") } else { ("/components/", "/componentSpec") };
+            if row.kind == "job.pipeline" { ("/jobs/", "") } else { ("/components/", "/componentSpec") };
         let [wanted, got] = [golden(&azureml, row, under), rest_body(&document)].map(|body| {
             let mut all = BTreeMap::new();
             flatten(

@@ -63,7 +63,7 @@ fn kind_of(path: &[&str]) -> Option<RestKind> {
 }
 
 /// The keys of a file, with those of the files that it names.
-fn written(file: &Path) -> Value {
+fn keys_of_file(file: &Path) -> Value {
     let mut keys = match read_file(file) {
         Ok(Document::Pipeline(document) | Document::Component(document)) => document.json,
         Ok(Document::Command(job)) if !job.command.starts_with("spark-submit") => json!(job),
@@ -76,8 +76,8 @@ fn written(file: &Path) -> Value {
     keys
 }
 
-/// Gives what the client uploads one form on both sides.
-fn by_role(keys: &mut Value, folder: &Path) {
+/// Rewrites the values that the client uploads or renames, so that a file and its request can be compared.
+fn normalize(keys: &mut Value, folder: &Path) {
     let Some(map) = keys.as_object_mut() else { return };
     map.retain(|key, _| !["$schema", "additional_includes"].contains(&key.as_str()));
     for (key, value) in map {
@@ -88,7 +88,7 @@ fn by_role(keys: &mut Value, folder: &Path) {
             ("component", None) => {
                 value["name"] = Value::Null;
                 value["version"] = Value::Null;
-                by_role(value, folder);
+                normalize(value, folder);
             }
             _ if value["mode"].is_null() && value["path"].to_string().contains("${{parent.outputs.") => {
                 *value = value["path"].take();
@@ -100,7 +100,7 @@ fn by_role(keys: &mut Value, folder: &Path) {
             ("path", Some(path)) if path.contains("/LocalUpload/") || !path.contains([':', '$']) => {
                 *value = json!(folder.join(path).file_name().and_then(|name| name.to_str()));
             }
-            _ => by_role(value, folder),
+            _ => normalize(value, folder),
         }
     }
 }
@@ -129,8 +129,8 @@ fn leaves(key: &str, value: &Value) -> BTreeMap<String, String> {
 }
 
 /// The client rearranges steps, so a pipeline is compared by the jobs that it compiles to.
-fn meaning(mut keys: Value, folder: &Path) -> BTreeMap<String, String> {
-    by_role(&mut keys, folder);
+fn comparable_leaves(mut keys: Value, folder: &Path) -> BTreeMap<String, String> {
+    normalize(&mut keys, folder);
     let job = if keys["create_job"].is_object() { &mut keys["create_job"] } else { &mut keys };
     if job["jobs"].is_object()
         && let Ok(compiled) = PipelineDocument::from_json(job.clone()).compile(&mut |_, _| None)
@@ -212,8 +212,8 @@ fn every_request_is_read_back_into_what_its_file_says() {
         }
         if let Some(keys) = last {
             let file = azureml.join("examples").join(&row.path);
-            let [file, keys] =
-                [written(&file), keys].map(|document| meaning(document, file.parent().unwrap()));
+            let [file, keys] = [keys_of_file(&file), keys]
+                .map(|document| comparable_leaves(document, file.parent().unwrap()));
             found.extend(differences(&file, &keys));
             compared += 1;
         }

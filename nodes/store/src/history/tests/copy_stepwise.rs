@@ -6,7 +6,7 @@ use super::*;
 /// A history with all events that remove or split rows. Some log entries have several events.
 fn fixture_with_removed_rows() -> HistoryFixture {
     let mut fixture = HistoryFixture::new();
-    let all = |name| client(ClientCommand::Cancel(select(name, None)));
+    let cancel_all = |name| client(ClientCommand::Cancel(select(name, None)));
     let retry = |name, element| client(ClientCommand::Retry(select(name, element)));
     let run = fixture.submit(submission("array", 30, "{}"));
     let slot = |element| Slot { run, element };
@@ -20,7 +20,7 @@ fn fixture_with_removed_rows() -> HistoryFixture {
     fixture.apply(vec![
         retry("array", Some(8)),
         retry("array", Some(29)),
-        all("array"),
+        cancel_all("array"),
         retry("array", Some(29)),
     ]);
     let start = |element| {
@@ -30,8 +30,14 @@ fn fixture_with_removed_rows() -> HistoryFixture {
             devices: Default::default(),
         })
     };
-    fixture.apply(vec![retry("array", None), start(3), start(4), all("array"), retry("array", Some(12))]);
-    fixture.apply(vec![all("array"), retry("array", None)]);
+    fixture.apply(vec![
+        retry("array", None),
+        start(3),
+        start(4),
+        cancel_all("array"),
+        retry("array", Some(12)),
+    ]);
+    fixture.apply(vec![cancel_all("array"), retry("array", None)]);
     for _ in 0..12 {
         let lost: Vec<Fence> = fixture.state.attempts().map(|(fence, _)| fence).collect();
         fixture.apply(
@@ -43,7 +49,7 @@ fn fixture_with_removed_rows() -> HistoryFixture {
     fixture.cancel("other", None);
     fixture.apply(vec![
         retry("other", None),
-        all("other"),
+        cancel_all("other"),
         Command::Plan(PlanCommand::Forget { runs: vec![other] }),
     ]);
     fixture.cancel("array", None);

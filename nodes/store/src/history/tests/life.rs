@@ -36,7 +36,7 @@ fn a_run_is_recorded_from_submission_to_end() {
     assert_eq!(row.report, Some(report(second, End::Succeeded)));
     let attempts = fixture.history().attempts(slot).unwrap();
     let listed: Vec<_> =
-        attempts.iter().map(|a| (a.fence, a.attempt, a.accepted(), a.reason.as_deref())).collect();
+        attempts.iter().map(|row| (row.fence, row.attempt, row.accepted(), row.reason.as_deref())).collect();
     assert_eq!(listed, [(first, 1, false, Some("exit code 3")), (second, 2, true, None)]);
     assert_eq!(attempts[0].report, Some(report(first, End::Exited { code: 3 })));
     assert_eq!(fixture.history().attempt(second).unwrap().as_ref(), attempts.get(1));

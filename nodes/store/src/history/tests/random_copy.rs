@@ -101,7 +101,7 @@ fn fill_gap(
             sender.apply(events, events.len().min(sender.given + more), random);
         }
         sender.history().mark(sender.complete(events)).unwrap();
-        let full = *[1, 300, 3000, 1 << 20].get(random.random_range(0..4)).unwrap();
+        let full = [1, 300, 3000, 1 << 20][random.random_range(0..4_usize)];
         let piece = match sender.history().export_up_to(&receiver.history().copy_cursor(), full) {
             Ok(piece) => CopyPiece::decode(&piece.encode()).unwrap(),
             Err(error) => {

@@ -76,9 +76,10 @@ fn forgetting_a_run_removes_its_rows_and_only_its_own_blobs() {
     fixture.apply(vec![Command::Plan(PlanCommand::Forget { runs: vec![new] })]);
     let rows =
         |dump: &str| dump.lines().filter(|line| !line.starts_with("applied")).map(str::to_owned).collect();
-    let (before, after): (Vec<String>, Vec<String>) = (rows(&empty), rows(&fixture.dump()));
+    let before: Vec<String> = rows(&empty);
+    let after = rows(&fixture.dump());
     assert_eq!(after, before);
-    assert_ne!(rows(&only_old) as Vec<String>, before);
+    assert_ne!(rows(&only_old), before);
 }
 
 #[test]
@@ -141,8 +142,9 @@ fn an_object_that_a_specification_names_keeps_what_it_names() {
     let mut fixture = HistoryFixture::new();
     let blobs = fixture.history().inner.blobs.clone();
     let put = |text: &str| blobs.put(text.as_bytes().to_vec()).unwrap();
-    let (input, later_input, mentioned) =
-        (put("input"), put("later input"), put("only named in a user's file"));
+    let input = put("input");
+    let later_input = put("later input");
+    let mentioned = put("only named in a user's file");
     let step = put(&format!(r#"{{"path": "blob:{input}"}}"#));
     let plan = put(&format!(r#"{{"steps": ["{step}"]}}"#));
     let data = put(&format!(r#"{{"checksum": "{mentioned}"}}"#));

@@ -141,7 +141,7 @@ fn values_of_other_releases_are_read_or_give_a_clear_error() {
     assert_eq!(fixture.history().run(run).unwrap().unwrap().submit, submit, "unknown fields are ignored");
     put(&mut fixture, "runs", "submit", rmp_serde::to_vec_named(&("name", "one")).unwrap());
     let refused = fixture.history().run(run).unwrap_err().to_string();
-    assert!(refused.contains("Submit"), "the error must name the missing field: {refused}");
+    assert!(refused.contains("Submit"), "the error must name the unreadable type: {refused}");
     let unknown = rmp_serde::to_vec_named(&LaterEvent::Teleported { run: 1 }).unwrap();
     put(&mut fixture, "events", "what", unknown);
     let refused = fixture.history().events(EventFilter::All, None, 10).unwrap_err().to_string();

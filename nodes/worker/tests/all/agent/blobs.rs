@@ -31,7 +31,8 @@ pub(crate) async fn serve(link: Link, blobs: BlobStore, bulk: BlobAnswers) {
             unanswered.push(stream);
             continue;
         }
-        let (blobs, bulk) = (blobs.clone(), bulk.clone());
+        let blobs = blobs.clone();
+        let bulk = bulk.clone();
         actix_rt::spawn(async move {
             // A test may have closed the link meanwhile.
             let _answered = answer(request, stream, &blobs, &bulk.puts).await;

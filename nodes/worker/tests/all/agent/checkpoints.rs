@@ -88,9 +88,9 @@ async fn an_evicted_command_gets_a_notice_and_its_last_checkpoint_is_stored_befo
     node.controller.say(ToWorker::Stop { fence: Fence(1), cause: StopCause::Evicted }).await;
     let ended = node.controller.ended(1).await;
     assert_eq!(*ended.end(), End::Stopped, "a return after the notice counts as stopped");
-    let said = |message: &&FromNode| matches!(message, FromNode::Say(FromWorker::Checkpoint { .. }));
+    let is_checkpoint = |message: &&FromNode| matches!(message, FromNode::Say(FromWorker::Checkpoint { .. }));
     assert_eq!(
-        node.controller.received().iter().filter(said).count(),
+        node.controller.received().iter().filter(is_checkpoint).count(),
         1,
         "the checkpoint comes before the end"
     );

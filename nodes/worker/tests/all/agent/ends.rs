@@ -98,7 +98,8 @@ async fn missing_contents_are_a_failure_of_the_system() {
     let mut node = AgentNode::new().await;
     let nowhere = tidegate_store::Digest::of(b"nowhere");
     node.run_job(1, &job("true", &format!(r#""code":"tree:{nowhere}""#))).await;
-    let End::System { reason } = node.controller.ended(1).await.report.end else { panic!() };
+    let ended = node.controller.ended(1).await;
+    let End::System { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains(&nowhere.to_string()), "{reason}");
 }
 

@@ -16,7 +16,7 @@ fn job_with(conda_file: &str, command: &str) -> String {
 
 const ONE_PACKAGE: &str = r#"{"name":"e","dependencies":["greeter=1.2"]}"#;
 
-/// A node whose conda program is a script. Its last argument but three is the folder to make.
+/// A node whose conda program is a script. Its fifth argument is the folder to make.
 async fn node_with(script: &str) -> AgentNode {
     AgentNode::with(|config| {
         let program = config.folder.parent().unwrap().join("conda");

@@ -10,8 +10,9 @@ use tidegate_scheduler::{
 use crate::agent::node::{AgentNode, job, lines, until};
 
 /// A command that adds a line to a file when it starts, and then waits for another file.
-fn counted(node: &AgentNode, count: &str) -> String {
-    let (count, go) = (node.path(count), node.path("go"));
+fn counting_command(node: &AgentNode, count: &str) -> String {
+    let count = node.path(count);
+    let go = node.path("go");
     format!(
         "echo $TIDEGATE_FENCE >> {}; while [ ! -e {} ]; do sleep 0.01; done; echo done; echo x > outputs/x",
         count.display(),
@@ -22,7 +23,7 @@ fn counted(node: &AgentNode, count: &str) -> String {
 #[actix_rt::test]
 async fn a_run_survives_its_agent_and_the_next_agent_takes_over() {
     let mut node = AgentNode::new().await;
-    let command = counted(&node, "count");
+    let command = counting_command(&node, "count");
     node.run(1, &command).await;
     node.run(2, "echo early; exit 4").await;
     node.controller.phase(1, Phase::Running).await;
@@ -56,7 +57,7 @@ async fn a_run_survives_its_agent_and_the_next_agent_takes_over() {
 #[actix_rt::test]
 async fn a_run_that_ends_without_an_agent_is_reported_by_the_next() {
     let mut node = AgentNode::new().await;
-    node.run(1, &counted(&node, "count")).await;
+    node.run(1, &counting_command(&node, "count")).await;
     node.controller.phase(1, Phase::Running).await;
     until("the run has started", || lines(&node.path("count")) == 1).await;
     node.kill_agent();
@@ -82,6 +83,7 @@ async fn agents_killed_at_any_moment_lose_no_run_and_repeat_none() {
         for fence in &open {
             node.run_job(*fence, &body).await;
         }
+        // A linear congruential generator picks how many runs end before the next kill.
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let ends = if round == 7 { open.len() } else { (state >> 33) as usize % 9 };
         let mut ended = Vec::new();
@@ -101,7 +103,7 @@ async fn agents_killed_at_any_moment_lose_no_run_and_repeat_none() {
             node.controller.say(ToWorker::Stop { fence: *fence, cause: StopCause::Superseded }).await;
         }
     }
-    assert_eq!(open, [0; 0]);
+    assert!(open.is_empty(), "{open:?}");
     let mut ran: Vec<u64> =
         fs::read_to_string(&count).unwrap().lines().map(|line| line.parse().unwrap()).collect();
     ran.sort_unstable();
@@ -111,7 +113,7 @@ async fn agents_killed_at_any_moment_lose_no_run_and_repeat_none() {
 #[actix_rt::test]
 async fn sigterm_ends_the_agent_but_not_the_run() {
     let mut node = AgentNode::new().await;
-    node.run(1, &counted(&node, "count")).await;
+    node.run(1, &counting_command(&node, "count")).await;
     node.controller.phase(1, Phase::Running).await;
     node.signal_agent(rustix::process::Signal::TERM);
     assert!(node.agent_ends().await.success());
@@ -156,7 +158,7 @@ async fn an_end_is_sent_on_every_link_until_it_is_acknowledged() {
 #[actix_rt::test]
 async fn a_controller_with_a_new_address_is_found_and_runs_go_on() {
     let mut node = AgentNode::new().await;
-    node.run(1, &counted(&node, "count")).await;
+    node.run(1, &counting_command(&node, "count")).await;
     node.controller.phase(1, Phase::Running).await;
     node.controller.vanish().await;
     fs::write(node.path("go"), "").unwrap();

@@ -17,7 +17,8 @@ use crate::agent::{
 /// A node with three controllers. The first one leads, in term 1.
 async fn three_controllers() -> (AgentNode, TestController, TestController) {
     let mut node = AgentNode::prepared(|_| {});
-    let (mut second, mut third) = (node.controller.peer("c2"), node.controller.peer("c3"));
+    let mut second = node.controller.peer("c2");
+    let mut third = node.controller.peer("c3");
     node.write_addresses(&[node.controller.address(), second.address(), third.address()]);
     node.start_agent();
     node.controller.connected().await;
@@ -111,7 +112,8 @@ async fn a_lower_term_is_ignored_and_the_same_term_is_answered_again() {
 #[actix_rt::test]
 async fn new_controllers_are_connected_and_removed_ones_are_disconnected() {
     let mut node = AgentNode::new().await;
-    let (mut second, mut third) = (node.controller.peer("c2"), node.controller.peer("c3"));
+    let mut second = node.controller.peer("c2");
+    let mut third = node.controller.peer("c3");
     node.run(1, "exec sleep 1000").await;
     node.controller.phase(1, Phase::Running).await;
     node.write_addresses(&[node.controller.address(), second.address()]);

@@ -51,7 +51,8 @@ async fn on_a_full_disk_no_run_starts_and_the_reason_is_given() {
     assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
     fs::write(disk.path().join("ballast"), vec![1; 30 << 20]).unwrap();
     node.run(2, "echo fine").await;
-    let End::System { reason } = node.controller.ended(2).await.report.end else { panic!() };
+    let ended = node.controller.ended(2).await;
+    let End::System { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains(&place.display().to_string()) && reason.contains("MiB free"), "{reason}");
     fs::remove_file(disk.path().join("ballast")).unwrap();
     node.run(3, "echo fine").await;
@@ -105,6 +106,7 @@ async fn a_run_that_needs_more_than_the_node_offers_is_refused() {
     let mut assignment = crate::agent::node::assignment(1, &body);
     assignment.resources.vcpu = 65;
     node.run_assignment(assignment, Some(&body)).await;
-    let End::System { reason } = node.controller.ended(1).await.report.end else { panic!() };
+    let ended = node.controller.ended(1).await;
+    let End::System { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("65 vCPU") && reason.contains("64 vCPU"), "{reason}");
 }

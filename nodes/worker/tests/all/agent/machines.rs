@@ -38,7 +38,11 @@ async fn a_machine_reports_its_health_before_its_attempts() {
     };
     assert!(node.controller.received().iter().find_map(health).is_some());
     // No disk has that much space.
-    let full = AgentNode::with(|config| (config.joined, config.keep_free_mib) = (true, 1 << 40)).await;
+    let full = AgentNode::with(|config| {
+        config.joined = true;
+        config.keep_free_mib = 1 << 40;
+    })
+    .await;
     let problem =
         full.controller.received().iter().find_map(health).expect("it was checked").expect("a full disk");
     assert!(problem.starts_with("its disk is nearly full"), "{problem}");
@@ -51,7 +55,8 @@ async fn no_run_starts_before_the_setup_command_has_succeeded() {
     let mut node = AgentNode::prepared(|config| config.joined = true);
     let go = node.path("go");
     // It also ends if the test fails, and its folder is deleted.
-    let (folder, go_on) = (node.folder.path().display(), go.display());
+    let folder = node.folder.path().display();
+    let go_on = go.display();
     let command =
         format!("while [ -e {folder} ] && [ ! -e {go_on} ]; do sleep 0.01; done; echo no network; exit 3");
     node.start_agent();

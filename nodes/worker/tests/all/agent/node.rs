@@ -143,14 +143,17 @@ impl AgentNode {
     }
 
     fn keeper_pid(&self) -> Option<i32> {
-        let link = |entry: fs::DirEntry| {
+        let pid_if_keeper = |entry: fs::DirEntry| {
             let command = fs::read(entry.path().join("cmdline")).ok()?;
             let text = String::from_utf8_lossy(&command).replace('\0', " ");
             let ours =
                 text.contains("keeper --folder") && text.contains(&self.config.folder.display().to_string());
-            ours.then(|| entry.file_name().to_str()?.parse().ok()).flatten()
+            if !ours {
+                return None;
+            }
+            entry.file_name().to_str()?.parse::<i32>().ok()
         };
-        fs::read_dir("/proc").unwrap().flatten().find_map(link)
+        fs::read_dir("/proc").unwrap().flatten().find_map(pid_if_keeper)
     }
 
     /// Whether the node's keeper is running.

@@ -62,7 +62,8 @@ async fn a_command_gets_its_code_and_inputs_and_its_outputs_are_kept() {
     let one = node.path("one");
     fs::create_dir(&one).unwrap();
     fs::write(one.join("iris.csv"), "csv\n").unwrap();
-    let (code, data) = (node.controller.store_folder(&source), node.controller.store_folder(&data));
+    let code = node.controller.store_folder(&source);
+    let data = node.controller.store_folder(&data);
     let file = node.controller.store_folder(&one);
     let more = format!(
         r#""code":"{code}","inputs":{{"rate":0.1,"data":{{"type":"uri_folder","path":"{data}"}},
@@ -174,7 +175,8 @@ async fn a_mapped_environment_is_on_the_path() {
         ("", format!("any: {}", place.display()))
     );
     node.run_job(2, &job("greet", "").replace("azureml:any:1", "azureml:gone")).await;
-    let End::CannotStart { reason } = node.controller.ended(2).await.report.end else { panic!() };
+    let ended = node.controller.ended(2).await;
+    let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("/nowhere"), "{reason}");
 }
 

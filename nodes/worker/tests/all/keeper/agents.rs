@@ -9,12 +9,13 @@ use crate::keeper::node::{self, Cgroups, KeeperNode, PATIENCE, alive};
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_agent_that_reconnects_finds_running_and_ended_attempts() {
     let mut node = KeeperNode::new(Cgroups::With).await;
-    let (running, ending) =
-        (node.shell(1, "exec sleep 1000"), node.shell(2, "while [ ! -e go ]; do sleep 0.01; done; exit 9"));
+    let running = node.shell(1, "exec sleep 1000");
+    let ending = node.shell(2, "while [ ! -e go ]; do sleep 0.01; done; exit 9");
     node.start(running).await;
     node.start(ending).await;
     let keeper = node.agent.pid;
-    let (first, second) = (node.started(1).await, node.started(2).await);
+    let first = node.started(1).await;
+    let second = node.started(2).await;
     node.disconnect_agent().await;
     std::fs::write(node.path("go"), "").unwrap();
     node::until("the second run has ended", || !alive(second));
@@ -90,7 +91,8 @@ async fn two_agents_at_once_start_one_keeper() {
     let launch = node.launch();
     let start = || KeeperHandle::connect_or_start(&folder, &launch);
     let (one, two) = tokio::join!(start(), start());
-    let (one, two) = (one.unwrap().pid, two.unwrap().pid);
+    let one = one.unwrap().pid;
+    let two = two.unwrap().pid;
     node.reconnect().await;
     assert_eq!([one, two], [node.agent.pid; 2]);
 }
@@ -99,7 +101,8 @@ async fn two_agents_at_once_start_one_keeper() {
 async fn a_keeper_that_starts_too_slowly_is_not_left_behind() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     node.stop_keeper();
-    let (folder, file) = (node.folder.path().to_owned(), node.path("slow.pid"));
+    let folder = node.folder.path().to_owned();
+    let file = node.path("slow.pid");
     let arguments = vec!["-c".into(), "echo $$ > $0; exec sleep 600".into(), file.clone().into()];
     let launch = KeeperLaunch { program: "/bin/sh".into(), arguments };
     let agent = tokio::spawn(async move { KeeperHandle::connect_or_start(&folder, &launch).await });
@@ -118,13 +121,12 @@ async fn an_agent_that_reads_nothing_does_not_block_the_next() {
     }
     node.disconnect_agent().await;
     // This agent sends many requests and reads no answer, until the socket is full.
-    let deaf = UnixStream::connect(node.path("keeper.sock")).await.unwrap();
+    let mut deaf = UnixStream::connect(node.path("keeper.sock")).await.unwrap();
     deaf.writable().await.unwrap();
     let mut requests = node::frames(&[ToKeeper::Hello { version: 1 }]);
     requests.extend(node::frames(&vec![ToKeeper::List; 2_000]));
     let run = node.shell(100, "echo ran > ran");
     requests.extend(node::frames(&[ToKeeper::Start(run)]));
-    let mut deaf = deaf;
     tokio::io::AsyncWriteExt::write_all(&mut deaf, &requests).await.unwrap();
     node::until("the run has written its file", || node.path("ran").exists());
     node.reconnect().await;
@@ -134,7 +136,7 @@ async fn an_agent_that_reads_nothing_does_not_block_the_next() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn orders_of_a_replaced_agent_start_nothing_after_the_new_one_has_asked() {
     let mut node = KeeperNode::new(Cgroups::With).await;
-    let fences = |listed: Vec<AttemptStatus>| listed.iter().map(|one| one.fence).collect::<Vec<_>>();
+    let fences = |listed: Vec<AttemptStatus>| listed.iter().map(|attempt| attempt.fence).collect::<Vec<_>>();
     for round in 1..=20 {
         // An agent that dies while its orders are on their way.
         let mut requests = node::frames(&[ToKeeper::Hello { version: 1 }]);

@@ -137,7 +137,7 @@ async fn two_hundred_runs_at_once_all_end() {
         let mut node = KeeperNode::new(cgroups).await;
         // Each run waits for a file, so that all of them run at once.
         for fence in 0..200 {
-            let line = format!("while [ ! -e go ]; do sleep 0.2; done; exit {}", fence % 256);
+            let line = format!("while [ ! -e go ]; do sleep 0.2; done; exit {fence}");
             let request = node.shell(fence, &line);
             node.start(request).await;
         }
@@ -153,7 +153,7 @@ async fn two_hundred_runs_at_once_all_end() {
         assert_eq!(running, 200);
         fs::write(node.path("go"), "").unwrap();
         for fence in 0..200 {
-            assert_eq!(node.exit(fence).await.outcome, CommandOutcome::Code((fence % 256) as i32));
+            assert_eq!(node.exit(fence).await.outcome, CommandOutcome::Code(fence as i32));
         }
         let fences: Vec<u64> = (0..200).collect();
         node.agent.send(&ToKeeper::Forget { fences }).await.unwrap();

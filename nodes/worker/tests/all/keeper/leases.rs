@@ -33,7 +33,8 @@ async fn a_leased_run_ends_with_its_lease_without_an_agent() {
         node.start(request).await;
         let request = node.shell(2, "exec sleep 1000");
         node.start(request).await;
-        let (run, other) = (node.started(1).await, node.started(2).await);
+        let run = node.started(1).await;
+        let other = node.started(2).await;
         let escaped = number_in(&node.path("escaped"));
         node.disconnect_agent().await;
         until("the run is dead", || !alive(run) && !alive(escaped));
@@ -50,7 +51,8 @@ async fn a_leased_command_dies_with_its_keeper() {
     lease(&node, 3_600_000).await;
     let request = leased(&node, 1, "exec sleep 1000");
     node.start(request).await;
-    let (run, keeper) = (node.started(1).await, node.agent.pid);
+    let run = node.started(1).await;
+    let keeper = node.agent.pid;
     kill(keeper, libc::SIGKILL);
     // No other keeper is started before.
     until("the run is dead", || !alive(run));
@@ -82,14 +84,16 @@ async fn no_leased_run_starts_without_a_lease() {
     assert!(!node.path("ran").exists());
 }
 
-async fn name(node: &KeeperNode, left_ms: u64, fences: &[u64]) {
+/// Gives the keeper a lease that covers only the attempts with these fences.
+async fn naming_lease(node: &KeeperNode, left_ms: u64, fences: &[u64]) {
     let lease = Lease { end_ms: boot_ms() + left_ms, grace_max_ms: left_ms / 2 };
     node.agent.send(&ToKeeper::NamingLease { lease, fences: fences.to_vec() }).await.unwrap();
 }
 
 fn is_frozen(pid: u32) -> bool {
     let read = |path: String| std::fs::read_to_string(path).unwrap_or_default();
-    let (mounts, groups) = (read("/proc/mounts".to_owned()), read(format!("/proc/{pid}/cgroup")));
+    let mounts = read("/proc/mounts".to_owned());
+    let groups = read(format!("/proc/{pid}/cgroup"));
     let paths: Vec<&str> = groups.lines().filter_map(|line| line.rsplit(':').next()).collect();
     let mounts =
         mounts.lines().filter(|line| line.contains(" cgroup")).filter_map(|line| line.split(' ').nth(1));
@@ -105,7 +109,7 @@ async fn named_runs_freeze_and_only_those_that_are_named_again_go_on() {
     if !node.agent.confinement.freezer {
         return tidegate_skip::skipped("named_runs_freeze", "no freezer may be used");
     }
-    name(&node, 3_600_000, &[1, 2]).await;
+    naming_lease(&node, 3_600_000, &[1, 2]).await;
     std::fs::create_dir(node.path("wd")).unwrap();
     let cwd = node.path("wd");
     let kept =
@@ -114,8 +118,9 @@ async fn named_runs_freeze_and_only_those_that_are_named_again_go_on() {
     let line = "trap 'touch executed' TERM; until [ -e go ]; do sleep 0.05; done; touch executed";
     let replaced = StartRequest { cwd, ..leased(&node, 2, line) };
     node.start(replaced).await;
-    let (kept, replaced) = (node.started(1).await, node.started(2).await);
-    name(&node, 100, &[1, 2]).await;
+    let kept = node.started(1).await;
+    let replaced = node.started(2).await;
+    naming_lease(&node, 100, &[1, 2]).await;
     until("both are frozen", || is_frozen(kept) && is_frozen(replaced));
     assert!(node.path("checkpoint-request").exists());
 
@@ -126,8 +131,9 @@ async fn named_runs_freeze_and_only_those_that_are_named_again_go_on() {
     node.start(clock).await;
     assert_eq!(node.exit(3).await.cause, Cause::TimedOut);
 
-    name(&node, 3_600_000, &[1]).await;
-    let (kept, replaced) = (node.exit(1).await, node.exit(2).await);
+    naming_lease(&node, 3_600_000, &[1]).await;
+    let kept = node.exit(1).await;
+    let replaced = node.exit(2).await;
     assert_eq!((kept.outcome, kept.cause), (CommandOutcome::Code(7), Cause::Natural));
     assert!(kept.frozen.unwrap().thawed_for_ms.is_some());
     assert_eq!((replaced.cause, replaced.frozen.unwrap().thawed_for_ms), (Cause::LeaseEnded, None));

@@ -22,10 +22,8 @@ async fn a_long_output_leaves_its_start_and_end() {
     let metadata = fs::metadata(node.path("1.out")).unwrap();
     assert!(metadata.len() > 256 << 20);
     let on_disk = metadata.blocks() * 512;
-    if on_disk > LIMIT + (1 << 20) {
-        // This fails only where the file system has no holes.
-        panic!("{on_disk} bytes on disk for a limit of {LIMIT}");
-    }
+    // This needs a file system with sparse files.
+    assert!(on_disk <= LIMIT + (1 << 20), "{on_disk} bytes on disk for a limit of {LIMIT}");
     let mut file = fs::File::open(node.path("1.out")).unwrap();
     let mut head = vec![0; 4096];
     file.read_exact(&mut head).unwrap();

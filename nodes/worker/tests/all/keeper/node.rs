@@ -167,7 +167,7 @@ impl KeeperNode {
         loop {
             let listed = self.list().await;
             if let Some(KeeperPhase::Exited(exit)) =
-                listed.into_iter().find(|one| one.fence == fence).map(|one| one.phase)
+                listed.into_iter().find(|attempt| attempt.fence == fence).map(|attempt| attempt.phase)
             {
                 return exit;
             }
@@ -208,7 +208,8 @@ impl KeeperNode {
 
 impl Drop for KeeperNode {
     fn drop(&mut self) {
-        let (id, log) = (self.agent.pid, self.path("keeper.log"));
+        let id = self.agent.pid;
+        let log = self.path("keeper.log");
         if thread::panicking() {
             eprintln!("the log of the keeper {id}:\n{}", fs::read_to_string(log).unwrap_or_default());
         }

@@ -190,7 +190,8 @@ async fn a_command_that_is_signaled_together_with_its_keeper_was_stopped() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let request = node.shell(1, "exec sleep 1000");
     node.start(request).await;
-    let (command, keeper) = (node.started(1).await, node.agent.pid);
+    let command = node.started(1).await;
+    let keeper = node.agent.pid;
     // Like a service manager: one process after another, and the keeper not first.
     node::kill(command, libc::SIGTERM);
     node::kill(keeper, libc::SIGTERM);
@@ -252,7 +253,8 @@ async fn the_time_of_a_run_counts_from_the_end_of_its_preparation() {
     std::fs::create_dir(node.path("wd")).unwrap();
     std::fs::write(node.path("preparation"), "").unwrap();
     let mut request = node.shell(1, "sleep 0.3; echo done >../preparation; exec sleep 1000");
-    (request.cwd, request.timeout_ms) = (node.path("wd"), Some(50));
+    request.cwd = node.path("wd");
+    request.timeout_ms = Some(50);
     node.start(request).await;
     assert_eq!(node.exit(1).await.cause, Cause::TimedOut);
     assert_eq!(node.text("preparation"), "done\n");

@@ -46,10 +46,12 @@ async fn micromamba_makes_an_environment_from_a_local_channel() {
     let log = node.controller.stdout(&ended);
     assert!(log.ends_with("s]\nhello from conda\n"), "{log}");
     node.run_job(2, &job_with(r#"{"dependencies":["greeter=7"]}"#, "greet")).await;
-    let End::CannotStart { reason } = node.controller.ended(2).await.end().clone() else { panic!() };
+    let ended = node.controller.ended(2).await;
+    let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("greeter =7 * does not exist"), "{reason}");
     node.run_job(3, &job_with(r#"{"channels":["bioconda"],"dependencies":["greeter"]}"#, "greet")).await;
-    let End::CannotStart { reason } = node.controller.ended(3).await.end().clone() else { panic!() };
+    let ended = node.controller.ended(3).await;
+    let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("`bioconda` is outside"), "{reason}");
 }
 
@@ -83,10 +85,12 @@ async fn uv_makes_an_environment_once_for_all_runs_that_need_it() {
     }
     assert_eq!(built, 1);
     node.run_job(3, &job_with(&packages("nosuch"), "true")).await;
-    let End::CannotStart { reason } = node.controller.ended(3).await.end().clone() else { panic!() };
+    let ended = node.controller.ended(3).await;
+    let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("pip install failed") && reason.contains("found for nosuch"), "{reason}");
     node.run_job(4, r#"{"command":"true","environment":"azureml:broken:1"}"#).await;
-    let End::CannotStart { reason } = node.controller.ended(4).await.end().clone() else { panic!() };
+    let ended = node.controller.ended(4).await;
+    let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("uv pip install failed") && reason.contains("no-such-wheel"), "{reason}");
 }
 
@@ -162,7 +166,8 @@ requires-dist = [{ name = "greeting" }]
     );
     assert!(node.controller.stdout(&ended).ends_with("hello from a wheel\n"));
     node.run_job(2, &job(&lock.replace("packages.example", "other.example"))).await;
-    let End::CannotStart { reason } = node.controller.ended(2).await.end().clone() else { panic!() };
+    let ended = node.controller.ended(2).await;
+    let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("`https://other.example/simple` is outside"), "{reason}");
     // A long lock file is not part of the job.
     let address = format!("blob:{}", node.controller.blobs.put(format!("{lock}# long\n")).unwrap());
