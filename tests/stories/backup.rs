@@ -42,11 +42,14 @@ fn content(backup: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-struct Original(Replicas);
+/// The cluster that is backed up.
+struct Original {
+    replicas: Replicas,
+}
 
 impl Original {
     fn run(&self, line: &str) -> Result<CommandResult> {
-        self.0.tidegate(0, &line.split(' ').collect::<Vec<_>>())
+        self.replicas.tidegate(0, &line.split(' ').collect::<Vec<_>>())
     }
 
     fn json(&self, line: &str) -> Result<Value> {
@@ -54,22 +57,23 @@ impl Original {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.0.home().path().join(name)
+        self.replicas.home().path().join(name)
     }
 
     /// Runs `trained` to its end, and leaves `held` waiting. Both have code and a secret.
     fn fill(&self) -> Result<()> {
         let pool = json!({"size": "Standard_D2s_v5", "max_instances": 1});
-        self.0.caller(self.0.running()[0]).apply_pool("default", &pool)?;
-        self.0.home().write("word", "sesame")?;
+        self.replicas.caller(self.replicas.running()[0]).apply_pool("default", &pool)?;
+        self.replicas.home().write("word", "sesame")?;
         self.run("secret set word --from-file word")?.succeeded()?;
         let script = format!("echo $WORD | rev; head -c {MODEL_BYTES} /dev/urandom >outputs/model");
-        self.0.home().write("job/train.sh", script)?;
+        self.replicas.home().write("job/train.sh", script)?;
         let job = json!({"command": "sh train.sh", "code": ".", "environment_variables": {"WORD": "${{secrets.word}}"}});
-        self.0.home().write("job/job.json", job.to_string())?;
+        self.replicas.home().write("job/job.json", job.to_string())?;
         self.json("submit job/job.json --name trained --wait")?;
         self.run("run download trained --path before")?.succeeded()?;
-        let (caller, kind) = (self.0.caller(self.0.running()[0]), [("Content-Type", "application/json")]);
+        let caller = self.replicas.caller(self.replicas.running()[0]);
+        let kind = [("Content-Type", "application/json")];
         let point = json!({"run_id": "trained", "key": "loss", "value": 0.25, "timestamp": 1}).to_string();
         ensure!(
             caller.send_with("POST /api/2.0/mlflow/runs/log-metric", &kind, point.as_bytes())?.status == 200
@@ -82,9 +86,10 @@ impl Original {
 
     /// Backs up through a follower while runs are submitted. Returns those that were acknowledged before.
     fn back_up_under_load(&self, follower: usize) -> Result<Vec<String>> {
-        let (acknowledged, stop) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+        let acknowledged = Mutex::new(Vec::new());
+        let stop = AtomicBool::new(false);
         let so_far = || acknowledged.lock().unwrap().clone();
-        self.0.home().write("load/job.json", json!({"command": "true"}).to_string())?;
+        self.replicas.home().write("load/job.json", json!({"command": "true"}).to_string())?;
         std::thread::scope(|scope| {
             let load = scope.spawn(|| -> Result<()> {
                 for name in
@@ -96,7 +101,7 @@ impl Original {
                 Ok(())
             });
             let backed_up = (|| {
-                let follower = self.0.caller(follower).address();
+                let follower = self.replicas.caller(follower).address();
                 let before = wait::until_value("load", || Ok(so_far()), |names| names.len() >= 5)?;
                 says(
                     &self.run(&format!("backup create nightly --server http://{follower}"))?.succeeded()?,
@@ -146,7 +151,8 @@ impl Original {
     }
 
     fn refuses_another_cluster(&self) -> Result<()> {
-        let (other, nightly) = (TestCluster::up()?, self.path("nightly").display().to_string());
+        let other = TestCluster::up()?;
+        let nightly = self.path("nightly").display().to_string();
         let theirs =
             other.json(["status"])?["authority"]["fingerprint"].as_str().context("no CA")?.to_owned();
         says(&other.tidegate(["backup", "create", &nightly])?.ended_with(2)?, &["another cluster", &theirs])?;
@@ -163,7 +169,7 @@ impl Original {
     fn restore(&self, source: &Path, data: &str, acknowledged: &[String]) -> Result<()> {
         self.json(&format!("backup restore {} --data {data}", source.display()))?;
         let mut new = TestCluster::options().data(self.path(data)).up()?;
-        ensure!(new.token()? == self.0.token());
+        ensure!(new.token()? == self.replicas.token());
         let runs = new.json(["run", "list", "--limit", "1000"])?;
         let runs = runs["items"].as_array().context("no runs")?;
         let names: BTreeSet<&str> = runs.iter().filter_map(|run| run["name"].as_str()).collect();
@@ -197,7 +203,7 @@ impl Original {
     }
 
     fn up_on_one_folder_names_the_way_out(&self, folder: &Path) -> Result<()> {
-        let up = || self.0.home().command(&tidegate_tests::tidegate_binary().unwrap());
+        let up = || self.replicas.home().command(&tidegate_tests::tidegate_binary().unwrap());
         let arguments = ["up", "--http", "127.0.0.1:0", "--data"];
         let mut waiting = up().args(arguments).arg(folder).spawn()?;
         let has_begun = |pid: &String| pid.trim() == waiting.id().to_string();
@@ -211,29 +217,29 @@ impl Original {
 
 #[test]
 fn a_backup_under_load_and_a_surviving_folder_have_all_that_was_acknowledged() -> Result<()> {
-    let mut original = Original(Replicas::found(3)?);
-    original.0.start_all()?;
+    let mut original = Original { replicas: Replicas::found(3)? };
+    original.replicas.start_all()?;
     // This one lacks the files of the first run when it is asked for the backup.
-    let follower = (original.0.leader()?.at + 1) % 3;
-    original.0.kill(follower)?;
+    let follower = (original.replicas.leader()?.at + 1) % 3;
+    original.replicas.kill(follower)?;
     original.fill()?;
-    original.0.start_all()?;
+    original.replicas.start_all()?;
     let mut acknowledged = original.back_up_under_load(follower)?;
     original.later_backups_are_cheap_and_mend_damage()?;
     original.refuses_broken_backups()?;
     original.refuses_another_cluster()?;
 
-    let leader = original.0.leader()?.at;
-    let survivor = original.0.data(leader).to_owned();
+    let leader = original.replicas.leader()?.at;
+    let survivor = original.replicas.data(leader).to_owned();
     says(
         &original.run(&format!("backup restore {} --data never", survivor.display()))?.ended_with(2)?,
         &["in use"],
     )?;
     original.json("submit load/job.json --name final")?;
-    (0..3).try_for_each(|at| original.0.kill((leader + at) % 3))?;
+    (0..3).try_for_each(|at| original.replicas.kill((leader + at) % 3))?;
     original.restore(&original.path("nightly"), "from-backup", &acknowledged).context("from the backup")?;
     original.up_on_one_folder_names_the_way_out(&survivor)?;
     acknowledged.push("final".to_owned());
     original.restore(&survivor, "from-folder", &acknowledged).context("from the directory")?;
-    original.0.finish()
+    original.replicas.finish()
 }

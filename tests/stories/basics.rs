@@ -47,7 +47,8 @@ pub(crate) fn authorized(
     more: &[(&str, &str)],
     body: &[u8],
 ) -> Result<ApiResponse> {
-    let (host, bearer) = (cluster.address().to_string(), format!("Bearer {}", cluster.token()?));
+    let host = cluster.address().to_string();
+    let bearer = format!("Bearer {}", cluster.token()?);
     let headers = [("Host", host.as_str()), ("Authorization", bearer.as_str())];
     cluster.request(line, &[&headers, more].concat(), body)
 }

@@ -10,7 +10,7 @@ fn lines(cluster: &TestCluster, words: &str) -> Result<Vec<String>> {
     Ok(said.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect())
 }
 
-fn has(lines: &[String], wanted: &[&str]) {
+fn assert_has_lines(lines: &[String], wanted: &[&str]) {
     for line in wanted {
         assert!(lines.iter().any(|own| own.starts_with(line)), "{line} is not in {lines:#?}");
     }
@@ -26,8 +26,8 @@ fn submit(cluster: &TestCluster, mut job: Value) -> Result<()> {
 fn notebook(cluster: &TestCluster, name: &str, batches: impl IntoIterator<Item = Value>) -> Result<String> {
     let caller = cluster.caller()?;
     let post = |route: &str, body: Value| {
-        let (line, kind) =
-            (format!("POST /api/2.0/mlflow/runs/{route}"), [("Content-Type", "application/json")]);
+        let line = format!("POST /api/2.0/mlflow/runs/{route}");
+        let kind = [("Content-Type", "application/json")];
         let answer = caller.send_with(&line, &kind, body.to_string().as_bytes())?;
         let said: Value = answer.json()?;
         assert_eq!(answer.status, 200, "{said}");
@@ -64,7 +64,7 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
     let ended = "list|-q|--sort|params.lr|--where|status = 'Completed' AND params.lr IN (0.02, 0.05, 0.1) AND duration >= 0";
     assert_eq!(said(ended)?, ["rates[2]", "rates[10]"]);
     let listed = said("list|--job|rates|--sort|params.lr DESC|--where|max(metrics.loss) < 10")?;
-    has(&listed[..2], &["NAME params.lr max(metrics.loss) STATE", "rates[9] 9e-2 9 Completed"]);
+    assert_has_lines(&listed[..2], &["NAME params.lr max(metrics.loss) STATE", "rates[9] 9e-2 9 Completed"]);
     assert_eq!(said("list|-q|--tracked|--state|running|--mine|--since|1d|--name|MINE")?, [&*id]);
     assert_eq!(said("list|-q|--tag|by=o'k|--where|params.lr < 0.03 OR params.lr IS NULL")?, ["one"]);
     // A page ends where its last match is, also if the command and not the server applies the condition.
@@ -79,17 +79,26 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
     assert!(wrong.stderr.contains("--where: "), "{wrong}");
 
     let compared = said("run|compare|rates[9]|one|it's mine")?;
-    has(&compared, &["inputs.size 1 2 -", "resources.cpus - 1 -", "params.lr 9e-2 - 0.05", "command i="]);
-    has(&compared, &["metrics.loss 9 NaN 3", "min(metrics.loss) -9 NaN 3", "duration ", "cost "]);
+    assert_has_lines(
+        &compared,
+        &["inputs.size 1 2 -", "resources.cpus - 1 -", "params.lr 9e-2 - 0.05", "command i="],
+    );
+    assert_has_lines(
+        &compared,
+        &["metrics.loss 9 NaN 3", "min(metrics.loss) -9 NaN 3", "duration ", "cost "],
+    );
     let elements = cluster.json(["run", "compare", "rates"])?;
     assert_eq!(elements["settings"], json!({"params.lr": ["2e-2", "9e-2", "10e-2"]}));
-    has(
+    assert_has_lines(
         &said("run|compare|rates|--csv")?,
         &["run,rates[2],rates[9],rates[10]", "min(metrics.loss),-2,-9,-10"],
     );
-    has(&said("show|rates[10]")?, &["lr 10e-2", "loss 10 -10 10 1 ▁█", "element 10 has logged this"]);
-    has(&said("show|one")?, &["loss NaN NaN NaN 0 ?"]);
-    has(&said(&format!("show|{}", &id[..8]))?, &["name it's mine", "loss 3 3 3 0 ▄"]);
+    assert_has_lines(
+        &said("show|rates[10]")?,
+        &["lr 10e-2", "loss 10 -10 10 1 ▁█", "element 10 has logged this"],
+    );
+    assert_has_lines(&said("show|one")?, &["loss NaN NaN NaN 0 ?"]);
+    assert_has_lines(&said(&format!("show|{}", &id[..8]))?, &["name it's mine", "loss 3 3 3 0 ▄"]);
 
     said(&format!("run|move|rates|{id}|--experiment|best"))?;
     assert_eq!(said("list|-q|--tracked|--experiment|best")?.len(), 4);
@@ -118,7 +127,10 @@ web.build_opener(web.ProxyHandler({})).open(web.Request(url, sys.argv[2].encode(
     let id = notebook(&cluster, "mine", [json!({"metrics": [point("loss", 0, 0.1234564)]})])?;
     cluster.caller()?.send(&format!("POST /api/2.0/mlflow/upload-artifact?run_id={id}&path=a"), b"noted")?;
 
-    has(&said("show|train")?, &["MLflow run 71de", "run name first", "logged tags data=v2", "artifacts 1 5"]);
+    assert_has_lines(
+        &said("show|train")?,
+        &["MLflow run 71de", "run name first", "logged tags data=v2", "artifacts 1 5"],
+    );
     for (name, file, content) in [("train", "d/plot", "drawn"), ("mine", "a", "noted")] {
         said(&format!("download|{name}|--path|here"))?;
         assert_eq!(
@@ -126,15 +138,19 @@ web.build_opener(web.ProxyHandler({})).open(web.Request(url, sys.argv[2].encode(
             content
         );
     }
-    has(&said("run|compare|first|mine")?, &["RUN train (first) mine (", "metrics.loss 0.1234562 0.1234564"]);
+    assert_has_lines(
+        &said("run|compare|first|mine")?,
+        &["RUN train (first) mine (", "metrics.loss 0.1234562 0.1234564"],
+    );
     assert_eq!(cluster.json(["run", "compare", "train"])?["runs"].as_array().map(Vec::len), Some(3));
     let own = cluster.json(["show", "train"])?["tracked"]["id"].take();
-    let (kind, body) = ([("Content-Type", "application/json")], json!({"run_id": own}).to_string());
+    let kind = [("Content-Type", "application/json")];
+    let body = json!({"run_id": own}).to_string();
     assert_eq!(
         cluster.caller()?.send_with("POST /api/2.0/mlflow/runs/delete", &kind, body.as_bytes())?.status,
         200
     );
-    has(&said("run|compare|train|mine")?, &["RUN train (first) mine ("]);
+    assert_has_lines(&said("run|compare|train|mine")?, &["RUN train (first) mine ("]);
     let listed = said("list|--job|train|--name|fold")?;
     assert!(listed[1].ends_with(" train 2") && listed[2].ends_with(" train 1"), "{listed:#?}");
     assert_eq!(
@@ -161,7 +177,7 @@ fn exports_have_every_point_and_charts_are_small() -> Result<()> {
     )?;
 
     let shown = said(&format!("show|{id}"))?;
-    has(&shown, &["name @x\\u{1b}", "odd 1e308 -1e308 inf 3 ▁?↑█", "and 282 metrics; "]);
+    assert_has_lines(&shown, &["name @x\\u{1b}", "odd 1e308 -1e308 inf 3 ▁?↑█", "and 282 metrics; "]);
     let chart =
         shown.iter().find_map(|line| line.strip_prefix("loss 0.3 -9 0.3 1499 ")).context("a chart")?;
     assert!(shown.len() < 40 && chart.chars().count() <= 28 && chart.contains("█▁█"), "{shown:#?}");

@@ -11,7 +11,8 @@ fn outputs_are_read_through_their_workspace_also_after_a_restart() -> Result<()>
         let made = cluster.tidegate(["user", "create", name, "--role", "contributor", "--in", workspace])?;
         Ok::<_, anyhow::Error>(made.succeeded()?.stdout.trim().to_owned())
     };
-    let (ann, bob) = (create("ann", "default")?, create("bob", "other")?);
+    let ann = create("ann", "default")?;
+    let bob = create("bob", "other")?;
     let job = cluster.job("command: mkdir -p outputs; echo model > outputs/m\n")?;
     cluster.tidegate(["--token", &ann, "submit", &job, "--name", "r", "--stream"])?.succeeded()?;
     let line = format!("GET /api/v1/blobs/{}", Digest::of(b"model\n"));
@@ -21,7 +22,8 @@ fn outputs_are_read_through_their_workspace_also_after_a_restart() -> Result<()>
             cluster.restart()?;
         }
         for (token, status) in [(&bob, 404), (&ann, 200)] {
-            let (host, bearer) = (cluster.address().to_string(), format!("Bearer {token}"));
+            let host = cluster.address().to_string();
+            let bearer = format!("Bearer {token}");
             let answer = cluster.request(&line, &[("Host", &host), ("Authorization", &bearer)], b"")?;
             ensure!(answer.status == status, "{answer:?}");
         }

@@ -29,7 +29,7 @@ fn refused(cluster: &TestCluster, line: &str, words: &str) -> Result<()> {
     Ok(())
 }
 
-/// A server with this file, in which `FOLDER` is the returned one.
+/// Starts a server with this configuration, in which `FOLDER` stands for the returned directory.
 pub(crate) fn configured(config: &str) -> Result<(TestCluster, TempDir)> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("server.toml");
@@ -101,7 +101,7 @@ fn files_are_copied_into_the_own_datastore_and_out_of_it() -> Result<()> {
     })?;
     let names = |path: &str| -> Result<Vec<Value>> {
         let listing = cluster.json(["data", "ls", "-r", path])?;
-        Ok(listing["items"].as_array().into_iter().flatten().map(|it| it["path"].clone()).collect())
+        Ok(listing["items"].as_array().into_iter().flatten().map(|file| file["path"].clone()).collect())
     };
     assert_eq!(names("workspaceblobstore/x")?, ["b", "c", "d", "deep", "deep/a"]);
     printed(&cluster, &format!("data register x {OWN}/x"))?;
@@ -126,7 +126,8 @@ const RULES: &str = "[[datastores.allow]]\nworkspaces = ['default']\nhosts = ['1
 #[test]
 fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()> {
     let (cluster, folder) = configured(RULES)?;
-    let (home, files) = (cluster.home(), folder.path().join("files"));
+    let home = cluster.home();
+    let files = folder.path().join("files");
     let bucket = "{name: lab, type: s3, bucket: b, prefix: p, endpoint: 'http://127.0.0.1:1', \
                   credentials: {access_key_id: id, secret_access_key: sesame}}";
     home.write("all/lab.yml", bucket)?;
@@ -142,8 +143,8 @@ fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()
     assert!(printed(&cluster, "apply all")?.lines().all(|line| line.ends_with(" unchanged")));
     let data = cluster.run("j")?["job"]["tidegate"]["data"].take();
     assert_eq!(data["allowed"], json!({"hosts": ["127.0.0.1:1"], "folders": [files]}));
-    let (input, mounts) =
-        (&data["inputs"]["d"], data["mounts"].as_object().map(|it| it.keys().collect::<Vec<_>>()));
+    let input = &data["inputs"]["d"];
+    let mounts = data["mounts"].as_object().map(|mounts| mounts.keys().collect::<Vec<_>>());
     assert_eq!(
         json!([input["path"], input["store"]["secret_access_key_secret"], mounts]),
         json!(["p/q", "datastore.lab.secret_access_key", ["m", "s"]])
@@ -180,8 +181,9 @@ fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()
 #[test]
 fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Result<()> {
     let (cluster, folder) = configured(RULES)?;
-    let (home, files, disk) =
-        (cluster.home(), folder.path().join("files"), "azureml://datastores/disk/paths");
+    let home = cluster.home();
+    let files = folder.path().join("files");
+    let disk = "azureml://datastores/disk/paths";
     fs::create_dir(&files)?;
     home.write("disk.yml", format!("{{name: disk, type: folder, path: {}}}", files.display()))?;
     home.write("up/deep/a", "one")?;
@@ -213,7 +215,8 @@ fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Resul
 #[test]
 fn steps_hand_an_output_on_through_a_datastore() -> Result<()> {
     let (cluster, folder) = configured(RULES)?;
-    let (home, files) = (cluster.home(), folder.path().join("files"));
+    let home = cluster.home();
+    let files = folder.path().join("files");
     fs::create_dir(&files)?;
     home.write("disk.yml", format!("{{name: disk, type: folder, path: {}}}", files.display()))?;
     printed(&cluster, "datastore apply disk.yml")?;

@@ -42,7 +42,7 @@ trap '((LINENO <= line)) || { line=$LINENO; echo "+ $PAGE:$line: $BASH_COMMAND";
 
 fn script(page: &str) -> String {
     let lines: Vec<&str> = page.lines().collect();
-    // In place of the title.
+    // The prelude replaces the page's title, so that the line numbers stay the same.
     let mut script = vec![". ./prelude.sh".to_owned()];
     let mut block = None;
     for (at, line) in lines.iter().enumerate().skip(1) {

@@ -17,7 +17,8 @@ use tidegate_tests::{CommandResult, TestCluster, wait};
 #[test]
 fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let (home, said) = (cluster.home(), |line: &str| cluster.tidegate(line.split(' '))?.succeeded());
+    let home = cluster.home();
+    let said = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
     let script = "import os\ndef init(): pass\ndef run(text): return open(os.environ['AZUREML_MODEL_DIR'] + '/w.txt').read()";
     let register =
         |text| said(&format!("model register m {} --alias best", home.write("w.txt", text)?.display()));
@@ -34,8 +35,8 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     assert_eq!(ask(&curl)?.stdout.trim(), "\"one\"");
 
     let shown = || Ok(cluster.json(["endpoint", "show", "m"])?["deployments"][0].take());
-    let idle = wait::until_value("the instance to stop", shown, |it| {
-        it["instances"] == json!([]) && it["last_run"].is_string()
+    let idle = wait::until_value("the instance to stop", shown, |status| {
+        status["instances"] == json!([]) && status["last_run"].is_string()
     })?;
     assert_eq!((&idle["state"], &idle["model"]), (&json!("Idle"), &json!("m:1")));
     assert_eq!(cluster.state(idle["last_run"].as_str().unwrap_or_default())?, "Completed");
@@ -108,8 +109,8 @@ fn faults_get_a_clear_answer_and_the_old_version_serves_on() -> Result<()> {
     let shown = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][0].take());
     std::thread::scope(|scope| {
         let held = [(); 2].map(|()| scope.spawn(|| caller.ask(json!({"until": gate}))));
-        let full = wait::until_value("one to wait", shown, |it| {
-            it["waiting"] == 1 && it["instances"][0]["open_requests"] == 2
+        let full = wait::until_value("one to wait", shown, |status| {
+            status["waiting"] == 1 && status["instances"][0]["open_requests"] == 2
         });
         let refused = full.and_then(|_| caller.ask(json!({})));
         std::fs::write(&gate, "")?;
@@ -132,10 +133,12 @@ fn a_late_request_keeps_its_slot_and_is_not_repeated() -> Result<()> {
     let caller = served(&cluster, "request_settings: {request_timeout_ms: 1000, max_queue_wait_ms: 200}")?;
     let gate = cluster.home().path().join("gate");
     // On a busy machine even a free slot may take longer than the wait allows.
-    let late = wait::until_value("a slot", || caller.ask(json!({"until": gate})), |it| it.status != 429)?;
+    let late =
+        wait::until_value("a slot", || caller.ask(json!({"until": gate})), |answer| answer.status != 429)?;
     assert_eq!([late.status, caller.ask(json!({}))?.status], [504, 429]);
     std::fs::write(&gate, "")?;
-    let next = wait::until_value("the slot to be free", || caller.ask(json!({})), |it| it.status != 429)?;
+    let next =
+        wait::until_value("the slot to be free", || caller.ask(json!({})), |answer| answer.status != 429)?;
     assert_eq!(next.body["calls"], 2);
     Ok(())
 }

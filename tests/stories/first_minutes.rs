@@ -15,7 +15,8 @@ use tidegate_tests::{CommandResult, TestCluster, tidegate_binary};
 
 /// A shell in the folder `project`, in which `tidegate` uses the cluster, and git has none of the user's settings.
 fn shell(cluster: &TestCluster, program: &str) -> Result<Command> {
-    let (binary, folder) = (tidegate_binary()?, cluster.home().path().join("project"));
+    let binary = tidegate_binary()?;
+    let folder = cluster.home().path().join("project");
     std::fs::create_dir_all(&folder)?;
     let path = format!("{}:{}", binary.parent().context("a directory")?.display(), std::env::var("PATH")?);
     let mut command = cluster.home().command(program.as_ref());

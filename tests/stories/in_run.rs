@@ -103,7 +103,8 @@ fn a_run_logs_while_its_controller_is_away_and_after_its_agent_was_killed() -> R
         let (_, made) = run.post("create", json!({"experiment_id": "0", "user_id": "unix"}))?;
         made["run"]["info"]["run_id"].as_str().map(str::to_owned).context("the run has no id")
     };
-    let (second, third) = (&*create()?, create()?);
+    let second = &*create()?;
+    let third = create()?;
     assert_ne!(second[..8], third[..8]);
     // `serde_json` reads this number wrongly.
     let exact = 0.9856906946328695;
@@ -181,7 +182,8 @@ fn a_token_is_for_logging_while_its_attempt_runs() -> Result<()> {
 fn artifacts_stream_through_the_port_and_a_cut_upload_is_not_listed() -> Result<()> {
     let cluster = TestCluster::up()?;
     let run = GatedRun::start(&cluster, "train", json!({}))?;
-    let (store, folder) = ("/api/2.0/mlflow-artifacts/artifacts", format!("runs/{}/artifacts", run.id));
+    let store = "/api/2.0/mlflow-artifacts/artifacts";
+    let folder = format!("runs/{}/artifacts", run.id);
     let content = "0123456789".repeat(300_000);
     let mut cut = TcpStream::connect(run.port.address())?;
     let token = &run.token;
@@ -199,7 +201,7 @@ fn artifacts_stream_through_the_port_and_a_cut_upload_is_not_listed() -> Result<
 }
 
 #[test]
-fn variables_of_mlflow_leave_a_job_what_it_has() -> Result<()> {
+fn mlflow_variables_do_not_override_those_of_the_job() -> Result<()> {
     let cluster = TestCluster::up()?;
     let printed = |command: &str, variables: Value| {
         let job =
@@ -231,8 +233,9 @@ fn all_event_files_are_read_while_they_grow() -> Result<()> {
     let cluster = TestCluster::up()?;
     let old = cluster.home().write("code/events.out.tfevents.0", scalar("of_code", 0, 1.0))?;
     let run = GatedRun::start(&cluster, "train", json!({"code": old.parent()}))?;
-    let (first, second, half) =
-        ("logs/events.out.tfevents.1", "logs/events.out.tfevents.2", scalar("loss", 1, 2.0));
+    let first = "logs/events.out.tfevents.1";
+    let second = "logs/events.out.tfevents.2";
+    let half = scalar("loss", 1, 2.0);
     // The three charts that come first lose their names later.
     run.append("runs/b/events.out.tfevents.3", &[scalar("loss", 0, 5.0), scalar("late", 7, 8.0)].concat())?;
     run.append(second, &scalar("top (%)", 0, f64::NAN))?;

@@ -70,7 +70,8 @@ fn a_model_comes_from_the_run_of_a_notebook_and_one_without_files_says_so() -> R
     let cluster = TestCluster::up()?;
     let caller = cluster.caller()?;
     let post = |route: &str, body: Value| {
-        let (line, kind) = (format!("POST /api/2.0/mlflow/{route}"), [("Content-Type", "application/json")]);
+        let line = format!("POST /api/2.0/mlflow/{route}");
+        let kind = [("Content-Type", "application/json")];
         caller.send_with(&line, &kind, body.to_string().as_bytes())?.json::<Value>()
     };
     let run = post("runs/create", json!({"experiment_id": "0", "run_name": "home"}))?;
@@ -114,7 +115,9 @@ fn a_model_belongs_to_the_author_of_its_first_version() -> Result<()> {
         let made = cluster.json(["user", "create", name, "--role", role, "--workspace", "default"])?;
         anyhow::Ok(TestCaller::new(cluster.address(), made["token"].as_str().unwrap_or_default()))
     };
-    let (ann, bob, op) = (user("ann", "contributor")?, user("bob", "contributor")?, user("op", "operator")?);
+    let ann = user("ann", "contributor")?;
+    let bob = user("bob", "contributor")?;
+    let op = user("op", "operator")?;
     let version =
         |number: &str| json!({"name": "m", "version": number, "alias": "best", "source": "s3://b/m"});
     let stage = |archives: bool| json!({"name": "m", "version": "2", "stage": "Production", "archive_existing_versions": archives});

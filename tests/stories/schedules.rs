@@ -7,7 +7,7 @@ use tidegate_tests::{CommandResult, Replicas, TestCluster, TestHome, wait};
 
 const HOUR: f64 = 3600.0;
 
-/// Its first time is 59 to 60 minutes away.
+/// A trigger that first fires in 59 to 60 minutes.
 const HOURLY: &str = "trigger: {type: recurrence, frequency: hour, interval: 1}\n";
 
 const JOB: &str = "code: src\ncommand: cat code.txt ${{inputs.m}} && echo ${{inputs.run}}\ntidegate: {hold: true}\n\
@@ -18,7 +18,7 @@ fn up_with(clock: &FakeClock) -> Result<TestCluster> {
     variables.fold(TestCluster::options(), |all, (name, value)| all.variable(name, value)).up()
 }
 
-/// The last times of a schedule, once there are so many.
+/// Waits until the schedule has fired `count` times, and returns its `last_times`.
 fn times(count: usize, status: impl Fn() -> Result<Value>) -> Result<Value> {
     wait::until("the schedule to act", || {
         let times = status()?["last_times"].take();
@@ -40,7 +40,8 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     let register =
         |text| said(&format!("model register m {}", cluster.home().write("w.txt", text)?.display()));
     let last = |count| times(count, || cluster.json(["schedule", "show", "s"]));
-    let (ann, bob) = (said("user create ann")?.stdout, said("user create bob")?.stdout);
+    let ann = said("user create ann")?.stdout;
+    let bob = said("user create bob")?.stdout;
     register("one\n")?;
     cluster.home().write("p/src/code.txt", "code\n")?;
     cluster.home().write("p/job.yml", JOB)?;
@@ -87,17 +88,17 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     assert!(
         ["schedule.apply", "schedule.pause", "schedule.resume", "schedule.delete"]
             .iter()
-            .all(|it| audit.contains(it)),
+            .all(|action| audit.contains(action)),
         "{audit}"
     );
     Ok(())
 }
 
 #[test]
-fn each_time_of_an_earlier_pipeline_has_one_run_across_leaders_and_a_day_without_any() -> Result<()> {
+fn a_schedule_fires_once_per_time_across_failovers_and_an_outage() -> Result<()> {
     let mut replicas = Replicas::found(3)?;
     for at in 0..3 {
-        if !replicas.give_clock(at, "each_time_of_an_earlier_pipeline", FakedClocks::Wall)? {
+        if !replicas.give_clock(at, "a_schedule_fires_once_per_time", FakedClocks::Wall)? {
             return replicas.finish();
         }
     }
@@ -132,10 +133,11 @@ fn each_time_of_an_earlier_pipeline_has_one_run_across_leaders_and_a_day_without
     let last = times(3, || json(&replicas, "schedule show s"))?;
     assert_eq!([&last[0]["missed"], &last[1]["missed"], &last[2]["missed"]], [23, 0, 0]);
     let runs = json(&replicas, "run list --tag tidegate.schedule=s")?["items"].take();
-    assert!(
-        (0..4).all(|at| runs[at]["name"] == last[at]["run"] && runs[at].is_null() == (at == 3)),
-        "{runs} {last}"
-    );
+    assert_eq!(runs.as_array().map(Vec::len), Some(3), "{runs}");
+    // The fourth entry is null in both lists.
+    for at in 0..4 {
+        assert_eq!(runs[at]["name"], last[at]["run"], "{runs} {last}");
+    }
     replicas.finish()
 }
 

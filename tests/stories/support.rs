@@ -18,7 +18,8 @@ fn a_run_completes_although_controller_and_agent_are_killed() -> Result<()> {
     cluster.tidegate(["submit", &job, "--name", "story"])?.succeeded()?;
     cluster.wait_for_state("story", "Running")?;
 
-    let (agents, keepers) = (cluster.agents()?, cluster.keepers()?);
+    let agents = cluster.agents()?;
+    let keepers = cluster.keepers()?;
     assert_eq!((agents.len(), keepers.len()), (1, 1), "{agents:?} {keepers:?}");
     let runs = cluster.run_processes()?;
     assert!(!runs.is_empty());

@@ -49,7 +49,8 @@ impl DataLab {
 
     /// Waits for the run's end, and checks it and what the run tells.
     fn expect(&self, name: &str, end: &str, says: &[&str]) -> Result<String> {
-        let (ended, told) = (self.cluster.wait_for_end_of(name)?, self.told(name)?);
+        let ended = self.cluster.wait_for_end_of(name)?;
+        let told = self.told(name)?;
         ensure!(
             ended == end && says.iter().all(|part| told.contains(part)),
             "{name} is {ended}; expected {says:?} in {told}"

@@ -79,7 +79,8 @@ fn spec_converts_automl_as_the_azure_ml_client_does() -> Result<()> {
     let Some(shared) = shared_folder("spec_converts_automl_as_the_azure_ml_client_does", "azureml") else {
         return Ok(());
     };
-    let (home, table) = (TestHome::new()?, fs::read_to_string(shared.join("dev.tsv"))?);
+    let home = TestHome::new()?;
+    let table = fs::read_to_string(shared.join("dev.tsv"))?;
     let files: Vec<&str> =
         table.lines().filter_map(|row| Some(row.split_once("\tjob.automl\tA1\tOK")?.0)).collect();
     assert_eq!(files.len(), 4);
@@ -93,7 +94,8 @@ fn spec_converts_automl_as_the_azure_ml_client_does() -> Result<()> {
         // Only the service knows the addresses of uploads and of compute, and the client makes up a name.
         let [ours, theirs] = bodies.map(|mut body| {
             let mut job = body["properties"].take();
-            (job["computeId"], job["displayName"]) = (json!(job["computeId"].is_string()), Value::Null);
+            job["computeId"] = json!(job["computeId"].is_string());
+            job["displayName"] = Value::Null;
             for table in ["trainingData", "validationData", "testData"] {
                 job["taskDetails"][table]["uri"] = Value::Null;
             }
@@ -122,7 +124,7 @@ fn automl_prints_the_report_of_a_trial_once() -> Result<()> {
 }
 
 #[test]
-fn mistakes_say_what_to_do() -> Result<()> {
+fn errors_of_sweep_and_automl_say_what_to_do() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("work/text.yml", "{type: automl, task: text_ner}")?;
     let job = "type: automl\ntask: regression\ntarget_column_name: y\ntraining_data: {type: mltable, path: ./nowhere}\n";

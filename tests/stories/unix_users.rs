@@ -8,7 +8,7 @@ use tidegate_tests::{CommandResult, TestCaller, TestCluster, UnixUser, wait};
 use crate::basics::job;
 
 const POOL: &str = "{name: small, type: amlcompute, size: Standard_D4s_v3, max_instances: 1}";
-/// What must be as after a login.
+/// Commands that must print the same in a run as in a login shell.
 const LOGIN: &str = "id; echo $HOME $USER $LOGNAME $SHELL; ulimit -a";
 
 /// A person with a token and a Unix user.
@@ -45,7 +45,7 @@ impl UnixPerson {
     }
 }
 
-/// Opens the folders above the node's, as the reasons of runs that could not start say.
+/// Makes each directory above the node's searchable, after checking that a failed run advises this.
 fn open_as_told(cluster: &TestCluster, person: &UnixPerson) -> Result<()> {
     for (at, closed) in [cluster.home().path(), cluster.data()].into_iter().enumerate() {
         let name = format!("closed-{at}");
@@ -65,7 +65,8 @@ fn two_people_share_a_node_as_their_own_unix_users() -> Result<()> {
     let Some(ben) = UnixUser::new(test, "tidegate-ben", 888)? else { return Ok(()) };
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    let (ann, ben) = (UnixPerson::join(&cluster, ann)?, UnixPerson::join(&cluster, ben)?);
+    let ann = UnixPerson::join(&cluster, ann)?;
+    let ben = UnixPerson::join(&cluster, ben)?;
     open_as_told(&cluster, &ann)?;
 
     for (name, person) in [("login-ann", &ann), ("login-ben", &ben)] {
@@ -119,14 +120,19 @@ fn two_people_share_a_node_as_their_own_unix_users() -> Result<()> {
     ann.tidegate(&cluster, &["run", "download", "private", "--path", &to])?.succeeded()?;
     assert_eq!(fs::read_to_string(format!("{to}/outputs/model"))?, "weights\n");
     is_told_to_stop(&cluster, &ben)?;
-    let pair = "distribution: {type: pytorch, process_count_per_instance: 2}\n";
-    ben.submit(&cluster, "pair", "echo $RANK $(id -un)", pair)?.succeeded()?;
-    assert_eq!(cluster.wait_for_end_of("pair")?, "Completed", "{}", cluster.run("pair")?);
-    let second = cluster.tidegate(["run", "logs", "pair", "--rank", "1"])?.succeeded()?.stdout;
-    assert_eq!(second, format!("1 {}\n", ben.unix.name()));
+    each_rank_runs_as_the_user(&cluster, &ben)?;
     wait::until("the directories of all runs to be deleted", || {
         Ok((fs::read_dir(node.join("runs"))?.next().is_none()).then_some(()))
     })
+}
+
+fn each_rank_runs_as_the_user(cluster: &TestCluster, person: &UnixPerson) -> Result<()> {
+    let pair = "distribution: {type: pytorch, process_count_per_instance: 2}\n";
+    person.submit(cluster, "pair", "echo $RANK $(id -un)", pair)?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("pair")?, "Completed", "{}", cluster.run("pair")?);
+    let second = cluster.tidegate(["run", "logs", "pair", "--rank", "1"])?.succeeded()?.stdout;
+    assert_eq!(second, format!("1 {}\n", person.unix.name()));
+    Ok(())
 }
 
 /// Starts a run of Ann that fails once, continues from its checkpoint, and waits for a file. Returns its working folder.

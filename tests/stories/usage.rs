@@ -46,7 +46,8 @@ pub(crate) fn prints(cluster: &TestCluster, command: &[&str], texts: &[&str]) ->
 #[test]
 fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
     let (cluster, folder) = with_three_gpus()?;
-    let (here, file) = (folder.path().display(), |name| folder.path().join(name));
+    let here = folder.path().display();
+    let file = |name| folder.path().join(name);
     let submit = |name: &str, command: &str, resources: &str| {
         let job = cluster.job(&format!("command: |\n  {command}\nenvironment: azureml:any\n{resources}"))?;
         cluster.tidegate(["submit", &job, "--name", name])?.succeeded()
@@ -147,7 +148,7 @@ fn earlier_releases_read_the_artifacts_of_a_measured_attempt() -> Result<()> {
     let mut usage = AttemptUsage::default();
     usage.memory_mib.add(Some(7), 1000);
     let measured = Artifacts { usage: Some(usage), ..plain.clone() };
-    // That is how they decode.
+    // Earlier releases decode the artifacts with plain `rmp_serde`.
     assert_eq!(rmp_serde::from_slice::<Artifacts>(&measured.encode())?, plain);
     assert_eq!(Artifacts::decode(&measured.encode())?, measured);
     Ok(())

@@ -53,7 +53,8 @@ impl WebhookReceiver {
         reader.read_exact(&mut body)?;
         let path = head[0].split(' ').nth(1).context("a path")?.to_owned();
         let answer = if path == "/moved" { "200 OK".to_owned() } else { self.answer.lock().unwrap().clone() };
-        let (body, was_accepted) = (String::from_utf8(body)?, answer.starts_with('2'));
+        let body = String::from_utf8(body)?;
+        let was_accepted = answer.starts_with('2');
         self.received.lock().unwrap().push(ReceivedMessage { path, headers, body, was_accepted });
         Ok(write!(stream, "HTTP/1.1 {answer}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")?)
     }
@@ -67,10 +68,12 @@ impl WebhookReceiver {
     }
 
     fn wait_for(&self, was_accepted: bool, path: &str, text: &str) -> Result<ReceivedMessage> {
-        let is_it = |it: &ReceivedMessage| {
-            it.was_accepted == was_accepted && it.path.ends_with(path) && it.body.contains(text)
+        let is_wanted = |message: &ReceivedMessage| {
+            message.was_accepted == was_accepted
+                && message.path.ends_with(path)
+                && message.body.contains(text)
         };
-        wait::until(text, || Ok(self.all().into_iter().find(is_it)))
+        wait::until(text, || Ok(self.all().into_iter().find(is_wanted)))
             .with_context(|| format!("{:#?}", self.all()))
     }
 
@@ -105,7 +108,8 @@ const SIGNED: &str = "type: webhook\nname: ci\nurl: ${{secrets.url}}/ci\nsigning
 
 #[test]
 fn webhooks_are_told_what_happens_in_their_workspace() -> Result<()> {
-    let (receiver, home) = (WebhookReceiver::start()?, TestHome::new()?);
+    let receiver = WebhookReceiver::start()?;
+    let home = TestHome::new()?;
     let file = home.write("server.toml", format!("webhooks.allow = ['{}']\n", receiver.address))?;
     let cluster =
         TestCluster::options().argument("--config").argument(file).variable("RUST_LOG", "debug").up()?;
@@ -156,6 +160,19 @@ fn webhooks_are_told_what_happens_in_their_workspace() -> Result<()> {
         serde_json::from_str(&receiver.wait_for(true, "/teams", "good of admin completed")?.body)?;
     assert_eq!(card["attachments"][0]["content"]["body"][0]["inlines"][0]["type"], "TextRun");
 
+    slack_mentions_are_escaped(&cluster, &receiver)?;
+    cluster.apply("{name: none, type: amlcompute, size: Standard_D2s_v3, max_instances: 0}")?;
+    cluster.tidegate(["submit", &cluster.job("command: 'true'\ncompute: none\n")?])?.succeeded()?;
+    receiver.wait_for(true, "/slack", "pool none cannot grow")?;
+    let is_wrong = |message: &ReceivedMessage| {
+        message.path.ends_with("/other") || message.path.ends_with("/slack") && message.body.contains("good")
+    };
+    ensure!(!receiver.all().iter().any(is_wrong), "{:#?}", receiver.all());
+
+    try_redirects(&cluster, &receiver)
+}
+
+fn slack_mentions_are_escaped(cluster: &TestCluster, receiver: &WebhookReceiver) -> Result<()> {
     // What a job names comes back in the reason of its failure.
     let job = cluster.job("command: 'true'\nenvironment: {image: '<!channel>'}\n")?;
     cluster
@@ -163,27 +180,19 @@ fn webhooks_are_told_what_happens_in_their_workspace() -> Result<()> {
         .succeeded()?;
     cluster.tidegate(["submit", &job, "--wait"])?.ended_with(1)?;
     receiver.wait_for(true, "/slack", "&lt;!channel&gt;")?;
-    cluster.apply("{name: none, type: amlcompute, size: Standard_D2s_v3, max_instances: 0}")?;
-    cluster.tidegate(["submit", &cluster.job("command: 'true'\ncompute: none\n")?])?.succeeded()?;
-    receiver.wait_for(true, "/slack", "pool none cannot grow")?;
-    let is_wrong = |it: &ReceivedMessage| {
-        it.path.ends_with("/other") || it.path.ends_with("/slack") && it.body.contains("good")
-    };
-    ensure!(!receiver.all().iter().any(is_wrong), "{:#?}", receiver.all());
-
-    try_redirects(&cluster, &receiver)
+    Ok(())
 }
 
-/// A test follows redirects to listed hosts only, and nothing that is printed has a secret.
+/// `webhook test` follows redirects only to allowed hosts, and no output contains a secret.
 fn try_redirects(cluster: &TestCluster, receiver: &WebhookReceiver) -> Result<()> {
     let unlisted = WebhookReceiver::start()?;
-    let try_it = || cluster.tidegate(["webhook", "test", "ci", "--workspace", "other"]);
+    let send_test = || cluster.tidegate(["webhook", "test", "ci", "--workspace", "other"]);
     receiver.answer("307 Moved\r\nLocation: /moved");
-    try_it()?.succeeded()?;
+    send_test()?.succeeded()?;
     verify(&receiver.wait_for(true, "/moved", "workspace other: this is a test")?)?;
     receiver.answer(&format!("307 Moved\r\nLocation: http://{}/", unlisted.address));
     let refusal = "after a redirect, its host is not in the list";
-    let mut said = try_it()?.ended_with(1)?.stdout + &cluster.tidegate(["doctor"])?.stdout;
+    let mut said = send_test()?.ended_with(1)?.stdout + &cluster.tidegate(["doctor"])?.stdout;
     said += &cluster.tidegate(["webhook", "status", "--workspace", "other"])?.succeeded()?.stdout;
     ensure!(said.matches(refusal).count() >= 3 && unlisted.all().is_empty(), "{said}");
     said += &(cluster.tidegate(["webhook", "show", "ci"])?.succeeded()?.stdout + &cluster.log());
@@ -194,7 +203,8 @@ fn try_redirects(cluster: &TestCluster, receiver: &WebhookReceiver) -> Result<()
 
 #[test]
 fn a_message_is_sent_again_with_its_id_after_failures_and_a_killed_leader() -> Result<()> {
-    let (receiver, mut cluster) = (WebhookReceiver::start()?, Replicas::found(3)?);
+    let receiver = WebhookReceiver::start()?;
+    let mut cluster = Replicas::found(3)?;
     cluster.configure("webhooks.allow = ['127.0.0.0/8']\n")?;
     cluster.start_all()?;
     receiver.answer("503 Unavailable");
@@ -207,7 +217,11 @@ fn a_message_is_sent_again_with_its_id_after_failures_and_a_killed_leader() -> R
     cluster.tidegate(0, &["run", "cancel", "r"])?.succeeded()?;
     let first = receiver.wait_for(false, "/ci", "run.canceled")?;
     let status = |cluster: &Replicas, at| cluster.caller(at).get("/webhooks/ci/status")?.json::<Value>();
-    wait::until_value("a second failure", || status(&cluster, 0), |it| it["failures"].as_u64() > Some(1))?;
+    wait::until_value(
+        "a second failure",
+        || status(&cluster, 0),
+        |status| status["failures"].as_u64() > Some(1),
+    )?;
 
     let leader = cluster.leader()?;
     cluster.kill(leader.at)?;
@@ -218,7 +232,7 @@ fn a_message_is_sent_again_with_its_id_after_failures_and_a_killed_leader() -> R
     let done = wait::until_value(
         "an empty queue",
         || status(&cluster, (leader.at + 1) % 3),
-        |it| it["waiting"] == 0,
+        |status| status["waiting"] == 0,
     )?;
     ensure!(done["failures"] == 0 && done["last_failure"].to_string().contains("status 503"), "{done}");
     cluster.finish()

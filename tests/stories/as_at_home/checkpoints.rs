@@ -7,7 +7,7 @@ use tidegate_tests::{TestCluster, wait};
 
 use crate::basics::{POOL, job};
 
-/// Saves a checkpoint whose order in time is not that of its names, and waits. With a checkpoint, it lists that.
+/// Saves files that sort differently by time and by name, and waits. When resumed, it lists them by time.
 const TRAIN: &str = r#"cd $TIDEGATE_CHECKPOINT_DIR
 if [ -e last ]; then ls -At | xargs; cat last/state; exit; fi
 mkdir step-9 step-10; echo "ten$TIDEGATE_ARRAY_INDEX" > step-10/state; echo 8 > step-8; ln -s $PWD/step-10 last
@@ -15,7 +15,7 @@ touch -d @1600000001 step-8; touch -d @1600000002 step-9; touch -d @1600000003 s
 echo saved; sleep 1000"#;
 const CONTINUED: &str = "last step-10 step-9 step-8\nten";
 
-/// Submits the training, and takes its time away once each element has saved.
+/// Submits the training, and lowers its timeout to a second once each element has saved.
 fn run_out_of_time(cluster: &TestCluster, name: &str, more: &[&str], elements: &[&str]) -> Result<String> {
     let file = cluster.job(&job(TRAIN, "limits: {timeout: 3600}\nresources: {cpus: 1}\n"))?;
     cluster.tidegate([&["submit", &file, "--name", name], more].concat())?.succeeded()?;

@@ -79,12 +79,12 @@ fn a_run_whose_results_cannot_be_stored_says_why() -> Result<()> {
 }
 
 #[test]
-fn code_has_its_times_and_other_times_make_no_other_run() -> Result<()> {
+fn code_keeps_its_modification_times_which_are_not_part_of_the_job() -> Result<()> {
     let cluster = TestCluster::up()?;
     let date =
         |path: &Path, seconds| File::open(path)?.set_modified(UNIX_EPOCH + Duration::from_secs(seconds));
-    let (source, built) =
-        (cluster.home().write("project/src/a", "")?, cluster.home().write("project/outputs/b", "")?);
+    let source = cluster.home().write("project/src/a", "")?;
+    let built = cluster.home().write("project/outputs/b", "")?;
     date(&source, 1_600_000_000)?;
     date(&built, 1_500_000_000)?;
     date(&cluster.home().path().join("project/src"), 1_400_000_000)?;

@@ -77,7 +77,8 @@ fn tmpdir_is_short_and_ends_with_the_run_like_its_shared_memory() -> Result<()> 
     let cluster =
         TestCluster::options().data(temp.path().join("homes/institute/firstname.lastname/data")).up()?;
     let script = cluster.home().write("leaves.py", LEAVES)?;
-    let (earlier, own) = (earlier.path().display(), format!("{}-of-run", earlier.path().display()));
+    let earlier = earlier.path().display();
+    let own = format!("{earlier}-of-run");
     let file = cluster.job(&format!("command: python3 {} {own} {earlier}\n", script.display()))?;
     cluster.tidegate(["submit", &file, "--name", "leaves"])?.succeeded()?;
     // The check that has stored the checkpoint has seen the segments.

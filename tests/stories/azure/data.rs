@@ -11,7 +11,7 @@ use tidegate_tests::{TestCluster, shared_folder};
 use crate::azure::stand_ins;
 use crate::data::{OWN, configured, printed};
 
-/// Stands for each program: prints the files that it is given, and leaves one in its output.
+/// A mock of `python`: prints the files among its arguments, and writes a file into `--output_data`.
 const PYTHON: &str = r#"#!/bin/sh
 for word; do
   case $last in --output_data) test -d "$word" && echo from a step > "$word/hello-world.txt" ;;
@@ -42,7 +42,7 @@ fn web_server() -> Result<String> {
             let head: Vec<String> = BufReader::new(&stream)
                 .lines()
                 .map_while(Result::ok)
-                .take_while(|it| !it.is_empty())
+                .take_while(|line| !line.is_empty())
                 .collect();
             let body =
                 if head.first().is_some_and(|line| line.starts_with("HEAD")) { "" } else { "from the web\n" };
@@ -53,7 +53,7 @@ fn web_server() -> Result<String> {
     Ok(address)
 }
 
-/// Registers all files of data, and what the jobs need beside them.
+/// Registers the examples' data assets, and the models, environment and component that their jobs name.
 fn register(cluster: &TestCluster, rows: &[Vec<&str>]) -> Result<()> {
     let home = cluster.home();
     for file in ["iris.csv", "mltable-sample/MLTable"] {
@@ -63,8 +63,8 @@ fn register(cluster: &TestCluster, rows: &[Vec<&str>]) -> Result<()> {
     printed(cluster, &format!("data cp sample {OWN}/azureml"))?;
     for row in rows.iter().filter(|row| row[1].starts_with("data.")) {
         let keys = tidegate_spec::read_keys(&home.path().join(row[0]))?;
-        let (name, path) =
-            (keys["name"].as_str().unwrap_or_default(), keys["path"].as_str().unwrap_or_default());
+        let name = keys["name"].as_str().unwrap_or_default();
+        let path = keys["path"].as_str().unwrap_or_default();
         if !path.contains(':') {
             home.write(
                 &format!("{}/{path}/MLTable", row[0].rsplit_once('/').unwrap_or_default().0),
@@ -86,12 +86,14 @@ fn register(cluster: &TestCluster, rows: &[Vec<&str>]) -> Result<()> {
 #[test]
 fn public_jobs_with_data_run_unchanged() -> Result<()> {
     let Some(shared) = shared_folder("public_jobs_with_data_run_unchanged", "azureml") else { return Ok(()) };
-    let (table, web, programs) =
-        (fs::read_to_string(shared.join("dev.tsv"))?, web_server()?, tempfile::tempdir()?);
+    let table = fs::read_to_string(shared.join("dev.tsv"))?;
+    let web = web_server()?;
+    let programs = tempfile::tempdir()?;
     let rows: Vec<Vec<&str>> = table.lines().skip(1).map(|line| line.split('\t').collect()).collect();
     let hosts = ["https://azuremlexamples", "https://dprepdata", "wasbs://account-name"];
     let mirrors = hosts.map(|host| format!("'{host}.blob.core.windows.net/' = 'http://{web}/'\n")).concat();
-    let (config, python) = (programs.path().join("server.toml"), programs.path().join("python"));
+    let config = programs.path().join("server.toml");
+    let python = programs.path().join("python");
     fs::write(
         &config,
         format!("outside = false\n[[datastores.allow]]\nhosts = ['{web}']\n[mirrors]\n{mirrors}"),
@@ -104,7 +106,8 @@ fn public_jobs_with_data_run_unchanged() -> Result<()> {
         cluster
             .apply(&format!("{{name: {pool}, type: amlcompute, size: Standard_D4s_v3, max_instances: 2}}"))?;
     }
-    let (root, conda) = (cluster.home().path(), format!("{SCORING}/environment/conda.yml"));
+    let root = cluster.home().path();
+    let conda = format!("{SCORING}/environment/conda.yml");
     for file in rows.iter().map(|row| row[0]).chain([conda.as_str()]) {
         cluster.home().write(file, fs::read(shared.join("examples").join(file))?)?;
     }
@@ -122,7 +125,8 @@ fn public_jobs_with_data_run_unchanged() -> Result<()> {
         printed(&cluster, &format!("submit {file} --name j{number}{input}"))?;
     }
     for (number, file) in files.iter().enumerate() {
-        let (_, step, prints) = EXPECTED.iter().find(|it| file.ends_with(it.0)).context(file.to_string())?;
+        let (_, step, prints) =
+            EXPECTED.iter().find(|(ending, ..)| file.ends_with(*ending)).context(file.to_string())?;
         let name = format!("j{number}");
         assert_eq!(cluster.wait_for_end_of(&name)?, "Completed", "{file}: {}", cluster.run(&name)?);
         let log = printed(&cluster, &format!("run logs {name}{step}"))?;

@@ -133,7 +133,7 @@ fn every_example_job_ends_as_described() -> Result<()> {
     assert_eq!((&after["team"], &failing["ended"]), (&"nlp".into(), &"Failed".into()), "{after}");
     let timeout = run("timeout.yml")?;
     assert!(timeout["result"].to_string().contains("time"), "{timeout}");
-    organised(&run("organised.yml")?);
+    check_metadata(&run("organised.yml")?);
     let list = cluster.json(["run", "list", "--experiment", "house-prices"])?;
     assert_eq!(list["items"].as_array().map(Vec::len), Some(1), "{list}");
     let host = run("environment.yml")?;
@@ -142,11 +142,11 @@ fn every_example_job_ends_as_described() -> Result<()> {
         host["notes"].to_string().contains("python:3.11-slim"),
         "a note must name the image that is not used: {host}"
     );
-    child(&cluster)?;
-    outputs(&cluster)
+    check_child(&cluster)?;
+    check_outputs(&cluster)
 }
 
-fn child(cluster: &TestCluster) -> Result<()> {
+fn check_child(cluster: &TestCluster) -> Result<()> {
     cluster.tidegate(["submit", "--name", "driver", "--hold", "--", "true"])?.succeeded()?;
     let file = folder().join("child.yml").display().to_string();
     cluster.tidegate(["submit", &file, "--name", "child"])?.succeeded()?;
@@ -160,7 +160,7 @@ fn attempts(run: &Value) -> usize {
     run["attempts"].as_array().map_or(0, Vec::len)
 }
 
-fn organised(run: &Value) {
+fn check_metadata(run: &Value) {
     assert_eq!(run["display_name"], "House prices, baseline");
     assert_eq!(
         (&run["tags"]["stage"], &run["properties"]["dataset"]),
@@ -168,7 +168,7 @@ fn organised(run: &Value) {
     );
 }
 
-fn outputs(cluster: &TestCluster) -> Result<()> {
+fn check_outputs(cluster: &TestCluster) -> Result<()> {
     let to = cluster.home().path().join("fetched");
     let read = |path: &str| fs::read_to_string(to.join(path)).with_context(|| path.to_owned());
     let fetch = |run: &str| {
@@ -197,14 +197,16 @@ fn every_example_job_is_tested() -> Result<()> {
     for part in ["", "train/"] {
         for entry in fs::read_dir(folder().join(part))? {
             let entry = entry?.file_name().to_string_lossy().into_owned();
-            found.extend(entry.ends_with(".yml").then(|| format!("{part}{entry}")));
+            if entry.ends_with(".yml") {
+                found.push(format!("{part}{entry}"));
+            }
         }
     }
     found.sort();
     let mut expected: Vec<_> = EXPECTED.iter().map(|expected| expected.file.to_owned()).collect();
     // It needs a machine with a GPU that has joined.
     expected.push("gpu-model.yml".to_owned());
-    // It needs its parent, so `child` submits it.
+    // It needs its parent, so `check_child` submits it.
     expected.push("child.yml".to_owned());
     // They need Open MPI and Ray; other tests start their programs on several hosts.
     expected.extend(["mpi.yml".to_owned(), "ray.yml".to_owned()]);

@@ -4,16 +4,11 @@ use std::{fs, os::unix::fs::PermissionsExt};
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use tidegate_tests::{CommandResult, TestCluster, shared_folder};
+use tidegate_tests::{TestCluster, shared_folder};
 
-use crate::azure::stand_ins;
+use crate::{azure::stand_ins, data::typed};
 
 const POOL: &str = "{name: cpu-cluster, type: amlcompute, size: Standard_D4s_v3, max_instances: 4}";
-
-/// Runs `tidegate` with the words of a line in the home folder.
-fn typed(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
-    CommandResult::run(cluster.command().current_dir(cluster.home().path()).args(line.split(' ')))
-}
 
 #[test]
 fn public_pipelines_run_unchanged() -> Result<()> {

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use tidegate_tests::{TestCaller, TestCluster, wait};
 
 fn post(caller: &TestCaller, route: &str, body: &Value) -> Result<Value> {
-    let (line, json) = (format!("POST /api/2.0/mlflow/{route}"), [("Content-Type", "application/json")]);
+    let line = format!("POST /api/2.0/mlflow/{route}");
+    let json = [("Content-Type", "application/json")];
     let answer = caller.send_with(&line, &json, body.to_string().as_bytes())?;
     ensure!(answer.status == 200, "{answer:?}");
     answer.json()
@@ -16,7 +17,8 @@ fn post(caller: &TestCaller, route: &str, body: &Value) -> Result<Value> {
 #[test]
 fn answered_points_and_artifacts_survive_a_kill_and_a_restore() -> Result<()> {
     let mut cluster = TestCluster::up()?;
-    let (caller, answered) = (cluster.caller()?, AtomicU64::new(0));
+    let caller = cluster.caller()?;
+    let answered = AtomicU64::new(0);
     let run = post(&caller, "runs/create", &json!({}))?;
     let run = run["run"]["info"]["run_id"].as_str().context("no id")?;
     let file = format!("/api/2.0/mlflow-artifacts/artifacts/0/{run}/artifacts/notes");

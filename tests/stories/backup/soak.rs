@@ -22,7 +22,8 @@ struct LoopbackSite {
 
 impl LoopbackSite {
     fn found() -> Result<LoopbackSite> {
-        let (home, program) = (TestHome::new()?, tidegate_binary()?);
+        let home = TestHome::new()?;
+        let program = tidegate_binary()?;
         let mut site =
             LoopbackSite { controller: None, agents: Vec::new(), url: String::new(), program, home };
         let listen = site.choose_address()?;
@@ -210,7 +211,7 @@ impl LoopbackSite {
         says(&self.run("backup create continued")?.ended_with(2)?, &["changes that this cluster lacks"])
     }
 
-    /// The second restore of one backup must go on above the first.
+    /// A second restore of the same backup must start at a higher term than the first.
     fn is_restored_again_at_another_address(&mut self) -> Result<()> {
         self.kill()?;
         fs::remove_dir_all(self.path("c1"))?;

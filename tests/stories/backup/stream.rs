@@ -9,9 +9,11 @@ use tidegate_store::{
     BackupError, BackupReceiver, BackupSource, BackupSubject, BlobStore, Digest, StoreOptions, StoredBackup,
 };
 
-/// The stream of a cluster at this entry, for the folder as it is.
+/// The backup stream of a cluster at log entry `entry`, without the content that `folder` already has.
 fn stream(store: &BlobStore, entry: u64, folder: &Path) -> Result<Vec<u8>> {
-    let (mut history, mut blobs, mut bytes) = (tempfile::tempfile()?, Vec::new(), Vec::new());
+    let mut history = tempfile::tempfile()?;
+    let mut blobs = Vec::new();
+    let mut bytes = Vec::new();
     write!(history, "history at {entry}")?;
     history.rewind()?;
     store.for_each(|blob| blobs.push(blob))?;
@@ -26,7 +28,8 @@ fn stream(store: &BlobStore, entry: u64, folder: &Path) -> Result<Vec<u8>> {
         ended_runs: 0,
         nodes: 0,
     };
-    let (keys, state) = (b"keys".to_vec(), format!("state at {entry}").into_bytes());
+    let keys = b"keys".to_vec();
+    let state = format!("state at {entry}").into_bytes();
     let source = BackupSource {
         subject,
         keys,
@@ -52,8 +55,8 @@ fn checked(folder: &Path) -> Result<(u64, Vec<Digest>, u64)> {
 #[test]
 fn a_backup_that_breaks_off_leaves_the_last_one_whole() -> Result<()> {
     let temp = tempfile::tempdir()?;
-    let (store, folder) =
-        (BlobStore::open(temp.path().join("store"), StoreOptions::default())?, temp.path().join("backup"));
+    let store = BlobStore::open(temp.path().join("store"), StoreOptions::default())?;
+    let folder = temp.path().join("backup");
     let receive = |bytes: &[u8]| BackupReceiver::open(&folder)?.receive(bytes, |_| drop);
     let old = store.put("old")?;
     receive(&stream(&store, 1, &folder)?)?;

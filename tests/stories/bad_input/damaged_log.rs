@@ -34,7 +34,9 @@ fn newest_file(cluster: &TestCluster) -> Result<(PathBuf, Vec<u8>, usize)> {
     let mut files: Vec<PathBuf> = Vec::new();
     for entry in fs::read_dir(cluster.data().join("log"))? {
         let path = entry?.path();
-        files.extend(path.extension().is_some_and(|ending| ending == "raftlog").then_some(path));
+        if path.extension().is_some_and(|ending| ending == "raftlog") {
+            files.push(path);
+        }
     }
     let newest = files.into_iter().max().context("the log has no file")?;
     let bytes = fs::read(&newest)?;

@@ -39,7 +39,8 @@ fn a_huge_log_is_limited_to_its_first_and_last_parts() -> Result<()> {
     let cluster = TestCluster::options().argument("--config").argument(&config).up()?;
     cluster.apply(POOL)?;
     let file = cluster.job(PRINTS_A_GIGABYTE)?;
-    let (peak, over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let peak = AtomicU64::new(0);
+    let over = AtomicBool::new(false);
     let memory = thread::scope(|scope| -> Result<Vec<(String, u64)>> {
         scope.spawn(|| {
             while !over.load(Ordering::Acquire) {

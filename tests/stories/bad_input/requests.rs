@@ -30,7 +30,8 @@ fn unauthorised_requests_are_refused_with_the_reason() -> Result<()> {
     let host = cluster.address().to_string();
     let bearer = format!("Bearer {}", cluster.token()?);
     let ask = |headers: &[(&str, &str)]| cluster.request("GET /api/v1/runs", headers, b"");
-    let (ours, token) = (("Host", host.as_str()), ("Authorization", bearer.as_str()));
+    let ours = ("Host", host.as_str());
+    let token = ("Authorization", bearer.as_str());
     assert_eq!(ask(&[ours, token])?.status, 200);
 
     problem(&ask(&[ours])?, 401, &["no header `Authorization: Bearer TOKEN`", "file `token`"])?;
@@ -46,7 +47,7 @@ fn unauthorised_requests_are_refused_with_the_reason() -> Result<()> {
     assert_eq!(ask(&[ours, token, ("Origin", &same)])?.status, 200);
     problem(&ask(&[("Host", "evil.example"), token])?, 421, &["evil.example", &host, "http.names"])?;
     problem(&ask(&[ours, token, token])?, 400, &["authorization", "twice"])?;
-    assert!(matches!(ask(&[token])?.status, 400), "a request without `Host` must be refused");
+    assert_eq!(ask(&[token])?.status, 400, "a request without `Host` must be refused");
 
     // Requests that change something and the OpenAPI document need the token too.
     for line in
@@ -56,7 +57,7 @@ fn unauthorised_requests_are_refused_with_the_reason() -> Result<()> {
     }
     assert_eq!(cluster.request("GET /healthz", &[ours], b"")?.status, 200);
     let log = cluster.log();
-    assert!(!log.contains(&bearer[7..]), "the log must not contain the token: {log}");
+    assert!(!log.contains(&cluster.token()?), "the log must not contain the token: {log}");
     Ok(())
 }
 

@@ -34,7 +34,8 @@ fn the_error_for_a_port_in_use_says_what_to_do() -> Result<()> {
     let address = listener.local_addr()?.to_string();
     let new = cluster.home().path().join("new").display().to_string();
     let in_use = refusal(&cluster, &["up", "--data", &new, "--http", &address])?;
-    says(&in_use, &["port", &address[10..], "in use", "--http"]);
+    let port = listener.local_addr()?.port().to_string();
+    says(&in_use, &["port", &port, "in use", "--http"]);
     let wrong = refusal(&cluster, &["up", "--data", &new, "--http", "nonsense"])?;
     says(&wrong, &["nonsense", "--http"]);
     assert!(!cluster.home().path().join("new").exists(), "the data directory must not be created");

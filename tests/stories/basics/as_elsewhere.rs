@@ -25,18 +25,18 @@ fn commands_run_as_they_do_elsewhere() -> Result<()> {
     let passed = cluster.job(&job("echo $STORY_PROXY", ""))?;
     let seen = cluster.tidegate(["submit", &passed, "--stream"])?.succeeded()?;
     assert_eq!(seen.stdout, "http://proxy:1\n", "the variable is not passed on");
-    python_is_heard_while_it_runs(&cluster).context("what Python prints")?;
-    threads_follow_the_share(&cluster).context("threads")?;
+    python_output_is_unbuffered(&cluster).context("what Python prints")?;
+    thread_counts_follow_the_requested_cpus(&cluster).context("threads")?;
     what_cannot_start_fails_once(&cluster).context("what cannot start")?;
     files_keep_their_names(&cluster).context("names of files")?;
-    outputs_have_several_names(&cluster).context("names of outputs")?;
+    writes_to_dev_stdout_keep_their_order(&cluster).context("/dev/stdout")?;
     // Must be last, because it stops the node's keeper.
     what_is_stopped_with_its_node_runs_again(&cluster).context("SIGTERM to all processes")?;
     Ok(())
 }
 
 /// All printed lines are in the log, even though the program is killed before Python would have flushed its output.
-fn python_is_heard_while_it_runs(cluster: &TestCluster) -> Result<()> {
+fn python_output_is_unbuffered(cluster: &TestCluster) -> Result<()> {
     let gate = cluster.home().path().join("python-gate");
     let program = format!(
         "import os, time\nprint('epoch 1')\nwhile not os.path.exists({:?}): time.sleep(0.02)\nprint('epoch 2')\nos.kill(os.getpid(), 9)",
@@ -53,7 +53,7 @@ fn python_is_heard_while_it_runs(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-fn threads_follow_the_share(cluster: &TestCluster) -> Result<()> {
+fn thread_counts_follow_the_requested_cpus(cluster: &TestCluster) -> Result<()> {
     let threads = |more: &str| -> Result<String> {
         let file = cluster.job(&job("echo $MKL_NUM_THREADS", more))?;
         Ok(cluster.tidegate(["submit", &file, "--stream"])?.succeeded()?.stdout)
@@ -116,7 +116,7 @@ fn files_keep_their_names(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-fn outputs_have_several_names(cluster: &TestCluster) -> Result<()> {
+fn writes_to_dev_stdout_keep_their_order(cluster: &TestCluster) -> Result<()> {
     let command = "echo one; echo two > /dev/stdout; echo three | tee /dev/stderr; echo four";
     let file = cluster.job(&job(command, ""))?;
     let live = cluster.tidegate(["submit", &file, "--name", "outputs", "--stream"])?.succeeded()?;

@@ -29,7 +29,8 @@ fn a_server_on_a_copied_data_folder_does_not_touch_the_originals_nodes() -> Resu
     let file = cluster.job(&job(&format!("while [ ! -e {} ]; do sleep 0.05; done", gate.display()), ""))?;
     cluster.tidegate(["submit", &file, "--name", "long"])?.succeeded()?;
     cluster.wait_for_state("long", "Running")?;
-    let (agents, runs) = (cluster.agents()?, cluster.run_processes()?);
+    let agents = cluster.agents()?;
+    let runs = cluster.run_processes()?;
 
     // The log can only be copied consistently while no server writes to it. The agent keeps running.
     cluster.kill_controller()?;

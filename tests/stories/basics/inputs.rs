@@ -59,7 +59,8 @@ fn runs_that_depend_on_a_failure_are_cancelled_after_a_success() -> Result<()> {
     let file = cluster.job(&job(&format!("while [ ! -e {} ]; do sleep 0.05; done", gate.display()), ""))?;
     cluster.tidegate(["submit", &file, "--name", "try-0"])?.succeeded()?;
     for number in 1..4 {
-        let (name, after) = (format!("try-{number}"), format!("try-{}:failed", number - 1));
+        let name = format!("try-{number}");
+        let after = format!("try-{}:failed", number - 1);
         cluster.tidegate(["submit", &file, "--name", &name, "--after", &after])?.succeeded()?;
     }
     fs::write(gate, "")?;

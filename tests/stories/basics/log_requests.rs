@@ -92,12 +92,14 @@ fn parts_of_a_log_can_be_requested_during_and_after_the_run() -> Result<()> {
 /// Sends a request, and returns once its answer has begun.
 fn begin(cluster: &TestCluster, path: &str, token: &str) -> Result<BufReader<TcpStream>> {
     let mut stream = TcpStream::connect(cluster.address())?;
-    let (host, token) = (cluster.address(), token.trim());
+    let host = cluster.address();
+    let token = token.trim();
     write!(
         stream,
         "GET /api/v1{path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n"
     )?;
-    let (mut answer, mut status) = (BufReader::new(stream), String::new());
+    let mut answer = BufReader::new(stream);
+    let mut status = String::new();
     answer.read_line(&mut status)?;
     ensure!(status.contains(" 200 "), "{status}");
     Ok(answer)

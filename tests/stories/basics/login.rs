@@ -45,7 +45,8 @@ fn another_user_logs_in_by_fingerprint_and_works_over_https() -> Result<()> {
     let file = settings.path().join("server.toml");
     fs::write(&file, "http.tls = true\n")?;
     let cluster = TestCluster::options().argument("--config").argument(file).up()?;
-    let (url, token) = (format!("https://{}", cluster.address()), cluster.data().join("token"));
+    let url = format!("https://{}", cluster.address());
+    let token = cluster.data().join("token");
 
     // The server's own user needs no login.
     let mut own = cluster.command();

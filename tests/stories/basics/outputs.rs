@@ -45,7 +45,8 @@ fn outputs_are_downloaded_byte_for_byte() -> Result<()> {
     cluster.apply(POOL)?;
     let file = cluster.job(JOB)?;
     let folder = Path::new(&file).parent().context("the path has no parent directory")?.to_owned();
-    let (one, big) = (noise(70_000, 1), noise(3_000_001, 2));
+    let one = noise(70_000, 1);
+    let big = noise(3_000_001, 2);
     fs::create_dir(folder.join("data"))?;
     fs::write(folder.join("one.bin"), &one)?;
     fs::write(folder.join("data/big.bin"), &big)?;

@@ -11,7 +11,7 @@ const CONFIG: &str = "outside = false\n[mirrors]\n\"https://data.example/sets/\"
                       \"azureml:iris@latest\" = \"./sets\"\n";
 
 #[test]
-fn an_address_stands_for_its_local_copy() -> Result<()> {
+fn an_input_url_is_read_from_its_local_mirror() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let write = |name: &str, text: &str| fs::write(folder.path().join(name), text);
     fs::create_dir(folder.path().join("sets"))?;
@@ -25,7 +25,8 @@ fn an_address_stands_for_its_local_copy() -> Result<()> {
         let text = format!("command: {command}\ncompute: small\ninputs:\n  data: {input}\n");
         cluster.tidegate(["submit", &cluster.job(&text)?, how])
     };
-    let (name, list) = ("cat ${{inputs.data}} && basename ${{inputs.data}}", "ls ${{inputs.data}}");
+    let name = "cat ${{inputs.data}} && basename ${{inputs.data}}";
+    let list = "ls ${{inputs.data}}";
     let file = "{type: uri_file, path: 'https://data.example/sets/iris.csv'}";
     for input in [file, "https://data.example/sets/iris.csv"] {
         assert_eq!(submit(input, name, "--stream")?.succeeded()?.stdout, "5.1,3.5\niris.csv\n");

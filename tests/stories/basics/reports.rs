@@ -37,7 +37,7 @@ fn failures_are_reported_with_their_cause() -> Result<()> {
 }
 
 #[test]
-fn a_download_gets_what_there_is() -> Result<()> {
+fn a_download_falls_back_to_named_outputs_or_says_there_are_none() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let named =
@@ -72,7 +72,7 @@ fn texts_of_users_cannot_disturb_a_terminal() -> Result<()> {
 }
 
 #[test]
-fn followers_end_with_their_reader() -> Result<()> {
+fn following_a_log_ends_when_its_pipe_is_closed() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     // The run prints nothing more, so the command cannot notice the closed pipe by writing.

@@ -42,7 +42,8 @@ fn old_running_runs_are_listed_before_many_newer_queued_runs() -> Result<()> {
     let next = format!("state=Running&limit=1&cursor={}", cursor.as_str().unwrap_or_default());
     assert_eq!(list(&cluster, &next)?, (vec!["first".to_owned()], Value::Null));
 
-    let (mut seen, mut cursor) = (0, Value::Null);
+    let mut seen = 0;
+    let mut cursor = Value::Null;
     loop {
         let from = cursor.as_str().map(|cursor| format!("&cursor={cursor}")).unwrap_or_default();
         let (page, next) = list(&cluster, &format!("state=Queued&limit=1000{from}"))?;

@@ -18,11 +18,12 @@ fn jobs() -> String {
 }
 
 #[test]
-fn the_files_of_an_answer_make_its_pools_and_quotas() -> Result<()> {
+fn plan_write_produces_applicable_pool_and_quota_files() -> Result<()> {
     let cluster = TestCluster::up()?;
     let trace = cluster.home().write("jobs.csv", jobs())?;
     let prices = cluster.home().write("prices.yml", "Standard_D4s_v5: {owned: 0.05}")?;
-    let (folder, page) = (trace.with_file_name("bought"), trace.with_file_name("plan.html"));
+    let folder = trace.with_file_name("bought");
+    let page = trace.with_file_name("plan.html");
     let ask =
         ["plan", "what should we buy", "--seeds", "2", "--trace", text(&trace)?, "--prices", text(&prices)?];
     let report = cluster.json([&ask[..], &["--write", text(&folder)?, "--report", text(&page)?]].concat())?;

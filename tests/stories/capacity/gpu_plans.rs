@@ -98,7 +98,7 @@ fn sizes_are_named_by_model_by_cloud_and_as_servers_of_ones_own() -> Result<()> 
 }
 
 #[test]
-fn no_price_leaves_out_much_of_the_work() -> Result<()> {
+fn a_plan_that_omits_most_jobs_shows_no_price() -> Result<()> {
     let trace = sacct(&[SERVER, "cpu=4,gres/gpu=1"]);
     for words in [[BUY, "--sizes", "T4"], ["--nodes=1", "--size", "T4"]] {
         let said = plan(&trace, &words)?;
@@ -139,7 +139,7 @@ fn no_point_of_the_curve_beats_the_answer() -> Result<()> {
 }
 
 #[test]
-fn the_other_records_of_pbs_are_no_reason_for_doubt() -> Result<()> {
+fn pbs_queue_start_and_array_records_cause_no_warning() -> Result<()> {
     let values = "ctime=1776334000 start=1776334100 end=1776334700 Resource_List.ncpus=4";
     let records = [("Q", "7[]"), ("S", "7[1]"), ("E", "7[1]"), ("E", "7[]")];
     let trace =

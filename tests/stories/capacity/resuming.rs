@@ -29,7 +29,8 @@ fn submit(cluster: &TestCluster, script: &str, mut job: Value) -> Result<()> {
 fn cluster_with(script: &str, job: Value) -> Result<TestCluster> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    submit(&cluster, script, job).map(|()| cluster)
+    submit(&cluster, script, job)?;
+    Ok(cluster)
 }
 
 /// A gang starts again if the server of another test has its port, so its script cannot rely on the number of the attempt.

@@ -38,7 +38,10 @@ fn both_clients_live_through_a_cluster_and_its_jobs() -> Result<()> {
 }
 
 /// Two nodes, whose jobs mount the share `files`.
-struct PairWithShare(TestCluster, TestHome);
+struct PairWithShare {
+    cluster: TestCluster,
+    share: TestHome,
+}
 
 impl PairWithShare {
     fn up() -> Result<PairWithShare> {
@@ -51,7 +54,7 @@ impl PairWithShare {
             json!({"name": "files", "type": "folder", "path": folder.path()}).to_string(),
         )?;
         cluster.tidegate(["apply", &folder.path().display().to_string()])?.succeeded()?;
-        Ok(PairWithShare(cluster, folder))
+        Ok(PairWithShare { cluster, share: folder })
     }
 
     fn submit(&self, name: &str, mut job: Value) -> Result<CommandResult> {
@@ -60,15 +63,24 @@ impl PairWithShare {
         job["inputDirectories"] = json!([{"id": "CODE", "path": "$AZ_BATCHAI_JOB_MOUNT_ROOT/a/b"}]);
         job["stdOutErrPathPrefix"] = "$AZ_BATCHAI_JOB_MOUNT_ROOT/a/b/logs".into();
         job["nodeCount"] = 2.into();
-        let file = self.1.write("job.json", json!({"properties": job}).to_string())?;
-        self.0.tidegate(["submit", &file.display().to_string(), "--pool", "pair", "--name", name, "--stream"])
+        let file = self.share.write("job.json", json!({"properties": job}).to_string())?;
+        self.cluster.tidegate([
+            "submit",
+            &file.display().to_string(),
+            "--pool",
+            "pair",
+            "--name",
+            name,
+            "--stream",
+        ])
     }
 
     /// The sorted lines of a log file in the share.
     fn lines(&self, name: &str, file: &str) -> Result<Vec<String>> {
-        let folders = fs::read_dir(self.1.path().join("logs/workspaces/default/jobs").join(name))?;
-        let text =
-            folders.flatten().find_map(|it| fs::read_to_string(it.path().join("stdouterr").join(file)).ok());
+        let folders = fs::read_dir(self.share.path().join("logs/workspaces/default/jobs").join(name))?;
+        let text = folders
+            .flatten()
+            .find_map(|entry| fs::read_to_string(entry.path().join("stdouterr").join(file)).ok());
         let mut lines: Vec<String> =
             text.context(format!("{name} has no {file}"))?.lines().map(str::to_owned).collect();
         lines.sort();
@@ -79,7 +91,7 @@ impl PairWithShare {
 #[test]
 fn workers_reach_their_parameter_servers_which_end_with_the_job() -> Result<()> {
     let pair = PairWithShare::up()?;
-    pair.1.write("task.py", include_str!("batch_ai/task.py"))?;
+    pair.share.write("task.py", include_str!("batch_ai/task.py"))?;
     let mut job = json!({"tensorFlowSettings": {
         "pythonScriptFilePath": "$AZ_BATCHAI_INPUT_CODE/task.py", "workerCount": 3, "parameterServerCount": 2,
         "masterCommandLineArgs": "master 0", "workerCommandLineArgs": "worker $AZ_BATCHAI_TASK_INDEX",
@@ -92,7 +104,7 @@ fn workers_reach_their_parameter_servers_which_end_with_the_job() -> Result<()> 
     // Only the server on the second node fails, and all workers would wait for it.
     job["tensorFlowSettings"]["parameterServerCommandLineArgs"] = "ps 0".into();
     pair.submit("bad", job)?;
-    assert_eq!(pair.0.state("bad")?, "Failed");
+    assert_eq!(pair.cluster.state("bad")?, "Failed");
     assert!(pair.lines("bad", "stderr-ps-1.txt")?.contains(&"AssertionError".to_owned()));
     Ok(())
 }
@@ -100,7 +112,7 @@ fn workers_reach_their_parameter_servers_which_end_with_the_job() -> Result<()> 
 #[test]
 fn toolkits_start_their_processes_on_prepared_nodes() -> Result<()> {
     let pair = PairWithShare::up()?;
-    pair.1
+    pair.share
         .write("rank.sh", "echo $1 of $WORLD_SIZE on $(cat $MARK) $KEY $(ls $AZ_BATCHAI_SHARED_JOB_TEMP)")?;
     let job = |toolkit: &str| {
         json!({
@@ -169,7 +181,8 @@ fn the_preparation_changes_the_container_of_the_job() -> Result<()> {
 
 /// A part of the story about several hosts, whose runs have different folders.
 pub(crate) fn ranks_find_their_script_on_each_host(lab: &Lab) -> Result<()> {
-    let (client, probe) = (lab.client()?, "python3 $AZ_BATCHAI_JOB_TEMP/probe.py");
+    let client = lab.client()?;
+    let probe = "python3 $AZ_BATCHAI_JOB_TEMP/probe.py";
     let own = format!(
         "mpirun --hostfile $AZ_BATCHAI_MPI_HOST_FILE -mca btl_tcp_if_include $GLOO_SOCKET_IFNAME {probe}"
     );

@@ -47,7 +47,7 @@ impl RentingCluster {
     }
 
     /// A command that ends once this file exists.
-    fn until(&self, file: &str) -> String {
+    fn gated_command(&self, file: &str) -> String {
         format!("until [ -e {} ]; do sleep 0.1; done", self.cluster.home().path().join(file).display())
     }
 
@@ -55,7 +55,7 @@ impl RentingCluster {
         let checks = self.json("provider check sky")?;
         ensure!(checks["items"].to_string().contains("permissions"), "{checks}");
         self.cloud.set(json!({"throttle": 4}))?;
-        self.submit("five", "spot", &self.until("five-end"), 5)?;
+        self.submit("five", "spot", &self.gated_command("five-end"), 5)?;
         // The back-off after throttling can take half of the time that one wait has.
         self.cloud.wait_until("five VMs", |now| now.billed().count() == 5)?;
         self.wait_for("pool show spot", |pool| pool["nodes"]["running"] == 5)?;
@@ -80,7 +80,7 @@ impl RentingCluster {
         // The listing shows the VM only after the request was repeated.
         let before =
             self.cloud.set(json!({"lose_answers": 1, "forget_tokens": true, "empty_lists": true}))?.vms.len();
-        self.submit("lost", "spot", &self.until("lost-end"), 1)?;
+        self.submit("lost", "spot", &self.gated_command("lost-end"), 1)?;
         self.cloud.wait_until("a VM", |now| now.vms.len() > before)?;
         self.wait_for("run show lost", |run| run["state"] == "Running")?;
         self.cloud.set(json!({"forget_tokens": false, "empty_lists": false}))?;
@@ -102,7 +102,7 @@ impl RentingCluster {
 
     fn survives_its_leaders(&mut self) -> Result<()> {
         let held = self.cloud.set(json!({"hold": "create"}))?.held;
-        self.submit("led", "spot", &self.until("led-end"), 1)?;
+        self.submit("led", "spot", &self.gated_command("led-end"), 1)?;
         self.cloud.wait_until("a creation", |now| now.held > held)?;
         self.replace_leader()?;
         self.wait_for("run show led", |run| run["state"] == "Running")?;
@@ -177,20 +177,20 @@ fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static
     let mut cluster = Replicas::found(3)?;
     cluster.configure(&cloud.account())?;
     cluster.start_all()?;
-    let mut it = RentingCluster { cluster, cloud, sizes, zones };
-    it.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
-    it.json("size list --provider sky")?;
-    it.pool("other", sizes[1], json!({}))?;
-    it.pool("spot", sizes[0], json!({}))?;
-    it.grows_and_shrinks().context("0, 5, 0")?;
-    // Not before: if the throttled calls happen to be listings, the first nodes fail, and their runs would move.
-    it.pool("spot", sizes[0], json!({"fallbacks": ["other"]}))?;
-    it.survives_its_leaders().context("leaders")?;
-    it.survives_lost_answers().context("lost answers")?;
-    it.goes_on_after_an_eviction().context("eviction")?;
-    it.moves_on_from_stock_outs().context("stock-outs")?;
-    it.tells_why_no_vm_comes().context("failures")?;
-    it.cluster.finish()
+    let mut renting = RentingCluster { cluster, cloud, sizes, zones };
+    renting.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
+    renting.json("size list --provider sky")?;
+    renting.pool("other", sizes[1], json!({}))?;
+    renting.pool("spot", sizes[0], json!({}))?;
+    renting.grows_and_shrinks().context("0, 5, 0")?;
+    // The fallback is added only now: throttling can fail the first nodes, whose runs would then move to it.
+    renting.pool("spot", sizes[0], json!({"fallbacks": ["other"]}))?;
+    renting.survives_its_leaders().context("leaders")?;
+    renting.survives_lost_answers().context("lost answers")?;
+    renting.goes_on_after_an_eviction().context("eviction")?;
+    renting.moves_on_from_stock_outs().context("stock-outs")?;
+    renting.tells_why_no_vm_comes().context("failures")?;
+    renting.cluster.finish()
 }
 
 #[test]
@@ -199,29 +199,29 @@ fn a_pipeline_costs_what_its_steps_do_and_a_sweep_stops_at_its_limit() -> Result
     let mut cluster = Replicas::found(1)?;
     cluster.configure(&cloud.account())?;
     cluster.start_all()?;
-    let it = RentingCluster { cluster, cloud, sizes: ["m5.large"; 2], zones: [""; 2] };
-    it.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
-    it.json("size list --provider sky")?;
-    it.pool("spot", it.sizes[0], json!({}))?;
+    let renting = RentingCluster { cluster, cloud, sizes: ["m5.large"; 2], zones: [""; 2] };
+    renting.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
+    renting.json("size list --provider sky")?;
+    renting.pool("spot", renting.sizes[0], json!({}))?;
     let step = |command| json!({"command": command, "environment": "azureml:any", "resources": {"cpus": 1}});
     let job = json!({"type": "pipeline", "settings": {"default_compute": "spot"}, "jobs": {"a": step("sleep 1"), "b": step("sleep 2")}});
-    let file = it.cluster.home().write("steps/job.json", job.to_string())?;
-    it.json(&format!("submit {} --name steps", file.display()))?;
-    let run = it.finish("steps")?;
-    let [all, a, b] =
-        [&run, &run["tree"][0], &run["tree"][1]].map(|it| it["cost"]["vm_seconds"].as_f64().unwrap_or(0.0));
+    let file = renting.cluster.home().write("steps/job.json", job.to_string())?;
+    renting.json(&format!("submit {} --name steps", file.display()))?;
+    let run = renting.finish("steps")?;
+    let [all, a, b] = [&run, &run["tree"][0], &run["tree"][1]]
+        .map(|part| part["cost"]["vm_seconds"].as_f64().unwrap_or(0.0));
     ensure!(a > 0.0 && b > 0.0 && (all - a - b).abs() < 0.01, "{run}");
-    let report = it.json("cost --by run")?.to_string();
+    let report = renting.json("cost --by run")?.to_string();
     ensure!(report.contains("\"steps\"") && !report.contains("steps-a"), "{report}");
 
     let space = json!({"x": {"type": "randint", "upper": 9}});
     let limits = json!({"max_cost": 0.000_01, "max_concurrent_trials": 1});
     let job = json!({"trial": {"command": "exec sleep 600"}, "compute": "spot", "search_space": space, "limits": limits});
-    let file = it.cluster.home().write("steps/job.json", job.to_string())?;
-    it.json(&format!("submit {} --name sweep", file.display()))?;
-    let result = it.finish("sweep")?["result"].to_string();
+    let file = renting.cluster.home().write("steps/job.json", job.to_string())?;
+    renting.json(&format!("submit {} --name sweep", file.display()))?;
+    let result = renting.finish("sweep")?["result"].to_string();
     ensure!(result.contains("1 stopped; the sweep reached its limit of $0.00001"), "{result}");
-    it.cluster.finish()
+    renting.cluster.finish()
 }
 
 #[test]
@@ -230,38 +230,39 @@ fn a_restored_cluster_leaves_vms_alone_until_it_takes_over() -> Result<()> {
     let mut cluster = Replicas::found(1)?;
     cluster.configure(&cloud.account())?;
     cluster.start_all()?;
-    let mut it = RentingCluster { cluster, cloud, sizes: ["m5.large"; 2], zones: [""; 2] };
-    it.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
-    it.json("size list --provider sky")?;
-    it.pool("spot", it.sizes[0], json!({}))?;
+    let mut renting = RentingCluster { cluster, cloud, sizes: ["m5.large"; 2], zones: [""; 2] };
+    renting.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
+    renting.json("size list --provider sky")?;
+    renting.pool("spot", renting.sizes[0], json!({}))?;
     for name in ["known", "later"] {
-        it.submit(name, "spot", &it.until("end"), 1)?;
-        it.wait_for(&format!("run show {name}"), |run| run["state"] == "Running")?;
-        it.json(&format!("backup create with-{name}"))?;
+        renting.submit(name, "spot", &renting.gated_command("end"), 1)?;
+        renting.wait_for(&format!("run show {name}"), |run| run["state"] == "Running")?;
+        renting.json(&format!("backup create with-{name}"))?;
     }
-    it.cluster.kill(0)?;
-    std::fs::remove_dir_all(it.cluster.data(0))?;
-    let bare = it.cluster.home().path().join("without-config");
-    it.cluster
+    renting.cluster.kill(0)?;
+    std::fs::remove_dir_all(renting.cluster.data(0))?;
+    let bare = renting.cluster.home().path().join("without-config");
+    renting
+        .cluster
         .tidegate(0, &["backup", "restore", "with-known", "--data", &bare.to_string_lossy()])?
         .succeeded()?;
     let doctor = TestCluster::options().data(bare).up()?.tidegate(["doctor"])?.ended_with(1)?;
     ensure!(doctor.stdout.contains("no [providers.sky]"), "{doctor}");
-    let data = it.cluster.data(0).display().to_string();
-    it.cluster.tidegate(0, &["backup", "restore", "with-known", "--data", &data])?.succeeded()?;
-    it.cluster.start_all()?;
-    it.submit("new", "spot", "true", 1)?;
-    it.json("provider check sky")?;
-    let report = it.cloud.set(json!({}))?;
+    let data = renting.cluster.data(0).display().to_string();
+    renting.cluster.tidegate(0, &["backup", "restore", "with-known", "--data", &data])?.succeeded()?;
+    renting.cluster.start_all()?;
+    renting.submit("new", "spot", "true", 1)?;
+    renting.json("provider check sky")?;
+    let report = renting.cloud.set(json!({}))?;
     ensure!(report.billed().count() == 2 && report.vms.len() == 3, "{report:?}");
 
-    it.cluster.tidegate(0, &["backup", "restore", "--take-over"])?.succeeded()?;
-    it.wait_for("run show new", |run| run["state"] == "Completed")?;
-    it.cloud.wait_until("only the VM of the known run", |now| now.billed().count() == 1)?;
-    it.cluster.home().write("end", "")?;
-    let run = it.finish("known")?;
+    renting.cluster.tidegate(0, &["backup", "restore", "--take-over"])?.succeeded()?;
+    renting.wait_for("run show new", |run| run["state"] == "Completed")?;
+    renting.cloud.wait_until("only the VM of the known run", |now| now.billed().count() == 1)?;
+    renting.cluster.home().write("end", "")?;
+    let run = renting.finish("known")?;
     ensure!(run["attempts"].as_array().map(Vec::len) == Some(1), "{run}");
-    it.cluster.finish()
+    renting.cluster.finish()
 }
 
 #[test]

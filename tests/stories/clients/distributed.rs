@@ -41,7 +41,8 @@ fn mpi_ranks_on_one_host_agree_on_which_share_memory() -> Result<()> {
     if !has_programs("mpi_ranks_on_one_host_agree_on_which_share_memory", &["mpirun"], "and openmpi-bin")? {
         return Ok(());
     }
-    let (cluster, folder) = (TestCluster::options().up()?, TestHome::new()?);
+    let cluster = TestCluster::options().up()?;
+    let folder = TestHome::new()?;
     let job = json!({
         "command": format!("python3 {}", folder.write("probe.py", MPI_PROBE)?.display()),
         "distribution": {"type": "mpi", "process_count_per_instance": 2},

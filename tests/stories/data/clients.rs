@@ -13,7 +13,8 @@ fn files_are_copied_listed_and_registered_in_a_bucket() -> Result<()> {
         return Ok(());
     };
     let (cluster, _folder) = configured("[[datastores.allow]]\nhosts = ['127.0.0.1']\n")?;
-    let (home, file) = (cluster.home(), Seaweed::datastore("lab", store.0.port, "one"));
+    let home = cluster.home();
+    let file = Seaweed::datastore("lab", store.0.port, "one");
     home.write("lab.yml", &file)?;
     home.write("up/deep/a", "one")?;
     home.write("job.yml", "command: cat ${{inputs.d}}/deep/a\ninputs: {d: none}")?;

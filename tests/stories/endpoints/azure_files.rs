@@ -6,7 +6,7 @@ use std::fs;
 use tidegate_spec::read_keys;
 use tidegate_tests::{TestCluster, shared_folder};
 
-/// What a refusal may name, with the files that it may be said of.
+/// The reason for each expected refusal, and parts of the paths of the files that get it.
 const NEEDS: [(&str, &[&str]); 2] = [
     ("Azure's model catalogue", &["foundation-models", "nyc_taxi"]),
     ("Azure's image for Triton", &["triton/single-model/create-managed-deployment"]),
@@ -17,7 +17,8 @@ fn stand_in(cluster: &TestCluster, folder: &str, keys: &Value) -> Result<()> {
     let write = |path: &Value, name: &str, text: &str| {
         path.as_str().map(|path| cluster.home().write(&format!("{folder}/{path}{name}"), text)).transpose()
     };
-    let (code, environment) = (&keys["code_configuration"], &keys["environment"]);
+    let code = &keys["code_configuration"];
+    let environment = &keys["environment"];
     write(&keys["model"]["path"], "/MLmodel", "flavors: {}")?;
     write(&code["code"], &format!("/{}", code["scoring_script"].as_str().unwrap_or_default()), "")?;
     write(&environment["conda_file"], "", "dependencies: [python]")?;
@@ -30,7 +31,8 @@ fn public_files_of_endpoints_are_accepted_or_refused_by_name() -> Result<()> {
     else {
         return Ok(());
     };
-    let (cluster, table) = (TestCluster::up()?, fs::read_to_string(shared.join("dev.tsv"))?);
+    let cluster = TestCluster::up()?;
+    let table = fs::read_to_string(shared.join("dev.tsv"))?;
     let said = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
     for (name, version) in
         [("my-model", "1"), ("my-model", "2"), ("azureml-infschema", "1"), ("basic-chat-model", "1")]
@@ -41,7 +43,8 @@ fn public_files_of_endpoints_are_accepted_or_refused_by_name() -> Result<()> {
     said(&format!("endpoint apply {}", cluster.job("name: e")?))?;
     // No instance is to start.
     said("drain")?;
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     for (number, row) in table.lines().map(|line| line.split('\t').collect::<Vec<_>>()).enumerate() {
         let Some((kind @ ("endpoint" | "deployment"), "online" | "kubernetes")) = row[1].split_once('.')
         else {
@@ -52,7 +55,8 @@ fn public_files_of_endpoints_are_accepted_or_refused_by_name() -> Result<()> {
         let folder = format!("files/{number}/a/b");
         let file = cluster.home().write(&format!("{folder}/file.yml"), text)?;
         stand_in(&cluster, &folder, &json!(read_keys(&file)?))?;
-        let (file, name) = (file.display().to_string(), format!("n{number}"));
+        let file = file.display().to_string();
+        let name = format!("n{number}");
         let more = if kind == "deployment" { &["--endpoint", "e", "--no-wait"][..] } else { &[] };
         let result = cluster.tidegate([&[kind, "apply", &file, "--name", &name], more].concat())?;
         match NEEDS.iter().find(|(_, files)| files.iter().any(|part| row[0].contains(part))) {

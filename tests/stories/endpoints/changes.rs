@@ -28,7 +28,8 @@ fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leade
     apply(&replicas, "blue", "blue")?;
     apply(&replicas, "green", "green")?;
     let callers = others.map(|at| EndpointCaller::new(replicas.caller(at).address(), key.trim()));
-    let (is_over, last) = (AtomicBool::new(false), [(); 2].map(|()| Mutex::new(Value::Null)));
+    let is_over = AtomicBool::new(false);
+    let last = [(); 2].map(|()| Mutex::new(Value::Null));
     let load = |at: usize| {
         while !is_over.load(Ordering::Relaxed) {
             let answer = callers[at].ask(json!({}))?;
@@ -43,7 +44,7 @@ fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leade
     let answered = |colour: &str| {
         last.iter().try_for_each(|last| {
             last.lock().unwrap().take();
-            wait::until_value(colour, || Ok(last.lock().unwrap().clone()), |it| it["colour"] == colour)
+            wait::until_value(colour, || Ok(last.lock().unwrap().clone()), |body| body["colour"] == colour)
                 .map(drop)
         })
     };
@@ -74,25 +75,39 @@ fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leade
         threads.into_iter().try_for_each(|thread| thread.join().unwrap()).and(told)
     })?;
     replicas.kill(others[0])?;
-    let alone = || Ok(replicas.caller(others[1]).send("GET /readyz", b"")?.status);
-    wait::until_value("the last controller to have no leader", alone, |status| *status == 503)?;
+    wait_until_leaderless(&replicas, others[1])?;
     assert_eq!(callers[1].ask(json!({}))?.body["colour"], "teal");
+    Ok(())
+}
+
+fn wait_until_leaderless(replicas: &Replicas, at: usize) -> Result<()> {
+    let alone = || Ok(replicas.caller(at).send("GET /readyz", b"")?.status);
+    wait::until_value("the last controller to have no leader", alone, |status| *status == 503)?;
     Ok(())
 }
 
 #[test]
 fn a_killed_instance_fails_only_its_own_request_and_is_replaced() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let (caller, gate) = (served(&cluster, TWO)?, cluster.home().path().join("gate"));
+    let caller = served(&cluster, TWO)?;
+    let gate = cluster.home().path().join("gate");
     std::thread::scope(|scope| {
         let held = scope.spawn(|| caller.ask(json!({"until": gate})));
         let pid = || {
-            Ok(std::fs::read_to_string(gate.with_extension("pid")).ok().and_then(|it| it.parse::<i32>().ok()))
+            Ok(std::fs::read_to_string(gate.with_extension("pid"))
+                .ok()
+                .and_then(|text| text.parse::<i32>().ok()))
         };
         let pid = wait::until("the request to arrive", pid)?;
-        // The free instance comes first.
-        (0..10).try_for_each(|_| caller.ask(json!({})).map(|answer| assert_eq!(answer.status, 200)))?;
-        cluster.run_processes()?.iter().filter(|it| it.pid == pid).try_for_each(|it| it.kill())?;
+        // While one instance is busy, requests go to the free one.
+        for _ in 0..10 {
+            assert_eq!(caller.ask(json!({}))?.status, 200);
+        }
+        cluster
+            .run_processes()?
+            .iter()
+            .filter(|process| process.pid == pid)
+            .try_for_each(|process| process.kill())?;
         assert_eq!(held.join().unwrap()?.status, 502);
         anyhow::Ok(())
     })?;
@@ -100,12 +115,14 @@ fn a_killed_instance_fails_only_its_own_request_and_is_replaced() -> Result<()> 
         assert_eq!(caller.ask(json!({}))?.status, 200);
         Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][0].take())
     };
-    wait::until_value("a new instance", shown, |it| it["failure"].is_object() && it["state"] == "Ready")
-        .map(drop)
+    wait::until_value("a new instance", shown, |status| {
+        status["failure"].is_object() && status["state"] == "Ready"
+    })
+    .map(drop)
 }
 
 #[test]
-fn a_client_of_three_controllers_makes_an_address_of_one() -> Result<()> {
+fn an_endpoint_url_names_only_one_of_three_controllers() -> Result<()> {
     let mut replicas = Replicas::found(3)?;
     replicas.start_all()?;
     let said = |line: &str| replicas.tidegate(0, &Vec::from_iter(line.split(' ')))?.succeeded();

@@ -1,4 +1,4 @@
-//! Every kind of caller at every door: each has its user's rights and no more, the user's rate, and streams that end with the right.
+//! Every kind of credential has only its user's permissions and rate limit, and revoking it ends its open streams.
 
 use super::rig::{POOL, deployment};
 use anyhow::{Context, Result, ensure};
@@ -21,12 +21,12 @@ const OF_OTHERS: &str = "/api/v1/runs/hers?workspace=others";
 /// The content of a file in another workspace of the same user.
 const PATIENTS: &[u8] = b"patients";
 
-/// One kind of caller at one door, with the first lines of its requests.
+/// One kind of credential at one address, with the request lines to try.
 struct KindOfCaller {
     name: &'static str,
     /// The variant of `CallerCredential` that the guard sees.
     credential: &'static str,
-    door: SocketAddr,
+    address: SocketAddr,
     secret: String,
     allowed: String,
     forbidden: String,
@@ -37,19 +37,19 @@ struct KindOfCaller {
 impl KindOfCaller {
     fn status(&self, line: &str) -> Result<u16> {
         let body: &[u8] = if line.starts_with("POST") { b"{}" } else { b"" };
-        Ok(TestCaller::new(self.door, &self.secret)
+        Ok(TestCaller::new(self.address, &self.secret)
             .send_with(line, &[("Content-Type", "application/json")], body)?
             .status)
     }
 
     fn open(&self, line: &str, order: &Value) -> Result<BufReader<TcpStream>> {
         let body = if line == SCORE { order.to_string() } else { String::new() };
-        let mut stream = TcpStream::connect(self.door)?;
+        let mut stream = TcpStream::connect(self.address)?;
         stream.set_read_timeout(Some(Duration::from_secs(30)))?;
         write!(
             stream,
             "{line} HTTP/1.1\r\nHost: {}\r\nAuthorization: Bearer {}\r\n",
-            self.door, self.secret
+            self.address, self.secret
         )?;
         write!(
             stream,
@@ -115,7 +115,7 @@ fn all_kinds(cluster: &TestCluster) -> Result<Vec<KindOfCaller>> {
     let at_api = |name, secret: &str| KindOfCaller {
         name,
         credential: "Bearer",
-        door: cluster.address(),
+        address: cluster.address(),
         secret: secret.to_owned(),
         allowed: format!("GET {SHOW}"),
         forbidden: format!("GET {OF_OTHERS}"),
@@ -148,7 +148,7 @@ fn all_kinds(cluster: &TestCluster) -> Result<Vec<KindOfCaller>> {
         },
         KindOfCaller {
             credential: "Attempt",
-            door: agent,
+            address: agent,
             forbidden: format!("GET /api/v1/blobs/{}", Digest::of(PATIENTS)),
             ..at_api("run", &of_run)
         },

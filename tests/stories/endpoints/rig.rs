@@ -96,7 +96,8 @@ impl EndpointCaller {
     pub(super) fn ask(&self, body: Value) -> Result<ModelAnswer> {
         let mut answer = self.send(&body)?;
         let named = answer.headers().get("azureml-model-deployment").map(|name| name.to_str()).transpose()?;
-        let (status, deployment) = (answer.status().as_u16(), named.unwrap_or_default().to_owned());
+        let status = answer.status().as_u16();
+        let deployment = named.unwrap_or_default().to_owned();
         Ok(ModelAnswer { status, deployment, body: answer.body_mut().read_json()? })
     }
 }

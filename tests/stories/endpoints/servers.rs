@@ -43,11 +43,11 @@ fn a_server_that_closes_its_connections_fails_no_request_and_a_failed_probe_is_e
 
     std::fs::write(sick, "")?;
     let shown = || Ok(cluster.tidegate(["endpoint", "show", "e"])?.succeeded()?.stdout);
-    let text = wait::until_value("a failure", shown, |it| {
-        it.contains("NotResponding") || it.contains("has failed")
+    let text = wait::until_value("a failure", shown, |text| {
+        text.contains("NotResponding") || text.contains("has failed")
     })?;
     assert!(text.contains("has failed") || text.contains("fails its readiness probe"), "{text}");
-    let text = wait::until_value("its end", shown, |it| it.contains("has failed"))?;
+    let text = wait::until_value("its end", shown, |text| text.contains("has failed"))?;
     assert!(
         text.contains("liveness probe 3 times in a row: GET / got status 500, with \"no database\""),
         "{text}"

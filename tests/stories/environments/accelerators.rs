@@ -34,14 +34,14 @@ impl MachineWithDevices {
         let smi = format!("printf '{LISTING}  MIG 1g.5gb Device 2: (UUID: MIG-c2)'");
         let cluster =
             with_programs(options.with_own_devices(&mounts), &folder, &[("nvidia-smi", &smi)])?.up()?;
-        let mut it = MachineWithDevices { agents: None, cluster, folder };
-        it.apply(accelerator)?;
-        let token = it.cluster.json(["token", "create", "--for", "worker", "--pool", "lab"])?;
+        let mut machine = MachineWithDevices { agents: None, cluster, folder };
+        machine.apply(accelerator)?;
+        let token = machine.cluster.json(["token", "create", "--for", "worker", "--pool", "lab"])?;
         let join = [token["token"].as_str().context("no token")?, "--name", "m", "--cpus", "8"];
-        let joined = CommandResult::run(it.worker("join")?.args(join))?.succeeded()?;
+        let joined = CommandResult::run(machine.worker("join")?.args(join))?.succeeded()?;
         ensure!(joined.stderr.contains("and this machine has 2"), "{joined}");
-        it.start_agents()?;
-        Ok(Some(it))
+        machine.start_agents()?;
+        Ok(Some(machine))
     }
 
     fn apply(&self, accelerator: &str) -> Result<()> {
@@ -50,7 +50,7 @@ impl MachineWithDevices {
         ))
     }
 
-    /// With the server's view of the machine, and its variables.
+    /// A command that runs in the server's mount namespace, with the server's environment.
     fn inside(&self) -> Result<Command> {
         let server = self.cluster.server_pid().context("the server runs")?.to_string();
         let variables = std::fs::read_to_string(format!("/proc/{server}/environ"))?;
@@ -67,7 +67,11 @@ impl MachineWithDevices {
     }
 
     fn stop_agents(&mut self) -> std::io::Result<()> {
-        self.agents.take().map_or(Ok(()), |mut agents| agents.kill().and_then(|()| agents.wait().map(drop)))
+        if let Some(mut agents) = self.agents.take() {
+            agents.kill()?;
+            agents.wait()?;
+        }
+        Ok(())
     }
 
     fn start_agents(&mut self) -> Result<()> {
@@ -76,7 +80,7 @@ impl MachineWithDevices {
         Ok(())
     }
 
-    /// Four runs lock what they are told, so one fails if it gets a device that is in use. Returns what they were told.
+    /// Four runs each lock their device, so one fails if it gets a device in use. Returns the distinct expansions of `told`.
     fn share(&self, told: &str) -> Result<Vec<String>> {
         let folder = self.folder.path().display();
         let command = format!(
@@ -84,7 +88,8 @@ impl MachineWithDevices {
              until [ -e end ]; do sleep 0.05; done; rmdir $lock"
         );
         let job = json!({"command": command, "compute": "lab", "resources": {"gpus": 1, "cpus": 1, "memory": "64Mi"}});
-        let (job, file) = (self.cluster.job(&job.to_string())?, self.folder.write("told", "")?);
+        let job = self.cluster.job(&job.to_string())?;
+        let file = self.folder.write("told", "")?;
         let lines = || Ok(std::fs::read_to_string(&file)?.lines().map(str::to_owned).collect::<Vec<_>>());
         for name in ["a", "b", "c", "d"] {
             self.cluster.tidegate(["submit", &job, "--name", name])?.succeeded()?;
@@ -106,7 +111,7 @@ impl MachineWithDevices {
         wait::until_value(text, shown, |shown| shown.contains(text)).map(drop)
     }
 
-    /// The file comes back under another name.
+    /// Renames a device file, and waits until the node reports `problem`.
     fn lose(&mut self, file: &str, problem: &str) -> Result<()> {
         CommandResult::run(self.inside()?.args(["mv", file, "/dev/fpga1"]))?.succeeded()?;
         // An agent checks at once when it starts.
@@ -125,28 +130,29 @@ impl Drop for MachineWithDevices {
 
 #[test]
 fn four_runs_share_two_gpus_of_amd() -> Result<()> {
-    let Some(mut it) = MachineWithDevices::join(TestCluster::options(), "amd")? else { return Ok(()) };
-    let told = it.share("$ROCR_VISIBLE_DEVICES $HIP_VISIBLE_DEVICES $TIDEGATE_DEVICES")?;
+    let Some(mut machine) = MachineWithDevices::join(TestCluster::options(), "amd")? else { return Ok(()) };
+    let told = machine.share("$ROCR_VISIBLE_DEVICES $HIP_VISIBLE_DEVICES $TIDEGATE_DEVICES")?;
     assert_eq!(told, ["0 0 /dev/dri/renderD136", "1 0 /dev/dri/renderD128"]);
-    it.wait_until_shown(":65521")?;
-    it.lose("/dev/kfd", "/dev/kfd cannot be used")
+    machine.wait_until_shown(":65521")?;
+    machine.lose("/dev/kfd", "/dev/kfd cannot be used")
 }
 
 #[test]
 fn four_runs_share_two_fpgas() -> Result<()> {
     let fpga = "{kind: fpga, devices: /dev/fpga*, variables: {CARD: 'card{id}'}}";
-    let Some(mut it) = MachineWithDevices::join(TestCluster::options(), fpga)? else { return Ok(()) };
-    assert_eq!(it.share("$CARD $TIDEGATE_DEVICES")?, ["card10 /dev/fpga10", "card2 /dev/fpga2"]);
-    it.apply(fpga)?;
-    assert!(format!("{:#}", it.apply("amd").unwrap_err()).contains("while the pool has nodes"));
-    it.lose("/dev/fpga2", "its device /dev/fpga2 is gone")
+    let Some(mut machine) = MachineWithDevices::join(TestCluster::options(), fpga)? else { return Ok(()) };
+    assert_eq!(machine.share("$CARD $TIDEGATE_DEVICES")?, ["card10 /dev/fpga10", "card2 /dev/fpga2"]);
+    machine.apply(fpga)?;
+    assert!(format!("{:#}", machine.apply("amd").unwrap_err()).contains("while the pool has nodes"));
+    machine.lose("/dev/fpga2", "its device /dev/fpga2 is gone")
 }
 
 #[test]
 fn four_runs_share_the_two_slices_of_a_profile() -> Result<()> {
-    let Some(it) = MachineWithDevices::join(TestCluster::options(), "{kind: mig, profile: 3g.20gb}")? else {
+    let Some(machine) = MachineWithDevices::join(TestCluster::options(), "{kind: mig, profile: 3g.20gb}")?
+    else {
         return Ok(());
     };
-    assert_eq!(it.share("$CUDA_VISIBLE_DEVICES")?, ["MIG-c0", "MIG-c1"]);
+    assert_eq!(machine.share("$CUDA_VISIBLE_DEVICES")?, ["MIG-c0", "MIG-c1"]);
     Ok(())
 }

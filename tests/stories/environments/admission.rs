@@ -54,7 +54,8 @@ fn a_tag_is_pinned_behind_a_redirect_and_a_build_has_a_dry_run() -> Result<()> {
     let config = folder.write("server.toml", "outside = false\n[preparation]\ncontainers = true\n")?;
     let cluster = TestCluster::options().argument("--config").argument(config).up()?;
     cluster.tidegate(["drain"])?.succeeded()?;
-    let (registry, digest) = (plain_registry()?, Digest::of(MANIFEST.as_bytes()).hex());
+    let registry = plain_registry()?;
+    let digest = Digest::of(MANIFEST.as_bytes()).hex();
     for (tag, warning) in [
         ("plain", None),
         ("moved", None),
@@ -66,7 +67,9 @@ fn a_tag_is_pinned_behind_a_redirect_and_a_build_has_a_dry_run() -> Result<()> {
         let submitted = cluster
             .tidegate(["submit", &cluster.job(&job(&image, "true", ""))?, "--name", tag])?
             .succeeded()?;
-        ensure!(submitted.stderr.contains(warning.unwrap_or_default()), "{submitted}");
+        if let Some(warning) = warning {
+            ensure!(submitted.stderr.contains(warning), "{submitted}");
+        }
         let expected = if warning.is_some() { image } else { format!("{image}@sha256:{digest}") };
         assert_eq!(cluster.run(tag)?["job"]["environment"]["image"], expected, "{submitted}");
     }

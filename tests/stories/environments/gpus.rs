@@ -35,8 +35,8 @@ fn submit(cluster: &TestCluster, command: &str, more: &str) -> Result<tidegate_t
 #[test]
 fn runs_get_only_the_gpus_of_the_server_and_count_within_their_own() -> Result<()> {
     let folder = TestHome::new()?;
-    let (smi, ray) =
-        (format!("printf '{LISTING}'"), format!("echo \"$@\" > {}/ray", folder.path().display()));
+    let smi = format!("printf '{LISTING}'");
+    let ray = format!("echo \"$@\" > {}/ray", folder.path().display());
     let options = with_programs(TestCluster::options(), &folder, &[("nvidia-smi", &smi), ("ray", &ray)])?;
     let cluster = options.variable("CUDA_VISIBLE_DEVICES", "2,GPU-b").up()?;
     let sees =

@@ -10,7 +10,8 @@ pub(super) fn a_drained_node_takes_no_new_run(cluster: &TestCluster) -> Result<(
     cluster.tidegate(["pool", "apply", "--name", "small", "--set", "min_instances=2"])?.succeeded()?;
     let idle = || cluster.nodes("small", Some("idle"));
     wait::until_value("two idle nodes", idle, |nodes| nodes.len() == 2)?;
-    let (before, after) = (Gate::new(cluster, "before"), Gate::new(cluster, "after"));
+    let before = Gate::new(cluster, "before");
+    let after = Gate::new(cluster, "after");
     submit(cluster, "before", &before.command(), &[])?;
     cluster.wait_for_state("before", "Running")?;
     let run = cluster.run("before")?;

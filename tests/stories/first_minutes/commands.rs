@@ -39,7 +39,7 @@ fn a_command_is_executed_as_it_is_meant() -> Result<()> {
 }
 
 #[test]
-fn submit_warns_about_what_will_not_be_as_it_is_meant() -> Result<()> {
+fn submit_warns_about_likely_mistakes_in_commands_and_options() -> Result<()> {
     let cluster = TestCluster::up()?;
     printed(&cluster, r"printf '#!/bin/bash\n#SBATCH --qos=long\necho\n' > job.sh")?;
     let unexported =

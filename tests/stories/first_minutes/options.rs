@@ -17,7 +17,8 @@ fn options_set_the_keys_of_a_job_and_lists_show_them() -> Result<()> {
         "tidegate submit -n held -p gpus -N 2 --gpus 1 -t 1-02:03:04 --retries 2 --priority 80 --hold -- python3 train.py
          tidegate submit -n next --after held --set limits.timeout=1h --priority high --spot -- true",
     )?;
-    let (held, next) = (cluster.run("held")?, cluster.run("next")?);
+    let held = cluster.run("held")?;
+    let next = cluster.run("next")?;
     let keys = ["pool", "count", "retries", "priority", "held", "attempts"].map(|key| &held[key]);
     assert_eq!(json!(keys), json!(["gpus", 2, 2, 80, true, []]));
     assert_eq!([&held["job"]["limits"]["timeout"], &next["job"]["limits"]["timeout"]], [93_784, 3600]);

@@ -29,7 +29,7 @@ fn job(home: &Path, python: &Path, script: &str, more: Value) -> Result<String> 
     Ok(home.join("job.json").display().to_string())
 }
 
-/// Waits until the script of a run says that it has come so far. Fails at once if the run has ended.
+/// Waits until the script of a run has reached `point`. Fails at once if the run has failed.
 fn reach(home: &Path, run: &str, point: &str, caller: &TestCaller) -> Result<()> {
     let state = || Some(caller.get(&format!("/runs/{run}")).ok()?.json::<Value>().ok()?["state"].clone());
     let look = || Ok((home.join(format!("{run}.{point}")).exists(), state() == Some(json!("Failed"))));
@@ -41,7 +41,8 @@ fn reach(home: &Path, run: &str, point: &str, caller: &TestCaller) -> Result<()>
 #[test]
 fn scripts_with_a_store_the_id_an_experiment_and_nested_runs_work_and_outlast_the_controller() -> Result<()> {
     let mut cluster = TestCluster::up()?;
-    let (home, caller) = (cluster.home().path().to_owned(), cluster.caller()?);
+    let home = cluster.home().path().to_owned();
+    let caller = cluster.caller()?;
     for client in CLIENTS {
         let Some(python) = tool_in(client, "scripts_with_a_store", "python")? else { return Ok(()) };
         cluster
@@ -150,7 +151,8 @@ fn autolog_is_complete_although_the_node_is_evicted() -> Result<()> {
         return Ok(());
     };
     let cluster = TestCluster::up()?;
-    let (home, caller) = (cluster.home().path(), cluster.caller()?);
+    let home = cluster.home().path();
+    let caller = cluster.caller()?;
     cluster
         .tidegate(["submit", &job(home, &python, "autolog.py", json!({}))?, "--name", "fit"])?
         .succeeded()?;

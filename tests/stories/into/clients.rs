@@ -15,7 +15,7 @@ use tidegate_tests::{CommandResult, Replicas, wait};
 const RUN: &str = "inside";
 const HOST: &str = "tidegate-inside";
 const HOST_KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
-/// As the manual says.
+/// The documented exit code of `run exec` when its connection breaks.
 const BROKEN: i32 = 255;
 
 /// A person who knows only one of the controllers.
@@ -98,7 +98,8 @@ fn start_run(replicas: &Replicas) -> Result<()> {
 }
 
 fn ssh_programs_work(person: &PersonAtClient<'_>) -> Result<()> {
-    let (home, config) = (person.replicas.home(), person.config()?);
+    let home = person.replicas.home();
+    let config = person.config()?;
     assert_eq!(person.ssh("echo $MODEL in $TIDEGATE_RUN")?, "a b in inside\n");
     person.output("ssh", &["-F", config, HOST, "exit 9"], 9)?;
 
@@ -136,7 +137,7 @@ fn ssh_programs_work(person: &PersonAtClient<'_>) -> Result<()> {
     same("cp-back")
 }
 
-fn it_is_as_with_sshd(person: &PersonAtClient<'_>) -> Result<()> {
+fn ssh_behaves_as_with_sshd(person: &PersonAtClient<'_>) -> Result<()> {
     let printed = |line: &str| -> Result<String> {
         Ok(String::from_utf8(person.output("sh", &["-c", line], 0)?.stdout)?)
     };
@@ -172,7 +173,7 @@ fn people_enter_a_run_over_any_controller_and_after_the_leader_is_lost() -> Resu
     let leader = replicas.leader()?;
     let follower = (leader.at + 1) % 3;
     ssh_programs_work(&PersonAtClient::at(&replicas, follower)?)?;
-    it_is_as_with_sshd(&PersonAtClient::at(&replicas, follower)?)?;
+    ssh_behaves_as_with_sshd(&PersonAtClient::at(&replicas, follower)?)?;
 
     // The connection of one person goes over the leader, which is killed.
     let program = tidegate_tests::tidegate_binary()?;

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use tidegate_tests::{TestCaller, TestCluster, wait};
 
-/// The command, which ends with the run, and what it has printed: the local address and the path of the first page.
+/// Starts `run open`. Returns its process, a client for the address that it prints, and the path of the first page.
 fn open(cluster: &TestCluster, service: &str) -> Result<(Child, TestCaller, String)> {
     let mut command = cluster.command();
     command.args(["run", "open", "web", service]).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -37,8 +37,8 @@ fn runs_of_a_killed_keeper_are_queued_again_and_complete() -> Result<()> {
         let of = |run: &load::LoadRun| Ok(tally.of(&run.name, 0)?.started);
         runs.iter().map(of).collect::<Result<Vec<_>>>()
     };
-    let all_run = |started: &Vec<Vec<u32>>| started.iter().filter(|run| run.len() == 2).count() > 0;
-    wait::until_value("runs of the killed keeper to run again", again, all_run)?;
+    let any_restarted = |started: &Vec<Vec<u32>>| started.iter().any(|run| run.len() == 2);
+    wait::until_value("runs of the killed keeper to run again", again, any_restarted)?;
     tally.release()?;
     wait_for_all(&caller, &runs)?;
     let mut twice = 0;

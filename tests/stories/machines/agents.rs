@@ -46,7 +46,8 @@ fn wait_for_agent(lab: &Lab, machine: &TestMachine) -> Result<()> {
 /// The link to the controller outlives the change, so the agent does not attach again.
 pub(crate) fn a_new_address_is_reported(lab: &Lab, name: &str) -> Result<()> {
     let machine = lab.machines().get(name)?;
-    let (old, [a, b, c, _]) = (machine.address(), machine.address().octets());
+    let old = machine.address();
+    let [a, b, c, _] = machine.address().octets();
     let new = format!("{a}.{b}.{c}.250");
     machine.run(&format!(
         "set -- $(ip -o -4 address | grep ' {old}/'); ip address del $4 dev $2; ip address add {new}/${{4#*/}} dev $2"

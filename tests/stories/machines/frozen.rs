@@ -25,8 +25,8 @@ fn writers(lab: &Lab, run: &str) -> Result<Vec<String>> {
 }
 
 fn wait_for_keeper(lab: &Lab, machine: &str, says: &str) -> Result<()> {
-    let count = format!("find /var/lib/tidegate-worker -name keeper.log | xargs grep -q '{says}'");
-    wait::until(says, || Ok(lab.machines().get(machine)?.output(&count)?.status.success().then_some(())))
+    let search = format!("find /var/lib/tidegate-worker -name keeper.log | xargs grep -q '{says}'");
+    wait::until(says, || Ok(lab.machines().get(machine)?.output(&search)?.status.success().then_some(())))
 }
 
 #[test]

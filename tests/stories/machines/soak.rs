@@ -20,7 +20,9 @@ fn wait_for_voters(client: &TestMachine, wanted: &[u64]) -> Result<()> {
     let voters = || {
         let all: Value = client.tidegate("controller list")?;
         let all = all["items"].as_array().context("no list")?.iter();
-        Ok(all.map(|it| it["id"].as_u64().filter(|_| it["role"] == "voter")).collect::<Option<Vec<u64>>>())
+        Ok(all
+            .map(|member| member["id"].as_u64().filter(|_| member["role"] == "voter"))
+            .collect::<Option<Vec<u64>>>())
     };
     wait::until_value("the voters", voters, |voters| voters.as_deref() == Some(wanted)).map(drop)
 }

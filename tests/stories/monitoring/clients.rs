@@ -13,14 +13,17 @@ use tidegate_tests::{Replicas, TestCaller, has_programs, wait};
 
 use super::{BROKEN_PROVIDER, silence_a_node};
 
-struct Prometheus(Child, SocketAddr);
+struct Prometheus {
+    process: Child,
+    address: SocketAddr,
+}
 
 fn shipped(path: &str) -> Result<String> {
     Ok(fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path))?)
 }
 
 impl Prometheus {
-    /// Alerts fire at once.
+    /// Starts Prometheus with the shipped rules, without their `for:` delays, so that alerts fire at once.
     fn start(cluster: &Replicas, token: &str) -> Result<Prometheus> {
         let rules = shipped("packaging/monitoring/alerts.yml")?;
         let rules: Vec<&str> = rules.lines().filter(|line| !line.trim_start().starts_with("for:")).collect();
@@ -39,15 +42,15 @@ impl Prometheus {
             .arg(format!("--web.listen-address={address}"))
             .current_dir(cluster.home().path())
             .stdin(Stdio::null());
-        Ok(Prometheus(command.spawn()?, address))
+        Ok(Prometheus { process: command.spawn()?, address })
     }
 
     /// Waits until a query has a result.
     fn wait_for(&self, query: &str) -> Result<()> {
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
         let ask = || {
-            let answer =
-                TestCaller::new(self.1, "none").send(&format!("GET /api/v1/query?query={encoded}"), b"");
+            let answer = TestCaller::new(self.address, "none")
+                .send(&format!("GET /api/v1/query?query={encoded}"), b"");
             // It may not listen yet.
             Ok(answer
                 .and_then(|answer| answer.json::<Value>())
@@ -63,15 +66,15 @@ impl Prometheus {
 
 impl Drop for Prometheus {
     fn drop(&mut self) {
-        if let Err(error) = self.0.kill().and_then(|()| self.0.wait()) {
+        if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
             eprintln!("cannot stop Prometheus: {error}");
         }
     }
 }
 
 #[test]
-fn it_answers_the_dashboard_and_fires_alerts() -> Result<()> {
-    if !has_programs("it_answers_the_dashboard_and_fires_alerts", &["prometheus"], "prometheus")? {
+fn prometheus_answers_the_dashboard_and_fires_alerts() -> Result<()> {
+    if !has_programs("prometheus_answers_the_dashboard_and_fires_alerts", &["prometheus"], "prometheus")? {
         return Ok(());
     }
     let mut cluster = Replicas::found(3)?;
@@ -96,8 +99,8 @@ fn it_answers_the_dashboard_and_fires_alerts() -> Result<()> {
             prometheus.wait_for(&target["expr"].as_str().context("a query")?.replace("$job", "lab"))?;
         }
     }
-    let (served, manual) =
-        (cluster.caller(0).send("GET /metrics", b"")?.body, shipped("docs/reference/monitoring.md")?);
+    let served = cluster.caller(0).send("GET /metrics", b"")?.body;
+    let manual = shipped("docs/reference/monitoring.md")?;
     let names: Vec<&str> =
         served.lines().filter_map(|line| line.strip_prefix("# TYPE tidegate_")?.split(' ').next()).collect();
     ensure!(

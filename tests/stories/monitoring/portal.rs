@@ -20,7 +20,7 @@ fn column(list: &Value, key: &str) -> Value {
     list.as_array().into_iter().flatten().map(|item| item[key].clone()).collect()
 }
 
-/// As a browser sends it: without a token.
+/// Sends a request without a token, as a browser does.
 fn request(cluster: &TestCluster, line: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<ApiResponse> {
     let host = cluster.address().to_string();
     let usual = [("Host", host.as_str()), ("Content-Type", "application/json")];
@@ -67,7 +67,8 @@ fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
     fs::set_permissions(&browser, fs::Permissions::from_mode(0o755))?;
     let link =
         tidegate_tests::CommandResult::run(cluster.command().args(["ui", "last"]).env("BROWSER", &browser))?;
-    let (link, file) = (link.succeeded()?.stdout, browser.with_extension("opened"));
+    let link = link.succeeded()?.stdout;
+    let file = browser.with_extension("opened");
     let opened = wait::until("the browser to be opened", || Ok(fs::read_to_string(&file).ok()))?;
     assert!(
         opened.contains(link.trim()) && fs::metadata(&file)?.permissions().mode() & 0o077 == 0,
@@ -94,7 +95,7 @@ fn the_link_names_the_one_controller_that_has_answered() -> Result<()> {
 }
 
 #[test]
-fn the_past_of_runs_and_nodes_can_be_asked_for() -> Result<()> {
+fn the_api_serves_the_timelines_and_events_of_runs_and_nodes() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.caller()?.apply_pool("one", &json!({"size": "Standard_D4s_v5", "max_instances": 1}))?;
     tidegate(
@@ -106,7 +107,7 @@ fn the_past_of_runs_and_nodes_can_be_asked_for() -> Result<()> {
     wait::until_value(
         "a sample",
         || get(&cluster, "/runs/long/series"),
-        |it| it["values"]["memory_mib"][0].is_number(),
+        |series| series["values"]["memory_mib"][0].is_number(),
     )?;
     let holders = &get(&cluster, "/quotas:holders")?["items"][0];
     assert_eq!(
@@ -127,7 +128,7 @@ fn the_past_of_runs_and_nodes_can_be_asked_for() -> Result<()> {
         .as_array()
         .into_iter()
         .flatten()
-        .filter(|it| ["held", "boot", "lost"].iter().any(|kind| *it == kind))
+        .filter(|found| ["held", "boot", "lost"].iter().any(|kind| *found == kind))
         .collect();
     assert_eq!(main, ["held", "boot", "lost", "boot"], "{spans:#}");
     let run = get(&cluster, "/runs/long")?;

@@ -14,7 +14,8 @@ fn the_debian_package_has_a_program_that_runs_and_the_libraries_that_it_needs() 
         return Ok(());
     }
     let home = TestHome::new()?;
-    let (packages, unpacked) = (home.path().join("packages"), home.path().join("unpacked"));
+    let packages = home.path().join("packages");
+    let unpacked = home.path().join("unpacked");
     // Compression would take most of the time.
     let mut pack = home.command(&repository()?.join("packaging/deb.sh"));
     output(pack.env("DPKG_DEB_COMPRESSOR_TYPE", "none").arg(tidegate_binary()?).arg(&packages))?;

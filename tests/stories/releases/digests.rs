@@ -11,7 +11,7 @@ use tidegate_scheduler::State;
 use tidegate_store::StoredBackup;
 use tidegate_tests::{CommandResult, TestCluster, TestHome, tidegate_binary, wait};
 
-/// The names of these runs go on with random letters.
+/// Prefixes of run names that end in random letters.
 const RANDOM_NAMES: [&str; 2] = ["nightly-", "shop-blue-"];
 
 #[test]

@@ -40,7 +40,8 @@ fn made_by(run: usize) -> String {
 
 /// Writes a job to a new folder and submits it.
 pub(super) fn submit(replicas: &Replicas, at: usize, run: usize) -> Result<String> {
-    let (name, folder) = (format!("kept-{run}"), replicas.home().path().join(format!("kept-{run}")));
+    let name = format!("kept-{run}");
+    let folder = replicas.home().path().join(format!("kept-{run}"));
     fs::create_dir(&folder)?;
     let file: PathBuf = folder.join("job.yml");
     fs::write(&file, JOB)?;
@@ -62,11 +63,11 @@ pub(super) fn wait_for_end(caller: &TestCaller, run: &str) -> Result<()> {
 }
 
 /// All that a controller returns about an ended run, by path.
-pub(super) fn told(caller: &TestCaller, run: &str) -> Result<BTreeMap<String, String>> {
-    let mut told = BTreeMap::new();
+pub(super) fn responses(caller: &TestCaller, run: &str) -> Result<BTreeMap<String, String>> {
+    let mut responses = BTreeMap::new();
     let mut ask = |path: String| -> Result<String> {
         let answer = caller.get(&format!("/runs/{run}{path}"))?;
-        told.insert(path, answer.body.clone());
+        responses.insert(path, answer.body.clone());
         Ok(answer.body)
     };
     for path in ["?element=0", "/elements", "/logs?stream=stdout", "/logs?stream=stderr"] {
@@ -83,7 +84,7 @@ pub(super) fn told(caller: &TestCaller, run: &str) -> Result<BTreeMap<String, St
             ask(format!("/outputs/{name}/{path}"))?;
         }
     }
-    Ok(told)
+    Ok(responses)
 }
 
 /// Uploads a blob and returns its path.
@@ -105,7 +106,7 @@ fn data_acknowledged_by_a_killed_leader_is_identical_on_the_other_controllers() 
             // Any controller may accept the run: an acknowledged run is known to all.
             let name = submit(&replicas, run % 3, run)?;
             wait_for_end(&old, &name)?;
-            known.push((told(&old, &name).context("reading from the old leader")?, name));
+            known.push((responses(&old, &name).context("reading from the old leader")?, name));
         }
         let both = known[0]
             .0
@@ -128,7 +129,7 @@ fn data_acknowledged_by_a_killed_leader_is_identical_on_the_other_controllers() 
                 assert!(caller.get(path)?.body == *upload, "{path} differs on controller {at}");
             }
             for (before, name) in &known {
-                let now = told(&caller, name)
+                let now = responses(&caller, name)
                     .with_context(|| format!("reading from controller {at} after the fail-over"))?;
                 for (path, body) in before {
                     assert_eq!(Some(body), now.get(path), "{name}{path} differs on controller {at}");
@@ -137,7 +138,7 @@ fn data_acknowledged_by_a_killed_leader_is_identical_on_the_other_controllers() 
         }
         let next = replicas.caller(next.at);
         wait_for_end(&next, &last)?;
-        let made = told(&next, &last)?
+        let made = responses(&next, &last)?
             .remove("/outputs/default/outputs/both.bin")
             .context("the output `both.bin` is missing")?;
         assert!(made == made_by(RUNS));

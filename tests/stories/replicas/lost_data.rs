@@ -68,7 +68,7 @@ fn a_controller_with_a_lost_or_damaged_folder_can_only_join_as_a_new_one() -> Re
         // A bit in the acknowledged part of the leader's log is flipped.
         let leader = replicas.wait_for_all()?;
         replicas.kill(leader.at)?;
-        let (file, bytes) = flip_a_byte(replicas.data(leader.at))?;
+        let (file, bytes) = flip_a_bit(replicas.data(leader.at))?;
         let place = file.display().to_string();
         let words =
             ["must not be started on this directory again", "controller add --replaces", place.as_str()];
@@ -91,7 +91,7 @@ fn a_controller_with_a_lost_or_damaged_folder_can_only_join_as_a_new_one() -> Re
 }
 
 /// Flips a bit in the newest file of the log. Returns the file and its original content.
-fn flip_a_byte(data: &Path) -> Result<(PathBuf, Vec<u8>)> {
+fn flip_a_bit(data: &Path) -> Result<(PathBuf, Vec<u8>)> {
     let entries = fs::read_dir(data.join("log"))?;
     let paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     let logs = paths.into_iter().filter(|path| path.extension().is_some_and(|ending| ending == "raftlog"));

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::Result;
 use tidegate_tests::{Replicas, wait};
 
-use super::kept::{content, submit, told, upload, wait_for_end};
+use super::kept::{content, responses, submit, upload, wait_for_end};
 use crate::replicas::clients;
 
 /// Replaces the leader of so many controllers. Returns after all that was stored has been read from the new one.
@@ -21,7 +21,7 @@ fn replace_the_leader(controllers: usize) -> Result<()> {
     for run in 0..2 {
         let name = submit(&replicas, old, run)?;
         wait_for_end(&caller, &name)?;
-        runs.push((told(&caller, &name)?, name));
+        runs.push((responses(&caller, &name)?, name));
     }
     let mut uploads = vec![(upload(&caller, &content(100))?, content(100))];
     let mut voters: Vec<usize> = (0..controllers).filter(|at| *at != old).collect();
@@ -31,7 +31,9 @@ fn replace_the_leader(controllers: usize) -> Result<()> {
         // Uploads go on until the old controller refuses them.
         wait::until("the old controller to leave", || {
             let text = content(100 + uploads.len());
-            Ok(upload(&caller, &text).map(|path| uploads.push((path, text))).err())
+            let Ok(path) = upload(&caller, &text) else { return Ok(Some(())) };
+            uploads.push((path, text));
+            Ok(None)
         })?;
         assert!(replicas.wait_for_end(old)?.success(), "{}", replicas.log(old));
         Ok(())
@@ -46,7 +48,7 @@ fn replace_the_leader(controllers: usize) -> Result<()> {
     }
     let caller = replicas.caller(new);
     for (before, name) in &runs {
-        assert!(told(&caller, name)? == *before, "{name} differs");
+        assert!(responses(&caller, name)? == *before, "{name} differs");
     }
     for (path, text) in &uploads {
         assert!(caller.get(path)?.body == *text, "{path} differs");

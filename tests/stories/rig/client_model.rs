@@ -29,9 +29,8 @@ fn verdict(bug: Bug, runs: usize, demand: ExpectedExecutions) -> Result<(ClientM
 
 #[test]
 fn an_unreliable_but_correct_cluster_passes() -> Result<()> {
-    for (bug, demand) in [(Bug::None, ExpectedExecutions::Once), (Bug::HardToReach, ExpectedExecutions::Once)]
-    {
-        let (model, verdict) = verdict(bug, 60, demand)?;
+    for bug in [Bug::None, Bug::HardToReach] {
+        let (model, verdict) = verdict(bug, 60, ExpectedExecutions::Once)?;
         verdict.holds(LONG)?;
         assert_eq!((verdict.submitted, verdict.acknowledged, verdict.executions), (60, 60, 60));
         assert!(verdict.longest_wait >= verdict.longest_silence / 2, "{verdict:?}");

@@ -124,7 +124,8 @@ fn all_clocks_can_jump_and_run_fast() -> Result<()> {
     assert!(jumped.elapsed <= HOUR + child.elapsed() + ROUNDING, "{jumped:?}");
     // At this rate, the child's sleep of 30 s takes 0.3 s.
     clock.set_rate(0.0, 100.0)?;
-    let (before, begun) = (child.report(0.0)?, Instant::now());
+    let before = child.report(0.0)?;
+    let begun = Instant::now();
     let after = child.report(30.0)?;
     assert!(after.elapsed - before.elapsed >= 30.0, "{before:?} {after:?}");
     assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", begun.elapsed());

@@ -70,12 +70,16 @@ pub(crate) struct FakeServers {
 impl FakeServers {
     pub(crate) fn start(servers: usize, bug: Bug, tally: &ExecutionTally) -> Result<FakeServers> {
         let cluster = Arc::new(Mutex::new(FakeCluster { bug, tally: tally.clone(), runs: BTreeMap::new() }));
-        let (stop, requests) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let (mut addresses, mut threads) = (Vec::new(), Vec::new());
+        let stop = Arc::new(AtomicBool::new(false));
+        let requests = Arc::new(AtomicUsize::new(0));
+        let mut addresses = Vec::new();
+        let mut threads = Vec::new();
         for server in 0..servers {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
             addresses.push(listener.local_addr()?);
-            let (cluster, stop, requests) = (cluster.clone(), stop.clone(), requests.clone());
+            let cluster = cluster.clone();
+            let stop = stop.clone();
+            let requests = requests.clone();
             threads.push(thread::spawn(move || serve(server, &listener, &cluster, &stop, &requests)));
         }
         Ok(FakeServers { addresses, stop, threads })

@@ -15,7 +15,8 @@ fn asleep(machine: &TestMachine) -> Result<Option<MachineProcess>> {
 fn machines_see_only_their_own_files_and_processes() -> Result<()> {
     let test = "machines_see_only_their_own_files_and_processes";
     let Some(machines) = TestMachines::empty(test, &["a", "b"])? else { return Ok(()) };
-    let (a, b) = (machines.get("a")?, machines.get("b")?);
+    let a = machines.get("a")?;
+    let b = machines.get("b")?;
     assert_eq!(a.run("hostname; cat /etc/hostname")?, "a\na\n");
     assert_ne!(a.run("cat /etc/machine-id")?, b.run("cat /etc/machine-id")?);
 
@@ -89,7 +90,8 @@ fn units_start_again_when_their_command_fails_and_end_when_they_are_stopped() ->
 fn a_cut_machine_is_reached_again_after_it_is_reconnected() -> Result<()> {
     let test = "a_cut_machine_is_reached_again_after_it_is_reconnected";
     let Some(machines) = TestMachines::empty(test, &["a", "b"])? else { return Ok(()) };
-    let (a, b) = (machines.get("a")?, machines.get("b")?);
+    let a = machines.get("a")?;
+    let b = machines.get("b")?;
     b.spawn("python3 -m http.server 8080")?;
     let reach = format!("bash -c 'exec 3<>/dev/tcp/{}/8080'", b.address());
     wait::until("the server", || a.run(&reach).map(Some))?;

@@ -126,7 +126,8 @@ fn the_requested_share_of_packets_is_lost() -> Result<()> {
     assert_eq!(arrived(0)?, 2000);
     assert_eq!(arrived(1000)?, 0);
     // The tolerance is more than six standard deviations.
-    let (at_30_percent, at_5_percent) = (arrived(300)?, arrived(50)?);
+    let at_30_percent = arrived(300)?;
+    let at_5_percent = arrived(50)?;
     println!("of 2000 packets, {at_30_percent} arrived at 30 % loss, {at_5_percent} at 5 %");
     assert!((1270..=1530).contains(&at_30_percent), "{at_30_percent}");
     assert!((1840..=1960).contains(&at_5_percent), "{at_5_percent}");

@@ -20,7 +20,8 @@ pub(super) fn lab(config: &str) -> Result<DataLab> {
 #[test]
 fn a_folder_is_read_and_written_but_no_link_leads_out_of_it() -> Result<()> {
     let lab = lab("")?;
-    let (allowed, download) = (lab.home.path().join("allowed"), input("share/paths/set", "mode: download"));
+    let allowed = lab.home.path().join("allowed");
+    let download = input("share/paths/set", "mode: download");
     let change = "cat <in>/a; rm <in>/a; echo own > <in>/a";
     lab.run("copy", change, &download, &["first"])?;
     lab.run("again", change, &download, &["first", "from the cache of this machine"])?;

@@ -4,13 +4,9 @@ use std::fs;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use tidegate_tests::{CommandResult, Replicas, TestCluster, shared_folder, wait};
+use tidegate_tests::{Replicas, TestCluster, shared_folder, wait};
 
-use crate::azure::stand_ins;
-
-fn typed(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
-    CommandResult::run(cluster.command().current_dir(cluster.home().path()).args(line.split(' ')))
-}
+use crate::{azure::stand_ins, data::typed};
 
 /// Notes each file that it begins. It waits before the last quarter of them, until the file `go` exists.
 const SQUARES: &str = "
@@ -99,7 +95,8 @@ def run(paths):
 #[test]
 fn a_batch_endpoint_scores_with_what_its_deployment_had_when_it_was_applied() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let (home, said) = (cluster.home(), |line: &str| anyhow::Ok(typed(&cluster, line)?.succeeded()?.stdout));
+    let home = cluster.home();
+    let said = |line: &str| anyhow::Ok(typed(&cluster, line)?.succeeded()?.stdout);
     let refused = |line: &str, words: &str| {
         let ended = typed(&cluster, line)?;
         assert!(ended.stderr.contains(words) && ended.clone().succeeded().is_err(), "{ended}");
@@ -166,7 +163,8 @@ fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
         return Ok(());
     };
     let cluster = TestCluster::up()?;
-    let (home, table) = (cluster.home(), fs::read_to_string(shared.join("dev.tsv"))?);
+    let home = cluster.home();
+    let table = fs::read_to_string(shared.join("dev.tsv"))?;
     let copied = std::process::Command::new("cp")
         .args(["-r", "--no-preserve=mode"])
         .arg(shared.join("examples/cli"))

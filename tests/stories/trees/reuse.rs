@@ -71,7 +71,8 @@ fn the_output_of_a_distributed_step_has_the_files_of_all_instances_also_when_it_
     let cluster = server()?;
     cluster.apply("{name: two, type: amlcompute, size: Standard_D2s_v3, max_instances: 2}")?;
     let mut shards = step("touch ${{outputs.o}}/r$AZUREML_CR_NODE_RANK", &[]);
-    (shards["compute"], shards["resources"]) = ("two".into(), json!({"instance_count": 2}));
+    shards["compute"] = "two".into();
+    shards["resources"] = json!({"instance_count": 2});
     for (name, list) in [("p", "ls"), ("q", "ls -1")] {
         let reader = step(&format!("{list} ${{{{inputs.shards}}}}/"), &["shards"]);
         submit(&cluster, name, json!({"jobs": {"shards": shards, "reader": reader}}))?;
@@ -86,7 +87,8 @@ fn the_output_of_a_distributed_step_has_the_files_of_all_instances_also_when_it_
 fn a_step_is_not_reused_if_it_wrote_no_file_or_submitted_children() -> Result<()> {
     let cluster = server()?;
     let mut lazy = step("true", &[]);
-    (lazy["command"], lazy["outputs"]["o"]["type"]) = ("true".into(), "uri_file".into());
+    lazy["command"] = "true".into();
+    lazy["outputs"]["o"]["type"] = "uri_file".into();
     let child = cluster.job("command: 'false'\ncompute: four\nresources: {cpus: 1}\n")?;
     let fan = format!(
         "{} submit {child} --name $TIDEGATE_RUN-1 --set parent_job_name=$TIDEGATE_RUN",

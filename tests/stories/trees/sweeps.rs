@@ -29,7 +29,7 @@ fn ended(cluster: &TestCluster, name: &str, state: &str) -> Result<Value> {
     cluster.caller()?.get(&format!("/runs/{name}/trials?order=number"))?.json()
 }
 
-fn each(sweep: &Value, key: &str) -> Value {
+fn column(sweep: &Value, key: &str) -> Value {
     sweep["items"].as_array().into_iter().flatten().map(|trial| trial[key].clone()).collect()
 }
 
@@ -53,7 +53,7 @@ fn poor_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result<()> {
     job["limits"] = json!({"max_concurrent_trials": 2});
     submit(&cluster, "s", &job)?;
     let sweep = ended(&cluster, "s", "Completed")?;
-    assert_eq!(each(&sweep, "state"), json!(["Completed", "Stopped", "Failed", "Stopped"]));
+    assert_eq!(column(&sweep, "state"), json!(["Completed", "Stopped", "Failed", "Stopped"]));
     assert_eq!(
         [&sweep["best"]["value"], &sweep["best"]["step"]],
         [&json!(4.0), &json!(1)],
@@ -66,7 +66,7 @@ fn poor_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result<()> {
     fs::write(mended, "")?;
     said(&cluster, "run retry s")?;
     let sweep = ended(&cluster, "s", "Completed")?;
-    assert_eq!(each(&sweep, "state"), json!(["Completed", "Stopped", "Completed", "Stopped"]));
+    assert_eq!(column(&sweep, "state"), json!(["Completed", "Stopped", "Completed", "Stopped"]));
     assert_says(&cluster, "s", "the best trial is s-3 with loss 1; trials: 2 completed, 2 stopped")?;
     assert_says(&cluster, "s", "s-3 ended with loss 99")?;
     for (run, written) in [("s", "1\n"), ("s-2", "9\n")] {
@@ -78,11 +78,11 @@ fn poor_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result<()> {
     job["search_space"]["x"]["values"] = json!([0, 1, 4, 9]);
     submit(&cluster, "wide", &job)?;
     assert_eq!(
-        each(&ended(&cluster, "wide", "Completed")?, "reused_from"),
+        column(&ended(&cluster, "wide", "Completed")?, "reused_from"),
         json!([null, "s-3", "s-1", "s-2"])
     );
     let page: Value = cluster.caller()?.get("/runs/wide/trials?state=Completed&limit=1&cursor=1")?.json()?;
-    assert_eq!((each(&page, "values"), &page["next_cursor"]), (json!([{"x": 1}]), &json!("2")));
+    assert_eq!((column(&page, "values"), &page["next_cursor"]), (json!([{"x": 1}]), &json!("2")));
     assert_eq!(cluster.caller()?.send("GET /api/v1/runs/s-1/trials", b"")?.status, 400);
     Ok(())
 }
@@ -100,14 +100,14 @@ fn a_sweep_ends_at_its_limits_and_says_which_metrics_were_logged() -> Result<()>
     run("nan", "tidegate metric loss=nan", json!({"max_total_trials": 1}))?;
     run("silent", "true", json!({"max_total_trials": 1}))?;
     run("target", "tidegate metric loss=$x", json!({"max_concurrent_trials": 1, "target": 48}))?;
-    assert_eq!(each(&ended(&cluster, "typo", "Failed")?, "number"), json!([1, 2, 3]));
+    assert_eq!(column(&ended(&cluster, "typo", "Failed")?, "number"), json!([1, 2, 3]));
     assert_says(&cluster, "typo", "no trial has logged `loss`; trials have logged `los`")?;
     assert!(ended(&cluster, "nan", "Failed")?["notes"].to_string().contains("is NaN"));
     assert!(ended(&cluster, "silent", "Failed")?["notes"].to_string().contains("mlflow.log_metric"));
-    assert_eq!(each(&ended(&cluster, "target", "Completed")?, "value"), json!([49.0, 48.0]));
+    assert_eq!(column(&ended(&cluster, "target", "Completed")?, "value"), json!([49.0, 48.0]));
 
     run("slow", "exec sleep 600", json!({"max_concurrent_trials": 1, "timeout": 1}))?;
-    assert_eq!(each(&ended(&cluster, "slow", "Failed")?, "state"), json!(["Stopped"]));
+    assert_eq!(column(&ended(&cluster, "slow", "Failed")?, "state"), json!(["Stopped"]));
     assert_says(&cluster, "slow", "reached its time limit")?;
 
     // The first trial fails with the best value. The second reaches the target once the sweep is held.
@@ -119,13 +119,13 @@ fn a_sweep_ends_at_its_limits_and_says_which_metrics_were_logged() -> Result<()>
     job["limits"] = json!({"target": 2});
     submit(&cluster, "held", &job)?;
     let sweep = || cluster.caller()?.get("/runs/held/trials")?.json::<Value>();
-    wait::until_value("the failed trial to rank last", sweep, |it| {
-        each(it, "value") == json!([2.0, 3.0, 1.0])
+    wait::until_value("the failed trial to rank last", sweep, |sweep| {
+        column(sweep, "value") == json!([2.0, 3.0, 1.0])
     })?;
     assert_eq!(sweep()?["best"]["number"], 2);
     said(&cluster, "run hold held")?;
     fs::write(gate, "")?;
-    wait::until_value("a held sweep to stop its trial", sweep, |it| it["counts"]["stopped"] == 1)?;
+    wait::until_value("a held sweep to stop its trial", sweep, |sweep| sweep["counts"]["stopped"] == 1)?;
     said(&cluster, "run release held")?;
     ended(&cluster, "held", "Completed").map(drop)
 }
@@ -157,7 +157,7 @@ fn a_trial_that_loses_its_node_goes_on_from_its_checkpoint_and_counts_once() -> 
         202
     );
     let sweep = ended(&cluster, "s", "Completed")?;
-    assert_eq!([each(&sweep, "value"), each(&sweep, "reports")], [json!([5.0]), json!([2])]);
+    assert_eq!([column(&sweep, "value"), column(&sweep, "reports")], [json!([5.0]), json!([2])]);
     Ok(())
 }
 
@@ -209,8 +209,8 @@ fn each_point_of_a_grid_runs_once_although_the_leader_is_killed() -> Result<()> 
     let tally = ExecutionTally::new(&replicas.home().path().join("tally"))?;
     let values: Vec<u32> = (1..=40).collect();
     let mut job = grid(&ExecutionTally::counted("true"), &values);
-    (job["objective"], job["limits"]) =
-        (Value::Null, json!({"max_concurrent_trials": 4, "max_total_trials": 99}));
+    job["objective"] = Value::Null;
+    job["limits"] = json!({"max_concurrent_trials": 4, "max_total_trials": 99});
     job["environment_variables"] = json!({"TALLY": tally.folder()});
     let answer = replicas.caller(0).post("/runs", &json!({"name": "s", "job": job}))?;
     assert_eq!(answer.status, 201, "{answer:?}");
@@ -224,7 +224,7 @@ fn each_point_of_a_grid_runs_once_although_the_leader_is_killed() -> Result<()> 
     let caller = replicas.caller(replicas.leader()?.at);
     let sweep = || caller.get("/runs/s/trials?order=number")?.json::<Value>();
     wait::until_value("the sweep to complete", sweep, |sweep| sweep["state"] == "Completed")?;
-    assert_eq!(each(&sweep()?, "values"), values.iter().map(|x| json!({"x": x})).collect::<Value>());
+    assert_eq!(column(&sweep()?, "values"), values.iter().map(|x| json!({"x": x})).collect::<Value>());
     for run in values.iter().map(|number| format!("s-{number}")) {
         assert_eq!((tally.of(&run, 0)?.ended, caller.attempts(&run, 0)?.len()), (vec![1], 1), "{run}");
     }
@@ -238,7 +238,7 @@ fn the_example_and_public_sweeps_run_unchanged() -> Result<()> {
     };
     // The stand-in for `python` and the programs logs the last number among its arguments.
     let programs = tempfile::tempdir()?;
-    let python = "#!/bin/sh\nfor it; do case $it in 0.*) v=$it; esac; done\ntest -f $1 && tidegate metric random_metric=$v test-multi_logloss=$v\n";
+    let python = "#!/bin/sh\nfor word; do case $word in 0.*) v=$word; esac; done\ntest -f $1 && tidegate metric random_metric=$v test-multi_logloss=$v\n";
     fs::write(programs.path().join("python"), python)?;
     fs::set_permissions(programs.path().join("python"), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
     let cluster = TestCluster::options()

@@ -65,7 +65,7 @@ fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
 }
 
 #[test]
-fn a_dry_run_foretells_what_a_stream_shows() -> Result<()> {
+fn a_dry_run_predicts_the_times_price_and_reuse_of_steps() -> Result<()> {
     let cluster = server()?;
     let timed = |command: &str, needs: &[&str], hours: u32| {
         let mut step = step(command, needs);

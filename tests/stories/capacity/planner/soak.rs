@@ -35,7 +35,8 @@ fn the_planner_predicts_when_runs_of_a_full_cluster_had_started() -> Result<()> 
     assert_eq!(test["jobs"], RUNS, "{test}");
     assert!(number(&test["p90_error"])? <= 2.0, "nine of ten starts are predicted within 2 s: {test}");
     for pool in test["pools"].as_array().context("the report compares pools")? {
-        let (happened, predicted) = (number(&pool["happened"]["mean"])?, number(&pool["predicted"]["mean"])?);
+        let happened = number(&pool["happened"]["mean"])?;
+        let predicted = number(&pool["predicted"]["mean"])?;
         assert!((predicted - happened).abs() <= 0.02 * happened, "the mean wait is right within 2 %: {pool}");
     }
     assert_eq!(test["nodes"]["holds"], true, "node hours and cost are right within 10 %: {test}");

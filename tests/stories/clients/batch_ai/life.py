@@ -76,17 +76,17 @@ def own(path: str) -> str:
 client, operator = connect(os.environ["TOKEN"]), connect(os.environ["OPERATOR"])
 do(client.workspaces, "create", "eastus" if IS_OLD else m.WorkspaceCreateParameters(location="eastus"))
 client.workspaces.update(*AT, {"a": "b"} if IS_OLD else m.WorkspaceUpdateParameters(tags={"a": "b"}))
-assert [(it.name, it.location, it.tags) for it in operator.workspaces.list()] == [(AT[1], "eastus", {"a": "b"})]
-assert [it.name for it in client.workspaces.list_by_resource_group("group")] == [AT[1]]
+assert [(space.name, space.location, space.tags) for space in operator.workspaces.list()] == [(AT[1], "eastus", {"a": "b"})]
+assert [space.name for space in client.workspaces.list_by_resource_group("group")] == [AT[1]]
 refused("AuthorizationFailed", operator.clusters.get, "group", "default", "default")
-assert "Microsoft.BatchAI/workspaces/clusters/write" in [it.name for it in client.operations.list()]
+assert "Microsoft.BatchAI/workspaces/clusters/write" in [action.name for action in client.operations.list()]
 
 user = m.UserAccountSettings(admin_user_name="ada", admin_user_password="sesame")
 disks = m.DataDisks(disk_size_in_gb=10, disk_count=1, storage_account_type="Standard_LRS")
 ssh = m.SshConfiguration(user_account_settings=user)
 wanted = m.FileServerCreateParameters(vm_size="STANDARD_D1", ssh_configuration=ssh, data_disks=disks)
 server = do(client.file_servers, "create", "nfs", wanted)
-assert [it.name for it in client.file_servers.list_by_workspace(*AT)] == ["nfs"]
+assert [server.name for server in client.file_servers.list_by_workspace(*AT)] == ["nfs"]
 folder = Path(server.mount_settings.mount_point)
 
 mount = m.FileServerReference(file_server=m.ResourceId(id=server.id), relative_mount_path="my-nfs")
@@ -105,11 +105,11 @@ assert "no account is made" in str(cluster.additional_properties["warnings"])
 assert cluster.user_account_settings.as_dict() == {"admin_user_name": "ada"}
 until(lambda: client.clusters.get(*AT, "c").node_state_counts.idle_node_count == 1)
 assert len(list(client.clusters.list_remote_login_information(*AT, "c"))) == 1
-usages = {it.name.localized_value: it.current_value for it in client.usages.list("eastus")}
+usages = {usage.name.localized_value: usage.current_value for usage in client.usages.list("eastus")}
 assert usages["Total Cluster Dedicated Regional vCPUs"] == 1, usages
 scale = m.ScaleSettings(auto_scale=m.AutoScaleSettings(minimum_node_count=0, maximum_node_count=2))
 operator.clusters.update(*AT, "c", scale if IS_OLD else m.ClusterUpdateParameters(scale_settings=scale))
-assert [it.scale_settings.auto_scale.maximum_node_count for it in client.clusters.list_by_workspace(*AT)] == [2]
+assert [pool.scale_settings.auto_scale.maximum_node_count for pool in client.clusters.list_by_workspace(*AT)] == [2]
 other = m.UnmanagedFileSystemReference(mount_command="true", relative_mount_path="x")
 wanted.node_setup.mount_volumes.unmanaged_file_systems = [other]
 refused("for the whole cluster to set `mounts`", do, operator.clusters, "create", "c", wanted)
@@ -148,7 +148,7 @@ for name, prefix in [("mounted", SHARE), ("kept", "$AZ_BATCHAI_MOUNT_ROOT/none")
 do(client.jobs, "create", "e", "bad", job("exit 3", nodes=2))
 assert ended("bad").execution_info.exit_code == 3
 listed = client.jobs.list_by_experiment(*AT, "e", m.JobsListByExperimentOptions(max_results=2))
-assert [it.name for it in listed] == ["bad", "kept", "mounted"]
+assert [entry.name for entry in listed] == ["bad", "kept", "mounted"]
 
 do(client.experiments, "delete", "e")
 assert not list(client.experiments.list_by_workspace(*AT))

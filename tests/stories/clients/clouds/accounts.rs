@@ -88,7 +88,7 @@ fn quota_follows_the_cloud_and_runs_without_a_pool_get_the_cheapest_size() -> Re
     let node = &cluster.json(["node", "list"])?["items"][0];
     ensure!(node["hourly_price"] == 0.119027, "the size, 128 GB and an address: {node}");
     let has_followed = |all: &serde_json::Value| {
-        all["items"].as_array().is_some_and(|all| all.iter().any(|it| it["limit"] == 1))
+        all["items"].as_array().is_some_and(|all| all.iter().any(|quota| quota["limit"] == 1))
     };
     wait::until_value("the new quota", || cluster.json(["quota", "list"]), has_followed)?;
     cluster.tidegate(["down"])?.succeeded()?;

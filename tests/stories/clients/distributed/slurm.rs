@@ -12,7 +12,8 @@ scripts=$TESTS/stories/clients/distributed/slurm
 "#;
 
 fn on_cluster(lines: &str) -> Result<CommandResult> {
-    let (cluster, program) = (TestCluster::up()?, tidegate_binary()?);
+    let cluster = TestCluster::up()?;
+    let program = tidegate_binary()?;
     let path = format!("{}:{}", program.parent().context("a directory")?.display(), std::env::var("PATH")?);
     let mut bash = cluster.home().command("bash".as_ref());
     bash.current_dir(cluster.home().path()).env("PATH", path).env("TESTS", env!("CARGO_MANIFEST_DIR"));

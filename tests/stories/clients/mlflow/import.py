@@ -50,7 +50,7 @@ def check(client):
     assert round(first["started"].timestamp() * 1000) == parent.info.start_time and math.isnan(last["metrics.odd"])
     points = client.metrics_frame(*runs.index, keys="loss")
     assert list(points["value"]) == [rate + step for rate in (1e-5, 0.1) for step in range(1200)]
-    versions = [(it["version"], it.get("aliases"), it.get("stage")) for it in client.models()]
+    versions = [(model["version"], model.get("aliases"), model.get("stage")) for model in client.models()]
     assert sorted(versions) == [("2", ["champion"], None), ("3", None, "Staging")], versions
     assert (client.download_model("churn@champion") / "a é+.txt").read_text() == "weights"
     assert (client.download_model("churn:3") / "w.txt").read_text() == "other"

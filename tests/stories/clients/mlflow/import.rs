@@ -12,7 +12,8 @@ fn python_imports_a_store_once_and_reads_it_as_frames() -> Result<()> {
         else {
             return Ok(());
         };
-        let (work, repository) = (tempfile::tempdir()?, concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+        let work = tempfile::tempdir()?;
+        let repository = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
         let mut command = Command::new(python);
         command
             .current_dir(work.path())

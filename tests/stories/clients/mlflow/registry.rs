@@ -16,7 +16,7 @@ client.set_registered_model_alias(made.name, 'champion', made.version)
 copy = client.copy_model_version(f'models:/{made.name}@champion', f'{made.name} copy')
 client.transition_model_version_stage(copy.name, copy.version, 'Staging')
 found = client.search_model_versions(f'run_id = {run.info.run_id!r}', order_by=['name'])
-assert [(it.name, it.current_stage) for it in found] == [(made.name, 'None'), (copy.name, 'Staging')], found
+assert [(version.name, version.current_stage) for version in found] == [(made.name, 'None'), (copy.name, 'Staging')], found
 ";
 
 const SCORE: &str = "

@@ -26,7 +26,7 @@ fn a_run_in_an_image_is_like_any_other() -> Result<()> {
     let cluster = podman.server(CONFIG)?.up()?;
 
     let command = "cat /marker; id -un; echo $FROM_IMAGE, $MODEL; ls /usr 2>/dev/null\n\
-                   echo changed > /marker; echo weights > outputs/model; cp=$(command -v tidegate); tidegate progress 0.5 half\n\
+                   echo changed > /marker; echo weights > outputs/model; tidegate progress 0.5 half\n\
                    tidegate metric loss 0.5 && [ -r $PYTHONPATH/sitecustomize.py ] || exit 1\n\
                    [ -w \"$HOME\" ] && exit 7";
     let more = "environment_variables: {MODEL: m}\nresources: {shm_size: 64m}\n";
@@ -51,11 +51,11 @@ fn a_run_in_an_image_is_like_any_other() -> Result<()> {
     run(&cluster, "slow", &job(IMAGE, told, "limits: {timeout: 2}\n"))?.ended_with(1)?;
     let log = cluster.tidegate(["run", "logs", "slow"])?.succeeded()?.stdout;
     assert_eq!(log, "ready\ntold\n");
-    people_enter(&cluster)
+    exec_and_cp_work_in_the_container(&cluster)
 }
 
 /// A shell, files and `tidegate` itself work inside, though the image has no C library.
-fn people_enter(cluster: &TestCluster) -> Result<()> {
+fn exec_and_cp_work_in_the_container(cluster: &TestCluster) -> Result<()> {
     let file = cluster.job(&job(IMAGE, "echo of the run > /notes; touch ready; sleep 1000", ""))?;
     cluster.tidegate(["submit", &file, "--name", "open"])?.succeeded()?;
     let enter = |words: &[&str]| cluster.tidegate([&["run", "exec", "open", "--"], words].concat());

@@ -21,8 +21,10 @@ use tidegate_tests::{TestCluster, make_packages, python_tool};
 /// Serves the files of a folder, which may be cached. Returns its address, and how many files it has sent.
 fn index(folder: &Path) -> Result<(String, Arc<AtomicUsize>)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let (address, sent) = (format!("http://{}/", listener.local_addr()?), Arc::new(AtomicUsize::new(0)));
-    let (folder, count) = (folder.to_owned(), sent.clone());
+    let address = format!("http://{}/", listener.local_addr()?);
+    let sent = Arc::new(AtomicUsize::new(0));
+    let folder = folder.to_owned();
+    let count = sent.clone();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
@@ -33,7 +35,9 @@ fn index(folder: &Path) -> Result<(String, Arc<AtomicUsize>)> {
             let head = "HTTP/1.1 200 OK\r\nConnection: close\r\nCache-Control: max-age=3600, immutable\r\n\
                         Date: Fri, 01 Jan 2100 00:00:00 GMT";
             let body = if method == "GET" { file.as_slice() } else { &[] };
-            count.fetch_add(usize::from(!body.is_empty()), Ordering::SeqCst);
+            if !body.is_empty() {
+                count.fetch_add(1, Ordering::SeqCst);
+            }
             // A client that has gone needs no answer.
             drop(
                 write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n", file.len())

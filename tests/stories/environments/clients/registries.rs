@@ -18,7 +18,8 @@ struct Setting {
 
 impl Setting {
     fn new(test: &str) -> Result<Option<Setting>> {
-        let (Some(author), Some(node)) = (Podman::new(test)?, Podman::new(test)?) else { return Ok(None) };
+        let Some(author) = Podman::new(test)? else { return Ok(None) };
+        let Some(node) = Podman::new(test)? else { return Ok(None) };
         let Some(registry) = TestRegistry::start(test)? else { return Ok(None) };
         node.trust(registry.address())?;
         Ok(Some(Setting { registry, author, node }))
@@ -148,7 +149,8 @@ fn a_build_executes_its_steps_and_names_the_one_that_fails() -> Result<()> {
 #[test]
 fn a_machine_loads_an_image_that_another_one_has_fetched() -> Result<()> {
     let test = "a_machine_loads_an_image_that_another_one_has_fetched";
-    let (Some(setting), Some(other)) = (Setting::new(test)?, Podman::new(test)?) else { return Ok(()) };
+    let Some(setting) = Setting::new(test)? else { return Ok(()) };
+    let Some(other) = Podman::new(test)? else { return Ok(()) };
     let image = setting.publish("first")?;
     let config = format!("{CONFIG}shared_folder = {:?}\n", setting.author.folder());
     let first = setting.node.server(&config)?.up()?;

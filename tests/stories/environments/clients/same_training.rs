@@ -31,7 +31,8 @@ fn model(cluster: &TestCluster, name: &str) -> Result<String> {
 #[test]
 fn a_training_goes_on_from_its_checkpoint_in_another_kind_of_environment() -> Result<()> {
     let test = "a_training_goes_on_from_its_checkpoint_in_another_kind_of_environment";
-    let (Some(podman), Some(uv)) = (Podman::new(test)?, python_tool(test, "uv")?) else { return Ok(()) };
+    let Some(podman) = Podman::new(test)? else { return Ok(()) };
+    let Some(uv) = python_tool(test, "uv")? else { return Ok(()) };
     podman.make_python_image(IMAGE, &uv.with_file_name("python"))?;
     let kinds = [
         (format!("workers.uv = {uv:?}\nenvironments.{IMAGE:?}.packages = []\n"), "built by uv", "in venv."),

@@ -27,7 +27,8 @@ fn the_log_of_a_lost_attempt_lacks_at_most_its_last_seconds() -> Result<()> {
     let pool = json!({"type": "amlcompute", "size": "Standard_D4s_v3", "max_instances": 2});
     replicas.caller(0).apply_pool("busy", &pool)?;
     let folder = replicas.home().path().to_owned();
-    let (counted, job) = (folder.join("counted"), folder.join("job.yml"));
+    let counted = folder.join("counted");
+    let job = folder.join("job.yml");
     let command = COUNT.replace("$1", &counted.display().to_string());
     fs::write(&job, format!("command: |\n  {command}\nenvironment: azureml:any\ncompute: azureml:busy\n"))?;
     replicas.tidegate(0, &["submit", &job.display().to_string(), "--name", "count"])?.succeeded()?;

@@ -40,7 +40,8 @@ fn replaying_a_recorded_fail_over_gives_equal_effects_and_states() -> Result<()>
         replicas.stop(at)?;
     }
 
-    let (mut all, mut records) = (ReplayComparison::default(), 0);
+    let mut all = ReplayComparison::default();
+    let mut records = 0;
     for at in 0..replicas.count() {
         for (start, record) in replicas.records(at).iter().enumerate() {
             let compared = replay(&replicas, record)?;

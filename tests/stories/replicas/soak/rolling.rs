@@ -30,7 +30,8 @@ fn a_rolling_restart_loses_no_run_and_delays_none_for_long() -> Result<()> {
     // At least one of the stopped controllers was the leader, which hands leadership over before it stops.
     let terms = replicas.leads()?.len();
     assert!((2..=6).contains(&terms), "{:?}", replicas.leads()?);
-    let (mut refused, mut silent) = (0, 0);
+    let mut refused = 0;
+    let mut silent = 0;
     for one in model.submissions() {
         refused += one.tries.iter().filter(|one| matches!(one.said, SubmitResponse::Later(_))).count();
         silent += one.tries.iter().filter(|one| matches!(one.said, SubmitResponse::Nothing(_))).count();

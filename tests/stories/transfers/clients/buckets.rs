@@ -24,7 +24,8 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
     let Some(store) = Seaweed::start("inputs_and_outputs_have_all_modes_and_content_is_fetched_once")? else {
         return Ok(());
     };
-    let (lab, relay) = (DataLab::up(TestCluster::options(), "")?, StoreRelay::to(store.0.port)?);
+    let lab = DataLab::up(TestCluster::options(), "")?;
+    let relay = StoreRelay::to(store.0.port)?;
     lab.cluster.apply_datastore(&Seaweed::datastore("s3", relay.port, "one"))?;
     store.put("set/large", &"x".repeat(LARGE as usize))?;
     store.put("set/deep/a b.txt", "first\n")?;
@@ -36,7 +37,8 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
         &format!("echo own > <in>/large; echo $TIDEGATE_NODE > HOME/node; {}", gate("go")),
         &download,
     )?;
-    let (node, before) = (lab.line("node")?, relay.bytes());
+    let node = lab.line("node")?;
+    let before = relay.bytes();
     let read = format!("test $TIDEGATE_NODE != {node}; wc -c < <in>/large; cat <in>/deep/*");
     lab.run("second", &read, &download, &["1048576", "first", "from the cache of this machine"])?;
     store.put("set/deep/a b.txt", "other\n")?;
@@ -56,7 +58,8 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
 
     lab.fails("over", &output("s3/paths/made/mounts/log", ""), &["a file is there"])?;
     store.put("set/MLTable", "paths: [{folder: deep}]")?;
-    let (table, before) = (input("s3/paths/set", "type: mltable, mode: eval_download"), relay.bytes());
+    let table = input("s3/paths/set", "type: mltable, mode: eval_download");
+    let before = relay.bytes();
     lab.run("table", "cat <in>/deep/*; test ! -e <in>/large", &table, &["other"])?;
     ensure!(relay.bytes() - before < LARGE / 10, "a file that the table does not name was fetched");
 
@@ -78,6 +81,11 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
     lab.run("file", "echo <in> > <out>", &file, &[])?;
     assert_eq!(store.get("made/one.txt")?, "s3://lab/set\n");
 
+    wrong_paths_and_keys_are_explained(&lab, &relay)?;
+    Ok(())
+}
+
+fn wrong_paths_and_keys_are_explained(lab: &DataLab, relay: &StoreRelay) -> Result<()> {
     lab.fails("typo", &input("s3/paths/sett", ""), &["input `in`", "s3/paths/sett", "nothing is there"])?;
     lab.cluster.apply_datastore(&Seaweed::datastore("wrong", relay.port, "nobody"))?;
     let told =
@@ -128,9 +136,13 @@ fn a_replaced_object_is_named_and_a_key_that_cannot_be_fetched_fails_once() -> R
 #[test]
 fn another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies() -> Result<()> {
     const TEST: &str = "another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies";
-    let (Some(store), Some(podman), Some(user)) =
-        (Seaweed::start(TEST)?, Podman::new(TEST)?, UnixUser::new(TEST, "data", 1024)?)
-    else {
+    let Some(store) = Seaweed::start(TEST)? else {
+        return Ok(());
+    };
+    let Some(podman) = Podman::new(TEST)? else {
+        return Ok(());
+    };
+    let Some(user) = UnixUser::new(TEST, "data", 1024)? else {
         return Ok(());
     };
     podman.make_image("localhost/small:1", "image")?;

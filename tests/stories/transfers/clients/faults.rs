@@ -15,7 +15,8 @@ const LARGE: u64 = 1 << 20;
 
 fn lab(test: &str) -> Result<Option<(DataLab, Seaweed, StoreRelay)>> {
     let Some(store) = Seaweed::start(test)? else { return Ok(None) };
-    let (lab, relay) = (DataLab::up(TestCluster::options(), "")?, StoreRelay::to(store.0.port)?);
+    let lab = DataLab::up(TestCluster::options(), "")?;
+    let relay = StoreRelay::to(store.0.port)?;
     lab.cluster.apply_datastore(&Seaweed::datastore("s3", relay.port, "one"))?;
     for set in ["a", "b", "c"] {
         store.put(&format!("{set}/large"), &set.repeat(LARGE as usize))?;
@@ -150,7 +151,8 @@ fn a_mount_outlives_its_agent_and_its_end_deletes_nothing() -> Result<()> {
         lab.submit(name, &command, &output("s3/paths/a", ""))?;
         lab.line(name)
     };
-    let (_, dies) = (hold("lives")?, hold("dies")?);
+    hold("lives")?;
+    let dies = hold("dies")?;
     lab.cluster.agents()?.iter().try_for_each(|agent| agent.kill())?;
     CommandResult::run(Command::new("sh").args(["-c", "kill -9 $0", &process_with(&dies)?]))?.succeeded()?;
     lab.expect(

@@ -83,9 +83,11 @@ fn answer(mut stream: &TcpStream, elsewhere: &str) -> Result<Option<usize>> {
 #[test]
 fn a_download_continues_and_a_redirect_is_checked() -> Result<()> {
     // The second server is the test's own too, at an address that the list does not have.
-    let (web, unlisted) = (TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.2:0")?);
-    let (address, elsewhere, (asked, ranges)) =
-        (web.local_addr()?, unlisted.local_addr()?.to_string(), mpsc::channel());
+    let web = TcpListener::bind("127.0.0.1:0")?;
+    let unlisted = TcpListener::bind("127.0.0.2:0")?;
+    let address = web.local_addr()?;
+    let elsewhere = unlisted.local_addr()?.to_string();
+    let (asked, ranges) = mpsc::channel();
     thread::spawn(move || {
         web.incoming().flatten().try_for_each(|stream| asked.send(answer(&stream, &elsewhere).ok().flatten()))
     });

@@ -26,7 +26,8 @@ containerEdits:
 fn the_driver_is_in_the_cache_of_the_images_loader() -> Result<()> {
     let Some(podman) = Podman::new("the_driver_is_in_the_cache_of_the_images_loader")? else { return Ok(()) };
     let folder = TestHome::new()?;
-    let (host, empty) = (folder.path().join("driver"), folder.write("driver/empty.c", "")?);
+    let host = folder.path().join("driver");
+    let empty = folder.write("driver/empty.c", "")?;
     let compat = podman.folder().join("context/root/usr/local/cuda/compat");
     fs::create_dir_all(&compat)?;
     for (file, name) in [
@@ -41,7 +42,8 @@ fn the_driver_is_in_the_cache_of_the_images_loader() -> Result<()> {
     std::os::unix::fs::symlink("libcuda.so.550.1", host.join("libcuda.so.1"))?;
     podman.make_image(IMAGE, "first")?;
     folder.write("etc/cdi/other.yaml", "kind: other.example/device")?;
-    let (own, libraries) = (folder.path().display(), format!("/usr/lib/{ARCH}-linux-gnu"));
+    let own = folder.path().display();
+    let libraries = format!("/usr/lib/{ARCH}-linux-gnu");
     let mounts = format!(
         "touch /dev/nvidiactl; mount -t overlay none -o lowerdir={own}/driver:{libraries} {libraries}
          mount -t overlay none -o lowerdir={own}/etc:/etc /etc; mount --bind {own}/etc/cdi /etc/cdi"

@@ -38,7 +38,10 @@ fn each_run_imports_its_own(site: &PackageSite, cluster: &TestCluster, place: &s
 #[test]
 fn runs_install_into_overlays() -> Result<()> {
     let test = "runs_install_into_overlays";
-    let (Some(site), true) = (PackageSite::start(test)?, tidegate_skip::is_root(test)) else { return Ok(()) };
+    if !tidegate_skip::is_root(test) {
+        return Ok(());
+    }
+    let Some(site) = PackageSite::start(test)? else { return Ok(()) };
     let cluster = site.cluster(TestCluster::options(), "")?;
     each_run_imports_its_own(&site, &cluster, "/environments/")?;
     let run =
@@ -51,11 +54,13 @@ fn runs_install_into_overlays() -> Result<()> {
 #[test]
 fn runs_install_into_layers_where_mounts_are_forbidden() -> Result<()> {
     let test = "runs_install_into_layers_where_mounts_are_forbidden";
-    let (Some(site), true) = (PackageSite::start(test)?, has_programs(test, &["setpriv"], "and util-linux")?)
-    else {
+    if !has_programs(test, &["setpriv"], "and util-linux")? {
+        return Ok(());
+    }
+    let Some(site) = PackageSite::start(test)? else {
         return Ok(());
     };
-    // Without the second right, root obeys the permissions of files as others do.
+    // Without CAP_DAC_OVERRIDE, file permissions apply to root too.
     let cluster = site.cluster(
         TestCluster::options(),
         "launcher = ['setpriv', '--bounding-set=-sys_admin,-dac_override']",
@@ -87,7 +92,8 @@ fn an_environment_is_made_again_on_request_and_a_project_has_its_own_pip() -> Re
 #[test]
 fn packages_for_an_image_are_installed_inside_it() -> Result<()> {
     let test = "packages_for_an_image_are_installed_inside_it";
-    let (Some(site), Some(podman)) = (PackageSite::start(test)?, Podman::new(test)?) else { return Ok(()) };
+    let Some(site) = PackageSite::start(test)? else { return Ok(()) };
+    let Some(podman) = Podman::new(test)? else { return Ok(()) };
     // The first has no C library, so micromamba does not start in it.
     podman.make_image("localhost/bare:1", "bare")?;
     podman.make_python_image("localhost/python:3", &site.uv.with_file_name("python"))?;

@@ -21,7 +21,8 @@ print(*sorted(f'{one.name}-{one.version}' for one in found if one.name not in ['
 fn compare(site: &PackageSite, by_hand: &str, in_run: &str, cases: &[Case<'_>]) -> Result<()> {
     let cluster = site.cluster(TestCluster::options(), "")?;
     for (number, (files, expected)) in cases.iter().enumerate() {
-        let (file, folder) = (files[0].0, site.write(&format!("case-{number}"), files)?);
+        let file = files[0].0;
+        let folder = site.write(&format!("case-{number}"), files)?;
         fs::write(folder.join("packages.py"), PACKAGES)?;
         if file == "uv.lock" {
             fs::remove_file(folder.join(file))?;

@@ -75,7 +75,8 @@ fn a_pull_is_tried_again_and_with_the_login_of_the_node() -> Result<()> {
     let Some(setting) = Setting::new("a_pull_is_tried_again_and_with_the_login_of_the_node")? else {
         return Ok(());
     };
-    let (image, folder) = (setting.publish("base")?, setting.node.folder());
+    let image = setting.publish("base")?;
+    let folder = setting.node.folder();
     let logins = log_in(&setting.node, &setting.registry)?;
     let program = folder.join("flaky");
     let script = format!(
