@@ -99,6 +99,8 @@ fn damaged_acknowledged_data_is_refused_and_not_changed() -> Result<()> {
         bytes[position] ^= 0x10;
         fs::write(&file, &bytes)?;
         let before = contents(cluster.data())?;
+        // The messages of the previous start must not satisfy the checks below.
+        cluster.home().write("server.log", "")?;
         cluster.launch()?;
         let status = cluster.wait_for_end()?;
         assert_eq!(status.code(), Some(2), "{}", cluster.log());

@@ -200,7 +200,8 @@ fn instances_have_their_own_nodes_and_finish_their_requests_at_an_eviction() -> 
     let nodes = cluster.nodes("spot", None)?;
     assert_eq!(nodes.len(), 2);
     nodes.iter().try_for_each(|node| wait_for_mark(&cluster, &node.replace('n', "node-")))?;
-    cluster.caller()?.post(&format!("/nodes/{}/evict", nodes[0]), &json!({"notice_s": 60}))?;
+    let eviction = cluster.caller()?.post(&format!("/nodes/{}/evict", nodes[0]), &json!({"notice_s": 60}))?;
+    assert_eq!(eviction.status, 202, "{eviction:?}");
     wait_for_mark(&cluster, "noticed")?;
     wait::until_value("a successor", || shown(&cluster), |status| status["instances"][2].is_object())?;
     cluster.home().write("released", "")?;

@@ -100,7 +100,8 @@ fn the_output_of_an_array_has_a_directory_for_each_element() -> Result<()> {
     printed(&cluster, &format!("submit {} --name alone --wait", cluster.job(&array("5").to_string())?))?;
     assert_eq!(at_address(&cluster, "alone")?.succeeded()?.stdout, "o:5\n");
 
-    typed(&cluster, &format!("submit {} --name half --wait", cluster.job(&array("8-9").to_string())?))?;
+    typed(&cluster, &format!("submit {} --name half --wait", cluster.job(&array("8-9").to_string())?))?
+        .ended_with(1)?;
     let refused = at_address(&cluster, "half")?;
     assert!(refused.stderr.contains("only 1 of the 2 elements"), "{refused}");
     Ok(())
