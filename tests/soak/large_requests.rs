@@ -71,7 +71,10 @@ fn send_all(
         senders.into_iter().map(|sender| sender.join().unwrap_or(500)).collect()
     });
     statuses.sort_unstable();
-    cluster.tidegate(["status"])?.succeeded().with_context(|| format!("after {what}: {}", cluster.log()))?;
+    cluster
+        .tidegate(["status"])?
+        .succeeded()
+        .with_context(|| format!("after {what}: {}", cluster.log_tail()))?;
     let kib = peak_kib(cluster)?;
     println!("{what}: {statuses:?} in {:.1?}; peak {kib} KiB", begun.elapsed());
     ensure!(kib < MIB, "{what}: the server has used more than 1 GiB");

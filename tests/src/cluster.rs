@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File, OpenOptions},
-    io::Read,
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
     process::{Child, ExitStatus, Stdio},
@@ -80,7 +79,7 @@ impl TestCluster {
             Ok(is_up.then_some(Ok(())))
         })
         .and_then(|ready| ready)
-        .with_context(|| format!("its log:\n{}", self.log()))
+        .with_context(|| format!("its log:\n{}", self.log_tail()))
     }
 
     /// Starts the server without waiting, for tests in which it must refuse to start. See [`TestCluster::wait_for_end`].
@@ -136,12 +135,19 @@ impl TestCluster {
         format!("http://{}", self.address)
     }
 
-    /// The last part of the server's log.
+    /// The server's whole log, over all its starts. Panics if the log cannot be read, since a check that it contains
+    /// no secret would otherwise pass.
     pub fn log(&self) -> String {
-        let mut bytes = Vec::new();
-        let read = File::open(self.log_path()).and_then(|mut file| file.read_to_end(&mut bytes));
-        match read {
-            Ok(_) => String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(LOG_SHOWN)..]).into_owned(),
+        let bytes = fs::read(self.log_path()).expect("the server's log can be read");
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// The end of the server's log, for the message of a failure.
+    pub fn log_tail(&self) -> String {
+        match fs::read(self.log_path()) {
+            Ok(bytes) => {
+                String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(LOG_SHOWN)..]).into_owned()
+            }
             Err(error) => format!("(cannot read the log: {error})"),
         }
     }
@@ -192,7 +198,7 @@ impl TestCluster {
     /// Waits until the server ends by itself.
     pub fn wait_for_end(&mut self) -> Result<ExitStatus> {
         let status = wait::until_within(STOP, "the server's end", || self.ended());
-        let status = status.with_context(|| format!("its log:\n{}", self.log()))?;
+        let status = status.with_context(|| format!("its log:\n{}", self.log_tail()))?;
         self.server = None;
         Ok(status)
     }
@@ -257,7 +263,7 @@ impl TestCluster {
 impl Drop for TestCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("--- last lines of the server's log\n{}", self.log());
+            eprintln!("--- last lines of the server's log\n{}", self.log_tail());
         }
         if let Err(error) = self.clean_up() {
             eprintln!("cannot clean up after the test: {error:#}");

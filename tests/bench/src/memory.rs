@@ -126,7 +126,7 @@ fn restart(server: &mut MeasuredServer) -> Result<Duration> {
         ensure!(
             began.elapsed() < STILL * 60,
             "the server does not become ready; its log:\n{}",
-            server.cluster.log()
+            server.cluster.log_tail()
         );
         thread::sleep(Duration::from_millis(1));
     }

@@ -213,7 +213,7 @@ fn one_user_cannot_take_the_server_from_another() -> Result<()> {
     for (name, counts) in &statuses {
         println!("{name}: {counts:?}");
     }
-    let flooded = flooded.with_context(|| cluster.log())?;
+    let flooded = flooded.with_context(|| cluster.log_tail())?;
     println!("median, p99 and longest latency: {quiet:.1?} ms when quiet, {flooded:.1?} ms in the flood");
     println!(
         "ratio of the medians {:.1}; peak memory {} MiB",
@@ -221,7 +221,7 @@ fn one_user_cannot_take_the_server_from_another() -> Result<()> {
         peak_kib(&cluster)? >> 10
     );
     ensure!(peak_kib(&cluster)? < MEMORY_KIB, "the server has used more than 2 GiB");
-    ensure!(statuses.values().all(|counts| !counts.contains_key("500")), "{}", cluster.log());
+    ensure!(statuses.values().all(|counts| !counts.contains_key("500")), "{}", cluster.log_tail());
     // The work of clients that have left has ended, so their user has threads again.
     let search = json!({"experiment_ids": ["0"], "max_results": 1});
     ensure!(TestCaller::new(address, &token).post_to(&format!("{RUNS}/search"), &search)?.status == 200);

@@ -170,5 +170,5 @@ fn wait_until_ready(shared: &SharedCluster) -> Result<()> {
         let answer = shared.lock().request("GET /readyz", &[("Host", &address)], b"")?;
         Ok((answer.status == 200).then_some(()))
     });
-    ready.with_context(|| format!("its log:\n{}", shared.lock().log()))
+    ready.with_context(|| format!("its log:\n{}", shared.lock().log_tail()))
 }
