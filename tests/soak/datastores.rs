@@ -71,11 +71,10 @@ fn a_container_of_azurite_has_all_modes() -> Result<()> {
 #[test]
 fn an_nfs_server_has_all_modes_and_its_death_holds_up_no_other_run() -> Result<()> {
     const TEST: &str = "an_nfs_server_has_all_modes_and_its_death_holds_up_no_other_run";
-    let Some(exportfs) = tool_in("nfs", TEST, "exportfs")?
-        .filter(|_| has_programs(TEST, &["linux.uml"], "user-mode-linux").unwrap_or(false))
-    else {
+    let Some(exportfs) = tool_in("nfs", TEST, "exportfs")? else { return Ok(()) };
+    if !has_programs(TEST, &["linux.uml"], "user-mode-linux")? {
         return Ok(());
-    };
+    }
     let home = TestHome::new()?;
     let init = home.write("init", include_str!("datastores/nfs.sh"))?;
     fs::set_permissions(&init, fs::Permissions::from_mode(0o755))?;

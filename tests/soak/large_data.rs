@@ -33,7 +33,7 @@ fn during(
 ) -> Result<CommandResult> {
     let mut command = replicas.command(0, arguments);
     let ended = thread::spawn(move || CommandResult::run(&mut command));
-    wait::until("the transfer to be under way", || {
+    wait::until_every(Duration::from_millis(20), wait::DEADLINE, "the transfer to be under way", || {
         ensure!(!ended.is_finished(), "`{}` ended before the fault", arguments.join(" "));
         Ok((size(folder) >= UNDER_WAY).then_some(()))
     })?;

@@ -107,7 +107,7 @@ impl TestCaller {
         let separator = if path.contains('?') { '&' } else { '?' };
         loop {
             let page: Value = self.get(&format!("{path}{separator}limit=1000{cursor}"))?.json()?;
-            items.extend(page["items"].as_array().cloned().unwrap_or_default());
+            items.extend(page["items"].as_array().cloned().with_context(|| format!("no items in {page}"))?);
             match page["next_cursor"].as_str() {
                 Some(next) => cursor = format!("&cursor={next}"),
                 None => return Ok(items),

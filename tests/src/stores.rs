@@ -8,6 +8,7 @@ use std::{
     process::{Child, Command, Stdio},
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     thread,
+    time::Duration,
 };
 
 use anyhow::{Result, ensure};
@@ -31,7 +32,7 @@ impl StoreServer {
         command.env("HOME", folder.path()).current_dir(folder.path());
         let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn()?;
         let mut server = Self { child, port, folder };
-        wait::until("a store to listen", || {
+        wait::until_every(Duration::from_millis(20), wait::DEADLINE, "a store to listen", || {
             ensure!(server.child.try_wait()?.is_none(), "it has ended: {}", fs::read_to_string(&log)?);
             Ok(TcpStream::connect(("127.0.0.1", port)).ok())
         })?;

@@ -48,6 +48,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         acknowledged.len()
     );
     ensure!(results.len() as u64 == RUNS, "the trace has {} results instead of {RUNS}", results.len());
+    ensure!(starts.len() as u64 == RUNS, "{} commands wrote a start time instead of {RUNS}", starts.len());
     let lost = starts.iter().zip(&results).filter(|(from, to)| !is_synced(&calls, **from, **to)).count();
 
     let tracer = Tracer::attach(server.pid()?, &trace)?;
