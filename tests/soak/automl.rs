@@ -9,7 +9,8 @@ use tidegate_tests::{
 
 fn pytest(test: &str, home: &TestHome, server: Option<String>, selection: &str) -> Result<()> {
     let Some(python) = tool_in("automl", test, "python")? else { return Ok(()) };
-    let (tests, program) = (Path::new(env!("CARGO_MANIFEST_DIR")), tidegate_binary()?);
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let program = tidegate_binary()?;
     let programs = program.parent().context("a program is in a directory")?;
     let mut pytest = home.command(&python);
     pytest

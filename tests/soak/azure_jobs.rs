@@ -134,7 +134,8 @@ fn the_manual_counts_the_public_files_that_are_accepted_and_run() -> Result<()> 
     let (Some(shared), Some(python)) = (shared_folder(test, "azureml"), python_tool(test, "python")?) else {
         return Ok(());
     };
-    let (home, tests) = (TestHome::new()?, Path::new(env!("CARGO_MANIFEST_DIR")));
+    let home = TestHome::new()?;
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut count = home.command(&python);
     count.current_dir(home.path()).arg(tests.join("soak/azure_jobs/count_files.py"));
     let table = CommandResult::run(count.arg(tidegate_binary()?).arg(shared))?.succeeded()?.stdout;

@@ -14,7 +14,8 @@ const KEY: &str = "a2V5IG9mIHRoZSB0ZXN0";
 fn a_container_of_azurite_has_all_modes() -> Result<()> {
     const TEST: &str = "a_container_of_azurite_has_all_modes";
     let Some(azurite) = tool_in("azurite", TEST, "azurite-blob")? else { return Ok(()) };
-    let (home, port) = (TestHome::new()?, TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
+    let home = TestHome::new()?;
+    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let mut command = Command::new(azurite);
     command.args([
         "--inMemoryPersistence",
@@ -78,8 +79,8 @@ fn an_nfs_server_has_all_modes_and_its_death_holds_up_no_other_run() -> Result<(
     let home = TestHome::new()?;
     let init = home.write("init", include_str!("datastores/nfs.sh"))?;
     fs::set_permissions(&init, fs::Permissions::from_mode(0o755))?;
-    let (tools, program) =
-        (exportfs.ancestors().nth(2).context("the tools have no directory")?, tidegate_binary()?);
+    let tools = exportfs.ancestors().nth(2).context("the tools have no directory")?;
+    let program = tidegate_binary()?;
     let mut guest = Command::new("timeout");
     guest.args([
         "--signal=KILL",

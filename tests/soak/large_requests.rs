@@ -63,7 +63,8 @@ fn send_all(
     line: &str,
     body: impl Fn(usize) -> Vec<u8> + Sync,
 ) -> Result<()> {
-    let (begun, body) = (Instant::now(), &body);
+    let begun = Instant::now();
+    let body = &body;
     // A server that refuses may close the connection while the body is still sent.
     let send = |at| request(cluster, line, &body(at)).map_or(0, |response| response.status);
     let mut statuses: Vec<u16> = thread::scope(|scope| {
@@ -121,7 +122,8 @@ fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
 
 #[test]
 fn large_folders_in_turn_leave_no_memory_behind() -> Result<()> {
-    let (cluster, archive) = (TestCluster::up()?, archive("200")?);
+    let cluster = TestCluster::up()?;
+    let archive = archive("200")?;
     let clear_refs = format!("/proc/{}/clear_refs", cluster.server_pid().context("no server")?);
     let mut peaks = Vec::new();
     for _ in 0..12 {

@@ -27,14 +27,16 @@ fn a_hundred_runs_on_a_spot_pool_complete_and_cost_what_the_cloud_has_seen() -> 
         cluster.job(&json!({"command": TRAIN, "compute": "spot", "resources": {"cpus": 1}}).to_string())?;
     let names: Vec<String> = (0..100).map(|number| format!("train-{number}")).collect();
     names.iter().try_for_each(|name| cluster.json(["submit", &job, "--name", name]).map(drop))?;
-    let (mut evictions, mut last) = (0, Instant::now());
+    let mut evictions = 0;
+    let mut last = Instant::now();
     wait::until_every(Duration::from_secs(1), Duration::from_secs(1800), "all runs to end", || {
         let nodes = cluster.json(["node", "list"])?;
         let busy = nodes["items"].as_array().into_iter().flatten().find(|node| node["state"] == "running");
         if let Some(node) = busy.filter(|_| last.elapsed() > Duration::from_secs(15)) {
             // Every third one goes without notice.
             cloud.set(json!({"evict": node["vm"], "notice_s": if evictions % 3 == 2 { 0 } else { 10 }}))?;
-            (evictions, last) = (evictions + 1, Instant::now());
+            evictions += 1;
+            last = Instant::now();
         }
         Ok((cluster.json(["pool", "show", "spot"])?["open_runs"] == 0 && nodes["items"] == json!([]))
             .then_some(()))
@@ -49,7 +51,8 @@ fn a_hundred_runs_on_a_spot_pool_complete_and_cost_what_the_cloud_has_seen() -> 
 
     let report = cloud.wait_until_clean()?;
     let ours: Vec<f64> = report.vms.iter().filter(|vm| vm.ours).map(|vm| vm.seconds).collect();
-    let (seen, total) = (ours.iter().sum::<f64>(), &cluster.json(["cost", "--period", "all"])?["total"]);
+    let seen = ours.iter().sum::<f64>();
+    let total = &cluster.json(["cost", "--period", "all"])?["total"];
     let [seconds, dollars] = ["vm_seconds", "total"].map(|key| total[key].as_f64().unwrap_or_default());
     println!(
         "{} VMs, {evictions} evictions, {resumed} runs resumed; the cloud saw {seen:.1} s; {total}",

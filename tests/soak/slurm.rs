@@ -23,7 +23,8 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
         ..LabPlan::default()
     };
     let Some(lab) = Lab::start(test, plan)? else { return Ok(()) };
-    let (machines, tests) = (lab.machines(), Path::new(env!("CARGO_MANIFEST_DIR")));
+    let machines = lab.machines();
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     for (from, to) in [
         (sbatch.ancestors().nth(2).context("a directory")?.to_owned(), "slurm"),
         (tests.join("../examples/slurm"), "theirs"),
@@ -33,7 +34,8 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
     ] {
         ensure!(Command::new("cp").arg("-a").arg(from).arg(machines.shared().join(to)).status()?.success());
     }
-    let hosts: String = machines.all().iter().map(|it| format!("{} {}\n", it.address(), it.name())).collect();
+    let hosts: String =
+        machines.all().iter().map(|machine| format!("{} {}\n", machine.address(), machine.name())).collect();
     fs::write(machines.shared().join("hosts"), hosts + "127.0.0.1 localhost\n")?;
     lab.client()?.run("chmod 777 /shared/ours; umask 077; head -c 128 /dev/urandom > /shared/munge.key")?;
     let join = lab.worker_join_commands(NODES.len())?;

@@ -46,7 +46,9 @@ fn a_word_count_is_the_same_after_a_worker_and_a_machine_are_lost() -> Result<()
     let Some(lab) = lab("a_word_count_is_the_same_after_a_worker_and_a_machine_are_lost")? else {
         return Ok(());
     };
-    let (client, w2, shared) = (lab.client()?, lab.machines().get("w2")?, lab.machines().shared());
+    let client = lab.client()?;
+    let w2 = lab.machines().get("w2")?;
+    let shared = lab.machines().shared();
     copy(&lab, concat!(env!("CARGO_MANIFEST_DIR"), "/soak/spark"), "job")?;
     client.run(&format!(
         r"mkdir -m 1777 /shared/writing; cd /shared/job; echo the > the.txt; echo of > of.txt; echo 'split = str.split' > zipped.py
@@ -55,7 +57,7 @@ fn a_word_count_is_the_same_after_a_worker_and_a_machine_are_lost() -> Result<()
     ))?;
     let wait_for_tasks = |attempt: u32, on_w2: usize| {
         let tasks =
-            |host| fs::read(shared.join(format!("writing/{host}-{attempt}"))).map_or(0, |it| it.len());
+            |host| fs::read(shared.join(format!("writing/{host}-{attempt}"))).map_or(0, |marks| marks.len());
         wait::until_every(Duration::from_secs(2), PATIENCE, "tasks write on both machines", || {
             let run: serde_json::Value = client.tidegate("run show count")?;
             ensure!(run["state"] != "Failed", "{}", client.run("tidegate run logs count 2>&1")?);

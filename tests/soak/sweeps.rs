@@ -47,7 +47,8 @@ fn best_found(function: TestFunction, bounds: &[[f64; 2]], seed: usize) -> Resul
         "limits": {"max_total_trials": TRIALS},
     });
     let plan = PipelineDocument::from_json(job).compile(&mut |_, _| None)?.plan;
-    let (mut sampler, mut trials) = (plan.sweep().context("no sweep")?.0.sampler(), Vec::new());
+    let mut sampler = plan.sweep().context("no sweep")?.0.sampler();
+    let mut trials = Vec::new();
     for position in 0..TRIALS {
         let point = sampler.propose(position, &trials);
         let x: Vec<f64> =
@@ -112,7 +113,9 @@ fn early_stopping_finds_the_same_best_trial_in_half_the_node_time() -> Result<()
         });
         cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--name", name])?.succeeded()?;
         let sweep = || cluster.caller()?.get(&format!("/runs/{name}/trials"))?.json::<Value>();
-        let over = || Ok(Some(sweep()?).filter(|it| it["state"] != "Running" && it["state"] != "Queued"));
+        let over = || {
+            Ok(Some(sweep()?).filter(|status| status["state"] != "Running" && status["state"] != "Queued"))
+        };
         let sweep = tidegate_tests::wait::until_within(
             std::time::Duration::from_secs(3600),
             "the sweep's end",
@@ -126,11 +129,12 @@ fn early_stopping_finds_the_same_best_trial_in_half_the_node_time() -> Result<()
         println!("{name}: {seconds:.0} s on nodes, {}, best {}", sweep["counts"], sweep["best"]);
         anyhow::Ok((sweep["best"]["value"].as_f64().context("no best trial")?, seconds))
     };
-    let whole = run("whole", Value::Null)?;
-    let early = run("early", json!({"type": "bandit", "slack_amount": 0.01, "delay_evaluation": 3}))?;
+    let (whole_best, whole_seconds) = run("whole", Value::Null)?;
+    let (early_best, early_seconds) =
+        run("early", json!({"type": "bandit", "slack_amount": 0.01, "delay_evaluation": 3}))?;
     ensure!(
-        early.0 >= whole.0 && early.1 <= whole.1 / 2.0,
-        "best value and seconds: {early:?} against {whole:?}"
+        early_best >= whole_best && early_seconds <= whole_seconds / 2.0,
+        "{early_best} in {early_seconds} s with early stopping, {whole_best} in {whole_seconds} s without"
     );
     Ok(())
 }

@@ -10,7 +10,8 @@ use tidegate_tests::{
 fn the_units_limit_runs_without_root_and_outlive_restarts_and_a_power_cut() -> Result<()> {
     let test = "the_units_limit_runs_without_root_and_outlive_restarts_and_a_power_cut";
     let Some(machines) = TestMachines::installed(test, &["vm", "laptop"])? else { return Ok(()) };
-    let (machine, laptop) = (machines.get("vm")?, machines.get("laptop")?);
+    let machine = machines.get("vm")?;
+    let laptop = machines.get("laptop")?;
     machine.run("userdel --remove tidegate")?;
     let Some(guest) = machines.boot_systemd(test, "vm")? else { return Ok(()) };
     let said = guest.run("tidegate controller install")?;

@@ -14,11 +14,11 @@ use anyhow::{Context, Result};
 #[derive(Debug, Clone)]
 pub struct AttemptJournal {
     folder: PathBuf,
-    /// Where the machines of the attempts have the folder.
+    /// The path of the same folder on the machines that run the attempts.
     seen_at: PathBuf,
 }
 
-/// An attempt, as its own lines tell.
+/// An attempt, as recorded by the lines that it wrote to the journal.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JournaledAttempt {
     pub attempt: u32,
@@ -73,7 +73,7 @@ note end
         format!("while [ ! -e '{}/released-{name}' ]; do sleep 0.1; done", self.seen_at.display())
     }
 
-    /// Lets the commands go on that wait for `name`.
+    /// Unblocks the commands that wait for `name`.
     pub fn release(&self, name: &str) -> Result<()> {
         Ok(fs::write(self.folder.join(format!("released-{name}")), "")?)
     }

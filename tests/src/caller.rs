@@ -103,7 +103,8 @@ impl TestCaller {
 
     /// Reads all pages of a list.
     pub fn list(&self, path: &str) -> Result<Vec<Value>> {
-        let (mut items, mut cursor) = (Vec::new(), String::new());
+        let mut items = Vec::new();
+        let mut cursor = String::new();
         let separator = if path.contains('?') { '&' } else { '?' };
         loop {
             let page: Value = self.get(&format!("{path}{separator}limit=1000{cursor}"))?.json()?;

@@ -5,7 +5,7 @@ use std::{
     fs::{self, File, OpenOptions},
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
-    process::{Child, ExitStatus, Stdio},
+    process::{Child, Command, ExitStatus, Stdio},
     sync::{Mutex, PoisonError},
     time::Duration,
 };
@@ -87,17 +87,9 @@ impl TestCluster {
         if self.server.is_some() {
             bail!("the server is already running");
         }
-        let (log, stdout) = (self.open_log()?, File::create(self.stdout_path())?);
-        let own = self.options.launcher.split_first();
-        let own = own.map(|(program, words)| (program.as_str(), words.iter().map(Into::into).collect()));
-        let mut command = match own.or(self.boot.as_ref().map(OtherBoot::launcher)) {
-            None => self.home.command(&self.program),
-            Some((launcher, arguments)) => {
-                let mut command = self.home.command(launcher.as_ref());
-                command.args(arguments).arg(&self.program);
-                command
-            }
-        };
+        let log = self.open_log()?;
+        let stdout = File::create(self.stdout_path())?;
+        let mut command = self.server_command();
         command
             .arg("up")
             .arg("--data")
@@ -115,6 +107,22 @@ impl TestCluster {
         let server = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
         self.server = Some(server);
         Ok(())
+    }
+
+    /// The command that starts the program, through a launcher if the options or a simulated reboot need one.
+    fn server_command(&self) -> Command {
+        if let Some((launcher, arguments)) = self.options.launcher.split_first() {
+            let mut command = self.home.command(Path::new(launcher));
+            command.args(arguments).arg(&self.program);
+            command
+        } else if let Some(boot) = &self.boot {
+            let (launcher, arguments) = boot.launcher();
+            let mut command = self.home.command(Path::new(launcher));
+            command.args(arguments).arg(&self.program);
+            command
+        } else {
+            self.home.command(&self.program)
+        }
     }
 
     pub fn data(&self) -> &Path {

@@ -46,7 +46,7 @@ pub(crate) fn connect(server: SocketAddr, patience: Duration) -> Result<TcpStrea
 }
 
 /// Sends one request with only these headers and the length of the body. Unlike HTTP libraries, it allows any
-/// `NetworkHost`, `Origin` or token.
+/// `Host`, `Origin` or token.
 pub(crate) fn exchange(
     mut stream: TcpStream,
     line: &str,

@@ -59,14 +59,14 @@ impl LightAgents {
         let JoinedMachines { authority, controller, nodes } = machines;
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build()?;
         let counts = Arc::new(AgentCounts::default());
-        let _runs_here = runtime.enter();
+        let runtime_guard = runtime.enter();
         for node in nodes {
             let endpoint = endpoint(&node, &authority)
                 .with_context(|| format!("cannot open the socket of node {}", node.number))?;
             let agent = LightAgent::new(node.number, controller, counts.clone());
             runtime.spawn(agent.run(endpoint));
         }
-        drop(_runs_here);
+        drop(runtime_guard);
         Ok(LightAgents { runtime: Some(runtime), counts })
     }
 

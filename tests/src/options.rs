@@ -16,7 +16,7 @@ pub struct ServerOptions {
     pub(crate) port: Option<u16>,
     pub(crate) arguments: Vec<OsString>,
     pub(crate) environment: Vec<(OsString, OsString)>,
-    /// The words before the program, if any.
+    /// A wrapper command with its arguments, which starts the server. Empty if there is none.
     pub(crate) launcher: Vec<String>,
 }
 

@@ -54,14 +54,15 @@ impl Podman {
         Ok(Some(podman))
     }
 
-    /// Lets podman begin anew, without images, in this folder.
+    /// Points podman at a new, empty image store in this folder.
     pub fn keep_images_in(&self, folder: &Path) -> Result<()> {
-        let (images, state) = (folder.join("images"), folder.join("state"));
+        let images = folder.join("images");
+        let state = folder.join("state");
         let storage = format!("[storage]\ndriver = \"vfs\"\ngraphroot = {images:?}\nrunroot = {state:?}\n");
         fs::write(self.folder().join("storage.conf"), storage).context("cannot name the directory of images")
     }
 
-    /// Writes a server's file, and returns the options of a server that reads it and uses this podman.
+    /// Writes a server's configuration, and returns the options of a server that reads it and uses this podman.
     pub fn server(&self, config: &str) -> Result<ServerOptions> {
         let file = self.folder().join("server.toml");
         fs::write(&file, config)?;
@@ -90,7 +91,7 @@ impl Podman {
         requirements::succeed(Command::new("podman").args(arguments).envs(self.variables()), "")
     }
 
-    /// Makes an image with a shell and few programs, in which `/marker` has this text. Its own start program does nothing.
+    /// Makes an image with a shell and few programs, in which `/marker` has this text. Its entrypoint does nothing.
     pub fn make_image(&self, name: &str, marker: &str) -> Result<()> {
         let context = self.folder.path().join("context");
         let programs = context.join("root/bin");

@@ -106,17 +106,22 @@ fn find_process(pid: i32, folders: &[(String, PathBuf)]) -> Option<NodeProcess> 
         let of = |variable: &[u8]| Some(variable.strip_prefix(name.as_bytes())?.strip_prefix(b"=")?.to_vec());
         String::from_utf8(environment.split(|byte| *byte == 0).find_map(of)?).ok()
     };
-    let (node, run_of) = (variable(NODE_MARK), variable(RUN_MARK));
+    let node = variable(NODE_MARK);
+    let run_of = variable(RUN_MARK);
     let (id, folder) = folders.iter().find(|(id, _)| {
         node.as_deref() == Some(id)
             || run_of.as_deref().and_then(|mark| mark.split_once(':')).is_some_and(|(of, _)| of == id)
             || groups.split(['/', '\n']).any(|group| crate::cgroups::is_of(group, id))
     })?;
-    let role = match node.as_deref() == Some(id) {
-        true if arguments(pid).iter().any(|argument| argument == "keeper") => NodeProcessRole::Keeper,
-        true if is_transfer(&arguments(pid)) => NodeProcessRole::Transfer,
-        true => NodeProcessRole::Agent,
-        false => NodeProcessRole::Run,
+    let arguments = arguments(pid);
+    let role = if node.as_deref() != Some(id) {
+        NodeProcessRole::Run
+    } else if arguments.iter().any(|argument| argument == "keeper") {
+        NodeProcessRole::Keeper
+    } else if is_transfer(&arguments) {
+        NodeProcessRole::Transfer
+    } else {
+        NodeProcessRole::Agent
     };
     Some(NodeProcess { role, pid, folder: folder.clone(), started })
 }

@@ -89,15 +89,21 @@ impl Replicas {
 
     fn on(network: ReplicaNetwork, count: usize, program: PathBuf) -> Result<Replicas> {
         let home = TestHome::new()?;
-        let (members, disks, token) = (Vec::new(), Vec::new(), String::new());
-        let mut replicas = Replicas { members, token, finished: false, program, disks, network, home };
+        let mut replicas = Replicas {
+            members: Vec::new(),
+            token: String::new(),
+            finished: false,
+            program,
+            disks: Vec::new(),
+            network,
+            home,
+        };
         let bundles = replicas.home.path().join("bundles");
         let mut init = replicas.home.command(&replicas.program);
         init.args(["controller", "init", "--out"]).arg(&bundles);
         init.args((0..count).map(|at| replicas.network.listen(at).to_string()));
         run(&mut init)?;
-        let token = bundles.join("c1.token");
-        token_of(&token).map(|token| replicas.token = token)?;
+        replicas.token = token_of(&bundles.join("c1.token"))?;
         // The controllers of one machine share the nodes' folder, because the leader controls the nodes.
         DirBuilder::new().mode(0o700).create(replicas.nodes_data())?;
         for at in 0..count {

@@ -26,7 +26,7 @@ pub struct StandInCloud {
 /// What a stand-in has seen.
 #[derive(Debug, Deserialize)]
 pub struct StandInReport {
-    /// All VMs that there have ever been. One is a stranger's.
+    /// All VMs, including those that have ended. One of them does not belong to the cluster.
     pub vms: Vec<StandInVm>,
     /// How many answers it has held back.
     pub held: u32,
@@ -96,7 +96,7 @@ impl StandInCloud {
         self.folder.path().join("keys.json").display().to_string()
     }
 
-    /// The keys of an account that point it here.
+    /// The settings that point a provider account at this server.
     pub fn addresses(&self) -> String {
         let url = format!("http://{}", self.address);
         format!(
@@ -148,7 +148,7 @@ impl StandInCloud {
 
 impl Drop for StandInCloud {
     fn drop(&mut self) {
-        // This closes its input, at which it ends.
+        // `wait` closes the server's standard input, which makes it exit.
         if let Err(error) = self.server.wait() {
             eprintln!("cannot stop the stand-in: {error}");
         }

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::{cluster::free_port, faults::requirements::succeed, has_programs, wait};
 
-/// A server that ends with this value.
+/// A server process that is killed when this is dropped.
 pub struct StoreServer {
     child: Child,
     pub port: u16,
@@ -25,7 +25,7 @@ pub struct StoreServer {
 }
 
 impl StoreServer {
-    /// Waits until it listens.
+    /// Starts the server in `folder`, and waits until it listens on `port`.
     pub fn start(command: &mut Command, port: u16, folder: TempDir) -> Result<Self> {
         let log = folder.path().join("log");
         let file = File::create(&log)?;
@@ -46,7 +46,7 @@ impl Drop for StoreServer {
     }
 }
 
-/// SeaweedFS as an S3 server with the bucket `lab`. The users `one` and `two` may do all, and `reader` may not write.
+/// SeaweedFS as an S3 server with the bucket `lab`. The users `one` and `two` have full access, and `reader` may not write.
 pub struct Seaweed(pub StoreServer);
 
 impl Seaweed {
@@ -63,7 +63,8 @@ impl Seaweed {
         )? {
             return Ok(None);
         }
-        let (folder, port) = (TempDir::new()?, free_port()?);
+        let folder = TempDir::new()?;
+        let port = free_port()?;
         let user = |name: &str, actions: &[&str]| json!({"name": name, "credentials": [{"accessKey": name, "secretKey": Self::key(name)}], "actions": actions});
         let all = ["Admin", "Read", "Write", "List"];
         let users = [user("one", &all), user("two", &all), user("reader", &["Read", "List"])];
@@ -106,14 +107,15 @@ impl Seaweed {
         Ok(Some(store))
     }
 
-    /// rclone by hand, with this server as the remote `s3:`.
+    /// An rclone command with this server as the remote `s3:`.
     pub fn command(&self) -> Command {
         let mut command = Command::new("rclone");
         command
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .args(["--config=", "--retries=1"]);
-        let (endpoint, key) = (format!("http://127.0.0.1:{}", self.0.port), Self::key("one"));
+        let endpoint = format!("http://127.0.0.1:{}", self.0.port);
+        let key = Self::key("one");
         let settings = [
             ("TYPE", "s3"),
             ("PROVIDER", "Other"),
@@ -172,7 +174,8 @@ impl SftpServer {
         )? {
             return Ok(None);
         }
-        let (folder, port) = (TempDir::new()?, free_port()?);
+        let folder = TempDir::new()?;
+        let port = free_port()?;
         let host_key = Self::new_key(&folder.path().join("key"))?;
         fs::create_dir(folder.path().join("files"))?;
         let mut command = Command::new("rclone");
@@ -210,9 +213,9 @@ impl SftpServer {
 pub enum RelayMode {
     #[default]
     Open,
-    /// Once it has passed this many bytes in all.
+    /// Stops forwarding once it has forwarded this many bytes in total.
     HangsAt(u64),
-    /// Ends one connection, and is open again.
+    /// Closes one connection after this many bytes in total, then becomes `Open`.
     CutsOnceAt(u64),
     CutsAll,
 }
@@ -221,18 +224,27 @@ pub enum RelayMode {
 #[derive(Clone)]
 pub struct StoreRelay {
     pub port: u16,
-    state: Arc<(Mutex<(RelayMode, u64)>, Condvar)>,
+    state: Arc<Mutex<StoreRelayState>>,
+    mode_changed: Arc<Condvar>,
+}
+
+#[derive(Default)]
+struct StoreRelayState {
+    mode: RelayMode,
+    bytes: u64,
 }
 
 impl StoreRelay {
     pub fn to(port: u16) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let relay = Self { port: listener.local_addr()?.port(), state: Arc::default() };
+        let relay =
+            Self { port: listener.local_addr()?.port(), state: Arc::default(), mode_changed: Arc::default() };
         let shared = relay.clone();
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { continue };
-                let (client, server) = (Arc::new(client), Arc::new(server));
+                let client = Arc::new(client);
+                let server = Arc::new(server);
                 for (from, to) in [(client.clone(), server.clone()), (server, client)] {
                     let relay = shared.clone();
                     thread::spawn(move || relay.pass(&from, &to));
@@ -245,16 +257,15 @@ impl StoreRelay {
     fn pass(&self, mut from: &TcpStream, mut to: &TcpStream) {
         let mut buffer = vec![0; 16 << 10];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
-            let hangs =
-                |state: &mut (RelayMode, u64)| matches!(state.0, RelayMode::HangsAt(at) if state.1 >= at);
+            let hangs = |state: &mut StoreRelayState| matches!(state.mode, RelayMode::HangsAt(at) if state.bytes >= at);
             let mut state =
-                self.state.1.wait_while(self.lock(), hangs).unwrap_or_else(PoisonError::into_inner);
-            if matches!(state.0, RelayMode::CutsOnceAt(at) if state.1 >= at) {
-                state.0 = RelayMode::Open;
+                self.mode_changed.wait_while(self.lock(), hangs).unwrap_or_else(PoisonError::into_inner);
+            if matches!(state.mode, RelayMode::CutsOnceAt(at) if state.bytes >= at) {
+                state.mode = RelayMode::Open;
                 break;
             }
-            state.1 += count as u64;
-            let is_cut = state.0 == RelayMode::CutsAll;
+            state.bytes += count as u64;
+            let is_cut = state.mode == RelayMode::CutsAll;
             drop(state);
             if is_cut || to.set_nodelay(true).and_then(|()| to.write_all(&buffer[..count])).is_err() {
                 break;
@@ -263,20 +274,20 @@ impl StoreRelay {
         let _closed = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
     }
 
-    fn lock(&self) -> MutexGuard<'_, (RelayMode, u64)> {
-        self.state.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, StoreRelayState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn set(&self, mode: RelayMode) {
-        self.lock().0 = mode;
-        self.state.1.notify_all();
+        self.lock().mode = mode;
+        self.mode_changed.notify_all();
     }
 
     pub fn mode(&self) -> RelayMode {
-        self.lock().0
+        self.lock().mode
     }
 
     pub fn bytes(&self) -> u64 {
-        self.lock().1
+        self.lock().bytes
     }
 }

@@ -53,6 +53,7 @@ impl ExecutionTally {
             let path = entry?.path();
             let counts = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(names));
             let lines = if counts { fs::read_to_string(&path)?.lines().count() } else { 0 };
+            // Each execution writes two lines, so an odd number means that one has not ended.
             count += lines % 2;
         }
         Ok(count)

@@ -50,7 +50,8 @@ fn wildcards(file: &File) -> Vec<(usize, &str)> {
 #[test]
 fn every_effect_and_input_is_matched_by_name() {
     let mut offenders = Vec::new();
-    let (mut matches, folders) = (0, ["scheduler/src/", "nodes/", "sim/"]);
+    let mut matches = 0;
+    let folders = ["scheduler/src/", "nodes/", "sim/"];
     for file in
         tree::files(".rs").iter().filter(|file| folders.iter().any(|folder| file.path.starts_with(folder)))
     {

@@ -26,7 +26,8 @@ fn most_files_are_short() {
         .collect();
     production.sort();
     let at = |share: usize| production[(production.len() * share).div_ceil(100) - 1].0;
-    let (median, p90) = (at(50), at(90));
+    let median = at(50);
+    let p90 = at(90);
     println!("{} files, median {median}, p90 {p90}", production.len());
     let too_long = median >= MAX_MEDIAN || p90 >= MAX_90TH_PERCENTILE;
     let longest = production.iter().rev().take(if too_long { 20 } else { 0 });

@@ -7,7 +7,8 @@ use crate::{refuse, tree};
 /// Whether a line names a `Result` whose error is a `String`.
 fn has_text_as_error(line: &str) -> bool {
     line.match_indices("Result<").any(|(at, found)| {
-        let (rest, mut depth) = (&line[at + found.len()..], 0);
+        let rest = &line[at + found.len()..];
+        let mut depth = 0;
         for (at, letter) in rest.char_indices() {
             match letter {
                 '<' | '(' => depth += 1,

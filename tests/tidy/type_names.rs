@@ -20,7 +20,8 @@ const SHARED: [&[&str]; 5] = [
 /// The name of the type that a line defines.
 fn defined(line: &str) -> Option<&str> {
     let mut words = line.split_whitespace().skip_while(|word| word.starts_with("pub"));
-    let (kind, name) = (words.next()?, words.next()?);
+    let kind = words.next()?;
+    let name = words.next()?;
     let name = name.split(|letter: char| !letter.is_alphanumeric()).next()?;
     (["struct", "enum", "trait"].contains(&kind) && name.starts_with(char::is_uppercase)).then_some(name)
 }

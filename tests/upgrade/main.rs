@@ -63,7 +63,8 @@ fn apply_pools(replicas: &Replicas) -> Result<()> {
 
 #[test]
 fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
-    let (old, new) = (released()?, tidegate_binary()?);
+    let old = released()?;
+    let new = tidegate_binary()?;
     let mut replicas = Replicas::found_by(old.clone(), 3)?;
     replicas.start_all()?;
     apply_pools(&replicas)?;

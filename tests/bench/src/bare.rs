@@ -45,9 +45,11 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
 }
 
 fn timed(name: &str, work: impl FnOnce() -> io::Result<()>) -> Result<Vec<BenchFigure>> {
-    let (began, cpu) = (Instant::now(), cpu::own_micros() + cpu::children_micros());
+    let began = Instant::now();
+    let cpu = cpu::own_micros() + cpu::children_micros();
     work()?;
-    let (elapsed, cpu) = (began.elapsed(), cpu::own_micros() + cpu::children_micros() - cpu);
+    let elapsed = began.elapsed();
+    let cpu = cpu::own_micros() + cpu::children_micros() - cpu;
     Ok(vec![
         BenchFigure::new(name, RUNS as f64 / elapsed.as_secs_f64(), "runs/s"),
         BenchFigure::new(format!("{name}_cpu"), cpu as f64 / RUNS as f64, "us of CPU/run"),
@@ -104,8 +106,8 @@ impl SpawnOptions {
 
     /// As an agent does it: a new session, a working folder, outputs in files, and environment variables.
     fn like_agent(work: &Path, stdout: &Path, stderr: &Path) -> io::Result<SpawnOptions> {
-        let (mut actions, mut attributes) =
-            (Box::new(MaybeUninit::uninit()), Box::new(MaybeUninit::uninit()));
+        let mut actions = Box::new(MaybeUninit::uninit());
+        let mut attributes = Box::new(MaybeUninit::uninit());
         let [work, stdout, stderr] = [work, stdout, stderr].map(path);
         let write = libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_NOCTTY;
         // SAFETY: both structures are initialised before use; the strings are copied by the calls and live until then.
@@ -151,7 +153,8 @@ fn run(spawn: &SpawnOptions) -> io::Result<()> {
     let argv: [*mut c_char; 2] = [c"/bin/true".as_ptr().cast_mut(), ptr::null_mut()];
     let environment: Vec<*mut c_char> =
         spawn.environment.iter().map(|one| one.as_ptr().cast_mut()).chain([ptr::null_mut()]).collect();
-    let (mut pid, mut status) = (0, 0);
+    let mut pid = 0;
+    let mut status = 0;
     // SAFETY: all pointers refer to values that live until the calls return; both arrays end with null.
     unsafe {
         check(libc::posix_spawn(

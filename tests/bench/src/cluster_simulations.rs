@@ -40,7 +40,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     for RegionSimulation { name, jobs, nodes, percent } in SIMULATIONS {
         let workload = region::workload(jobs, nodes, percent);
         let scenario = region::scenario(nodes);
-        let (before, most) = (own_micros(), std::sync::atomic::AtomicU64::new(0));
+        let before = own_micros();
+        let most = std::sync::atomic::AtomicU64::new(0);
         let outcome = simulate(&workload, &scenario, 1, &|_| {
             let resident = resident_bytes(std::process::id() as i32).unwrap_or(0);
             most.fetch_max(resident, std::sync::atomic::Ordering::Relaxed);
@@ -83,8 +84,11 @@ pub(crate) fn overload(report: &mut BenchReport) -> Result<()> {
             Ok((own_micros() - before) as f64 / 1e6)
         };
         // The short one is measured before and after, since the machine's speed changes.
-        let (before, long, after) = (seconds(10_000)?, seconds(100_000)?, seconds(10_000)?);
-        let (name, short) = (format!("overload_{name}"), (before + after) / 2.0);
+        let before = seconds(10_000)?;
+        let long = seconds(100_000)?;
+        let after = seconds(10_000)?;
+        let name = format!("overload_{name}");
+        let short = (before + after) / 2.0;
         let figures = vec![
             BenchFigure::new(format!("{name}_10000_cpu"), short, "s"),
             BenchFigure::new(format!("{name}_100000_cpu"), long, "s"),

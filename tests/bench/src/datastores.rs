@@ -34,7 +34,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     cluster.wait_for_nodes("two", 2).and_then(|()| cluster.wait_for_nodes("other", 1))?;
     let mut figures = Vec::new();
     for (set, files, kilobytes) in [("many", 100_000 / divisor, 4), ("large", 1, 5_000_000 / divisor)] {
-        let (local, remote) = (home.path().join(set), format!("s3:lab/{set}"));
+        let local = home.path().join(set);
+        let remote = format!("s3:lab/{set}");
         write_files(&local, files, kilobytes)?;
         let local = local.display().to_string();
         store.rclone(&["move", "--transfers=16", "--no-check-dest", &local, &remote])?;
@@ -42,7 +43,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         store.rclone(&["copy", &remote, &local])?;
         let by_hand = began.elapsed().as_secs_f64();
         fs::remove_dir_all(&local)?;
-        let (before, first) = (written(&cluster)?, download(&cluster, set, "two", "fetched from")?);
+        let before = written(&cluster)?;
+        let first = download(&cluster, set, "two", "fetched from")?;
         let again = download(&cluster, set, "two", "from the cache")?;
         let other_node = download(&cluster, set, "other", "from the cache")?;
         let share = (written(&cluster)? - before) as f64 / (files * kilobytes * 1000) as f64;

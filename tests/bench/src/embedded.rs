@@ -21,7 +21,8 @@ const LONE_CALLS: usize = 500;
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title("Empty Rust functions in an embedded scheduler");
-    let (runtime, folder) = (tokio::runtime::Runtime::new()?, tempfile::tempdir()?);
+    let runtime = tokio::runtime::Runtime::new()?;
+    let folder = tempfile::tempdir()?;
     let (figures, machine) = MachineSpeed::around(|| {
         let mut all = runtime.block_on(figures("embedded_memory", Scheduler::in_memory()))?;
         all.extend(runtime.block_on(figures("embedded_disk", Scheduler::at(folder.path())))?);
@@ -37,7 +38,8 @@ async fn call(scheduler: &Scheduler) -> Result<()> {
 async fn figures(name: &str, builder: SchedulerBuilder) -> Result<Vec<BenchFigure>> {
     let scheduler = builder.function("empty", |(): (), _| async { Ok(()) }).limit(LIMIT).start().await?;
     let calls = CALLERS * CALLS_OF_EACH;
-    let (began, mut callers) = (Instant::now(), JoinSet::new());
+    let began = Instant::now();
+    let mut callers = JoinSet::new();
     for scheduler in std::iter::repeat_n(scheduler.clone(), CALLERS as usize) {
         callers.spawn(async move {
             for _ in 0..CALLS_OF_EACH {

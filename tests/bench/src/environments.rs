@@ -29,7 +29,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         return Ok(());
     };
     let tools = python::install(&["py-rattler", "uv"], "rattler")?;
-    let (folder, uv) = (author.folder(), tools.with_file_name("uv"));
+    let folder = author.folder();
+    let uv = tools.with_file_name("uv");
     make_packages(folder)?;
     author.make_python_image("localhost/python:3", &tools)?;
     let image = registry.push(&author, "localhost/python:3", "python:3")?;

@@ -38,7 +38,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     };
     replicas.start_all()?;
     let mut backlog = Backlog::queue(&replicas, RUNS, u32::try_from(NODES)?)?;
-    let (mut all, mut last) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut last = None;
     for fault in faults {
         let (took, machine) = MachineSpeed::around(|| {
             let took = (0..TIMES).map(|_| fail_over(&mut replicas, &mut backlog, *fault));

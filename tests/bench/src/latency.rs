@@ -120,7 +120,8 @@ fn figures(name: &str, mut samples: Vec<f64>, target: Option<f64>) -> Vec<BenchF
         BenchFigure::new(format!("{name}_p{share}"), percentile(samples, share), "ms")
             .with("samples", samples.len())
     };
-    let (median, tail) = (figure(50, &mut samples), figure(99, &mut samples));
+    let median = figure(50, &mut samples);
+    let tail = figure(99, &mut samples);
     let median = match target {
         Some(most) => median.target(FigureBound::Below(most)),
         None => median,

@@ -90,7 +90,8 @@ fn wait_for_ready(server: &MeasuredServer, state: &str) -> Result<()> {
 
 /// The CPU time of the controller while nothing happens but heartbeats, in percent of a core.
 fn heartbeats(server: &MeasuredServer) -> Result<f64> {
-    let (began, before) = (Instant::now(), ProcessCpu::read(server.pid()?)?.own);
+    let began = Instant::now();
+    let before = ProcessCpu::read(server.pid()?)?.own;
     thread::sleep(SPAN);
     let used = ProcessCpu::read(server.pid()?)?.own - before;
     ensure!(began.elapsed() >= SPAN, "the clock jumped");

@@ -100,13 +100,15 @@ pub(crate) fn array(report: &mut BenchReport) -> Result<()> {
 /// The server's resident memory, once it is stable.
 fn settled(server: &MeasuredServer) -> Result<u64> {
     let pid = server.pid()?;
-    let (mut value, mut since) = (resident_bytes(pid)?, Instant::now());
+    let mut value = resident_bytes(pid)?;
+    let mut since = Instant::now();
     let deadline = since + STILL * 30;
     while since.elapsed() < STILL && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(50));
         let now = resident_bytes(pid)?;
         if now.abs_diff(value) > NOTHING {
-            (value, since) = (now, Instant::now());
+            value = now;
+            since = Instant::now();
         }
     }
     resident_bytes(pid)

@@ -48,7 +48,9 @@ pub(crate) fn chain(report: &mut BenchReport) -> Result<()> {
         Ok(began.elapsed())
     };
     let ((mut chains, mut singles), machine) = MachineSpeed::around(|| {
-        let (mut chains, mut singles, empty) = (Vec::new(), Vec::new(), job::smallest("/bin/true"));
+        let mut chains = Vec::new();
+        let mut singles = Vec::new();
+        let empty = job::smallest("/bin/true");
         for round in 0..ROUNDS {
             let name = format!("chain{round}");
             chains.push(seconds(name.clone(), pipeline(CHAIN, 1, &name, &empty))?);

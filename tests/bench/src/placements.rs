@@ -83,7 +83,8 @@ fn figures_of(name: &str, mut measurement: ChurnMeasurement, largest: bool) -> V
         measurement.cluster.into_passes().iter().map(|pass| pass.as_secs_f64() * 1e6).collect();
     let mut pass =
         |share| BenchFigure::new(format!("{name}_p{share}"), percentile(&mut passes, share), "us a pass");
-    let (p50, p99) = (pass(50), pass(99));
+    let p50 = pass(50);
+    let p99 = pass(99);
     let rate = percentile(&mut measurement.rates, 50);
     let rate = BenchFigure::new(name, rate, "placements/s").with("completions_before_a_sync", AT_ONCE);
     let bound = LONGEST_PASS.as_secs_f64() * 1e6;
@@ -125,7 +126,8 @@ impl ChurnMeasurement {
         // Warms the processor's caches, which another cluster has used since.
         cluster.complete(AT_ONCE);
         cluster.refill();
-        let (before, spent) = (cluster.measured(), cluster.spent());
+        let before = cluster.measured();
+        let spent = cluster.spent();
         while cluster.measured() - before < TURN {
             cluster.resume();
             cluster.complete(AT_ONCE);

@@ -46,7 +46,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title(
         "Acknowledged submissions, each synced by a majority, with 1, 3 and 5 controllers on this machine",
     );
-    let (mut all, mut last) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut last = None;
     for size in SIZES {
         let mut replicas = Replicas::found(size)?;
         replicas.start_all()?;
@@ -72,8 +73,8 @@ struct LeaderUnderTest {
 impl LeaderUnderTest {
     fn of(replicas: &Replicas) -> Result<LeaderUnderTest> {
         let at = replicas.leader()?.at;
-        let (server, token) =
-            (format!("http://{}", replicas.caller(at).address()), replicas.token().to_owned());
+        let server = format!("http://{}", replicas.caller(at).address());
+        let token = replicas.token().to_owned();
         let connection = Connection::new(&server, &token);
         let pool = json!({ "type": "amlcompute", "size": "Standard_F64s_v2", "max_instances": 1 });
         connection.put(&format!("/pools/{POOL}"), &pool)?;
@@ -200,7 +201,8 @@ fn syncs_per_second(folder: &Path) -> Result<f64> {
     let mut file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
     file.write_all(&vec![0; ENTRY * ENTRIES])?;
     file.sync_all()?;
-    let (began, mut count) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut count = 0;
     while began.elapsed() < DISK {
         if count % ENTRIES == 0 {
             file.rewind()?;

@@ -81,7 +81,9 @@ fn accasim(jobs: &[WorkloadJob]) -> Result<f64> {
     let mut text = String::new();
     for (at, job) in jobs.iter().enumerate() {
         let seconds = |time: Micros| time.0 / 1_000_000;
-        let (submitted, runs, processors) = (seconds(job.submitted), seconds(job.runs), job.processors());
+        let submitted = seconds(job.submitted);
+        let runs = seconds(job.runs);
+        let processors = job.processors();
         let limit = job.requested.map_or(-1, |limit| seconds(limit) as i64);
         writeln!(
             text,

@@ -103,7 +103,8 @@ impl MeasuredServer {
                 anyhow::Ok(ProcessCpu { own: sum.own + one.own, children: sum.children + one.children })
             })
         };
-        let (agents, keepers) = (of(self.cluster.agents()?)?.own, of(self.cluster.keepers()?)?);
+        let agents = of(self.cluster.agents()?)?.own;
+        let keepers = of(self.cluster.keepers()?)?;
         let sum = controller + agents + keepers.own + keepers.children;
         Ok(CpuUsage {
             all: self.cpu_cgroup.as_ref().map_or(Ok(sum), CpuCgroup::micros)?,

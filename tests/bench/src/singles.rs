@@ -33,7 +33,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let connection = server.connect();
         let before_all = ended(&connection)?;
         let ((accepted, elapsed, used), machine) = MachineSpeed::around(|| {
-            let (began, before) = (Instant::now(), server.used()?);
+            let began = Instant::now();
+            let before = server.used()?;
             submit(&server)?;
             let accepted = began.elapsed();
             wait::until_within(wait::DEADLINE * 5, "all runs to end", || {

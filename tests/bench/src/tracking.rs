@@ -19,23 +19,25 @@ const REQUESTS: [&str; 4] = ["log_metric", "batch_1000", "search_30000", "histor
 pub(crate) fn api(report: &mut BenchReport) -> Result<()> {
     report.title("MLflow's API over one connection, beside mlflow server on SQLite");
     let python = python::install(&["mlflow==3.19.0"], "mlflow")?;
-    let (server, work) = (MeasuredServer::start()?, tempfile::tempdir()?);
-    let (url, token) = (server.cluster.url(), work.path().join("token"));
+    let server = MeasuredServer::start()?;
+    let work = tempfile::tempdir()?;
+    let url = server.cluster.url();
+    let token = work.path().join("token");
     fs::write(&token, server.cluster.token()?)?;
     let numbers = python::run(&python, include_str!("tracking.py"), &[Path::new(&url), &token, work.path()])?;
     let (all, _) = numbers.as_chunks::<3>();
     ensure!(all.len() == 2 * REQUESTS.len(), "unexpected figures {numbers:?}");
     let mut figures = Vec::new();
-    for (name, ([rate, _, p99], [its_rate, its_median, _])) in
+    for (name, ([rate, _, p99], [mlflow_rate, mlflow_median, _])) in
         REQUESTS.iter().zip(all.iter().zip(&all[REQUESTS.len()..]))
     {
-        let ratio = BenchFigure::new(format!("tracking_{name}_ratio"), rate / its_rate, "times");
+        let ratio = BenchFigure::new(format!("tracking_{name}_ratio"), rate / mlflow_rate, "times");
         figures.push(
-            ratio.target(FigureBound::AtLeast(5.0)).with("per_second", *rate).with("of_mlflow", *its_rate),
+            ratio.target(FigureBound::AtLeast(5.0)).with("per_second", *rate).with("of_mlflow", *mlflow_rate),
         );
         figures.push(
             BenchFigure::new(format!("tracking_{name}_p99"), *p99, "ms")
-                .target(FigureBound::Below(*its_median)),
+                .target(FigureBound::Below(*mlflow_median)),
         );
     }
     report.add("tracking_api", figures, None)
@@ -46,7 +48,8 @@ pub(crate) fn beside_array(report: &mut BenchReport) -> Result<()> {
     report.title("An array of 10,000 runs while a client logs 10,000 points a second, in batches of 1,000");
     let server = MeasuredServer::start()?;
     server.warm_node()?;
-    let (connection, mlflow) = (server.connect(), server.connect().for_mlflow());
+    let connection = server.connect();
+    let mlflow = server.connect().for_mlflow();
     let run = mlflow.post("/runs/create", &json!({}))?["run"]["info"]["run_id"].take();
     let array = |name: &str| {
         let began = Instant::now();
@@ -55,10 +58,11 @@ pub(crate) fn beside_array(report: &mut BenchReport) -> Result<()> {
         ensure!(ended["elements"]["completed"] == RUNS, "not all runs completed: {ended}");
         Ok(began.elapsed().as_secs_f64())
     };
-    let (before, mut points) = (array("before")?, 0);
+    let before = array("before")?;
+    let mut points = 0;
     let loaded = thread::scope(|scope| {
-        let (began, arrays) =
-            (Instant::now(), scope.spawn(|| anyhow::Ok(array("under-1")? + array("under-2")?)));
+        let began = Instant::now();
+        let arrays = scope.spawn(|| anyhow::Ok(array("under-1")? + array("under-2")?));
         while !arrays.is_finished() {
             let point =
                 |n: u64| json!({"key": format!("m{}", n % 10), "value": 0.5, "timestamp": n, "step": n / 10});

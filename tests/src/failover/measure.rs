@@ -20,7 +20,7 @@ pub enum LeaderFault {
     Cut,
 }
 
-/// Times from just before the fault.
+/// The durations of one fail-over, measured from just before the fault.
 #[derive(Debug, Clone, Copy)]
 pub struct FailoverTimes {
     /// Until there was a new leader.

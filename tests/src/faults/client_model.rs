@@ -165,17 +165,17 @@ impl ClientModel {
         Ok(())
     }
 
-    /// Submits with this many clients while `done` runs, and returns its result.
-    pub fn submit_during<T>(&self, clients: usize, done: impl FnOnce() -> Result<T>) -> Result<T> {
+    /// Submits with this many clients while `work` runs, and returns its result.
+    pub fn submit_during<T>(&self, clients: usize, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let stop = AtomicBool::new(false);
         thread::scope(|scope| {
             let submitting = scope.spawn(|| self.submit_until(&stop, clients));
-            // If `done` panics, the clients must stop too, or the scope would wait for them for ever.
-            let done = panic::catch_unwind(AssertUnwindSafe(done));
+            // If `work` panics, the clients must stop too, or the scope would wait for them for ever.
+            let outcome = panic::catch_unwind(AssertUnwindSafe(work));
             stop.store(true, Ordering::Release);
             let submitted = submitting.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
-            let done = done.unwrap_or_else(|panic| panic::resume_unwind(panic))?;
-            submitted.map(|()| done)
+            let outcome = outcome.unwrap_or_else(|panic| panic::resume_unwind(panic))?;
+            submitted.map(|()| outcome)
         })
     }
 
@@ -250,7 +250,8 @@ impl ClientModel {
         if self.elements > 1 {
             body["count"] = self.elements.into();
         }
-        let (body, key) = (body.to_string(), format!("{:032x}", self.keys.wrapping_add(number as u128)));
+        let body = body.to_string();
+        let key = format!("{:032x}", self.keys.wrapping_add(number as u128));
         let mut submission = ClientSubmission { name, elements: self.elements, tries: Vec::new() };
         let begun = Instant::now();
         for server in (number..).map(|at| at % self.servers.len()) {

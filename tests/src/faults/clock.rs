@@ -87,7 +87,7 @@ impl FakeClock {
     pub fn set_rate(&self, seconds: f64, rate: f64) -> Result<()> {
         ensure!(
             self.faked == FakedClocks::WallAndMonotonic,
-            "only a clock with `Faked::WallAndMonotonic` can run at another rate"
+            "only a clock with `FakedClocks::WallAndMonotonic` can run at another rate"
         );
         ensure!(rate > 0.0, "the rate must be positive, not {rate}");
         self.write(&format!("{seconds:+.6} x{rate:.6}"))

@@ -71,11 +71,13 @@ impl Delay {
             let queue = host.inside(queue)?.context("cannot open a packet queue")?;
             queues.push(DelayedPackets { queue, packets: VecDeque::new() });
         }
-        let (micros, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-        let (by_now, stopped) = (micros.clone(), stop.clone());
+        let micros = Arc::new(AtomicU64::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
+        let shared_micros = micros.clone();
+        let shared_stop = stop.clone();
         let thread = thread::Builder::new()
             .name("delay".to_owned())
-            .spawn(move || delay_packets(queues, &by_now, &stopped))?;
+            .spawn(move || delay_packets(queues, &shared_micros, &shared_stop))?;
         let delay = Delay { micros, stop, thread: Some(thread), hosts };
         delay.set(by);
         delay.rule("-A")?;

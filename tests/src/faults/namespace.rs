@@ -45,9 +45,9 @@ impl Namespace {
     pub(super) fn add(names: &[String]) -> Result<Vec<Namespace>> {
         let script: String = names.iter().map(|name| format!("netns add {name}\n")).collect();
         succeed(Command::new("ip").args(["-batch", "-"]), &script)?;
-        let of =
+        let open_namespace =
             |name: &String| Ok(Namespace { name: name.clone(), file: open(&Path::new(FOLDER).join(name))? });
-        names.iter().map(of).collect()
+        names.iter().map(open_namespace).collect()
     }
 
     pub(super) fn name(&self) -> &str {
@@ -103,8 +103,10 @@ fn processes_in(inode: u64) -> Result<Vec<ProcessHandle>> {
     let mut found = Vec::new();
     for pid in handle::all()? {
         // A process that has ended meanwhile has no namespace.
-        let of = fs::metadata(format!("/proc/{pid}/ns/net"));
-        if of.is_ok_and(|of| of.ino() == inode) && pid.cast_unsigned() != std::process::id() {
+        let namespace = fs::metadata(format!("/proc/{pid}/ns/net"));
+        if namespace.is_ok_and(|namespace| namespace.ino() == inode)
+            && pid.cast_unsigned() != std::process::id()
+        {
             found.extend(ProcessHandle::of(pid));
         }
     }

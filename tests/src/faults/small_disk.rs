@@ -109,9 +109,9 @@ fn sweep() -> Result<()> {
 /// Mount points of disks that dead test processes have left.
 fn mounts_of_dead_tests() -> Result<Vec<String>> {
     let mounts = fs::read_to_string("/proc/self/mounts").context("cannot read the list of mounts")?;
-    let of = |line: &str| {
+    let abandoned_mount = |line: &str| {
         let (source, rest) = line.split_once(' ')?;
         owner_is_dead(source).then(|| rest.split(' ').next().unwrap_or_default().to_owned())
     };
-    Ok(mounts.lines().filter_map(of).collect())
+    Ok(mounts.lines().filter_map(abandoned_mount).collect())
 }

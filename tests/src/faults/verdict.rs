@@ -50,7 +50,8 @@ impl ClientVerdict {
             wrong.push(format!("a submission waited {:?}, longer than {longest_wait:?}", self.longest_wait));
         }
         if !wrong.is_empty() {
-            let (shown, all) = (wrong.len().min(50), wrong.len());
+            let shown = wrong.len().min(50);
+            let all = wrong.len();
             bail!("{all} problems in {} submissions:\n{}", self.submitted, wrong[..shown].join("\n"));
         }
         Ok(())
@@ -175,8 +176,11 @@ fn wrong_element(
 /// The state of every run that a server knows.
 fn states(caller: &TestCaller) -> Result<BTreeMap<String, String>> {
     let runs = caller.list("/runs")?;
-    let of = |run: &Value| Some((run["name"].as_str()?.to_owned(), run["state"].as_str()?.to_owned()));
-    runs.iter().map(|run| of(run).with_context(|| format!("a run without name or state: {run}"))).collect()
+    let name_and_state =
+        |run: &Value| Some((run["name"].as_str()?.to_owned(), run["state"].as_str()?.to_owned()));
+    runs.iter()
+        .map(|run| name_and_state(run).with_context(|| format!("a run without name or state: {run}")))
+        .collect()
 }
 
 fn is_over(state: &str) -> bool {
@@ -198,7 +202,8 @@ fn longest_silence(submissions: &[ClientSubmission]) -> Duration {
         first = first.min(*from);
         *from = first;
     }
-    let (mut longest, mut last) = (Duration::ZERO, Duration::ZERO);
+    let mut longest = Duration::ZERO;
+    let mut last = Duration::ZERO;
     // Start and end of the period in which clients waited and then gave up.
     let mut given_up: Option<(Duration, Duration)> = None;
     for (until, from, acknowledged) in asked {

@@ -44,7 +44,8 @@ fn waiting_ends_with_the_acknowledgement() {
 
 #[test]
 fn acknowledged_runs_must_exist_and_be_completed() {
-    let (acknowledged, unknown) = (asked(0, 1, true), asked(0, 1, false));
+    let acknowledged = asked(0, 1, true);
+    let unknown = asked(0, 1, false);
     assert_eq!(wrong_state(&acknowledged, Some("Completed")), None);
     for state in [None, Some("Failed"), Some("Running")] {
         assert!(wrong_state(&acknowledged, state).is_some(), "{state:?}");

@@ -47,7 +47,7 @@ struct RunningMachine {
     first: ProcessHandle,
 }
 
-/// Where a machine keeps its files on this one.
+/// Where a machine keeps its files on the host.
 pub(super) struct MachineFolders<'a> {
     pub(super) own: PathBuf,
     pub(super) system: &'a Path,
@@ -82,7 +82,7 @@ impl TestMachine {
         self.address
     }
 
-    /// Where this machine has the root folder of the test's machine. Programs that are installed there are not in it.
+    /// The path of the machine's root folder on the host. It does not contain the preinstalled programs.
     pub fn disk(&self) -> PathBuf {
         self.folder.join("disk")
     }
@@ -164,7 +164,8 @@ impl TestMachine {
         let output = self.output(line)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         if !output.status.success() {
-            let (said, errors) = (text(&output.stdout), text(&output.stderr));
+            let said = text(&output.stdout);
+            let errors = text(&output.stderr);
             bail!("`{line}` on {}: {}\n{said}{errors}", self.name, output.status);
         }
         Ok(text(&output.stdout))

@@ -48,7 +48,8 @@ impl TestMachines {
         }
         let Some(network) = NetworkHosts::new(test, names.len())? else { return Ok(None) };
         let folder = tempfile::Builder::new().prefix("tidegate-machines-").tempdir()?;
-        let (system, shared) = (folder.path().join("system"), folder.path().join("shared"));
+        let system = folder.path().join("system");
+        let shared = folder.path().join("shared");
         fs::create_dir(&shared)?;
         system::add_systemctl(&system)?;
         if with_tidegate {

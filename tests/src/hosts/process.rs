@@ -1,4 +1,4 @@
-//! The processes of a machine, as this machine sees them.
+//! The processes of a machine, as the host sees them.
 
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
@@ -16,7 +16,7 @@ pub struct MachineProcess {
 }
 
 impl MachineProcess {
-    /// The process id on this machine; it has another one on its own.
+    /// The process id on the host, which differs from the one inside the test's machine.
     pub fn pid(&self) -> i32 {
         self.handle.pid
     }

@@ -51,9 +51,10 @@ impl Lab {
         Ok(submitted.status.success())
     }
 
-    /// Submits short runs, one after another, while `done` runs. Returns its result.
-    pub fn submit_during<T>(&self, prefix: &str, done: impl FnOnce() -> Result<T>) -> Result<T> {
-        let (stop, number) = (AtomicBool::new(false), AtomicUsize::new(0));
+    /// Submits short runs, one after another, while `work` runs. Returns its result.
+    pub fn submit_during<T>(&self, prefix: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let stop = AtomicBool::new(false);
+        let number = AtomicUsize::new(0);
         thread::scope(|scope| {
             let submitting = scope.spawn(|| -> Result<()> {
                 while !stop.load(Ordering::Acquire) {
@@ -63,12 +64,12 @@ impl Lab {
                 }
                 Ok(())
             });
-            // If `done` panics, the client must stop too, or the scope would wait for it for ever.
-            let done = panic::catch_unwind(panic::AssertUnwindSafe(done));
+            // If `work` panics, the client must stop too, or the scope would wait for it for ever.
+            let outcome = panic::catch_unwind(panic::AssertUnwindSafe(work));
             stop.store(true, Ordering::Release);
             let submitted = submitting.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
-            let done = done.unwrap_or_else(|panic| panic::resume_unwind(panic))?;
-            submitted.map(|()| done)
+            let outcome = outcome.unwrap_or_else(|panic| panic::resume_unwind(panic))?;
+            submitted.map(|()| outcome)
         })
     }
 

@@ -58,7 +58,8 @@ END"
     }
 
     fn start_controller(&self, machine: &TestMachine) -> Result<()> {
-        let (file, lost_after) = (format!("{DATA}/controller.toml"), self.lost_after);
+        let file = format!("{DATA}/controller.toml");
+        let lost_after = self.lost_after;
         machine.run(&format!(
             "grep -q '^\\[workers\\]' {file} || echo '[workers]' >> {file}
              sed -i '/^\\[workers\\]/a lost_after = {lost_after}' {file}

@@ -53,7 +53,8 @@ impl Replicas {
     /// Returns the leader according to controller `at`.
     pub fn leader_by(&self, at: usize) -> Result<CurrentLeader> {
         let status = self.status(at)?;
-        let (id, term) = (status["controller"].as_u64(), status["term"].as_u64());
+        let id = status["controller"].as_u64();
+        let term = status["term"].as_u64();
         let at = id.and_then(|id| self.index_of(id)).with_context(|| format!("no controller in {status}"))?;
         Ok(CurrentLeader { at, term: term.with_context(|| format!("no term in {status}"))? })
     }

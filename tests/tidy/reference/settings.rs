@@ -11,12 +11,14 @@ struct SettingField<'a> {
 /// Empty if there is no such struct.
 fn fields<'a>(source: &'a str, name: &str) -> Vec<SettingField<'a>> {
     let body = source.split(&format!("struct {name} {{\n")).nth(1).unwrap_or_default();
-    let (mut fields, mut comment) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut comment = Vec::new();
     for line in body.lines().take_while(|line| *line != "}").map(str::trim) {
         if let Some(text) = line.strip_prefix("/// ") {
             comment.push(text);
         } else if let Some((name, of_type)) = line.split_once(": ") {
-            let (name, comment) = (name.rsplit(' ').next().unwrap(), std::mem::take(&mut comment).join(" "));
+            let name = name.rsplit(' ').next().unwrap();
+            let comment = std::mem::take(&mut comment).join(" ");
             fields.push(SettingField { name, of_type, comment });
         }
     }
@@ -43,14 +45,16 @@ fn rows(source: &str, above: &str, field: &SettingField<'_>) -> String {
 fn the_reference_has_every_setting() {
     const HEAD: &str = "| key | default | meaning |\n|---|---|---|\n";
     let folders = ["nodes/server/src", "nodes/cloud/src", "nodes/oidc/src", "nodes/admission/src/data"];
-    let files =
-        tree::files(".rs").into_iter().filter(|file| folders.iter().any(|it| file.path.starts_with(it)));
+    let files = tree::files(".rs")
+        .into_iter()
+        .filter(|file| folders.iter().any(|folder| file.path.starts_with(folder)));
     let source: String = files.map(|file| file.text).collect();
     let mut page = format!(
         "# Settings\n\nThe keys of the TOML file for `tidegate up --config`; `[]` marks a list. `make reference` generates this page.\n\
          [`tidegate config`](./server.md#configuration) changes many of them while the server runs.\n\n{HEAD}"
     );
-    let (server, mut tables) = (fields(&source, "ServerConfig"), String::new());
+    let server = fields(&source, "ServerConfig");
+    let mut tables = String::new();
     for field in &server {
         let rows = rows(&source, "", field);
         if rows.lines().count() == 1 {

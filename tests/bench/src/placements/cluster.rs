@@ -50,7 +50,8 @@ impl ChurningCluster {
     /// Acknowledges all writes. After each one the core applies entries and plans the next one.
     fn settle(&mut self) {
         loop {
-            let (began, applied) = (Instant::now(), self.single.core.state().applied());
+            let began = Instant::now();
+            let applied = self.single.core.state().applied();
             if !self.single.sync() {
                 break;
             }
