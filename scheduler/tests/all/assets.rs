@@ -52,6 +52,7 @@ fn label(version: Option<&str>, key: &str, value: Option<&str>) -> AssetChange {
     AssetChange::Label { version: version.map(str::to_owned), labels }
 }
 
+/// Adds a version, and returns its name, followed by " known" if it existed already.
 fn add(state: &mut State, version: Option<&str>, definition: &str) -> String {
     match ask(state, put(version, definition)) {
         Ok(Outcome::Asset { version, known }) => format!("{version}{}", if known { " known" } else { "" }),
@@ -183,6 +184,7 @@ fn every_change_needs_the_role_of_its_kind_and_is_audited() {
     );
 }
 
+/// Raises the machine version of a cluster with one controller.
 pub(crate) fn raise(state: &mut State, to: u32) {
     let card = ControllerCard { supports: to, ..ControllerCard::default() };
     let seen = Command::Observed(Observation::ControllerSeen { id: ControllerId(1), card });
@@ -230,7 +232,8 @@ fn environments_of_version_2_become_assets() {
 
 #[test]
 fn a_registry_keeps_assets_without_versions_and_limits_their_bytes() {
-    let (state, key) = (&mut State::new(), AssetKey::new("lab", AssetKind::MODEL, "my model"));
+    let state = &mut State::new();
+    let key = AssetKey::new("lab", AssetKind::MODEL, "my model");
     let mut change = |change| {
         ask_with(state, None, ClientCommand::Asset(Box::new(AssetCommand::new(key.clone(), change))))
     };

@@ -23,11 +23,12 @@ fn renew(secrets_key: &[u8]) -> ClientCommand {
 }
 
 fn set_secret(key: &[u8]) -> ClientCommand {
-    let (workspace, name) = ("default".to_owned(), "token".to_owned());
+    let workspace = "default".to_owned();
+    let name = "token".to_owned();
     ClientCommand::SetSecret { workspace, name, key: key.to_vec(), value: b"value".to_vec() }
 }
 
-fn has_stored(controller: u64) -> (ControllerId, ControllerCard) {
+fn card_with_new_authority(controller: u64) -> (ControllerId, ControllerCard) {
     let supports = tidegate_scheduler::version::NEWEST;
     (ControllerId(controller), ControllerCard { supports, authority: Some(NEW), ..ControllerCard::default() })
 }
@@ -56,7 +57,7 @@ fn a_renewal_ends_by_itself_when_all_members_have_new_certificates_but_not_befor
     let week = ends_at(state.authority().renewal().unwrap());
     let certified =
         |node, authority| Command::Observed(Observation::NodeCertified { node: NodeId(node), authority });
-    for (id, card) in [has_stored(1), has_stored(2)] {
+    for (id, card) in [card_with_new_authority(1), card_with_new_authority(2)] {
         apply(&mut state, Command::Observed(Observation::ControllerSeen { id, card }));
     }
     apply(&mut state, certified(1, NEW));
@@ -75,7 +76,7 @@ fn a_renewal_ends_by_itself_when_all_members_have_new_certificates_but_not_befor
 fn the_leader_ends_a_renewal_that_is_over() {
     let mut cluster = ManualCluster::new();
     assert_eq!(cluster.execute(renew(b"key")), DONE);
-    let (peer, card) = has_stored(1);
+    let (peer, card) = card_with_new_authority(1);
     cluster.step(Input::PeerSaid { peer, card });
     let week = ends_at(cluster.core.state().authority().renewal().unwrap());
     cluster.moment.elapsed = Millis(week.0 - 10);
@@ -94,7 +95,7 @@ fn an_operator_can_end_a_renewal_once_the_connected_controllers_can_go_on() {
     assert_eq!(cluster.execute(end()), DONE, "there is none");
     assert_eq!(cluster.execute(renew(b"key")), DONE);
     assert_eq!(cluster.execute(end()), Err(Refusal::AuthorityNotStored(ControllerId(1))));
-    let (peer, card) = has_stored(1);
+    let (peer, card) = card_with_new_authority(1);
     cluster.step(Input::PeerSaid { peer, card });
     let is_behind =
         |cluster: &ManualCluster| cluster.core.state().authority().renewal().unwrap().is_behind(NodeId(1));
@@ -116,7 +117,7 @@ fn secrets_stay_readable_with_either_authority() {
     let key = |cluster: &ManualCluster, id| cluster.core.state().secrets_key(id).unwrap().to_vec();
     assert_eq!([key(&cluster, FORMER), key(&cluster, NEW)], [b"key", b"new"]);
     assert_eq!(cluster.execute(set_secret(b"key")), DONE);
-    let (peer, card) = has_stored(1);
+    let (peer, card) = card_with_new_authority(1);
     cluster.step(Input::PeerSaid { peer, card });
     assert_eq!(cluster.execute(ClientCommand::EndAuthorityRenewal { id: NEW }), DONE);
     assert_eq!(key(&cluster, NEW), b"new");

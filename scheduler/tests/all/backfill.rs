@@ -39,6 +39,7 @@ fn in_one_pass(cluster: &mut ManualCluster, inputs: impl FnOnce(&mut ManualClust
     cluster.run_effects();
 }
 
+/// The minute in which each run started.
 fn started(cluster: &ManualCluster) -> BTreeMap<String, u64> {
     let state = cluster.core.state();
     let starts = cluster.events.iter().filter_map(|event| match &event.what {
@@ -145,18 +146,18 @@ fn a_large_run_gets_a_reservation_after_an_hour() {
 fn a_placed_run_keeps_no_reservation() {
     let mut cluster = ManualCluster::with(Limits { patience: Millis::seconds(60), ..Limits::default() });
     cluster.apply_pool(pool("main", 4, 2, 2));
-    let of = |team: &str, submit: Submit| {
+    let of_team = |team: &str, submit: Submit| {
         let scheduling = Scheduling { team: Some(team.into()), ..Scheduling::default() };
         Submit { scheduling, ..submit }
     };
-    cluster.submit(of("c", run("holds", 1, Need::WholeNode)));
-    cluster.submit(of("b", run("shares", 1, vcpu(1))));
-    cluster.submit(of("a", run("patient", 1, Need::WholeNode)));
+    cluster.submit(of_team("c", run("holds", 1, Need::WholeNode)));
+    cluster.submit(of_team("b", run("shares", 1, vcpu(1))));
+    cluster.submit(of_team("a", run("patient", 1, Need::WholeNode)));
     cluster.advance(Millis::seconds(90));
     let (node, fence) = cluster.attempt_of("holds");
     in_one_pass(&mut cluster, |cluster| {
-        cluster.send(ClientCommand::Submit(Box::new(of("b", run("later", 1, Need::WholeNode)))));
-        cluster.send(ClientCommand::Submit(Box::new(of("a", run("small", 1, vcpu(1))))));
+        cluster.send(ClientCommand::Submit(Box::new(of_team("b", run("later", 1, Need::WholeNode)))));
+        cluster.send(ClientCommand::Submit(Box::new(of_team("a", run("small", 1, vcpu(1))))));
         cluster.end(node, fence, End::Succeeded);
     });
     let started = |name: &str| {
@@ -183,7 +184,8 @@ fn a_reservation_does_not_rely_on_a_node_that_the_provider_refuses() {
     cluster.send(ClientCommand::Submit(Box::new(run("large", 1, Need::WholeNode))));
     cluster.send(ClientCommand::Submit(Box::new(run("small", 99, vcpu(2)))));
     cluster.sync_all();
-    let (mut starts, mut requested_at) = (BTreeMap::new(), BTreeMap::new());
+    let mut starts = BTreeMap::new();
+    let mut requested_at = BTreeMap::new();
     let mut minute = 0_u64;
     while !cluster.executions.iter().any(|assignment| assignment.run == "large") {
         minute += 1;

@@ -12,7 +12,8 @@ use tidegate_scheduler::{Input, State};
 
 fn file(controller: u64, keys: &[(&str, u64)]) -> ClientCommand {
     let shared = keys.iter().map(|(key, value)| ((*key).to_owned(), value.to_string())).collect();
-    let (controller, file) = (ControllerId(controller), ConfigFile { shared, ..ConfigFile::default() });
+    let controller = ControllerId(controller);
+    let file = ConfigFile { shared, ..ConfigFile::default() };
     ClientCommand::Configure(Box::new(ConfigCommand::File { controller, file }))
 }
 
@@ -23,12 +24,15 @@ fn set(key: &str, value: u64) -> ClientCommand {
 #[test]
 fn an_edit_of_a_file_changes_the_cluster_and_an_old_value_does_not() {
     let mut state = State::founded(&[1, 2]);
+    // Applies a command, and lists each value with the controller whose file has set it. `c0` stands for a client.
     let mut after = |command| {
         let commands = vec![Command::Client { key: None, command }];
         state.apply(state.applied() + 1, &Entry { now: state.now(), wall: state.wall(), commands });
         let values = state.configuration().values().iter();
         let origin = |file: Option<ControllerId>| file.map_or(0, |file| file.0);
-        values.map(|(key, it)| format!("{key}={} c{} ", it.json, origin(it.file))).collect::<String>()
+        values
+            .map(|(key, value)| format!("{key}={} c{} ", value.json, origin(value.file)))
+            .collect::<String>()
     };
     assert_eq!(after(file(2, &[("a", 1)])), "a=1 c2 ");
     assert_eq!(after(file(1, &[("a", 2), ("b", 2)])), "a=1 c2 b=2 c1 ", "the first file wins, and lacks b");

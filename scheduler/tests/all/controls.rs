@@ -35,7 +35,8 @@ fn drain_node(node: u64) -> ClientCommand {
 }
 
 fn drain_pool(drains: bool) -> ClientCommand {
-    let (workspace, pool) = ("default".into(), "main".into());
+    let workspace = "default".into();
+    let pool = "main".into();
     if drains {
         ClientCommand::DrainPool { workspace, pool, reason: String::new() }
     } else {
@@ -255,7 +256,8 @@ fn a_node_that_was_drained_alone_is_not_resumed_with_its_pool() {
 #[test]
 fn a_node_whose_fair_share_drain_ends_is_drained_with_its_pool() {
     let mut state = State::new();
-    let (node, own) = (NodeId(1), PoolId(1));
+    let node = NodeId(1);
+    let pool_id = PoolId(1);
     let client = |command| Command::Client { key: None, command };
     let mut apply = |commands: Vec<Command>| {
         let entry = Entry { now: Millis(0), wall: WallMicros(0), commands };
@@ -265,9 +267,9 @@ fn a_node_whose_fair_share_drain_ends_is_drained_with_its_pool() {
     };
     let fair_share_drain = vec![
         client(ClientCommand::ApplyPool(Box::new(pool("main", 4, 0, 1)))),
-        Command::Plan(PlanCommand::RequestNode { pool: own }),
+        Command::Plan(PlanCommand::RequestNode { pool: pool_id }),
         Command::Observed(Observation::NodeReady { node, incarnation: 1 }),
-        Command::Plan(PlanCommand::GiveWay { node, pool: own }),
+        Command::Plan(PlanCommand::GiveWay { node, pool: pool_id }),
     ];
     assert_eq!(apply(fair_share_drain), Some((false, false)));
     let ends = Command::Plan(PlanCommand::Stay { node });

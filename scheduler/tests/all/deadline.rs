@@ -25,13 +25,14 @@ fn with_deadline(name: &str, work: u64, span: u64) -> Submit {
     Submit { pool: Some("spot".into()), scheduling, ..run(name, 1, Need::WholeNode) }
 }
 
-/// A provider whose nodes boot in 15 minutes. `there` returns whether low-priority VMs are available in a given minute.
+/// A provider whose nodes boot in 15 minutes.
 struct TestProvider {
+    /// Whether low-priority VMs are available in a given minute.
     has_low_priority: fn(u64) -> bool,
     /// The minute in which each node was requested.
     requested_at: BTreeMap<NodeId, u64>,
-    /// The paid minutes of low-priority VMs and of dedicated VMs.
-    paid: [u64; 2],
+    paid_low_priority_minutes: u64,
+    paid_dedicated_minutes: u64,
 }
 
 impl TestProvider {
@@ -64,8 +65,12 @@ impl TestProvider {
         }
         for node in cluster.provisioned.iter() {
             let state = cluster.core.state();
-            let of = state.node(*node).and_then(|node| state.pool(node.pool));
-            self.paid[usize::from(of.is_some_and(|pool| pool.settings.tier == Tier::Dedicated))] += 1;
+            let pool = state.node(*node).and_then(|node| state.pool(node.pool));
+            if pool.is_some_and(|pool| pool.settings.tier == Tier::Dedicated) {
+                self.paid_dedicated_minutes += 1;
+            } else {
+                self.paid_low_priority_minutes += 1;
+            }
         }
     }
 }
@@ -82,8 +87,14 @@ fn a_run_meets_its_deadline_with_few_dedicated_hours() {
     cluster.send(ClientCommand::Submit(Box::new(with_deadline("train", 10, 20))));
     cluster.sync_all();
     let has_low_priority = |minute| !(3 * HOUR..8 * HOUR).contains(&minute);
-    let mut provider = TestProvider { has_low_priority, requested_at: BTreeMap::new(), paid: [0, 0] };
-    let (mut done, mut now) = (0, 0);
+    let mut provider = TestProvider {
+        has_low_priority,
+        requested_at: BTreeMap::new(),
+        paid_low_priority_minutes: 0,
+        paid_dedicated_minutes: 0,
+    };
+    let mut done = 0;
+    let mut now = 0;
     while done < 10 * HOUR {
         provider.process_minute(&mut cluster, now);
         cluster.advance(Millis::seconds(60));
@@ -104,8 +115,9 @@ fn a_run_meets_its_deadline_with_few_dedicated_hours() {
             nodes.into_iter().for_each(|node| cluster.evict(node.0, Millis(0)));
         }
     }
-    let near = |is: u64, expected: u64| is.abs_diff(expected) <= 15;
-    let [spot, steady] = provider.paid;
+    let near = |actual: u64, expected: u64| actual.abs_diff(expected) <= 15;
+    let spot = provider.paid_low_priority_minutes;
+    let steady = provider.paid_dedicated_minutes;
     assert!(near(now, 14 * HOUR) && near(spot, 9 * HOUR) && near(steady, 2 * HOUR), "{now} {spot} {steady}");
     cluster.sync_all();
     cluster.check();
@@ -115,7 +127,7 @@ fn a_run_meets_its_deadline_with_few_dedicated_hours() {
 fn a_deadline_that_cannot_be_met_is_refused() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(low_priority("spot"));
-    let refused = |submit| matches!(submit, Err(Refusal::BadRun { .. }));
+    let refused = |reply| matches!(reply, Err(Refusal::BadRun { .. }));
     let submit_reply =
         |cluster: &mut ManualCluster, submit| cluster.execute(ClientCommand::Submit(Box::new(submit)));
     assert!(refused(submit_reply(&mut cluster, with_deadline("late", 21, 20))));
@@ -128,7 +140,7 @@ fn a_deadline_that_cannot_be_met_is_refused() {
 }
 
 /// Advances one hour in which all runs save a checkpoint each minute. Returns the number of moves to another pool so far.
-fn moves(cluster: &mut ManualCluster) -> usize {
+fn moves_after_an_hour(cluster: &mut ManualCluster) -> usize {
     for minute in 0..60u8 {
         for (node, fence) in cluster.running() {
             let message = FromWorker::Checkpoint { fence, content: ContentId([minute; 32]) };
@@ -149,10 +161,10 @@ fn a_run_moved_by_dedicated_after_is_not_moved_back() {
     let mut train = with_deadline("train", 10, 20);
     train.scheduling.dedicated_after = Some(1);
     cluster.submit(train);
-    assert_eq!(moves(&mut cluster), 0);
+    assert_eq!(moves_after_an_hour(&mut cluster), 0);
     let (node, _) = cluster.attempt_of("train");
     cluster.evict(node.0, Millis(0));
-    assert_eq!(moves(&mut cluster), 1, "{}", cluster.layout());
+    assert_eq!(moves_after_an_hour(&mut cluster), 1, "{}", cluster.layout());
 }
 
 /// The pool's fallback is a dedicated pool. A run that is ahead of its deadline must not move there only because there is no
@@ -164,7 +176,7 @@ fn a_run_ahead_of_its_deadline_does_not_use_a_dedicated_fallback() {
     cluster.apply_pool(PoolSettings { policy, ..low_priority("spot") });
     cluster.apply_pool(PoolSettings { tier: Tier::Dedicated, ..low_priority("steady") });
     cluster.submit(with_deadline("train", 10, 20));
-    assert_eq!(moves(&mut cluster), 0);
+    assert_eq!(moves_after_an_hour(&mut cluster), 0);
     // From now on there are no low-priority VMs.
     let policy = PoolPolicy { fallbacks: vec!["steady".into()], ..PoolPolicy::default() };
     cluster.apply_pool(PoolSettings { policy, max_instances: 0, ..low_priority("spot") });
@@ -173,7 +185,7 @@ fn a_run_ahead_of_its_deadline_does_not_use_a_dedicated_fallback() {
     cluster.advance(Millis::seconds(2400));
     assert_eq!(cluster.running().len(), 0, "{}", cluster.layout());
     // After two hours the run has lost its lead of one hour, and is moved. Half an hour later it can be moved back.
-    assert!((1..=2).contains(&moves(&mut cluster)), "{}", cluster.layout());
+    assert!((1..=2).contains(&moves_after_an_hour(&mut cluster)), "{}", cluster.layout());
 }
 
 /// The run cannot start in its drained pool, so it moves to the dedicated one. After half an hour it is far enough ahead
@@ -183,7 +195,8 @@ fn a_run_does_not_return_to_a_drained_pool() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(low_priority("spot"));
     cluster.apply_pool(PoolSettings { tier: Tier::Dedicated, ..low_priority("steady") });
-    let (workspace, pool) = ("default".to_owned(), "spot".to_owned());
+    let workspace = "default".to_owned();
+    let pool = "spot".to_owned();
     let drain = ClientCommand::DrainPool {
         workspace: workspace.clone(),
         pool: pool.clone(),
@@ -191,8 +204,8 @@ fn a_run_does_not_return_to_a_drained_pool() {
     };
     cluster.execute(drain).expect("the pool can be drained");
     cluster.submit(with_deadline("train", 10, 20));
-    assert_eq!(moves(&mut cluster), 1, "{}", cluster.layout());
+    assert_eq!(moves_after_an_hour(&mut cluster), 1, "{}", cluster.layout());
     cluster.execute(ClientCommand::ResumePool { workspace, pool }).expect("the pool can be resumed");
-    assert_eq!(moves(&mut cluster), 2, "{}", cluster.layout());
+    assert_eq!(moves_after_an_hour(&mut cluster), 2, "{}", cluster.layout());
     cluster.check();
 }

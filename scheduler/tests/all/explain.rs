@@ -17,12 +17,12 @@ use tidegate_scheduler::time::Millis;
 const MINUTE: Millis = Millis::seconds(60);
 const HOUR: Millis = Millis::seconds(3600);
 
-fn number(cluster: &ManualCluster, name: &str) -> RunId {
+fn run_id(cluster: &ManualCluster, name: &str) -> RunId {
     cluster.core.state().find_run("default", name).expect("the run was submitted").0
 }
 
 fn advice(cluster: &ManualCluster, name: &str) -> Advice {
-    forecast::explain(Fork::of(&cluster.core), number(cluster, name))
+    forecast::explain(Fork::of(&cluster.core), run_id(cluster, name))
 }
 
 /// The explanation as text.
@@ -63,8 +63,10 @@ fn has_started(cluster: &ManualCluster, name: &str, before: usize) -> bool {
 /// Carries out a suggestion, and checks that the run starts.
 fn check_suggestion(mut cluster: ManualCluster, name: &str, suggestion: &Suggestion) {
     let before = cluster.executions.len();
-    assert!(!has_started(&cluster, name, before));
-    let (id, state) = (number(&cluster, name), cluster.core.state().fork());
+    let id = run_id(&cluster, name);
+    let state = cluster.core.state().fork();
+    let counts = state.run(id).expect("the run was submitted").elements.counts();
+    assert_eq!(counts.placed, 0, "{name} runs already");
     let mut expected = name.to_owned();
     for change in &suggestion.changes {
         for request in change.requests(&state, id) {
@@ -378,8 +380,9 @@ fn estimates_use_the_durations_of_ended_runs() {
     cluster.submit(run("busy", 1, Need::WholeNode));
     cluster.submit(run("next", 1, Need::WholeNode));
     let estimate = advice(&cluster, "next").estimate.unwrap();
-    let (half, most) = (estimate.p50_ms.unwrap(), estimate.p90_ms.unwrap());
-    assert!((180_000..480_000).contains(&half) && (420_000..700_000).contains(&most), "{estimate:?}");
+    let p50 = estimate.p50_ms.unwrap();
+    let p90 = estimate.p90_ms.unwrap();
+    assert!((180_000..480_000).contains(&p50) && (420_000..700_000).contains(&p90), "{estimate:?}");
     assert!(estimate.futures > 1);
 }
 

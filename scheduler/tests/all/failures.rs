@@ -74,7 +74,8 @@ fn a_bad_node_of_a_busy_pool_uses_up_one_retry_of_three_elements() {
 fn a_run_whose_pool_is_gone_is_known_to_a_dry_run() {
     let mut cluster = three_nodes(1, 0);
     end_on(&mut cluster, 3, FAILED);
-    let (workspace, pool) = ("default".into(), "main".into());
+    let workspace = "default".into();
+    let pool = "main".into();
     cluster.execute(ClientCommand::DeletePool { workspace, pool, force: false }).unwrap();
     assert!(forecast::dry_run(Fork::of(&cluster.core), &run("a", 1, Need::WholeNode)).unwrap().known);
 }

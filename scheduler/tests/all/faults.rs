@@ -84,9 +84,10 @@ fn lose_agent_folder(cluster: &mut ManualCluster, node: NodeId) {
 fn take_step(cluster: &mut ManualCluster, records: &mut ClientRecords, step: HistoryStep) {
     match step {
         HistoryStep::Submit { count, vcpu: part, retries, again } => {
-            let name = match nth(&(0..records.runs.len()).collect::<Vec<_>>(), count as usize) {
-                Some(known) if again => records.runs[known].clone(),
-                _ => format!("run-{}", cluster.events.len()),
+            let name = if again && !records.runs.is_empty() {
+                records.runs[count as usize % records.runs.len()].clone()
+            } else {
+                format!("run-{}", cluster.events.len())
             };
             let need = if part == 0 { Need::WholeNode } else { vcpu(part) };
             let submit = tidegate_scheduler::command::Submit { retries, ..run(&name, count, need) };
@@ -101,11 +102,7 @@ fn take_step(cluster: &mut ManualCluster, records: &mut ClientRecords, step: His
                 records.ends += 1;
             }
         }
-        HistoryStep::Cancel { which, element } | HistoryStep::Retry { which, element }
-            if records.runs.is_empty() =>
-        {
-            let _ = (which, element);
-        }
+        HistoryStep::Cancel { .. } | HistoryStep::Retry { .. } if records.runs.is_empty() => {}
         HistoryStep::Cancel { which, element } => {
             let name = &records.runs[which % records.runs.len()].clone();
             cluster.send(ClientCommand::Cancel(select(name, element)));
@@ -195,8 +192,17 @@ fn end_all_runs(cluster: &mut ManualCluster) {
     panic!("these runs do not end: {open:#?}");
 }
 
+/// What all histories together have contained.
+#[derive(Debug, Default)]
+struct HistoryCoverage {
+    crashes: u32,
+    ends: u32,
+    retries: u32,
+    snapshots: u32,
+}
+
 thread_local! {
-    static COVERAGE: RefCell<(u32, u32, u32, u32)> = const { RefCell::new((0, 0, 0, 0)) };
+    static COVERAGE: RefCell<HistoryCoverage> = RefCell::default();
 }
 
 proptest! {
@@ -228,10 +234,10 @@ Limits::default()
             }
         }
         COVERAGE.with_borrow_mut(|seen| {
-            seen.0 += records.crashes;
-            seen.1 += records.ends;
-            seen.2 += records.retried.len() as u32;
-            seen.3 += u32::from(cluster.snapshot.is_some());
+            seen.crashes += records.crashes;
+            seen.ends += records.ends;
+            seen.retries += records.retried.len() as u32;
+            seen.snapshots += u32::from(cluster.snapshot.is_some());
         });
     }
 }
@@ -240,10 +246,6 @@ Limits::default()
 #[test]
 fn random_histories_lose_no_acknowledged_run() {
     no_acknowledged_run_is_lost_or_doubled();
-    let (crashes, ends, retries, snapshots) = COVERAGE.with_borrow(|seen| *seen);
-    assert!(
-        crashes > 100 && ends > 1000 && retries > 50 && snapshots > 50,
-        "{:?}",
-        (crashes, ends, retries, snapshots)
-    );
+    let seen = COVERAGE.take();
+    assert!(seen.crashes > 100 && seen.ends > 1000 && seen.retries > 50 && seen.snapshots > 50, "{seen:?}");
 }

@@ -10,7 +10,8 @@ use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member};
 
 /// A follower whose state is that of the leader now.
 fn follower_of(leader: &ManualCluster) -> Core {
-    let (state, members) = (leader.core.state().fork(), leader.core.members().clone());
+    let state = leader.core.state().fork();
+    let members = leader.core.members().clone();
     let point = SnapshotPoint { index: state.applied(), term: leader.core.term(), members };
     let restored = Restored { hard_state: leader.disk.0, point, entries: Vec::new() };
     let member = Member { id: 2, founders: vec![1] };
@@ -39,7 +40,8 @@ fn a_follower_shows_what_only_the_leader_observes() {
         message: FromWorker::Phase { fence, phase: Phase::Running, at: WallMicros(5) },
     });
     let first = leader.core.leader_view(0, 0).expect("it leads");
-    let (term, last) = (first.status.term, first.changes.last);
+    let term = first.status.term;
+    let last = first.changes.last;
     assert!(tell(&mut follower, &leader, first));
     assert_eq!(follower.watch().seen(fence).map(|seen| seen.phase), Some(Phase::Running));
     assert_eq!(follower.leader_status().controller, ControllerId(1));

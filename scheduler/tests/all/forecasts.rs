@@ -1,6 +1,6 @@
 //! Whether explanations are true: a table of situations in which run `mine` waits. For each, the reason must be named;
 //! each suggestion must start the run when its commands are typed in the same situation made anew; and the run must
-//! start within the range that was told.
+//! start within the forecast range.
 
 mod cloud;
 mod rows;
@@ -12,8 +12,8 @@ use situations::{SITUATIONS, WaitSituation};
 use tidegate_scheduler::forecast::{Advice, Suggestion};
 use tidegate_scheduler::time::Millis;
 
-/// How long a situation is followed if no latest start is told.
-const FOLLOWED: u64 = 900;
+/// How long a situation is followed if the forecast gives no latest start.
+const UNBOUNDED_WAIT_SECONDS: u64 = 900;
 
 fn at_start(situation: &WaitSituation) -> ForecastCloud {
     let mut cloud = ForecastCloud::new();
@@ -53,21 +53,21 @@ impl Tally {
     }
 }
 
-/// Whether the run starts within the range that was told; `None` if no range was told.
+/// Whether the run starts within the forecast range; `None` if there is no range.
 fn starts_in_range(situation: &WaitSituation, advice: &Advice) -> Option<Result<(), String>> {
     let range = advice.range.as_ref()?;
     let mut cloud = at_start(situation);
     let asked = cloud.now();
-    // What is told is rounded, and said with "about".
+    // Forecast times are rounded, so they get some slack.
     let slack = |ms: u64| ms / 8 + 1500;
     let latest = range.latest_ms.map(|latest| latest + slack(latest));
-    let mut left = latest.unwrap_or(FOLLOWED * 1000) / 1000 + 1;
+    let mut left = latest.unwrap_or(UNBOUNDED_WAIT_SECONDS * 1000) / 1000 + 1;
     while !cloud.started.contains_key("mine") && left > 0 {
         cloud.seconds(left.min(10));
         left -= left.min(10);
     }
     if latest.is_none() && !cloud.started.contains_key("mine") {
-        // It was told that the wait may be long.
+        // The forecast has said that the wait may be long.
         return Some(Ok(()));
     }
     let Some(started) = cloud.started.get("mine") else {
@@ -79,7 +79,7 @@ fn starts_in_range(situation: &WaitSituation, advice: &Advice) -> Option<Result<
     Some(if is_in_range { Ok(()) } else { Err(format!("it took {took} ms")) })
 }
 
-/// Types the suggested commands; the run must start when that was told, at the expense of named runs alone.
+/// Types the suggested commands; the run must start by the promised time, and only the runs that were named may be stopped.
 fn follow(situation: &WaitSituation, suggestion: &Suggestion) -> Result<(), String> {
     let mut cloud = at_start(situation);
     let running: Vec<String> = cloud.started.keys().cloned().collect();
@@ -107,7 +107,9 @@ fn follow(situation: &WaitSituation, suggestion: &Suggestion) -> Result<(), Stri
 
 #[test]
 fn explanations_are_true_in_every_situation() {
-    let (mut reasons, mut advice, mut times) = (Tally::default(), Tally::default(), Tally::default());
+    let mut reasons = Tally::default();
+    let mut advice = Tally::default();
+    let mut times = Tally::default();
     for situation in SITUATIONS {
         let told = at_start(situation).explain("mine");
         let page = page(&told);

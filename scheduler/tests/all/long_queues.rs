@@ -61,7 +61,7 @@ fn pool(name: &str, max_instances: u32, policy: PoolPolicy) -> Command {
     })))
 }
 
-fn submit(name: String, (vcpu, memory_mib): (u32, u64), time: Option<Millis>, count: u32) -> Command {
+fn submit(name: String, vcpu: u32, memory_mib: u64, time: Option<Millis>, count: u32) -> Command {
     let need = Need::Part(Resources { vcpu, memory_mib, gpu_milli: 0 });
     let scheduling = Scheduling { expected_time: time, gang: Some(Gang::default()), ..Scheduling::default() };
     let run = Submit::new(name, need, ContentId([0; 32]));
@@ -69,7 +69,8 @@ fn submit(name: String, (vcpu, memory_mib): (u32, u64), time: Option<Millis>, co
 }
 
 fn pass(state: &State, now: Millis) -> Plan {
-    let (silent, limits) = (&BTreeSet::new(), &Limits::default());
+    let silent = &BTreeSet::new();
+    let limits = &Limits::default();
     let situation = Situation { state, now, wall: state.wall(), silent, drain: DrainMode::No, limits };
     plan::plan(&situation, &mut Index::of(state), &[PoolId(1)].into())
 }
@@ -83,7 +84,8 @@ fn busy_pool(obstacle: Obstacle) -> State {
         _ => {}
     }
     let most = if obstacle == Obstacle::Quota { 1000 } else { NODES };
-    let (region, family) = ("here".into(), Some("d".into()));
+    let region = "here".into();
+    let family = Some("d".into());
     let key = QuotaKey { region, family, tier: Tier::Dedicated, workspace: None, team: None };
     let allowance = Some(Allowance::limited(16 * u64::from(NODES)));
     let limits = RunLimits { max_running: Some(NODES + 1), max_open: None };
@@ -97,7 +99,7 @@ fn busy_pool(obstacle: Obstacle) -> State {
         commands.push(Command::Plan(PlanCommand::RequestNode { pool: PoolId(1) }));
         commands.push(Command::Observed(Observation::NodeReady { node: NodeId(node), incarnation: 1 }));
         let time = (obstacle != Obstacle::UnknownTimes).then_some(Millis(3 * HOUR.0));
-        commands.push(submit(format!("busy-{node}"), (14, 60_000), time, 1));
+        commands.push(submit(format!("busy-{node}"), 14, 60_000, time, 1));
     }
     apply(&mut state, Millis(0), commands);
     let starts = pass(&state, Millis(0)).commands.into_iter().map(Command::Plan).collect();
@@ -122,12 +124,13 @@ fn steps(obstacle: Obstacle, queued: u64) -> u64 {
         let members = if are_gangs { 2 + (number % 5) as u32 } else { 1 };
         submit(
             format!("run-{number}"),
-            (1 + (number % 4) as u32, memory),
+            1 + (number % 4) as u32,
+            memory,
             is_timed.then_some(Millis(time)),
             members,
         )
     });
-    let short = submit("short".into(), (1, 100), is_timed.then_some(Millis(1000)), 1);
+    let short = submit("short".into(), 1, 100, is_timed.then_some(Millis(1000)), 1);
     apply(&mut state, Millis(1), waiting.chain([short]).collect());
     // Only the limit of a workspace is reserved for gangs after a long wait.
     let plan = pass(&state, if are_gangs { Millis(2 * HOUR.0) } else { Millis(1) });
@@ -141,7 +144,8 @@ fn steps(obstacle: Obstacle, queued: u64) -> u64 {
 fn a_queue_of_forty_times_as_many_unlike_runs_costs_less_than_three_times_the_steps() {
     use Obstacle::{ConservativeBackfill, FullFallback, Quota, Reservation, RunningLimit, UnknownTimes};
     for obstacle in [Reservation, UnknownTimes, ConservativeBackfill, Quota, RunningLimit, FullFallback] {
-        let (short, long) = (steps(obstacle, 500), steps(obstacle, 20_000));
+        let short = steps(obstacle, 500);
+        let long = steps(obstacle, 20_000);
         assert!(long < 3 * short, "{obstacle:?}: {short} steps behind 500 runs, {long} behind 20,000");
     }
 }
@@ -150,7 +154,7 @@ fn a_queue_of_forty_times_as_many_unlike_runs_costs_less_than_three_times_the_st
 fn every_run_of_a_long_queue_has_its_exact_position() {
     let mut state = busy_pool(Obstacle::Reservation);
     let queued = 52_000;
-    let waiting = (0..queued).map(|number| submit(format!("run-{number}"), (4, 1 + number % 3), None, 1));
+    let waiting = (0..queued).map(|number| submit(format!("run-{number}"), 4, 1 + number % 3, None, 1));
     apply(&mut state, Millis(1), waiting.collect());
     let id = |ahead: u64| RunId(u64::from(NODES) + ahead + 1);
     let mut present = IndexedFork::around(Fork::of_state(&state, Limits::default()), id(queued - 1));

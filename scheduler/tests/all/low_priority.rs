@@ -59,15 +59,15 @@ fn a_superseded_attempt_cannot_replace_a_checkpoint() {
     cluster.apply_pool(low_priority("spot", 2));
     cluster.submit(run("train", 1, Need::WholeNode));
     let (node, old) = cluster.attempt_of("train");
-    let say = |cluster: &mut ManualCluster, node, fence, byte| {
+    let checkpoint = |cluster: &mut ManualCluster, node, fence, byte| {
         let content = ContentId([byte; 32]);
         cluster.step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content } });
     };
-    say(&mut cluster, node, old, 1);
+    checkpoint(&mut cluster, node, old, 1);
     cluster.evict(node.0, Millis(0));
     let (node, new) = cluster.attempt_of("train");
-    say(&mut cluster, node, new, 2);
-    say(&mut cluster, node, old, 3);
+    checkpoint(&mut cluster, node, new, 2);
+    checkpoint(&mut cluster, node, old, 3);
     let run = cluster.core.state().find_run("default", "train").unwrap().1;
     assert_eq!(run.checkpoint(0), Some(ContentId([2; 32])));
 }

@@ -261,7 +261,8 @@ fn a_machine_that_fails_a_health_check_keeps_its_run_and_gets_no_other() {
 #[test]
 fn a_drained_machine_stays_drained_when_its_health_check_passes() {
     let mut cluster = lab();
-    let (workspace, pool) = ("default".to_owned(), "lab".to_owned());
+    let workspace = "default".to_owned();
+    let pool = "lab".to_owned();
     check_health(&mut cluster, NodeId(1), Some("the disk is full"));
     check_health(&mut cluster, NodeId(2), Some("the disk is full"));
     cluster.execute(ClientCommand::DrainNode { node: NodeId(1), reason: "new disks".into() }).unwrap();

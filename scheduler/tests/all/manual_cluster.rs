@@ -173,19 +173,21 @@ impl ManualCluster {
         }
     }
 
+    /// Syncs one write, or boots or removes one node. Returns `false` if there was nothing to do.
     fn automatic_step(&mut self) -> bool {
         if self.sync_one() {
             return true;
         }
-        let Some(node) = self.provisioned.iter().copied().find(|node| !self.workers.contains_key(node))
-        else {
-            return self.releasing.first().copied().is_some_and(|node| {
-                self.remove_node(node);
-                true
-            });
-        };
-        self.boot(node);
-        true
+        let unbooted = self.provisioned.iter().copied().find(|node| !self.workers.contains_key(node));
+        if let Some(node) = unbooted {
+            self.boot(node);
+            return true;
+        }
+        if let Some(node) = self.releasing.first().copied() {
+            self.remove_node(node);
+            return true;
+        }
+        false
     }
 
     /// Syncs all writes, and carries out the effects.
@@ -309,8 +311,11 @@ impl ManualCluster {
 
     /// The first running attempt of a run.
     pub(crate) fn attempt_of(&self, run: &str) -> (NodeId, Fence) {
-        let of_it = |(node, fence): &(NodeId, Fence)| self.workers[node].running[fence].run == run;
-        self.running().into_iter().find(of_it).unwrap_or_else(|| panic!("run {run} has no running attempt"))
+        let is_of_run = |(node, fence): &(NodeId, Fence)| self.workers[node].running[fence].run == run;
+        self.running()
+            .into_iter()
+            .find(is_of_run)
+            .unwrap_or_else(|| panic!("run {run} has no running attempt"))
     }
 
     /// Ends all attempts that were asked to stop.
@@ -356,10 +361,10 @@ impl ManualCluster {
 
     /// All running attempts with their nodes.
     pub(crate) fn running(&self) -> Vec<(NodeId, Fence)> {
-        let on = |(node, worker): (&NodeId, &Worker)| {
-            worker.running.keys().map(|f| (*node, *f)).collect::<Vec<_>>()
+        let attempts_on = |(node, worker): (&NodeId, &Worker)| {
+            worker.running.keys().map(|fence| (*node, *fence)).collect::<Vec<_>>()
         };
-        self.workers.iter().flat_map(on).collect()
+        self.workers.iter().flat_map(attempts_on).collect()
     }
 
     /// Advances the time. Nodes send heartbeats each second, and the core is woken when it has asked for that.

@@ -56,14 +56,14 @@ impl TestMembership {
                 })
             };
             let own = ControllerId(self.leader);
-            let standing = LeaderView {
+            let view = LeaderView {
                 own,
                 members: &self.members,
                 committed: 500,
                 progress: &progress,
                 survey: self.survey.as_ref(),
             };
-            let Some(step) = next(&self.state, &standing) else { return steps };
+            let Some(step) = next(&self.state, &view) else { return steps };
             match step {
                 MembershipStep::Transfer(to) => {
                     steps.push(format!("{to} leads"));
@@ -79,7 +79,9 @@ impl TestMembership {
                 MembershipStep::Change(change) => {
                     steps.push(format!("{:?}", change.steps));
                     self.change(&change);
-                    self.survey = self.survey.take().map(|_| FileSurvey::default());
+                    if let Some(survey) = &mut self.survey {
+                        *survey = FileSurvey::default();
+                    }
                 }
             }
         }
@@ -98,15 +100,17 @@ impl TestMembership {
     fn delay_of(&self, id: u64) -> String {
         let progress =
             |id: ControllerId| self.connected.get(&id.0).map(|&matched| Progress { matched, active: true });
-        let (own, survey) = (ControllerId(self.leader), self.survey.as_ref());
-        let standing =
-            LeaderView { own, members: &self.members, committed: 500, progress: &progress, survey };
-        delays(&self.state, &standing).remove(&ControllerId(id)).unwrap_or_default()
+        let own = ControllerId(self.leader);
+        let survey = self.survey.as_ref();
+        let view = LeaderView { own, members: &self.members, committed: 500, progress: &progress, survey };
+        delays(&self.state, &view).remove(&ControllerId(id)).unwrap_or_default()
     }
 
     fn change(&mut self, change: &MembershipChange) {
         if change.steps.is_empty() {
-            return self.members.outgoing.clear();
+            // An empty change ends joint consensus.
+            self.members.outgoing.clear();
+            return;
         }
         if change.steps.len() > 1 {
             self.members.outgoing = self.members.voters.clone();
@@ -283,10 +287,8 @@ fn a_leader_that_is_being_replaced_gives_leadership_away() {
     membership.add(true, Some(1)).unwrap();
     membership.connected.insert(4, 500);
     membership.members = Members { voters: vec![2, 3, 4], outgoing: vec![1, 2, 3], ..Members::default() };
-    assert_eq!(
-        membership.take_all_steps()[0],
-        "c2 leads".to_owned().replace("c2", &format!("c{}", membership.leader))
-    );
+    assert_eq!(membership.take_all_steps()[0], "c4 leads");
+    assert_eq!(membership.leader, 4);
 }
 
 /// A single controller needs no reply of others before it can answer a read.

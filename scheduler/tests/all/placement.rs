@@ -9,11 +9,7 @@ use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::time::Millis;
 
 fn finish(cluster: &mut ManualCluster, name: &str) {
-    let found = cluster.running().into_iter().find(|(node, fence)| {
-        let assignment = &cluster.workers[node].running[fence];
-        assignment.run == name
-    });
-    let (node, fence) = found.expect("the run is running");
+    let (node, fence) = cluster.attempt_of(name);
     cluster.end(node, fence, End::Succeeded);
 }
 
@@ -198,7 +194,10 @@ fn among_equal_nodes_a_run_prefers_one_with_its_data_and_then_its_environment() 
             cluster.execute(ClientCommand::SubmitJob(Box::new(job))).unwrap();
             cluster.attempt_of(name).0
         };
-        let (images, texts, torch, jax) = (1, 2, 3, 4);
+        let images = 1;
+        let texts = 2;
+        let torch = 3;
+        let jax = 4;
         let firsts = [("a", [images, torch]), ("b", [texts, torch]), ("c", [texts, jax])];
         let [a, b, c] = firsts.map(|(name, locality)| start(&mut cluster, name, &locality));
         firsts.iter().for_each(|(name, _)| finish(&mut cluster, name));

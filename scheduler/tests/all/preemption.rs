@@ -73,6 +73,7 @@ fn no_run_is_preempted_if_a_node_can_be_created_or_runs_are_protected() {
     cluster.submit(run_with_priority("high", 75, Need::WholeNode));
     cluster.advance(MINUTE);
     assert_eq!(cluster.attempt_of("low"), cluster.running()[0]);
+    assert!(cluster.workers.values().all(|worker| worker.stopping.is_empty()), "{}", cluster.layout());
 }
 
 /// Two nodes are full of small runs. `c` has a checkpoint and so loses the least work; stopping it alone is enough.

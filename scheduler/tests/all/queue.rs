@@ -32,8 +32,11 @@ fn run_after(name: &str, first: &str, on: DependsOn) -> Submit {
 
 /// The runs of all running attempts, sorted.
 fn running(cluster: &ManualCluster) -> Vec<String> {
-    let mut runs: Vec<String> =
-        cluster.workers.values().flat_map(|worker| worker.running.values().map(|a| a.run.clone())).collect();
+    let mut runs: Vec<String> = cluster
+        .workers
+        .values()
+        .flat_map(|worker| worker.running.values().map(|assignment| assignment.run.clone()))
+        .collect();
     runs.sort();
     runs
 }
@@ -53,14 +56,14 @@ fn order(cluster: &mut ManualCluster, each: Millis) -> Vec<String> {
 #[test]
 fn waiting_time_adds_to_priority_within_a_band() {
     let mut cluster = one_node(QueueOrder::Fair);
-    let at = |name: &str, priority| Submit { priority, ..run(name, 1, Need::WholeNode) };
-    cluster.submit(at("first", 50));
-    cluster.submit(at("low", 25));
-    cluster.submit(at("waited", 50));
+    let with_priority = |name: &str, priority| Submit { priority, ..run(name, 1, Need::WholeNode) };
+    cluster.submit(with_priority("first", 50));
+    cluster.submit(with_priority("low", 25));
+    cluster.submit(with_priority("waited", 50));
     cluster.advance(Millis::seconds(370));
-    cluster.submit(at("one-point-more", 51));
-    cluster.submit(at("two-points-more", 52));
-    cluster.submit(at("high", 75));
+    cluster.submit(with_priority("one-point-more", 51));
+    cluster.submit(with_priority("two-points-more", 52));
+    cluster.submit(with_priority("high", 75));
     assert_eq!(
         order(&mut cluster, Millis::seconds(1)),
         ["first", "high", "two-points-more", "waited", "one-point-more", "low"]
@@ -70,11 +73,11 @@ fn waiting_time_adds_to_priority_within_a_band() {
 #[test]
 fn strict_order_depends_on_priority_only() {
     let mut cluster = one_node(QueueOrder::Strict);
-    let at = |name: &str, priority| Submit { priority, ..run(name, 1, Need::WholeNode) };
-    cluster.submit(at("first", 50));
-    cluster.submit(at("waited", 50));
+    let with_priority = |name: &str, priority| Submit { priority, ..run(name, 1, Need::WholeNode) };
+    cluster.submit(with_priority("first", 50));
+    cluster.submit(with_priority("waited", 50));
     cluster.advance(Millis::seconds(3600));
-    cluster.submit(at("more", 51));
+    cluster.submit(with_priority("more", 51));
     cluster.submit(Submit { priority: 51, ..of_team("more-of-another", "b") });
     assert_eq!(order(&mut cluster, Millis::seconds(1)), ["first", "more", "more-of-another", "waited"]);
 }
@@ -82,11 +85,11 @@ fn strict_order_depends_on_priority_only() {
 #[test]
 fn a_pools_order_can_change_while_runs_wait() {
     let mut cluster = one_node(QueueOrder::Fair);
-    let at = |name: &str, priority| Submit { priority, ..run(name, 1, Need::WholeNode) };
-    cluster.submit(at("first", 50));
-    cluster.submit(at("waited", 50));
+    let with_priority = |name: &str, priority| Submit { priority, ..run(name, 1, Need::WholeNode) };
+    cluster.submit(with_priority("first", 50));
+    cluster.submit(with_priority("waited", 50));
     cluster.advance(Millis::seconds(3600));
-    cluster.submit(at("more", 51));
+    cluster.submit(with_priority("more", 51));
     cluster.apply_pool(PoolSettings { order: QueueOrder::Strict, ..pool("main", 2, 0, 1) });
     cluster.check();
     assert_eq!(order(&mut cluster, Millis::seconds(1)), ["first", "more", "waited"]);

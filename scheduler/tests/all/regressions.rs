@@ -250,7 +250,8 @@ fn deleting_a_strictly_ordered_pool_removes_its_queue() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(PoolSettings { order: QueueOrder::Strict, ..pool("main", 4, 0, 0) });
     cluster.submit(run("a", 3, vcpu(1)));
-    let (workspace, pool) = ("default".into(), "main".into());
+    let workspace = "default".into();
+    let pool = "main".into();
     assert_eq!(
         cluster.execute(ClientCommand::DeletePool { workspace, pool, force: true }),
         Ok(Outcome::Done)

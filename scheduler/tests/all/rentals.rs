@@ -47,13 +47,13 @@ fn apply(
     rent(cluster, RentalCommand::ApplyPool { settings, terms })
 }
 
-fn tell(cluster: &mut ManualCluster, node: u64, event: ProviderEvent) {
+fn provider_reports(cluster: &mut ManualCluster, node: u64, event: ProviderEvent) {
     cluster.step(Input::Provider { node: NodeId(node), event });
     cluster.sync_all();
 }
 
 fn created(cluster: &mut ManualCluster, node: u64) {
-    tell(cluster, node, ProviderEvent::Created { vm: format!("i-{node}"), ago: Millis::NEVER });
+    provider_reports(cluster, node, ProviderEvent::Created { vm: format!("i-{node}"), ago: Millis::NEVER });
 }
 
 /// Submits without booting a node.
@@ -70,7 +70,7 @@ fn wait(cluster: &mut ManualCluster, seconds: u64) {
     }
 }
 
-fn nodes(cluster: &ManualCluster) -> usize {
+fn node_count(cluster: &ManualCluster) -> usize {
     cluster.core.state().nodes().count()
 }
 
@@ -92,9 +92,9 @@ fn the_parts_of_a_bill_add_up_to_the_time_of_the_vm() {
         .step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content: ContentId([1; 32]) } });
     cluster.sync_all();
     wait(&mut cluster, 40);
-    tell(&mut cluster, 1, ProviderEvent::Evicted { notice: Millis(0) });
+    provider_reports(&mut cluster, 1, ProviderEvent::Evicted { notice: Millis(0) });
     wait(&mut cluster, 10);
-    tell(&mut cluster, 1, ProviderEvent::Gone);
+    provider_reports(&mut cluster, 1, ProviderEvent::Gone);
     wait(&mut cluster, 50);
 
     let ledger = cluster.core.state().ledger_at(cluster.moment.wall);
@@ -126,7 +126,7 @@ fn limits_of_the_pool_and_of_the_account_bound_the_vms() {
         apply(&mut cluster, "spot", PRICE, terms).unwrap();
         cluster.submit(run("many", 9, Need::WholeNode));
         let room = cluster.core.state().spending_room(PoolId(1), cluster.moment.wall).unwrap();
-        assert_eq!((nodes(&cluster), room.vms, room.kind), (vms, 0, kind));
+        assert_eq!((node_count(&cluster), room.vms, room.kind), (vms, 0, kind));
     }
 }
 
@@ -143,7 +143,7 @@ fn once_the_month_is_spent_runs_end_and_no_other_starts() {
         cluster.end(node, fence, End::Succeeded);
         assert_eq!(cluster.executions.len(), executions);
     }
-    assert_eq!(nodes(&cluster), 0);
+    assert_eq!(node_count(&cluster), 0);
     cluster.advance(Millis::seconds(32 * 24 * 3600));
     assert_eq!(cluster.executions.len(), 3);
 }
@@ -168,9 +168,9 @@ fn at_a_cap_a_run_gets_notice_and_is_held_and_its_vm_goes_even_if_it_never_stops
         } else {
             wait(&mut cluster, 131);
         }
-        assert_eq!(nodes(&cluster), 0);
+        assert_eq!(node_count(&cluster), 0);
         apply(&mut cluster, "spot", PRICE, cap(1_000_000)).unwrap();
-        assert_eq!(nodes(&cluster), 0, "the run is held");
+        assert_eq!(node_count(&cluster), 0, "the run is held");
         cluster
             .execute(ClientCommand::Hold { workspace: "default".into(), run: "hangs".into(), held: false })
             .unwrap();
@@ -212,11 +212,11 @@ fn one_vm_tries_a_new_image_and_failed_boots_pause_the_pool_for_longer() {
     let mut seen = Vec::new();
     for node in 2..7 {
         let state = cluster.core.state();
-        assert_eq!(nodes(&cluster), 2);
+        assert_eq!(node_count(&cluster), 2);
         let image = state.rentals().vm(NodeId(node)).unwrap().image.clone();
         created(&mut cluster, node);
-        tell(&mut cluster, node, ProviderEvent::Failed { reason: "no network".into() });
-        tell(&mut cluster, node, ProviderEvent::Gone);
+        provider_reports(&mut cluster, node, ProviderEvent::Failed { reason: "no network".into() });
+        provider_reports(&mut cluster, node, ProviderEvent::Gone);
         let state = cluster.core.state();
         let pause = state.pool(PoolId(1)).unwrap().retry_at.since(state.now()).0 / 1000;
         seen.push(format!("{image} {pause}"));
@@ -269,7 +269,7 @@ fn the_vm_of_a_former_node_is_deleted_and_that_of_a_later_leader_is_not() {
     cluster.automatic = true;
     let delete = ClientCommand::DeletePool { workspace: "default".into(), pool: "spot".into(), force: true };
     cluster.execute(delete).unwrap();
-    assert_eq!(nodes(&cluster), 0);
+    assert_eq!(node_count(&cluster), 0);
     let mut reconciler = Reconciler::new(Pacing::every(Millis::seconds(5)));
     let step = |reconciler: &mut Reconciler| {
         reconciler.step(Millis(0), cluster.core.state(), &Default::default()).calls
@@ -293,7 +293,9 @@ fn a_listing_from_before_a_stock_out_does_not_keep_the_node_from_the_next_zone()
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);
     let renting = RentingPool { zones: vec!["a".into(), "b".into()], boot_timeout: Millis::seconds(600) };
-    let (pools, node, later) = ([(PoolId(1), renting)].into(), NodeId(1), Millis::seconds(5));
+    let pools = [(PoolId(1), renting)].into();
+    let node = NodeId(1);
+    let later = Millis::seconds(5);
     let mut reconciler = Reconciler::new(Pacing::every(later));
     let step = |reconciler: &mut Reconciler, now| reconciler.step(now, cluster.core.state(), &pools);
     let create = |zone: &str| CloudCall::Create { node, zone: zone.into() };
@@ -304,8 +306,14 @@ fn a_listing_from_before_a_stock_out_does_not_keep_the_node_from_the_next_zone()
     // The clock stands still from the question to both answers.
     let result = Err(CallFailure { kind: FailureKind::StockOut, message: "no host".into() });
     reconciler.answer(later, CloudAnswer::Created { node, result });
-    let (zone, address) = ("a".into(), String::new());
-    let failed = ListedVm { id: "i-1".into(), node, state: VmState::Live, zone, address, notice: None };
+    let failed = ListedVm {
+        id: "i-1".into(),
+        node,
+        state: VmState::Live,
+        zone: "a".into(),
+        address: String::new(),
+        notice: None,
+    };
     reconciler.answer(later, CloudAnswer::Listed(Ok(vec![failed])));
     let next = step(&mut reconciler, later);
     assert_eq!((next.calls, next.events), (vec![create("b")], Vec::new()));
@@ -317,13 +325,21 @@ fn a_denial_of_a_new_vm_counts_for_nothing_even_if_it_arrives_after_a_listing() 
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);
     let renting = RentingPool { zones: vec!["a".into()], boot_timeout: Millis::seconds(600) };
-    let (pools, node, poll) = ([(PoolId(1), renting)].into(), NodeId(1), Millis::seconds(5));
+    let pools = [(PoolId(1), renting)].into();
+    let node = NodeId(1);
+    let poll = Millis::seconds(5);
     let mut reconciler = Reconciler::new(Pacing::every(poll));
     reconciler.step(Millis(0), cluster.core.state(), &pools);
     reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(Vec::new())));
     reconciler.step(Millis(0), cluster.core.state(), &pools);
-    let (zone, address) = ("a".into(), String::new());
-    let vm = ListedVm { id: "i-1".into(), node, state: VmState::Live, zone, address, notice: None };
+    let vm = ListedVm {
+        id: "i-1".into(),
+        node,
+        state: VmState::Live,
+        zone: "a".into(),
+        address: String::new(),
+        notice: None,
+    };
     reconciler.answer(Millis(0), CloudAnswer::Created { node, result: Ok(vm.clone()) });
     let delete = ClientCommand::DeletePool { workspace: "default".into(), pool: "spot".into(), force: true };
     cluster.send(delete);

@@ -21,7 +21,8 @@ fn without_pool(name: &str, sizes: &[u32]) -> Submit {
 fn a_drained_pool_is_chosen_only_if_there_is_no_other() {
     let mut cluster = ManualCluster::new();
     cluster.submit(without_pool("first", &[2]));
-    let (workspace, pool) = ("default".to_owned(), "serverless-Test_D2".to_owned());
+    let workspace = "default".to_owned();
+    let pool = "serverless-Test_D2".to_owned();
     let drain =
         ClientCommand::DrainPool { workspace: workspace.clone(), pool: pool.clone(), reason: String::new() };
     cluster.execute(drain).expect("the pool can be drained");

@@ -78,7 +78,7 @@ fn a_deployment_that_has_worked_and_is_down_pauses_briefly() {
     );
 }
 
-/// A deployment with its users, nodes and leaders. Builds that 3 divides do not start.
+/// A deployment with its users, nodes and leaders. A build fails to start if its number is a multiple of 3.
 struct ServedWorld {
     facts: DeploymentFacts,
     recent: RecentNeed,
@@ -92,75 +92,95 @@ struct ServedWorld {
 }
 
 impl ServedWorld {
-    fn below(&mut self, bound: u64) -> u64 {
+    fn random_below(&mut self, bound: u64) -> u64 {
         self.random =
             self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.random >> 33) % bound
     }
 
     fn disturb(&mut self) {
-        let some = self.below(self.facts.instances.len().max(1) as u64) as usize;
-        match (self.below(60), self.facts.instances.get(some).is_some()) {
-            (0, _) => (self.facts.latest, self.facts.is_rejected) = (self.facts.latest + 1, false),
-            (1 | 2, _) => self.load = self.below(3) * self.below(3000),
+        let chosen = self.random_below(self.facts.instances.len().max(1) as u64) as usize;
+        match (self.random_below(60), self.facts.instances.get(chosen).is_some()) {
+            (0, _) => {
+                self.facts.latest += 1;
+                self.facts.is_rejected = false;
+            }
+            (1 | 2, _) => self.load = self.random_below(3) * self.random_below(3000),
             (3, _) => self.recent = RecentNeed::default(),
-            (4, true) => self.facts.instances[some].must_move = true,
-            (5, true) => self.facts.instances[some].phase = Queued,
-            (6, true) => self.fail(some),
+            (4, true) => self.facts.instances[chosen].must_move = true,
+            (5, true) => self.facts.instances[chosen].phase = Queued,
+            (6, true) => self.fail(chosen),
             _ => {}
         }
     }
 
     fn fail(&mut self, at: usize) {
         let facts = &mut self.facts;
-        facts.is_rejected |=
-            facts.instances.remove(at).build == facts.latest && facts.proven != Some(facts.latest);
+        let failed = facts.instances.remove(at);
+        if failed.build == facts.latest && facts.proven != Some(facts.latest) {
+            facts.is_rejected = true;
+        }
         facts.failures = (facts.failures.0.min(5) + 1, Millis(0));
     }
 
     /// Instances go on, and the load is spread over those that are ready.
     fn pass_time(&mut self) {
-        (self.now, self.facts.failures.1) =
-            (self.now.after(Millis(STEP)), self.facts.failures.1.after(Millis(STEP)));
+        self.now = self.now.after(Millis(STEP));
+        self.facts.failures.1 = self.facts.failures.1.after(Millis(STEP));
         for at in (0..self.facts.instances.len()).rev() {
             let InstanceFacts { build, phase, .. } = self.facts.instances[at];
             match phase {
-                _ if self.below(4) > 0 => {}
+                _ if self.random_below(4) > 0 => {}
                 Stopping => drop(self.facts.instances.remove(at)),
                 Queued => {
-                    (self.facts.instances[at].phase, self.facts.instances[at].must_move) = (Starting, false)
+                    self.facts.instances[at].phase = Starting;
+                    self.facts.instances[at].must_move = false;
                 }
                 Starting if build % 3 == 0 => self.fail(at),
                 _ => self.facts.instances[at].phase = Ready,
             }
         }
-        let (facts, ready) = (&mut self.facts, |it: &InstanceFacts| it.phase == Ready);
-        if facts.instances.iter().any(|it| ready(it) && it.build == facts.latest) {
-            (facts.proven, facts.is_rejected) = (Some(facts.latest), false);
+        let facts = &mut self.facts;
+        if facts.instances.iter().any(|instance| instance.phase == Ready && instance.build == facts.latest) {
+            facts.proven = Some(facts.latest);
+            facts.is_rejected = false;
         }
-        let count = facts.instances.iter().filter(|it| ready(it)).count() as u64;
-        facts
-            .instances
-            .iter_mut()
-            .for_each(|it| it.load = if ready(it) { self.load.div_ceil(count) } else { 0 });
-        facts.is_woken = self.load > 0 && count == 0;
+        let ready = facts.instances.iter().filter(|instance| instance.phase == Ready).count() as u64;
+        for instance in &mut facts.instances {
+            instance.load = if instance.phase == Ready { self.load.div_ceil(ready) } else { 0 };
+        }
+        facts.is_woken = self.load > 0 && ready == 0;
     }
 
-    /// Checks the decision, and carries out as much of it as a leader does that may end at any time.
+    /// Checks the decision, and applies it. An unreliable leader applies only a part, as if it had lost its leadership.
     fn lead(&mut self, is_reliable: bool) {
-        let (decision, rules) = (self.facts.decide(self.now, &mut self.recent), self.facts.rules);
+        let decision = self.facts.decide(self.now, &mut self.recent);
+        let rules = self.facts.rules;
         let context = format!("seed {}: {decision:?} of {:?}", self.seed, self.facts);
         assert_eq!(self.facts.decide(self.now, &mut self.recent), decision, "{context}");
         let count = |facts: &DeploymentFacts, least| {
-            facts.instances.iter().filter(|it| it.phase >= least).count() as u32
+            facts.instances.iter().filter(|instance| instance.phase >= least).count() as u32
         };
-        let (ready, mut whole) = (count(&self.facts, Ready), self.facts.clone());
-        decision.stop.iter().for_each(|at| whole.instances[*at].phase = Stopping);
-        self.asked_at = if self.load > 0 { self.now } else { self.asked_at };
+        let ready = count(&self.facts, Ready);
+        let mut after_stops = self.facts.clone();
+        decision.stop.iter().for_each(|at| after_stops.instances[*at].phase = Stopping);
+        if self.load > 0 {
+            self.asked_at = self.now;
+        }
         let is_idle = rules.min == 0 && self.now > self.asked_at.after(IDLE);
-        let needed = if is_idle { 0 } else { decision.wanted.saturating_sub((rules.surge == 0).into()) };
-        assert!(count(&whole, Ready) >= ready.min(needed), "a needed instance stops; {context}");
-        assert!(count(&whole, Queued) + decision.start <= rules.max + rules.surge, "too many; {context}");
+        let needed = if is_idle {
+            0
+        } else if rules.surge == 0 {
+            // Without a surge, one instance must stop before its successor can start.
+            decision.wanted.saturating_sub(1)
+        } else {
+            decision.wanted
+        };
+        assert!(count(&after_stops, Ready) >= ready.min(needed), "a needed instance stops; {context}");
+        assert!(
+            count(&after_stops, Queued) + decision.start <= rules.max + rules.surge,
+            "too many; {context}"
+        );
         assert!((rules.min..=rules.max).contains(&decision.wanted), "{context}");
         assert!(decision.wanted > 0 || self.load == 0, "none for a request; {context}");
         assert!(
@@ -168,13 +188,16 @@ impl ServedWorld {
             "a start counts as idle; {context}"
         );
         assert!(
-            !self.facts.is_rejected || self.facts.proven.is_none_or(|it| it == decision.build),
+            !self.facts.is_rejected || self.facts.proven.is_none_or(|proven| proven == decision.build),
             "{context}"
         );
-        if is_reliable || self.below(4) > 0 {
-            self.facts = whole;
-            let started =
-                if is_reliable { decision.start.into() } else { self.below(u64::from(decision.start) + 1) };
+        if is_reliable || self.random_below(4) > 0 {
+            self.facts = after_stops;
+            let started = if is_reliable {
+                decision.start.into()
+            } else {
+                self.random_below(u64::from(decision.start) + 1)
+            };
             let new = InstanceFacts { build: decision.build, phase: Queued, must_move: false, load: 0 };
             self.facts.instances.extend((0..started).map(|_| new));
         }
@@ -192,10 +215,12 @@ impl ServedWorld {
 #[test]
 fn instances_stay_within_their_bounds_serve_throughout_and_settle() {
     for seed in 0..200 {
-        let (min, surge) = (seed as u32 % 3, seed as u32 / 3 % 3);
+        let min = seed as u32 % 3;
+        let surge = seed as u32 / 3 % 3;
         let facts =
             DeploymentFacts { proven: None, ..deployment(min, min.max(1) + seed as u32 / 9 % 4, surge, &[]) };
-        let (recent, now) = Default::default();
+        let recent = RecentNeed::default();
+        let now = Millis(0);
         let mut world = ServedWorld { facts, recent, now, load: 0, asked_at: now, seed, random: seed };
         for _ in 0..300 {
             world.disturb();
@@ -203,19 +228,21 @@ fn instances_stay_within_their_bounds_serve_throughout_and_settle() {
             world.lead(false);
         }
         if world.facts.proven.is_none() || seed % 2 == 0 {
-            (world.facts.latest, world.facts.is_rejected) = (3001, false);
+            world.facts.latest = 3001;
+            world.facts.is_rejected = false;
         }
         for (load, needed) in [(2000, 3), (0, 0)] {
             world.load = load;
-            let (all, rules) = (world.settle(), world.facts.rules);
+            let all = world.settle();
+            let rules = world.facts.rules;
             assert_eq!(
                 all.len() as u32,
                 needed.clamp(rules.min, rules.max),
                 "seed {seed}: {:?}",
                 world.facts
             );
-            let is_right = |it: &InstanceFacts| {
-                it.phase == Ready && !it.must_move && Some(it.build) == world.facts.proven
+            let is_right = |instance: &InstanceFacts| {
+                instance.phase == Ready && !instance.must_move && Some(instance.build) == world.facts.proven
             };
             assert!(all.iter().all(is_right), "seed {seed}: {:?}", world.facts);
         }

@@ -41,13 +41,13 @@ fn set_nominal_quota(cluster: &mut ManualCluster, team: &str, nominal: u64) {
 
 /// The number of running elements of each run.
 fn running_counts<const N: usize>(cluster: &ManualCluster, runs: [&str; N]) -> [usize; N] {
-    let of = |(node, fence)| cluster.workers[&node].running[&fence].run.clone();
-    let running: Vec<String> = cluster.running().into_iter().map(of).collect();
+    let run_name = |(node, fence)| cluster.workers[&node].running[&fence].run.clone();
+    let running: Vec<String> = cluster.running().into_iter().map(run_name).collect();
     runs.map(|run| running.iter().filter(|name| *name == run).count())
 }
 
 /// Adds a team's pool of another VM family, and sets the region's quota of that family.
-fn of_family(cluster: &mut ManualCluster, family: &str, team: &str, limit: u64, most: u32) {
+fn add_pool_of_family(cluster: &mut ManualCluster, family: &str, team: &str, limit: u64, most: u32) {
     let key = QuotaKey { family: Some(family.into()), ..quota(None) };
     cluster.execute(ClientCommand::SetQuota { key, allowance: Some(Allowance::limited(limit)) }).unwrap();
     let mut settings = pool(&format!("pool-{team}"), 2, 0, most);
@@ -278,7 +278,7 @@ fn teams_with_another_vm_family_are_not_drained() {
     let mut cluster = cluster_with_quota(4, &["a", "b"]);
     for at in 0..10 {
         let team = format!("far{at}");
-        of_family(&mut cluster, "other", &team, 20, 2);
+        add_pool_of_family(&mut cluster, "other", &team, 20, 2);
         cluster.submit(team_run(&team, 100));
     }
     cluster.submit(team_run("a", 100));
@@ -292,9 +292,9 @@ fn teams_with_another_vm_family_are_not_drained() {
 #[test]
 fn waiting_for_another_vm_family_does_not_prevent_a_drain() {
     let mut cluster = cluster_with_quota(4, &["a", "b"]);
-    of_family(&mut cluster, "other", "c", 2, 1);
+    add_pool_of_family(&mut cluster, "other", "c", 2, 1);
     cluster.submit(team_run("c", 1));
-    of_family(&mut cluster, "other", "a2", 2, 1);
+    add_pool_of_family(&mut cluster, "other", "a2", 2, 1);
     cluster.submit(team_run("a2", 1));
     cluster.submit(team_run("a", 100));
     cluster.submit(team_run("b", 1));
@@ -404,7 +404,8 @@ fn nodes_are_not_drained_again_and_again_for_vms_that_the_provider_lacks() {
                 let pool = state.node(node).and_then(|node| state.pool(node.pool)).unwrap();
                 if pool.settings.name == "pool-b" {
                     refused += 1;
-                    let (scarce, reason) = (Scarcity::Stock, "no VM is available".into());
+                    let scarce = Scarcity::Stock;
+                    let reason = "no VM is available".into();
                     cluster.step(Input::Provider { node, event: ProviderEvent::Refused { scarce, reason } });
                     cluster.provisioned.remove(&node);
                 } else {

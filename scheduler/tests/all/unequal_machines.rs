@@ -28,7 +28,8 @@ fn amount(vcpu: u32, gpus: u32) -> Resources {
 }
 
 fn machine(number: u8, capacity: Resources) -> ClientCommand {
-    let (name, key) = (format!("m{number}"), ContentId([number; 32]));
+    let name = format!("m{number}");
+    let key = ContentId([number; 32]);
     ClientCommand::JoinMachine(Box::new(JoiningMachine {
         token: TOKEN,
         name,
@@ -38,7 +39,7 @@ fn machine(number: u8, capacity: Resources) -> ClientCommand {
     }))
 }
 
-/// The largest comes first, so that no node is chosen for its number.
+/// Three machines of different sizes. The largest comes first, so that no node is chosen for its number.
 fn lab() -> ManualCluster {
     let mut cluster = ManualCluster::new();
     cluster.execute(token()).unwrap();
@@ -78,7 +79,7 @@ fn attempts(cluster: &ManualCluster, name: &str) -> Vec<(u64, Tries)> {
     run.elements
         .placed()
         .filter_map(|(_, fence)| state.attempt(fence))
-        .map(|it| (it.node.0, it.tries))
+        .map(|attempt| (attempt.node.0, attempt.tries))
         .collect()
 }
 
@@ -184,7 +185,7 @@ fn at_the_deadline_of_a_drain_a_gang_is_queued_again_without_losing_a_try() {
     let mut cluster = lab();
     assert_eq!(place(&mut cluster, gang(part("train", 4, 0), 2)), [2, 3]);
     let stopping =
-        |cluster: &ManualCluster| cluster.workers.values().map(|it| it.stopping.len()).sum::<usize>();
+        |cluster: &ManualCluster| cluster.workers.values().map(|worker| worker.stopping.len()).sum::<usize>();
     let drain =
         |node| ClientCommand::DrainNodeWithin { node, reason: String::new(), time: Millis::seconds(600) };
     cluster.execute(drain(NodeId(2))).unwrap();

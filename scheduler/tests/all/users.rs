@@ -61,7 +61,7 @@ fn lab() -> ManualCluster {
     cluster
 }
 
-fn needed(result: Result<Outcome, Refusal>) -> Option<AccessRole> {
+fn missing_role(result: Result<Outcome, Refusal>) -> Option<AccessRole> {
     match result {
         Err(Refusal::NotAllowed { role, .. }) => Some(role),
         _ => None,
@@ -107,7 +107,7 @@ fn each_role_may_do_what_it_says_and_no_more() {
             let may = role >= needs && what != "limits";
             assert_eq!(refused, !may, "{what} by a {role}: {result:?}");
             let elsewhere = cluster.execute(by("far", command.clone()));
-            assert!(needed(elsewhere.clone()).is_some(), "{what} by a stranger: {elsewhere:?}");
+            assert!(missing_role(elsewhere.clone()).is_some(), "{what} by a stranger: {elsewhere:?}");
         }
     }
 }
@@ -149,7 +149,7 @@ fn an_owner_of_a_workspace_cannot_give_more_than_it_has() {
     ];
     for command in refused {
         assert_eq!(
-            needed(cluster.execute(by("owner", command.clone()))),
+            missing_role(cluster.execute(by("owner", command.clone()))),
             Some(AccessRole::Owner),
             "{command:?}"
         );
@@ -213,7 +213,8 @@ fn the_audit_log_has_workspaces_and_values() {
     apply(Command::Observed(Observation::NodeReady { node: NodeId(1), incarnation: 1 }));
     apply(request(ClientCommand::Submit(Box::new(run("train", 1, Need::WholeNode)))));
     apply(request(add("ann", 1, None, &[("a", AccessRole::Reader), ("b", AccessRole::Reader)])));
-    let (id, workspace) = (ContentId([0xab; 32]), || "default".to_owned());
+    let id = ContentId([0xab; 32]);
+    let workspace = || "default".to_owned();
     let admits = Admits::Workers { workspace: workspace(), pool: "lab".into(), node: None };
     let token = JoinToken { admits, expires: WallMicros(9), uses: 1 };
     let key = QuotaKey {
@@ -267,7 +268,7 @@ fn use_is_counted_for_the_owner_of_a_run_and_the_team_of_its_pool() {
     assert_eq!((used.vcpu, used.gpu), (4 * used.time, 0));
 }
 
-fn map(name: &str, unix_user: Option<&str>) -> ClientCommand {
+fn set_unix_user(name: &str, unix_user: Option<&str>) -> ClientCommand {
     let unix_user = unix_user.map(str::to_owned);
     ClientCommand::ChangeUser(UserChange::SetUnixUser { name: name.into(), unix_user })
 }
@@ -275,7 +276,7 @@ fn map(name: &str, unix_user: Option<&str>) -> ClientCommand {
 #[test]
 fn an_attempt_executes_as_the_unix_user_of_the_runs_owner() {
     let mut cluster = lab();
-    assert_eq!(cluster.execute(by("admin", map("contributor", Some("ann")))), DONE);
+    assert_eq!(cluster.execute(by("admin", set_unix_user("contributor", Some("ann")))), DONE);
     for (owner, name) in [("contributor", "mapped"), ("operator", "other")] {
         assert!(cluster.execute(submit(owner, name)).is_ok());
     }
@@ -299,7 +300,7 @@ fn an_attempt_executes_as_the_unix_user_of_the_runs_owner() {
 #[test]
 fn a_run_keeps_its_unix_user_and_its_usage_when_the_name_is_given_again() {
     let mut cluster = lab();
-    assert_eq!(cluster.execute(by("admin", map("contributor", Some("ann")))), DONE);
+    assert_eq!(cluster.execute(by("admin", set_unix_user("contributor", Some("ann")))), DONE);
     for (node, name) in [(1, "ended"), (2, "open")] {
         assert!(cluster.execute(submit("contributor", name)).is_ok());
         cluster.run_effects();
@@ -311,7 +312,7 @@ fn a_run_keeps_its_unix_user_and_its_usage_when_the_name_is_given_again() {
     let (_, used_before) = cluster.core.state().usage().pop_first().unwrap();
     let remove = ClientCommand::ChangeUser(UserChange::Remove { name: "contributor".into() });
     let again = add("contributor", 20, None, &[("default", AccessRole::Contributor)]);
-    for command in [remove, again, map("contributor", Some("ben"))] {
+    for command in [remove, again, set_unix_user("contributor", Some("ben"))] {
         assert_eq!(cluster.execute(by("admin", command)), DONE);
     }
     let (_, fence) = cluster.attempt_of("open");
@@ -327,12 +328,12 @@ fn a_run_keeps_its_unix_user_and_its_usage_when_the_name_is_given_again() {
 #[test]
 fn entry_follows_the_unix_user_with_which_the_attempt_started() {
     let mut cluster = lab();
-    assert_eq!(cluster.execute(by("admin", map("contributor", Some("ann")))), DONE);
+    assert_eq!(cluster.execute(by("admin", set_unix_user("contributor", Some("ann")))), DONE);
     assert!(cluster.execute(submit("contributor", "before")).is_ok());
     cluster.run_effects();
     cluster.boot(NodeId(1));
     cluster.run_effects();
-    assert_eq!(cluster.execute(by("admin", map("contributor", None))), DONE);
+    assert_eq!(cluster.execute(by("admin", set_unix_user("contributor", None))), DONE);
     assert!(cluster.execute(submit("contributor", "after")).is_ok());
     cluster.run_effects();
     cluster.boot(NodeId(2));
@@ -346,12 +347,15 @@ fn entry_follows_the_unix_user_with_which_the_attempt_started() {
 #[test]
 fn an_owner_of_a_workspace_gets_no_unix_user() {
     let mut cluster = lab();
-    assert_eq!(needed(cluster.execute(by("owner", map("owner", Some("root"))))), Some(AccessRole::Owner));
+    assert_eq!(
+        missing_role(cluster.execute(by("owner", set_unix_user("owner", Some("root"))))),
+        Some(AccessRole::Owner)
+    );
     let mut with_root = add("new", 20, None, &[("default", AccessRole::Owner)]);
     if let ClientCommand::ChangeUser(UserChange::Add { unix_user, .. }) = &mut with_root {
         *unix_user = Some("root".into());
     }
-    assert_eq!(needed(cluster.execute(by("owner", with_root.clone()))), Some(AccessRole::Owner));
+    assert_eq!(missing_role(cluster.execute(by("owner", with_root.clone()))), Some(AccessRole::Owner));
     assert_eq!(cluster.execute(by("admin", with_root)), DONE);
     // Neither by a token of such a user, nor by the user's name, nor through a run.
     let token = |name: &str, token| {
@@ -361,23 +365,24 @@ fn an_owner_of_a_workspace_gets_no_unix_user() {
             lifetime: None,
         })
     };
-    assert_eq!(needed(cluster.execute(by("owner", token("new", 21)))), Some(AccessRole::Owner));
+    assert_eq!(missing_role(cluster.execute(by("owner", token("new", 21)))), Some(AccessRole::Owner));
     assert!(cluster.execute(submit("new", "as-root")).is_ok());
     let enter = || {
-        let (workspace, run) = ("default".to_owned(), "as-root".to_owned());
+        let workspace = "default".to_owned();
+        let run = "as-root".to_owned();
         ClientCommand::Act(Act::EnterRun { workspace, run, program: "sh".into() })
     };
     for user in ["owner", "contributor"] {
         let refused = Refusal::NotYoursToEnter { run: "as-root".into(), owner: "new".into() };
         assert_eq!(cluster.execute(by(user, enter())), Err(refused));
     }
-    assert_eq!(needed(cluster.execute(by("reader", enter()))), Some(AccessRole::Contributor));
+    assert_eq!(missing_role(cluster.execute(by("reader", enter()))), Some(AccessRole::Contributor));
     assert_eq!(cluster.execute(by("new", enter())), DONE);
     assert_eq!(cluster.execute(by("new", token("new", 22))), DONE);
     let remove = ClientCommand::ChangeUser(UserChange::Remove { name: "new".into() });
     assert_eq!(cluster.execute(by("owner", remove)), DONE);
     let again = add("new", 23, None, &[("default", AccessRole::Owner)]);
-    assert_eq!(needed(cluster.execute(by("owner", again))), Some(AccessRole::Owner));
+    assert_eq!(missing_role(cluster.execute(by("owner", again))), Some(AccessRole::Owner));
 }
 
 #[test]

@@ -179,16 +179,22 @@ fn reply_to(command: ClientCommand, supports: u32) -> Option<Result<Outcome, Ref
 
 #[test]
 fn later_commands_are_refused_until_all_controllers_support_them() {
-    let (workspace, name, reason) = (|| "default".to_owned(), || "x".to_owned(), String::new);
-    let (run, pool, node) = (Refusal::UnknownRun(name()), Refusal::UnknownPool(name()), NodeId(7));
+    let workspace = || "default".to_owned();
+    let name = || "x".to_owned();
+    let run = Refusal::UnknownRun(name());
+    let pool = Refusal::UnknownPool(name());
+    let node = NodeId(7);
     let commands = [
         (ClientCommand::Keep { workspace: workspace(), run: name(), until: None }, run.clone()),
         (ClientCommand::Hold { workspace: workspace(), run: name(), held: true }, run.clone()),
         (ClientCommand::SetRun { workspace: workspace(), run: name(), settings: Vec::new() }, run.clone()),
         (ClientCommand::DeleteRun { workspace: workspace(), run: name() }, run),
-        (ClientCommand::DrainNode { node, reason: reason() }, Refusal::UnknownNode(node)),
+        (ClientCommand::DrainNode { node, reason: String::new() }, Refusal::UnknownNode(node)),
         (ClientCommand::ResumeNode { node }, Refusal::UnknownNode(node)),
-        (ClientCommand::DrainPool { workspace: workspace(), pool: name(), reason: reason() }, pool.clone()),
+        (
+            ClientCommand::DrainPool { workspace: workspace(), pool: name(), reason: String::new() },
+            pool.clone(),
+        ),
         (ClientCommand::ResumePool { workspace: workspace(), pool: name() }, pool),
         (
             ClientCommand::DeleteSecret { workspace: workspace(), name: name() },
@@ -204,7 +210,8 @@ fn later_commands_are_refused_until_all_controllers_support_them() {
 
 #[test]
 fn a_token_expires_only_once_all_controllers_know_of_that() {
-    let (name, token) = (|| "ann".to_owned(), ContentId([1; 32]));
+    let name = || "ann".to_owned();
+    let token = ContentId([1; 32]);
     let set = |lifetime| UserChange::SetToken { name: name(), token, lifetime };
     let reply = |lifetime, supports| reply_to(ClientCommand::ChangeUser(set(lifetime)), supports);
     let unknown = Some(Err(Refusal::UnknownUser(name())));

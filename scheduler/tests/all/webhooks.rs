@@ -29,7 +29,7 @@ fn queue(cluster: &ManualCluster) -> WebhookQueue {
     cluster.core.state().webhooks().queue(&hook("default")).unwrap().clone()
 }
 
-/// Looks for troubles as the leader does, and returns all that waits.
+/// Looks for troubles as the leader does, and returns the queued messages, one on each line.
 pub(crate) fn told(cluster: &mut ManualCluster) -> String {
     let now = Now { time: cluster.core.cluster_now(), wall: cluster.moment.wall };
     if let Some(troubles) = changed_troubles(cluster.core.state(), cluster.core.index(), now) {
@@ -37,9 +37,11 @@ pub(crate) fn told(cluster: &mut ManualCluster) -> String {
     }
     assert_eq!(cluster.core.state().webhooks().queue(&hook("other")).unwrap().waiting(), 0);
     let queue = queue(cluster);
-    let values =
-        queue.messages().map(|(_, it)| (&it.event.kind, it.event.data.values().cloned().collect::<Vec<_>>()));
-    values.map(|(kind, values)| format!("{kind}: {}\n", values.join(" | "))).collect()
+    let lines = queue.messages().map(|(_, message)| {
+        let values: Vec<_> = message.event.data.values().cloned().collect();
+        format!("{}: {}\n", message.event.kind, values.join(" | "))
+    });
+    lines.collect()
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn measure(handling: StallHandling, seeds: u64) -> (f64, usize) {
 fn the_rules_find_the_bad_node_and_raise_goodput() {
     let (without, _) = measure(StallHandling::Unnoticed, 4);
     let (with, found) = measure(StallHandling::Restarted, 4);
-    assert!(with > without + 5.0 && found >= 3);
+    assert!(with > without + 5.0 && found >= 3, "goodput {with}% against {without}%; found in {found} weeks");
 }
 
 mod soak {
@@ -36,7 +36,7 @@ mod soak {
     #[test]
     fn no_healthy_node_is_quarantined_in_500_seeds() {
         let (_, found) = measure(StallHandling::Restarted, 500);
-        assert!(found >= 450);
+        assert!(found >= 450, "the bad node was found in {found} weeks");
     }
 
     #[test]

@@ -1,6 +1,12 @@
-//! Checks the length of a simulation. `make test` runs a sweep that checks the promises over many seeds.
+//! Fixed seeds, most of which once found a bug. `make test` runs a sweep that checks the promises over many seeds.
 
 use tidegate_sim::{SimulationOptions, simulate};
+
+#[track_caller]
+fn assert_promises_kept(seed: u64) {
+    let simulated = simulate(seed, &SimulationOptions::default());
+    assert!(simulated.verdict.is_kept(), "{simulated}");
+}
 
 #[test]
 fn a_simulation_lasts_ten_minutes_and_has_200_commands() {
@@ -13,53 +19,45 @@ fn a_simulation_lasts_ten_minutes_and_has_200_commands() {
 #[test]
 fn a_gang_counts_on_no_released_node_and_a_client_on_no_late_refusal() {
     for seed in [20_261_600_006, 20_261_601_533, 20_265_000_306] {
-        let simulated = simulate(seed, &SimulationOptions::default());
-        assert!(simulated.verdict.is_kept(), "{simulated}");
+        assert_promises_kept(seed);
     }
 }
 
 #[test]
 fn a_fast_clock_does_not_end_the_time_for_which_a_new_vm_is_denied() {
-    let simulated = simulate(20_261_701_544, &SimulationOptions::default());
-    assert!(simulated.verdict.is_kept(), "{simulated}");
+    assert_promises_kept(20_261_701_544);
 }
 
 #[test]
 fn nodes_of_unlike_sizes_are_taken_only_if_needed_and_by_the_shares() {
     for seed in [20_263_000_867, 20_263_001_538, 20_264_000_571, 20_267_002_955] {
-        let simulated = simulate(seed, &SimulationOptions::default());
-        assert!(simulated.verdict.is_kept(), "{simulated}");
+        assert_promises_kept(seed);
     }
 }
 
 #[test]
 fn clients_reach_controllers_that_join_after_the_faults_have_ended() {
-    let simulated = simulate(20_264_000_535, &SimulationOptions::default());
-    assert!(simulated.verdict.is_kept(), "{simulated}");
+    assert_promises_kept(20_264_000_535);
 }
 
 #[test]
 fn a_repeated_submission_may_find_a_later_run_of_its_name() {
-    let simulated = simulate(20_266_000_643, &SimulationOptions::default());
-    assert!(simulated.verdict.is_kept(), "{simulated}");
+    assert_promises_kept(20_266_000_643);
 }
 
 #[test]
 fn a_pool_is_planned_again_when_its_gang_loses_quota_to_another_pool() {
-    let simulated = simulate(20_266_001_840, &SimulationOptions::default());
-    assert!(simulated.verdict.is_kept(), "{simulated}");
+    assert_promises_kept(20_266_001_840);
 }
 
 #[test]
 fn no_sync_fails_after_the_faults_have_ended() {
-    let simulated = simulate(20_267_001_871, &SimulationOptions::default());
-    assert!(simulated.verdict.is_kept(), "{simulated}");
+    assert_promises_kept(20_267_001_871);
 }
 
 #[test]
 fn a_node_whose_drain_takes_too_long_counts_for_its_pool() {
-    let simulated = simulate(20_267_001_659, &SimulationOptions::default());
-    assert!(simulated.verdict.is_kept(), "{simulated}");
+    assert_promises_kept(20_267_001_659);
 }
 
 #[test]

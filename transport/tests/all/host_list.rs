@@ -60,7 +60,8 @@ impl Resolver for FixedResolver {
 #[test]
 fn a_client_gets_only_the_addresses_that_pass() {
     let resolve = |rules, addresses| {
-        let (uri, config) = (Uri::from_static("http://hooks.example/"), Config::default());
+        let uri = Uri::from_static("http://hooks.example/");
+        let config = Config::default();
         let found = list(rules).resolver(FixedResolver(addresses));
         found.resolve(&uri, &config, NextTimeout::default()).map(|found| found.to_vec())
     };

@@ -33,7 +33,8 @@ fn family(vcpus: u32) -> ManualCluster {
     let mut cluster = ManualCluster::with(Limits { retention: Millis::seconds(60), ..Limits::default() });
     cluster.apply_pool(pool("main", vcpus, 0, 1));
     let mut top = job("top", None);
-    (top.submit.priority, top.submit.scheduling.team) = (70, Some("nlp".into()));
+    top.submit.priority = 70;
+    top.submit.scheduling.team = Some("nlp".into());
     for job in [top, job("middle", Some("top")), job("low", Some("middle"))] {
         submit(&mut cluster, job).unwrap();
     }
@@ -45,11 +46,12 @@ fn priority_and_team_pass_down_unless_a_child_has_its_own() {
     let mut cluster = family(1);
     let mut own = job("own", Some("top"));
     own.settings.tree.has_own_priority = true;
-    (own.submit.priority, own.submit.scheduling.team) = (10, Some("vision".into()));
+    own.submit.priority = 10;
+    own.submit.scheduling.team = Some("vision".into());
     submit(&mut cluster, own).unwrap();
-    let has =
+    let priority_and_team =
         |cluster: &ManualCluster, name| found(cluster, name).map(|run| (run.priority, run.team().to_owned()));
-    assert_eq!(has(&cluster, "low"), Some((70, "nlp".into())));
+    assert_eq!(priority_and_team(&cluster, "low"), Some((70, "nlp".into())));
     cluster
         .execute(ClientCommand::Hold { workspace: "default".into(), run: "top".into(), held: true })
         .unwrap();
@@ -59,7 +61,7 @@ fn priority_and_team_pass_down_unless_a_child_has_its_own() {
         .execute(ClientCommand::SetRun { workspace: "default".into(), run: "top".into(), settings })
         .unwrap();
     assert_eq!(
-        [has(&cluster, "low"), has(&cluster, "own")],
+        [priority_and_team(&cluster, "low"), priority_and_team(&cluster, "own")],
         [Some((90, "speech".into())), Some((10, "vision".into()))]
     );
     assert_eq!(cluster.running(), []);
@@ -72,7 +74,8 @@ fn a_child_is_refused_if_it_is_another_users_or_would_never_end() {
     let mut behind = job("behind", None);
     behind.submit.scheduling.after = vec![After { run: "top".into(), on: DependsOn::Ended }];
     submit(&mut cluster, behind).unwrap();
-    let (mut theirs, mut circle) = (job("x", Some("low")), job("x", Some("low")));
+    let mut theirs = job("x", Some("low"));
+    let mut circle = job("x", Some("low"));
     theirs.settings.owner = Some("ben".into());
     circle.submit.scheduling.after = vec![After { run: "behind".into(), on: DependsOn::Ended }];
     for (job, words) in
@@ -82,7 +85,8 @@ fn a_child_is_refused_if_it_is_another_users_or_would_never_end() {
         assert!(refusal.contains(words), "{refusal}");
     }
     let deeper = |depth: u32| {
-        job(&format!("d{depth}"), Some(&if depth == 3 { "low".into() } else { format!("d{}", depth - 1) }))
+        let parent = if depth == 3 { "low".to_owned() } else { format!("d{}", depth - 1) };
+        job(&format!("d{depth}"), Some(&parent))
     };
     assert_eq!((3..30).find(|depth| submit(&mut cluster, deeper(*depth)).is_err()), Some(17));
 }

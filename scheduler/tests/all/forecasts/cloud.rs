@@ -155,9 +155,13 @@ impl ForecastCloud {
             let state = self.world.core.state();
             let Some(node) = state.node(id).filter(|node| node.is_coming()) else { continue };
             let pool = state.pool(node.pool).expect("its pool");
-            let (provider, number) = (ProviderBehaviour::read(&pool.settings), node.pool);
-            let others =
-                self.world.workers.keys().filter(|id| state.node(**id).is_some_and(|n| n.pool == number));
+            let provider = ProviderBehaviour::read(&pool.settings);
+            let pool_id = node.pool;
+            let others = self
+                .world
+                .workers
+                .keys()
+                .filter(|id| state.node(**id).is_some_and(|other| other.pool == pool_id));
             let is_refused = others.count() as u64 >= provider.stock;
             let requested = *self.requested.entry(id).or_insert(now);
             if is_refused {

@@ -100,7 +100,7 @@ fn one_busy(cloud: &mut ForecastCloud, length: u64) {
     cloud.seconds(1);
 }
 
-fn after_hello(cloud: &mut ForecastCloud, waited: u64) {
+fn after_short_run(cloud: &mut ForecastCloud, waited: u64) {
     history(cloud, &[1]);
     cloud.submit(whole("train"), 30);
     cloud.seconds(waited);
@@ -122,20 +122,20 @@ fn one_budget(cloud: &mut ForecastCloud, vcpu_hours: u64) {
 
 pub(super) const SITUATIONS: &[WaitSituation] = &[
     case(
-        "H1: a long run after a short one",
+        "a long run after a short one",
         &["longer than every run before it", "(train is there)"],
         &["about"],
         |cloud| {
-            after_hello(cloud, 5);
+            after_short_run(cloud, 5);
         },
     ),
-    case("H1: a long run that has just started", &["run train", "take much longer"], &[], |cloud| {
-        after_hello(cloud, 0)
+    case("a long run that has just started", &["run train", "take much longer"], &[], |cloud| {
+        after_short_run(cloud, 0)
     }),
-    case("H1: a long run that is nearly over", &["longer than every run before it"], &["about"], |cloud| {
-        after_hello(cloud, 25);
+    case("a long run that is nearly over", &["longer than every run before it"], &["about"], |cloud| {
+        after_short_run(cloud, 25);
     }),
-    case("H1: two runs have outlived all before them", &["runs busy-a and busy-b"], &["about"], |cloud| {
+    case("two runs have outlived all before them", &["runs busy-a and busy-b"], &["about"], |cloud| {
         history(cloud, &[1, 2]);
         cloud.pool(fast("main", 2));
         cloud.submit(whole("busy-a"), 40);
@@ -143,19 +143,14 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         cloud.seconds(10);
         cloud.submit(whole("mine"), LONG);
     }),
+    case("a run that is later than it said", &["longer than its `tidegate.expected_time`"], &[], |cloud| {
+        cloud.pool(fast("main", 1));
+        cloud.submit(expecting(10, whole("late")), 60);
+        cloud.seconds(20);
+        cloud.submit(whole("mine"), LONG);
+    }),
     case(
-        "H1: a run that is later than it said",
-        &["longer than its `tidegate.expected_time`"],
-        &[],
-        |cloud| {
-            cloud.pool(fast("main", 1));
-            cloud.submit(expecting(10, whole("late")), 60);
-            cloud.seconds(20);
-            cloud.submit(whole("mine"), LONG);
-        },
-    ),
-    case(
-        "H2: instances whose racks differ",
+        "instances whose racks differ",
         &["must run in one domain", "in different domains"],
         &["day", "grow to"],
         |cloud| {
@@ -165,7 +160,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H2: instances whose racks differ, and nodes that stay long",
+        "instances whose racks differ, and nodes that stay long",
         &["must run in one domain"],
         &["day", "grow to"],
         |cloud| {
@@ -175,7 +170,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H2: a third node would not be near either",
+        "a third node would not be near either",
         &["must run in one domain"],
         &["day", "grow to"],
         |cloud| {
@@ -185,7 +180,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H3: one run is known, another may end at any moment",
+        "one run is known, another may end at any moment",
         &["in 60 minutes at the latest, sooner if run unknown ends"],
         &["about"],
         |cloud| {
@@ -193,7 +188,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H3: the known run ends first",
+        "the known run ends first",
         &["20 seconds at the latest, sooner if run unknown ends"],
         &["about"],
         |cloud| {
@@ -201,7 +196,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H3: nothing is known",
+        "nothing is known",
         &["at any moment, or take much longer: it waits for run unknown"],
         &["about"],
         |cloud| {
@@ -212,7 +207,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H4: another team has the lower share",
+        "another team has the lower share",
         &["one is ahead of it", "team b has 0%; team a has 100%", "number 2 of 2"],
         &[],
         |cloud| {
@@ -223,7 +218,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
             cloud.submit(of_team("b", expecting(8, whole("theirs"))), 8);
         },
     ),
-    case("H4: the own team has the lower share", &["number 1 of 2"], &["ahead of it", "share"], |cloud| {
+    case("the own team has the lower share", &["number 1 of 2"], &["ahead of it", "share"], |cloud| {
         cloud.pool(fast("main", 1));
         cloud.submit(of_team("b", expecting(8, whole("first"))), 8);
         cloud.seconds(1);
@@ -231,7 +226,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         cloud.submit(of_team("a", whole("mine")), LONG);
     }),
     case(
-        "H4: two teams have lower shares",
+        "two teams have lower shares",
         &["2 are ahead of it", "team b has 0%, team c has 0%; team a has 100%"],
         &[],
         |cloud| {
@@ -243,17 +238,12 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
             cloud.submit(of_team("c", expecting(9, whole("others"))), 9);
         },
     ),
-    case(
-        "H5: an idle pool that has never booted a node",
-        &["run it on pool other"],
-        &["60 seconds"],
-        |cloud| {
-            one_busy(cloud, 40);
-            cloud.pool(fast("other", 1));
-            cloud.submit(on("main", whole("mine")), LONG);
-        },
-    ),
-    case("H5: the first node of a slow provider", &["30 seconds"], &["60 seconds"], |cloud| {
+    case("an idle pool that has never booted a node", &["run it on pool other"], &["60 seconds"], |cloud| {
+        one_busy(cloud, 40);
+        cloud.pool(fast("other", 1));
+        cloud.submit(on("main", whole("mine")), LONG);
+    }),
+    case("the first node of a slow provider", &["30 seconds"], &["60 seconds"], |cloud| {
         cloud.pool(ProviderBehaviour { boot_ms: 30_000, ..FAST }.of(pool("main", 4, 0, 1)));
         cloud.submit(whole("mine"), LONG);
     }),
@@ -268,7 +258,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H6: a higher priority stops a run",
+        "a higher priority stops a run",
         &["give it high priority; this stops run theirs, which is queued again"],
         &[],
         |cloud| {
@@ -280,7 +270,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H6: a higher priority takes the node that is kept for a gang",
+        "a higher priority takes the node that is kept for a gang",
         &["high priority; run gang starts later then"],
         &[],
         |cloud| {
@@ -293,7 +283,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H7: a pool out of stock whose runs move on",
+        "a pool out of stock whose runs move on",
         &["pool cheap could get no node", "pool main"],
         &[],
         |cloud| {
@@ -306,7 +296,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H8: a dependency while the pool may grow",
+        "a dependency while the pool may grow",
         &["once run clean has completed"],
         &["nothing free", "no node", "longer than"],
         |cloud| {
@@ -317,7 +307,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H8: a dependency on a full pool",
+        "a dependency on a full pool",
         &["once run clean has completed", "max_instances = 1"],
         &[],
         |cloud| {
@@ -328,7 +318,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
         },
     ),
     case(
-        "H8: a gang in a workspace with room for one",
+        "a gang in a workspace with room for one",
         &[
             "1 element runs in workspace default, and 2 may run at once; the 2 instances of this run start together",
         ],
@@ -353,19 +343,14 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
             cloud.submit(run("mine", 1, vcpu(1)), LONG);
         },
     ),
-    case(
-        "F9: a budget for a run of a minute",
-        &["raise the budget", "to 2 vCPU-hours"],
-        &["to 5 "],
-        |cloud| {
-            cloud.pool(fast("main", 9));
-            one_budget(cloud, 1);
-            cloud.submit(expecting(1800, whole("spent")), 1800);
-            cloud.seconds(1200);
-            cloud.submit(expecting(60, whole("mine")), 60);
-        },
-    ),
-    case("C8: GPU nodes for a run that needs none", &["grow to 2 nodes"], &["pool gpus"], |cloud| {
+    case("a budget for a run of a minute", &["raise the budget", "to 2 vCPU-hours"], &["to 5 "], |cloud| {
+        cloud.pool(fast("main", 9));
+        one_budget(cloud, 1);
+        cloud.submit(expecting(1800, whole("spent")), 1800);
+        cloud.seconds(1200);
+        cloud.submit(expecting(60, whole("mine")), 60);
+    }),
+    case("GPU nodes for a run that needs none", &["grow to 2 nodes"], &["pool gpus"], |cloud| {
         one_busy(cloud, 300);
         cloud.pool(gpu_pool("gpus", 1));
         cloud.submit(on("main", whole("mine")), LONG);

@@ -48,7 +48,7 @@ impl ReleasedVm {
                 self.reconciler.answer(now, answer);
             }
             for (node, event) in step.events {
-                tell(&mut self.cluster, node.0, event);
+                provider_reports(&mut self.cluster, node.0, event);
             }
             wait(&mut self.cluster, 1);
         }

@@ -160,13 +160,13 @@ fn a_member_of_teams_works_only_for_them() {
 #[test]
 fn a_person_needs_a_unix_user_where_others_have_one() {
     let mut cluster = lab();
-    let map = |name: &str| {
+    let set_unix_user = |name: &str| {
         ClientCommand::ChangeUser(UserChange::SetUnixUser { name: name.into(), unix_user: Some(name.into()) })
     };
     assert_eq!(cluster.execute(member("ann", 20)), DONE);
-    assert_eq!(cluster.execute(map("owner")), DONE);
+    assert_eq!(cluster.execute(set_unix_user("owner")), DONE);
     assert!(cluster.execute(submit("ann", "first")).unwrap_err().to_string().contains("ann has none yet"));
     assert!(cluster.execute(submit("contributor", "local")).is_ok());
-    assert_eq!(cluster.execute(map("ann")), DONE);
+    assert_eq!(cluster.execute(set_unix_user("ann")), DONE);
     assert!(cluster.execute(submit("ann", "first")).is_ok());
 }

@@ -13,13 +13,14 @@ use tidegate_scheduler::{Limits, State};
 
 /// A cluster with a pool of `nodes` nodes that have `vcpu` vCPU each.
 pub(crate) fn cluster<O: DurationModel>(
-    (nodes, vcpu): (u32, u32),
+    nodes: u32,
+    vcpu: u32,
     order: QueueOrder,
     policy: PoolPolicy,
-    outside: O,
+    durations: O,
 ) -> Simulation<O> {
     let limits = Limits { patience: Millis::NEVER, retained_runs: 1000, ..Limits::default() };
-    let mut course = Simulation::from(IndexedFork::of(Fork::of_state(&State::new(), limits)), outside);
+    let mut simulation = Simulation::from(IndexedFork::of(Fork::of_state(&State::new(), limits)), durations);
     let capacity = Resources { vcpu, memory_mib: 0, gpu_milli: 0 };
     let pool = ClientCommand::ApplyPool(Box::new(PoolSettings {
         workspace: "default".into(),
@@ -35,15 +36,16 @@ pub(crate) fn cluster<O: DurationModel>(
         policy,
         provider: Vec::new(),
     }));
-    course.ask(pool).expect("a pool");
-    course
+    simulation.ask(pool).expect("a pool");
+    simulation
 }
 
 /// Submits a run whose elements need one vCPU each.
 pub(crate) fn submit<O: DurationModel>(
-    course: &mut Simulation<O>,
+    simulation: &mut Simulation<O>,
     name: String,
-    (count, priority): (u32, u8),
+    count: u32,
+    priority: u8,
     scheduling: Scheduling,
 ) -> RunId {
     let submit = ClientCommand::Submit(Box::new(Submit {
@@ -61,7 +63,7 @@ pub(crate) fn submit<O: DurationModel>(
         digest: ContentId([0; 32]),
         body: Vec::new(),
     }));
-    match course.ask(submit) {
+    match simulation.ask(submit) {
         Ok(Outcome::Submitted { run, .. }) => run,
         other => panic!("{other:?}"),
     }

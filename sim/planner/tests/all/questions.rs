@@ -80,10 +80,16 @@ fn trace(workload: &Workload) -> Jobs {
 
 /// A question about a cluster that has these pools.
 fn inquiry<'a>(scenario: &'a Scenario, jobs: &'a Jobs) -> Inquiry<'a> {
-    let is_new = false;
-    let is_size_open = false;
-    let has_today = true;
-    Inquiry { scenario, jobs, offers: &[], is_new, is_size_open, has_today, threads: 2, watch: &unwatched }
+    Inquiry {
+        scenario,
+        jobs,
+        offers: &[],
+        is_new: false,
+        is_size_open: false,
+        has_today: true,
+        threads: 2,
+        watch: &unwatched,
+    }
 }
 
 fn ask(question: &str, scenario: &Scenario, workload: &Workload) -> Result<Answer, AnswerError> {

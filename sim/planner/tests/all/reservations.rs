@@ -1,5 +1,5 @@
-//! Promises to waiting runs that must hold over time. S14: if all runs take as long as expected, the first waiting run
-//! starts no later than its reservation. L11: after a minute with ten times the load, throughput is as high as before.
+//! Promises to waiting runs that must hold over time. If all runs take as long as expected, the first waiting run
+//! starts no later than its reservation. After a minute with ten times the load, throughput is as high as before.
 //!
 //! Conservative backfill reserves nodes for each waiting run in turn, and chooses them anew in each pass: a
 //! few runs far back in the queue start later than their first reservation.
@@ -50,11 +50,11 @@ fn scheduling(members: u32, takes: Millis) -> Scheduling {
 }
 
 /// The reservations at this moment.
-fn reservations(course: &Simulation<Exact>) -> Vec<ReservedNodes> {
-    let state = course.state();
+fn reservations(simulation: &Simulation<Exact>) -> Vec<ReservedNodes> {
+    let state = simulation.state();
     let limits = Limits { patience: Millis::NEVER, ..Limits::default() };
     let silent = BTreeSet::new();
-    let now = course.now();
+    let now = simulation.now();
     let wall = state.wall();
     let situation = Situation { state, now, wall, silent: &silent, drain: DrainMode::No, limits: &limits };
     let pools = state.pools().map(|(id, _)| id).collect();
@@ -65,22 +65,22 @@ fn reservations(course: &Simulation<Exact>) -> Vec<ReservedNodes> {
 fn simulate(seed: u64, backfill: Backfill) -> (usize, usize) {
     const NODES: u32 = 6;
     let policy = PoolPolicy { backfill, ..PoolPolicy::default() };
-    let mut course = cluster((NODES, 1), QueueOrder::Strict, policy, Exact::default());
-    course.advance_to(Millis::seconds(60));
+    let mut simulation = cluster(NODES, 1, QueueOrder::Strict, policy, Exact::default());
+    simulation.advance_to(Millis::seconds(60));
     let mut random = Random::stream(seed, "promises");
     let mut reserved: BTreeMap<RunId, Millis> = BTreeMap::new();
     for number in 0..200 {
         let takes = Millis::seconds(random.between(60..=3600));
         let members = random.between(1..=u64::from(NODES)) as u32;
-        submit(&mut course, number.to_string(), (members, 50), scheduling(members, takes));
-        course.advance_to(course.now().after(Millis(random.exponential(1_800_000))));
-        for kept in reservations(&course).into_iter().filter(|kept| kept.from != Millis::NEVER) {
+        submit(&mut simulation, number.to_string(), members, 50, scheduling(members, takes));
+        simulation.advance_to(simulation.now().after(Millis(random.exponential(1_800_000))));
+        for kept in reservations(&simulation).into_iter().filter(|kept| kept.from != Millis::NEVER) {
             let reserved = reserved.entry(kept.run).or_insert(kept.from);
             *reserved = kept.from.min(*reserved);
         }
     }
-    while course.step().is_some() {}
-    let late = reserved.iter().filter(|(run, from)| course.outside().started[run] > **from).count();
+    while simulation.step().is_some() {}
+    let late = reserved.iter().filter(|(run, from)| simulation.outside().started[run] > **from).count();
     (reserved.len(), late)
 }
 
@@ -102,21 +102,21 @@ fn runs_start_no_later_than_their_reservation() {
 #[test]
 fn throughput_recovers_after_a_surge() {
     const MINUTE: u64 = 60_000;
-    let mut course = cluster((8, 4), QueueOrder::Fair, PoolPolicy::default(), Exact::default());
-    course.advance_to(Millis(MINUTE));
+    let mut simulation = cluster(8, 4, QueueOrder::Fair, PoolPolicy::default(), Exact::default());
+    simulation.advance_to(Millis(MINUTE));
     let mut random = Random::stream(1, "surge");
     // 32 runs fit at once and take a minute each; 24 arrive per minute, and 240 in the twentieth.
     let mut number = 0;
-    while course.now() < Millis(40 * MINUTE) {
-        let surge = (20 * MINUTE..21 * MINUTE).contains(&course.now().0);
+    while simulation.now() < Millis(40 * MINUTE) {
+        let surge = (20 * MINUTE..21 * MINUTE).contains(&simulation.now().0);
         let pause = MINUTE / if surge { 240 } else { 24 };
-        course.advance_to(course.now().after(Millis(random.exponential(pause))));
-        submit(&mut course, number.to_string(), (1, 50), scheduling(1, Millis(MINUTE)));
+        simulation.advance_to(simulation.now().after(Millis(random.exponential(pause))));
+        submit(&mut simulation, number.to_string(), 1, 50, scheduling(1, Millis(MINUTE)));
         number += 1;
     }
     let done = |from: u64, to: u64| {
         let within = |at: &&Millis| (from * MINUTE..to * MINUTE).contains(&at.0);
-        course.outside().ended.iter().filter(within).count()
+        simulation.outside().ended.iter().filter(within).count()
     };
     let before = done(10, 20);
     let after = done(26, 36);

@@ -23,7 +23,10 @@ impl MachineCluster {
     pub(super) fn ask(&mut self) {
         let now = self.now();
         self.asked.take_if(|(_, at)| now.since(*at) > Micros::seconds(10));
-        let (None, Some(command)) = (&self.asked, self.wanted.front().cloned()) else { return };
+        if self.asked.is_some() {
+            return;
+        }
+        let Some(command) = self.wanted.front().cloned() else { return };
         let Some(id) = self.leader() else { return };
         self.next_number += 1;
         let token = ClientToken(self.next_number);

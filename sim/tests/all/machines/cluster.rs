@@ -21,7 +21,7 @@ use tidegate_sim_base::Random;
 /// Largest deviation of a controller's clock, in millionths. A lease ends 5 % early.
 const DRIFT: u64 = 10_000;
 /// How many lines of the log are kept.
-const LOG: usize = 300;
+const LOG_LINES: usize = 300;
 
 pub(crate) enum LeaseEvent {
     Second,
@@ -120,7 +120,7 @@ impl MachineCluster {
 
     pub(super) fn note(&mut self, what: &str) {
         self.log.push_back(format!("{} {what}", self.engine.now()));
-        if self.log.len() > LOG {
+        if self.log.len() > LOG_LINES {
             self.log.pop_front();
         }
     }
@@ -181,9 +181,13 @@ impl MachineCluster {
     }
 
     pub(super) fn reach_controller(&mut self, id: u64, what: ControllerInput) {
-        let Some(controller) = self.controllers.get_mut(&id).filter(|one| one.core.is_some()) else { return };
+        let Some(controller) = self.controllers.get_mut(&id).filter(|controller| controller.core.is_some())
+        else {
+            return;
+        };
         if let Some(mailbox) = &mut controller.mailbox {
-            return mailbox.push(what);
+            mailbox.push(what);
+            return;
         }
         let input = match what {
             ControllerInput::Synced { life } if life != controller.life => return,
@@ -194,8 +198,11 @@ impl MachineCluster {
                 Some(Input::WorkerConnected { node })
             }
             ControllerInput::LinkDown { node, link } => {
-                let same = controller.links.get(&node) == Some(&link);
-                same.then(|| controller.links.remove(&node)).map(|_| Input::WorkerDisconnected { node })
+                if controller.links.get(&node) != Some(&link) {
+                    return;
+                }
+                controller.links.remove(&node);
+                Some(Input::WorkerDisconnected { node })
             }
             ControllerInput::Worker { node, link, message } => {
                 (controller.links.get(&node) == Some(&link)).then_some(Input::Worker { node, message })
@@ -208,7 +215,9 @@ impl MachineCluster {
 
     fn wake_controller(&mut self, id: u64) {
         let now = self.now();
-        let Some(controller) = self.controllers.get_mut(&id).filter(|one| one.is_up()) else { return };
+        let Some(controller) = self.controllers.get_mut(&id).filter(|controller| controller.is_up()) else {
+            return;
+        };
         if controller.wakes_at.take_if(|at| *at <= now).is_some() {
             self.step(id, Input::Wake);
         }
@@ -277,7 +286,8 @@ impl MachineCluster {
         let seed = self.seed;
         let Some(machine) = self.machines.get_mut(&node) else { return };
         if let Some(missed) = &mut machine.asleep {
-            return missed.push(what);
+            missed.push(what);
+            return;
         }
         let mut note = String::new();
         let actions = match what {
@@ -320,7 +330,7 @@ impl MachineCluster {
         }
     }
 
-    /// The processes of a machine that sleeps do nothing.
+    /// Records a problem if a leased element runs twice. Sleeping machines do not count, since their processes do nothing.
     fn look_for_overlaps(&mut self) {
         let mut running: BTreeMap<Slot, Vec<(NodeId, &Assignment)>> = BTreeMap::new();
         for (node, machine) in self.machines.iter().filter(|(_, machine)| machine.asleep.is_none()) {
@@ -333,8 +343,8 @@ impl MachineCluster {
                 self.allowed_overlaps += 1;
                 continue;
             }
-            let of = |(node, attempt): &(NodeId, &Assignment)| format!("{} on {node}", attempt.fence);
-            let attempts: Vec<String> = attempts.iter().map(of).collect();
+            let describe = |(node, attempt): &(NodeId, &Assignment)| format!("{} on {node}", attempt.fence);
+            let attempts: Vec<String> = attempts.iter().map(describe).collect();
             self.problems.push(format!(
                 "at {:?} {slot:?} runs as {}",
                 self.engine.now(),

@@ -1,3 +1,5 @@
+//! Damaged, oversized and deeply nested frames are refused with an error.
+
 use std::io::Cursor;
 
 use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
@@ -60,7 +62,8 @@ fn damaged_streams_give_valid_messages_or_an_error() {
     println!("seed {seed} (set TIDEGATE_SEED to repeat)");
     let mut random = StdRng::seed_from_u64(seed);
     let frames: Vec<_> = samples().iter().map(|message| encode(message, MAX).unwrap()).collect();
-    let (mut decoded, mut refused) = (0u32, 0u32);
+    let mut decoded = 0u32;
+    let mut refused = 0u32;
     for _ in 0..20_000 {
         let mut bytes = Vec::new();
         for _ in 0..random.random_range(1..4) {

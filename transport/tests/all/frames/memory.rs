@@ -43,7 +43,7 @@ unsafe impl GlobalAlloc for PeakAllocator {
 #[global_allocator]
 static ALLOCATOR: PeakAllocator = PeakAllocator;
 
-fn largest(run: impl FnOnce()) -> usize {
+fn largest_allocation(run: impl FnOnce()) -> usize {
     LARGEST.set(0);
     run();
     LARGEST.get()
@@ -67,13 +67,13 @@ fn claimed_lengths_reserve_no_memory() {
         framed(b"\xdf\xff\xff\xff\xff"),
     ];
     for claim in &claims {
-        let most = largest(|| {
+        let most = largest_allocation(|| {
             let mut decoder = Decoder::new(MAX);
             decoder.push(claim);
             assert!(!matches!(decoder.next::<SampleMessage>(), Ok(Some(_))));
         });
         assert!(most < 4096, "allocated {most} bytes at once for {claim:02x?}");
-        let most = largest(|| assert!(read_frame::<SampleMessage>(&claim[..], MAX).is_err()));
+        let most = largest_allocation(|| assert!(read_frame::<SampleMessage>(&claim[..], MAX).is_err()));
         assert!(most <= 64 << 10, "allocated {most} bytes at once for {claim:02x?}");
     }
 }

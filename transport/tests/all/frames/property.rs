@@ -1,3 +1,5 @@
+//! Properties of frames that hold for any message and any split of the stream.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;

@@ -1,3 +1,5 @@
+//! Bulk streams: their lengths and limits, and that they do not block messages.
+
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use tidegate_transport::{
@@ -30,7 +32,9 @@ async fn store(link: &Link, len: usize) -> (Vec<u8>, BulkStream) {
     let mut stream = link.open_bulk(&SampleRequest::Store { name: "blob".into() }).await.unwrap();
     let mut digest = Context::new(&SHA256);
     let mut body = stream.send.body(len as u64).await.unwrap();
-    let (mut state, mut piece, mut left) = (7, vec![0; 100_000], len);
+    let mut state = 7;
+    let mut piece = vec![0; 100_000];
+    let mut left = len;
     while left > 0 {
         let size = left.min(piece.len());
         fill(&mut piece[..size], &mut state);

@@ -1,3 +1,5 @@
+//! Messages on a link: order, back pressure, size limits and shutdown.
+
 use std::{
     sync::{
         Arc,
@@ -88,7 +90,8 @@ async fn a_slow_reader_delays_only_the_sender_of_its_own_class() {
     let (near, far) = pair.link().await;
     let taken = Arc::new(AtomicUsize::new(0));
     let sender = tokio::spawn({
-        let (near, taken) = (near.clone(), taken.clone());
+        let near = near.clone();
+        let taken = taken.clone();
         async move {
             for number in 0..COUNT {
                 let message = Numbered { number: number as u64, filling: vec![0; FRAME] };

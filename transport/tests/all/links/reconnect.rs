@@ -1,7 +1,9 @@
+//! Dialing a peer that has restarted, has no address yet, or is silent.
+
 use std::{
     net::SocketAddr,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use tidegate_transport::{
@@ -31,10 +33,11 @@ impl RestartableController {
             let _inside = runtime.enter();
             Endpoint::bind(address, identity, ca, config.clone())
         };
+        let deadline = Instant::now() + Duration::from_secs(60);
         let endpoint = loop {
             match bind() {
                 Ok(endpoint) => break endpoint,
-                Err(EndpointBindError::InUse { .. }) => std::thread::yield_now(),
+                Err(EndpointBindError::InUse { .. }) if Instant::now() < deadline => std::thread::yield_now(),
                 Err(error) => panic!("{error}"),
             }
         };
@@ -81,7 +84,8 @@ async fn a_restarted_peer_is_found_long_before_the_idle_timeout() {
 
     tokio::task::spawn_blocking(move || first.stop_abruptly()).await.unwrap();
     let second = {
-        let (identity, ca) = (identity.clone(), ca.cert().clone());
+        let identity = identity.clone();
+        let ca = ca.cert().clone();
         tokio::task::spawn_blocking(move || RestartableController::start(address, &identity, &ca, config))
             .await
             .unwrap()
@@ -101,7 +105,8 @@ async fn the_address_is_looked_up_before_every_attempt() {
         Endpoint::bind(any_port(), &ca.issue(role, name, HOUR).unwrap(), ca.cert(), Config::default())
             .unwrap()
     };
-    let (controller, worker) = (bind(PeerRole::Controller, "c"), bind(PeerRole::Worker, "w"));
+    let controller = bind(PeerRole::Controller, "c");
+    let worker = bind(PeerRole::Worker, "w");
     let address = Arc::new(Mutex::new(None));
     let current = address.clone();
     let mut dialer = Dialer::new(worker, PeerRole::Controller, DialPolicy::new(1), move || {

@@ -1,3 +1,5 @@
+//! Which certificates and versions an endpoint accepts, and what each side learns of a refusal or a close.
+
 use std::time::{Duration, SystemTime};
 
 use tidegate_transport::{
@@ -29,14 +31,14 @@ async fn refused(client: &Endpoint, server: &Endpoint, expected: PeerRole) -> (C
     (dialed.unwrap_err(), accepted.unwrap().unwrap_err())
 }
 
-fn dialer_refuses(error: &ConnectError) -> &str {
+fn expect_dialer_refuses(error: &ConnectError) -> &str {
     match error {
         ConnectError::Refused { reason: CloseReason::Untrusted { reason }, .. } => reason,
         other => panic!("not refused by the dialer: {other}"),
     }
 }
 
-fn dialer_is_refused(error: &ConnectError) -> &str {
+fn expect_dialer_is_refused(error: &ConnectError) -> &str {
     match error {
         ConnectError::Refused { reason: CloseReason::Rejected { reason }, .. } => reason,
         other => panic!("not refused by the other side: {other}"),
@@ -59,18 +61,19 @@ async fn each_side_knows_the_other_by_its_certificate() {
 
 #[tokio::test]
 async fn another_ca_of_the_same_name_is_refused() {
-    let (ca, other) = (ClusterCa::create("test").unwrap(), ClusterCa::create("test").unwrap());
+    let ca = ClusterCa::create("test").unwrap();
+    let other = ClusterCa::create("test").unwrap();
     let server = bind(&ca.issue(PeerRole::Controller, "c", HOUR).unwrap(), ca.cert(), Config::default());
     let client = bind(&other.issue(PeerRole::Worker, "w", HOUR).unwrap(), other.cert(), Config::default());
     let (dialed, accepted) = refused(&client, &server, PeerRole::Controller).await;
-    assert!(dialer_refuses(&dialed).contains("BadSignature"), "{dialed}");
+    assert!(expect_dialer_refuses(&dialed).contains("BadSignature"), "{dialed}");
     assert!(matches!(accepted.source, HelloError::Closed(CloseReason::Rejected { .. })), "{accepted}");
 
     // A client that trusts the server's CA, but whose identity comes from another one.
     let stranger = other.issue(PeerRole::Worker, "w", HOUR).unwrap();
     let client = bind(&stranger, ca.cert(), Config::default());
     let (dialed, accepted) = refused(&client, &server, PeerRole::Controller).await;
-    dialer_is_refused(&dialed);
+    expect_dialer_is_refused(&dialed);
     assert!(accepted.to_string().contains("BadSignature"), "{accepted}");
 }
 
@@ -82,11 +85,11 @@ async fn an_expired_certificate_is_refused_on_either_side() {
 
     let (dialed, _) =
         refused(&fresh(PeerRole::Worker), &old(PeerRole::Controller), PeerRole::Controller).await;
-    assert!(dialer_refuses(&dialed).to_lowercase().contains("expired"), "{dialed}");
+    assert!(expect_dialer_refuses(&dialed).to_lowercase().contains("expired"), "{dialed}");
 
     let (dialed, accepted) =
         refused(&old(PeerRole::Worker), &fresh(PeerRole::Controller), PeerRole::Controller).await;
-    dialer_is_refused(&dialed);
+    expect_dialer_is_refused(&dialed);
     assert!(accepted.to_string().to_lowercase().contains("expired"), "{accepted}");
 }
 
@@ -95,18 +98,19 @@ async fn a_worker_cannot_pass_for_a_controller() {
     let ca = ClusterCa::create("test").unwrap();
     let worker = || bind(&ca.issue(PeerRole::Worker, "w", HOUR).unwrap(), ca.cert(), Config::default());
     let (dialed, _) = refused(&worker(), &worker(), PeerRole::Controller).await;
-    assert!(dialer_refuses(&dialed).contains("tidegate://test/worker/w"), "{dialed}");
+    assert!(expect_dialer_refuses(&dialed).contains("tidegate://test/worker/w"), "{dialed}");
 
     let peers_only = Config { accept: vec![PeerRole::Controller], ..Config::default() };
     let server = bind(&ca.issue(PeerRole::Controller, "c", HOUR).unwrap(), ca.cert(), peers_only);
     let (dialed, accepted) = refused(&worker(), &server, PeerRole::Controller).await;
-    dialer_is_refused(&dialed);
+    expect_dialer_is_refused(&dialed);
     assert!(accepted.to_string().contains("only the roles [Controller]"), "{accepted}");
 }
 
 #[tokio::test]
 async fn an_endpoint_with_an_identity_of_another_cluster_cannot_bind() {
-    let (ca, other) = (ClusterCa::create("test").unwrap(), ClusterCa::create("other").unwrap());
+    let ca = ClusterCa::create("test").unwrap();
+    let other = ClusterCa::create("other").unwrap();
     let stranger = other.issue(PeerRole::Controller, "c", HOUR).unwrap();
     let error = Endpoint::bind(any_port(), &stranger, ca.cert(), Config::default()).unwrap_err();
     assert!(error.to_string().contains("does not belong to the cluster `test`"), "{error}");
@@ -114,11 +118,12 @@ async fn an_endpoint_with_an_identity_of_another_cluster_cannot_bind() {
 
 #[tokio::test]
 async fn another_cluster_is_refused() {
-    let (ca, other) = (ClusterCa::create("test").unwrap(), ClusterCa::create("other").unwrap());
+    let ca = ClusterCa::create("test").unwrap();
+    let other = ClusterCa::create("other").unwrap();
     let server = bind(&ca.issue(PeerRole::Controller, "c", HOUR).unwrap(), ca.cert(), Config::default());
     let client = bind(&other.issue(PeerRole::Worker, "w", HOUR).unwrap(), other.cert(), Config::default());
     let (dialed, _) = refused(&client, &server, PeerRole::Controller).await;
-    assert!(dialer_refuses(&dialed).contains("UnknownIssuer"), "{dialed}");
+    assert!(expect_dialer_refuses(&dialed).contains("UnknownIssuer"), "{dialed}");
 }
 
 #[tokio::test]
@@ -147,7 +152,7 @@ async fn a_new_identity_applies_to_new_links_only() {
     // No resumed session may accept an expired identity.
     pair.worker.set_identity(&expired(&pair.ca, PeerRole::Worker)).unwrap();
     let (dialed, _) = refused(&pair.worker, &pair.controller, PeerRole::Controller).await;
-    dialer_is_refused(&dialed);
+    expect_dialer_is_refused(&dialed);
     let stranger = ClusterCa::create("other").unwrap().issue(PeerRole::Worker, "w", HOUR).unwrap();
     pair.worker.set_identity(&stranger).unwrap_err();
 }
@@ -165,11 +170,12 @@ async fn a_renewed_ca_is_accepted_by_all_and_the_former_one_only_until_the_end()
         let (near, far) = soon("the link", both).await;
         (near.unwrap(), far.unwrap().unwrap())
     };
-    let (behind, ahead) = (worker(&old), worker(&new));
+    let behind = worker(&old);
+    let ahead = worker(&new);
     // The server knows only the former CA, and the client has its successor's certificate.
     let both = async { tokio::join!(ahead.connect(address, PeerRole::Controller), server.accept()) };
     let (dialed, _) = soon("the refusal", both).await;
-    dialer_refuses(&dialed.unwrap_err());
+    expect_dialer_refuses(&dialed.unwrap_err());
     ahead.set_authorities(&issue(&new, PeerRole::Worker), &new.trusted()).unwrap();
     assert_eq!(connect(&ahead).await.1.authority(), old.fingerprint());
 
@@ -185,7 +191,7 @@ async fn a_renewed_ca_is_accepted_by_all_and_the_former_one_only_until_the_end()
     assert_eq!(of_new.close_reason(), None);
     // Also a certificate that the former CA issues only now.
     let (dialed, accepted) = refused(&worker(&old), &server, PeerRole::Controller).await;
-    dialer_is_refused(&dialed);
+    expect_dialer_is_refused(&dialed);
     assert!(accepted.to_string().contains("join again"), "{accepted}");
 }
 
@@ -210,7 +216,14 @@ async fn the_peer_learns_the_reason_of_a_close() {
     assert_eq!(soon("the close", near.closed()).await, by_peer);
     let by_us = CloseReason::Here { code: CloseCode::Replaced, reason: "a newer link".into() };
     assert_eq!(far.close_reason(), Some(by_us));
-    assert!(near.send(MessageClass::Control, &1).await.is_err() || near.close_reason().is_some());
+    assert!(near.close_reason().is_some());
+    // The queue may take messages until its writer has noticed the close.
+    let send_until_refused = async {
+        while near.send(MessageClass::Control, &1).await.is_ok() {
+            tokio::task::yield_now().await;
+        }
+    };
+    soon("a refused message", send_until_refused).await;
 
     let (near, far) = pair.link().await;
     soon("the endpoint to close", pair.controller.close("stopping")).await;

@@ -94,12 +94,12 @@ fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
         needs: Resources { vcpu: 4, memory_mib: 0, gpu_milli: 0 },
         ..job(submitted, 1, HOUR)
     };
-    let main = |scenario: &Scenario, jobs: &[WorkloadJob]| -> Vec<Option<Limit>> {
+    let main_limits = |scenario: &Scenario, jobs: &[WorkloadJob]| -> Vec<Option<Limit>> {
         let outcome = simulated(&workload(jobs.iter().cloned()), scenario, 1);
         outcome.jobs.iter().map(|job| job.waits.main()).collect()
     };
     let plain = scenario(4, PlannedPool { min_nodes: 1, ..pool(1, MINUTE) });
-    assert_eq!(main(&plain, &[whole(0), whole(1)])[1], Some(Limit::Capacity));
+    assert_eq!(main_limits(&plain, &[whole(0), whole(1)])[1], Some(Limit::Capacity));
     let quota = PlannedQuota {
         region: String::new(),
         family: Some("D-family".into()),
@@ -111,15 +111,15 @@ fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
     };
     let scarce =
         Scenario { quotas: vec![quota], ..scenario(4, PlannedPool { min_nodes: 1, ..pool(9, MINUTE) }) };
-    assert_eq!(main(&scarce, &[whole(0), whole(1)])[1], Some(Limit::Quota));
+    assert_eq!(main_limits(&scarce, &[whole(0), whole(1)])[1], Some(Limit::Quota));
     let two = scenario(4, PlannedPool { min_nodes: 2, ..pool(2, MINUTE) });
     let gang = WorkloadJob { instances: 2, ..whole(1) };
-    assert_eq!(main(&two, &[whole(0), gang])[1], Some(Limit::Gang));
+    assert_eq!(main_limits(&two, &[whole(0), gang])[1], Some(Limit::Gang));
     // Team b has used the pool for hours: team a goes first, though it comes later.
     let of = |team: &str, job: WorkloadJob| WorkloadJob { team: Some(Arc::from(team)), ..job };
     let jobs =
         [of("b", whole(0)), of("b", whole(1)), of("a", whole(2)), of("a", whole(3)), of("b", whole(4))];
-    assert_eq!(main(&plain, &jobs)[1], Some(Limit::Capacity), "the pool is full in any order");
+    assert_eq!(main_limits(&plain, &jobs)[1], Some(Limit::Capacity), "the pool is full in any order");
     let outcome = simulated(&workload(jobs), &plain, 1);
     assert!(outcome.jobs[1].overtaken >= Millis(HOUR) && outcome.jobs[2].overtaken == Millis(0));
 }

@@ -22,7 +22,7 @@ fn figure(jobs: &[WorkloadJob], scenario: &Scenario) -> impl Fn(Figure) -> f64 +
 
 /// Checks the cost of a week, and the dollars for work, the unused part, work done twice, checkpoints, boots, idle nodes and
 /// releases: with the clock at 0, and half a year and some minutes on.
-fn costs(jobs: &[WorkloadJob], scenario: impl Fn(u64) -> Scenario, a_week: f64, parts: [f64; 7]) {
+fn assert_costs(jobs: &[WorkloadJob], scenario: impl Fn(u64) -> Scenario, a_week: f64, parts: [f64; 7]) {
     let cents = |dollars: f64| (dollars * 100.0).round() as u64;
     for begins in [0, 180 * DAY + 7 * MINUTE] {
         let later = |job: &WorkloadJob| WorkloadJob {
@@ -49,15 +49,15 @@ fn on_demand(max_nodes: u32) -> PlannedPool {
 fn a_job_a_day_pays_for_its_boot_its_idle_time_and_its_release() {
     let pool = |_| scenario(1, PlannedPool { release: Millis(3 * MINUTE), ..on_demand(4) });
     // Two weeks: 14 times 2 hours of work, and 0.1, 0.2 and 0.05 hours around it.
-    costs(&daily(14, 2 * HOUR), pool, 16.45, [28.0, 0.0, 0.0, 0.0, 1.4, 2.8, 0.7]);
+    assert_costs(&daily(14, 2 * HOUR), pool, 16.45, [28.0, 0.0, 0.0, 0.0, 1.4, 2.8, 0.7]);
 }
 
 #[test]
 fn nodes_that_always_exist_cost_their_168_hours() {
     let pool = |_| scenario(1, PlannedPool { min_nodes: 2, ..on_demand(2) });
-    costs(&daily(7, 2 * HOUR), pool, 336.0, [14.0, 0.0, 0.0, 0.0, 0.0, 322.0, 0.0]);
+    assert_costs(&daily(7, 2 * HOUR), pool, 336.0, [14.0, 0.0, 0.0, 0.0, 0.0, 322.0, 0.0]);
     // The last job runs into the next week, as one of the last week would have run into this.
-    costs(&daily(7, 30 * HOUR), pool, 336.0, [210.0, 0.0, 0.0, 0.0, 0.0, 126.0, 0.0]);
+    assert_costs(&daily(7, 30 * HOUR), pool, 336.0, [210.0, 0.0, 0.0, 0.0, 0.0, 126.0, 0.0]);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn one_gpu_of_eight_leaves_seven_eighths_unused() {
     let jobs: Vec<WorkloadJob> =
         daily(7, 8 * HOUR).into_iter().map(|job| WorkloadJob { needs, ..job }).collect();
     let pool = |_| Scenario { sizes: vec![size("D", 96, 8)], ..scenario(96, on_demand(1)) };
-    costs(&jobs, pool, 58.1, [7.0, 49.0, 0.0, 0.0, 0.7, 1.4, 0.0]);
+    assert_costs(&jobs, pool, 58.1, [7.0, 49.0, 0.0, 0.0, 0.7, 1.4, 0.0]);
     let uses = [Figure::Use, Figure::GpuUse, Figure::VcpuUse].map(figure(&jobs, &pool(0)));
     assert_eq!(uses.map(|part| (part * 58.1 * 100.0).round()), [700.0, 700.0, 350.0]);
 }
@@ -94,7 +94,7 @@ fn an_eviction_costs_the_work_since_the_last_checkpoint() {
         scenario
     };
     // At 50 cents: 14 hours of work, 24 minutes twice, 7 checkpoints, 8 boots, and 7 idle times.
-    costs(&daily(7, 2 * HOUR), evicted, 8.65, [7.0, 0.0, 0.2, 0.35, 0.4, 0.7, 0.0]);
+    assert_costs(&daily(7, 2 * HOUR), evicted, 8.65, [7.0, 0.0, 0.2, 0.35, 0.4, 0.7, 0.0]);
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn stray_and_long_jobs_add_their_cost_and_no_time() {
     let mut jobs: Vec<WorkloadJob> = (21..28).map(|day| job(day * DAY, 1, 2 * HOUR)).collect();
     jobs.extend([job(0, 1, HOUR), job(27 * DAY, 1, 14 * DAY)]);
     // 14, 1 and 336 hours of work on 9 VMs, in the one week of the bulk.
-    costs(&jobs, |_| scenario(1, on_demand(4)), 353.7, [351.0, 0.0, 0.0, 0.0, 0.9, 1.8, 0.0]);
+    assert_costs(&jobs, |_| scenario(1, on_demand(4)), 353.7, [351.0, 0.0, 0.0, 0.0, 0.9, 1.8, 0.0]);
 }
 
 #[test]

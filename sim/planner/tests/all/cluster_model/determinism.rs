@@ -1,5 +1,5 @@
-//! The same scenario and seed give the same outcome, with any number of threads, and what a variation leaves alike
-//! happens alike.
+//! The same scenario and seed give the same outcome, with any number of threads. Two scenarios that differ in
+//! one setting get the same random events.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,12 +55,12 @@ fn outcomes_do_not_depend_on_the_number_of_threads() {
 fn a_stop_keeps_the_seeds_that_had_ended() {
     let (jobs, scenario) = mixed();
     let jobs = Workload { jobs: vec![jobs.jobs; 3].concat(), ..Workload::default() };
-    let told = AtomicU64::new(0);
-    let most = |most: u64| {
-        let told = &told;
-        told.store(0, Ordering::Relaxed);
+    let reports = AtomicU64::new(0);
+    let stop_after = |most: u64| {
+        let reports = &reports;
+        reports.store(0, Ordering::Relaxed);
         move |_: SimulationProgress| {
-            if told.fetch_add(1, Ordering::Relaxed) + 1 >= most {
+            if reports.fetch_add(1, Ordering::Relaxed) + 1 >= most {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
@@ -71,9 +71,9 @@ fn a_stop_keeps_the_seeds_that_had_ended() {
         simulate_seeds(&jobs, &scenario, 1, watch, |outcome| (outcome.seed, outcome.is_complete))
             .expect("no error")
     };
-    // Each seed tells twice how far it is.
-    assert_eq!(stopped(&most(6)), [(7, true), (8, true)]);
-    assert_eq!(stopped(&most(1)), [(7, false)]);
+    // Each seed reports its progress twice.
+    assert_eq!(stopped(&stop_after(6)), [(7, true), (8, true)]);
+    assert_eq!(stopped(&stop_after(1)), [(7, false)]);
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub(crate) fn simulate_all(jobs: &[WorkloadJob], policy: Policy, processors: u32
     replay(jobs, policy, &PolicyOptions { processors, warm_up: Micros(0), until: None })
 }
 
-/// Jobs of one processor that come at random, with a mean run time of `SERVICE`.
+/// Jobs of one processor that come at random, `interval` microseconds apart on average. `runs` draws their run times.
 pub(crate) fn arrivals(
     seed: u64,
     count: u64,

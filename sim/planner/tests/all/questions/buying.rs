@@ -51,8 +51,8 @@ fn offers() -> Vec<OfferedSize> {
     SIZES.map(offer).to_vec()
 }
 
-/// Jobs of about an hour that come so many seconds apart, with what `kind` makes of their numbers.
-fn workload(seed: u64, (count, apart): (usize, u64), kind: impl Fn(usize) -> Resources) -> Workload {
+/// Jobs of about an hour that come `apart` seconds apart on average. `kind` gives the needs of a job from its number.
+fn workload(seed: u64, count: usize, apart: u64, kind: impl Fn(usize) -> Resources) -> Workload {
     let mut random = Random::new(seed);
     let mut now = 0;
     let job = |number| {
@@ -102,6 +102,7 @@ fn cost(outcome: &ClusterOutcome) -> u64 {
 
 /// The least cost of all sets of sizes with all numbers of nodes. Pools share nothing, so each has its own best number.
 fn cheapest_of_all(workload: &Workload) -> u64 {
+    // Each bit of a set stands for one of `SIZES`.
     let of_set = |set: u32| {
         let sizes: Vec<_> =
             SIZES.iter().enumerate().filter(|(at, _)| set >> at & 1 == 1).map(|(_, size)| size).collect();
@@ -134,7 +135,7 @@ fn the_search_finds_the_cheapest_sizes_that_trying_everything_finds() {
         ("of three kinds", |job| [needs(1, 0), needs(4, 0), needs(2, 1)][job % 3]),
     ];
     for (seed, (name, kind)) in (1..).zip(kinds) {
-        let workload = workload(seed, (80, 1200), kind);
+        let workload = workload(seed, 80, 1200, kind);
         let best = buy("what should we buy", &largest(), &trace(&workload), &offers()).best.expect("a plan");
         let found = cost(&run(&workload, &best.scenario, 1));
         let least = cheapest_of_all(&workload);
@@ -149,7 +150,7 @@ fn the_search_finds_the_cheapest_sizes_that_trying_everything_finds() {
 
 #[test]
 fn one_large_job_gets_a_pool_of_its_own_and_files_to_apply() {
-    let workload = workload(7, (120, 900), |job| if job == 60 { needs(8, 8) } else { needs(4, 0) });
+    let workload = workload(7, 120, 900, |job| if job == 60 { needs(8, 8) } else { needs(4, 0) });
     let answer = buy("p90 wait < 1h", &largest(), &trace(&workload), &offers());
     let best = answer.best.as_ref().expect("a plan");
     let [cpu, gpu] = best.scenario.pools.as_slice() else { panic!("two pools: {}", best.what) };
@@ -171,13 +172,13 @@ fn one_large_job_gets_a_pool_of_its_own_and_files_to_apply() {
     );
     let at = answer.curve.iter().position(|point| point.is_answer).expect("the answer is on its curve");
     assert!(answer.curve[at - 1].wait_seconds > 3600.0 && answer.curve[at + 1].wait_seconds < 3600.0);
-    assert!(answer.owning.iter().all(|of| of.owning_pays_from.is_none()), "no price is invented");
+    assert!(answer.owning.iter().all(|owning| owning.owning_pays_from.is_none()), "no price is invented");
     assert!(answer.to_string().contains("No such price is known; `--prices FILE`"));
 }
 
 #[test]
 fn the_search_owns_as_many_nodes_as_trying_everything_does() {
-    let workload = workload(3, (150, 900), |_| needs(4, 0));
+    let workload = workload(3, 150, 900, |_| needs(4, 0));
     let offers = [OfferedSize { owned: Some(70_000), reserved: Some(119_000), ..offers().swap_remove(1) }];
     let answer = buy("what should we buy", &largest(), &trace(&workload), &offers);
     let mixed = |(owned, rented): (u32, u32)| {
@@ -202,7 +203,7 @@ fn the_search_owns_as_many_nodes_as_trying_everything_does() {
 
 #[test]
 fn more_nodes_than_keep_the_wait_are_bought_if_they_cost_less() {
-    let mut workload = workload(9, (60, 1800), |_| needs(4, 0));
+    let mut workload = workload(9, 60, 1800, |_| needs(4, 0));
     workload.jobs.iter_mut().step_by(4).for_each(|job| job.instances = 8);
     let answer = buy("what should we buy, p90 wait < 1d", &largest(), &trace(&workload), &offers()[1..2]);
     let with = |nodes| cost(&run(&workload, &scenario(vec![PlannedPool::new("main", "c4", nodes)]), 1));
@@ -239,14 +240,14 @@ fn an_answer_about_drawn_jobs_holds_for_other_draws() {
 fn the_sentence_promises_no_more_than_the_target() {
     let mut today = largest();
     today.pools[0].boot = Spread(vec![Millis::seconds(130)]);
-    let jobs = trace(&workload(1, (5, 86_400), |_| needs(4, 0)));
+    let jobs = trace(&workload(1, 5, 86_400, |_| needs(4, 0)));
     let answer = buy("p90 wait < 150s", &today, &jobs, &offers()[1..2]);
     assert!(answer.sentence.ends_with("start within 2min30s."), "{}", answer.sentence);
 }
 
 #[test]
 fn low_priority_nodes_on_which_runs_never_end_are_not_bought() {
-    let mut workload = workload(2, (3, 3600), |_| needs(4, 0));
+    let mut workload = workload(2, 3, 3600, |_| needs(4, 0));
     workload.jobs.iter_mut().for_each(|job| job.runs = Micros::seconds(20 * 86_400));
     let evictions = vec![Evictions::Exponential { mean: Millis(1440 * MINUTE) }];
     let pool = PlannedPool { tier: Tier::LowPriority, evictions, ..PlannedPool::new("spot", "c4", 3) };

@@ -20,7 +20,7 @@ pub(super) fn apply(before: &Scenario, commands: &[String], assumed: &Scenario) 
                 scenario.pools.push(new_pool(file, assumed));
             }
             ["tidegate", "quota", "set", family, limit, options @ ..] => {
-                set_quota(&mut scenario, (family, limit), options);
+                set_quota(&mut scenario, family, limit, options);
             }
             _ => panic!("unknown command: {command}"),
         }
@@ -28,6 +28,7 @@ pub(super) fn apply(before: &Scenario, commands: &[String], assumed: &Scenario) 
     scenario
 }
 
+/// Splits a command at spaces, except between single quotes.
 fn words(command: &str) -> Vec<String> {
     let parts = command.split('\'').enumerate();
     let words = parts.flat_map(|(at, part)| match at % 2 {
@@ -69,7 +70,7 @@ fn new_pool(file: &str, assumed: &Scenario) -> PlannedPool {
     }
 }
 
-fn set_quota(scenario: &mut Scenario, (family, limit): (&str, &str), options: &[&str]) {
+fn set_quota(scenario: &mut Scenario, family: &str, limit: &str, options: &[&str]) {
     assert_eq!(options, ["--tier", "dedicated", "--region", "local"]);
     let vcpu = limit.parse().expect("a number of vCPU");
     let family = Some(family.to_owned());

@@ -7,20 +7,27 @@ use tidegate_scheduler::policy::{PoolPolicy, Preemption};
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Random;
 
-use super::policies::is_as_computed;
+use super::policies::assert_mean_is_near;
 use crate::cluster_model::{HOUR, MINUTE, job, pool, scenario, simulated, spans, workload};
 
-/// Jobs one after another, each alone, on low-priority VMs that are evicted after `life` hours on average.
-/// Returns the hours from the start to the end of each, and its evictions.
-fn alone(
-    (count, instances, hours): (u64, u32, u64),
-    (life, boot): (u64, u64),
-    checkpoints: Checkpoints,
-    notice: Millis,
-) -> (Vec<f64>, Vec<f64>) {
-    let jobs = workload((0..count).map(|number| job(number * 2000 * HOUR, instances, hours * HOUR)));
+/// Jobs that run one after another, each alone on low-priority VMs.
+#[derive(Clone, Copy)]
+struct LoneJobs {
+    instances: u32,
+    hours: u64,
+    /// The mean time until a VM is evicted.
+    mean_vm_hours: u64,
+    boot: u64,
+}
+
+const DAY_LONG_JOBS: LoneJobs = LoneJobs { instances: 1, hours: 24, mean_vm_hours: 10, boot: 6 * MINUTE };
+
+/// Simulates 2,000 jobs. Returns the hours from the start to the end of each, and its evictions.
+fn simulate_alone(setup: LoneJobs, checkpoints: Checkpoints, notice: Millis) -> (Vec<f64>, Vec<f64>) {
+    let LoneJobs { instances, hours, mean_vm_hours, boot } = setup;
+    let jobs = workload((0..2000).map(|number| job(number * 2000 * HOUR, instances, hours * HOUR)));
     let pool = PlannedPool {
-        evictions: vec![Evictions::Exponential { mean: Millis(life * HOUR) }],
+        evictions: vec![Evictions::Exponential { mean: Millis(mean_vm_hours * HOUR) }],
         idle: Millis(0),
         notice,
         ..pool(instances, boot)
@@ -52,9 +59,9 @@ fn evicted_jobs_take_as_long_as_renewal_theory_says() {
     assert!((hours - 26.78030).abs() < 1e-5 && (evictions - 2.65151).abs() < 1e-5, "{hours}, {evictions}");
     for (interval, name) in [(HOUR / 4, "15 minutes"), (HOUR, "an hour"), (4 * HOUR, "4 hours")] {
         let computed = restarts(24.0, interval as f64 / HOUR as f64, 0.1, 0.1);
-        let (took, evictions) = alone((2000, 1, 24), (10, 6 * MINUTE), every(interval), Millis(0));
-        is_as_computed(&format!("hours with a checkpoint each {name}"), &took, computed.0);
-        is_as_computed(&format!("evictions with a checkpoint each {name}"), &evictions, computed.1);
+        let (took, evictions) = simulate_alone(DAY_LONG_JOBS, every(interval), Millis(0));
+        assert_mean_is_near(&format!("hours with a checkpoint each {name}"), &took, computed.0);
+        assert_mean_is_near(&format!("evictions with a checkpoint each {name}"), &evictions, computed.1);
     }
 }
 
@@ -62,7 +69,7 @@ fn evicted_jobs_take_as_long_as_renewal_theory_says() {
 fn the_best_checkpoint_interval_is_the_computed_one() {
     // Where (W0(-e^-(1 + 0.1 * 0.05)) + 1) / 0.1 is: 58 minutes. The same VMs are evicted at the same ages in all simulations.
     let mean = |minutes: u64| {
-        let (took, _) = alone((2000, 1, 24), (10, 6 * MINUTE), every(minutes * MINUTE), Millis(0));
+        let (took, _) = simulate_alone(DAY_LONG_JOBS, every(minutes * MINUTE), Millis(0));
         took.iter().sum::<f64>() / took.len() as f64
     };
     let [short, best, long] = [15, 58, 240].map(mean);
@@ -73,9 +80,9 @@ fn the_best_checkpoint_interval_is_the_computed_one() {
 #[test]
 fn a_checkpoint_on_notice_loses_no_work() {
     let on_notice = Checkpoints { cost: Millis(3 * MINUTE), on_notice: true, ..Checkpoints::default() };
-    let (took, evictions) = alone((2000, 1, 24), (10, 6 * MINUTE), on_notice, Millis(5 * MINUTE));
-    is_as_computed("hours with a checkpoint on notice", &took, 24.36);
-    is_as_computed("evictions with a checkpoint on notice", &evictions, 2.4);
+    let (took, evictions) = simulate_alone(DAY_LONG_JOBS, on_notice, Millis(5 * MINUTE));
+    assert_mean_is_near("hours with a checkpoint on notice", &took, 24.36);
+    assert_mean_is_near("evictions with a checkpoint on notice", &evictions, 2.4);
 }
 
 #[test]
@@ -85,15 +92,16 @@ fn a_gang_restarts_whole() {
     let boot = 0.25_f64;
     let down = (rate * boot).exp_m1() / rate;
     let computed = restarts(10.0, 0.5, 8.0 * 0.05, down);
-    let (took, _) = alone((2000, 8, 10), (20, 15 * MINUTE), every(HOUR / 2), Millis(0));
-    is_as_computed("hours of a gang of 8", &took, computed.0);
+    let gangs = LoneJobs { instances: 8, hours: 10, mean_vm_hours: 20, boot: 15 * MINUTE };
+    let (took, _) = simulate_alone(gangs, every(HOUR / 2), Millis(0));
+    assert_mean_is_near("hours of a gang of 8", &took, computed.0);
 }
 
 /// The mean service time. The planner's milliseconds do not matter beside it.
 const UNIT: u64 = 1_000_000;
 
 /// Exponential jobs that arrive at random, `rate` per thousand mean service times.
-fn arrivals(seed: u64, (rate, count): (u64, usize)) -> Workload {
+fn arrivals(seed: u64, rate: u64, count: usize) -> Workload {
     let mut random = Random::stream(seed, "arrivals");
     let mut now = 0;
     let jobs = (0..count).map(|_| {
@@ -119,7 +127,7 @@ fn a_pool_that_scales_to_zero_waits_and_costs_as_computed() {
         let scenario = scenario(1, pool);
         let simulations: Vec<[f64; 3]> = (1..=20)
             .map(|seed| {
-                let jobs = arrivals(seed, (500, 4000));
+                let jobs = arrivals(seed, 500, 4000);
                 let outcome = simulated(&jobs, &scenario, seed);
                 let waits: Vec<u64> = spans(&jobs, &outcome).into_iter().map(|(wait, _)| wait).collect();
                 let pool = &outcome.pools[0];
@@ -129,7 +137,7 @@ fn a_pool_that_scales_to_zero_waits_and_costs_as_computed() {
             .collect();
         for (at, what, computed) in [(0, "mean wait", wait), (1, "paid", paid), (2, "cold starts", cold)] {
             let measured: Vec<f64> = simulations.iter().map(|simulation| simulation[at]).collect();
-            is_as_computed(&format!("{what} with an idle time of {idle}"), &measured, computed);
+            assert_mean_is_near(&format!("{what} with an idle time of {idle}"), &measured, computed);
         }
     }
 }
@@ -143,7 +151,7 @@ fn preempted_jobs_wait_as_queueing_theory_says() {
     let scenario = Scenario { checkpoints: Some(saves), ..scenario(1, pool) };
     let simulations: Vec<[f64; 2]> = (1..=20)
         .map(|seed| {
-            let mut jobs = arrivals(seed, (8000, 10_000));
+            let mut jobs = arrivals(seed, 8000, 10_000);
             let mut random = Random::stream(seed, "urgent");
             jobs.jobs
                 .iter_mut()
@@ -161,5 +169,5 @@ fn preempted_jobs_wait_as_queueing_theory_says() {
     println!("urgent jobs wait {urgent:.6}, computed 0.000165");
     assert!(urgent < 0.001, "{urgent}");
     let others: Vec<f64> = simulations.iter().map(|simulation| simulation[1]).collect();
-    is_as_computed("other jobs wait", &others, 0.327_245);
+    assert_mean_is_near("other jobs wait", &others, 0.327_245);
 }

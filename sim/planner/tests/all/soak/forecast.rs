@@ -49,25 +49,25 @@ struct ForecastTally {
 
 fn simulate(seed: u64, tally: &mut ForecastTally) {
     let truth = Truth { random: Random::stream(seed, "truth"), started: BTreeMap::new() };
-    let mut course = cluster((4, 4), QueueOrder::Fair, PoolPolicy::default(), truth);
+    let mut simulation = cluster(4, 4, QueueOrder::Fair, PoolPolicy::default(), truth);
     let mut random = Random::stream(seed, "arrivals");
     let mut asked = Vec::new();
     for number in 0..600 {
         // 16 runs fit at once, and each takes 16 minutes on average. For a while, more arrive than that.
         let pause = if number % 200 < 100 { MINUTE / 2 } else { 3 * MINUTE / 2 };
-        course.advance_to(course.now().after(Millis(random.exponential(pause))));
-        let run = submit(&mut course, number.to_string(), (1, 50), Scheduling::default());
+        simulation.advance_to(simulation.now().after(Millis(random.exponential(pause))));
+        let run = submit(&mut simulation, number.to_string(), 1, 50, Scheduling::default());
         // Asked now and then once some runs have ended, each time about another part of the queue.
         if number >= 100 && number % 25 == 0 {
-            let found = estimate(course.present(), run, EstimateEffort { futures: 20, steps: 20_000 });
+            let found = estimate(simulation.present(), run, EstimateEffort { futures: 20, steps: 20_000 });
             let p50 = found.p50_ms.expect("the run is forecast to start");
             let p90 = found.p90_ms.expect("it starts");
-            asked.extend((p50 > 0).then_some((run, course.now(), p50, p90)));
+            asked.extend((p50 > 0).then_some((run, simulation.now(), p50, p90)));
         }
     }
-    while course.step().is_some() {}
+    while simulation.step().is_some() {}
     for (run, at, p50, p90) in asked {
-        let waited = course.outside().started[&run].since(at).0;
+        let waited = simulation.outside().started[&run].since(at).0;
         tally.runs += 1;
         tally.by_p50 += u32::from(waited <= p50);
         tally.by_p90 += u32::from(waited <= p90);

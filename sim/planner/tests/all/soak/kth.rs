@@ -15,7 +15,7 @@ use crate::cluster_model::{pool, scenario, simulated};
 const PUBLISHED: f64 = 92.576_539_733_629_5;
 
 fn log() -> Option<Workload> {
-    let path = tidegate_skip::shared_folder("cluster_model::kth", "data/swf/kth_sp2_raw.swf.gz")?;
+    let path = tidegate_skip::shared_folder("soak::kth", "data/swf/kth_sp2_raw.swf.gz")?;
     let file = BufReader::new(File::open(path).expect("the log can be opened"));
     Some(read(file, &TraceOptions::default()).expect("the log is read"))
 }

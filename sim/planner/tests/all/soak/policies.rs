@@ -1,5 +1,5 @@
 //! Simple policies on the real core agree with queueing theory: two bands with and without preemption, and
-//! gangs without backfill. Means over fixed seeds must be within four standard errors. Also L5: no run waits
+//! gangs without backfill. Means over fixed seeds must be within four standard errors. Also, no run waits
 //! for ever behind runs that keep arriving.
 
 use crate::cluster::{cluster, submit};
@@ -50,15 +50,15 @@ impl DurationModel for RemainingWork {
 }
 
 /// The mean of some values, and its standard error.
-fn mean(of: &[f64]) -> (f64, f64) {
-    let count = of.len() as f64;
-    let mean = of.iter().sum::<f64>() / count;
-    let variance = of.iter().map(|one| (one - mean).powi(2)).sum::<f64>() / (count - 1.0);
+fn mean(values: &[f64]) -> (f64, f64) {
+    let count = values.len() as f64;
+    let mean = values.iter().sum::<f64>() / count;
+    let variance = values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0);
     (mean, (variance / count).sqrt())
 }
 
-pub(crate) fn is_as_computed(what: &str, of: &[f64], computed: f64) {
-    let (mean, error) = mean(of);
+pub(crate) fn assert_mean_is_near(what: &str, values: &[f64], computed: f64) {
+    let (mean, error) = mean(values);
     println!("{what}: {mean:.6} +- {error:.6}, computed {computed:.6}");
     assert!(
         (mean - computed).abs() <= 4.0 * error,
@@ -70,28 +70,28 @@ pub(crate) fn is_as_computed(what: &str, of: &[f64], computed: f64) {
 /// time of the urgent runs and of the others, in mean service times.
 fn bands(seed: u64, preemption: Preemption, jobs: usize) -> [f64; 2] {
     let policy = PoolPolicy { preemption, ..PoolPolicy::default() };
-    let mut course = cluster((1, 10), QueueOrder::Strict, policy, RemainingWork::default());
+    let mut simulation = cluster(1, 10, QueueOrder::Strict, policy, RemainingWork::default());
     let mut random = Random::stream(seed, "bands");
     let mut submitted = Vec::new();
     let mut now = Millis(10_000);
     for number in 0..jobs {
         now = now.after(Millis(random.exponential(UNIT / 8)));
-        course.advance_to(now);
+        simulation.advance_to(now);
         let needs = random.exponential(UNIT).max(1);
         let is_urgent = random.below(8) < 3;
         let scheduling = Scheduling { expected_time: Some(Millis(needs)), ..Scheduling::default() };
         let priority = if is_urgent { 90 } else { 10 };
-        let run = submit(&mut course, number.to_string(), (1, priority), scheduling);
-        course.outside_mut().left.insert(run, needs);
+        let run = submit(&mut simulation, number.to_string(), 1, priority, scheduling);
+        simulation.outside_mut().left.insert(run, needs);
         submitted.push((run, is_urgent, now.after(Millis(needs))));
     }
-    while course.step().is_some() {}
+    while simulation.step().is_some() {}
     let mut waits = [(0u64, 0u64); 2];
     // The first runs found an empty cluster.
     for (run, is_urgent, earliest) in &submitted[jobs / 10..] {
         let (count, sum) = &mut waits[usize::from(!is_urgent)];
         *count += 1;
-        *sum += course.outside().ended[run].since(*earliest).0;
+        *sum += simulation.outside().ended[run].since(*earliest).0;
     }
     waits.map(|(count, sum)| sum as f64 / count as f64 / UNIT as f64)
 }
@@ -103,42 +103,42 @@ fn two_bands_wait_as_long_as_queueing_theory_says() {
         [0, 1].map(|band| seeds.iter().map(|seed| seed[band]).collect())
     };
     let [urgent, others] = means(Preemption::None);
-    is_as_computed("urgent runs, without preemption", &urgent, 0.058454);
-    is_as_computed("other runs, without preemption", &others, 0.292272);
+    assert_mean_is_near("urgent runs, without preemption", &urgent, 0.058454);
+    assert_mean_is_near("other runs, without preemption", &others, 0.292272);
     // By chance more work may arrive, and both bands then wait longer. The ratio of their waiting times
     // varies far less.
     let parts: Vec<f64> = urgent.iter().zip(&others).map(|(urgent, others)| urgent / others).collect();
-    is_as_computed("urgent runs in relation to others", &parts, 0.2);
+    assert_mean_is_near("urgent runs in relation to others", &parts, 0.2);
     let [stopping, stopped] = means(Preemption::Bands);
     let (waits, _) = mean(&stopping);
     println!("urgent runs, with preemption: {waits:.6}, computed 0.000165");
     assert!(waits < 0.001, "{waits}");
-    is_as_computed("other runs, with preemption", &stopped, 0.327245);
+    assert_mean_is_near("other runs, with preemption", &stopped, 0.327245);
 }
 
 /// Two nodes with a queue that is never empty; the share `alone` of the runs needs one node, the others need
 /// both. Returns the number of runs that end per mean service time, and the share of nodes that is busy.
 fn gangs(seed: u64, alone: u32, backfill: Backfill, jobs: usize) -> (f64, f64) {
     let policy = PoolPolicy { backfill, ..PoolPolicy::default() };
-    let mut course = cluster((2, 1), QueueOrder::Strict, policy, RemainingWork::default());
+    let mut simulation = cluster(2, 1, QueueOrder::Strict, policy, RemainingWork::default());
     let mut random = Random::stream(seed, "gangs");
     let mut submitted = 0;
     let mut work = BTreeMap::new();
-    while course.outside().ended.len() < jobs {
-        while submitted < course.outside().ended.len() + 12 {
+    while simulation.outside().ended.len() < jobs {
+        while submitted < simulation.outside().ended.len() + 12 {
             let needs = random.exponential(UNIT).max(1);
             let gang = (!random.chance(alone)).then(Gang::default);
             let count = if gang.is_some() { 2 } else { 1 };
             let scheduling = Scheduling { gang, expected_time: Some(Millis(needs)), ..Scheduling::default() };
             submitted += 1;
-            let run = submit(&mut course, submitted.to_string(), (count, 50), scheduling);
-            course.outside_mut().left.insert(run, needs);
+            let run = submit(&mut simulation, submitted.to_string(), count, 50, scheduling);
+            simulation.outside_mut().left.insert(run, needs);
             work.insert(run, needs * u64::from(count));
         }
-        course.step().expect("a run is active");
+        simulation.step().expect("a run is active");
     }
-    let took = course.now().0 as f64;
-    let done = course.outside().ended.keys().map(|run| work[run]).sum::<u64>();
+    let took = simulation.now().0 as f64;
+    let done = simulation.outside().ended.keys().map(|run| work[run]).sum::<u64>();
     (jobs as f64 * UNIT as f64 / took, done as f64 / 2.0 / took)
 }
 
@@ -151,12 +151,12 @@ fn gangs_without_backfill_end_as_often_as_queueing_theory_says() {
         [(500_000, 1.142857, 0.857143), (800_000, 1.470588, 0.882353), (200_000, 1.020408, 0.918367)]
     {
         let (strict, utilisation) = means(alone, Backfill::None);
-        is_as_computed(
+        assert_mean_is_near(
             &format!("runs per service time, {alone} in a million on a single node"),
             &strict,
             ended,
         );
-        is_as_computed("share of busy nodes", &utilisation, at_work);
+        assert_mean_is_near("share of busy nodes", &utilisation, at_work);
     }
     // The same runs with backfill, where short runs may start before a waiting gang.
     let strict = means(500_000, Backfill::None).0;
@@ -170,26 +170,26 @@ fn gangs_without_backfill_end_as_often_as_queueing_theory_says() {
 /// Urgent runs arrive for a week, a third more than fit. Returns after how many hours a run starts that is not urgent.
 fn starts_after(seed: u64, members: u32, urgent: u8) -> Option<u64> {
     const HOUR: u64 = 3_600_000;
-    let mut course = cluster((1, 4), QueueOrder::Fair, PoolPolicy::default(), RemainingWork::default());
+    let mut simulation = cluster(1, 4, QueueOrder::Fair, PoolPolicy::default(), RemainingWork::default());
     let mut random = Random::stream(seed, "urgent");
-    let ask = |course: &mut Simulation<RemainingWork>, name: String, count, priority| {
+    let ask = |simulation: &mut Simulation<RemainingWork>, name: String, count, priority| {
         let gang = (count > 1).then(Gang::default);
         let scheduling = Scheduling { gang, expected_time: Some(Millis(HOUR)), ..Scheduling::default() };
-        let run = submit(course, name, (count, priority), scheduling);
-        course.outside_mut().left.insert(run, HOUR);
+        let run = submit(simulation, name, count, priority, scheduling);
+        simulation.outside_mut().left.insert(run, HOUR);
         run
     };
     for first in 0..20 {
-        ask(&mut course, format!("first-{first}"), 1, urgent);
+        ask(&mut simulation, format!("first-{first}"), 1, urgent);
     }
-    let waits = ask(&mut course, "waits".into(), members, 10);
+    let waits = ask(&mut simulation, "waits".into(), members, 10);
     let mut number = 0;
-    while course.now() < Millis(7 * 24 * HOUR) && !course.outside().since.contains_key(&waits) {
-        course.advance_to(course.now().after(Millis(random.exponential(HOUR / 4 * 3 / 4))));
+    while simulation.now() < Millis(7 * 24 * HOUR) && !simulation.outside().since.contains_key(&waits) {
+        simulation.advance_to(simulation.now().after(Millis(random.exponential(HOUR / 4 * 3 / 4))));
         number += 1;
-        ask(&mut course, number.to_string(), 1, urgent);
+        ask(&mut simulation, number.to_string(), 1, urgent);
     }
-    course.outside().since.get(&waits).map(|started| started.0 / HOUR)
+    simulation.outside().since.get(&waits).map(|started| started.0 / HOUR)
 }
 
 #[test]

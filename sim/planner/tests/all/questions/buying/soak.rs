@@ -14,7 +14,7 @@ use crate::questions::{MINUTE, inquiry, trace};
 
 #[test]
 fn a_question_on_ten_thousand_jobs_takes_at_most_thirty_simulations() {
-    let workload = workload(5, (10_000, 60), |job| needs([4, 4, 2][job % 3], 0));
+    let workload = workload(5, 10_000, 60, |job| needs([4, 4, 2][job % 3], 0));
     let mut offers = offers();
     offers[1].reserved = Some(110_000);
     let mut today = Scenario { shake: Millis(MINUTE), ..largest() };
