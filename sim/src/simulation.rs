@@ -120,7 +120,7 @@ fn judge(world: &mut SimulatedWorld, options: &SimulationOptions) -> SimulationV
     }
 }
 
-/// A simulation in which too little happens proves too little.
+/// A failure message if the simulation had too few commands or too little time to be a useful test.
 fn too_short(world: &SimulatedWorld, options: &SimulationOptions) -> Option<String> {
     let commands = world.commands.len();
     let safety = world.swarm.safety;

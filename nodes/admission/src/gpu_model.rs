@@ -35,7 +35,7 @@ pub(crate) async fn meet_gpu_model(
     let accounts = admission.controller.accounts();
     let is_only_label = settings.require.len() == 1;
     let is_met = match &mut submit.scheduling.serverless {
-        // The sizes of accounts were chosen by their model.
+        // A cloud account's VM sizes are already filtered by GPU model.
         Some(serverless) if accounts.contains_key(&serverless.region) => is_only_label,
         Some(serverless) if serverless.sizes.iter().any(|size| has_model(&size.name)) => {
             serverless.sizes.retain(|size| has_model(&size.name));

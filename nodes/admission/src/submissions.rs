@@ -172,7 +172,9 @@ impl<'a> Submissions<'a> {
         Ok(warnings)
     }
 
-    /// The dry run of a step says nothing about missing content: reuse needs the addresses before the upload.
+    /// Pins a request's references, resolves where it runs, and checks its secrets, content and settings.
+    ///
+    /// A pipeline step gets no warning about missing content: its dry run precedes the upload, to look for reuse.
     pub(crate) async fn pin_and_check(
         &self,
         mut request: CommandRequest,

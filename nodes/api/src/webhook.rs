@@ -4,7 +4,7 @@ use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// An address that is told what happens in a workspace. The version that was added last is used.
+/// A URL to which a workspace's events are posted. The version that was added last is used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookDefinition {

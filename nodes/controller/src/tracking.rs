@@ -13,7 +13,7 @@ use tidegate_store::tracking::{TrackingRefusal, TrackingRequest, TrackingVerdict
 use tidegate_wire::peer::MAX_COMMAND;
 use tokio::sync::oneshot;
 
-/// The most bytes of requests in a batch. The rest is for the command around them.
+/// The size limit of a batch's requests, in bytes. It leaves 1 KiB for the command that wraps them.
 const MAX_BATCH: usize = MAX_COMMAND - 1024;
 
 /// Requests are refused while so many bytes wait.

@@ -8,7 +8,8 @@ use tidegate_scheduler::forecast::Blocker;
 use tidegate_scheduler::message::{End, Report, StopCause};
 use tidegate_scheduler::refusal::{BrokenRule, LackingResources, Refusal};
 
-fn of_rule(rule: BrokenRule) -> String {
+/// Describes a broken rule in this crate's terms. For an invalid name or an exceeded limit, it gives only the subject.
+fn describe_rule(rule: BrokenRule) -> String {
     let words = match rule {
         BrokenRule::NoElements => "it has 0 calls; ask for 1 or more",
         BrokenRule::GangAboveConcurrency => {
@@ -38,7 +39,7 @@ fn of_rule(rule: BrokenRule) -> String {
 /// The same refusal, with this crate's words for its rule.
 fn reworded(refusal: &Refusal) -> Refusal {
     let mut own = refusal.clone();
-    match (&mut own, refusal.rule().map(of_rule)) {
+    match (&mut own, refusal.rule().map(describe_rule)) {
         (Refusal::BadRun { reason, .. } | Refusal::BadPool { reason, .. }, Some(words)) => *reason = words,
         (Refusal::TooMuch { what, .. } | Refusal::BadName { what, .. }, Some(words)) => *what = words.into(),
         _ => {}

@@ -14,7 +14,7 @@ use tidegate_os::env_vars;
 
 use super::{
     procfs::{self, ProcfsProcess},
-    reaper::{reap_if_ended, reaping, signal},
+    reaper::{reap_if_ended, reaping, send_sigkill},
     run::RunProcess,
 };
 
@@ -54,7 +54,7 @@ pub(super) fn has_leftovers(
         } else {
             left = true;
             if kill {
-                signal(pid)?;
+                send_sigkill(pid)?;
             }
         }
     }

@@ -36,10 +36,10 @@ pub(super) fn reap_if_ended(pid: Pid) -> io::Result<()> {
 /// Sends SIGKILL to the session of `leader` and to all its descendants. The caller must keep the leader from being reaped.
 pub(super) fn kill_tree(leader: i32) -> io::Result<()> {
     let _held = reaping();
-    super::terminate::family(leader, Vec::new())?.into_iter().try_for_each(signal)
+    super::terminate::family(leader, Vec::new())?.into_iter().try_for_each(send_sigkill)
 }
 
-pub(super) fn signal(pid: Pid) -> io::Result<()> {
+pub(super) fn send_sigkill(pid: Pid) -> io::Result<()> {
     match kill_process(pid, Signal::KILL) {
         // The process may have ended since.
         Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),

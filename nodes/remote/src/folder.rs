@@ -67,6 +67,7 @@ impl FolderStore {
         listing.checked()
     }
 
+    /// Copies the listed entries into `to`, skipping those that already exist there.
     pub(crate) fn download(
         &self,
         listing: &RemoteListing,
@@ -86,7 +87,9 @@ impl FolderStore {
                 symlink(target, &place).map_err(RemoteFault::at(&place))?;
             } else {
                 let from = if listing.is_file { real.clone() } else { real.join(&entry.path) };
-                copy_file(&self.open_checked(&from, 0)?.0, &place, false, &mut moved, on_moved)?;
+                let (source, _) = self.open_checked(&from, 0)?;
+                let is_synced = false;
+                copy_file(&source, &place, is_synced, &mut moved, on_moved)?;
             }
         }
         Ok(())

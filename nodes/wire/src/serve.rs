@@ -61,7 +61,7 @@ pub struct InstanceReport {
     pub is_stopping: bool,
     /// The requests of all controllers that it computes, or that wait for it.
     pub open: u32,
-    /// Their mean number in the last seconds, in thousandths. Above 0 if there was any.
+    /// The mean of `open` over the last few seconds, in thousandths. Above 0 if any request was open.
     pub load: u64,
 }
 

@@ -64,7 +64,7 @@ class Script:
     def calling(self, items: list[Any]) -> Iterator[None]:
         """Each call has its own copy of the script's variables, but for those of the initializer."""
         kept = dict(self._kept)
-        for variables in (copies := _variables(items)):
+        for variables in (copies := _main_globals(items)):
             variables.update(kept)
         for kind, name, value in self._attributes:
             setattr(kind, name, value)
@@ -86,9 +86,9 @@ class Script:
         for kind, old in before:
             self._attributes += [(kind, name, value) for name, value in vars(kind).items() if old.get(name, old) is not value]
         # Function and arguments are one pickle, so they have one dictionary.
-        self._kept = next(iter(_variables(items)), {})
+        self._kept = next(iter(_main_globals(items)), {})
 
 
-def _variables(items: list[Any]) -> list[dict[str, Any]]:
+def _main_globals(items: list[Any]) -> list[dict[str, Any]]:
     found = {id(item.__globals__): item.__globals__ for item in items if isinstance(item, FunctionType)}
     return [variables for variables in found.values() if variables.get("__name__") == "__main__"]

@@ -77,7 +77,7 @@ asset_kinds! {
         is_registry: false,
     }, USUAL;
 
-    /// An address that is told what happens in a workspace.
+    /// A URL to which a workspace's events are posted.
     WEBHOOK, WebhookKind = AssetKind {
         name: "webhook",
         plural: "webhooks",

@@ -82,7 +82,7 @@ pub enum PlanCommand {
     Vacate {
         node: NodeId,
     },
-    /// Stops an attempt, and the rest of its gang, because a [rule](crate::stall::StallRule) is due.
+    /// Stops an attempt, and the rest of its gang, because it has triggered a [stall rule](crate::stall::StallRule).
     StopStalled {
         fence: Fence,
     },

@@ -15,6 +15,7 @@ const CAUGHT_UP: u64 = 50;
 
 #[derive(Default)]
 pub(super) struct MembershipSettles {
+    /// The membership change that is still outstanding, and since when.
     missing: Option<(String, Micros)>,
 }
 

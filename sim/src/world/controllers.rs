@@ -81,7 +81,7 @@ impl SimulatedWorld {
         }
         self.compare_state(id);
         self.follow_effects(id);
-        let card = self.member_info_of(id);
+        let card = self.card_of(id);
         self.step(id, Input::PeerSaid { peer: ControllerId(id), card });
         if self.controllers.get(&id).is_some_and(|controller| controller.disk_full) {
             self.step(id, Input::Storage { pressure: Some("the disk is full".into()) });
@@ -434,8 +434,7 @@ impl SimulatedWorld {
             && there
             && let Some(life) = life
         {
-            let input =
-                Box::new(Input::PeerSaid { peer: ControllerId(from), card: self.member_info_of(from) });
+            let input = Box::new(Input::PeerSaid { peer: ControllerId(from), card: self.card_of(from) });
             let what = ToController::Input { life, input };
             self.engine.after(Micros::millis(3), ClusterEvent::Controller { to, what });
         }
@@ -447,13 +446,13 @@ impl SimulatedWorld {
         let ids: Vec<u64> = self.controllers.keys().copied().collect();
         let state = self.reference.state();
         let is_outdated = |id: &u64| {
-            state.controller(ControllerId(*id)).is_some_and(|known| known.card != self.member_info_of(*id))
+            state.controller(ControllerId(*id)).is_some_and(|known| known.card != self.card_of(*id))
         };
         let unknown: Vec<u64> = ids.into_iter().filter(is_outdated).collect();
         unknown.into_iter().filter(|id| *id != leader).for_each(|id| self.send_card(id, leader));
     }
 
-    fn member_info_of(&self, id: u64) -> ControllerCard {
+    fn card_of(&self, id: u64) -> ControllerCard {
         ControllerCard {
             address: format!("10.0.0.{id}:7400"),
             http: format!("http://10.0.0.{id}:7380"),

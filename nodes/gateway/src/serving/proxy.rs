@@ -98,7 +98,7 @@ async fn answer_admitted(
 }
 
 impl AdmittedCall<'_> {
-    /// Lets a deployment of the endpoint answer. An error means that none was chosen.
+    /// Forwards the request to one of the endpoint's deployments. An error means that no deployment was chosen.
     pub(super) async fn ask(&mut self, address: &ServedAddress<'_>, endpoint: &RoutedEndpoint) -> ApiResult {
         if self.request.method() == "CONNECT" {
             return Err(bad_request("an endpoint makes no tunnels"));

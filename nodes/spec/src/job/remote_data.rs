@@ -122,6 +122,7 @@ pub struct AzureStorage {
     pub container: String,
     /// The URL of the service, such as `https://ACCOUNT.blob.core.windows.net`.
     pub endpoint: String,
+    /// The name of the secret that holds the account key.
     pub account_key_secret: Option<String>,
     pub sas_token_secret: Option<String>,
     /// With the next two, a service principal.

@@ -20,7 +20,7 @@ pub(super) fn bound_to(output: &Field<'_>) -> Option<String> {
     }
 }
 
-/// The keys of an output, without its binding.
+/// Reads an output's settings, ignoring any binding to `${{parent.outputs.NAME}}`.
 pub(super) fn read(output: &Field<'_>) -> Result<JobOutput, SpecError> {
     match (&output.node.value, bound_to(output)) {
         (Value::Text(_), Some(_)) => Ok(JobOutput::default()),

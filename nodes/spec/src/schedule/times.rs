@@ -29,10 +29,12 @@ pub enum ScheduleAction {
     /// Nothing until this time, or for ever.
     Wait(Option<i64>),
     Submit {
+        /// The scheduled time, in Unix seconds.
         due: i64,
         missed: u64,
     },
     Skip {
+        /// The scheduled time, in Unix seconds.
         due: i64,
         missed: u64,
     },

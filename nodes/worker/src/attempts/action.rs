@@ -71,7 +71,7 @@ pub(crate) struct PreparationFailure {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct AttemptEnding {
     pub(crate) end: End,
-    /// Whether the command returned by itself, ordered to stop or not. Otherwise it may have been killed during a write.
+    /// Whether the command exited with a code, even after a stop request. If not, it may have been killed mid-write.
     pub(crate) returned: bool,
     /// Zero if the command never started.
     pub(crate) started: WallMicros,

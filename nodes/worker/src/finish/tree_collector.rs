@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The limits of a tree. Some of its entries are reserved for the folders above.
-const ENTRIES: usize = 200_000 - 10;
+const MAX_COLLECTED_ENTRIES: usize = 200_000 - 10;
 const DEPTH: usize = 256;
 const PATH_BYTES: usize = 4096;
 /// The size of an entry without its path, rounded up generously.
@@ -60,7 +60,7 @@ impl TreeCollector {
         let mut folders = BTreeSet::new();
         for path in paths {
             let above: Vec<&str> = path.match_indices('/').map(|(end, _)| &path[..end]).collect();
-            let full = self.entries.len() + above.len() >= ENTRIES
+            let full = self.entries.len() + above.len() >= MAX_COLLECTED_ENTRIES
                 || self.bytes + (above.len() + 1) * (path.len() + ENTRY_BYTES) > MAX_TREE_BYTES;
             if let Some(obstacle) = obstacle(path).or(full.then_some("there are more files than can be kept"))
             {
@@ -92,8 +92,8 @@ impl TreeCollector {
         let Some(real) = root.canonicalize().ok().filter(|_| !self.undecided.is_empty()) else { return };
         let kept: BTreeSet<_> = self.entries.iter().map(|entry| real.join(&entry.path)).collect();
         for (path, reason) in std::mem::take(&mut self.undecided) {
-            let has_room =
-                self.entries.len() < ENTRIES && self.bytes + path.len() + ENTRY_BYTES <= MAX_TREE_BYTES;
+            let has_room = self.entries.len() < MAX_COLLECTED_ENTRIES
+                && self.bytes + path.len() + ENTRY_BYTES <= MAX_TREE_BYTES;
             let link = root.join(&path);
             let is_kept = link.is_symlink() && link.canonicalize().is_ok_and(|target| kept.contains(&target));
             let target =
@@ -122,13 +122,14 @@ impl TreeCollector {
         self.push(path.to_owned(), TreeKind::Dir);
     }
 
+    /// Whether the whole folder can be added at `path` within the tree's limits.
     fn fits(&self, scanned: &ScannedFolder, path: &str) -> bool {
         let entries = scanned.tree.entries();
         let bytes = entries.iter().map(|entry| path.len() + entry.path.len() + ENTRY_BYTES).sum::<usize>();
-        let short = |entry: &TreeEntry| obstacle(&join(path, &entry.path)).is_none();
-        self.entries.len() + entries.len() <= ENTRIES
+        let has_valid_path = |entry: &TreeEntry| obstacle(&join(path, &entry.path)).is_none();
+        self.entries.len() + entries.len() <= MAX_COLLECTED_ENTRIES
             && self.bytes + bytes <= MAX_TREE_BYTES
-            && (path.is_empty() || entries.iter().all(short))
+            && (path.is_empty() || entries.iter().all(has_valid_path))
     }
 
     fn add_whole(&mut self, scanned: ScannedFolder, path: &str, contents: &mut UploadContents) {
@@ -155,8 +156,8 @@ impl TreeCollector {
         for entry in entries {
             let name = entry.file_name();
             let inner = join(path, &name.to_string_lossy());
-            let full =
-                self.entries.len() >= ENTRIES || self.bytes + inner.len() + ENTRY_BYTES > MAX_TREE_BYTES;
+            let full = self.entries.len() >= MAX_COLLECTED_ENTRIES
+                || self.bytes + inner.len() + ENTRY_BYTES > MAX_TREE_BYTES;
             let obstacle = match name.to_str() {
                 None => Some("the name is not UTF-8"),
                 Some(_) if full => Some("there are more files than can be kept"),
@@ -309,11 +310,13 @@ mod tests {
             fs::write(temp.path().join(format!("cache/{number}")), "x").unwrap();
         }
         fs::write(temp.path().join("model"), "weights").unwrap();
-        collector.entries = vec![TreeEntry { path: "x".into(), kind: TreeKind::Dir }; ENTRIES - 4];
+        collector.entries =
+            vec![TreeEntry { path: "x".into(), kind: TreeKind::Dir }; MAX_COLLECTED_ENTRIES - 4];
         collector.add(temp.path(), "", &mut contents);
         let mut notes = Vec::new();
         let kept = collector.finish("outputs/", &mut notes);
-        let kept: Vec<&str> = kept[ENTRIES - 4..].iter().map(|entry| entry.path.as_str()).collect();
+        let kept: Vec<&str> =
+            kept[MAX_COLLECTED_ENTRIES - 4..].iter().map(|entry| entry.path.as_str()).collect();
         assert_eq!(kept, ["model", "cache", "cache/0", "cache/1"]);
         assert_eq!(notes.len(), NAMED_MAX + 1, "{notes:?}");
         assert_eq!(notes[NAMED_MAX], "8 more files were not kept");

@@ -80,7 +80,7 @@ pub(crate) async fn list(
 
 /// Returns a node.
 #[utoipa::path(operation_id = "show_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine that joined")), responses(
-    (status = 200, description = "The node; of a machine, its first one", body = NodeView),
+    (status = 200, description = "The node, or the machine's first node", body = NodeView),
 ))]
 #[get("/api/v1/nodes/{name}")]
 pub(crate) async fn show(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
@@ -118,10 +118,10 @@ pub(crate) async fn evict(
 /// Drains a node: no new run starts there. Its runs end by themselves or at the deadline, and the node is kept until it is
 /// resumed. Another drain replaces the deadline.
 ///
-/// The name of a machine that joined stands for all its nodes.
+/// Given the name of a joined machine, this applies to all its nodes.
 #[utoipa::path(operation_id = "drain_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine")),
     request_body = NodeDrain, responses(
-    (status = 200, description = "The drained node; of a machine, its first one", body = NodeView),
+    (status = 200, description = "The drained node, or the machine's first node", body = NodeView),
 ))]
 #[post("/api/v1/nodes/{name}/drain")]
 pub(crate) async fn drain(
@@ -145,9 +145,9 @@ pub(crate) async fn drain(
 
 /// Resumes a drained node. A node of a drained pool is resumed with its pool.
 ///
-/// The name of a machine that joined stands for all its nodes.
+/// Given the name of a joined machine, this applies to all its nodes.
 #[utoipa::path(operation_id = "resume_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine")), responses(
-    (status = 200, description = "The node; of a machine, its first one", body = NodeView),
+    (status = 200, description = "The node, or the machine's first node", body = NodeView),
 ))]
 #[post("/api/v1/nodes/{name}/resume")]
 pub(crate) async fn resume(

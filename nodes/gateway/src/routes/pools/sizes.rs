@@ -1,4 +1,4 @@
-//! Lists VM sizes, and finds the one of a pool file.
+//! Lists VM sizes, and looks up the size that a pool file names.
 
 use crate::app::App;
 use crate::problem::ApiError;

@@ -212,6 +212,7 @@ pub struct ObjectiveMetric {
     workspace: String,
     name: String,
     goal: Goal,
+    /// Whether a trial is ranked by its best or its last value.
     score: TrialScore,
 }
 

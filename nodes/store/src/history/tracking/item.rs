@@ -236,7 +236,11 @@ fn end_with_attempt(db: &Connection, fence: Fence, item: &mut TrackedItem) -> ru
     Ok(())
 }
 
-/// The element of a job that has a run of its own: `Some(None)` for the whole job, `None` if there is no such element.
+/// Finds which tracked run an element of a job belongs to.
+///
+/// - `Some(Some(element))`: its own, because the job is an array.
+/// - `Some(None)`: that of the whole job, which is a gang or has one element.
+/// - `None`: the job or the element does not exist.
 pub(super) fn own_element(
     db: &Connection,
     run: RunId,

@@ -57,7 +57,7 @@ impl ExpectedFile {
         list.ok_or_else(|| self.wrong(format!("`{key}` must be a list with at least one entry")))
     }
 
-    /// The texts below a key such as `semantics`; none if the key is missing.
+    /// The names and string values in the JSON object at `key`, such as `semantics`. Empty if the key is missing.
     pub(crate) fn texts(&self, key: &str) -> Result<Vec<(&str, &str)>> {
         let Some(value) = self.root.get(key) else { return Ok(Vec::new()) };
         let map = value.as_object().ok_or_else(|| self.wrong(format!("`{key}` must have keys and texts")))?;

@@ -19,22 +19,23 @@ pub(crate) struct JsonText<'a, R> {
     /// The current line, from 1.
     line: &'a Cell<u64>,
     /// Bytes of the text in quotes that is being read.
-    text: Option<usize>,
+    string_length: Option<usize>,
     escaped: bool,
 }
 
 impl<'a, R: BufRead> JsonText<'a, R> {
     pub(crate) fn new(from: R, line: &'a Cell<u64>) -> JsonText<'a, R> {
         line.set(1);
-        JsonText { from, line, text: None, escaped: false }
+        JsonText { from, line, string_length: None, escaped: false }
     }
 
+    /// Counts lines, and fails once a JSON string is longer than `MAX_LINE` bytes.
     fn watch(&mut self, byte: u8) -> io::Result<()> {
         if byte == b'\n' {
             self.line.set(self.line.get() + 1);
         }
         let escaped = std::mem::take(&mut self.escaped);
-        self.text = match (self.text, byte) {
+        self.string_length = match (self.string_length, byte) {
             (None, b'"') => Some(0),
             (Some(_), b'"') if !escaped => None,
             (Some(length), _) => {
@@ -43,7 +44,7 @@ impl<'a, R: BufRead> JsonText<'a, R> {
             }
             (None, _) => None,
         };
-        match self.text {
+        match self.string_length {
             Some(length) if length > MAX_LINE => {
                 Err(io::Error::other(format!("a text is longer than {MAX_LINE} bytes")))
             }

@@ -197,7 +197,7 @@ fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
             if !(2.0..=10_000.0).contains(&count) {
                 return Err("the step must give 2 to 10000 values");
             }
-            // 0.1 + 0.2 is to be 0.3.
+            // Round away floating-point error, so that 0.1 + 0.2 gives 0.3.
             let rounded = |value: f64| format!("{value:.12e}").parse().unwrap_or(value);
             let values = (0..count as u32).map(|at| rounded(rounded(f64::from(at) * step) + low));
             let values: Value =

@@ -12,19 +12,19 @@ pub(super) const MAX_COLUMNS: usize = 2048;
 pub(crate) struct Row {
     pub(crate) line: u64,
     text: Vec<u8>,
-    written: usize,
+    text_length: usize,
     ends: Vec<usize>,
     pub(super) columns: usize,
 }
 
 impl Row {
     pub(crate) fn new() -> Row {
-        Row { line: 0, text: vec![0; MAX_LINE + 2], written: 0, ends: vec![0; MAX_COLUMNS], columns: 0 }
+        Row { line: 0, text: vec![0; MAX_LINE + 2], text_length: 0, ends: vec![0; MAX_COLUMNS], columns: 0 }
     }
 
     pub(super) fn clear(&mut self, line: u64) {
         self.line = line;
-        self.written = 0;
+        self.text_length = 0;
         self.columns = 0;
     }
 
@@ -45,9 +45,9 @@ impl Row {
     pub(super) fn feed(&mut self, csv: &mut csv_core::Reader, mut input: &[u8]) -> Option<bool> {
         while !input.is_empty() {
             let (result, read, written, ended) =
-                csv.read_record(input, &mut self.text[self.written..], &mut self.ends[self.columns..]);
+                csv.read_record(input, &mut self.text[self.text_length..], &mut self.ends[self.columns..]);
             input = &input[read..];
-            self.written += written;
+            self.text_length += written;
             self.columns += ended;
             match result {
                 ReadRecordResult::Record | ReadRecordResult::End => return Some(true),
@@ -98,9 +98,9 @@ impl Row {
     pub(super) fn cut(&mut self, line: &[u8], columns: &[Range<usize>]) {
         for column in columns {
             let part = &line[column.start.min(line.len())..column.end.min(line.len())];
-            self.text[self.written..self.written + part.len()].copy_from_slice(part);
-            self.written += part.len();
-            self.ends[self.columns] = self.written;
+            self.text[self.text_length..self.text_length + part.len()].copy_from_slice(part);
+            self.text_length += part.len();
+            self.ends[self.columns] = self.text_length;
             self.columns += 1;
         }
     }
