@@ -188,3 +188,24 @@ fn switching_a_schedule_through_azure_never_takes_it_from_its_owner() {
     let status = server.get("/schedules/a/status").json();
     assert_eq!((&status["owner"], &status["paused"]), (&json!("ann"), &json!(true)));
 }
+
+#[test]
+fn a_schedule_copies_only_the_passwords_of_its_owner() {
+    let server = TestGateway::with_pool();
+    let [ann, ben] = ["ann", "ben"].map(|name| UserClient::new(&server, name, "contributor", "default"));
+    let mut original = job();
+    original["environment_variables"] = json!({"INDEX": "https://ann:sesame@index.invalid/"});
+    assert_eq!(ann.send("POST /runs", &json!({"name": "first", "job": original})).0, 201);
+    let trigger = json!({"type": "cron", "expression": "0 0 29 2 *"});
+    let mut schedule = json!({"definition": {"trigger": trigger, "create_job": {"job": "azureml:first"}}});
+
+    let (status, answer) = ann.send("PUT /schedules/a", &schedule);
+    assert!(status < 300, "{answer}");
+    let (status, problem) = ben.send("PUT /schedules/b", &schedule);
+    assert!(status >= 400 && problem.to_string().contains("password"), "{problem}");
+
+    schedule["definition"]["create_job"]["environment_variables"] =
+        json!({"INDEX": "https://index.invalid/"});
+    let (status, answer) = ben.send("PUT /schedules/b", &schedule);
+    assert!(status < 300, "{answer}");
+}

@@ -21,9 +21,10 @@ use tidegate_reconcile::assets::command;
 use tidegate_reconcile::assets::owners::require_owner;
 use tidegate_reconcile::schedules::stored::{StoredSchedule, now, request, user_created};
 use tidegate_scheduler::Refusal;
+use tidegate_scheduler::access::principal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, PAUSED, ScheduleKind};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
-use tidegate_spec::{DataPath, Trigger};
+use tidegate_spec::{DataPath, Trigger, hide_passwords_in};
 
 /// Leaves room in the names of runs for the time.
 const NAME_LENGTH: usize = 200;
@@ -226,7 +227,12 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     let Some(job) = keys.get_mut("create_job") else { return Ok(()) };
     let named = job.as_object_mut().and_then(|overrides| overrides.shift_remove("job"));
     if let Some(named) = named.or_else(|| job.is_string().then(|| std::mem::replace(job, json!({})))) {
-        let overrides = std::mem::replace(job, job_of_run(app, &asset.workspace, &named).await?);
+        let (mut copy, owner) = job_of_run(app, &asset.workspace, &named).await?;
+        // An overridden command could print them. Admission refuses the job unless the overrides replace them.
+        if principal::user_of(&owner) != principal::user_of(caller.user()) {
+            hide_passwords_in(&mut copy);
+        }
+        let overrides = std::mem::replace(job, copy);
         let mut inputs = overrides["inputs"].as_object().into_iter().flat_map(|all| all.keys());
         if let Some(name) =
             inputs.find(|input| job["inputs"].get(input.as_str()).is_none() && job["component"].is_null())
@@ -250,17 +256,20 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     })
 }
 
-/// The job of `azureml:RUN`, without the runs that it waited for.
-pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> ApiResult<Value> {
+/// The job of `azureml:RUN`, without the runs that it waited for, and the run's owner. Its passwords are not hidden.
+pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> ApiResult<(Value, String)> {
     let wrong =
         || bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job");
     let name = named.as_str().and_then(|text| text.strip_prefix("azureml:")).ok_or_else(wrong)?;
     let workspace = workspace.to_owned();
     let name = name.chars().take(300).collect::<String>();
     let found = app.read(move |core| {
-        core.state().find_run(&workspace, &name).map(|(id, _)| id).ok_or(Refusal::UnknownRun(name))
+        let state = core.state();
+        let run = state.find_run(&workspace, &name).map(|(id, _)| (id, state.owner(id).to_owned()));
+        run.ok_or(Refusal::UnknownRun(name))
     });
-    let (row, body) = history_view::run(app, found.await??).await?;
+    let (id, owner) = found.await??;
+    let (row, body) = history_view::run(app, id).await?;
     let mut job: Value = serde_json::from_slice(&body).map_err(internal)?;
     if let Some(document) = document_of(app, &job).await? {
         job = document;
@@ -273,7 +282,7 @@ pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> Api
     if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
         settings.retain(|key, _| key != "after" && key != "hold");
     }
-    Ok(job)
+    Ok((job, owner))
 }
 
 /// Merges maps key by key. Any other value is replaced.

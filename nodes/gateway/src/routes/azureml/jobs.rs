@@ -165,7 +165,8 @@ async fn with_steps(call: &ArmCall, name: &str) -> ApiResult<Value> {
 }
 
 async fn as_submitted(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let mut keys = job_of_run(&call.app, &call.workspace, &format!("azureml:{name}").into()).await?;
+    let (mut keys, _owner) =
+        job_of_run(&call.app, &call.workspace, &format!("azureml:{name}").into()).await?;
     hide_passwords_in(&mut keys);
     remove(&mut keys, "name");
     Ok(keys)
