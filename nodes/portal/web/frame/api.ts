@@ -27,8 +27,12 @@ export class ApiError extends Error {
 }
 
 export function asError(thrown: unknown): ApiError {
-  if (thrown instanceof ApiError) return thrown;
-  return thrown instanceof TypeError ? new ApiError(0, "The server is not responding.") : new ApiError(400, String(thrown));
+  return thrown instanceof ApiError ? thrown : new ApiError(400, String(thrown));
+}
+
+/** Catches the failure of a fetch, or of reading its body. Only there does a `TypeError` mean a lost connection. */
+export function failTransfer(thrown: unknown): never {
+  throw thrown instanceof TypeError ? new ApiError(0, "The server is not responding.") : thrown;
 }
 
 export function request(path: string, query: Query = {}, init: RequestInit = {}): Promise<Response> {
@@ -38,7 +42,7 @@ export function request(path: string, query: Query = {}, init: RequestInit = {})
 async function fetchAsUser(url: string, init: RequestInit): Promise<Response> {
   const key = sessionKey.peek();
   const headers = { ...(key && { Authorization: `Bearer ${key}` }), ...init.headers };
-  const response = await fetch(url, { ...init, headers, cache: "no-store" });
+  const response = await fetch(url, { ...init, headers, cache: "no-store" }).catch(failTransfer);
   if (response.ok) return response;
   if (response.status === 401 && key === sessionKey.peek()) sessionKey.value = "";
   // MLflow's API says `message`, and a proxy in between may not answer with JSON at all.
@@ -52,7 +56,7 @@ async function fetchAsUser(url: string, init: RequestInit): Promise<Response> {
 
 /** Users have written the `job` or `definition` of an answer, so the numbers in there keep their spelling. */
 export async function get<Answer>(path: string, query?: Query, signal?: AbortSignal): Promise<Answer> {
-  const text = await (await request(path, query, { signal })).text();
+  const text = await (await request(path, query, { signal })).text().catch(failTransfer);
   const answer = JSON.parse(text);
   for (const key of ["job", "definition"]) {
     if (answer[key]) answer[key] = (parseExact(text) as typeof answer)[key];
@@ -66,12 +70,12 @@ export async function readBeginning(response: Response, limit: number): Promise<
   const parts = [];
   let size = 0;
   while (reader && size <= limit) {
-    const { value } = await reader.read();
+    const { value } = await reader.read().catch(failTransfer);
     if (!value) break;
     parts.push(value);
     size += value.length;
   }
-  await reader?.cancel();
+  await reader?.cancel().catch(failTransfer);
   return { content: new Blob(parts).slice(0, limit), isCut: size > limit };
 }
 
@@ -94,7 +98,9 @@ export async function send<Answer>(method: string, path: string, body?: unknown,
     try {
       const text = await (
         await request(path, query, { method, headers, body: body === undefined ? undefined : stringifyExact(body) })
-      ).text();
+      )
+        .text()
+        .catch(failTransfer);
       return text ? JSON.parse(text) : (undefined as Answer);
     } catch (thrown) {
       if (tries === 5 || !asError(thrown).isTransient) throw asError(thrown);
@@ -115,7 +121,7 @@ export type ServerEvent = { kind: string; id?: string; data: string };
 export async function readEvents(response: Response, each: (event: ServerEvent) => void) {
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
-  for (let part = await reader?.read(); part && !part.done; part = await reader?.read()) {
+  for (let part = await reader?.read().catch(failTransfer); part && !part.done; part = await reader?.read().catch(failTransfer)) {
     const blocks = (rest + part.value).split("\n\n");
     rest = blocks.pop() ?? "";
     for (const block of blocks) {

@@ -1,6 +1,6 @@
 // Who is signed in, and what that user may do. The server decides; this only keeps pages from offering what it would refuse.
 import { signal } from "@preact/signals";
-import { ApiError, request, type Schema, send, sessionKey } from "./api";
+import { ApiError, failTransfer, request, type Schema, send, sessionKey } from "./api";
 import { go, workspace } from "./router";
 import { stored } from "./stored";
 
@@ -22,7 +22,9 @@ export const roleFor = (run: { owner?: string }) =>
 export async function signIn(proof: { token: string } | { code: string }) {
   const headers = { "Content-Type": "application/json", ...("token" in proof && { Authorization: `Bearer ${proof.token}` }) };
   const [path, body] = "code" in proof ? ["/sessions:redeem", JSON.stringify(proof)] : ["/sessions", "{}"];
-  const session: Schema<"SessionView"> = await (await request(path, {}, { method: "POST", headers, body })).json();
+  const session: Schema<"SessionView"> = await (await request(path, {}, { method: "POST", headers, body }))
+    .json()
+    .catch(failTransfer);
   readOnly.value = session.read_only ? "yes" : "";
   sessionKey.value = session.key;
 }

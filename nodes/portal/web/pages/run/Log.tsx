@@ -6,6 +6,7 @@ import {
   count,
   download,
   Failure,
+  failTransfer,
   hasEnded,
   Icon,
   param,
@@ -269,7 +270,7 @@ function pieces({ text, styles = [] }: Line, wanted: string) {
 
 /** For the browser's own search, and for screen readers. The type is ours, so it is never taken for HTML. */
 async function openPlain(path: string, query: Parameters<typeof request>[1]) {
-  const content = await (await request(path, query)).blob();
+  const content = await (await request(path, query)).blob().catch(failTransfer);
   const url = URL.createObjectURL(new Blob([content], { type: "text/plain;charset=utf-8" }));
   open(url, "_blank", "noopener");
   setTimeout(() => URL.revokeObjectURL(url), 60_000);

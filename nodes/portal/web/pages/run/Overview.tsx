@@ -7,6 +7,7 @@ import {
   count,
   duration,
   Facts,
+  failTransfer,
   hasEnded,
   link,
   Meter,
@@ -135,7 +136,7 @@ function LastLines({ run }: Props) {
       { signal },
     );
     const log = new LogText();
-    log.add(stream, await response.text(), 0);
+    log.add(stream, await response.text().catch(failTransfer), 0);
     return {
       stream,
       text: log.lines

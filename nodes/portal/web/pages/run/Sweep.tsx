@@ -8,6 +8,7 @@ import {
   count,
   Empty,
   extent,
+  failTransfer,
   figure,
   link,
   logAxis,
@@ -42,7 +43,7 @@ const valueText = (value: unknown) => parameterText(textOf(value));
 
 /** The values of parameters keep their spelling, so that a seed has all its digits. */
 async function fetchTrials(path: string, signal: AbortSignal): Promise<Trials> {
-  const text = await (await request(path, {}, { signal })).text();
+  const text = await (await request(path, {}, { signal })).text().catch(failTransfer);
   const sweep: Trials = JSON.parse(text);
   const exact = parseExact(text) as Trials;
   return {

@@ -1,6 +1,6 @@
 // Reads the end of a log, and then follows it, also over a change of the leader: each request goes on after the last event.
 import { isVisible } from "../../frame/live";
-import { type ApiError, asError, type Query, readEvents, request, type ServerEvent, sleep } from "../../parts";
+import { type ApiError, asError, failTransfer, type Query, readEvents, request, type ServerEvent, sleep } from "../../parts";
 import { LogText, type Stream } from "./log-text";
 
 /** So many tabs may hold a connection for a log; others ask once a second. A browser has six connections for a server. */
@@ -46,7 +46,9 @@ export class LogReader {
       if (this.text.isFull) this.text.dropOldest();
     });
     if (!this.query.stream && this.text.lines.length > 0) {
-      this.text.interleave(await (await request(this.path, { ...this.query, stream: "order" }, { signal })).text());
+      this.text.interleave(
+        await (await request(this.path, { ...this.query, stream: "order" }, { signal })).text().catch(failTransfer),
+      );
     }
     this.state = "live";
     this.error = undefined;

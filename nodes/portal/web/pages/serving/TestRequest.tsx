@@ -9,6 +9,7 @@ import {
   duration,
   Failure,
   Field,
+  failTransfer,
   isJson,
   may,
   readBeginning,
@@ -40,7 +41,7 @@ async function invoke(url: string, body: string, deployment: string, signal: Abo
     signal,
     redirect: "manual",
     cache: "no-store",
-  });
+  }).catch(failTransfer);
   const { content, isCut } = await readBeginning(response, MAX_ANSWER_BYTES);
   const text = response.type === "opaqueredirect" ? "The portal does not follow redirects." : await content.text();
   return {
