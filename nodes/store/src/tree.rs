@@ -79,6 +79,14 @@ impl FolderTree {
         Ok(Self { entries })
     }
 
+    /// The shortest path of a directory that has a file of this name. It ends with `/`, or is empty for the top directory.
+    pub fn directory_with(&self, name: &str) -> Option<&str> {
+        self.files()
+            .filter_map(|(path, ..)| path.strip_suffix(name))
+            .filter(|directory| directory.is_empty() || directory.ends_with('/'))
+            .min_by_key(|directory| directory.len())
+    }
+
     /// All entries, sorted by path.
     pub fn entries(&self) -> &[TreeEntry] {
         &self.entries

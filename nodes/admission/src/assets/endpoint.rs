@@ -85,11 +85,7 @@ impl Submissions<'_> {
         }
         let address = job.data_input("model").map(|model| &model.path);
         let Some(model) = self.folder(address).await? else { return Ok(()) };
-        let Some(folder) = model
-            .files()
-            .filter_map(|(path, ..)| path.strip_suffix("MLmodel"))
-            .min_by_key(|folder| folder.len())
-        else {
+        let Some(folder) = model.directory_with("MLmodel") else {
             let why = "this is no MLflow model, since it has no file `MLmodel`; give it a scoring script with `init()` and `run()`, by `--script` or `code_configuration`, or a server, by `-- COMMAND` or `tidegate.command`";
             return if spec.script.is_some() { Ok(()) } else { Err(refuse("model", why)) };
         };

@@ -164,3 +164,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_file_is_found_by_its_whole_name() {
+    let tree = FolderTree::new(vec![file("oldMLmodel", 1), dir("model"), file("model/MLmodel", 1)]).unwrap();
+    assert_eq!(tree.directory_with("MLmodel"), Some("model/"));
+    assert_eq!(tree.directory_with("oldMLmodel"), Some(""));
+    assert_eq!(tree.directory_with("model"), None);
+}

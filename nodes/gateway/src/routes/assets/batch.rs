@@ -328,8 +328,7 @@ async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> Api
         return Ok(());
     }
     let Some((model, _memory)) = app.admission.read_tree(digest).await? else { return Ok(()) };
-    let folder =
-        model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|folder| folder.len());
+    let folder = model.directory_with("MLmodel");
     if folder.is_none() && job["task"]["entry_script"].is_null() {
         return Err(bad_request(
             "this model has no file `MLmodel`, so it needs a scoring script; add `code_configuration`",
