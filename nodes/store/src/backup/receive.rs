@@ -41,18 +41,21 @@ impl BackupReceiver {
     /// When it has other files or a damaged manifest, is in use, or cannot be written.
     pub fn open(folder: &Path) -> Result<BackupReceiver, BackupError> {
         create_folder(folder)?;
-        let earlier = match StoredBackup::open(folder) {
-            Err(BackupError::NoManifest(_)) => None,
-            opened => Some(opened?),
+        let read_earlier = || match StoredBackup::open(folder) {
+            Err(BackupError::NoManifest(_)) => Ok(None),
+            opened => opened.map(Some),
         };
         let is_ours = |path: &PathBuf| {
             let name = name_of(path);
             [CONTENT, "lock", "lost+found"].contains(&name) || target_of_draft(name) == Some(MANIFEST)
         };
-        if earlier.is_none() && !entries(folder)?.iter().all(is_ours) {
+        // This comes first, so that no lock file is left in a directory that is refused.
+        if read_earlier()?.is_none() && !entries(folder)?.iter().all(is_ours) {
             return Err(BackupError::Occupied(folder.to_owned()));
         }
         let _lock = FolderLock::take(folder)?;
+        // Another backup may have finished in the meantime.
+        let earlier = read_earlier()?;
         create_folder(&folder.join(CONTENT))?;
         let present = BTreeSet::new();
         let unsynced = Vec::new();
