@@ -151,10 +151,9 @@ fn find(state: &State, workspace: &str, name: &str, version: &str) -> Option<Res
         return Some(Err(Refusal::unknown_asset(&key, Some(version))));
     };
     let mut definition = json!({"name": name, "version": found.version});
-    if let (Some(all), Ok(Value::Object(stored))) =
-        (definition.as_object_mut(), serde_json::from_slice(&found.definition))
-    {
-        all.extend(stored);
+    match (definition.as_object_mut(), serde_json::from_slice(&found.definition)) {
+        (Some(all), Ok(Value::Object(stored))) => all.extend(stored),
+        _ => tracing::warn!(workspace, environment = name, version, "the stored definition cannot be read"),
     }
     Some(Ok(definition))
 }
