@@ -3,6 +3,7 @@
 
 use crate::caller::Caller;
 use crate::routes::table;
+use crate::serving::proxy::SERVED_PATH;
 use actix_web::http::Method;
 use tracing::{Span, debug_span, field};
 
@@ -11,9 +12,13 @@ pub(crate) fn open(method: &Method, path: &str) -> Span {
         "request",
         id = %format_args!("{:08x}", rand::random::<u32>()),
         %method,
-        route = %table::find(method, path).map_or("none", |route| &route.template),
+        route = %table::find(method, path).map_or(unlisted_route(path), |route| &route.template),
         user = field::Empty,
     )
+}
+
+fn unlisted_route(path: &str) -> &'static str {
+    if path.starts_with(SERVED_PATH) { SERVED_PATH } else { "none" }
 }
 
 /// Adds the user, once the token has been checked.

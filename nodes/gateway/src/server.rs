@@ -214,15 +214,15 @@ async fn guard_request<B: MessageBody + 'static>(
     mut request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<EitherBody<B>>, Error> {
+    let span = request_span::open(request.method(), request.match_info().as_str());
     // Callers of an endpoint have its keys, and are answered without a leader.
     if request.uri().path().starts_with(proxy::SERVED_PATH)
         && let Some(app) = request.app_data::<web::Data<App>>().cloned()
     {
         let body = request.take_payload();
-        let response = proxy::answer(app, request.request(), body).await;
+        let response = proxy::answer(app, request.request(), body).instrument(span).await;
         return Ok(request.into_response(response).map_into_right_body());
     }
-    let span = request_span::open(request.method(), request.match_info().as_str());
     let verdict = match request.app_data::<web::Data<App>>().cloned() {
         Some(app) => admit(&app, &mut request).instrument(span.clone()).await,
         None => Err(internal("the gateway was started without its state")),
