@@ -22,6 +22,11 @@ fn main() -> ExitCode {
         }
     };
     let names: Vec<String> = words.collect();
+    let known: Vec<String> = Mutant::ALL.iter().map(ToString::to_string).collect();
+    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
+        eprintln!("there is no mutant `{unknown}`; choose from {}", known.join(", "));
+        return ExitCode::from(2);
+    }
     let wanted = |mutant: &Mutant| names.is_empty() || names.iter().any(|name| *name == mutant.to_string());
     let mutants: Vec<Mutant> = Mutant::ALL.into_iter().filter(wanted).collect();
     println!("{:24} {:>6} {:>8}  shown as", "mutant", "seed", "seconds");
