@@ -72,10 +72,10 @@ END"
     /// Lets the client use the cluster.
     fn log_in(&self, first: &TestMachine, controllers: &[&str]) -> Result<()> {
         let authority = format!("{DATA}/tls/ca.pem");
-        let fingerprint = first.run(&format!(
-            "until [ -e {authority} ]; do sleep 0.05; done
-             openssl x509 -in {authority} -noout -fingerprint -sha256 | cut -d = -f 2"
-        ))?;
+        let exists = format!("test -e {authority}");
+        crate::wait::until("the first controller's certificate", || first.run(&exists).map(Some))?;
+        let fingerprint = first
+            .run(&format!("openssl x509 -in {authority} -noout -fingerprint -sha256 | cut -d = -f 2"))?;
         let token = first.run(&format!("cat {DATA}/token"))?;
         let url = |name: &&str| Ok(format!("https://{}:{CLIENTS_PORT}", self.machines.get(name)?.address()));
         let urls = controllers.iter().map(url).collect::<Result<Vec<_>>>()?.join(",");

@@ -64,7 +64,9 @@ pub(crate) async fn hanging(
 }
 
 pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let deadline = std::time::Instant::now() + Duration::from_secs(120);
     while !holds().await {
+        assert!(std::time::Instant::now() < deadline, "the condition did not hold within two minutes");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
