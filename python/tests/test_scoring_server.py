@@ -218,7 +218,7 @@ def test_an_mlflow_model_needs_no_code(start: Start) -> None:
     for body, said in [
         ({"data": 1}, b"input_data"),
         ({"dataframe_records": [{"a": 1}]}, b"signature"),
-        ({"input_data": [[1]]}, b""),
+        ({"input_data": [[1]]}, b"The request cannot be read"),
     ]:
         status, message = seen(port, "POST", "/score", json.dumps(body), JSON)[:2]
         assert status == 400 and said in message
