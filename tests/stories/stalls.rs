@@ -77,6 +77,29 @@ fn a_stall_is_told_everywhere_outlasts_its_agent_and_ends_with_progress() -> Res
 }
 
 #[test]
+fn an_array_shows_the_element_that_stalled_also_after_its_end() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let command = format!(
+        "if test $TIDEGATE_ARRAY_VALUE = hangs && mkdir {}; then {STEPS}; sleep 600; fi",
+        cluster.home().path().join("once").display()
+    );
+    let job = json!({"tidegate": {"array": ["ends", "hangs"], "on_stall": {"after": "2s"}}});
+    submit(&cluster, "pair", &command, job)?;
+    wait::until_value("the stall", || stall_of(&cluster, "pair"), Value::is_object)?;
+    prints(&cluster, &["run", "show", "pair"], &["element 1 of run pair has made no", "no sooner than 10s"])?;
+    assert_eq!(cluster.wait_for_end_of("pair")?, "Completed");
+    prints(&cluster, &["run", "show", "pair"], &["run stacks pair --element 1 --attempt 1"])?;
+    prints(&cluster, &["run", "logs", "pair", "--element", "1"], &["pair --element 1 --attempt N"])?;
+    let stacks = |more: &str| -> Result<String> {
+        let request = format!("GET /api/v1/runs/pair/stacks?attempt=1{more}");
+        Ok(cluster.caller()?.send(&request, b"")?.body)
+    };
+    assert_eq!(stacks("")?, stacks("&element=1")?);
+    assert_ne!(stacks("")?, stacks("&element=0")?);
+    Ok(())
+}
+
+#[test]
 fn a_rule_ends_only_the_run_whose_gpu_is_known_to_idle() -> Result<()> {
     let (cluster, _mock) = with_three_gpus()?;
     for name in ["busy", "idle", "unknown"] {

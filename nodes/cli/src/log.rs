@@ -117,7 +117,12 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
         && target.attempts == LogAttempts::Latest
     {
         let last = last.attempt;
-        output::note(format_args!("this is attempt {last}; use `{logs} --attempt N` for an earlier one"));
+        let part = match (target.rank, target.element.filter(|_| count > 1)) {
+            (Some(rank), _) => format!(" --rank {rank}"),
+            (None, Some(element)) => format!(" --{} {}", part_name(&run), ArrayIndices::of_job(&run.job).index(element)),
+            (None, None) => String::new(),
+        };
+        output::note(format_args!("this is attempt {last}; use `{logs}{part} --attempt N` for an earlier one"));
     }
     let shown = match target.attempts {
         LogAttempts::Only(number) => run.attempts.iter().find(|attempt| attempt.attempt == number),

@@ -1,20 +1,23 @@
 //! Describes the stalls and idle GPUs that the core knows of.
 
+use crate::problem::ApiResult;
 use crate::vocabulary;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{PoolStalls, format_wall};
 use tidegate_scheduler::State;
 use tidegate_scheduler::duration::span;
-use tidegate_scheduler::ids::Slot;
+use tidegate_scheduler::event::What;
+use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::stall::{StallAction, StallRule};
 use tidegate_scheduler::state::elements::ElementState;
+use tidegate_store::{EventFilter, RunHistory};
 
 /// Says what will become of an element that stands still.
 pub(crate) fn notes(state: &State, slot: Slot) -> Vec<String> {
     let Some(ElementState::Placed(fence)) = state.element(slot) else { return Vec::new() };
     let rules = state.stall_rules(slot.run);
     let stalled = state.stalled_since(fence).map(|_| match stopped_after(rules.no_progress) {
-        Some(time) => format!("`on_stall` stops it after {time} without progress"),
+        Some(time) => format!("`on_stall` stops it after {time} without progress, but no sooner than 10s after the stall was detected"),
         None => "it keeps running while it is stalled; `tidegate.on_stall` can restart or fail such runs"
             .to_owned(),
     });
@@ -26,6 +29,23 @@ pub(crate) fn notes(state: &State, slot: Slot) -> Vec<String> {
 
 fn stopped_after(rule: Option<StallRule>) -> Option<String> {
     rule.filter(|rule| rule.action != StallAction::Report).map(|rule| span(rule.after.0 as f64 / 1000.0))
+}
+
+/// The element of the last attempt that has stalled and ended, among those with this number if one is given. Blocks.
+pub(crate) fn last_stalled_element(history: &RunHistory, run: RunId, attempt: Option<u32>) -> ApiResult<Option<u32>> {
+    let mut newest_first = Vec::new();
+    history.scan_events(EventFilter::Run(run), None, |event| {
+        if let What::Spent { fence, time, .. } = event.what && time.stalled.0 > 0 {
+            newest_first.push(fence);
+        }
+        true
+    })?;
+    for fence in newest_first {
+        if let Some(row) = history.attempt(fence)? && attempt.is_none_or(|number| number == row.attempt) {
+            return Ok(Some(row.slot.element));
+        }
+    }
+    Ok(None)
 }
 
 /// Has an item for every pool, so that a metric returns to 0.

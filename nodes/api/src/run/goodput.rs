@@ -34,6 +34,9 @@ pub struct RunGoodput {
     /// Only if interruptions have cost the run much.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<SaveAdvice>,
+    /// Of an array, the element of the last attempt that has stalled and ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stalled_element: Option<u32>,
 }
 
 /// How often a run should save a checkpoint.

@@ -61,9 +61,12 @@ impl RunShowArgs {
             };
         let has_failures = details.summary.count > 1 && details.summary.elements.failed > 0;
         let failures = (has_failures && !is_chosen).then(|| failures_of(client, &name)).transpose()?;
+        let goodput = goodput::fetch(client, &details)?;
+        let failed = failures.iter().flatten().next().and_then(|group| group.elements.first().copied());
+        let stalled = stacks::stalled_element(&details.summary).or_else(|| goodput.as_ref()?.stalled_element);
         // Programs get element 0, as for runs without failures.
-        let mut details = match failures.iter().flatten().next() {
-            Some(group) if is_table => client.run(&name, group.elements.first().copied())?,
+        let mut details = match failed.or(stalled) {
+            Some(element) if is_table && !is_chosen => client.run(&name, Some(element))?,
             _ => details,
         };
         if is_table && details.summary.state == RunState::Completed {
@@ -81,7 +84,6 @@ impl RunShowArgs {
         };
         let tracked = tracked.filter(|run| !run.params.is_empty() || !run.metrics.is_empty());
         let cause = is_table.then(|| last_lines(client, &details, Some(details.element))).flatten();
-        let goodput = goodput::fetch(client, &details)?;
         format.print(&ShownRun { details, goodput, failures, tracked, tree, trials }, |run| {
             let failures = run.failure_table(client);
             page(&run.details, run.goodput.as_ref())
@@ -228,7 +230,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("name", Some(run.name.clone())),
         ("display name", run.display_name.as_deref().map(|name| one_line(name).into_owned())),
         ("state", Some(run.state.to_string())),
-        ("stalled", stacks::stall_sentence(run).or_else(|| stacks::past_stall(details))),
+        ("stalled", stacks::stall_line(details)),
         ("held", run.held.then(|| in_workspace(&release, &run.workspace))),
         ("part of", run.parent.clone()),
         ("progress", run.progress.as_ref().map(progress).or_else(|| of_children(details))),

@@ -87,8 +87,27 @@ fn paragraph(group: &StackGroup, all_threads: bool) -> String {
 
 /// Says for how long a run has been stalled, and how to find out where.
 pub(super) fn stall_sentence(run: &RunSummary) -> Option<String> {
+    describe_stall(run, None)
+}
+
+/// Describes the present stall of a run, or else the last one of the element that is shown.
+pub(super) fn stall_line(details: &RunDetails) -> Option<String> {
+    let index = stalled_element(&details.summary).and_then(|element| array_index(details, element));
+    describe_stall(&details.summary, index).or_else(|| past_stall(details))
+}
+
+/// The element of this array that has been stalled longest.
+pub(super) fn stalled_element(run: &RunSummary) -> Option<u32> {
+    run.stall.as_ref().filter(|stall| stall.run == run.name)?.element
+}
+
+fn describe_stall(run: &RunSummary, index: Option<u32>) -> Option<String> {
     let stall = run.stall.as_ref()?;
-    let part = if stall.element.is_some() { "an element of " } else { "" };
+    let part = match index {
+        Some(index) => format!("element {index} of "),
+        None if stall.element.is_some() => "an element of ".to_owned(),
+        None => String::new(),
+    };
     let time = between(Some(&stall.since), None);
     let text = format!(
         "{part}run {0} has made no progress for {time}; `tidegate run stacks {0}` shows where it is",
@@ -98,7 +117,7 @@ pub(super) fn stall_sentence(run: &RunSummary) -> Option<String> {
 }
 
 /// Points to the stacks of the last attempt that has stalled and ended.
-pub(super) fn past_stall(details: &RunDetails) -> Option<String> {
+fn past_stall(details: &RunDetails) -> Option<String> {
     let run = &details.summary;
     let attempt = details.attempts.iter().rfind(|attempt| attempt.has_stacks)?.attempt;
     let element =

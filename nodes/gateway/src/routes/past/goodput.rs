@@ -8,7 +8,7 @@ use crate::app::App;
 use crate::problem::ApiResult;
 use crate::routes::access::usage::{UsageQuery, check_month};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::{history_view, live_view};
+use crate::{history_view, live_view, stall_view};
 use actix_web::{HttpResponse, get, web};
 use division::TimeParts;
 use reader::GoodputReader;
@@ -42,7 +42,9 @@ pub(crate) async fn of_run(
         }
         let instances = if run.gang.is_some() { run.count } else { 1 };
         let advice = saving.advice(history, &reader, &run, instances)?;
-        Ok(RunGoodput { time: sum.view(instances), advice })
+        let is_array = run.count > 1 && run.gang.is_none();
+        let stalled_element = if is_array { stall_view::last_stalled_element(history, run.id, None)? } else { None };
+        Ok(RunGoodput { time: sum.view(instances), advice, stalled_element })
     });
     Ok(HttpResponse::Ok().json(goodput.await?))
 }

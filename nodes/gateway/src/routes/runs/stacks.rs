@@ -7,6 +7,7 @@ use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, LiveRun};
 use crate::problem::{ApiError, ApiResult, not_found};
 use crate::routes::parameters::WorkspaceQuery;
+use crate::stall_view::last_stalled_element;
 use actix_web::{HttpResponse, get, web};
 use fold::InstanceDump;
 use futures_util::{StreamExt, stream};
@@ -20,12 +21,14 @@ use utoipa::IntoParams;
 
 /// How many nodes are asked at once.
 const AT_ONCE: usize = 128;
+/// How many steps or trials an error names.
+const NAMED_STEPS: usize = 5;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct StacksQuery {
     /// Only this element or instance. If absent, all instances of a distributed run; of an array, the element that has been
-    /// stalled longest, or else the first.
+    /// stalled longest, or else the first if it is running, or else the one that stalled last.
     element: Option<u32>,
     /// Return the stacks that were kept when this attempt stalled.
     attempt: Option<u32>,
@@ -45,7 +48,10 @@ pub(crate) async fn stacks(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
-    let attempts = attempts_of(&app, &run, query.element).await?;
+    if run.settings.tree.has_steps {
+        return Err(not_running(name_steps(&app, &run).await?));
+    }
+    let attempts = attempts_of(&app, &run, query.element, query.attempt).await?;
     let newest = |is_wanted: fn(&HistoryAttempt) -> bool| {
         attempts.iter().filter(|(_, found)| is_wanted(found)).map(|(_, found)| found.attempt).max()
     };
@@ -82,13 +88,19 @@ async fn attempts_of(
     app: &App,
     run: &LiveRun,
     element: Option<u32>,
+    attempt: Option<u32>,
 ) -> ApiResult<Vec<(u32, HistoryAttempt)>> {
     let stalled = run.stall.as_ref().filter(|stall| stall.run == run.name).and_then(|stall| stall.element);
     let first = live_view::element(run, element.or(stalled))?;
-    let past = if run.gang.is_some() && element.is_none() { run.count } else { first.element + 1 };
+    let count = if run.gang.is_some() && element.is_none() { run.count } else { 1 };
+    let may_choose = run.count > 1 && run.gang.is_none() && element.or(stalled).is_none();
     history_view::query(app, move |history| {
+        let mut start = first.element;
+        if may_choose && (attempt.is_some() || history.attempts(first)?.iter().all(|row| row.ended.is_some())) {
+            start = last_stalled_element(history, first.run, attempt)?.unwrap_or(start);
+        }
         let mut all = Vec::new();
-        for element in first.element..past {
+        for element in start..start + count {
             for row in history.attempts(Slot { element, ..first })? {
                 all.push((element, HistoryAttempt::read(row)?));
             }
@@ -109,18 +121,34 @@ async fn fetch(app: &App, attempt: &HistoryAttempt, of_stall: bool) -> Result<St
     app.controller.stored_stacks(stored(attempt).ok_or(StacksUnavailable::NotKept)?).await
 }
 
+/// Says which runs to ask for in place of a pipeline or sweep.
+async fn name_steps(app: &App, run: &LiveRun) -> ApiResult<String> {
+    let id = run.id;
+    let steps = app.read(move |core| {
+        let state = core.state();
+        let children = state.trees().children(id).filter_map(|child| state.run(child));
+        children.take(NAMED_STEPS).map(|child| format!("`{}`", child.name)).collect::<Vec<_>>()
+    });
+    let steps = steps.await?;
+    let examples = if steps.is_empty() { String::new() } else { format!(", such as {}", steps.join(", ")) };
+    let name = &run.name;
+    Ok(format!(
+        "run {name} has no processes of its own; name one of the runs that `tidegate run show {name}` lists{examples}"
+    ))
+}
+
 fn no_stacks(run: &LiveRun) -> ApiError {
     let name = &run.name;
-    let detail = if run.settings.tree.has_steps {
-        format!(
-            "run {name} has no processes of its own; name one of the runs that `tidegate run show {name}` lists"
-        )
-    } else if run.count > 1 && run.gang.is_none() {
+    let detail = if run.count > 1 && run.gang.is_none() {
         format!(
             "this element of run {name} is not running and has not stalled; choose another with `--element`"
         )
     } else {
         format!("run {name} is not running, and stacks are kept only when a run stalls")
     };
+    not_running(detail)
+}
+
+fn not_running(detail: String) -> ApiError {
     ApiError::new(409, "not-running", "The run is not running", detail)
 }
