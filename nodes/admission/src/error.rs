@@ -116,6 +116,11 @@ pub enum AdmissionFault {
     /// Content that the user may not read looks the same.
     #[error("blob {0} is not stored; upload it first with `PUT /api/v1/blobs/{0}`")]
     MissingBlob(Digest),
+    #[error(
+        "the file `{0}` is damaged on the controller's disk, and no other controller has it; upload it again, or repeat the \
+         run that wrote it"
+    )]
+    DamagedFile(String),
     #[error(transparent)]
     Environment(#[from] UnusableEnvironment),
     #[error(transparent)]

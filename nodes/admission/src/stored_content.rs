@@ -54,14 +54,14 @@ impl Admission {
         let check = async {
             self.check_readable(user, &[digest]).await?;
             if !reference.tree {
-                return self.hold(vec![digest]).await;
+                return self.hold(vec![digest], None).await;
             }
             let (tree, _memory) = self.read_tree(digest).await?.ok_or(AdmissionFault::MissingBlob(digest))?;
             let mut digests = tree.contents();
             // Anybody can upload a tree that lists the files of others.
             self.check_readable(user, &digests).await?;
             digests.push(digest);
-            self.hold(digests).await
+            self.hold(digests, Some(&tree)).await
         };
         check.await.map_err(|error| error.at(&reference.key))
     }
@@ -74,13 +74,17 @@ impl Admission {
     /// Protects blobs from removal until the run is queued, and makes sure that a majority of the controllers has them. An
     /// upload that failed may have reached only one controller. Blobs that this controller lacks are looked for on the
     /// others. If none has one, the client must upload it.
-    async fn hold(&self, digests: Vec<Digest>) -> Result<(), AdmissionError> {
+    async fn hold(&self, digests: Vec<Digest>, tree: Option<&FolderTree>) -> Result<(), AdmissionError> {
         let blobs = self.controller.blobs();
         let local = blobs.local().clone();
         let asked = digests.clone();
         for digest in blocking(move || Ok(local.hold(&asked)?)).await? {
             if !blobs.hold(vec![digest]).await?.is_empty() {
-                return Err(AdmissionFault::MissingBlob(digest).into());
+                let damaged = blobs.local().quarantined(&digest).and_then(|_| tree?.path_of(digest));
+                return Err(match damaged {
+                    Some(path) => AdmissionFault::DamagedFile(path.to_owned()).into(),
+                    None => AdmissionFault::MissingBlob(digest).into(),
+                });
             }
         }
         Ok(blobs.spread(&digests).await?)

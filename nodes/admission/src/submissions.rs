@@ -285,7 +285,10 @@ impl<'a> Submissions<'a> {
         {
             Err(error)
                 if self.purpose == SubmitPurpose::DryRun
-                    && matches!(*error.cause, AdmissionFault::MissingBlob(_)) =>
+                    && matches!(
+                        *error.cause,
+                        AdmissionFault::MissingBlob(_) | AdmissionFault::DamagedFile(_)
+                    ) =>
             {
                 Ok(Some(format!("a submission would be refused now. {}: {error}", reference.key)))
             }

@@ -119,10 +119,14 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
         let last = last.attempt;
         let part = match (target.rank, target.element.filter(|_| count > 1)) {
             (Some(rank), _) => format!(" --rank {rank}"),
-            (None, Some(element)) => format!(" --{} {}", part_name(&run), ArrayIndices::of_job(&run.job).index(element)),
+            (None, Some(element)) => {
+                format!(" --{} {}", part_name(&run), ArrayIndices::of_job(&run.job).index(element))
+            }
             (None, None) => String::new(),
         };
-        output::note(format_args!("this is attempt {last}; use `{logs}{part} --attempt N` for an earlier one"));
+        output::note(format_args!(
+            "this is attempt {last}; use `{logs}{part} --attempt N` for an earlier one"
+        ));
     }
     let shown = match target.attempts {
         LogAttempts::Only(number) => run.attempts.iter().find(|attempt| attempt.attempt == number),

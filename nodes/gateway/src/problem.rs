@@ -448,7 +448,7 @@ impl From<AdmissionError> for ApiError {
             }
             AdmissionFault::Path(_) => wrong("local-path", "The path is local to another machine"),
             AdmissionFault::NoTree(_) => wrong("not-a-tree", "The content is no directory"),
-            AdmissionFault::MissingBlob(_) => {
+            AdmissionFault::MissingBlob(_) | AdmissionFault::DamagedFile(_) => {
                 ApiError::new(400, "missing-blob", "Content that the run needs is not stored", detail)
             }
             AdmissionFault::Environment(_) => wrong("no-environment", "The environment cannot be built"),

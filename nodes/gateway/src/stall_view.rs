@@ -32,16 +32,24 @@ fn stopped_after(rule: Option<StallRule>) -> Option<String> {
 }
 
 /// The element of the last attempt that has stalled and ended, among those with this number if one is given. Blocks.
-pub(crate) fn last_stalled_element(history: &RunHistory, run: RunId, attempt: Option<u32>) -> ApiResult<Option<u32>> {
+pub(crate) fn last_stalled_element(
+    history: &RunHistory,
+    run: RunId,
+    attempt: Option<u32>,
+) -> ApiResult<Option<u32>> {
     let mut newest_first = Vec::new();
     history.scan_events(EventFilter::Run(run), None, |event| {
-        if let What::Spent { fence, time, .. } = event.what && time.stalled.0 > 0 {
+        if let What::Spent { fence, time, .. } = event.what
+            && time.stalled.0 > 0
+        {
             newest_first.push(fence);
         }
         true
     })?;
     for fence in newest_first {
-        if let Some(row) = history.attempt(fence)? && attempt.is_none_or(|number| number == row.attempt) {
+        if let Some(row) = history.attempt(fence)?
+            && attempt.is_none_or(|number| number == row.attempt)
+        {
             return Ok(Some(row.slot.element));
         }
     }

@@ -165,20 +165,44 @@ impl<'a> EntryTarget<'a> {
         let part = format!(".{}{end}.part", content.digest);
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let opened = openat(&self.folder, part.as_str(), flags, Mode::from_raw_mode(mode));
-        let mut to = File::from(opened.map_err(|error| self.create_error(error))?);
-        let mut complete = self.fetch_rest(content, &to, source)?;
-        if !complete {
-            // The part from an earlier call may be damaged, or the source. Start again from the first byte.
-            to.set_len(0).and_then(|()| to.rewind()).map_err(|error| self.io("empty", error))?;
-            source.report_damage(content.digest)?;
-            complete = self.fetch_rest(content, &to, source)?;
-        }
-        if !complete {
+        let to = File::from(opened.map_err(|error| self.create_error(error))?);
+        let fetched = self.fetch(content, &to, source);
+        let is_useless = match &fetched {
+            Ok(complete) => !complete,
+            Err(_) => to.metadata().is_ok_and(|found| found.len() == 0),
+        };
+        if is_useless {
             unlinkat(&self.folder, part.as_str(), AtFlags::empty())
                 .map_err(|error| self.create_error(error))?;
+        }
+        if !fetched? {
             return Err(MaterializeError::Damaged { path: self.path.clone(), digest: *content.digest });
         }
         self.rename(&part)
+    }
+
+    /// Completes the file, in a second try if necessary. Returns whether it then has the expected content.
+    fn fetch(
+        &self,
+        content: &TreeFile<'_>,
+        mut to: &File,
+        source: &dyn ResumableSource,
+    ) -> Result<bool, MaterializeError> {
+        if self.fetch_rest(content, to, source)? {
+            return Ok(true);
+        }
+        // The part from an earlier call may be damaged, or the source. Start again from the first byte.
+        to.set_len(0).and_then(|()| to.rewind()).map_err(|error| self.io("empty", error))?;
+        source.report_damage(content.digest).map_err(|error| self.source_error(error))?;
+        self.fetch_rest(content, to, source)
+    }
+
+    /// Adds the file's path, since the source knows only its digest.
+    fn source_error(&self, error: StoreError) -> MaterializeError {
+        match error {
+            StoreError::Source(cause) => self.io("fetch", io::Error::other(cause)),
+            error => error.into(),
+        }
     }
 
     /// Appends the missing bytes. Returns whether the file then has the expected content.
@@ -192,7 +216,8 @@ impl<'a> EntryTarget<'a> {
         digest.copy(&mut to, &mut io::sink()).map_err(|error| self.io("read", error))?;
         let length = digest.length();
         if length < content.size {
-            let Some(from) = source.read_from(content.digest, length)? else {
+            let from = source.read_from(content.digest, length).map_err(|error| self.source_error(error))?;
+            let Some(from) = from else {
                 return Err(MaterializeError::Missing { path: self.path.clone(), digest: *content.digest });
             };
             // Read at most the announced size, so that a faulty source cannot fill the disk.

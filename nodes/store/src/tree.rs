@@ -119,6 +119,11 @@ impl FolderTree {
         digests
     }
 
+    /// The path of the first file with this content.
+    pub fn path_of(&self, content: Digest) -> Option<&str> {
+        self.files().find(|(_, digest, _)| *digest == content).map(|(path, ..)| path)
+    }
+
     /// Encodes the tree, to store it as a blob.
     pub fn encode(&self) -> Vec<u8> {
         rmp_serde::to_vec(&EncodedTree { format: FORMAT, entries: &self.entries })

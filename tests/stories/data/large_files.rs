@@ -42,6 +42,9 @@ fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() 
     printed(&cluster, "submit write.yml --name write --wait")?;
     damage(cluster.data())?;
     refused(&cluster, "run download write", "is damaged")?;
+    refused(&cluster, "run download write", "named/m/w")?;
+    assert_eq!(fs::read_dir(cluster.home().path().join("write/named/m"))?.count(), 0, "no part is left");
+    refused(&cluster, "submit read.yml", "the file `w` is damaged")?;
 
     let _machine = FolderMachine::join(&cluster, "machine", (2, 0), &[])?;
     for pool in ["default", "lab"] {
@@ -50,7 +53,7 @@ fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() 
         printed(&cluster, &format!("submit read.yml --pool {pool} --name {pool}"))?;
         let shown = || Ok(cluster.run(pool)?.to_string());
         wait::until_value("the damage to be named", shown, |run| {
-            run.contains("is damaged on the controller's disk")
+            run.contains("is damaged on the controller's disk") && run.contains("`w` of `inputs.m`")
         })?;
         printed(&cluster, &format!("submit write.yml --pool {pool} --wait"))?;
         printed(&cluster, &format!("submit read.yml --pool {pool} --wait"))?;

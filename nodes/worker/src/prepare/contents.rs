@@ -14,6 +14,7 @@ use super::Preparer;
 use crate::{
     folder::{AttemptFolder, DiskSpace, make, plain_name},
     job::{InputContent, InputPlan, JobPlan},
+    link::BlobTransferError,
     threads::spawn_blocking,
 };
 
@@ -61,18 +62,36 @@ pub(super) async fn fetch(
         InputContent::Blob(_) => None,
     });
     let code = job.code.map(|digest| ("code".to_owned(), digest));
-    for (key, digest) in code.into_iter().chain(inputs) {
-        let tree = read_tree(&cache, digest)
+    let folders: Vec<(String, Digest)> = code.into_iter().chain(inputs).collect();
+    for (key, digest) in &folders {
+        let tree = read_tree(&cache, *digest)
             .await
             .map_err(|reason| system(&format!("cannot read `{key}`"), &reason))?;
-        trees.insert(digest, tree);
+        trees.insert(*digest, tree);
     }
     let mut contents: Vec<Digest> = trees.values().flat_map(FolderTree::contents).collect();
     contents.sort_unstable();
     contents.dedup();
     let fetched = preparer.remote.fetch(&cache, contents).await;
-    fetched.map_err(|error| system("cannot fetch a file of the run's code or inputs", &error))?;
+    fetched.map_err(|error| {
+        let file = damaged_file(&error, &folders, &trees);
+        let file = file.as_deref().unwrap_or("a file of the run's code or inputs");
+        system(&format!("cannot fetch {file}"), &error)
+    })?;
     Ok(FetchedContents { cache: Some(cache), trees })
+}
+
+/// Names the file that is damaged, and the key of its folder in the job.
+fn damaged_file(
+    error: &BlobTransferError,
+    folders: &[(String, Digest)],
+    trees: &BTreeMap<Digest, FolderTree>,
+) -> Option<String> {
+    let BlobTransferError::Damaged(content) = error else { return None };
+    folders.iter().find_map(|(key, tree)| {
+        let path = trees.get(tree)?.path_of(*content)?;
+        Some(format!("`{path}` of `{key}`"))
+    })
 }
 
 /// Writes a folder that was uploaded to a place that does not exist.

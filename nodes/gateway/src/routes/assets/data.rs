@@ -58,7 +58,12 @@ impl KindHandler for DataAssetKind {
 
 /// A dry run comes before the upload, and before the datastores of the same `apply`.
 fn may_come_later(fault: &ReconcileFault) -> bool {
-    matches!(fault, ReconcileFault::Admission(AdmissionFault::MissingBlob(_) | AdmissionFault::NoData(_)))
+    matches!(
+        fault,
+        ReconcileFault::Admission(
+            AdmissionFault::MissingBlob(_) | AdmissionFault::DamagedFile(_) | AdmissionFault::NoData(_)
+        )
+    )
 }
 
 /// Lists the runs that have made and used a version of a data asset.

@@ -43,7 +43,8 @@ pub(crate) async fn of_run(
         let instances = if run.gang.is_some() { run.count } else { 1 };
         let advice = saving.advice(history, &reader, &run, instances)?;
         let is_array = run.count > 1 && run.gang.is_none();
-        let stalled_element = if is_array { stall_view::last_stalled_element(history, run.id, None)? } else { None };
+        let stalled_element =
+            if is_array { stall_view::last_stalled_element(history, run.id, None)? } else { None };
         Ok(RunGoodput { time: sum.view(instances), advice, stalled_element })
     });
     Ok(HttpResponse::Ok().json(goodput.await?))

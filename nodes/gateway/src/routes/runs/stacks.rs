@@ -96,7 +96,8 @@ async fn attempts_of(
     let may_choose = run.count > 1 && run.gang.is_none() && element.or(stalled).is_none();
     history_view::query(app, move |history| {
         let mut start = first.element;
-        if may_choose && (attempt.is_some() || history.attempts(first)?.iter().all(|row| row.ended.is_some())) {
+        if may_choose && (attempt.is_some() || history.attempts(first)?.iter().all(|row| row.ended.is_some()))
+        {
             start = last_stalled_element(history, first.run, attempt)?.unwrap_or(start);
         }
         let mut all = Vec::new();
