@@ -39,6 +39,32 @@ fn a_script_works_in_place_with_the_shell_that_only_its_owner_can_use() -> Resul
 }
 
 #[test]
+fn a_schedule_passes_no_shell_from_one_user_to_another() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"field() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' $1; }
+        token() { tidegate user create $1 --role contributor -o json | field token; }
+        schedule() {
+          echo "{name: $1, trigger: {type: recurrence, frequency: hour, interval: 1}, create_job: {job: 'azureml:$run', $2}}" > s.yml
+          tidegate schedule apply s.yml >&2
+        }
+        trigger() {
+          tidegate show $(tidegate schedule run $1) -o json > triggered || exit 1
+          if grep -q TIDEGATE_SHELL triggered; then echo "$1 has it"; else echo "$1 lacks it"; fi
+        }
+        ann=$(token ann); ben=$(token ben); export TIDEGATE_TOKEN=$ann
+        tidegate show $(tidegate sbatch --parsable --wait --wrap true) -o json > shown
+        run=$(field name < shown); address=$(grep -o 'blob:[^"]*' shown)
+        schedule own 'command: env'; trigger own
+        export TIDEGATE_TOKEN=$ben
+        schedule copied 'command: env'; trigger copied
+        schedule written "command: env, environment_variables: {TIDEGATE_SHELL: '$address'}"
+        export TIDEGATE_TOKEN=$ann
+        trigger written"#;
+    assert_eq!(printed(&cluster, lines)?, "own has it\ncopied lacks it\nwritten lacks it\n");
+    Ok(())
+}
+
+#[test]
 fn a_pool_of_other_machines_has_only_the_directories_that_it_declares() -> Result<()> {
     let cluster = TestCluster::up()?;
     let lines = r#"mkdir -p shared/below shared-not

@@ -7,7 +7,7 @@ use crate::history_view;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::routes::runs::resubmit::document_of;
+use crate::routes::runs::resubmit::{document_of, remove_shell};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -142,7 +142,11 @@ pub(crate) async fn run_now(
     let asset = key_of(&scope, &name);
     let schedule = StoredSchedule::load(&app.controller, &asset).await?;
     let schedule = schedule.ok_or_else(|| Refusal::unknown_asset(&asset, None))?;
-    let wanted = request(&asset, &schedule.definition.create_job, now(), Some(key.run_name(0)));
+    let mut create_job = schedule.definition.create_job.clone();
+    if schedule.status(&app.controller).owner != caller.user() {
+        remove_shell(&mut create_job);
+    }
+    let wanted = request(&asset, &create_job, now(), Some(key.run_name(0)));
     let run = wanted.name.clone().unwrap_or_default();
     let known = run.clone();
     // A request that is sent again has the same name, but another time.
@@ -231,6 +235,9 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
         // An overridden command could print them. Admission refuses the job unless the overrides replace them.
         if principal::user_of(&owner) != principal::user_of(caller.user()) {
             hide_passwords_in(&mut copy);
+        }
+        if owner != caller.user() {
+            remove_shell(&mut copy);
         }
         let overrides = std::mem::replace(job, copy);
         let mut inputs = overrides["inputs"].as_object().into_iter().flat_map(|all| all.keys());

@@ -104,20 +104,33 @@ async fn copy_of(app: &App, caller: &Caller, scope: &WorkspaceQuery, name: &str)
     let mut copy = if run.settings.tree.has_steps {
         copy_pipeline(app, &run, &body).await?
     } else {
-        copy_command(caller, &run, &body)?
+        copy_command(&run, &body)?
     };
     // Also in a copy that never leaves the server: a changed command could print them.
     hide_passwords_in(&mut copy.job);
+    if caller.user() != run.owner && remove_shell(&mut copy.job) {
+        copy.warnings.push(format!("the run does not get the shell variables of {}", run.owner));
+    }
     Ok(copy)
 }
 
-/// The stored job, with the settings that only the core keeps.
-fn copy_command(caller: &Caller, run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
-    let mut job = CommandJob::from_json_bytes(body).map_err(internal)?;
-    let mut warnings = Vec::new();
-    if caller.user() != run.owner && job.environment_variables.shift_remove(TIDEGATE_SHELL).is_some() {
-        warnings.push(format!("the run does not get the shell variables of {}", run.owner));
+/// Removes the address of stored shell variables from a job and its steps, and returns whether there was one.
+///
+/// They are decrypted for the owner of a run, so a job that passes to another user would either fail, or hand that
+/// user's variables to a command that someone else has written.
+pub(crate) fn remove_shell(job: &mut Value) -> bool {
+    let Value::Object(keys) = job else { return false };
+    let variables = keys.get_mut("environment_variables").and_then(Value::as_object_mut);
+    let mut was_named = variables.is_some_and(|variables| variables.shift_remove(TIDEGATE_SHELL).is_some());
+    for nested in keys.values_mut() {
+        was_named |= remove_shell(nested);
     }
+    was_named
+}
+
+/// The stored job, with the settings that only the core keeps.
+fn copy_command(run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
+    let mut job = CommandJob::from_json_bytes(body).map_err(internal)?;
     let settings = RunSettings::from(&run.settings);
     job.tidegate.code_times =
         run.settings.attempts.code_times.map(|blob| format!("blob:{}", Digest::from(blob)));
@@ -129,7 +142,7 @@ fn copy_command(caller: &Caller, run: &LiveRun, body: &[u8]) -> ApiResult<JobCop
         job.tidegate.on_disconnect = Some(tidegate_spec::OnDisconnect::Continue);
     }
     let count = (run.count > 1 && run.gang.is_none()).then_some(run.count);
-    Ok(JobCopy { job: json!(job), count, warnings })
+    Ok(JobCopy { job: json!(job), count, warnings: Vec::new() })
 }
 
 /// The document as it was submitted. Like the copy of a command job, it has no name and no parent, and is not held.
