@@ -50,6 +50,9 @@ test("the server sorts and filters jobs and tracked runs, and the address holds 
   await page.getByLabel("Filter").fill("params.depth >");
   await page.keyboard.press("Enter");
   await page.getByRole("alert").getByText("expected a value").waitFor();
+  await page.getByLabel("Filter").fill("depth > 50");
+  await page.keyboard.press("Enter");
+  await page.getByRole("alert").getByText("write params.depth").waitFor();
   await page.getByLabel("Filter").fill("params.depth > 50");
   await page.keyboard.press("Enter");
   await page.reload();

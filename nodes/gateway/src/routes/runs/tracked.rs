@@ -25,7 +25,7 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{
-    ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem, TrackingChange,
+    FilterError, ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem, TrackingChange,
     ValueKind,
 };
 use utoipa::IntoParams;
@@ -147,7 +147,7 @@ async fn matching(
     let scope = RunScope { job, ..listed_runs(workspace, query.experiment.clone()) };
     let filter = parse_filter(query.filter.as_deref())?;
     let order = SearchOrder::parse(query.order_by.as_deref().as_slice(), &RUN_SCHEMA)
-        .map_err(|error| problem::bad_request(error.to_string()).at("order_by"))?;
+        .map_err(|error| problem::bad_request(with_advice(&error)).at("order_by"))?;
     history_view::query(app, move |history| {
         let (runs, next) = history.search_runs(&scope, &filter, &order, (skipped, limit))?;
         Ok((runs, next.map(|next| next.to_string())))
@@ -166,9 +166,19 @@ fn listed_runs(workspace: String, experiment_name: Option<String>) -> RunScope {
     }
 }
 
+/// A bare key is most often a parameter or a metric without its prefix.
+fn with_advice(error: &FilterError) -> String {
+    match error {
+        FilterError::Attribute(name, _) => {
+            format!("{error}. For a logged value, write params.{name}, metrics.{name} or tags.{name}")
+        }
+        _ => error.to_string(),
+    }
+}
+
 fn parse_filter(text: Option<&str>) -> ApiResult<SearchFilter> {
     SearchFilter::parse(text.unwrap_or_default(), &RUN_SCHEMA)
-        .map_err(|error| problem::bad_request(error.to_string()).at("filter"))
+        .map_err(|error| problem::bad_request(with_advice(&error)).at("filter"))
 }
 
 pub(super) async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
