@@ -76,7 +76,7 @@ function Found({ run }: { run: TrackedRun }) {
       actions={
         <>
           <EditTags run={target} tags={tagsOf(target, run)} />
-          <Delete run={target} title={run.name || run.id} />
+          <Delete run={target} list={route`/experiments/${run.experiment}`} title={run.name || run.id} />
           <Register run={target} />
         </>
       }

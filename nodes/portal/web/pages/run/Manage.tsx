@@ -9,14 +9,18 @@ import {
   go,
   inWorkspace,
   link,
+  Notice,
+  type Paged,
   roleFor,
   route,
   type Schema,
   send,
   sendToMlflow,
   Tags,
+  useGet,
   visible,
 } from "../../parts";
+import { versionsFrom } from "./Register";
 import { type AnyRun, isJob } from "./run-files";
 
 type TagMap = Record<string, string | null>;
@@ -50,10 +54,11 @@ export function Keep({ run }: { run: Schema<"RunDetails"> }) {
   );
 }
 
-export function Delete({ run, title = run.name }: { run: AnyRun; title?: string }) {
+/** `list` is the page that opens afterwards. */
+export function Delete({ run, title = run.name, list = "/runs" }: { run: AnyRun; title?: string; list?: string }) {
   const remove = async () => {
     await send("DELETE", route`/${isJob(run) ? "runs" : "tracked-runs"}/${run.name}`, undefined, { workspace: run.workspace });
-    go(link(isJob(run) ? "/runs" : "/experiments"), { replace: true });
+    go(link(list), { replace: true });
     return `Deleted ${title}`;
   };
   return (
@@ -66,9 +71,31 @@ export function Delete({ run, title = run.name }: { run: AnyRun; title?: string 
       commands={[command("run", "delete", run.name, ...inWorkspace(run.workspace))]}
       run={remove}
     >
-      <p>This deletes the run and its files, and cannot be undone. Registered models keep their own copies.</p>
+      <p>
+        This deletes the run with its files, metrics and parameters, and cannot be undone. Models registered from it keep their
+        files and can still be served, but no longer show its metrics and parameters.
+      </p>
+      {isJob(run) && run.keep_until && Date.parse(run.keep_until) > Date.now() && (
+        <Notice tone="warn">This run is marked to be kept. Deleting it overrides that.</Notice>
+      )}
+      <AffectedModels run={run} />
     </Action>
   );
+}
+
+function AffectedModels({ run }: { run: AnyRun }) {
+  const scope = { workspace: run.workspace };
+  const tracked = useGet<Paged<Schema<"TrackedRun">>>("/tracked-runs", { ...scope, runs: run.name }, { live: false });
+  const models = useGet<Paged<Schema<"AssetView">>>("/models", scope, { live: false });
+  const endpoints = useGet<Paged<Schema<"EndpointStatus">>>("/endpoints:status", scope, { live: false });
+  const error = tracked.error ?? models.error ?? endpoints.error;
+  if (error) return <Notice tone="warn">Cannot list the models of this run: {error.message}</Notice>;
+  const affected = versionsFrom(tracked.data?.items[0], models.data?.items ?? []).map(({ name, version }) => {
+    const id = `${name}:${version}`;
+    const serving = endpoints.data?.items.filter(({ deployments }) => deployments.some(({ model }) => model === id)) ?? [];
+    return serving.length > 0 ? `${id} (served by ${serving.map((endpoint) => endpoint.name).join(", ")})` : id;
+  });
+  return affected.length > 0 ? <Notice tone="warn">Registered from this run: {visible(affected.join(", "))}</Notice> : null;
 }
 
 /** The tags that users have set. A tracked run takes over those of its job when something is first logged to it. */

@@ -112,10 +112,14 @@ function RegisterDialog({ run, onClose }: { run: AnyRun; onClose: () => void }) 
   );
 }
 
-/** Links to the versions that come from a run or from its elements. Only ids are compared, since a name can be used again. */
+/** The versions that come from a run or from its elements. Only ids are compared, since a name can be used again. */
+export function versionsFrom(tracked: Schema<"TrackedRun"> | undefined, versions: Schema<"AssetView">[]) {
+  return versions.filter(({ run_id }) => tracked && run_id?.startsWith(tracked.id.slice(0, -ELEMENT_DIGITS)));
+}
+
 export function useModelLinks(tracked: Schema<"TrackedRun"> | undefined, workspace: string) {
   const versions = useGet<Paged<Schema<"AssetView">>>("/models", { workspace }, { live: 10 }).data?.items ?? [];
-  const own = versions.filter(({ run_id }) => tracked && run_id?.startsWith(tracked.id.slice(0, -ELEMENT_DIGITS)));
+  const own = versionsFrom(tracked, versions);
   return (
     own.length > 0 && (
       <span class="row">
