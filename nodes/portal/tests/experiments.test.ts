@@ -77,8 +77,8 @@ test("MLflow's links lead to their run and experiment, in any workspace, and so 
     await page.goto(address);
     await shows(page, "h1", title);
   }
-  await visit(page, "/runs/steady");
-  await page.waitForURL(`/runs/${steady}`);
+  await visit(page, "/runs/steady?tab=details");
+  await page.waitForURL((url) => url.pathname + url.search === `/runs/${steady}?tab=details`);
   await visit(page, "/runs/unknown");
   await page.getByRole("alert").getByText("no run named").waitFor();
 });

@@ -1,6 +1,7 @@
 // The page of a run that is no job: one from a notebook, or one that a job's program has started.
 import {
   type ApiError,
+  address,
   Card,
   Facts,
   Failure,
@@ -41,7 +42,7 @@ export function Tracked({ name, notFound }: { name: string; notFound: ApiError }
   const [run, namesake] = found.data ?? [];
   if (namesake) return <Redirect to={link("/runs", { tab: "metrics", where: `name = ${quotedPattern(name)}` })} />;
   if (run?.id === name && !run.is_job) return <Found run={run} />;
-  if (run && run.job !== name) return <Redirect to={pageOf(run)} />;
+  if (run && run.job !== name) return <Redirect to={pageOf(run, Object.fromEntries(address.value.searchParams))} />;
   return (
     <Page title={name} above={[["Runs", "/runs"]]}>
       <Show of={found}>

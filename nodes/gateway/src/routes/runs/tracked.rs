@@ -25,8 +25,8 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{
-    FilterError, ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem, TrackingChange,
-    ValueKind,
+    FilterError, ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem,
+    TrackingChange, ValueKind,
 };
 use utoipa::IntoParams;
 

@@ -30,8 +30,8 @@ export function referenceOf({ id, job, is_job, element }: TrackedRun): string {
   return element == null ? job : `${job}[${element}]`;
 }
 
-export function pageOf({ id, job, is_job, element }: TrackedRun): string {
-  return is_job && job ? link(route`/runs/${job}`, { element }) : link(route`/runs/${id}`);
+export function pageOf({ id, job, is_job, element }: TrackedRun, view: Record<string, string> = {}): string {
+  return is_job && job ? link(route`/runs/${job}`, { ...view, element }) : link(route`/runs/${id}`, view);
 }
 
 /** A job that still waits has its submission as its start. */
