@@ -90,7 +90,7 @@ test("a comparison begins with curves, and has the lowest value beside the last"
   assert.match((await cells(page, "val/loss lowest")).join(), /^0.327\s*,0.175.*−46 %.*,0.25/);
   assert.match((await cells(page, "val/loss last")).join(), /0.72.*\+120 %/);
   assert.equal((await cells(page, "constructor last"))[0], "none");
-  await page.getByText("Not drawn: 1 NaN").waitFor();
+  await page.getByText(/Not drawn: 1 NaN or infinite value of .*overfit/).waitFor();
   await page.getByText("There is no such run").waitFor();
 });
 

@@ -102,11 +102,13 @@ function filled(series: Series, { buckets, attempts }: MetricCurve, smoothingWid
 }
 
 /** Says what a chart leaves out, or places differently. */
-function caveats(curves: MetricCurve[]): string {
+function caveats(curves: MetricCurve[], runs: ChartedRun[]): string {
+  const diverged = runs.filter(({ run }) => curves.some((curve) => curve.run === run.id && curve.non_finite > 0));
+  const whose = runs.length > 1 && diverged.length > 0 ? ` of ${visible(diverged.map(({ label }) => label).join(", "))}` : "";
   const nonFinite = curves.reduce((sum, curve) => sum + curve.non_finite, 0);
   const hasNonPositive = curves.some(({ buckets }) => buckets.some(({ mean, min }) => (min ?? Number(mean)) <= 0));
   const notes = [
-    nonFinite > 0 && `Not drawn: ${plural(nonFinite, "NaN or infinite value")}.`,
+    nonFinite > 0 && `Not drawn: ${plural(nonFinite, "NaN or infinite value")}${whose}.`,
     param("log") && hasNonPositive && "A log scale leaves out zero and negative values.",
     curves.some((curve) => curve.numbered) && "Points without a step are numbered in the order of logging.",
   ];
@@ -143,7 +145,7 @@ function Lines({ runs, lines, metrics, isLarge }: CurveProps & { lines: Line[] }
                 {series.length === 1 &&
                   runs.length * metrics.length > 1 &&
                   `Only ${visible(series[0]?.name ?? "")} has points here. `}
-                {caveats([...curves.values()])}
+                {caveats([...curves.values()], runs)}
               </small>
             </>
           );

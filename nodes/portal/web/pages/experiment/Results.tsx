@@ -1,5 +1,6 @@
 // Jobs and tracked runs with their metrics and parameters, beside the curves of the selected ones. The address holds the view.
 import {
+  Badge,
   Card,
   type Column,
   changed,
@@ -183,8 +184,16 @@ function valueColumn(key: RunKey): Column<TrackedRun> {
     return { ...heading, cell: (run) => <LoggedText text={entry(run[kind], name)} /> };
   }
   const cell = (run: TrackedRun) => {
-    const value = entry(run.metrics, name)?.[kind];
-    return value === undefined ? <span class="muted">–</span> : <span title={String(value)}>{figure(Number(value))}</span>;
+    const summary = entry(run.metrics, name);
+    if (!summary) return <span class="muted">–</span>;
+    const hasDiverged = kind !== "last" && !Number.isFinite(Number(summary.last));
+    return (
+      <>
+        {hasDiverged && <Badge tone="warn">Last: {String(summary.last)}</Badge>}
+        {hasDiverged && " "}
+        <span title={String(summary[kind])}>{figure(Number(summary[kind]))}</span>
+      </>
+    );
   };
   return { ...heading, kind: "number", cell, descendingFirst: (kind === "last" ? usualStatistic(name) : kind) === "max" };
 }
