@@ -23,6 +23,7 @@ import {
   Sentence,
   Show,
   send,
+  shellWord,
   stateWords,
   Table,
   Time,
@@ -32,7 +33,7 @@ import {
   Warnings,
   workspace,
 } from "../parts";
-import { TestRequest } from "./serving/TestRequest";
+import { TestRequest, useExampleBody } from "./serving/TestRequest";
 import { Traffic } from "./serving/Traffic";
 
 type Status = Schema<"EndpointStatus">;
@@ -157,14 +158,20 @@ function DeleteEndpoint({ endpoint }: { endpoint: Status }) {
   );
 }
 
+const MAX_INLINE_BODY = 1000;
+
 function Access({ endpoint }: { endpoint: Status }) {
+  const example = useExampleBody(endpoint)?.replace(/\n\s*/g, " ");
+  const isInline = !!example && example.length <= MAX_INLINE_BODY;
+  const body = isInline ? `--data-raw ${shellWord(example)}` : "--data @request.json";
   const create = command("endpoint", "key", endpoint.name, ...inWorkspace(endpoint.workspace));
   const keys = endpoint.keys.join(", ") || <Sentence text={`None; \`${create}\` creates one`} />;
   return (
     <Card title="Access">
       <Command
-        text={`curl ${location.origin}${endpoint.scoring_path} -H "Authorization: Bearer $KEY" -H 'Content-Type: application/json' --data '{}'`}
+        text={`curl ${location.origin}${endpoint.scoring_path} -H "Authorization: Bearer $KEY" -H 'Content-Type: application/json' ${body}`}
       />
+      {!isInline && <small>Save the body of your request as request.json first.</small>}
       <Facts
         items={[
           ["Owner", endpoint.owner],

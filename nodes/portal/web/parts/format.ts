@@ -45,9 +45,11 @@ export function visible(text: string): string {
 
 /** A command of `tidegate`, with its words quoted for a shell. Absent words are left out. */
 export function command(...words: (string | number | false | null | undefined)[]): string {
-  const quoted = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
-  return ["tidegate", ...words.filter((word) => word || word === 0).map((word) => quoted(String(word)))].join(" ");
+  return ["tidegate", ...words.filter((word) => word || word === 0).map((word) => shellWord(String(word)))].join(" ");
 }
+
+/** Quotes a word for a shell, if it needs that. */
+export const shellWord = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 /** The words that name a workspace in a command. */
 export const inWorkspace = (name?: string) => (name && name !== "default" ? ["--workspace", name] : []);

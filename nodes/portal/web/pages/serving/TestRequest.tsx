@@ -53,6 +53,18 @@ async function invoke(url: string, body: string, deployment: string, signal: Abo
   };
 }
 
+/** A request for the model of a deployment, by default of the one with the most traffic. */
+export function useExampleBody(endpoint: Schema<"EndpointStatus">, deployment = "") {
+  const { name, workspace } = endpoint;
+  const target = deployment || mainDeployment(endpoint)?.name;
+  const example = useGet<Schema<"ExampleRequest">>(
+    target && route`/deployments/${name}.${target}/example`,
+    { workspace },
+    { live: 10 },
+  );
+  return example.data?.body;
+}
+
 export function TestRequest({ endpoint }: { endpoint: Schema<"EndpointStatus"> }) {
   const { name, workspace, deployments } = endpoint;
   const [path, setPath] = useState("/score");
@@ -61,13 +73,8 @@ export function TestRequest({ endpoint }: { endpoint: Schema<"EndpointStatus"> }
   const [state, setState] = useState<{ isBusy?: boolean; answer?: Answer; error?: ApiError }>({});
   const pending = useRef<AbortController>(undefined);
   useEffect(() => () => pending.current?.abort(), []);
-  const target = deployment || mainDeployment(endpoint)?.name;
-  const example = useGet<Schema<"ExampleRequest">>(
-    target && route`/deployments/${name}.${target}/example`,
-    { workspace },
-    { live: 10 },
-  );
-  const body = typed ?? example.data?.body ?? "{}";
+  const example = useExampleBody(endpoint, deployment);
+  const body = typed ?? example ?? "{}";
   const submit = async (event: Event) => {
     event.preventDefault();
     if (state.isBusy) return;
