@@ -590,6 +590,7 @@ class TrackedRun(TypedDict):
     element: NotRequired[int | None]
     ended: NotRequired[Timestamp | None]
     experiment: str
+    held: NotRequired[bool]
     id: str
     is_job: NotRequired[bool]
     job: NotRequired[str | None]
@@ -598,6 +599,7 @@ class TrackedRun(TypedDict):
     params: dict[str, str]
     parent: NotRequired[str | None]
     started: NotRequired[Timestamp | None]
+    state: NotRequired[RunState | None]
     status: str
     stopped_early: NotRequired[bool]
     tags: dict[str, str]
