@@ -20,10 +20,17 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(3600);
 pub struct ServerBlobs<'a> {
     pub client: &'a Client,
     /// Gets the length of each piece that arrives.
+    pub received: &'a dyn Fn(u64),
+}
+
+/// Like [`ServerBlobs`], for several threads at once.
+pub struct SharedServerBlobs<'a> {
+    pub client: &'a Client,
+    /// Gets the length of each piece that arrives, on any of the threads.
     pub received: &'a (dyn Fn(u64) + Sync),
 }
 
-impl ServerBlobs<'_> {
+impl SharedServerBlobs<'_> {
     /// Reads a file of a datastore like a blob. The server passes it on from its first byte.
     pub fn read_data_file(
         &self,
@@ -40,25 +47,49 @@ impl ServerBlobs<'_> {
 
 impl ResumableSource for ServerBlobs<'_> {
     fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
-        match BlobDownload::open_with(self.client, digest, offset, Some("never")) {
-            Ok(blob) => Ok(Some(Box::new(CountingReader { bytes: blob, count: self.received }))),
-            Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
-            Err(failure) => Err(StoreError::Source(Arc::new(io::Error::other(failure)))),
-        }
+        read_blob(self.client, digest, offset, self.received)
     }
 
     fn report_damage(&self, digest: &Digest) -> Result<(), StoreError> {
-        let path = format!("/blobs/{digest}");
-        let request = ApiRequest {
-            verify: Some("first"),
-            server_wait: REPAIR_TIMEOUT,
-            ..self.client.request(Method::GET, &path, &[])
-        };
-        self.client
-            .sender
-            .send(&request, |_| Ok(()))
-            .map_err(|failure| StoreError::Source(Arc::new(io::Error::other(failure))))
+        have_repaired(self.client, digest)
     }
+}
+
+impl ResumableSource for SharedServerBlobs<'_> {
+    fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
+        read_blob(self.client, digest, offset, self.received)
+    }
+
+    fn report_damage(&self, digest: &Digest) -> Result<(), StoreError> {
+        have_repaired(self.client, digest)
+    }
+}
+
+fn read_blob<'a>(
+    client: &'a Client,
+    digest: &Digest,
+    offset: u64,
+    received: &'a dyn Fn(u64),
+) -> Result<Option<Box<dyn Read + 'a>>, StoreError> {
+    match BlobDownload::open_with(client, digest, offset, Some("never")) {
+        Ok(blob) => Ok(Some(Box::new(CountingReader { bytes: blob, count: received }))),
+        Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
+        Err(failure) => Err(StoreError::Source(Arc::new(io::Error::other(failure)))),
+    }
+}
+
+/// Asks the server to check its copy of a blob, and to replace it if it is damaged.
+fn have_repaired(client: &Client, digest: &Digest) -> Result<(), StoreError> {
+    let path = format!("/blobs/{digest}");
+    let request = ApiRequest {
+        verify: Some("first"),
+        server_wait: REPAIR_TIMEOUT,
+        ..client.request(Method::GET, &path, &[])
+    };
+    client
+        .sender
+        .send(&request, |_| Ok(()))
+        .map_err(|failure| StoreError::Source(Arc::new(io::Error::other(failure))))
 }
 
 /// Reads one blob. Fails if no data has arrived for `RETRY_TIMEOUT`.

@@ -21,7 +21,7 @@ use crate::tree::{FolderTree, TreeEntry, TreeKind};
 use crate::{Digest, LARGE_FILE_BYTES, MaterializeError, StoreError, digest_of};
 
 /// A source of blobs that can resume an interrupted download.
-pub trait ResumableSource: Sync {
+pub trait ResumableSource {
     /// The bytes of a blob from `offset` on, or none if the blob does not exist. The caller checks the digest.
     ///
     /// # Errors
@@ -77,9 +77,19 @@ impl<'a> MissingEntries<'a> {
     /// # Errors
     /// When content is missing or damaged, or cannot be written.
     pub fn write(&self, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
+        let root = self.create_root()?;
+        self.entries
+            .iter()
+            .try_for_each(|entry| EntryTarget::of(&self.dest, &root, &entry.path)?.write(&entry.kind, source))
+    }
+
+    /// Like [`Self::write`], but fetches and hashes large files on several cores.
+    ///
+    /// # Errors
+    /// The same as those of [`Self::write`].
+    pub fn write_in_parallel(&self, source: &(dyn ResumableSource + Sync)) -> Result<(), MaterializeError> {
         let dest = &self.dest;
-        fs::create_dir_all(dest).map_err(|error| StoreError::io("create the directory", dest, error))?;
-        let root = open_root(dest).map_err(|error| StoreError::io("open the directory", dest, error))?;
+        let root = self.create_root()?;
         let write = |entry: &TreeEntry| EntryTarget::of(dest, &root, &entry.path)?.write(&entry.kind, source);
         // Files with the same content may share a temporary name, so one thread writes them all.
         let mut large: BTreeMap<Digest, Vec<&TreeEntry>> = BTreeMap::new();
@@ -93,6 +103,12 @@ impl<'a> MissingEntries<'a> {
         }
         let large: Vec<_> = large.into_values().collect();
         map_files(&large, self.bytes(), &|equal| equal.iter().copied().try_for_each(write)).map(drop)
+    }
+
+    fn create_root(&self) -> Result<OwnedFd, StoreError> {
+        let dest = &self.dest;
+        fs::create_dir_all(dest).map_err(|error| StoreError::io("create the directory", dest, error))?;
+        open_root(dest).map_err(|error| StoreError::io("open the directory", dest, error))
     }
 }
 

@@ -17,7 +17,7 @@ use clap::{Arg, ArgGroup, ArgMatches, Args, Command, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use tidegate_api::{AssetView, MODEL_PROPERTY, ModelChange, RunDetails};
-use tidegate_client::{Client, ServerBlobs};
+use tidegate_client::{Client, SharedServerBlobs};
 use tidegate_scheduler::asset::{AssetKind, KindType, LATEST, ModelKind};
 use tidegate_spec::read_keys;
 use tidegate_store::tracking::job_of_run_id;
@@ -303,7 +303,9 @@ fn download(
     let missing = MissingEntries::of(&tree, &folder).map_err(anyhow::Error::from)?;
     mark_new_folder(&folder)?;
     let bar = progress("downloading", missing.bytes());
-    missing.write(&ServerBlobs { client, received: &|bytes| bar.inc(bytes) }).map_err(anyhow::Error::from)?;
+    missing
+        .write_in_parallel(&SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) })
+        .map_err(anyhow::Error::from)?;
     bar.finish_and_clear();
     note(format_args!("{what}: {}, {}", count(tree.files().count(), "file"), size(tree.total_bytes())));
     let done = json!({"name": view.name, "version": view.version, "folder": folder});

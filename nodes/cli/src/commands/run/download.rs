@@ -16,7 +16,7 @@ use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_api::{OutputList, RunDetails, TrackedRun};
-use tidegate_client::{Client, ClientError, ServerBlobs};
+use tidegate_client::{Client, ClientError, SharedServerBlobs};
 use tidegate_spec::{ArrayIndices, PipelineDocument, SHARDS};
 use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
 
@@ -120,9 +120,11 @@ impl RunDownloadArgs {
             mark_new_folder(folder)?;
         }
         let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
-        let blobs = ServerBlobs { client, received: &|bytes| bar.inc(bytes) };
+        let blobs = SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) };
         for (missing, files) in missing.iter().zip(&trees) {
-            missing.write(&OutputContents { files, blobs: &blobs }).map_err(anyhow::Error::from)?;
+            missing
+                .write_in_parallel(&OutputContents { files, blobs: &blobs })
+                .map_err(anyhow::Error::from)?;
         }
         bar.finish_and_clear();
         for (found, OutputFiles { tree, times, .. }) in found.iter().zip(&trees) {

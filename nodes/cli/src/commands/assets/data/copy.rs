@@ -12,7 +12,7 @@ use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use tidegate_api::{DataCopied, DataCopy, DataEntry};
-use tidegate_client::{Client, ServerBlobs};
+use tidegate_client::{Client, SharedServerBlobs};
 use tidegate_os::atomic_file::{self, Durability};
 use tidegate_spec::{CommandJob, DataPath};
 use tidegate_store::{FolderTree, MissingEntries, TreeEntry};
@@ -93,7 +93,7 @@ fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliErro
         let missing = MissingEntries::of(&tree, &folder).map_err(anyhow::Error::from)?;
         let bar = progress("downloading", missing.bytes());
         missing
-            .write(&ServerBlobs { client, received: &|bytes| bar.inc(bytes) })
+            .write_in_parallel(&SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) })
             .map_err(anyhow::Error::from)?;
         bar.finish_and_clear();
         return Ok(done);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use tidegate_api::{OutputList, OutputView, TrackedRun};
-use tidegate_client::{BlobDownload, Client, ServerBlobs};
+use tidegate_client::{BlobDownload, Client, SharedServerBlobs};
 use tidegate_store::checkpoint::{CheckpointRecord, OTHER_RUN};
 use tidegate_store::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES, ResumableSource, StoreError};
 
@@ -101,7 +101,7 @@ pub(super) struct OutputFiles {
 /// Reads the contents of an output from wherever they are.
 pub(super) struct OutputContents<'a> {
     pub(super) files: &'a OutputFiles,
-    pub(super) blobs: &'a ServerBlobs<'a>,
+    pub(super) blobs: &'a SharedServerBlobs<'a>,
 }
 
 impl ResumableSource for OutputContents<'_> {
