@@ -1,6 +1,6 @@
 //! Adds the requests that were answered with 401 or 403 to the audit log, whichever check has refused them.
 
-use super::{RouteNeed, address_text};
+use super::{RouteNeed, address_text, check_right};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::problem::ApiError;
@@ -52,21 +52,25 @@ pub(crate) fn note(app: &App, request: &RequestHead, peer: Option<IpAddr>, respo
     let caller = request.caller.as_ref();
     let from = caller.map_or_else(|| address_text(peer), |caller| caller.from.clone());
     // A stranger must not write into the log of a workspace.
-    let workspace = caller.and(route).and_then(|route| workspace_of(app, request, route.need, reason));
+    let workspace =
+        caller.zip(route).and_then(|(caller, route)| workspace_of(app, request, route.need, caller));
     app.access_log.refused(caller.map(Caller::user), &from, workspace.as_deref(), &what);
 }
 
-fn workspace_of(app: &App, request: &RequestHead, need: RouteNeed, reason: &str) -> Option<String> {
+fn workspace_of(app: &App, request: &RequestHead, need: RouteNeed, caller: &Caller) -> Option<String> {
     if let Some(rest) = request.path().strip_prefix("/api/v1/workspaces/") {
         return rest.split('/').next().map(|name| format!("{name:.200}"));
     }
-    let (named, _) = request.workspace(need, &app.controller.users()).ok()?;
+    let users = app.controller.users();
+    let (named, _) = request.workspace(need, &users).ok()?;
     match need {
         RouteNeed::InWorkspace(_) => named.or_else(|| Some(DEFAULT_WORKSPACE.to_owned())),
-        RouteNeed::InWorkspaces(_) | RouteNeed::Anywhere(_) => named.or_else(|| {
-            // The body may have named another workspace, so only the reason tells whether the default one was meant.
-            let is_default = reason.ends_with(&format!(" workspace {DEFAULT_WORKSPACE}"));
-            is_default.then(|| DEFAULT_WORKSPACE.to_owned())
+        RouteNeed::InWorkspaces(_) => named,
+        RouteNeed::Anywhere(_) => named.or_else(|| {
+            // A caller who has the role somewhere got as far as the body, which may have named any workspace.
+            let lacks_role = check_right(need, caller.user(), None, &users).is_err();
+            let is_member = users.role(caller.user(), Some(DEFAULT_WORKSPACE)).is_some();
+            (lacks_role && is_member).then(|| DEFAULT_WORKSPACE.to_owned())
         }),
         RouteNeed::Open | RouteNeed::User | RouteNeed::InCluster(_) => None,
     }
