@@ -77,7 +77,7 @@ impl NodeMonitor {
     }
 
     /// Records that a node has connected, and has yet to report its stalls.
-    pub(crate) fn await_stalls(&mut self, node: NodeId) {
+    pub(crate) fn expect_stalls(&mut self, node: NodeId) {
         self.stalls_known.remove(&node);
     }
 

@@ -29,11 +29,6 @@ const WORDS: [(&str, &str); 22] = [
     ("unsafe ", "the core needs no unsafe code"),
 ];
 
-/// A method such as `.await_stalls()` only begins like the keyword.
-fn mentions(code: &str, word: &str) -> bool {
-    code.split(word).skip(1).any(|rest| word != ".await" || !rest.starts_with('_'))
-}
-
 #[test]
 fn the_core_is_pure() {
     let mut offenders = Vec::new();
@@ -44,7 +39,7 @@ fn the_core_is_pure() {
         for (line, text) in file.code() {
             // Only builds with mutants use it: each thread chooses the bug that is switched on.
             let allowed = |word: &str| word == "thread_local!" && file.path.ends_with("src/mutants.rs");
-            let found = WORDS.iter().filter(|(word, _)| mentions(text, word) && !allowed(word));
+            let found = WORDS.iter().filter(|(word, _)| text.contains(word) && !allowed(word));
             offenders.extend(found.map(|(word, why)| format!("{}:{line}: {word}: {why}", file.path)));
         }
     }

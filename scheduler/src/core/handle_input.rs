@@ -37,7 +37,7 @@ impl Core {
             Input::Transfer { to } => self.transfer(to),
             Input::WorkerConnected { .. } | Input::Worker { .. } if self.state.is_standby() => {}
             Input::WorkerConnected { node } => {
-                self.watch.await_stalls(node);
+                self.watch.expect_stalls(node);
                 self.ask_to_attach(node);
             }
             Input::Worker { node, message } => self.on_worker(node, message),
