@@ -171,7 +171,7 @@ impl OidcIssuer {
     fn validate(&self, id_token: &str) -> Result<Value, OidcError> {
         let SignInSettings { issuer, client_id, .. } = &self.settings;
         match self.discovery()?.keys.validate(id_token, issuer, client_id) {
-            // The keys may have changed. Tokens come only from the issuer itself, so nobody else can cause this request.
+            // The keys may have changed. Tokens come only from the issuer itself, so a forged token cannot trigger this request.
             Err(IdTokenFault::Signature | IdTokenFault::Algorithm) => {
                 Ok(self.discover()?.keys.validate(id_token, issuer, client_id)?)
             }
