@@ -31,7 +31,7 @@ impl CpuCgroup {
         let Some((kind, folder)) = own_cgroup(&mounts, &own) else {
             bail!("no cgroup hierarchy that counts CPU time is mounted")
         };
-        let folder = folder.join(format!("tidegate-bench-{}", std::process::id()));
+        let folder = folder.join(format!("tidegate-bench-{:08x}", rand::random::<u32>()));
         fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
         Ok(CpuCgroup { folder, kind })
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::Result;
-use tidegate_tests::percentile;
+use tidegate_tests::{percentile, wait};
 
 use super::{occupied_server, queue, run};
 use crate::{
@@ -39,6 +39,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     let servers = [occupied_server()?, occupied_server()?];
     let [short, long] = &servers;
     queue(&long.connect(), 0..QUEUED)?;
+    wait_until_idle(long)?;
     let file = short.cluster.job(&run(String::new(), "/bin/true", (1, 64), 60)["job"].to_string())?;
     let command = |name, arguments: &[&str]| {
         compare(name, &servers, &|server| server.cluster.tidegate(arguments)?.succeeded().map(drop))
@@ -57,6 +58,16 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         PORTAL.iter().try_for_each(|path| connection.get(path).map(drop))
     })?);
     report.add("behind_queue", figures, None)
+}
+
+/// Ten seconds after its start a controller checks the files of all runs, which no command should be charged for.
+fn wait_until_idle(server: &MeasuredServer) -> Result<()> {
+    wait::until("the controller to be idle", || {
+        let before = cpu::exact_time(server.pid()?)?;
+        thread::sleep(Duration::from_secs(10));
+        let used = cpu::exact_time(server.pid()?)? - before;
+        Ok((used < Duration::from_millis(200)).then_some(()))
+    })
 }
 
 /// The median duration of an action and the controller's CPU time for it, on both servers.
