@@ -172,15 +172,14 @@ fn history_gets_the_stalls_before_and_after_the_last_checkpoint() {
     assert_eq!(spent, Some([25 + 25 + 20, 25 + 20].map(Millis::seconds)));
 }
 
-#[test]
-fn a_node_on_which_the_runs_of_several_owners_stall_is_replaced() {
+/// These owners take turns on twelve nodes. Every run on the node `bad` stalls, and all others succeed.
+fn after_stalls_on(bad: NodeId, owners: &[&str]) -> ManualCluster {
     let mut cluster = with_hooks(ManualCluster::new());
     cluster.apply_pool(pool("main", 4, 12, 12));
-    let bad = NodeId(1);
     for round in 0..12 {
         for number in 0..12 {
             let mut settings = JobSettings::default();
-            settings.owner = Some(format!("user-{}", (round + number) % 4));
+            settings.owner = Some(owners[(round + number) % owners.len()].to_owned());
             let submit = run(&format!("r{round}-{number}"), 1, Need::WholeNode);
             cluster.execute(ClientCommand::SubmitJob(Box::new(Job::new(submit, settings)))).unwrap();
         }
@@ -191,6 +190,19 @@ fn a_node_on_which_the_runs_of_several_owners_stall_is_replaced() {
             cluster.end(node, fence, if node == bad { End::TimedOut } else { End::Succeeded });
         }
     }
+    cluster
+}
+
+#[test]
+fn the_restricted_tokens_of_a_user_count_as_one_owner() {
+    let cluster = after_stalls_on(NodeId(1), &["ann", "ann:operator", "ann:contributor"]);
+    assert!(cluster.core.state().node(NodeId(1)).is_some_and(|node| node.is_ready()), "{}", cluster.layout());
+}
+
+#[test]
+fn a_node_on_which_the_runs_of_several_owners_stall_is_replaced() {
+    let bad = NodeId(1);
+    let mut cluster = after_stalls_on(bad, &["ann", "ben", "cem", "dora"]);
     let quarantines = cluster.events.iter().filter_map(|event| match &event.what {
         What::Node { node, change: NodeChange::Cordoned { reason }, .. } => Some((*node, reason)),
         _ => None,

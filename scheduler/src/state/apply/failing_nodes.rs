@@ -8,6 +8,7 @@
 //! quarantine, it is temporary, and covers at most a third of a pool.
 
 use super::{ApplyContext, State};
+use crate::access::principal;
 use crate::ids::{FNV_OFFSET, NodeId, RunId, Slot, fnv1a};
 use crate::message::{End, Report};
 use crate::mutants::{self, Mutant};
@@ -63,7 +64,7 @@ impl State {
         let outcome = AttemptOutcome {
             slot: Slot { element, ..slot },
             root: self.trees.ancestors(slot.run).last().unwrap_or(slot.run),
-            owner: fnv1a(FNV_OFFSET, self.owner(slot.run).as_bytes()),
+            owner: fnv1a(FNV_OFFSET, principal::user_of(self.owner(slot.run)).as_bytes()),
             size: nodes.len() as u32,
             nodes: nodes.into_iter().collect(),
             kind,
