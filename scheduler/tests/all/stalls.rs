@@ -103,6 +103,19 @@ fn a_stalled_gang_restarts_elsewhere_from_its_checkpoint_until_its_restarts_are_
 }
 
 #[test]
+fn a_gang_stays_stalled_after_the_only_member_that_printed_has_ended() {
+    let mut cluster = training(2, after_a_minute(StallAction::Fail));
+    let (node, printer) = cluster.running()[0];
+    report_all(&mut cluster, &[Silent]);
+    report(&mut cluster, (node, printer), &[NoProgress]);
+    cluster.end(node, printer, End::Succeeded);
+    // An agent repeats its report whenever it reconnects.
+    report_all(&mut cluster, &[Silent]);
+    assert_eq!(stalled(&cluster), 1);
+    assert_eq!(stopping_after(&mut cluster, 41), 1);
+}
+
+#[test]
 fn a_new_rule_of_the_pool_applies_unless_the_job_has_its_own() {
     let mut cluster = training(1, after_a_minute(StallAction::Report));
     let fail = after_a_minute(StallAction::Fail);

@@ -66,24 +66,29 @@ impl State {
         }
     }
 
-    /// What the reports on all members of an attempt's gang have in common.
-    fn common_standstill(&self, fence: Fence) -> Standstill {
+    /// What the reports on all members of an attempt's gang have in common. `before` is what was confirmed until now.
+    fn common_standstill(&self, fence: Fence, before: Standstill) -> Standstill {
         let members = || self.members_with(fence).map(|(member, _)| self.stalls.get(&member));
         let latest = |since: fn(Standstill) -> Option<Millis>| {
             members().try_fold(Millis(0), |latest, stalls| Some(latest.max(since(stalls?.reported)?)))
         };
-        let no_progress = latest(|reported| reported.no_progress);
-        Standstill {
-            no_progress: no_progress.filter(|_| members().flatten().any(|stalls| stalls.had_advanced)),
-            idle_gpus: latest(|reported| reported.idle_gpus),
-        }
+        let quiet_since = latest(|reported| reported.no_progress);
+        let no_progress = match before.no_progress {
+            // The only member that printed may have ended. That neither ends the stall nor makes it older.
+            Some(last_progress) => quiet_since.map(|since| since.max(last_progress)),
+            None => quiet_since.filter(|_| members().flatten().any(|stalls| stalls.had_advanced)),
+        };
+        Standstill { no_progress, idle_gpus: latest(|reported| reported.idle_gpus) }
     }
 
     /// Begins or ends the stall of an attempt and its gang, according to the reports.
     fn confirm_stalls(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<()> {
         let run = self.attempt(fence).filter(|attempt| attempt.stopping.is_none())?.slot.run;
         let before = self.stalls.get(&fence)?.confirmed;
-        let confirmed = Some(self.common_standstill(fence)).filter(|confirmed| *confirmed != before)?;
+        let confirmed = self.common_standstill(fence, before);
+        if confirmed == before {
+            return None;
+        }
         if let Some(since) = confirmed.no_progress.filter(|_| before.no_progress.is_none()) {
             self.notify_stall(run, since);
         }
@@ -115,8 +120,7 @@ impl State {
     /// Looks at a gang again after a member has ended, which may have been the only one that still advanced.
     pub(super) fn review_gang_stall(&mut self, id: RunId, context: &mut ApplyContext<'_>) -> Option<()> {
         let (_, first) = self.run(id).filter(|run| run.gang().is_some())?.elements.placed().next()?;
-        // A stall does not end just because the only member that printed has ended.
-        self.stalled_since(first).is_none().then(|| self.confirm_stalls(first, context))?
+        self.confirm_stalls(first, context)
     }
 
     /// Asks an attempt and its gang to stop, if a rule is still due.
