@@ -48,6 +48,17 @@ pub(crate) struct StallStop {
     pub(super) reason: String,
 }
 
+/// One of a run's two rules, with the standstill that it applies to.
+struct StallCheck {
+    /// The rule's key in job and pool files.
+    key: &'static str,
+    symptom: &'static str,
+    rule: Option<StallRule>,
+    /// Whether the rule is the job's own, rather than the pool's.
+    is_of_job: bool,
+    since: Option<Millis>,
+}
+
 impl AttemptStalls {
     /// The length of all stalls until `now`, and the part of it after the checkpoint at `saved`.
     pub(super) fn lengths(&self, saved: Millis, now: Millis) -> (Millis, Millis) {
@@ -129,33 +140,63 @@ impl State {
             .filter_map(|member| Some((member, self.attempt(member)?)))
     }
 
-    /// How an attempt is to be stopped, if a rule is due. If both are, the one for progress decides.
+    /// How an attempt is to be stopped, if a rule is due. If both rules are due, `on_stall` decides.
     pub(crate) fn due_stop(&self, fence: Fence, now: Millis) -> Option<StallStop> {
         // A gang starts again anyway if one of its members is stopping.
         if self.members_with(fence).any(|(_, member)| member.stopping.is_some()) {
             return None;
         }
         let attempt = self.attempt(fence)?;
-        let since =
-            self.stalls.get(&fence).filter(|stalls| stalls.noticed.after(TIME_FOR_STACKS) <= now)?.confirmed;
+        let stalls = self.stalls.get(&fence)?;
+        if now < stalls.noticed.after(TIME_FOR_STACKS) {
+            return None;
+        }
         let rules = self.stall_rules(attempt.slot.run);
         let own = self.own_stall_rules(attempt.slot.run);
-        let decide = |rule: Option<StallRule>, since: Option<Millis>, what: &str, key: &str, is_own: bool| {
-            let lasted = now.since(since?);
-            let rule = rule.filter(|rule| rule.action != StallAction::Report && lasted >= rule.after)?;
-            let restarts = rule.action == StallAction::Restart && attempt.tries.stalled < rule.max_restarts;
-            let is_used_up = rule.action == StallAction::Restart && !restarts;
-            let reason = format!(
-                "{what} for {} (`{key}` of the {}){}",
-                duration::span_in_words(lasted.0),
-                if is_own { "job" } else { "pool" },
-                if is_used_up { ", and `max_restarts` is reached" } else { "" },
-            );
-            Some(StallStop { restarts, reason })
+        let on_stall = StallCheck {
+            key: "on_stall",
+            symptom: "no progress",
+            rule: rules.no_progress,
+            is_of_job: own.no_progress.is_some(),
+            since: stalls.confirmed.no_progress,
         };
-        decide(rules.no_progress, since.no_progress, "no progress", "on_stall", own.no_progress.is_some())
-            .or_else(|| {
-                decide(rules.idle_gpus, since.idle_gpus, "idle GPUs", "on_idle_gpus", own.idle_gpus.is_some())
-            })
+        let on_idle_gpus = StallCheck {
+            key: "on_idle_gpus",
+            symptom: "idle GPUs",
+            rule: rules.idle_gpus,
+            is_of_job: own.idle_gpus.is_some(),
+            since: stalls.confirmed.idle_gpus,
+        };
+        [on_stall, on_idle_gpus].iter().find_map(|check| self.stop_by_rule(check, attempt, now))
+    }
+
+    fn stop_by_rule(&self, check: &StallCheck, attempt: &Attempt, now: Millis) -> Option<StallStop> {
+        let rule = check.rule.filter(|rule| rule.action != StallAction::Report)?;
+        // A parent may have been waiting for its children, so that time does not count.
+        let since = check.since?.max(self.children_ended_at(attempt.slot.run)?);
+        let lasted = now.since(since);
+        if lasted < rule.after {
+            return None;
+        }
+        let has_restarts_left = attempt.tries.stalled < rule.max_restarts;
+        let wants_restart = rule.action == StallAction::Restart;
+        let reason = format!(
+            "{} for {} (`{}` of the {}){}",
+            check.symptom,
+            duration::span_in_words(lasted.0),
+            check.key,
+            if check.is_of_job { "job" } else { "pool" },
+            if wants_restart && !has_restarts_left { ", and `max_restarts` is reached" } else { "" },
+        );
+        Some(StallStop { restarts: wants_restart && has_restarts_left, reason })
+    }
+
+    /// When the last child of a run ended, or 0 if it has no children. `None` while a child is open.
+    fn children_ended_at(&self, run: RunId) -> Option<Millis> {
+        if self.trees.open_children(run) > 0 {
+            return None;
+        }
+        let ends = self.trees.children(run).filter_map(|child| self.run(child)?.ended);
+        Some(ends.max().unwrap_or_default())
     }
 }

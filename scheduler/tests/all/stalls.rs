@@ -133,6 +133,32 @@ fn a_new_rule_of_the_pool_applies_unless_the_job_has_its_own() {
 }
 
 #[test]
+fn a_rule_counts_from_the_end_of_the_last_child_whenever_the_report_arrives() {
+    for reported_at in ["before the child", "during the child"] {
+        let mut cluster = training(1, None);
+        let parent = cluster.attempt_of("train");
+        let rules = Box::new(StallRules { no_progress: None, idle_gpus: after_a_minute(StallAction::Fail) });
+        cluster
+            .execute(ClientCommand::SetStallRules { workspace: "default".into(), pool: "main".into(), rules })
+            .unwrap();
+        if reported_at == "before the child" {
+            report(&mut cluster, parent, &[IdleGpus]);
+        }
+        let mut child = Job::from(run("child", 1, Need::WholeNode));
+        child.settings.tree.parent = Some("train".into());
+        cluster.execute(ClientCommand::SubmitJob(Box::new(child))).unwrap();
+        if reported_at == "during the child" {
+            report(&mut cluster, parent, &[IdleGpus]);
+        }
+        assert_eq!(stopping_after(&mut cluster, 100), 0, "{reported_at}");
+        let (node, fence) = cluster.attempt_of("child");
+        cluster.end(node, fence, End::Succeeded);
+        assert_eq!(stopping_after(&mut cluster, 58), 0, "{reported_at}");
+        assert_eq!(stopping_after(&mut cluster, 4), 1, "{reported_at}");
+    }
+}
+
+#[test]
 fn a_new_leader_acts_only_on_a_stall_that_its_agent_confirms() {
     let mut cluster = training(1, after_a_minute(StallAction::Fail));
     report_all(&mut cluster, &[NoProgress]);

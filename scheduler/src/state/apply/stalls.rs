@@ -48,10 +48,10 @@ impl State {
             let is_excused = self.trees.open_children(attempt.slot.run) > 0;
             let since = |kind: StallKind| {
                 let report = reports.iter().find(|report| report.fence == fence && report.kind == kind)?;
-                (!is_excused).then(|| self.now.since(report.quiet).max(attempt.placed))
+                Some(self.now.since(report.quiet).max(attempt.placed))
             };
             let last_progress = since(StallKind::NoProgress);
-            let no_progress = last_progress.or(since(StallKind::Silent));
+            let no_progress = last_progress.or(since(StallKind::Silent)).filter(|_| !is_excused);
             let reported = Standstill { no_progress, idle_gpus: since(StallKind::IdleGpus) };
             if reported != Standstill::default() || self.stalls.contains(&fence) {
                 let mut stalls = self.stalls.remove(&fence).unwrap_or_default();
