@@ -33,6 +33,8 @@ const DECIMAL_MEMORY: &[ValueUnit] = &[
     ValueUnit("GB", "g", 1e9 / 1_048_576.0),
     ValueUnit("TB", "t", 1e12 / 1_048_576.0),
 ];
+/// Kubernetes writes `1.1Gi`, which is no whole number of bytes, as `1181116006400m`.
+const MILLIBYTES: ValueUnit = ValueUnit("thousandths of a byte", "m", 1e-3 / 1_048_576.0);
 const COUNTS: &[ValueUnit] =
     &[ValueUnit("thousandths", "m milli", 0.001), ValueUnit("K as 1024", "k", 1024.0)];
 
@@ -188,15 +190,18 @@ fn with_units(
         let Some(at) = text.find(char::is_alphabetic).filter(|at| *at > 0) else { return Ok(None) };
         let (number, rest) = text.split_at(at);
         let (unit, rest) = rest.split_at(rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len()));
-        let unit = plain(unit);
-        let decimal =
-            find(DECIMAL_MEMORY, &unit).filter(|_| values.decimal_memory && field == JobField::Memory);
-        let Some(unit) = decimal.or_else(|| find(units(field), &unit)) else { return Ok(None) };
+        let decimal = kubernetes_memory_unit(unit).filter(|_| values.decimal_memory && field == JobField::Memory);
+        let Some(unit) = decimal.or_else(|| find(units(field), &plain(unit))) else { return Ok(None) };
         let Some(number) = values.number(&cell.with(number))? else { return Ok(None) };
         found = Some((found.map_or(0.0, |(sum, _)| sum) + number * unit.2, unit.0));
         text = rest;
     }
     Ok(found)
+}
+
+/// The suffixes of memory that mean something else to Kubernetes. It is the only format in which `m` differs from `M`.
+fn kubernetes_memory_unit(suffix: &str) -> Option<&'static ValueUnit> {
+    if suffix.trim() == MILLIBYTES.1 { Some(&MILLIBYTES) } else { find(DECIMAL_MEMORY, &plain(suffix)) }
 }
 
 /// GPUs of each node as Slurm writes them: `gpu:2`, `gpu:a100:2`, `craynetwork:1,gpu`, `gpu:2(IDX:0,3)`.
@@ -218,6 +223,17 @@ fn gres(text: &str) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_small_m_in_kubernetes_memory_means_thousandths_of_a_byte() {
+        let mut values = Values::new(None, b',');
+        values.decimal_memory = true;
+        for (text, mib) in [("1181116006400m", 1126), ("1000M", 953), ("1000Mi", 1000)] {
+            let cell = TableCell { line: 1, column: "memory", text: text.into() };
+            let amount = Scale::default().read(JobField::Memory, &cell, &mut values).ok().flatten();
+            assert_eq!(amount.map(|amount| amount.value as u64), Some(mib), "{text}");
+        }
+    }
 
     #[test]
     fn device_lists_and_gpu_memory_do_not_count_as_gpus() {
