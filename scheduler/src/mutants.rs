@@ -178,6 +178,10 @@ pub enum Mutant {
     BlameAnyNode,
     /// The attempts of an element are numbered from 1 again after a client's retry.
     NumberAnew,
+    /// A stalled run is stopped before the time of its rule has passed.
+    StopStalledEarly,
+    /// A stalled run is restarted although it has reached `max_restarts`.
+    RestartStalledForever,
     /// A VM is deleted as soon as it has notice of its eviction.
     DeleteAtNotice,
     /// A zone that was out of stock is never asked again.
@@ -246,7 +250,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 119] = [
+    pub const ALL: [Mutant; 121] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -334,6 +338,8 @@ impl Mutant {
         Mutant::KeepBadNode,
         Mutant::BlameAnyNode,
         Mutant::NumberAnew,
+        Mutant::StopStalledEarly,
+        Mutant::RestartStalledForever,
         Mutant::DeleteAtNotice,
         Mutant::CloseZoneForEver,
         Mutant::KeepDoubles,

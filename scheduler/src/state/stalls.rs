@@ -8,6 +8,7 @@ use super::runs::Attempt;
 use crate::duration;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::message::ToWorker;
+use crate::mutants::{self, Mutant};
 use crate::stall::{SpentTime, StallAction, StallRule, StallRules};
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
@@ -175,10 +176,10 @@ impl State {
         // A parent may have been waiting for its children, so that time does not count.
         let since = check.since?.max(self.children_ended_at(attempt.slot.run)?);
         let lasted = now.since(since);
-        if lasted < rule.after {
+        if lasted < rule.after && !mutants::is(Mutant::StopStalledEarly) {
             return None;
         }
-        let has_restarts_left = attempt.tries.stalled < rule.max_restarts;
+        let has_restarts_left = attempt.tries.stalled < rule.max_restarts || mutants::is(Mutant::RestartStalledForever);
         let wants_restart = rule.action == StallAction::Restart;
         let reason = format!(
             "{} for {} (`{}` of the {}){}",
