@@ -30,9 +30,7 @@ impl State {
                 broken.push(format!("attempt {fence} is on {}, which does not list it", attempt.node));
             }
         }
-        for (fence, _) in self.stalls.iter().filter(|(fence, _)| !self.attempts.contains(fence)) {
-            broken.push(format!("attempt {fence} has ended, but its stalls are kept"));
-        }
+        self.check_stalls(broken);
         let placed: usize = self.runs.iter().map(|(_, run)| run.elements.placed().count()).sum();
         if placed != self.attempts.len() {
             broken

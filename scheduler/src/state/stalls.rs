@@ -7,7 +7,7 @@ use super::State;
 use super::runs::Attempt;
 use crate::duration;
 use crate::ids::{Fence, NodeId, RunId};
-use crate::message::ToWorker;
+use crate::message::{StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::stall::{SpentTime, StallAction, StallRule, StallRules};
 use crate::time::{Millis, WallMicros};
@@ -199,5 +199,24 @@ impl State {
         }
         let ends = self.trees.children(run).filter_map(|child| self.run(child)?.ended);
         Some(ends.max().unwrap_or_default())
+    }
+
+    pub(super) fn check_stalls(&self, broken: &mut Vec<String>) {
+        for (fence, stalls) in self.stalls.iter() {
+            let Some(attempt) = self.attempt(fence) else {
+                broken.push(format!("attempt {fence} has ended, but its stalls are kept"));
+                continue;
+            };
+            if stalls.stop.is_some() && attempt.stopping.is_none() {
+                broken.push(format!("a rule has decided to stop attempt {fence}, but it is not stopping"));
+            }
+            if stalls.stop.is_none() && attempt.stopping == Some(StopCause::Stalled) {
+                broken.push(format!("attempt {fence} is stopping for a stall, but no rule has decided that"));
+            }
+            let confirmed = |member| self.stalls.get(&member).map(|other| other.confirmed).unwrap_or_default();
+            if self.members_with(fence).any(|(member, _)| confirmed(member) != stalls.confirmed) {
+                broken.push(format!("attempt {fence} and the rest of its gang have different stalls"));
+            }
+        }
     }
 }

@@ -123,6 +123,7 @@ pub(crate) struct RecentOutcomes(PageMap<u64, AttemptOutcome>);
 
 impl RecentOutcomes {
     pub(crate) fn add(&mut self, outcome: AttemptOutcome, pool_size: u32) {
+        debug_assert!(outcome.nodes.is_sorted(), "`ran_on` needs sorted nodes: {outcome:?}");
         // Another failure of the same element is no new evidence, but it clears the nodes that took no part in it.
         if outcome.is_failure()
             && let Some(earlier) = self.failure_of(outcome.slot)

@@ -185,6 +185,7 @@ impl User {
     fn make_room_for_sign_in(&mut self) {
         let sign_ins =
             || self.tokens().filter(|(_, token)| token.sign_in.is_some() && !token.is_signed_out());
+        debug_assert!(sign_ins().count() <= agreed::SIGN_INS_OF_PERSON, "dropping one sign-in must make room");
         if sign_ins().count() < agreed::SIGN_INS_OF_PERSON {
             return;
         }
