@@ -59,7 +59,7 @@ impl StallRules {
     }
 }
 
-/// What goodput needs to know about an attempt, besides its start and its end.
+/// The last checkpoint and the stalls of an attempt, from which its goodput is computed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpentTime {
     /// When its last checkpoint was stored.

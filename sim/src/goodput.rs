@@ -36,7 +36,7 @@ pub enum StallHandling {
     Restarted,
 }
 
-/// The result of a week. Times of runs are in milliseconds of one node.
+/// The result of a week. Times of runs are in node-milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GoodputWeek {
     /// The time for which runs held nodes.

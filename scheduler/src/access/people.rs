@@ -1,6 +1,6 @@
 //! Users who sign in at an OpenID Connect issuer.
 //!
-//! A person has no default token. Each sign-in is a [`NamedToken`](super::NamedToken) whose expiry the leader moves on while
+//! A person has no default token. Each sign-in is a [`NamedToken`](super::NamedToken) whose expiry the leader extends while
 //! the issuer confirms it. [`User::expires`] is [`AFTER_SIGN_IN`] after the latest sign-in, and so ends all tokens.
 
 use super::{AccessRole, Roles, User};
@@ -9,7 +9,7 @@ use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How long a person's tokens last after the latest sign-in. A renewal needs no person, so it does not count.
+/// How long a person's tokens last after the latest sign-in. Renewals are automatic, so they do not count as sign-ins.
 pub const AFTER_SIGN_IN: Millis = Millis::seconds(30 * 24 * 3600);
 
 /// Who a person is. The user's name is only a label.
@@ -19,15 +19,15 @@ pub struct PersonId {
     pub subject: String,
 }
 
-/// What a user has who signs in at an issuer.
+/// The identity and teams of a user who signs in at an issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Person {
     pub id: PersonId,
-    /// As in [`GroupRights`].
+    /// The person's teams, by workspace. The first is the default.
     pub teams: BTreeMap<String, Vec<String>>,
 }
 
-/// What a person's groups give.
+/// The roles and teams that a person's groups grant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRights {
     pub roles: Roles,
@@ -36,7 +36,7 @@ pub struct GroupRights {
 }
 
 impl GroupRights {
-    /// Adds what one more group gives. The higher role counts.
+    /// Adds the role and team of one more group. Of two roles in the same scope, the higher one is kept.
     pub fn add(&mut self, role: AccessRole, workspace: Option<&str>, team: Option<&str>) {
         let held = workspace.map_or(self.roles.cluster, |name| self.roles.workspaces.get(name).copied());
         self.roles.set(workspace, held.max(Some(role)));
@@ -49,7 +49,7 @@ impl GroupRights {
     }
 }
 
-/// What makes a token a sign-in.
+/// The renewal state of a token that a sign-in has created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignIn {
     /// The issuer's refresh token, encrypted. It is empty if the issuer gave none.
@@ -73,7 +73,7 @@ pub struct NewSignIn {
     pub rights: GroupRights,
     pub token_name: String,
     pub token: ContentId,
-    /// As in [`SignIn`].
+    /// The issuer's refresh token, encrypted. It is empty if the issuer gave none.
     #[serde(with = "serde_bytes")]
     pub refresh_token: Vec<u8>,
     /// How long the token is valid without a renewal.

@@ -1,4 +1,4 @@
-//! What a controller has seen of requests that never reach the log themselves.
+//! A controller's report on used tokens and refused requests, which have no log entries of their own.
 
 use super::Requester;
 use crate::ids::ContentId;
@@ -15,7 +15,7 @@ pub struct AccessReport {
     pub refused: Vec<AuditedRefusal>,
 }
 
-/// An entry of the audit log.
+/// A refused request, as the audit log records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditedRefusal {
     /// The user is empty if the request has not proved who sent it.

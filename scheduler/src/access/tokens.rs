@@ -53,7 +53,7 @@ impl User {
         self.tokens().find(|(_, token)| token.digest == *digest && !token.is_signed_out())
     }
 
-    /// When a named token expires. None outlasts the default token, whose expiry is how an owner limits a user's stay.
+    /// When a named token expires. It never outlasts the default token, by whose expiry an owner limits a user's access.
     pub fn expiry_of(&self, token: &NamedToken) -> Option<WallMicros> {
         [token.expires, self.expires].into_iter().flatten().min()
     }

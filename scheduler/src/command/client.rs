@@ -223,7 +223,7 @@ pub enum ClientCommand {
         workspace: String,
         max_bytes: Option<u64>,
     },
-    /// Says how much a workspace with such a limit stores. The server sends this itself.
+    /// Says how much a workspace with a storage limit stores. The server sends this itself.
     ReportStorage {
         workspace: String,
         bytes: u64,

@@ -15,7 +15,7 @@ impl Core {
         // A node may report only on its own attempts, each of which can stand still in two ways.
         stalls.retain(|stall| known.attempts.contains(&stall.fence));
         stalls.truncate(2 * known.attempts.len());
-        // The previous report may not have reached the state yet. Most reports are empty, and need no entry.
+        // An empty report needs a log entry only if it ends a stall, whose own entry may not have been applied yet.
         let had_stalls = self.watch.stalls_reported(node, !stalls.is_empty());
         if had_stalls || !stalls.is_empty() || self.state.has_stalls_on(node) {
             self.observe(Observation::Stalls { node, stalls });

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const COMPARED: usize = 8;
 /// How many steps each of the two futures may take.
 const STEPS: usize = 2048;
-/// A future also ends after so many promotions: once it is a day long, it would change every queued run.
+/// A future also ends after this many promotions. Runs are promoted after a day, so a longer future would change every queued run.
 const PROMOTIONS: usize = 2048;
 
 /// The names of the runs that a change stops or delays.

@@ -266,7 +266,11 @@ impl Queue {
             of_team.set_bounds(&demand, bounds);
         }
         if of_team.shapes.is_empty() {
-            debug_assert_eq!(of_team.order.starts(), 0, "team `{team}` has no waiting run, but its order has");
+            debug_assert_eq!(
+                of_team.order.starts(),
+                0,
+                "team `{team}` has no waiting run, but its order has"
+            );
             self.teams.remove(team);
         }
     }

@@ -10,9 +10,9 @@ use crate::time::Millis;
 /// the leader must be in touch with the nodes of all members.
 pub(crate) fn due_stops(state: &State, monitor: &NodeMonitor, now: Millis) -> Vec<PlanCommand> {
     let is_due = |fence: &Fence| {
-        state.members_with(*fence).next().is_some_and(|(first, _)| first == *fence)
+        state.gang_members(*fence).next().is_some_and(|(first, _)| first == *fence)
             && state.due_stop(*fence, now).is_some()
-            && state.members_with(*fence).all(|(_, member)| monitor.knows_stalls(member.node))
+            && state.gang_members(*fence).all(|(_, member)| monitor.knows_stalls(member.node))
     };
     state.attempts_with_stalls().filter(is_due).map(|fence| PlanCommand::StopStalled { fence }).collect()
 }

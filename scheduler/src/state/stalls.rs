@@ -13,7 +13,7 @@ use crate::stall::{SpentTime, StallAction, StallRule, StallRules};
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
-/// A stalled run is stopped no sooner than this, since the end of one rank destroys the stacks of the others.
+/// A stalled run is stopped at least this long after it was marked, since the end of one rank destroys the stacks of the others.
 const TIME_FOR_STACKS: Millis = Millis::seconds(10);
 
 /// Since when an attempt has stood still, in each of the two ways.
@@ -26,11 +26,11 @@ pub(crate) struct Standstill {
 /// The present and past stalls of an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AttemptStalls {
-    /// What its own agent says.
+    /// The latest report of the attempt's own agent.
     pub(super) reported: Standstill,
     /// Whether it had advanced before it fell quiet.
     pub(super) had_advanced: bool,
-    /// What follows from the reports on all members of its gang.
+    /// The standstill that the reports on all members of the gang agree on.
     pub(super) confirmed: Standstill,
     /// When its latest stall was confirmed.
     pub(super) noticed: Millis,
@@ -60,12 +60,23 @@ struct StallCheck {
     since: Option<Millis>,
 }
 
+/// How long an attempt has been stalled.
+#[derive(Default)]
+pub(super) struct StallLengths {
+    pub(super) total: Millis,
+    /// The part of `total` that came after the last checkpoint.
+    pub(super) since_save: Millis,
+}
+
 impl AttemptStalls {
     /// The length of all stalls until `now`, and the part of it after the checkpoint at `saved`.
-    pub(super) fn lengths(&self, saved: Millis, now: Millis) -> (Millis, Millis) {
+    pub(super) fn lengths(&self, saved: Millis, now: Millis) -> StallLengths {
         let began = self.confirmed.no_progress.unwrap_or(now).max(self.resumed);
         let past_since_save = if saved < self.resumed { self.past_since_save } else { Millis(0) };
-        (self.past.after(now.since(began)), past_since_save.after(now.since(began.max(saved))))
+        StallLengths {
+            total: self.past.after(now.since(began)),
+            since_save: past_since_save.after(now.since(began.max(saved))),
+        }
     }
 }
 
@@ -75,7 +86,7 @@ impl State {
         Some(self.wall_of(self.stalls.get(&fence)?.confirmed.no_progress?))
     }
 
-    /// Since when the GPUs of an attempt have been idle. It is known only after the time of a rule for idle GPUs.
+    /// Since when the GPUs of an attempt have been idle. Agents report this only once `on_idle_gpus.after` has passed.
     pub fn gpus_idle_since(&self, fence: Fence) -> Option<WallMicros> {
         Some(self.wall_of(self.stalls.get(&fence)?.confirmed.idle_gpus?))
     }
@@ -89,9 +100,9 @@ impl State {
     pub fn spent(&self, fence: Fence, now: Millis) -> SpentTime {
         let Some(attempt) = self.attempt(fence) else { return SpentTime::default() };
         let lengths = self.stalls.get(&fence).map(|stalls| stalls.lengths(attempt.saved, now.max(self.now)));
-        let (stalled, stalled_since_save) = lengths.unwrap_or_default();
+        let lengths = lengths.unwrap_or_default();
         let saved = (attempt.saved > attempt.placed).then(|| self.wall_of(attempt.saved));
-        SpentTime { saved, stalled, stalled_since_save }
+        SpentTime { saved, stalled: lengths.total, stalled_since_save: lengths.since_save }
     }
 
     fn wall_of(&self, past: Millis) -> WallMicros {
@@ -132,7 +143,7 @@ impl State {
     }
 
     /// The running members of an attempt's gang by rank, or else the attempt alone.
-    pub(crate) fn members_with(&self, fence: Fence) -> impl Iterator<Item = (Fence, &Attempt)> {
+    pub(crate) fn gang_members(&self, fence: Fence) -> impl Iterator<Item = (Fence, &Attempt)> {
         let run = self.attempt(fence).and_then(|attempt| self.run(attempt.slot.run));
         let gang = run.filter(|run| run.gang().is_some());
         let members = gang.into_iter().flat_map(|run| run.elements.placed()).map(|(_, member)| member);
@@ -144,7 +155,7 @@ impl State {
     /// How an attempt is to be stopped, if a rule is due. If both rules are due, `on_stall` decides.
     pub(crate) fn due_stop(&self, fence: Fence, now: Millis) -> Option<StallStop> {
         // A gang starts again anyway if one of its members is stopping.
-        if self.members_with(fence).any(|(_, member)| member.stopping.is_some()) {
+        if self.gang_members(fence).any(|(_, member)| member.stopping.is_some()) {
             return None;
         }
         let attempt = self.attempt(fence)?;
@@ -179,7 +190,8 @@ impl State {
         if lasted < rule.after && !mutants::is(Mutant::StopStalledEarly) {
             return None;
         }
-        let has_restarts_left = attempt.tries.stalled < rule.max_restarts || mutants::is(Mutant::RestartStalledForever);
+        let has_restarts_left =
+            attempt.tries.stalled < rule.max_restarts || mutants::is(Mutant::RestartStalledForever);
         let wants_restart = rule.action == StallAction::Restart;
         let reason = format!(
             "{} for {} (`{}` of the {}){}",
@@ -213,8 +225,9 @@ impl State {
             if stalls.stop.is_none() && attempt.stopping == Some(StopCause::Stalled) {
                 broken.push(format!("attempt {fence} is stopping for a stall, but no rule has decided that"));
             }
-            let confirmed = |member| self.stalls.get(&member).map(|other| other.confirmed).unwrap_or_default();
-            if self.members_with(fence).any(|(member, _)| confirmed(member) != stalls.confirmed) {
+            let confirmed =
+                |member| self.stalls.get(&member).map(|other| other.confirmed).unwrap_or_default();
+            if self.gang_members(fence).any(|(member, _)| confirmed(member) != stalls.confirmed) {
                 broken.push(format!("attempt {fence} and the rest of its gang have different stalls"));
             }
         }

@@ -262,7 +262,7 @@ impl Users {
         Ok(())
     }
 
-    /// Only local users count, since they get in while the issuer is down.
+    /// Whether the cluster has an owner. Only local users count, since they can log in while the issuer is down.
     fn has_owner(&self) -> bool {
         self.by_name
             .values()

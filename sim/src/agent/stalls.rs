@@ -29,12 +29,13 @@ impl SimulatedAgent {
         reports.collect()
     }
 
-    /// The report, if a stall has begun or ended, or if the leader `is_new`. An agent that has never seen a stall sends none,
+    /// The report, if a stall has begun or ended, or if the leader is new. An agent that has never seen a stall sends none,
     /// like one of an earlier release.
-    pub(super) fn report_stalls(&mut self, now: Micros, is_new: bool) -> Option<FromWorker> {
+    pub(super) fn report_stalls(&mut self, now: Micros, is_new_leader: bool) -> Option<FromWorker> {
         let stalls = self.stalls(now);
         let fences: Vec<_> = stalls.iter().map(|stall| stall.fence).collect();
-        let is_due = self.stalled.as_ref().map_or(!fences.is_empty(), |told| is_new || *told != fences);
+        let is_due =
+            self.stalled.as_ref().map_or(!fences.is_empty(), |told| is_new_leader || *told != fences);
         if is_due {
             self.stalled = Some(fences);
         }

@@ -27,8 +27,9 @@ pub(super) struct MoneyPromises {
     /// A wrong clock has measured the last outage, and is not corrected yet.
     pub(super) is_outage_false: bool,
     limits: SpendingLimits,
-    /// What the cloud has billed or the leader must assume so, in seconds of one VM, and by how much the ledger may differ.
+    /// The VM seconds that the cloud has billed, plus those of vanished VMs that the leader has not noticed yet.
     billed: u64,
+    /// By how many VM seconds the ledger may differ from `billed`.
     excused: u64,
     vms: BTreeSet<u64>,
     /// From when the leader can know that the VM of a node has vanished.

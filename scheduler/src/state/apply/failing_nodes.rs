@@ -50,14 +50,14 @@ impl State {
         let slot = attempt.slot;
         let run = self.run(slot.run)?;
         let element = match run.gang() {
-            // The first member to end speaks for its gang.
+            // A gang has one outcome, which is that of the first member to end.
             Some(_) if run.elements.counts().placed == run.elements.count() => 0,
             None if slot.element < COUNTED_ELEMENTS => slot.element,
             Some(_) | None => return None,
         };
         let kind = self.outcome_kind(attempt, report)?;
         let nodes: BTreeSet<NodeId> =
-            self.members_with(report.fence).map(|(_, member)| member.node).collect();
+            self.gang_members(report.fence).map(|(_, member)| member.node).collect();
         if nodes.len() > LARGEST_GANG {
             return None;
         }
@@ -80,7 +80,7 @@ impl State {
         suspects
     }
 
-    /// What an end says about the node; `None` if it has a cause of its own, such as a time limit or a preemption.
+    /// Classifies the end of an attempt; `None` if its cause is unrelated to the node, such as a time limit or a preemption.
     fn outcome_kind(&self, attempt: &Attempt, report: &Report) -> Option<OutcomeKind> {
         if report.end == End::Succeeded {
             return Some(OutcomeKind::Succeeded);

@@ -166,7 +166,7 @@ impl State {
             }
             UserChange::Add { unix_user: Some(_), .. } => owns(None),
             UserChange::Add { roles, .. } if roles.highest().is_some() => roles.scopes().try_for_each(owns),
-            // Only a controller makes these, from the issuer's answer.
+            // Users cannot request these changes: a controller derives them from the issuer's answer.
             UserChange::SignIn(_) | UserChange::RenewSignIn { .. } | UserChange::SetGroupRights { .. } => {
                 Ok(())
             }

@@ -68,7 +68,7 @@ impl State {
 
     /// What the reports on all members of an attempt's gang have in common. `before` is what was confirmed until now.
     fn common_standstill(&self, fence: Fence, before: Standstill) -> Standstill {
-        let members = || self.members_with(fence).map(|(member, _)| self.stalls.get(&member));
+        let members = || self.gang_members(fence).map(|(member, _)| self.stalls.get(&member));
         let latest = |since: fn(Standstill) -> Option<Millis>| {
             members().try_fold(Millis(0), |latest, stalls| Some(latest.max(since(stalls?.reported)?)))
         };
@@ -93,11 +93,13 @@ impl State {
             self.notify_stall(run, since);
         }
         let members: Vec<_> =
-            self.members_with(fence).map(|(member, attempt)| (member, attempt.node, attempt.saved)).collect();
+            self.gang_members(fence).map(|(member, attempt)| (member, attempt.node, attempt.saved)).collect();
         for (member, node, saved) in members {
             let Some(stalls) = self.stalls.get_mut(&member) else { continue };
             if stalls.confirmed.no_progress.is_some() && confirmed.no_progress.is_none() {
-                (stalls.past, stalls.past_since_save) = stalls.lengths(saved, self.now);
+                let lengths = stalls.lengths(saved, self.now);
+                stalls.past = lengths.total;
+                stalls.past_since_save = lengths.since_save;
                 stalls.resumed = self.now;
             } else if stalls.confirmed.no_progress.is_none() && confirmed.no_progress.is_some() {
                 stalls.noticed = self.now;
@@ -126,7 +128,7 @@ impl State {
     /// Asks an attempt and its gang to stop, if a rule is still due.
     pub(super) fn stop_stalled(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<()> {
         let stop = self.due_stop(fence, self.now)?;
-        for member in self.members_with(fence).map(|(member, _)| member).collect::<Vec<_>>() {
+        for member in self.gang_members(fence).map(|(member, _)| member).collect::<Vec<_>>() {
             if let Some(stalls) = self.stalls.get_mut(&member) {
                 stalls.stop = Some(stop.clone());
                 self.ask_to_stop(member, StopCause::Stalled, context);

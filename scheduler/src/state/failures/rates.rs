@@ -1,8 +1,9 @@
 //! Finds a node on which unrelated runs fail or stall far more often than on the rest of its pool.
 //!
-//! The test asks how likely the node's latest failures would be on a healthy node. Each failure is rated by the worst of three
-//! records elsewhere: that of all attempts, of the same owner, and of gangs of a similar size. A program that fails everywhere
-//! therefore weighs nothing. One that has only ever run on this node cannot be rated, so few failures of one owner count.
+//! The test asks how likely the node's latest failures would be on a healthy node. The probability of each failure is the highest
+//! of three failure rates on other nodes: of all attempts, of the same owner's, and of gangs of a similar size. A program that
+//! fails everywhere is therefore no evidence. A program that has only run on this node may simply be broken, so only a few such
+//! failures count for each owner.
 //! Stalls are much rarer than other failures, so they are also tested alone.
 
 use crate::ids::{NodeId, RunId, Slot};
@@ -15,9 +16,9 @@ use std::collections::BTreeSet;
 const WINDOW: usize = 32;
 const FEWEST_REMEMBERED: usize = 256;
 const MOST_REMEMBERED: usize = 4096;
-/// So many unrelated runs must have failed on a node.
+/// At least this many unrelated runs must have failed on a node.
 const FEWEST_INCIDENTS: usize = 5;
-/// So many runs of one owner count although they have not succeeded elsewhere.
+/// At most this many runs of one owner count although they have not succeeded elsewhere.
 const UNPROVEN_PER_OWNER: usize = 2;
 
 const STALLS: &[OutcomeKind] = &[OutcomeKind::Stalled];
@@ -25,10 +26,10 @@ const ALL_FAILURES: &[OutcomeKind] = &[OutcomeKind::Failed, OutcomeKind::Stalled
 
 /// The probability 1, in fixed point.
 const CERTAIN: u128 = 1 << 64;
-/// Failures that are less likely than this are no accident. It is so low because every failure of every node is tested.
-const NO_ACCIDENT: u128 = CERTAIN / 10_000_000;
-/// What must remain of the evidence without the gangs that also had one particular other node.
-const NOT_THE_NEIGHBOUR: u128 = CERTAIN / 1000;
+/// Failures that are less likely than this are blamed on the node. It is low because every failure of every node is tested.
+const SIGNIFICANCE: u128 = CERTAIN / 10_000_000;
+/// The failures must still be this unlikely when the gangs that included any one other node are left out.
+const SIGNIFICANCE_WITHOUT_NEIGHBOUR: u128 = CERTAIN / 1000;
 
 /// What the end of an attempt says about its nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +43,7 @@ pub enum OutcomeKind {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AttemptOutcome {
     pub(crate) slot: Slot,
-    /// The top of its tree of runs. The trials of a sweep are related, and so are the steps of a pipeline.
+    /// The root of the run's tree. The trials of a sweep are related, and so are the steps of a pipeline.
     pub(crate) root: RunId,
     /// A hash of the owner's name.
     pub(crate) owner: u64,
@@ -64,7 +65,7 @@ impl AttemptOutcome {
     }
 }
 
-/// How many of some attempts have failed or stalled. A gang counts once, and so do the repeated failures of an element.
+/// The share of attempts that have failed or stalled. A gang counts once, and so do the repeated failures of an element.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureRate {
     pub failures: u32,
@@ -128,12 +129,12 @@ impl RecentOutcomes {
         if outcome.is_failure()
             && let Some(earlier) = self.failure_of(outcome.slot)
         {
-            return earlier.nodes.retain(|node| outcome.ran_on(*node));
+            earlier.nodes.retain(|node| outcome.ran_on(*node));
+            return;
         }
         self.0.insert(self.0.last().map_or(0, |(number, _)| number + 1), outcome);
         while self.0.len() > (pool_size as usize * WINDOW).clamp(FEWEST_REMEMBERED, MOST_REMEMBERED) {
-            let Some((oldest, _)) = self.0.iter().next() else { return };
-            self.0.remove(&oldest);
+            self.0.pop_first();
         }
     }
 
@@ -163,7 +164,7 @@ impl RecentOutcomes {
             return None;
         }
         let elsewhere: Vec<_> = latest().filter(|outcome| !outcome.ran_on(node)).collect();
-        let (span, incidents) = [STALLS, ALL_FAILURES]
+        let UnlikelyFailures { incidents, attempts } = [STALLS, ALL_FAILURES]
             .into_iter()
             .find_map(|kinds| own_failures(node, &here, &elsewhere, kinds))?;
         let describe = |incident: &AttemptOutcome| NodeIncident {
@@ -173,10 +174,17 @@ impl RecentOutcomes {
         };
         Some(QuarantineEvidence {
             incidents: incidents.into_iter().map(describe).collect(),
-            here: FailureRate::of(here.into_iter().take(span), ALL_FAILURES),
+            here: FailureRate::of(here.into_iter().take(attempts), ALL_FAILURES),
             elsewhere: FailureRate::of(elsewhere.into_iter(), ALL_FAILURES),
         })
     }
+}
+
+/// Failures of unrelated runs that a healthy node would hardly have had.
+struct UnlikelyFailures<'a> {
+    incidents: Vec<&'a AttemptOutcome>,
+    /// The number of attempts on the node since the earliest incident, including it.
+    attempts: usize,
 }
 
 /// The [`unlikely_failures`] of a node, unless another node could explain them.
@@ -185,27 +193,27 @@ fn own_failures<'a>(
     here: &[&'a AttemptOutcome],
     elsewhere: &[&'a AttemptOutcome],
     kinds: &[OutcomeKind],
-) -> Option<(usize, Vec<&'a AttemptOutcome>)> {
-    let (span, incidents) = unlikely_failures(here, elsewhere, kinds, FEWEST_INCIDENTS, NO_ACCIDENT)?;
+) -> Option<UnlikelyFailures<'a>> {
+    let failures = unlikely_failures(here, elsewhere, kinds, FEWEST_INCIDENTS, SIGNIFICANCE)?;
     // A healthy node fails as often as a bad one with which it shares its gangs.
     let neighbours: BTreeSet<NodeId> =
-        incidents.iter().flat_map(|incident| &incident.nodes).copied().collect();
+        failures.incidents.iter().flat_map(|incident| &incident.nodes).copied().collect();
     for neighbour in neighbours.into_iter().filter(|neighbour| *neighbour != node) {
         let apart: Vec<_> = here.iter().copied().filter(|outcome| !outcome.ran_on(neighbour)).collect();
-        unlikely_failures(&apart, elsewhere, kinds, 2, NOT_THE_NEIGHBOUR)?;
+        unlikely_failures(&apart, elsewhere, kinds, 2, SIGNIFICANCE_WITHOUT_NEIGHBOUR)?;
     }
-    Some((span, incidents))
+    Some(failures)
 }
 
 /// Goes back through a node's outcomes until it has found at least `fewest` failures of unrelated runs that together are less
-/// likely than `limit`. Returns how many outcomes that took, and those failures.
+/// likely than `limit`.
 fn unlikely_failures<'a>(
     here: &[&'a AttemptOutcome],
     elsewhere: &[&'a AttemptOutcome],
     kinds: &[OutcomeKind],
     fewest: usize,
     limit: u128,
-) -> Option<(usize, Vec<&'a AttemptOutcome>)> {
+) -> Option<UnlikelyFailures<'a>> {
     let mut incidents: Vec<&AttemptOutcome> = Vec::new();
     let mut unproven_owners = Vec::new();
     let mut successes = 0;
@@ -235,7 +243,7 @@ fn unlikely_failures<'a>(
         chance = chance * (counted + 1 + successes) / (counted + 1);
         incidents.push(outcome);
         if incidents.len() >= fewest && chance < limit {
-            return Some((position + 1, incidents));
+            return Some(UnlikelyFailures { incidents, attempts: position + 1 });
         }
     }
     None

@@ -1,4 +1,4 @@
-//! Signs people in, renews their sign-ins, and keeps them to their teams.
+//! Signs people in, renews their sign-ins, and restricts them to their teams.
 
 use super::{Users, unknown};
 use crate::access::{
@@ -73,7 +73,8 @@ impl Users {
         Err(Refusal::OtherTeam { user: principal::user_of(principal).to_owned(), own: own.join(", ") })
     }
 
-    /// Where users have Unix users, agents are root. No owner has created a person, so none has chosen to let it run as root.
+    /// Refuses the run of a person without a Unix user if other users have one. Agents are root in such a cluster, so the run
+    /// would be too. An owner who creates a local user accepts that, but people create their users by signing in.
     pub(crate) fn check_mapped(&self, principal: &str, run: &str) -> Result<(), Refusal> {
         let is_unmapped =
             self.account(principal).and_then(User::person).is_some() && self.unix_user(principal).is_none();
@@ -164,7 +165,7 @@ impl Users {
 }
 
 impl User {
-    /// Of all revoked sign-ins, keeps the one with which the issuer can be asked about the person for longest.
+    /// Keeps the revoked sign-in that can be renewed for longest, so that the person's groups are still checked at the issuer.
     pub(super) fn keep_for_renewals(&mut self, token_name: &str, mut revoked: NamedToken) {
         let Some(sign_in) = &mut revoked.sign_in else { return };
         let ends = sign_in.ends;
@@ -185,7 +186,10 @@ impl User {
     fn make_room_for_sign_in(&mut self) {
         let sign_ins =
             || self.tokens().filter(|(_, token)| token.sign_in.is_some() && !token.is_signed_out());
-        debug_assert!(sign_ins().count() <= agreed::SIGN_INS_OF_PERSON, "dropping one sign-in must make room");
+        debug_assert!(
+            sign_ins().count() <= agreed::SIGN_INS_OF_PERSON,
+            "dropping one sign-in must make room"
+        );
         if sign_ins().count() < agreed::SIGN_INS_OF_PERSON {
             return;
         }

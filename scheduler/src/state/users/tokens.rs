@@ -80,7 +80,7 @@ impl User {
     pub(super) fn drop_expired_tokens(&mut self, wall: WallMicros) {
         let mut tokens = std::mem::take(&mut self.tokens);
         tokens.retain(|_, token| match &token.sign_in {
-            // It is renewed when the issuer answers again.
+            // A sign-in that has expired during an outage of the issuer can still be renewed.
             Some(sign_in) => sign_in.ends > wall,
             None => self.expiry_of(token).is_none_or(|expires| expires > wall),
         });

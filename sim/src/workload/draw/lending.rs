@@ -51,7 +51,7 @@ impl Draw<'_> {
             team: Some(name),
         };
         if number == 0 {
-            // A region without an allowance is unlimited. This one has just what its teams own.
+            // A region without an allowance is unlimited. This one has one node for each team.
             let key = QuotaKey { workspace: None, team: None, ..key.clone() };
             let allowance = Some(Allowance::limited(TEAMS * u64::from(VCPU)));
             self.command(Micros::seconds(2), ClientCommand::SetQuota { key, allowance });

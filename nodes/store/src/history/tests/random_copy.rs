@@ -81,7 +81,10 @@ fn query_results(history: &RunHistory) -> Vec<String> {
 fn compare(one: &RandomReplica, other: &RandomReplica) {
     assert_eq!(query_results(one.history()), query_results(other.history()));
     let rows = |member: &RandomReplica| {
-        dump(member.folder.path(), &["runs", "tags", "attempts", "elements", "canceled", "events", "checkpoints"])
+        dump(
+            member.folder.path(),
+            &["runs", "tags", "attempts", "elements", "canceled", "events", "checkpoints"],
+        )
     };
     assert_eq!(rows(one), rows(other));
 }

@@ -190,7 +190,8 @@ fn with_units(
         let Some(at) = text.find(char::is_alphabetic).filter(|at| *at > 0) else { return Ok(None) };
         let (number, rest) = text.split_at(at);
         let (unit, rest) = rest.split_at(rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len()));
-        let decimal = kubernetes_memory_unit(unit).filter(|_| values.decimal_memory && field == JobField::Memory);
+        let decimal =
+            kubernetes_memory_unit(unit).filter(|_| values.decimal_memory && field == JobField::Memory);
         let Some(unit) = decimal.or_else(|| find(units(field), &plain(unit))) else { return Ok(None) };
         let Some(number) = values.number(&cell.with(number))? else { return Ok(None) };
         found = Some((found.map_or(0.0, |(sum, _)| sum) + number * unit.2, unit.0));
