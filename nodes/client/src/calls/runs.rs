@@ -55,6 +55,22 @@ fn of_element(element: Option<u32>) -> Vec<(&'static str, String)> {
     present([("element", element.map(|element| element.to_string()))])
 }
 
+/// The job of a run, with the settings that the server stores apart from it.
+fn copy_from_details(run: RunDetails) -> JobCopy {
+    let RunDetails { mut job, settings, summary, gang, .. } = run;
+    if let Some(address) = settings.code_times {
+        job["tidegate"]["code_times"] = address.into();
+    }
+    if let Some(bytes) = settings.keep_files {
+        job["tidegate"]["keep_files"] = format!("{bytes}B").into();
+    }
+    if let Some(seconds) = settings.timeout {
+        job["limits"]["timeout"] = seconds.into();
+    }
+    let count = (summary.count > 1 && gang.is_none()).then_some(summary.count);
+    JobCopy { job, count, warnings: Vec::new() }
+}
+
 impl Client {
     /// Queues a run. Its local files must be uploaded before: see [`Client::upload`].
     pub fn submit(&self, body: &SubmitRequest) -> Result<SubmitAnswer, ClientError> {
@@ -93,7 +109,7 @@ impl Client {
     /// The job of a run, in the form in which it can be submitted again.
     pub fn job_copy(&self, name: &str) -> Result<JobCopy, ClientError> {
         match self.get(&format!("/runs/{}/job", segment(name)), &[]) {
-            // Servers of earlier releases lack the route, but the details of their runs have a whole command job.
+            // Servers of earlier releases lack the route, but a command job can be rebuilt from the run's details.
             Err(ClientError::Refused(mut problem)) if problem.status == 404 => {
                 let run = self.run(name, None)?;
                 if PipelineDocument::is_pipeline(&run.job) {
@@ -102,8 +118,7 @@ impl Client {
                     );
                     return Err(ClientError::Refused(problem));
                 }
-                let count = Some(run.summary.count).filter(|count| *count > 1 && run.gang.is_none());
-                Ok(JobCopy { job: run.job, count, warnings: Vec::new() })
+                Ok(copy_from_details(run))
             }
             answer => answer,
         }
@@ -270,5 +285,34 @@ impl Client {
     ) -> Result<Touched, ClientError> {
         let query = [of_element(element), present([("checkpoint", checkpoint.map(str::to_owned))])].concat();
         self.post(&format!("/runs/{}/retry", segment(name)), &query, &json!({}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_spec::{CommandJob, MemorySize};
+
+    #[test]
+    fn a_job_copied_from_an_earlier_release_keeps_its_settings() {
+        let details = json!({
+            "name": "a", "workspace": "w", "experiment": "e", "pool": "p", "state": "Queued", "count": 3,
+            "elements": {"queued": 3, "running": 0, "completed": 0, "failed": 0, "canceled": 0}, "tags": {},
+            "properties": {}, "priority": 50, "band": "medium", "retries": 0, "grace_seconds": 30.0, "element": 0,
+            "need": {"whole_node": true, "vcpu": 0, "memory_mib": 0, "gpus": 0.0}, "outputs": [], "notes": [],
+            "attempts": [], "job": {"command": "true", "limits": {"timeout": 60}},
+        });
+        let code_times = Some(format!("blob:{}", tidegate_store::Digest::of(b"times")));
+        let mut run: RunDetails = serde_json::from_value(details).unwrap();
+        run.settings.code_times = code_times.clone();
+        run.settings.keep_files = Some(1 << 30);
+        run.settings.timeout = Some(600);
+
+        let copy = copy_from_details(run);
+        let job = CommandJob::from_json(&copy.job).unwrap();
+        assert_eq!(copy.count, Some(3));
+        assert_eq!(job.tidegate.code_times, code_times);
+        assert_eq!(job.tidegate.keep_files.map(MemorySize::bytes), Some(1 << 30));
+        assert_eq!(job.limits.unwrap().timeout, Some(600));
     }
 }
