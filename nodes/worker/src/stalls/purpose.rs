@@ -34,20 +34,34 @@ impl CommandPurpose {
 }
 
 fn waits_for_people(command: &str) -> bool {
-    let words = command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
-    let names: Vec<&str> =
-        words.filter_map(|word| word.rsplit('/').next()).filter(|name| !name.is_empty()).collect();
-    let starts_server = (0..names.len()).any(|at| {
+    let joined_lines = command.replace("\\\n", " ");
+    let only_sleeps = matches!(
+        base_names(&joined_lines)[..],
+        ["sleep", _] | [.., "sleep", "infinity"] | [.., "tail", "-f", "null"]
+    );
+    only_sleeps
+        || command.starts_with(EXECUTOR)
+        || joined_lines.split([';', '&', '|', '\n']).any(starts_notebook_server)
+}
+
+fn starts_notebook_server(simple_command: &str) -> bool {
+    let names = base_names(simple_command);
+    // The words after `pip install` or `uv add` are packages, not programs.
+    let packages = names.iter().position(|name| matches!(*name, "install" | "add")).unwrap_or(names.len());
+    (0..packages).any(|at| {
         matches!(
             names[at..],
             ["jupyter", "lab" | "notebook" | "server", ..]
                 | ["jupyter-lab" | "jupyter-notebook" | "code-server", ..]
                 | ["marimo", "edit", ..]
         )
-    });
-    starts_server
-        || command.starts_with(EXECUTOR)
-        || matches!(names[..], ["sleep", _] | [.., "sleep", "infinity"] | [.., "tail", "-f", "null"])
+    })
+}
+
+/// The words of a shell command, without quotes and leading directories.
+fn base_names(command: &str) -> Vec<&str> {
+    let words = command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
+    words.filter_map(|word| word.rsplit('/').next()).filter(|name| !name.is_empty()).collect()
 }
 
 #[cfg(test)]
@@ -69,5 +83,12 @@ mod tests {
         {
             assert!(!waits_for_people(command), "{command}");
         }
+    }
+
+    #[test]
+    fn installing_a_notebook_server_does_not_make_a_training_interactive() {
+        assert!(!waits_for_people("pip install jupyter notebook && python train.py"));
+        assert!(!waits_for_people("apt-get install -y \\\n jupyter-notebook\npython train.py"));
+        assert!(waits_for_people("pip install jupyter notebook && jupyter notebook"));
     }
 }
