@@ -1,10 +1,11 @@
 //! Datastores on Azurite, and on the NFS server of a User-Mode Linux guest.
 
-use std::{fs, net::TcpListener, os::unix::fs::PermissionsExt, process::Command};
+use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use tidegate_tests::{
-    CommandResult, TestCluster, TestHome, has_programs, stores::StoreServer, tidegate_binary, tool_in,
+    CommandResult, TestCluster, TestHome, has_programs, reserve_port, stores::StoreServer, tidegate_binary,
+    tool_in,
 };
 
 /// Any text in base64.
@@ -15,7 +16,7 @@ fn a_container_of_azurite_has_all_modes() -> Result<()> {
     const TEST: &str = "a_container_of_azurite_has_all_modes";
     let Some(azurite) = tool_in("azurite", TEST, "azurite-blob")? else { return Ok(()) };
     let home = TestHome::new()?;
-    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let port = reserve_port()?;
     let mut command = Command::new(azurite);
     command.args([
         "--inMemoryPersistence",

@@ -1,12 +1,10 @@
 //! Starts, stops and kills a real server for a test, and removes everything it leaves.
 
 use std::{
-    collections::BTreeSet,
     fs::{self, File, OpenOptions},
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -15,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
     NodeProcess, NodeProcessRole, ServerOptions, TestHome, binary::tidegate_binary, faults::OtherBoot, http,
-    nodes, processes, wait,
+    nodes, processes, reserve_port, wait,
 };
 
 /// How many bytes of the server's log an error shows.
@@ -52,7 +50,7 @@ impl TestCluster {
         let data = options.data.clone().unwrap_or_else(|| home.path().join("data"));
         let port = match options.port {
             Some(port) => port,
-            None => free_port()?,
+            None => reserve_port()?,
         };
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let program = tidegate_binary()?;
@@ -276,17 +274,6 @@ impl Drop for TestCluster {
         if let Err(error) = self.clean_up() {
             eprintln!("cannot clean up after the test: {error:#}");
             assert!(std::thread::panicking(), "cannot clean up after the test: {error:#}");
-        }
-    }
-}
-
-/// A port that no process uses at this moment, and that no earlier call has returned: its server may not listen yet.
-pub(crate) fn free_port() -> Result<u16> {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
-        if GIVEN.lock().unwrap_or_else(PoisonError::into_inner).insert(port) {
-            return Ok(port);
         }
     }
 }

@@ -2,14 +2,14 @@
 
 use std::{
     fs,
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     process::{Child, Command, Stdio},
 };
 
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 
-use crate::{CommandResult, Podman, TestCluster, faults::requirements, wait};
+use crate::{CommandResult, Podman, TestCluster, faults::requirements, reserve_port, wait};
 
 /// The password of [`TestRegistry::LOGIN`], as the registry stores it.
 const PASSWORDS: &str = "ada:$2b$04$sZrUDwB464Qv1PIMASMnX.gVU2jUbn/ISfogjHCNW/n5zJZaHKyoa\n";
@@ -31,7 +31,7 @@ impl TestRegistry {
             return Ok(None);
         }
         let folder = TempDir::new()?;
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+        let address = format!("127.0.0.1:{}", reserve_port()?);
         let place = |name: &str| folder.path().join(name).display().to_string();
         fs::write(place("passwords"), PASSWORDS)?;
         let settings = serde_json::json!({

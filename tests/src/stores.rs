@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{cluster::free_port, faults::requirements::succeed, has_programs, wait};
+use crate::{faults::requirements::succeed, has_programs, reserve_port, wait};
 
 /// A server process that is killed when this is dropped.
 pub struct StoreServer {
@@ -64,7 +64,7 @@ impl Seaweed {
             return Ok(None);
         }
         let folder = TempDir::new()?;
-        let port = free_port()?;
+        let port = reserve_port()?;
         let user = |name: &str, actions: &[&str]| json!({"name": name, "credentials": [{"accessKey": name, "secretKey": Self::key(name)}], "actions": actions});
         let all = ["Admin", "Read", "Write", "List"];
         let users = [user("one", &all), user("two", &all), user("reader", &["Read", "List"])];
@@ -98,7 +98,7 @@ impl Seaweed {
             "filer.port.grpc",
             "s3.port.grpc",
         ] {
-            command.arg(format!("-{part}={}", free_port()?));
+            command.arg(format!("-{part}={}", reserve_port()?));
         }
         let store = Self(StoreServer::start(&mut command, port, folder)?);
         wait::until("SeaweedFS to take a file", || {
@@ -175,7 +175,7 @@ impl SftpServer {
             return Ok(None);
         }
         let folder = TempDir::new()?;
-        let port = free_port()?;
+        let port = reserve_port()?;
         let host_key = Self::new_key(&folder.path().join("key"))?;
         fs::create_dir(folder.path().join("files"))?;
         let mut command = Command::new("rclone");

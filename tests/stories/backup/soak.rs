@@ -1,13 +1,13 @@
 //! Machines that joined follow a restored controller without a restart of their agents, and refuse the one that it replaced.
 
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tidegate_tests::{CommandResult, TestHome, tidegate_binary, wait};
+use tidegate_tests::{CommandResult, TestHome, reserve_port, tidegate_binary, wait};
 
 use super::{copy_folder, says};
 
@@ -35,7 +35,7 @@ impl LoopbackSite {
 
     fn choose_address(&mut self) -> Result<String> {
         let listen = UdpSocket::bind("127.0.0.1:0")?.local_addr()?;
-        let http = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let http = SocketAddr::from(([127, 0, 0, 1], reserve_port()?));
         self.url = format!("https://{http}");
         self.configure(listen)?;
         Ok(listen.to_string())

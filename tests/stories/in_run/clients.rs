@@ -1,16 +1,11 @@
 //! Unchanged scripts with MLflow's clients 2.17 and 3 inside runs, and the real TensorBoard on a live run.
 
-use std::{
-    fs,
-    net::{Ipv4Addr, TcpListener},
-    path::Path,
-    process::Stdio,
-};
+use std::{fs, net::SocketAddr, path::Path, process::Stdio};
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use tidegate_tests::{CommandResult, Replicas, TestCaller, TestCluster, tool_in, wait};
+use tidegate_tests::{CommandResult, Replicas, TestCaller, TestCluster, reserve_port, tool_in, wait};
 
 use super::{GatedRun, scalar, values};
 use crate::clients::mlflow::CLIENTS;
@@ -171,7 +166,7 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
     };
     let cluster = TestCluster::up()?;
     let run = GatedRun::start(&cluster, "train", json!({}))?;
-    let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+    let address = SocketAddr::from(([127, 0, 0, 1], reserve_port()?));
     let mut command = cluster.command();
     command.args([
         "tensorboard",

@@ -4,12 +4,11 @@ mod clients;
 
 use std::{
     io::{BufRead, BufReader},
-    net::{Ipv4Addr, TcpListener},
     process::{Child, Stdio},
 };
 
 use anyhow::{Context, Result, ensure};
-use tidegate_tests::{TestCaller, TestCluster, wait};
+use tidegate_tests::{TestCaller, TestCluster, reserve_port, wait};
 
 /// Starts `run open`. Returns its process, a client for the address that it prints, and the path of the first page.
 fn open(cluster: &TestCluster, service: &str) -> Result<(Child, TestCaller, String)> {
@@ -32,7 +31,7 @@ fn start(cluster: &TestCluster, job: &str) -> Result<()> {
 #[test]
 fn a_port_of_a_run_is_open_to_its_owner_until_the_run_ends() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
+    let port = reserve_port()?;
     let job = format!(
         "command: seq 500000 > long; python3 -m http.server --bind 127.0.0.1 {port}\n\
          services: {{files: {{type: custom, port: {port}}}, Studio: {{type: Studio}}}}\n"

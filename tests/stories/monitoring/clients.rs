@@ -2,14 +2,14 @@
 
 use std::{
     fs,
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::Path,
     process::{Child, Command, Stdio},
 };
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tidegate_tests::{Replicas, TestCaller, has_programs, wait};
+use tidegate_tests::{Replicas, TestCaller, has_programs, reserve_port, wait};
 
 use super::{BROKEN_PROVIDER, silence_a_node};
 
@@ -34,7 +34,7 @@ impl Prometheus {
             "rule_files": [cluster.home().write("alerts.yml", rules.join("\n"))?],
             "scrape_configs": [{"job_name": "lab", "authorization": {"credentials": token}, "static_configs": [{"targets": targets}]}],
         });
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let address = SocketAddr::from(([127, 0, 0, 1], reserve_port()?));
         cluster.home().write("prometheus.yml", settings.to_string())?;
         let mut command = Command::new("prometheus");
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--log.level=error"]);
