@@ -4,6 +4,7 @@
 
 mod pace;
 mod purpose;
+mod py_spy;
 pub(crate) mod stacks;
 
 use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Instant};

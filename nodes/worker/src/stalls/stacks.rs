@@ -10,7 +10,6 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use serde::Deserialize;
 use tidegate_keeper::{
     counters::{MachineProcesses, RunCounters},
     procfs::{self, ProcfsProcess},
@@ -25,10 +24,11 @@ use tidegate_scheduler::stored;
 use tidegate_transport::{bulk::BulkStream, error::BulkError};
 use tidegate_wire::{
     bulk::{BlobData, BulkRefusal, BulkReply, MAX_DATA},
-    stacks::{DumpedFrame, DumpedProcess, DumpedThread, MAX_DUMP_BYTES, StackDump},
+    stacks::{DumpedProcess, DumpedThread, MAX_DUMP_BYTES, StackDump},
 };
 use tokio::sync::Semaphore;
 
+use super::py_spy::{parse_threads, shortened};
 use crate::{
     clock::AgentClock,
     enter::{EnterRefusal, RunningCommand},
@@ -43,9 +43,6 @@ const CALL_LIMIT: Duration = Duration::from_secs(8);
 /// The process is not paused, so a stack can change while it is read.
 const TRIES: usize = 4;
 const MAX_PROCESSES: usize = 128;
-const MAX_THREADS: usize = 32;
-const MAX_FRAMES: usize = 200;
-const MAX_TEXT: usize = 200;
 /// The part of a dump that is left for its problems.
 const PROBLEM_BYTES: usize = MAX_PROCESSES << 10;
 
@@ -69,22 +66,6 @@ enum DumpError {
     NotRunning(#[from] EnterRefusal),
     #[error("py-spy failed: {0}")]
     Io(#[from] io::Error),
-}
-
-/// A thread, as `py-spy dump --json` prints it.
-#[derive(Deserialize)]
-struct SpiedThread {
-    thread_name: Option<String>,
-    os_thread_id: Option<i64>,
-    frames: Vec<SpiedFrame>,
-}
-
-#[derive(Deserialize)]
-struct SpiedFrame {
-    name: String,
-    filename: String,
-    short_filename: Option<String>,
-    line: i32,
 }
 
 /// Returns an encoded [`StackDump`], which also says what has gone wrong.
@@ -187,13 +168,7 @@ fn dump_process(
     program: &Path,
     ProcfsProcess { pid, parent, .. }: ProcfsProcess,
 ) -> Result<DumpedProcess, DumpError> {
-    let mut threads = ask_py_spy(program, pid)?;
-    let is_main = |thread: &SpiedThread| {
-        thread.os_thread_id == Some(pid.into()) || thread.thread_name.as_deref() == Some("MainThread")
-    };
-    if let Some(main) = threads.iter().position(is_main) {
-        threads.swap(0, main);
-    }
+    let threads = ask_py_spy(program, pid)?;
     let number = |name: &str| procfs::environment_variable(pid, name)?.parse::<u32>().ok();
     Ok(DumpedProcess {
         pid,
@@ -202,11 +177,11 @@ fn dump_process(
             .into_iter()
             .find_map(number),
         local_rank: number(env_vars::LOCAL_RANK),
-        threads: threads.iter().take(MAX_THREADS).map(SpiedThread::dumped).collect(),
+        threads,
     })
 }
 
-fn ask_py_spy(program: &Path, pid: i32) -> Result<Vec<SpiedThread>, DumpError> {
+fn ask_py_spy(program: &Path, pid: i32) -> Result<Vec<DumpedThread>, DumpError> {
     let mut complaint = String::new();
     for _ in 0..TRIES {
         let mut command = Command::new(program);
@@ -214,7 +189,7 @@ fn ask_py_spy(program: &Path, pid: i32) -> Result<Vec<SpiedThread>, DumpError> {
         command.args(["dump", "--json", "--nonblocking", "--pid", &pid.to_string()]);
         let output = exchange(&mut command, Vec::new(), CALL_LIMIT)?;
         if output.status.success() {
-            return Ok(serde_json::from_slice(&output.stdout)?);
+            return Ok(parse_threads(&output.stdout, pid)?);
         }
         complaint = shortened(
             String::from_utf8_lossy(&output.stderr).trim().lines().next().unwrap_or("it gave no reason"),
@@ -225,22 +200,4 @@ fn ask_py_spy(program: &Path, pid: i32) -> Result<Vec<SpiedThread>, DumpError> {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(DumpError::Forbidden),
         _ => Err(DumpError::Failed(complaint)),
     }
-}
-
-impl SpiedThread {
-    fn dumped(&self) -> DumpedThread {
-        let frame = |frame: &SpiedFrame| DumpedFrame {
-            function: shortened(&frame.name),
-            file: shortened(frame.short_filename.as_ref().unwrap_or(&frame.filename)),
-            line: frame.line.try_into().unwrap_or(0),
-        };
-        DumpedThread {
-            name: shortened(self.thread_name.as_deref().unwrap_or_default()),
-            frames: self.frames.iter().take(MAX_FRAMES).map(frame).collect(),
-        }
-    }
-}
-
-fn shortened(text: &str) -> String {
-    text.chars().filter(|letter| !letter.is_control()).take(MAX_TEXT).collect()
 }
