@@ -94,12 +94,12 @@ struct SavingAttempt {
     activity: Mutex<SaveActivity>,
 }
 
-/// What others may know of an attempt's saves without waiting for its saver.
+/// The state of an attempt's saves, which can be read while its saver is locked.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SaveActivity {
     /// When the program last wrote to a checkpoint; 0 if it has not.
     pub(crate) last_write: WallMicros,
-    /// Further writes are not seen meanwhile.
+    /// A checkpoint is being uploaded. `last_write` is not updated until that ends.
     pub(crate) is_sending: bool,
     pub(crate) times: Option<SaveTimes>,
 }

@@ -57,9 +57,9 @@ pub(crate) struct RunApi {
 /// When an attempt has last used the API; 0 if it has not.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LastCalls {
-    /// Also one from an event file.
+    /// The last metric, including those read from TensorBoard's event files.
     pub(crate) metric: WallMicros,
-    /// A request that does not log, such as the wait for another run.
+    /// The last request that was not for logging, such as a wait for another run.
     pub(crate) request: WallMicros,
 }
 

@@ -29,16 +29,16 @@ pub(crate) use purpose::CommandPurpose;
 
 /// A longer gap between two readings means that the agent or the whole machine was paused.
 const LONGEST_GAP_MS: u64 = 30_000;
-/// A GPU with less load is idle, in percent.
-const IDLE_LOAD: u64 = 5;
+/// A GPU is idle below this utilisation.
+const IDLE_LOAD_PERCENT: u64 = 5;
 
-/// A running command, and what is wanted of its watch.
+/// A running command, and the times after which it is reported as stalled or idle.
 #[derive(Debug, Clone)]
 pub(crate) struct WatchedCommand {
     pub(crate) fence: Fence,
-    /// Its number in its distributed run, if it belongs to one.
+    /// The instance number, if the run is distributed.
     pub(crate) instance: Option<u32>,
-    /// It may be frozen or wait for controllers, so time does not count now.
+    /// The command may be frozen or waiting for a controller, so this time does not count towards a stall.
     pub(crate) is_excused: bool,
     pub(crate) stall_after: Option<Millis>,
     pub(crate) idle_after: Option<Millis>,
@@ -55,7 +55,7 @@ pub(crate) struct StallWatch {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct CommandWatch {
-    /// Its `tidegate.prepare` has ended, or it has none.
+    /// The job's `tidegate.prepare` script has ended, or the job has none.
     is_prepared: bool,
     pace: CommandPace,
     stdout: ChangeMark,
@@ -64,10 +64,16 @@ struct CommandWatch {
     metrics: ChangeMark,
     checkpoint: ChangeMark,
     requests: ChangeMark,
-    /// The bytes that its processes had read and written at the last reading.
-    transferred: (u64, u64),
+    /// The bytes that the command's processes had read and written at the last reading.
+    transferred: IoByteCounts,
     gpus_idle: Millis,
     is_idle_reported: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+struct IoByteCounts {
+    read: u64,
+    written: u64,
 }
 
 /// The last value of something that changes when a command acts, such as the time of a file.
@@ -75,7 +81,7 @@ struct CommandWatch {
 struct ChangeMark(u64);
 
 impl ChangeMark {
-    /// Returns whether the value is new. 0 is no value: a restarted agent has forgotten some.
+    /// Returns whether the value is new. 0 means unknown, as after a restart of the agent, and is ignored.
     fn update(&mut self, value: u64) -> bool {
         value != 0 && std::mem::replace(&mut self.0, value) != value
     }
@@ -105,7 +111,7 @@ impl StallWatch {
         )
     }
 
-    /// Looks at these commands, forgets all others, and returns their stalls. The meter gets the times of their saves. Blocks.
+    /// Returns the stalls of these commands, and forgets all other commands. Adds their checkpoint times to `meter`. Blocks.
     pub(crate) fn read(&mut self, commands: &[WatchedCommand], meter: &mut NodeMeter) -> Vec<StallReport> {
         let gap = std::mem::replace(&mut self.last_reading, Instant::now()).elapsed().as_millis() as u64;
         let mut known = std::mem::take(&mut self.commands);
@@ -121,37 +127,48 @@ impl StallWatch {
             watch.is_prepared = watch.is_prepared || !is_preparing(&folder);
             if watch.is_prepared {
                 let cpu_milli = usage.cpu_milli.latest.unwrap_or(0);
-                let reading =
-                    PaceReading { millis, cpu_milli, ..watch.look(&self.preparer, fence, &folder, pids) };
+                let reading = PaceReading {
+                    millis,
+                    cpu_milli,
+                    ..watch.read_activity(&self.preparer, fence, &folder, pids)
+                };
                 watch.pace.instance = command.instance;
                 watch.pace.add(&reading, command.stall_after);
                 watch.add_gpus(usage, millis, command.idle_after);
             }
-            let stall = watch
-                .pace
-                .stall()
-                .filter(|(kind, _)| *kind != StallKind::Silent || command.instance.is_some());
-            let idle = watch.is_idle_reported.then_some((StallKind::IdleGpus, watch.gpus_idle));
-            stalls.extend(stall.into_iter().chain(idle).map(|(kind, quiet)| StallReport {
-                fence,
-                kind,
-                quiet,
-            }));
+            stalls.extend(watch.reports(command));
             self.commands.insert(fence.0, watch);
         }
-        // The next agent must not contradict what the leader is about to be told.
-        let found = stalls.iter().map(|stall| (stall.fence, stall.kind)).collect();
-        if std::mem::replace(&mut self.found, found) != self.found
-            && let Err(error) = self.save()
-        {
-            tracing::warn!(%error, "cannot note the stalls of attempts for a later agent");
+        // Save a change at once, so that a restarted agent does not contradict what the leader is about to be told.
+        let found: Vec<_> = stalls.iter().map(|stall| (stall.fence, stall.kind)).collect();
+        if found != self.found {
+            self.found = found;
+            if let Err(error) = self.save() {
+                tracing::warn!(%error, "cannot save the stalls of attempts for a restarted agent");
+            }
         }
         stalls
     }
 }
 
 impl CommandWatch {
-    fn look(
+    fn reports(&self, command: &WatchedCommand) -> Vec<StallReport> {
+        let fence = command.fence;
+        let mut reports = Vec::new();
+        // Mere silence matters only in a distributed run, which stalls once all of its instances are quiet.
+        if let Some((kind, quiet)) = self.pace.stall()
+            && (kind != StallKind::Silent || command.instance.is_some())
+        {
+            reports.push(StallReport { fence, kind, quiet });
+        }
+        if self.is_idle_reported {
+            reports.push(StallReport { fence, kind: StallKind::IdleGpus, quiet: self.gpus_idle });
+        }
+        reports
+    }
+
+    /// Finds out what the command has done since the last reading.
+    fn read_activity(
         &mut self,
         preparer: &Preparer,
         fence: Fence,
@@ -160,9 +177,9 @@ impl CommandWatch {
     ) -> PaceReading {
         let calls = preparer.api.last_calls(fence);
         let saves = preparer.checkpoints.activity(fence);
-        let (read, written) = transferred(pids);
-        let (read_before, written_before) = std::mem::replace(&mut self.transferred, (read, written));
-        // `|` lets every mark take its new value.
+        let before = self.transferred;
+        self.transferred = transferred(pids);
+        // Unlike `||`, `|` does not short-circuit, so every mark is updated.
         PaceReading {
             has_printed: self.stdout.update(last_write(&folder.stdout()))
                 | self.stderr.update(last_write(&folder.stderr())),
@@ -170,8 +187,8 @@ impl CommandWatch {
                 | self.metrics.update(calls.metric.0)
                 | self.checkpoint.update(saves.last_write.0),
             uses_cluster: self.requests.update(calls.request.0) | saves.is_sending,
-            read_bytes: read.saturating_sub(read_before),
-            written_bytes: written.saturating_sub(written_before),
+            read_bytes: self.transferred.read.saturating_sub(before.read),
+            written_bytes: self.transferred.written.saturating_sub(before.written),
             ..PaceReading::default()
         }
     }
@@ -179,7 +196,7 @@ impl CommandWatch {
     /// Time in which a GPU cannot be read does not count.
     fn add_gpus(&mut self, usage: &AttemptUsage, millis: u64, idle_after: Option<Millis>) {
         let loads = || usage.gpus.iter().filter(|gpu| gpu.is_held).map(|gpu| gpu.load_percent.latest);
-        if loads().flatten().any(|load| load >= IDLE_LOAD) {
+        if loads().flatten().any(|load| load >= IDLE_LOAD_PERCENT) {
             self.gpus_idle = Millis(0);
             self.is_idle_reported = false;
         } else if loads().next().is_some() && loads().all(|load| load.is_some()) {
@@ -203,9 +220,12 @@ fn last_write(file: &Path) -> u64 {
 }
 
 /// The bytes that processes and their ended children have read and written. Reads of mapped files are only in `read_bytes`.
-fn transferred(pids: &[i32]) -> (u64, u64) {
-    pids.iter().filter_map(|pid| procfs::read_text(*pid, "io")).fold((0, 0), |(read, written), text| {
+fn transferred(pids: &[i32]) -> IoByteCounts {
+    let mut total = IoByteCounts::default();
+    for text in pids.iter().filter_map(|pid| procfs::read_text(*pid, "io")) {
         let count = |name| counters::value(&text, name).unwrap_or(0);
-        (read + count("rchar:") + count("read_bytes:"), written + count("wchar:"))
-    })
+        total.read += count("rchar:") + count("read_bytes:");
+        total.written += count("wchar:");
+    }
+    total
 }

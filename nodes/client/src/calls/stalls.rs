@@ -6,7 +6,7 @@ use crate::request::{present, segment};
 use std::time::Duration;
 use tidegate_api::{GoodputReport, RunGoodput, RunStacks};
 
-/// The server waits for nodes that hang, or reads much of its history.
+/// Extra time for an answer, since the server may wait for a node that hangs, or read much of its history.
 const SERVER_WAIT: Duration = Duration::from_secs(60);
 
 impl Client {

@@ -5,7 +5,7 @@ use tidegate_scheduler::stall::StallReport;
 use super::{AttemptStage, Attempts, Fence, FromWorker, Millis, stage::AgentAttempt};
 use crate::stalls::{CommandPurpose, WatchedCommand};
 
-/// The times of the rules that an attempt's job or pool has.
+/// The `after` of the rules `on_stall` and `on_idle_gpus` that apply to an attempt.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RuleTimes {
     pub(super) no_progress: Option<Millis>,
@@ -13,9 +13,9 @@ pub(super) struct RuleTimes {
 }
 
 impl Attempts {
-    /// Takes the cluster's setting, which only a leader that knows stalls sends.
-    pub(crate) fn set_stall_after(&mut self, least: Millis) {
-        if self.stall_after.replace(least).is_none() {
+    /// Sets `workers.stall_after`. Leaders of earlier releases do not send it, and are not told of stalls.
+    pub(crate) fn set_stall_after(&mut self, after: Millis) {
+        if self.stall_after.replace(after).is_none() {
             self.report_stalls();
         }
     }
@@ -27,7 +27,7 @@ impl Attempts {
     }
 
     pub(crate) fn watched_commands(&self) -> Vec<WatchedCommand> {
-        let setting = self.stall_after.filter(|least| least.0 > 0);
+        let setting = self.stall_after.filter(|after| after.0 > 0);
         let watched = |attempt: &AgentAttempt| {
             let purpose =
                 attempt.record.as_ref()?.purpose.filter(|purpose| *purpose != CommandPurpose::Endpoint)?;

@@ -1,4 +1,4 @@
-//! Finds out from the times of its files when a program saves, and how long that takes it.
+//! Infers from file timestamps when a program saves a checkpoint, and how long a save takes.
 
 use std::{collections::BTreeMap, fs, time::UNIX_EPOCH};
 
@@ -25,7 +25,7 @@ fn modified(stamp: &FileStamp) -> u64 {
     stamp.modified.max(0).cast_unsigned() / 1000
 }
 
-/// The times of an attempt that has begun with these files.
+/// The initial times of an attempt that resumes from the `restored` files.
 pub(super) fn at_start(restored: &FileStamps) -> SaveTimes {
     let files = with_role(restored, SavedRole::State).filter(|(_, stamp)| stamp.is_file());
     let newest = files.map(|(_, stamp)| modified(stamp)).max();
@@ -41,7 +41,7 @@ impl SaveTimer {
             if !stamp.is_file() || before == Some(stamp) {
                 continue;
             }
-            // A file that is overwritten keeps its time of birth, so only its first change that is seen tells.
+            // A file that is overwritten keeps its time of birth, so its write is dated from the first change that is seen.
             let born = || {
                 let time = fs::symlink_metadata(place_of(folder, path)).ok()?.created().ok()?;
                 let is_new = before.is_none_or(|before| before.inode != stamp.inode);

@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::{stall::StallKind, time::Millis};
 
-/// A stall lasts this many times as long as the longest pause before it.
+/// A pause becomes a stall only when it is this many times as long as the longest earlier pause.
 const PAUSE_FACTOR: u64 = 10;
-/// A command has a pace once it has advanced in this many readings.
+/// A command can stall only after it has advanced in this many readings.
 const LEAST_ADVANCES: u32 = 3;
-/// Output that ends within this fraction of the least stall may be the messages of a start.
+/// Output that stops within `stall_after` divided by this may be only start-up messages.
 const START_DIVISOR: u64 = 6;
-/// From this mean use on a command computes, in thousandths of a CPU.
+/// A command counts as computing if it uses at least this many thousandths of a CPU on average.
 const COMPUTING_MILLI: u64 = 100;
 /// Transfers are averaged over this time, so that the bursts of a monitoring thread hide no stall.
 const TRANSFER_WINDOW_MS: u64 = 60_000;
@@ -20,12 +20,12 @@ const READ_RATE: u64 = 1 << 20;
 /// What a command has done since the previous reading.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct PaceReading {
-    /// The time that counts; 0 while the command may be held up by Tidegate itself.
+    /// The elapsed time, or 0 while the command may be held up by Tidegate itself.
     pub(super) millis: u64,
     pub(super) has_printed: bool,
-    /// It has logged a metric, reported its progress or written a checkpoint.
+    /// The command has logged a metric, reported its progress or written a checkpoint.
     pub(super) has_reported: bool,
-    /// It has asked the API for something, or its checkpoint is being sent.
+    /// The command has called the API, or its checkpoint is being uploaded.
     pub(super) uses_cluster: bool,
     pub(super) cpu_milli: u64,
     pub(super) read_bytes: u64,
@@ -35,16 +35,18 @@ pub(super) struct PaceReading {
 /// How a command has advanced so far. Times are in milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct CommandPace {
-    /// Its number in its distributed run, if it belongs to one.
+    /// The instance number, if the run is distributed.
     pub(super) instance: Option<u32>,
     advances: u32,
     has_reported: bool,
-    /// The time since its first advance, and what that was at its latest.
+    /// The time since the first advance.
     age: u64,
+    /// The value of `age` at the latest advance.
     age_at_advance: u64,
     longest_pause: u64,
-    /// The time since its last sign of life, and the CPU that it has used meanwhile in thousandths.
+    /// The time since the last sign of life.
     quiet: u64,
+    /// The CPU time used during `quiet`, in microseconds.
     quiet_cpu: u64,
     window: TransferWindow,
     /// Only a sign of life ends a stall, even if the settings change.
@@ -73,9 +75,10 @@ impl TransferWindow {
 }
 
 impl CommandPace {
-    /// `least` is the shortest stall; `None` if stalls are not wanted.
-    pub(super) fn add(&mut self, reading: &PaceReading, least: Option<Millis>) {
-        let window = least.map_or(TRANSFER_WINDOW_MS, |least| TRANSFER_WINDOW_MS.min(least.0 / 4));
+    /// `stall_after` is the shortest pause that can be a stall; `None` turns detection off.
+    pub(super) fn add(&mut self, reading: &PaceReading, stall_after: Option<Millis>) {
+        let window =
+            stall_after.map_or(TRANSFER_WINDOW_MS, |stall_after| TRANSFER_WINDOW_MS.min(stall_after.0 / 4));
         let has_advanced = reading.has_printed || reading.has_reported;
         if self.advances > 0 {
             self.age += reading.millis;
@@ -87,24 +90,24 @@ impl CommandPace {
         }
         self.quiet += reading.millis;
         self.quiet_cpu += reading.millis * reading.cpu_milli;
-        let Some(least) = least.filter(|least| self.quiet >= least.0) else { return };
-        if self.quiet >= self.longest_pause * PAUSE_FACTOR && self.used_to_advance(least) {
+        let Some(stall_after) = stall_after.filter(|stall_after| self.quiet >= stall_after.0) else { return };
+        if self.quiet >= self.longest_pause * PAUSE_FACTOR && self.used_to_advance(stall_after) {
             self.stall = Some(StallKind::NoProgress);
-        } else if !self.used_to_advance(least) || self.instance > Some(0) {
-            // Further instances often write only a rare checkpoint or warning, so the run does not wait for their pauses.
+        } else if !self.used_to_advance(stall_after) || self.instance > Some(0) {
+            // Instances other than the first often write only a rare checkpoint or warning, so their pauses are ignored.
             self.stall.get_or_insert(StallKind::Silent);
         }
     }
 
     fn end_pause(&mut self, has_advanced: bool) {
-        // Someone who copies files out of a stalled run does not show that such pauses are normal.
+        // A stall that ends without progress, as when someone copies files out of the run, is not a normal pause.
         if self.advances > 0 && (has_advanced || self.stall.is_none()) {
             self.longest_pause = self.longest_pause.max(self.quiet);
         }
         if has_advanced {
             self.age_at_advance = self.age;
             self.advances = self.advances.saturating_add(1);
-            // Its own output and checkpoints are no transfer.
+            // The bytes of logs and checkpoints must not count again as a transfer.
             self.window = TransferWindow::default();
         }
         self.quiet = 0;
@@ -113,14 +116,14 @@ impl CommandPace {
     }
 
     /// A busy CPU excuses only a command that has printed nothing since its start: a waiting collective spins too.
-    fn used_to_advance(&self, least: Millis) -> bool {
-        let is_past_start = self.has_reported || self.age_at_advance >= least.0 / START_DIVISOR;
+    fn used_to_advance(&self, stall_after: Millis) -> bool {
+        let is_past_start = self.has_reported || self.age_at_advance >= stall_after.0 / START_DIVISOR;
         // An idle instance may be a driver whose workers compute.
         let is_idle = self.instance.is_none() && self.quiet_cpu < self.quiet * COMPUTING_MILLI;
         self.advances >= LEAST_ADVANCES && (is_past_start || is_idle)
     }
 
-    /// The kind of its stall, and how long it has been quiet.
+    /// The kind of the current stall, and how long the command has been quiet.
     pub(super) fn stall(&self) -> Option<(StallKind, Millis)> {
         Some((self.stall?, Millis(self.quiet)))
     }

@@ -11,9 +11,9 @@ const EXECUTOR: &str = "exec sh \"$AZURE_ML_INPUT_start\" serve ";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CommandPurpose {
     Batch,
-    /// It never stalls, but its GPUs may idle.
+    /// A notebook or a similar session. It never stalls, but its GPUs may idle.
     Interactive,
-    /// It is not watched at all.
+    /// An instance of a deployment, which is not watched at all.
     Endpoint,
 }
 
@@ -23,7 +23,7 @@ impl CommandPurpose {
         if job.command.starts_with(ENDPOINT) {
             Self::Endpoint
         } else if job.tidegate.on_stall.is_some() {
-            // Trainings declare services too, for debugging. The job's own rule says what it is.
+            // A training may declare services for debugging, so a job with its own rule is always watched.
             Self::Batch
         } else if services.any(|kind| kind != ServiceKind::TensorBoard) || waits_for_people(&job.command) {
             Self::Interactive

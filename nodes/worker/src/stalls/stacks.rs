@@ -43,7 +43,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(8);
 /// The process is not paused, so a stack can change while it is read.
 const TRIES: usize = 4;
 const MAX_PROCESSES: usize = 128;
-/// The part of a dump that is left for its problems.
+/// The bytes of a dump that are reserved for error messages.
 const PROBLEM_BYTES: usize = MAX_PROCESSES << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -128,7 +128,7 @@ async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal
     let mut bytes = PROBLEM_BYTES;
     while let Some((process, answer)) = answers.next().await {
         match answer? {
-            // Its id may now be that of a process of someone else.
+            // The pid may have been reused, so these could be the stacks of another user's process.
             _ if !process.is_alive() => {}
             Ok(dumped) => {
                 bytes += stored::write(&dumped).len();
@@ -157,7 +157,7 @@ fn python_processes(command: &RunningCommand) -> Vec<ProcfsProcess> {
     processes
 }
 
-/// A process's name does not tell: it is that of a script, or a title that the program has set.
+/// Looks for Python among the mapped files, because a process may be named after its script or set its own title.
 fn has_interpreter(pid: i32) -> bool {
     let maps = procfs::read_text(pid, "maps").unwrap_or_default();
     let mut files = maps.lines().filter_map(|line| Some(line.rsplit_once('/')?.1));

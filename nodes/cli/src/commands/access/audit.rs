@@ -1,4 +1,4 @@
-//! `tidegate audit` lists the changes that users have made.
+//! `tidegate audit` lists changes, sign-ins and refused requests.
 
 use crate::commands::run::list::note_next_page;
 use crate::error::CliError;

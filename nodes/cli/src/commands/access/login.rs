@@ -84,7 +84,7 @@ impl LoginArgs {
         format.print(&ContextView::of(&context, true), |_| String::new())
     }
 
-    /// The token that is given, or else one from a sign-in. Without a terminal, only `--with` waits for a person.
+    /// Returns the given token, or signs in to get one. Without a terminal, it signs in only if `--with` asks for that.
     fn token(&self, global: &GlobalOptions, anonymous: &Client) -> Result<String, CliError> {
         let may_sign_in = match self.with {
             Some(method) => method != LoginMethod::Token,
@@ -157,7 +157,7 @@ fn connect(
 fn offered_issuer(anonymous: &Client) -> Result<Option<IssuerView>, ClientError> {
     match anonymous.sign_in_methods() {
         Ok(methods) => Ok(methods.issuer),
-        // An earlier release wants a token before it says that it has no such route.
+        // Earlier releases lack the route, and answer 401 to a request without a token.
         Err(ClientError::Refused(problem)) if problem.status == 401 => Ok(None),
         Err(error) => Err(error),
     }

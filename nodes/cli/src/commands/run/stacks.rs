@@ -70,8 +70,8 @@ fn array_index(details: &RunDetails, element: u32) -> Option<u32> {
 
 fn paragraph(group: &StackGroup, all_threads: bool) -> String {
     let mut lines = vec![group.title.clone()];
-    for (position, thread) in group.threads.iter().enumerate().take(if all_threads { usize::MAX } else { 1 })
-    {
+    let shown = if all_threads { group.threads.len() } else { 1 };
+    for (position, thread) in group.threads.iter().enumerate().take(shown) {
         if position > 0 {
             lines.push(format!("  thread {}", thread.name));
         }

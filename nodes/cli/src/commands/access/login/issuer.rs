@@ -57,7 +57,7 @@ pub(super) fn with_code(client: &Client, issuer: &IssuerView) -> Result<String, 
     }
 }
 
-/// Returns the token.
+/// Prints who has signed in and until when, and returns the token.
 fn announce(SignInView { user, token, renewable, ends_at }: SignInView) -> String {
     let ends = format!("{:.16} UTC", ends_at.0.replace('T', " "));
     if renewable {

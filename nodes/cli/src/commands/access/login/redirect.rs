@@ -1,4 +1,4 @@
-//! Waits on loopback for the browser that the issuer sends back.
+//! Waits on loopback for the issuer to redirect the browser after a sign-in.
 
 use anyhow::Context as _;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
@@ -31,7 +31,7 @@ impl RedirectListener {
         };
         let first = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(advice)?;
         let port = first.local_addr()?.port();
-        // `localhost` has two addresses, and another user who listens at the second would get the browser.
+        // `localhost` has two addresses, and another user who listens at the second would receive the authorization code.
         let listeners = match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
             Ok(second) => vec![first, second],
             Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(error).with_context(advice),

@@ -1,4 +1,4 @@
-//! `tidegate usage --storage` shows what takes the room in each workspace.
+//! `tidegate usage --storage` shows what uses the storage of each workspace.
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
