@@ -17,6 +17,8 @@ pub(super) enum RemovedRows {
     Run,
     /// All rows of a tracked item. Its number stands in place of the run's.
     Tracked,
+    /// One row of a metric's points, which were withdrawn. The row's id stands in place of the run's.
+    Points,
 }
 
 impl RemovedRows {
@@ -27,6 +29,7 @@ impl RemovedRows {
             Self::NotCompleted => -1,
             Self::Run => -2,
             Self::Tracked => -3,
+            Self::Points => -4,
         }
     }
 
@@ -36,6 +39,7 @@ impl RemovedRows {
             -1 => Some(Self::NotCompleted),
             -2 => Some(Self::Run),
             -3 => Some(Self::Tracked),
+            -4 => Some(Self::Points),
             element => u32::try_from(element).ok().map(Self::Element),
         }
     }
@@ -70,6 +74,10 @@ pub(super) fn replay(db: &Connection, index: i64, run: i64, rows: RemovedRows) -
         }
         RemovedRows::Run => drop_run(db, run)?,
         RemovedRows::Tracked => drop_tracked(db, run)?,
+        RemovedRows::Points => {
+            db.prepare_cached("DELETE FROM tracked_points WHERE id = ?1 AND changed <= ?2")?
+                .execute((run, index))?;
+        }
     }
     Ok(())
 }

@@ -210,3 +210,33 @@ fn a_kept_run_outlasts_its_job_without_its_files_also_in_a_copy() {
     assert_eq!(fixture.tracked(&id), (expected, values));
     assert!(!copy.referenced().unwrap().contains(&file.digest));
 }
+
+#[test]
+fn a_copy_removes_withdrawn_points_and_keeps_those_that_reuse_their_row() {
+    let mut fixture = HistoryFixture::new();
+    let (_, attempt, id) = fixture.running("train");
+    let folder = TempDir::new().unwrap();
+    let copy = open(folder.path());
+    let withdraw = || TrackingChange::Withdraw("loss".into());
+    let rounds = [(vec![loss(1, 0.9)], 1), (vec![withdraw(), loss(2, 0.8)], 1), (vec![withdraw()], 0)];
+    for (changes, row_count) in rounds {
+        for change in changes {
+            fixture.track(Some(attempt), ItemKind::Run, &id, change).unwrap();
+        }
+        let piece = fixture.history().export(&copy.copy_cursor(), fixture.state.applied()).unwrap();
+        copy.import(&piece).unwrap();
+        let copied = dump(folder.path(), &["tracked_points"]);
+        assert_eq!(copied, dump(fixture.folder.path(), &["tracked_points"]));
+        assert_eq!(copied.lines().count(), row_count);
+    }
+}
+
+#[test]
+fn a_withdrawal_leaves_no_record_while_an_earlier_release_may_copy_it() {
+    let mut fixture = HistoryFixture::new();
+    let (_, attempt, id) = fixture.running("train");
+    for change in [loss(1, 0.9), TrackingChange::Withdraw("loss".into())] {
+        fixture.track_as(("ann", None), Some(attempt), ItemKind::Run, &id, change).unwrap();
+    }
+    assert_eq!(dump(fixture.folder.path(), &["gone", "tracked_points"]), "");
+}

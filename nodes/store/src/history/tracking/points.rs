@@ -5,10 +5,12 @@ use std::collections::HashSet;
 
 use rusqlite::{Connection, OptionalExtension};
 use serde::{Deserialize, Serialize};
+use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::stored;
 
 use super::values::ValueStamp;
 use super::{ValueKind, values};
+use crate::history::removed::{self, RemovedRows};
 use crate::history::rows::unpack;
 
 const POINT_BYTES: usize = 24;
@@ -236,18 +238,26 @@ fn has_steps(db: &Connection, item: i64, metric: i64) -> rusqlite::Result<bool> 
 }
 
 /// Removes the points of an attempt. Those that they had replaced count again, and those of users stay.
+///
+/// With `records_removal`, a controller that catches up by copying history removes them too.
 pub(super) fn withdraw(
     db: &Connection,
     item: i64,
     key: &str,
     ValueStamp { index, attempt }: ValueStamp,
+    records_removal: bool,
 ) -> rusqlite::Result<()> {
     let place = (item, ValueKind::Metric, key);
     let Some(metric) = values::get(db, place, |row| row.get::<_, i64>(2))? else { return Ok(()) };
-    db.prepare_cached(
-        "DELETE FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3 AND attempt != 0",
-    )?
-    .execute((item, metric, attempt))?;
+    let mut delete = db.prepare_cached(
+        "DELETE FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3 AND attempt != 0 RETURNING id",
+    )?;
+    let deleted: Vec<u64> = delete.query_map((item, metric, attempt), |row| row.get(0))?.collect::<Result<_, _>>()?;
+    if records_removal {
+        for row in deleted {
+            removed::record(db, index, RunId(row), RemovedRows::Points)?;
+        }
+    }
     let rest = counting(db, item, metric, false)?;
     let latest = rest.iter().map(|(_, attempt)| *attempt).max().unwrap_or(0);
     let steps =

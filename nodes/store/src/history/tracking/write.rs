@@ -189,7 +189,11 @@ impl RequestWriter<'_> {
             TrackingChange::Move(name) => self.move_to(&item, &self.experiment_named(name)?.key)?,
             TrackingChange::Keep => self.put(&item, ValueKind::Attribute, KEPT, Some(b"true"))?,
             TrackingChange::Purge => self.purge_run(&item)?,
-            TrackingChange::Withdraw(key) => points::withdraw(self.db, item.id, key, self.stamp(&item))?,
+            TrackingChange::Withdraw(key) => {
+                // A controller of an earlier release would refuse a copy that has such a record.
+                let records_removal = self.request.has_lasting_results();
+                points::withdraw(self.db, item.id, key, self.stamp(&item), records_removal)?;
+            }
         }
         audit::note(self.db, event, audit_position, self.request, &item)?;
         Ok(item.key)
