@@ -240,3 +240,21 @@ fn a_withdrawal_leaves_no_record_while_an_earlier_release_may_copy_it() {
     }
     assert_eq!(dump(fixture.folder.path(), &["gone", "tracked_points"]), "");
 }
+
+#[test]
+fn points_without_steps_still_add_up_after_a_withdrawal() {
+    let mut fixture = HistoryFixture::new();
+    let (run, mut attempt, id) = fixture.running("train");
+    for value in [0.9, 0.8] {
+        fixture.track(Some(attempt), ItemKind::Run, &id, loss(0, value)).unwrap();
+        fixture.end(attempt, End::Exited { code: 1 });
+        fixture.retry("train", None);
+        attempt = fixture.start(run, 0);
+    }
+    for change in [loss(0, 0.7), TrackingChange::Withdraw("loss".into())] {
+        fixture.track(Some(attempt), ItemKind::Run, &id, change).unwrap();
+    }
+    let (item, values) = fixture.tracked(&id);
+    assert_eq!(values.metrics[0].1.count, 2);
+    assert_eq!(fixture.history().points(&item, "loss", false).unwrap().len(), 2);
+}

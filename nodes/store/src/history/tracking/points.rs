@@ -248,7 +248,8 @@ pub(super) fn withdraw(
     records_removal: bool,
 ) -> rusqlite::Result<()> {
     let place = (item, ValueKind::Metric, key);
-    let Some(metric) = values::get(db, place, |row| row.get::<_, i64>(2))? else { return Ok(()) };
+    let known = values::get(db, place, |row| Ok((row.get::<_, i64>(2)?, unpack::<PointSummary>(row, 0)?)))?;
+    let Some((metric, before)) = known else { return Ok(()) };
     let mut delete = db.prepare_cached(
         "DELETE FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3 AND attempt != 0 RETURNING id",
     )?;
@@ -258,11 +259,12 @@ pub(super) fn withdraw(
             removed::record(db, index, RunId(row), RemovedRows::Points)?;
         }
     }
-    let rest = counting(db, item, metric, false)?;
+    let rest = counting(db, item, metric, before.counts_all())?;
     let latest = rest.iter().map(|(_, attempt)| *attempt).max().unwrap_or(0);
     let steps =
         rest.iter().filter(|(_, attempt)| *attempt == latest && latest > 1).map(|(point, _)| point.step);
-    let newest = (latest, steps.min().unwrap_or(i64::MIN));
+    let replaces_from = if before.counts_all() { REPLACES_NOTHING } else { steps.min().unwrap_or(i64::MIN) };
+    let newest = (latest, replaces_from);
     let summary = rest.into_iter().map(|(point, _)| point).fold(None, PointSummary::with);
     let packed = summary.map(|summary| stored::write(&PointSummary { newest, ..summary }));
     values::put(db, place, ValueStamp { index, attempt: 0 }, packed.as_deref())
