@@ -258,3 +258,18 @@ fn points_without_steps_still_add_up_after_a_withdrawal() {
     assert_eq!(values.metrics[0].1.count, 2);
     assert_eq!(fixture.history().points(&item, "loss", false).unwrap().len(), 2);
 }
+
+#[test]
+fn users_delete_their_experiment_with_the_runs_of_their_restricted_tokens() {
+    for (user, run_owner, is_allowed) in
+        [("ann", "ann:contributor", true), ("ann:contributor", "ann", false), ("ann", "bob", false)]
+    {
+        let mut fixture = HistoryFixture::new();
+        let user = (user, Some(LASTING_RESULTS));
+        let experiment = fixture.track_as(user, None, ItemKind::Experiment, "", create("tuning")).unwrap();
+        let run = TrackingChange::Create(NewItem { experiment: experiment.clone(), ..NewItem::default() });
+        fixture.track_as((run_owner, Some(LASTING_RESULTS)), None, ItemKind::Run, "trial", run).unwrap();
+        let verdict = fixture.track_as(user, None, ItemKind::Experiment, &experiment, TrackingChange::SetDeleted(true));
+        assert_eq!(verdict.is_ok(), is_allowed, "a run of {run_owner}: {verdict:?}");
+    }
+}

@@ -447,13 +447,15 @@ impl RequestWriter<'_> {
         }
         let TrackingRequest { workspace, author, .. } = self.request;
         if !author.is_operator {
-            let mut others = self.db.prepare_cached(
-                "SELECT key FROM tracked WHERE workspace = ?1 AND kind = 1 AND experiment = ?2 AND owner != ?3 AND deleted = 0",
+            let mut query = self.db.prepare_cached(
+                "SELECT key, owner FROM tracked WHERE workspace = ?1 AND kind = 1 AND experiment = ?2 AND deleted = 0",
             )?;
-            if let Some(run) =
-                others.query_row((workspace, &item.key, &author.user), |row| row.get(0)).optional()?
-            {
-                return Err(TrackingRefusal::NotYours(ItemKind::Run, run).into());
+            let mut runs = query.query((workspace, &item.key))?;
+            while let Some(run) = runs.next()? {
+                let owner: String = run.get(1)?;
+                if !principal::covers(&author.user, &owner) {
+                    return Err(TrackingRefusal::NotYours(ItemKind::Run, run.get(0)?).into());
+                }
             }
         }
         // The second bit of a model is its experiment's. So a model that was deleted itself is not restored, as in MLflow.
