@@ -8,6 +8,7 @@ use tidegate_scheduler::time::WallMicros;
 use super::query::{EventFilter, HistoryCursor, QueryConditions, integer};
 use super::rows::{self, AttemptRow};
 use super::{HistoryError, RunHistory};
+use crate::cancellation;
 
 impl RunHistory {
     /// Shows events to `visit`, the newest first, until it returns `false`. Then returns the position after that event.
@@ -61,9 +62,12 @@ impl RunHistory {
         let query =
             format!("SELECT {} FROM attempts WHERE run = ?1 ORDER BY element, fence", rows::ATTEMPT_COLUMNS);
         Ok(self.inner.readers.read(|db| {
-            db.prepare_cached(&query)?
-                .query_map([run.0], rows::attempt)?
-                .try_for_each(|row| row.map(&mut *visit))
+            let mut query = db.prepare_cached(&query)?;
+            for row in query.query_map([run.0], rows::attempt)? {
+                cancellation::check()?;
+                visit(row?);
+            }
+            Ok(())
         })?)
     }
 

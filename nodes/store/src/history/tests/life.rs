@@ -194,3 +194,16 @@ fn a_start_time_beyond_the_range_of_sqlite_does_not_stop_history() {
     fixture.apply(vec![Command::Observed(Observation::Ended { node: NodeId(1), report })]);
     assert_eq!(fixture.history().run(run).unwrap().unwrap().ending, Some(Ending::Completed));
 }
+
+#[test]
+fn a_scan_of_attempts_stops_when_its_caller_has_left() {
+    let mut fixture = HistoryFixture::new();
+    let run = fixture.submit(submission("train", 1, "{}"));
+    fixture.start(run, 0);
+    let scan = || fixture.history().scan_attempts(run, &mut |_| {});
+    assert!(scan().is_ok());
+    let caller = crate::cancellation::CancelOnDrop::default();
+    let abandoned_scan = caller.attach(scan);
+    drop(caller);
+    assert!(abandoned_scan().is_err());
+}
