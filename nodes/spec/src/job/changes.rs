@@ -42,21 +42,51 @@ pub enum JobChangeError {
 impl CommandJob {
     /// A copy of the job with these changes, each as `KEY=VALUE`.
     pub fn with_changes(&self, changes: &[String]) -> Result<CommandJob, JobChangeError> {
-        changed(self, changes, scalar).or_else(|refusal| {
-            // If the types do not fit, try all values as text, and then as numbers in any spelling.
-            let others: [fn(&str) -> Value; 2] = [text, json];
-            others.into_iter().find_map(|read| changed(self, changes, read).ok()).ok_or(refusal)
+        changed(self, changes, ValueReading::AsTyped).or_else(|refusal| {
+            // The job's reader may have refused only the type of a value.
+            let fallbacks = [ValueReading::Text, ValueReading::Number];
+            fallbacks.into_iter().find_map(|reading| changed(self, changes, reading).ok()).ok_or(refusal)
         })
     }
 }
 
-fn changed(
-    job: &CommandJob,
-    changes: &[String],
-    read: fn(&str) -> Value,
-) -> Result<CommandJob, JobChangeError> {
+/// How the values of changes are converted to JSON.
+#[derive(Clone, Copy)]
+enum ValueReading {
+    /// As [`scalar`] converts them.
+    AsTyped,
+    /// Numbers and booleans are text.
+    Text,
+    /// Numbers may have any spelling, such as `0.50`.
+    Number,
+}
+
+impl ValueReading {
+    fn read(self, key: &str, typed: &str) -> Value {
+        match self {
+            Self::AsTyped => scalar(typed),
+            Self::Text => text(typed),
+            Self::Number if keeps_spelling(key) => scalar(typed),
+            Self::Number => json(typed),
+        }
+    }
+}
+
+/// Whether the value of a key is a name or reaches the user's program, so that `3.10` must not become `3.1`.
+fn keeps_spelling(key: &str) -> bool {
+    matches!(
+        key.split('.').collect::<Vec<_>>()[..],
+        ["name" | "display_name" | "experiment_name" | "description"]
+            | ["inputs" | "environment_variables" | "tags" | "properties", _]
+            | ["outputs", _, "version"]
+            | ["tidegate", "require", _]
+            | ["environment" | "conf", ..]
+    )
+}
+
+fn changed(job: &CommandJob, changes: &[String], reading: ValueReading) -> Result<CommandJob, JobChangeError> {
     let mut value = serde_json::json!(job);
-    set_each(&mut value, changes, read)?;
+    set_each(&mut value, changes, reading)?;
     let changed = CommandJob::from_json(&value).map_err(JobChangeError::Job)?;
     let inputs = unused("input", job.inputs.keys(), changed.inputs.keys(), &changed.command);
     match inputs.or_else(|| unused("output", job.outputs.keys(), changed.outputs.keys(), &changed.command)) {
@@ -67,13 +97,13 @@ fn changed(
 
 /// Applies each `KEY=VALUE` to any document. The caller checks the result.
 pub fn set_all(value: &mut Value, changes: &[String]) -> Result<(), JobChangeError> {
-    set_each(value, changes, scalar)
+    set_each(value, changes, ValueReading::AsTyped)
 }
 
-fn set_each(value: &mut Value, changes: &[String], read: fn(&str) -> Value) -> Result<(), JobChangeError> {
+fn set_each(value: &mut Value, changes: &[String], reading: ValueReading) -> Result<(), JobChangeError> {
     changes.iter().try_for_each(|change| {
         let pair = change.split_once('=').ok_or(KeyPathError::NoValue);
-        pair.and_then(|(key, new)| set(value, key, read(new)))
+        pair.and_then(|(key, new)| set(value, key, reading.read(key, new)))
             .map_err(|why| JobChangeError::Key { change: change.clone(), why })
     })
 }
@@ -179,4 +209,19 @@ pub fn set(value: &mut Value, key: &str, new: Value) -> Result<(), KeyPathError>
         place = map.entry(part).or_insert(Value::Null);
     }
     Err(KeyPathError::EmptyPart(key.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_in_another_spelling_leaves_the_other_changes_as_typed() {
+        let job = serde_json::json!({"command": "echo ${{inputs.python}}", "inputs": {"python": 3}});
+        let changes = ["resources.gpus=0.50", "inputs.python=3.10", "tags.commit=6063e25"].map(str::to_owned);
+        let job = serde_json::json!(CommandJob::from_json(&job).unwrap().with_changes(&changes).unwrap());
+        assert_eq!(job["resources"]["gpus"], 0.5);
+        assert_eq!(job["inputs"]["python"], "3.10");
+        assert_eq!(job["tags"]["commit"], "6063e25");
+    }
 }
