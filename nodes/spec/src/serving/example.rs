@@ -23,7 +23,7 @@ pub fn example_request(read: &dyn Fn(&str) -> Option<String>) -> Option<Value> {
     if let Some(shape) = inputs.first()?["tensor-spec"]["shape"].as_array() {
         let sizes = shape.iter().rev().map(|size| size.as_u64().unwrap_or(1) as usize);
         let values = sizes.clone().try_fold(1, usize::checked_mul)?;
-        if !(1..=MAX_VALUES).contains(&values) || shape.len() > MAX_DIMENSIONS {
+        if !(1..=MAX_VALUES).contains(&values) || shape.len() > MAX_DIMENSIONS || inputs.len() > 1 {
             return None;
         }
         return Some(json!({"inputs": sizes.fold(json!(0.0), |inner, size| json!(vec![inner; size]))}));
@@ -54,5 +54,12 @@ mod tests {
         for shape in [&[100, 100][..], &[0, 100_000], &[1; 100]] {
             assert_eq!(of_shape(shape), None);
         }
+    }
+
+    #[test]
+    fn a_model_with_several_tensors_gets_no_example() {
+        let inputs = ["ids", "mask"].map(|name| json!({"name": name, "tensor-spec": {"shape": [-1, 2]}}));
+        let manifest = format!("signature:\n  inputs: '{}'", json!(inputs));
+        assert_eq!(example_request(&|name| (name == MANIFEST).then(|| manifest.clone())), None);
     }
 }
