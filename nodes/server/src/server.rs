@@ -76,8 +76,27 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.drain = None;
-        if let Err(error) = self.join() {
-            tracing::error!(%error, "the server has failed");
+        match self.thread.take().map(JoinHandle::join) {
+            None | Some(Ok(Ok(()))) => {}
+            Some(Ok(Err(error))) => tracing::error!(%error, "the server has failed"),
+            // A second panic would abort the caller's process.
+            Some(Err(_)) if thread::panicking() => tracing::error!("the server has panicked"),
+            Some(Err(panic)) => resume_unwind(panic),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panicking_caller_can_drop_a_server_that_has_panicked() {
+        let caller = thread::spawn(|| {
+            let thread = Some(thread::spawn(|| panic!("server")));
+            let _server = Server { url: String::new(), token: String::new(), drain: None, thread };
+            panic!("caller");
+        });
+        assert_eq!(caller.join().unwrap_err().downcast_ref::<&str>(), Some(&"caller"));
     }
 }
