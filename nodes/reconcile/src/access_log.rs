@@ -15,7 +15,7 @@ use tidegate_controller::wall;
 use tidegate_os::locked;
 use tidegate_scheduler::access::{AccessReport, AuditedRefusal, Requester, principal};
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::ids::{ContentId, RequestKey};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::version;
 use tokio::time::sleep;
@@ -145,17 +145,19 @@ pub(crate) async fn keep_reporting(app: &Services, monitor: &LoopMonitor) {
             period_began = Instant::now();
         }
         let report = app.access_log.take_report(ends_period);
-        while reconciliation.attempt(Box::pin(send(app, &report))).await.is_none() {
+        // A try that timed out may have been applied, so all tries share one idempotency key.
+        let key = RequestKey(rand::random());
+        while reconciliation.attempt(Box::pin(send(app, key, &report))).await.is_none() {
             sleep(TICK).await;
         }
     }
 }
 
-async fn send(app: &Services, report: &AccessReport) -> ReconcileResult<()> {
+async fn send(app: &Services, key: RequestKey, report: &AccessReport) -> ReconcileResult<()> {
     if *report != AccessReport::default()
         && app.read(|core| core.state().version()).await? >= version::ACCESS_REPORTS
     {
-        app.controller.ask_leader(None, ClientCommand::ReportAccess(Box::new(report.clone()))).await?;
+        app.controller.ask_leader(Some(key), ClientCommand::ReportAccess(Box::new(report.clone()))).await?;
     }
     Ok(())
 }
