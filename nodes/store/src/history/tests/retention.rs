@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidegate_scheduler::event::Ending;
 
 use super::*;
-use crate::{BlobRoot, FolderTree, TreeEntry, TreeKind};
+use crate::{BlobRoot, FolderTree, StorageMeter, TreeEntry, TreeKind};
 use tidegate_wire::artifacts::StoredLog;
 
 /// Ends an attempt with a log and a folder as artifacts. Returns the digests of the folder's file, the folder and the log.
@@ -192,4 +192,28 @@ fn nothing_is_removed_if_a_reference_cannot_be_read() {
     db.execute("UPDATE small SET data = x'00' WHERE digest = ?1", [tree.as_bytes()]).unwrap();
     assert!(fixture.history().sweep_blobs(Duration::ZERO).is_err());
     assert!(blobs.missing(&[loose]).unwrap().is_empty());
+}
+
+#[test]
+fn shared_content_is_measured_once_and_only_for_its_workspace() {
+    let mut fixture = HistoryFixture::new();
+    let blobs = fixture.history().inner.blobs.clone();
+    let [[content, tree, log], _] = ["first", "second"].map(|name| {
+        let run = fixture.submit(submission(name, 1, "{}"));
+        let fence = fixture.start(run, 0);
+        end_with_artifacts(&mut fixture, &blobs, fence, "both")
+    });
+    let mut meter = StorageMeter::new(fixture.history());
+    meter.add("model", "best:1", vec![BlobRoot::File(content)]).unwrap();
+    let items = meter.with_runs_of("default").unwrap();
+    let measured: Vec<_> = items.iter().map(|item| (item.kind, item.name.as_str(), item.bytes)).collect();
+    let size = |digest: Digest| blobs.len(&digest).unwrap().unwrap();
+    let expected = [
+        ("model", "best:1", size(content)),
+        ("inputs", "first", 2),
+        ("logs", "first", size(log)),
+        ("outputs", "first", size(tree)),
+    ];
+    assert_eq!(measured, expected);
+    assert!(StorageMeter::new(fixture.history()).with_runs_of("other").unwrap().is_empty());
 }
