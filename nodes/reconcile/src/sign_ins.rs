@@ -78,7 +78,12 @@ fn due(app: &Services, issuer: &OidcIssuer) -> Vec<DueSignIn> {
 
 async fn renew(app: &Services, issuer: &Arc<OidcIssuer>, due: DueSignIn) -> ReconcileResult<()> {
     let DueSignIn { user, person, token_name, digest, sealed } = due;
-    let failed = |cause| ReconcileFault::SignInNotRenewed { user: user.clone(), cause };
+    tracing::debug!(user, sign_in = token_name, "renewing a sign-in");
+    let failed = |cause: OidcError| {
+        // The round reports only its first error.
+        tracing::debug!(user, %cause, "cannot renew a sign-in");
+        ReconcileFault::SignInNotRenewed { user: user.clone(), cause }
+    };
     let refresh_token = app.controller.open_refresh_token(&digest, &sealed).await?;
     let asked = issuer.clone();
     let subject = person.subject.clone();

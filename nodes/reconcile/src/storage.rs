@@ -45,6 +45,7 @@ pub async fn update(app: &Services, workspace: &str) -> ReconcileResult<()> {
     let Some(limit) = app.read(move |core| core.state().storage_limit(&name)).await? else { return Ok(()) };
     let bytes: u64 = measure(app, workspace).await?.iter().map(|item| item.bytes).sum();
     if bytes != limit.used_bytes {
+        tracing::debug!(workspace, bytes, limit = limit.max_bytes, "the storage usage has changed");
         app.controller
             .ask_leader(None, ClientCommand::ReportStorage { workspace: workspace.to_owned(), bytes })
             .await?;
