@@ -23,7 +23,7 @@ pub(crate) struct KnownEnvironment {
     pool: PoolPreparation,
 }
 
-/// By workspace, pool, and the name and version of the environment.
+/// Caches [`KnownEnvironment`] by workspace, pool, and the name and version of the environment.
 pub(crate) type KnownEnvironments =
     SharedAnswers<(String, Option<String>, Option<(String, String)>), KnownEnvironment>;
 

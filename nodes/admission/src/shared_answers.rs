@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use tidegate_os::locked;
 use tokio::sync::OnceCell;
 
-/// Answers by their question.
+/// A cache that computes each value once, even if several jobs ask for it at the same time.
 pub(crate) struct SharedAnswers<K, V>(Mutex<HashMap<K, Arc<OnceCell<V>>>>);
 
 impl<K, V> Default for SharedAnswers<K, V> {
@@ -16,13 +16,13 @@ impl<K, V> Default for SharedAnswers<K, V> {
 }
 
 impl<K: Eq + Hash, V: Clone> SharedAnswers<K, V> {
-    /// The known answer, or else that of `ask`, for which other jobs wait. An error is not shared.
+    /// Returns the cached answer, or calls `ask` while other jobs with this question wait. Errors are not cached.
     pub(crate) async fn get<E, F>(&self, question: K, ask: impl FnOnce() -> F) -> Result<V, E>
     where
         F: Future<Output = Result<V, E>>,
     {
         let once = locked(&self.0).entry(question).or_default().clone();
-        // In a box, since its size would count for each run of a batch.
+        // The future is boxed, since each run of a batch would otherwise reserve memory for it.
         once.get_or_try_init(|| Box::pin(ask())).await.cloned()
     }
 }

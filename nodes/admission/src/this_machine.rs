@@ -21,7 +21,7 @@ pub(crate) enum MachineChoice {
     Imitated(Serverless),
 }
 
-/// By workspace, pool, need and number of members.
+/// Caches [`MachineChoice`] by workspace, pool, requested resources and size of the gang.
 pub(crate) type MachineChoices = SharedAnswers<(String, Option<String>, Need, u64), MachineChoice>;
 
 /// Gives a run its pool, or its share of the machine. Returns imitated nodes for a run that the machine's one node cannot hold.

@@ -158,10 +158,11 @@ impl LiveSettings {
                 && conda.unwrap_or(settings.local_packages())
                 && link.protocol() >= PACKAGES_PROTOCOL,
         });
-        let stall_after = ToNode::StallAfter(Millis::seconds(settings.number(keys::STALL_AFTER)));
-        for message in
-            [message].into_iter().chain((link.protocol() >= STALLS_PROTOCOL).then_some(stall_after))
-        {
+        let mut messages = vec![message];
+        if link.protocol() >= STALLS_PROTOCOL {
+            messages.push(ToNode::StallAfter(Millis::seconds(settings.number(keys::STALL_AFTER))));
+        }
+        for message in messages {
             if let Err(error) = link.try_send(MessageClass::Control, &message) {
                 tracing::warn!(%node, %error, "a node gets the configuration only when it connects again");
             }

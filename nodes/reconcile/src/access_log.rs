@@ -1,7 +1,7 @@
 //! Collects used tokens and refused requests, and reports them to the core in batches.
 //!
 //! Anyone who reaches the port can cause refusals, and the audit log is never pruned. So only a fixed number of them is logged
-//! in each period, and the rest is counted. Callers without a valid token have their own budget, and cannot hide those of users.
+//! in each period, and the rest is counted. Callers without a valid token have their own budget, and cannot hide users' refusals.
 
 use crate::error::ReconcileResult;
 use crate::services::Services;
@@ -23,13 +23,13 @@ use tokio::time::sleep;
 const TICK: Duration = Duration::from_secs(1);
 /// The period of the budgets, and the precision of a token's last use.
 const PERIOD: Duration = Duration::from_mins(10);
-/// The most entries in a period for one user, or for one address without a user.
-const OF_ONE_CALLER: u64 = 20;
-/// The most entries in a period for all users, and again for all other callers.
-const OF_ALL_CALLERS: u64 = 100;
+/// The most entries in a period for one user, or for one address of anonymous callers.
+const MAX_ENTRIES_PER_CALLER: u64 = 20;
+/// The most entries in a period for all users together. Anonymous callers have a second budget of this size.
+const MAX_ENTRIES_PER_BUDGET: u64 = 100;
 const MAX_TEXT_CHARS: usize = 400;
-/// Keeps a log entry small. The other tokens are in the next reports.
-const TOKENS_OF_REPORT: usize = 500;
+/// Keeps an entry of the Raft log small. Further tokens wait for the next report.
+const MAX_TOKENS_PER_REPORT: usize = 500;
 
 /// What this controller has not reported yet.
 #[derive(Default)]
@@ -39,8 +39,8 @@ pub struct AccessLog(Mutex<UnreportedAccess>);
 struct UnreportedAccess {
     used: BTreeSet<(String, ContentId)>,
     refused: Vec<AuditedRefusal>,
-    of_users: RefusalBudget,
-    of_strangers: RefusalBudget,
+    authenticated: RefusalBudget,
+    anonymous: RefusalBudget,
 }
 
 #[derive(Default)]
@@ -48,6 +48,7 @@ struct RefusalBudget {
     logged: u64,
     /// Only callers with an entry in this period, so that many addresses cannot use up memory.
     callers: BTreeMap<String, CallerRefusals>,
+    /// The refusals of callers who came after the budget was used up.
     omitted_of_others: u64,
 }
 
@@ -60,14 +61,14 @@ struct CallerRefusals {
 impl RefusalBudget {
     /// Counts a refusal, and returns whether it gets an entry.
     fn admits(&mut self, caller: &str, by: &Requester) -> bool {
-        let has_room = self.logged < OF_ALL_CALLERS;
+        let has_room = self.logged < MAX_ENTRIES_PER_BUDGET;
         if !has_room && !self.callers.contains_key(caller) {
             self.omitted_of_others += 1;
             return false;
         }
         let first = || CallerRefusals { by: by.clone(), logged: 0, omitted: 0 };
         let counts = self.callers.entry(caller.to_owned()).or_insert_with(first);
-        if !has_room || counts.logged == OF_ONE_CALLER {
+        if !has_room || counts.logged == MAX_ENTRIES_PER_CALLER {
             counts.omitted += 1;
             return false;
         }
@@ -104,8 +105,8 @@ impl AccessLog {
         let by = Requester { user: printable(user.unwrap_or_default()), from: printable(from) };
         let mut unreported = locked(&self.0);
         let is_logged = match user {
-            Some(_) => unreported.of_users.admits(principal::user_of(&by.user), &by),
-            None => unreported.of_strangers.admits(&by.from, &by),
+            Some(_) => unreported.authenticated.admits(principal::user_of(&by.user), &by),
+            None => unreported.anonymous.admits(&by.from, &by),
         };
         if is_logged {
             unreported.refused.push(AuditedRefusal {
@@ -120,15 +121,15 @@ impl AccessLog {
         let mut unreported = locked(&self.0);
         let mut refused = take(&mut unreported.refused);
         if ends_period {
-            refused.extend(take(&mut unreported.of_users).summaries("other users"));
-            refused.extend(take(&mut unreported.of_strangers).summaries("other addresses"));
+            refused.extend(take(&mut unreported.authenticated).summaries("other users"));
+            refused.extend(take(&mut unreported.anonymous).summaries("other addresses"));
         }
-        let used = std::iter::from_fn(|| unreported.used.pop_first()).take(TOKENS_OF_REPORT).collect();
+        let used = std::iter::from_fn(|| unreported.used.pop_first()).take(MAX_TOKENS_PER_REPORT).collect();
         AccessReport { used, refused }
     }
 }
 
-/// The caller chooses parts of an entry, which an operator's terminal then shows.
+/// Truncates a text and masks all but printable ASCII, because a refused caller wrote it and an operator's terminal will show it.
 fn printable(text: &str) -> String {
     let plain = |letter: char| if letter == ' ' || letter.is_ascii_graphic() { letter } else { '?' };
     text.chars().take(MAX_TEXT_CHARS).map(plain).collect()

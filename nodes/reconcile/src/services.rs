@@ -24,7 +24,7 @@ pub struct Services {
     pub serving: Serving,
     pub access_log: Arc<AccessLog>,
     pub health: ReconcilerHealth,
-    /// Where people sign in, if this controller's file says so.
+    /// The OpenID Connect issuer, if this controller's configuration file names one.
     pub issuer: Option<Arc<OidcIssuer>>,
     /// This controller's samples for charts.
     pub series: Arc<SeriesStore>,

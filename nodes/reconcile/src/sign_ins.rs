@@ -17,7 +17,7 @@ use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::time::Millis;
 
-const AT_ONCE: usize = 4;
+const CONCURRENT_RENEWALS: usize = 4;
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Stands in the audit log in place of an address.
 const FROM_ISSUER: &str = "issuer";
@@ -27,6 +27,7 @@ struct DueSignIn {
     person: PersonId,
     token_name: String,
     digest: ContentId,
+    /// The encrypted refresh token.
     sealed: Vec<u8>,
 }
 
@@ -40,16 +41,16 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     }
 }
 
-/// One failure does not hold up the other sign-ins.
+/// Renews all sign-ins that are due, even if some fail, and returns the first error.
 async fn renew_all(app: &Services, issuer: &Arc<OidcIssuer>) -> ReconcileResult<()> {
     // The former leader may have stored newer refresh tokens.
     app.catch_up().await?;
     let renewals = stream::iter(due(app, issuer)).map(|sign_in| renew(app, issuer, sign_in));
-    let results: Vec<_> = renewals.buffer_unordered(AT_ONCE).collect().await;
+    let results: Vec<_> = renewals.buffer_unordered(CONCURRENT_RENEWALS).collect().await;
     results.into_iter().collect()
 }
 
-/// Includes sign-ins that have expired while the issuer or the cluster was down.
+/// The sign-ins to renew now, including those that have expired while the issuer or the cluster was down.
 fn due(app: &Services, issuer: &OidcIssuer) -> Vec<DueSignIn> {
     let now = wall();
     let mut due = Vec::new();
@@ -116,12 +117,13 @@ async fn renew(app: &Services, issuer: &Arc<OidcIssuer>, due: DueSignIn) -> Reco
         }
         Err(cause) => Err(failed(cause).into()),
     };
+    // The issuer may have rotated the refresh token, so it is stored even if the sign-in cannot be extended.
     let lifetime = confirmed.is_ok().then(|| issuer.settings.lifetime());
     store(app, UserChange::RenewSignIn { name: user, token_name, refresh_token, lifetime }, None).await?;
     confirmed
 }
 
-/// Drops the refresh token first, because a revoked sign-in that has one is kept for its renewals.
+/// Revokes a sign-in. Its refresh token is dropped first, because the state would otherwise keep the sign-in and renew it.
 async fn end(app: &Services, name: String, token_name: String) -> ReconcileResult<()> {
     let expire = UserChange::RenewSignIn {
         name: name.clone(),
@@ -133,7 +135,7 @@ async fn end(app: &Services, name: String, token_name: String) -> ReconcileResul
     store(app, UserChange::RevokeToken { name, token_name }, Some(FROM_ISSUER)).await
 }
 
-/// Gives a person who has a user these roles and teams, and no others.
+/// Replaces a person's roles and teams. Does nothing if the person has no account yet.
 pub async fn follow_groups(app: &Services, person: &PersonId, rights: GroupRights) -> ReconcileResult<()> {
     let users = app.controller.users();
     let Some((name, _)) = users.of_person(person).filter(|(_, user)| !user.has_rights(&rights)) else {
@@ -144,7 +146,7 @@ pub async fn follow_groups(app: &Services, person: &PersonId, rights: GroupRight
     store(app, change, Some(FROM_ISSUER)).await
 }
 
-/// With `from`, the change appears in the audit log.
+/// Applies a change. If `from` is given, the change appears in the audit log with that address.
 async fn store(app: &Services, change: UserChange, from: Option<&str>) -> ReconcileResult<()> {
     let by = from.map(|from| Requester { user: change.name().to_owned(), from: from.to_owned() });
     match app.controller.ask_leader(None, ClientCommand::ChangeUser(change).requested_by(by)).await {

@@ -15,12 +15,12 @@ use tidegate_store::{MeasuredItem, StorageMeter};
 use tokio::time::sleep;
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
-/// A pause is this many times as long as the measurement before it, which bounds the share of a core that measuring takes.
+/// A pause is this many times as long as the measurement before it, which bounds the CPU time that measuring takes.
 const PAUSE_FACTOR: u32 = 20;
-/// Outputs expire, and copies of blobs arrive, without a log entry.
+/// How often an idle cluster is measured: outputs expire, and copies of blobs arrive, without any log entry.
 const IDLE_PAUSE: Duration = Duration::from_mins(5);
 
-/// All that takes room in a workspace. Assets come first, so content that they share with a run counts for them: deleting the
+/// Lists what a workspace stores. Assets come first, so content that they share with a run counts for them: deleting the
 /// run would not free it.
 pub async fn measure(app: &Services, workspace: &str) -> ReconcileResult<Vec<MeasuredItem>> {
     let assets = app.read(|core| core.state().assets().clone()).await?;
@@ -76,14 +76,21 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     }
 }
 
-/// `last` has the log index and the time of the last complete round.
-async fn update_all(app: &Services, last: &mut Option<(u64, Instant)>) -> ReconcileResult<()> {
+/// The last round in which all workspaces were measured.
+#[derive(Clone, Copy)]
+struct MeasuredRound {
+    log_index: u64,
+    ended: Instant,
+}
+
+/// Measures all workspaces that have a limit, unless the last round is still current.
+async fn update_all(app: &Services, last: &mut Option<MeasuredRound>) -> ReconcileResult<()> {
     let look = |core: &Core| {
         let limited = core.state().workspaces().filter(|workspace| workspace.storage.is_some());
         (core.state().applied(), limited.map(|workspace| workspace.name.to_string()).collect::<Vec<_>>())
     };
     let (applied, limited) = app.read(look).await?;
-    if last.is_some_and(|(index, time)| index == applied && time.elapsed() < IDLE_PAUSE) {
+    if last.is_some_and(|round| round.log_index == applied && round.ended.elapsed() < IDLE_PAUSE) {
         return Ok(());
     }
     // A damaged blob of one workspace must not suspend the limits of the others.
@@ -91,6 +98,6 @@ async fn update_all(app: &Services, last: &mut Option<(u64, Instant)>) -> Reconc
     for workspace in limited {
         outcome = outcome.and(update(app, &workspace).await);
     }
-    *last = outcome.is_ok().then(|| (applied, Instant::now()));
+    *last = outcome.is_ok().then(|| MeasuredRound { log_index: applied, ended: Instant::now() });
     outcome
 }

@@ -39,7 +39,7 @@ const ON_THE_LEADER: [(&str, LoopBody); 6] = [
     ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),
 ];
 
-/// On the leader too, if there is an issuer.
+/// Runs on the leader, and only if an OpenID Connect issuer is configured.
 const SIGN_INS: (&str, LoopBody) = ("sign-ins", |app, monitor| Box::pin(sign_ins::lead(app, monitor)));
 
 const ON_EVERY_CONTROLLER: [(&str, LoopBody); 4] = [

@@ -101,13 +101,14 @@ impl Artifacts {
         Ok(artifacts)
     }
 
+    /// The digests of the logs and of the stack dump.
+    pub fn log_digests(&self) -> impl Iterator<Item = Digest> + '_ {
+        [&self.stdout, &self.stderr, &self.order, &self.stacks].into_iter().flatten().map(|log| log.digest)
+    }
+
     /// The digests of all logs and folders.
     pub fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
-        let logs = [&self.stdout, &self.stderr, &self.order, &self.stacks]
-            .into_iter()
-            .flatten()
-            .map(|log| log.digest);
-        logs.chain(self.default).chain(self.named.iter().map(|(_, digest)| *digest))
+        self.log_digests().chain(self.default).chain(self.named.iter().map(|(_, digest)| *digest))
     }
 }
 

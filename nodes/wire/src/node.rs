@@ -30,7 +30,8 @@ pub enum ToNode {
     RenewCertificates,
     /// The cluster's configuration for this node. The leader sends it when the agent attaches, and after each change.
     Configure(NodeConfiguration),
-    /// The least time without progress that is a stall, for runs without a rule; 0 if there is none. It follows `Configure`.
+    /// How long a run without an `on_stall` rule must at least make no progress to be stalled; 0 means never. Sent after
+    /// `Configure`.
     StallAfter(Millis),
 }
 

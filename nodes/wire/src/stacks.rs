@@ -21,7 +21,7 @@ pub struct StackDump {
 pub struct DumpedProcess {
     pub pid: i32,
     pub parent: i32,
-    /// From the variables that it was started with, which it may have inherited.
+    /// Read from the process's environment, so a child process may have the rank of its parent.
     pub rank: Option<u32>,
     pub local_rank: Option<u32>,
     /// The main thread comes first.
@@ -38,7 +38,7 @@ pub struct DumpedThread {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DumpedFrame {
     pub function: String,
-    /// The path from its top package on, which is the same on all nodes.
+    /// The file's path, starting at its top-level package, so that it is the same on all nodes.
     pub file: String,
     pub line: u32,
 }

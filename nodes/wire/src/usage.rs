@@ -74,18 +74,18 @@ pub struct AttemptUsage {
     pub cpu_milli: Gauge,
     pub memory_mib: Gauge,
     pub gpus: Vec<GpuUsage>,
-    /// Controllers of earlier releases cannot read this in a sample.
+    /// Left out of samples for controllers of earlier releases, which cannot decode it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saves: Option<SaveTimes>,
 }
 
-/// What the times of an attempt's checkpoint files tell.
+/// How often and how long an attempt has saved checkpoints, judged by the timestamps of their files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SaveTimes {
-    /// When the checkpoint that it began with was written; 0 if it began without one.
+    /// When the checkpoint from which the attempt resumed was written; 0 if there was none.
     pub resumed_from: WallMicros,
     pub count: u64,
-    /// How long the program has taken to write all of them.
+    /// How long the program has taken to write all its checkpoints.
     pub millis: u64,
 }
 

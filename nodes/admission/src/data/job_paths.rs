@@ -455,10 +455,10 @@ pub(crate) struct PoolData {
     checkpoints: Option<String>,
 }
 
-/// By workspace and pool name.
+/// Caches [`PoolData`] by workspace and pool name.
 pub(crate) type KnownPoolMounts = SharedAnswers<(String, Option<String>), Option<PoolData>>;
 
-/// `None` for a pool that adds nothing.
+/// The mounts and the checkpoint store of a run's pool, or `None` if the pool has neither.
 pub(crate) async fn pool_data(
     admission: &Admission,
     known: &KnownPoolMounts,

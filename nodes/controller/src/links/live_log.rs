@@ -50,7 +50,7 @@ impl LiveLog {
         LiveLog::ask(link, &BulkRequest::ReadLog { fence: fence.0, stream, offset, follow }).await
     }
 
-    /// Sends a request that is answered as one for a log is.
+    /// Sends any request whose answer arrives as a stream of log pieces.
     pub(super) async fn ask(link: &Link, request: &BulkRequest) -> Result<LiveLog, LogUnavailable> {
         let stream = link.open_bulk(request).await;
         let stream = stream.map_err(|error| LogUnavailable::Failed(error.to_string()))?;

@@ -6,12 +6,13 @@ use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_wire::bulk::SecretText;
 
+/// Binds an encrypted token to its sign-in, so that it cannot be decrypted for another one.
 fn context(sign_in: &ContentId) -> Vec<u8> {
     [b"/sign-in ", &sign_in.0[..]].concat()
 }
 
 impl Controller {
-    /// `sign_in` is the digest of the token that the refresh token renews.
+    /// Encrypts a refresh token. `sign_in` is the digest of the person's Tidegate token.
     pub async fn seal_refresh_token(&self, sign_in: &ContentId, token: &str) -> Result<Vec<u8>, SecretError> {
         Ok(self.stored_sealing_key(DEFAULT_WORKSPACE).await?.seal(&context(sign_in), token.as_bytes())?)
     }

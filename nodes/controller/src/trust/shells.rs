@@ -55,7 +55,7 @@ impl Controller {
         Ok(key.seal(&context(&self.users(), workspace, user), variables.as_bytes())?)
     }
 
-    /// The key of all secrets, for values that are stored elsewhere.
+    /// The key that encrypts secrets. It is first stored in the state if necessary, so that every controller can decrypt.
     pub(super) async fn stored_sealing_key(&self, workspace: &str) -> Result<SealingKey, SecretError> {
         if self.read(|core| core.state().secrets().key().is_none()).await? {
             self.store_first_key(workspace).await?;

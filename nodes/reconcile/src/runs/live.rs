@@ -147,7 +147,7 @@ fn progress(core: &Core, run: &Run) -> Option<Progress> {
     core.watch().progress(fence).cloned()
 }
 
-/// The longest stall of a run or below it. Lists hide steps and trials, so their parent shows it.
+/// The longest current stall of a run or its descendants. Lists hide steps and trials, so a parent shows their stalls.
 fn stall(core: &Core, id: RunId, run_state: RunState) -> Option<StallView> {
     if run_state.is_over() || run_state == RunState::Queued {
         return None;

@@ -73,8 +73,8 @@ impl RunOutputs {
                 }
             };
             let submit = row.submit;
-            // The next step must find directories however many elements there are. Any other array of one is a plain run,
-            // as it is for `run download`.
+            // An array step has a directory per element even if there is only one, since the next step relies on that layout.
+            // Outside a pipeline, an array of one element is a plain run, as it is for `run download`.
             let is_array_step = is_step && !job["tidegate"]["array"].is_null();
             let has_elements = submit.scheduling.gang.is_none() && (submit.count > 1 || is_array_step);
             // A reused step has the combined result already, and the shards of a parallel step write one directory together.

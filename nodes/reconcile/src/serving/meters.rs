@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// The upper bounds of the histogram of latency, in seconds.
 pub const LATENCY_BOUNDS: [f64; 12] =
     [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0, 60.0];
-/// The counts of so many minutes are kept for charts.
+/// How many minutes of request counts are kept for charts.
 pub const KEPT_MINUTES: u64 = 24 * 60;
 
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub struct RequestMeter {
     pub open: AtomicU32,
     pub waiting: AtomicU32,
     counts: Mutex<RequestCounts>,
-    /// Only the minutes that had a request.
+    /// Keyed by minutes since 1970. A minute without requests has no entry.
     minutes: Mutex<BTreeMap<u64, MinuteCounts>>,
 }
 

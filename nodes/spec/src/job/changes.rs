@@ -84,7 +84,11 @@ fn keeps_spelling(key: &str) -> bool {
     )
 }
 
-fn changed(job: &CommandJob, changes: &[String], reading: ValueReading) -> Result<CommandJob, JobChangeError> {
+fn changed(
+    job: &CommandJob,
+    changes: &[String],
+    reading: ValueReading,
+) -> Result<CommandJob, JobChangeError> {
     let mut value = serde_json::json!(job);
     set_each(&mut value, changes, reading)?;
     let changed = CommandJob::from_json(&value).map_err(JobChangeError::Job)?;
@@ -176,13 +180,14 @@ pub fn set(value: &mut Value, key: &str, new: Value) -> Result<(), KeyPathError>
     if key.split('.').count() > MAX_KEY_PARTS {
         return Err(KeyPathError::TooDeep);
     }
-    // A Spark job has become a command job, and the keys of its `conf` have dots.
+    // A Spark job is stored as a command job: its entry point is in the command, and its `conf` is under `distribution`.
     let is_spark = value["distribution"]["type"] == "spark";
     let top = key.split('.').next().unwrap_or_default();
     if is_spark && ["entry", "args", "py_files", "jars", "files", "archives"].contains(&top) {
         return Err(KeyPathError::PartOfCommand);
     }
     let moved = (is_spark && top == "conf").then_some("distribution");
+    // The name of a Spark property has dots of its own, so the key is not split after `conf`.
     let depth = key.find("conf.spark.").map_or(usize::MAX, |at| key[..at].matches('.').count() + 2);
     let mut place = value;
     let mut parts = moved.into_iter().chain(key.splitn(depth, '.')).peekable();

@@ -224,12 +224,7 @@ impl<'a> ReferencedBlobs<'a> {
     fn report(&mut self, report: &Report, with_outputs: bool) {
         match Artifacts::decode(&report.artifacts) {
             Ok(artifacts) => {
-                for log in [&artifacts.stdout, &artifacts.stderr, &artifacts.order, &artifacts.stacks]
-                    .into_iter()
-                    .flatten()
-                {
-                    self.digests.insert(log.digest);
-                }
+                self.digests.extend(artifacts.log_digests());
                 let trees =
                     artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree));
                 trees.filter(|_| with_outputs).for_each(|tree| self.tree(tree, true));

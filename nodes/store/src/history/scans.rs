@@ -36,7 +36,7 @@ impl RunHistory {
         }
         let columns = rows::EVENT_COLUMNS;
         let text = &conditions.text;
-        // SQLite would rather scan the table, in which each submission has an entry of the audit log.
+        // Without the hint SQLite scans the whole table, which has an audit entry for every submission.
         let index =
             if matches!(filter, EventFilter::All) { "INDEXED BY events_of_runs_and_nodes" } else { "" };
         let query =

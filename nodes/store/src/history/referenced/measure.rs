@@ -10,7 +10,7 @@ use crate::history::{HistoryError, RunHistory, rows};
 use crate::tracking::StoredFile;
 use crate::{Digest, cancellation};
 
-/// The room that one part of a run, or one version of an asset, takes.
+/// The stored size of one part of a run, or of one version of an asset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeasuredItem {
     /// `inputs`, `logs`, `outputs`, `checkpoints`, `artifacts` or `metrics` of a run, or the kind of an asset.
@@ -19,12 +19,12 @@ pub struct MeasuredItem {
     pub bytes: u64,
 }
 
-/// Adds up blobs. One that several items refer to counts for the first of them.
+/// Adds up the sizes of blobs. A blob that several items share counts only for the first item.
 pub struct StorageMeter<'a> {
     /// The blobs of the item that is being measured.
     found: ReferencedBlobs<'a>,
     counted: HashSet<Digest>,
-    /// The trees that were read. Many runs share their code.
+    /// The trees that were already read, so that code which many runs share is read only once.
     opened: HashSet<Digest>,
     items: Vec<MeasuredItem>,
 }
@@ -48,7 +48,7 @@ impl<'a> StorageMeter<'a> {
         self.count_found(kind, name)
     }
 
-    /// Adds the runs of a workspace and what they have tracked, and returns all items that take any room.
+    /// Adds the runs of a workspace and what they have tracked, and returns all items that are not empty.
     ///
     /// # Errors
     /// When the database or the blob store cannot be read.
@@ -107,7 +107,9 @@ impl<'a> StorageMeter<'a> {
         Ok(())
     }
 
-    /// Sizes come from the store, because a client writes those in a tree.
+    /// Makes an item of the blobs that were found since the last call.
+    ///
+    /// Sizes come from the blob store, because those in a tree are only a client's claim.
     fn count_found(&mut self, kind: &'static str, name: &str) -> Result<(), HistoryError> {
         self.found.trees.retain(|tree, _| self.opened.insert(*tree));
         self.found.add_tree_files()?;

@@ -269,7 +269,8 @@ fn users_delete_their_experiment_with_the_runs_of_their_restricted_tokens() {
         let experiment = fixture.track_as(user, None, ItemKind::Experiment, "", create("tuning")).unwrap();
         let run = TrackingChange::Create(NewItem { experiment: experiment.clone(), ..NewItem::default() });
         fixture.track_as((run_owner, Some(LASTING_RESULTS)), None, ItemKind::Run, "trial", run).unwrap();
-        let verdict = fixture.track_as(user, None, ItemKind::Experiment, &experiment, TrackingChange::SetDeleted(true));
+        let verdict =
+            fixture.track_as(user, None, ItemKind::Experiment, &experiment, TrackingChange::SetDeleted(true));
         assert_eq!(verdict.is_ok(), is_allowed, "a run of {run_owner}: {verdict:?}");
     }
 }

@@ -41,7 +41,7 @@ pub struct AttemptOnset {
     pub x: i64,
 }
 
-/// Neighbouring points. Its mean and extremes are those of the finite values, and NaN if there is none.
+/// A summary of neighbouring points. Its mean and extremes are those of the finite values, and NaN if there is none.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct PointBucket {
     pub first_x: i64,
@@ -64,7 +64,7 @@ impl PointBucket {
         sum: 0.0,
     };
 
-    /// Stays between the extremes, even if the sum was rounded or has overflowed.
+    /// The mean of the finite values. It stays between the extremes, even if the sum was rounded or has overflowed.
     pub fn mean(&self) -> f64 {
         (self.sum / self.finite as f64).max(self.min).min(self.max)
     }

@@ -32,12 +32,12 @@ pub struct ExperimentRow {
     pub newest: Option<i64>,
 }
 
-/// How some runs use one key.
+/// How a set of runs uses one metric, parameter or tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyUse {
-    /// The number of runs that have it.
+    /// The number of runs that have logged the key.
     pub runs: u64,
-    /// The value that all of those have; `None` if they differ.
+    /// The value that all these runs share; `None` if their values differ.
     pub common_value: Option<String>,
 }
 
@@ -49,7 +49,7 @@ pub struct LoggedKeys {
     pub tags: BTreeMap<String, KeyUse>,
 }
 
-/// Both fail only when the database cannot be read.
+/// These queries fail only when the database cannot be read.
 impl RunHistory {
     /// The experiments of a workspace, the one with the newest run first.
     pub fn experiments_with_counts(&self, workspace: &str) -> Result<Vec<ExperimentRow>, HistoryError> {

@@ -108,8 +108,9 @@ pub(super) struct AttemptPoints {
     item: i64,
     metric: i64,
     pub(super) attempt: u32,
-    /// Includes the points that were replaced.
+    /// The bounds of all points, including those that were replaced.
     pub(super) bounds: PointBounds,
+    /// The step from which later attempts replace these points.
     replaced_from: Option<i64>,
 }
 
@@ -143,7 +144,7 @@ impl AttemptPoints {
         Ok(attempts)
     }
 
-    /// Visits the points that count, row by row in the order of time.
+    /// Visits the points that were not replaced, row by row in the order of time.
     pub(super) fn visit(&self, db: &Connection, mut visit: impl FnMut(LoggedPoint)) -> rusqlite::Result<()> {
         let mut query = db.prepare_cached(
             "SELECT data FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3 ORDER BY last_time",
@@ -253,7 +254,8 @@ pub(super) fn withdraw(
     let mut delete = db.prepare_cached(
         "DELETE FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3 AND attempt != 0 RETURNING id",
     )?;
-    let deleted: Vec<u64> = delete.query_map((item, metric, attempt), |row| row.get(0))?.collect::<Result<_, _>>()?;
+    let deleted: Vec<u64> =
+        delete.query_map((item, metric, attempt), |row| row.get(0))?.collect::<Result<_, _>>()?;
     if records_removal {
         for row in deleted {
             removed::record(db, index, RunId(row), RemovedRows::Points)?;
