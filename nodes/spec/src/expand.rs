@@ -284,6 +284,20 @@ impl TemplateError {
     }
 }
 
+/// Replaces each `${{REFERENCE}}`, which may have spaces inside its braces. Other expressions stay as they are.
+pub(crate) fn fill_expression(text: &str, reference: &str, value: &str) -> String {
+    let mut parts = text.split("${{");
+    let mut filled = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let after_reference = part.trim_start().strip_prefix(reference);
+        match after_reference.and_then(|rest| rest.trim_start().strip_prefix("}}")) {
+            Some(rest) => filled.extend([value, rest]),
+            None => filled.extend(["${{", part]),
+        }
+    }
+    filled
+}
+
 /// Converts the deprecated `{inputs.x}` to `${{inputs.x}}`, as the Azure ML client does.
 pub(crate) fn double_braces(command: &str) -> String {
     let mut result = String::with_capacity(command.len());

@@ -1,3 +1,5 @@
+use serde_json::json;
+
 use super::*;
 
 fn render(command: &str) -> String {
@@ -107,4 +109,23 @@ fn long_texts_full_of_braces_are_scanned_once() {
     assert_eq!(optional_end(&optional), Some(optional.len() - 2));
     let variable = "${{".repeat(500_000) + "secrets.last}}";
     assert_eq!(Vec::from_iter(crate::secret::names(&variable)), ["last"]);
+}
+
+#[test]
+fn a_name_with_spaces_in_its_braces_is_filled_in_literal_inputs() {
+    let written = json!({"command": "x", "inputs": {"a": "${{ name }} ${{name}} ${{ names }}"}});
+    let filled = "one one ${{ names }}";
+    let mut job = crate::CommandJob::from_json(&written).unwrap();
+    job.fill_name("one");
+    assert_eq!(job.inputs["a"].text(), Some(filled));
+    let mut pipeline = crate::PipelineDocument::from_json(json!({"jobs": {}, "inputs": written["inputs"]}));
+    pipeline.fill_name("one");
+    assert_eq!(pipeline.json["inputs"]["a"], filled);
+}
+
+#[test]
+fn the_macros_of_a_schedule_may_have_spaces_in_their_braces() {
+    let run = crate::ScheduledRun { schedule: "nightly", name: "one", trigger_time: "noon" };
+    let job = run.job(&json!({"display_name": "${{ name }} at ${{ creation_context.trigger_time }}"}));
+    assert_eq!(job["display_name"], "one at noon");
 }

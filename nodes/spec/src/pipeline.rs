@@ -34,6 +34,7 @@ pub use sweep::{SweepSettings, TRIAL_LIMIT, short_number};
 use serde_json::Value;
 
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::expand::fill_expression;
 use crate::fields::{Field, Fields, dotted};
 use crate::nearest::nearest;
 use crate::source_map::SourceMap;
@@ -84,7 +85,7 @@ impl PipelineDocument {
         let Some(Value::Object(inputs)) = self.json.get_mut("inputs") else { return };
         for input in inputs.values_mut() {
             if let Value::String(text) = input {
-                *text = text.replace("${{name}}", name);
+                *text = fill_expression(text, "name", name);
             }
         }
     }

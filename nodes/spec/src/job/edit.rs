@@ -12,7 +12,7 @@ use super::{
 };
 use crate::data_path::DataPath;
 use crate::error::SpecError;
-use crate::expand::double_braces;
+use crate::expand::{double_braces, fill_expression};
 use crate::fields::Field;
 use crate::literal::Literal;
 use crate::source::SourceText;
@@ -100,7 +100,7 @@ impl CommandJob {
     pub fn fill_name(&mut self, name: &str) {
         for input in self.inputs.values_mut() {
             if let JobInput::Literal(Literal::Text(text)) = input {
-                *text = text.replace("${{name}}", name);
+                *text = fill_expression(text, "name", name);
             }
         }
     }

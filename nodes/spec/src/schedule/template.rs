@@ -4,6 +4,8 @@
 
 use serde_json::{Value, json};
 
+use crate::expand::fill_expression;
+
 /// The tag by which the runs of a schedule are found.
 const TAG: &str = "tidegate.schedule";
 
@@ -41,9 +43,8 @@ impl ScheduledRun<'_> {
 
     fn fill_macros(&self, value: &mut Value) {
         if let Value::String(text) = value {
-            *text = text
-                .replace("${{name}}", self.name)
-                .replace("${{creation_context.trigger_time}}", self.trigger_time);
+            let named = fill_expression(text, "name", self.name);
+            *text = fill_expression(&named, "creation_context.trigger_time", self.trigger_time);
         }
     }
 }

@@ -81,7 +81,8 @@ impl JobFile {
         if let Some(document) = &self.pipeline {
             let plan = super::pipeline::compile(document, client)?.plan;
             warn_about_steps(client, &plan);
-            let text = document.json.to_string();
+            // An expression may have spaces inside its braces.
+            let text = document.json.to_string().replace(' ', "");
             let can_change =
                 ["${{name}}", "${{creation_context.", "models:/"].iter().any(|marker| text.contains(marker));
             if !plan.force_rerun && !can_change && plan.steps.iter().all(|step| step.is_deterministic) {
