@@ -129,3 +129,11 @@ fn the_macros_of_a_schedule_may_have_spaces_in_their_braces() {
     let job = run.job(&json!({"display_name": "${{ name }} at ${{ creation_context.trigger_time }}"}));
     assert_eq!(job["display_name"], "one at noon");
 }
+
+#[test]
+fn expressions_in_the_path_of_an_output_lose_their_spaces() {
+    let path = "azureml://datastores/lab/paths/a b/${{ name }}/${{ output_name }}";
+    let job = crate::CommandJob::from_json(&json!({"command": "x", "outputs": {"o": {"path": path}}})).unwrap();
+    let expected = "azureml://datastores/lab/paths/a b/${{name}}/${{output_name}}";
+    assert_eq!(job.outputs["o"].path.as_deref(), Some(expected));
+}

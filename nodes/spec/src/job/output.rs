@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::input::{DATA_KIND, DataKind, check_name};
 use crate::error::SpecError;
+use crate::expand::fill_expression;
 use crate::fields::Field;
 use crate::keys::types::{KeyType, TEXT, text, words};
 use crate::keys::{DeclaredKeys, KeyShape, job_keys};
@@ -87,7 +88,13 @@ impl JobOutput {
             return Ok(JobOutput::default());
         }
         let fields = field.read_declared(JobOutput::KEYS)?;
-        let output = JobOutput::from_fields(&fields)?;
+        let mut output = JobOutput::from_fields(&fields)?;
+        if let Some(path) = &mut output.path {
+            // Controllers and nodes look for these expressions in their spelling without spaces.
+            for reference in ["name", "output_name", "default_datastore"] {
+                *path = fill_expression(path, reference, &["${{", reference, "}}"].concat());
+            }
+        }
         match fields.get("version") {
             Some(version) if output.name.is_none() => {
                 Err(version.contradiction("a version needs a `name`, the asset to register the output as"))
