@@ -65,3 +65,10 @@ fn a_price_with_a_dollar_sign_keeps_that_of_the_other_tier() {
     let price = &file.variations[0].1.prices[0].1;
     assert_eq!((price.dedicated, price.low_priority), (Some(3_000_000), Some(1_000_000)));
 }
+
+#[test]
+fn a_variation_with_an_empty_list_of_quotas_has_none() {
+    let file = read_plan_str(&format!("{FILE}  - {{name: unlimited, quotas: []}}\n"), "plan.yml").unwrap();
+    assert_eq!(file.scenario.quotas.len(), 2);
+    assert!(file.variations[1].1.quotas.is_empty());
+}
