@@ -75,8 +75,12 @@ impl ImageName {
 
     /// Whether the image is on the machine that reads the name, or in a registry there.
     pub fn is_on_loopback(&self) -> bool {
-        let host = self.registry.rsplit_once(':').map_or(self.registry.as_str(), |(host, _)| host);
-        host == "localhost" || host.parse::<std::net::Ipv4Addr>().is_ok_and(|address| address.is_loopback())
+        let host = match self.registry.rsplit_once(':') {
+            Some((host, _)) if !self.registry.ends_with(']') => host,
+            _ => self.registry.as_str(),
+        };
+        matches!(host, "localhost" | "[::1]")
+            || host.parse::<std::net::Ipv4Addr>().is_ok_and(|address| address.is_loopback())
     }
 
     /// Whether no registry has the image: podman gives such names to images that were built on the machine.
@@ -142,10 +146,12 @@ mod tests {
             ("r:4.3", "lab:5000/r:1"),
             ("docker.io/library/r:4.3@sha256:ab", "lab:5000/r@sha256:ab"),
             ("localhost/own", "localhost/own:latest"),
+            ("[::1]/own:1", "[::1]/own:1"),
+            ("[::1]:5000/own:1", "[::1]:5000/own:1"),
         ] {
             assert_eq!(resolved(image).as_deref(), Ok(local), "{image}");
         }
-        for image in ["quay.io/x/y:1", "127.example.com/y:1"] {
+        for image in ["quay.io/x/y:1", "127.example.com/y:1", "[2001:db8::1]:5000/y:1"] {
             assert_eq!(resolved(image), Err(OutsideForbidden(image.to_owned())));
         }
         assert!(ImageName::resolve("quay.io/x/y", &OutsideAccess::default()).is_ok());
