@@ -109,3 +109,11 @@ fn the_command_line_overrides_the_script() {
     assert_eq!(job.keys["resources"], json!({"instance_count": 1, "cpus": 6, "memory": "60Mi"}));
     assert_eq!(job.keys["tidegate"]["slurm"]["arguments"], json!(["-c4"]));
 }
+
+#[test]
+fn memory_per_gpu_without_gpus_gives_a_warning() {
+    let note = converted("--mem-per-gpu=1G").unwrap().notes[0].to_string();
+    assert!(note.contains("--mem-per-gpu reserves no memory"), "{note}");
+    assert!(read_str(&script("--mem-per-gpu=1G"), "job.sh", ".").is_ok());
+    assert!(converted("--mem-per-gpu=1G -G2").unwrap().notes.is_empty());
+}
