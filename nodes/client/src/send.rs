@@ -22,6 +22,9 @@ use ureq::{Agent, AsSendBody, Body, SendBody};
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBLEM_MAX_BYTES: u64 = 1 << 20;
+/// What a reverse proxy answers while the controller behind it is down.
+const PROXY_FAILURES: [StatusCode; 3] =
+    [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 
 /// Reads an answer. It keeps the result to itself, so that retries are compiled once and not for each type of answer.
 type TakeAnswer<'a> = dyn FnMut(Response<Body>) -> Result<(), ureq::Error> + 'a;
@@ -241,6 +244,10 @@ impl RequestSender {
             }
             Ok(problem) if can_retry => ServerFailure::Busy(problem.into()),
             Ok(problem) => ServerFailure::Final(problem.into()),
+            Err(_) if PROXY_FAILURES.contains(&status) => {
+                let cause = format!("a proxy in front of it answers {status}");
+                ServerFailure::Unreachable(ClientError::unreachable(server, cause))
+            }
             Err(_) => ServerFailure::Final(
                 ConnectFailure::OtherProgram { server: server.to_owned(), status }.into(),
             ),

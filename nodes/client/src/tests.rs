@@ -18,6 +18,8 @@ enum ServerBehaviour {
     Full,
     NoRoom,
     WithoutDetails,
+    /// Answers with this status and a web page.
+    WebPage(&'static str),
     BreakOff,
     Hang,
 }
@@ -87,6 +89,7 @@ fn serve(mut stream: &TcpStream, behaviour: ServerBehaviour) -> ReceivedRequest 
             answer("400 Bad Request", "", r#"{"type":"t","title":"t","status":400,"detail":"d"}"#)
         }
         ServerBehaviour::WithoutDetails => answer("200 OK", "", r#"{"items":[]}"#),
+        ServerBehaviour::WebPage(status) => answer(status, "", "<html></html>"),
         ServerBehaviour::BreakOff => {
             "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 100\r\n\r\n{\"a\"".to_owned()
         }
@@ -168,6 +171,20 @@ fn the_only_server_is_asked_once_more_if_it_closes_without_an_answer() {
     assert!(client.post::<u32>("/x", &[], &"body").is_err());
     let keys = serving.join().unwrap();
     assert_eq!(keys[0], keys[1]);
+}
+
+#[test]
+fn a_proxy_whose_controller_is_down_is_replaced_by_the_next_server() {
+    let (good, _at_good) = server(ServerBehaviour::Answer("7"));
+    for status in ["502 Bad Gateway", "503 Service Unavailable", "504 Gateway Timeout"] {
+        let (proxy, _at_proxy) = server(ServerBehaviour::WebPage(status));
+        assert_eq!(client(&[&proxy, &good]).get::<u32>("/x", &[]).unwrap(), 7);
+        let alone = client(&[&proxy]).get::<u32>("/x", &[]).unwrap_err().to_string();
+        assert!(alone.contains(&format!("a proxy in front of it answers {status}")), "{alone}");
+    }
+    let (other, _at_other) = server(ServerBehaviour::WebPage("404 Not Found"));
+    let failure = client(&[&other, &good]).get::<u32>("/x", &[]).unwrap_err().to_string();
+    assert!(failure.contains("is not a Tidegate server"), "{failure}");
 }
 
 #[test]
