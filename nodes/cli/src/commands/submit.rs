@@ -156,7 +156,8 @@ impl SubmitArgs {
         if self.stream {
             format.require_text("--stream prints the output of the run as it is; use --wait for JSON")?;
         }
-        let file = self.file.as_deref().or(self.file_option.as_deref());
+        self.file = self.file.take().or(self.file_option.take());
+        let file = self.file.as_deref();
         let script = match file {
             Some(file) if is_batch_script(file) => Some(
                 SbatchCall { options: self.keys.take_for_script(), arguments: self.words.clone() }

@@ -164,3 +164,22 @@ fn a_dry_run_takes_a_file_whose_name_is_not_utf8() {
     let done = home.command("submit --dry-run").arg(file).output().unwrap();
     assert!(done.status.success(), "{done:?}");
 }
+
+#[test]
+fn a_sweep_file_is_checked_alike_with_and_without_the_file_option() {
+    let home = StoryHome::new();
+    let _up = home.up("");
+    let sweep = "\
+type: sweep
+trial: {command: 'echo ${{search_space.x}}', environment: {image: 'localhost/own:1'}}
+search_space: {x: {type: choice, values: [1]}}
+sampling_algorithm: grid
+objective: {goal: minimize, primary_metric: loss}
+limits: {max_total_trials: 1}
+";
+    home.write("sweep.yml", sweep);
+    for line in ["submit sweep.yml", "submit -f sweep.yml"] {
+        let done = home.run(line);
+        assert!(done.code == 0 && done.err.contains("the host's own programs"), "{done:?}");
+    }
+}
