@@ -1,7 +1,7 @@
 //! `tidegate controller join` installs the bundle that a token gets.
 
 use super::members::{number, warn_of_two};
-use super::service::{CONFIG, ControllerService, DATA, POLL, PORT, check_ports, public_http, write_folder};
+use super::service::{CONFIG, ControllerService, DATA, POLL, PORT, check_ports, create_folder, public_http, write_folder};
 use crate::error::CliError;
 use crate::join_token;
 use crate::output::{OutputFormat, note};
@@ -56,10 +56,11 @@ impl ControllerJoinArgs {
     }
 
     fn join(&self, data: &Path) -> Result<JoinedController, CliError> {
-        // This is checked first, because joining uses up the token.
+        // The directory is checked first, because joining uses up the token.
         if let Some(known) = membership(data).map_err(anyhow::Error::from)? {
             return Err(taken(data, &known, "use another directory"));
         }
+        create_folder(data)?;
         let token = join_token::read(&self.join_token)?;
         let (bundle, clients_token) = ask(&token)?;
         let listen = self.listen.map_or_else(|| listen_address(&bundle), Ok)?;

@@ -7,6 +7,7 @@ use crate::error::CliError;
 use crate::output::note;
 use crate::private_file::write_private;
 use anyhow::{Context as _, anyhow};
+use rustix::fs::{Access, access};
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::DirBuilderExt;
@@ -218,14 +219,20 @@ pub(super) fn write_folder(
     listen: SocketAddr,
     http: SocketAddr,
 ) -> anyhow::Result<PathBuf> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(data);
-    made.with_context(|| format!("cannot create {}", data.display()))?;
+    create_folder(data)?;
     let config = data.join(CONFIG);
     let file = ControllerFile::new(data.to_owned(), listen, http, ServerConfig::default());
     write_private(&config, file.to_toml()?.as_bytes())?;
     // Last, because it makes the folder valid.
     tidegate_server::install_bundle(data, bundle, Some(token))?;
     Ok(config)
+}
+
+/// Creates a data directory unless it exists, and checks that it can be written.
+pub(super) fn create_folder(data: &Path) -> anyhow::Result<()> {
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(data);
+    made.with_context(|| format!("cannot create {}", data.display()))?;
+    access(data, Access::WRITE_OK).with_context(|| format!("cannot write to {}", data.display()))
 }
 
 impl InstalledController {
