@@ -1,6 +1,8 @@
 //! People name the elements of an array by the indices that they gave; the API counts them from 0.
 
 use crate::error::CliError;
+use std::collections::btree_map::{BTreeMap, Entry};
+use tidegate_api::NodeView;
 use tidegate_client::{Client, ClientError};
 use tidegate_spec::ArrayIndices;
 
@@ -14,4 +16,38 @@ pub(crate) fn element_at(client: &Client, name: &str, index: Option<u32>) -> Res
     let unknown =
         |all: &str| CliError::Usage(format!("run {name} has no element {index}: its indices are {all}"));
     indices_of(client, name)?.element(index).map(Some).map_err(unknown)
+}
+
+/// Turns each `NAME[ELEMENT]` among the runs of these nodes into `NAME[INDEX]`.
+pub(crate) fn name_by_indices(client: &Client, nodes: &mut [NodeView]) -> Result<(), ClientError> {
+    let mut arrays = BTreeMap::new();
+    for node in nodes {
+        for label in &mut node.runs {
+            let Some((name, element)) = split_element(label) else { continue };
+            let indices = match arrays.entry((node.workspace.clone(), name.to_owned())) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert(readable_indices(&client.in_workspace(Some(node.workspace.clone())), name)?)
+                }
+            };
+            *label = match indices {
+                Some(indices) => format!("{name}[{}]", indices.index(element)),
+                None => format!("{name}[?]"),
+            };
+        }
+    }
+    Ok(())
+}
+
+/// `None` if the server does not show the run, for example because it has just been deleted.
+fn readable_indices(client: &Client, name: &str) -> Result<Option<ArrayIndices>, ClientError> {
+    match indices_of(client, name) {
+        Err(ClientError::Refused(_)) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+fn split_element(label: &str) -> Option<(&str, u32)> {
+    let (name, element) = label.strip_suffix(']')?.rsplit_once('[')?;
+    Some((name, element.parse().ok()?))
 }

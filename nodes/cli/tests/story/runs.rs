@@ -183,3 +183,21 @@ limits: {max_total_trials: 1}
         assert!(done.code == 0 && done.err.contains("the host's own programs"), "{done:?}");
     }
 }
+
+#[test]
+fn nodes_show_the_elements_of_an_array_by_their_indices() {
+    let home = StoryHome::new();
+    let _up = home.up("");
+    home.job("job.yml", "sleep 600", "");
+    home.run("submit job.yml --name seeds --array 7-8 --max-concurrent 1").ok();
+    let busy_node = |page: &serde_json::Value| {
+        let node = page["items"].as_array()?.iter().find(|node| node["runs"][0] == "seeds[0]")?;
+        node["name"].as_str().map(str::to_owned)
+    };
+    let node = busy_node(&home.until("node list -o json", |page| busy_node(page).is_some())).unwrap();
+    for line in ["node list", &format!("node show {node}")] {
+        let shown = home.run(line).ok();
+        assert!(shown.contains("seeds[7]"), "{shown}");
+    }
+    home.run("run cancel seeds").ok();
+}

@@ -1,5 +1,6 @@
 //! `tidegate node` lists, shows and drains nodes.
 
+use crate::array_index::name_by_indices;
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -53,11 +54,12 @@ impl NodeListArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let pool = self.pool.clone();
         let cursor = self.cursor.clone();
-        let page = client.nodes(NodeSelection { pool, machine: None, limit: Some(self.limit), cursor })?;
+        let mut page = client.nodes(NodeSelection { pool, machine: None, limit: Some(self.limit), cursor })?;
         if page.items.is_empty() {
             super::pool::note_if_unknown(self.pool.as_deref(), client)?;
         }
         crate::commands::run::list::note_next_page(&page.next_cursor);
+        label_elements(format, client, &mut page.items)?;
         format.print(&page, |page| list(&page.items))
     }
 }
@@ -70,12 +72,14 @@ pub(crate) struct NodeShowArgs {
 
 impl NodeShowArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let node = client.node(&self.name)?;
+        let mut node = client.node(&self.name)?;
         if node.name == self.name {
+            label_elements(format, client, std::slice::from_mut(&mut node))?;
             return format.print(&node, page);
         }
-        let all =
+        let mut all =
             client.nodes(NodeSelection { machine: Some(self.name.clone()), ..NodeSelection::default() })?;
+        label_elements(format, client, &mut all.items)?;
         format.print(&all, |all| all.items.iter().map(page).collect::<Vec<_>>().join("\n\n"))
     }
 
@@ -90,6 +94,14 @@ impl NodeShowArgs {
         }
         format.print(&node, |_| String::new())
     }
+}
+
+/// People see the indices that `--element` takes. JSON and YAML keep the numbers of the API.
+fn label_elements(format: OutputFormat, client: &Client, nodes: &mut [NodeView]) -> Result<(), CliError> {
+    if format == OutputFormat::Table {
+        name_by_indices(client, nodes)?;
+    }
+    Ok(())
 }
 
 /// How a message names what was typed: a node, or a machine with all its nodes.
