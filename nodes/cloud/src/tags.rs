@@ -17,6 +17,15 @@ pub(crate) fn is_label(text: &str) -> bool {
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || is_punctuation(letter))
 }
 
+/// Whether a key is `NAME` or `DOMAIN/NAME`. The domain as a whole may be longer than a name.
+fn is_label_key(key: &str) -> bool {
+    let is_name = |text: &str| !text.is_empty() && is_label(text);
+    match key.split_once('/') {
+        Some((domain, name)) => domain.split('.').all(is_name) && is_name(name),
+        None => is_name(key),
+    }
+}
+
 impl AccountSettings {
     /// The tags of a pool together with those of the account, which prevail.
     pub(crate) fn tags_with(&self, of_pool: &BTreeMap<String, String>) -> BTreeMap<String, String> {
@@ -48,7 +57,7 @@ impl AccountSettings {
                 "AWS reserves the keys that begin with `aws:`"
             } else if self.kind == CloudKind::Azure && key.contains(['<', '>', '%', '&', '\\', '?', '/']) {
                 r"Azure allows none of <>%&\?/ in a key"
-            } else if self.kind == CloudKind::Kubernetes && !key.splitn(2, '/').all(is_label) {
+            } else if self.kind == CloudKind::Kubernetes && !is_label_key(key) {
                 "its key must be valid as that of a label"
             } else {
                 continue;
@@ -56,5 +65,21 @@ impl AccountSettings {
             return Err(refused(format!("the tag `{key:.MAX_KEY_LETTERS$}` cannot be set: {rule}")));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_on_kubernetes_may_have_a_long_prefix_but_no_empty_part() {
+        let account: AccountSettings = toml::from_str("kind = 'kubernetes'").unwrap();
+        let accepts = |key: &str| account.check_tags(&[(key.to_owned(), "x".to_owned())].into()).is_ok();
+        assert!(accepts("team"));
+        assert!(accepts(&format!("{}example.com/team", "research.".repeat(8))));
+        for key in ["example.com/", "/team", "a/b/c"] {
+            assert!(!accepts(key), "{key}");
+        }
     }
 }
