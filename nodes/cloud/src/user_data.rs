@@ -92,4 +92,21 @@ mod tests {
         let order = BootOrder { node: NodeId(1), token, servers: &[], program: "", pool: &pool };
         assert!(account.user_data(&order).len() <= 16 << 10);
     }
+
+    #[test]
+    fn a_refused_join_is_reported_with_its_own_exit_code() {
+        const MOCKS: &str = r#"
+printf '#!/bin/sh\n[ "$1" = --version ] || exit 3\n' >tidegate
+chmod +x tidegate
+digest=$(sha256sum tidegate | cut -d' ' -f1)
+PATH=$PWD:$PATH root=. pod_end= servers= token= vm= setup= install_uv= uv_installer=install-uv
+power_off() { :; }
+sleep() { :; }
+"#;
+        let root = tempfile::tempdir().unwrap();
+        let mut shell = std::process::Command::new("sh");
+        let ended = shell.arg("-c").arg([MOCKS, SCRIPT].concat()).current_dir(root.path()).output().unwrap();
+        let console = String::from_utf8_lossy(&ended.stdout);
+        assert!(console.contains("joining failed with exit code 3"), "{ended:?}");
+    }
 }

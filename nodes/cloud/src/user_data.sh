@@ -79,8 +79,8 @@ if ! command -v uv >/dev/null && command -v python3 >/dev/null; then
   ln -sf "$uv_installer" "${program%/*}/uv"
 fi
 begin 'joining'
-again join
-[ $joined = 0 ]
+again join || exit $joined
+[ $joined = 0 ] || exit $joined
 
 begin 'the start of the agent'
 if [ "$pod_end" ]; then
