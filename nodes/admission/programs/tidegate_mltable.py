@@ -126,6 +126,9 @@ def _step(step: Any) -> tuple[str, Any]:
     if name not in (*READERS.values(), *STEPS):
         known = ", ".join(dict.fromkeys((*READERS.values(), *STEPS)))
         raise TableError(f"MLTable: `{name}` is not supported; do that in an earlier step. Supported are {known}")
+    is_list_of_maps = isinstance(options, list) and all(isinstance(change, dict) for change in options)
+    if name == "convert_column_types" and options != {} and not is_list_of_maps:
+        raise TableError(f"MLTable: `{name}` must be a list, with entries such as `- {{columns: age, column_type: int}}`")
     return name, options
 
 

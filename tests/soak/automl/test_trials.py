@@ -220,6 +220,8 @@ def test_an_mltable_is_followed(tmp_path):
         ("a.csv", "read_delimited: {delimiter: ','}", "has ';' between its columns"),
         ("a.csv", "read_delimited, filter: x", "`filter` is not supported"),
         ("a.csv", "read_delimited, convert_column_types: [{columns: b, column_type: int}]", "row 1 of `b` has 'x'"),
+        ("a.csv", "read_delimited, convert_column_types: {columns: b, column_type: int}", "must be a list"),
+        ("a.csv", "read_delimited, convert_column_types", "must be a list"),
         ("a.csv", "read_parquet", "a.csv cannot be read as a table"),
         ("b.csv", "", "no file at `b.csv`"),
         ("../a.csv", "", "outside of its folder"),
