@@ -105,6 +105,7 @@ def test_each_failed_item_is_counted_and_listed(client: tidegate.LocalServer, fi
             {"error_threshold": 1, "resources": {"instance_count": 2}},
             "`error_threshold` allows",
         ),
+        ("import os\ndef init(): os.kill(os.getpid(), 40)\ndef run(paths): pass", {}, "was killed by signal 40"),
         ("def run(paths): 1 / 0", {"mini_batch_error_threshold": 0}, "`mini_batch_error_threshold` allows (0)"),
     ],
 )

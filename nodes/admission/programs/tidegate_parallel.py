@@ -120,6 +120,14 @@ class Plan:
         ]
 
 
+def signal_name(number: int) -> str:
+    try:
+        return signal.Signals(number).name
+    except ValueError:
+        # Most real-time signals have no name.
+        return f"signal {number}"
+
+
 class Worker:
     """A process of its own, so that a mini-batch that hangs or crashes can be tried again."""
 
@@ -142,7 +150,7 @@ class Worker:
         except (EOFError, ConnectionError):
             self.process.wait()
         if (code := self.process.poll()) is not None:
-            how = f"exited with code {code}" if code >= 0 else f"was killed by {signal.Signals(-code).name}"
+            how = f"exited with code {code}" if code >= 0 else f"was killed by {signal_name(-code)}"
             why = f"the script's process {how}" + ("; it may have run out of memory" if code == -signal.SIGKILL else "")
         elif self.index is not None and timeout and time.monotonic() - self.since > timeout:
             why = f"run() took more than {timeout:g} s; raise `retry_settings.timeout`, or lower `mini_batch_size`"

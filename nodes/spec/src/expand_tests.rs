@@ -133,7 +133,8 @@ fn the_macros_of_a_schedule_may_have_spaces_in_their_braces() {
 #[test]
 fn expressions_in_the_path_of_an_output_lose_their_spaces() {
     let path = "azureml://datastores/lab/paths/a b/${{ name }}/${{ output_name }}";
-    let job = crate::CommandJob::from_json(&json!({"command": "x", "outputs": {"o": {"path": path}}})).unwrap();
+    let job =
+        crate::CommandJob::from_json(&json!({"command": "x", "outputs": {"o": {"path": path}}})).unwrap();
     let expected = "azureml://datastores/lab/paths/a b/${{name}}/${{output_name}}";
     assert_eq!(job.outputs["o"].path.as_deref(), Some(expected));
 }

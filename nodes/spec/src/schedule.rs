@@ -171,7 +171,9 @@ fn read_job(
         let inputs = Fields::of(field)?.get("inputs").filter(|_| job["component"].is_null());
         for (name, input) in inputs.and_then(|field| field.entries().ok()).unwrap_or_default() {
             // An expression may have spaces inside its braces.
-            let is_used = |keys: &serde_json::Value| keys.to_string().replace(' ', "").contains(&format!("inputs.{name}}}"));
+            let is_used = |keys: &serde_json::Value| {
+                keys.to_string().replace(' ', "").contains(&format!("inputs.{name}}}"))
+            };
             if job["inputs"].get(name).is_none() && !is_used(&job) && !is_used(&own) {
                 let known =
                     job["inputs"].as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));

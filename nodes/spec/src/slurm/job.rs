@@ -287,7 +287,8 @@ impl<'a> ScriptJob<'a> {
         let cpus = tasks.saturating_mul(self.settings.cpus_per_task.unwrap_or(1));
         let cpus = cpus.max(self.cpus_per_gpu.saturating_mul(gpus)).max(self.least_cpus);
         if gpus == 0 && matches!(self.mebibytes, Some((_, AmountPer::Gpu))) {
-            self.script.warn(&None, "--mem-per-gpu reserves no memory without GPUs; add --gpus, or use --mem");
+            self.script
+                .warn(&None, "--mem-per-gpu reserves no memory without GPUs; add --gpus, or use --mem");
         }
         let mebibytes = self.mebibytes.map(|(each, per)| {
             let (option, count) = match per {

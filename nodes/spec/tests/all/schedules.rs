@@ -114,7 +114,8 @@ fn a_file_overrides_its_job_and_its_faults_have_their_lines() {
     let job = "create_job: job.yml";
     let file = read(good, "create_job: {job: ./job.yml, inputs: {b: 3}}").unwrap();
     assert!(file.warnings.is_empty());
-    let used = read(good, "create_job: {job: job.yml, command: 'x ${{ inputs.c }}', inputs: {c: 3}}").unwrap();
+    let used =
+        read(good, "create_job: {job: job.yml, command: 'x ${{ inputs.c }}', inputs: {c: 3}}").unwrap();
     assert!(used.warnings.is_empty(), "{:?}", used.warnings);
     let typo = read(good, "create_job: {job: job.yml, inputs: {c: 3}}").unwrap().warnings;
     assert!(typo[0].to_string().contains("create_job.inputs.c: the job has no such input"), "{typo:?}");

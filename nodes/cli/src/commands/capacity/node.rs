@@ -54,7 +54,8 @@ impl NodeListArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let pool = self.pool.clone();
         let cursor = self.cursor.clone();
-        let mut page = client.nodes(NodeSelection { pool, machine: None, limit: Some(self.limit), cursor })?;
+        let mut page =
+            client.nodes(NodeSelection { pool, machine: None, limit: Some(self.limit), cursor })?;
         if page.items.is_empty() {
             super::pool::note_if_unknown(self.pool.as_deref(), client)?;
         }

@@ -1,7 +1,9 @@
 //! `tidegate controller join` installs the bundle that a token gets.
 
 use super::members::{number, warn_of_two};
-use super::service::{CONFIG, ControllerService, DATA, POLL, PORT, check_ports, create_folder, public_http, write_folder};
+use super::service::{
+    CONFIG, ControllerService, DATA, POLL, PORT, check_ports, create_folder, public_http, write_folder,
+};
 use crate::error::CliError;
 use crate::join_token;
 use crate::output::{OutputFormat, note};
