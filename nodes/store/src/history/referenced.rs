@@ -12,7 +12,7 @@ use tidegate_scheduler::message::Report;
 
 use super::holdings::Holdings;
 use super::{HistoryError, RunHistory, RunRow, rows};
-use crate::{Digest, FolderTree, MAX_TREE_BYTES, RemovedBlobs};
+use crate::{Digest, FolderTree, MAX_TREE_BYTES, RemovedBlobs, StoreError};
 use tidegate_wire::artifacts::Artifacts;
 
 /// Runs per query, because a long read would keep the write-ahead log from being truncated.
@@ -238,14 +238,22 @@ impl<'a> ReferencedBlobs<'a> {
         self.unreadable.get_or_insert_with(|| HistoryError::Unreadable { what, reason: error.to_string() });
     }
 
+    /// A quarantined tree or specification counts as missing, but the blobs that it names are intact and must be kept.
+    fn note_if_quarantined(&mut self, digest: Digest) {
+        if let Some(place) = self.history.inner.blobs.quarantined(&digest) {
+            self.unreadable.get_or_insert(StoreError::Damaged { digest, place }.into());
+        }
+    }
+
     /// Adds a run's specification and every digest in its text, under any key.
     fn body(&mut self, digest: Digest) -> Result<(), HistoryError> {
         self.digests.insert(digest);
         if !self.scanned.insert(digest) {
             return Ok(());
         }
-        if let Some(body) = self.history.inner.blobs.get(&digest)? {
-            self.text(&body);
+        match self.history.inner.blobs.get(&digest)? {
+            Some(body) => self.text(&body),
+            None => self.note_if_quarantined(digest),
         }
         Ok(())
     }
@@ -287,10 +295,12 @@ impl<'a> ReferencedBlobs<'a> {
         while !self.trees.is_empty() {
             for (digest, is_certain) in std::mem::take(&mut self.trees) {
                 // A larger blob cannot be a folder tree.
-                if blobs.len(&digest)?.is_none_or(|length| length > MAX_TREE_BYTES as u64) {
+                let may_be_tree = blobs.len(&digest)?.is_some_and(|length| length <= MAX_TREE_BYTES as u64);
+                let bytes = if may_be_tree { blobs.get(&digest)? } else { None };
+                let Some(bytes) = bytes else {
+                    self.note_if_quarantined(digest);
                     continue;
-                }
-                let Some(bytes) = blobs.get(&digest)? else { continue };
+                };
                 match FolderTree::decode(&bytes) {
                     Ok(tree) => self.digests.extend(tree.contents()),
                     Err(error) if is_certain => {

@@ -217,3 +217,24 @@ fn shared_content_is_measured_once_and_only_for_its_workspace() {
     assert_eq!(measured, expected);
     assert!(StorageMeter::new(fixture.history()).with_runs_of("other").unwrap().is_empty());
 }
+
+#[test]
+fn the_files_of_a_quarantined_tree_are_kept() {
+    let mut fixture = HistoryFixture::new();
+    let blobs = fixture.history().inner.blobs.clone();
+    let content = blobs.put(b"image".to_vec()).unwrap();
+    let entry = |number| TreeEntry {
+        path: format!("{number:0100}"),
+        kind: TreeKind::File { digest: content, size: 5, executable: false },
+    };
+    let tree = blobs.put(FolderTree::new((0..2000).map(entry).collect()).unwrap().encode()).unwrap();
+    fixture.submit(submission("run", 1, &format!(r#"{{"code":"tree:{tree}"}}"#)));
+    let file = blobs.file_of(&tree).unwrap();
+    std::fs::remove_file(&file).unwrap();
+    std::fs::write(&file, "damaged").unwrap();
+    assert!(!blobs.check(&tree).unwrap());
+
+    assert!(fixture.history().sweep_blobs(Duration::ZERO).is_err());
+    assert!(blobs.check(&content).unwrap());
+    assert_eq!(fixture.history().missing_blobs().unwrap(), [tree]);
+}
