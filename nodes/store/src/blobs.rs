@@ -223,7 +223,7 @@ impl BlobStore {
         Ok(Some(bytes))
     }
 
-    /// Reads a blob, and returns whether it is here and whole. A large one that is damaged is quarantined.
+    /// Reads a blob, and returns whether it is here and whole. A damaged blob is quarantined.
     ///
     /// # Errors
     /// A read error.
@@ -236,9 +236,9 @@ impl BlobStore {
         if matches!(read, Err(StoreError::Damaged { .. })) { Ok(false) } else { read }
     }
 
-    /// Where a blob is that was found damaged, unless it was stored again since.
+    /// The file that has the damaged copy of a blob; `None` if no damage is known, or the blob was stored again.
     pub fn quarantined(&self, digest: &Digest) -> Option<PathBuf> {
-        self.inner.files.quarantined(digest)
+        self.inner.files.quarantined(digest).or_else(|| self.inner.small.quarantined(digest))
     }
 
     /// How long ago a large blob of a cache was hashed; `None` if it was not, or if its file has changed since.

@@ -164,30 +164,31 @@ impl ReplicatedBlobs {
             .map_or(Ok(false), |place| Err(StoreError::Damaged { digest, place }.into()))
     }
 
-    /// Reads a whole blob. A blob that is missing here is fetched from another controller.
+    /// Reads a whole blob. A blob that is missing or damaged here is fetched from another controller.
     pub async fn get(&self, digest: Digest) -> Result<Option<Vec<u8>>, BlobError> {
-        let local = self.local.clone();
-        if let Some(found) = blocking(move || local.get(&digest)).await? {
-            return Ok(Some(found));
-        }
-        if !self.fetch_to_read(digest).await? {
-            return Ok(None);
-        }
-        let local = self.local.clone();
-        blocking(move || local.get(&digest)).await
+        self.read_or_fetch(digest, BlobStore::get).await
     }
 
-    /// Opens a blob for reading. A blob that is missing here is fetched from another controller.
+    /// Opens a blob for reading. A blob that is missing here, or known to be damaged, is fetched from another controller.
     pub async fn open_blob(&self, digest: Digest) -> Result<Option<BlobReader>, BlobError> {
+        self.read_or_fetch(digest, BlobStore::open_blob).await
+    }
+
+    async fn read_or_fetch<T: Send + 'static>(
+        &self,
+        digest: Digest,
+        read: fn(&BlobStore, &Digest) -> Result<Option<T>, StoreError>,
+    ) -> Result<Option<T>, BlobError> {
         let local = self.local.clone();
-        if let Some(found) = blocking(move || local.open_blob(&digest)).await? {
-            return Ok(Some(found));
+        match blocking(move || read(&local, &digest)).await {
+            Ok(None) | Err(BlobError::Store(StoreError::Damaged { .. })) => {}
+            found => return found,
         }
         if !self.fetch_to_read(digest).await? {
             return Ok(None);
         }
         let local = self.local.clone();
-        blocking(move || local.open_blob(&digest)).await
+        blocking(move || read(&local, &digest)).await
     }
 
     /// Protects blobs from removal, and fetches missing ones. Returns those that no controller has.

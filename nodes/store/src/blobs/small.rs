@@ -1,8 +1,11 @@
 //! The database table of small blobs: its schema and queries.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use rusqlite::{Connection, OptionalExtension};
+use tidegate_os::locked;
 
 use super::StoreError;
 use crate::Digest;
@@ -38,11 +41,13 @@ pub(super) fn open_writer(path: &Path, durable: bool) -> Result<Connection, Stor
 #[derive(Debug)]
 pub(super) struct SmallBlobs {
     readers: ReaderPool,
+    /// The blobs that a read has found damaged. Some may have been replaced or removed since.
+    suspects: Mutex<HashSet<Digest>>,
 }
 
 impl SmallBlobs {
     pub(super) fn new(path: PathBuf) -> Self {
-        Self { readers: ReaderPool::new(path) }
+        Self { readers: ReaderPool::new(path), suspects: Mutex::default() }
     }
 
     /// Reads a blob and checks its digest.
@@ -54,14 +59,27 @@ impl SmallBlobs {
         })?;
         match data {
             Some(data) if Digest::of(&data) != *digest => {
+                if locked(&self.suspects).insert(*digest) {
+                    tracing::warn!(%digest, "a blob is damaged; check the disk");
+                }
                 Err(StoreError::Damaged { digest: *digest, place: self.readers.path().to_owned() })
             }
             found => Ok(found),
         }
     }
 
+    /// The path of the database, if this blob was found damaged and still is. The blob then counts as missing, so that it is
+    /// fetched or uploaded again.
+    pub(super) fn quarantined(&self, digest: &Digest) -> Option<PathBuf> {
+        let is_suspect = locked(&self.suspects).contains(digest);
+        (is_suspect && self.get(digest).is_err()).then(|| self.readers.path().to_owned())
+    }
+
     /// The blob's size in bytes.
     pub(super) fn len(&self, digest: &Digest) -> Result<Option<u64>, StoreError> {
+        if self.quarantined(digest).is_some() {
+            return Ok(None);
+        }
         self.readers.read(|db| {
             db.prepare_cached("SELECT length(data) FROM small WHERE digest = ?1")?
                 .query_row([digest.as_bytes()], |row| row.get(0))
@@ -71,6 +89,9 @@ impl SmallBlobs {
 
     /// When the blob was last stored, in seconds since 1970.
     pub(super) fn touched(&self, digest: &Digest) -> Result<Option<u64>, StoreError> {
+        if self.quarantined(digest).is_some() {
+            return Ok(None);
+        }
         self.readers.read(|db| {
             db.prepare_cached("SELECT touched FROM small WHERE digest = ?1")?
                 .query_row([digest.as_bytes()], |row| row.get(0))

@@ -199,7 +199,10 @@ fn a_damaged_row_is_never_returned_and_is_repaired_by_a_write() {
     for error in [store.get(&digest).unwrap_err(), store.open_blob(&digest).unwrap_err()] {
         assert!(matches!(&error, StoreError::Damaged { place, .. } if place.ends_with("small.db")));
     }
+    assert_eq!(store.missing(&[digest]).unwrap(), [digest], "a client is asked for it");
+    assert_eq!(store.hold(&[digest]).unwrap(), [digest], "a node is asked for it");
     store.put(b"content".to_vec()).unwrap();
+    assert!(store.missing(&[digest]).unwrap().is_empty());
     assert_eq!(store.get(&digest).unwrap().unwrap(), b"content");
 }
 
