@@ -10,7 +10,7 @@ use std::io::{self, Cursor, Read};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
-use tidegate_store::{Digest, ResumableSource, StoreError};
+use tidegate_store::{Digest, DigestWriter, ResumableSource, StoreError};
 use ureq::http::Method;
 
 /// How long a server may take to check a blob, and to fetch it from another one.
@@ -105,10 +105,12 @@ pub struct BlobDownload<'a> {
     connection: Option<(Receiver<io::Result<Vec<u8>>>, usize)>,
     last_received: Instant,
     ended: bool,
+    /// The expected digest, and that of the bytes so far. `None` if the caller checks them.
+    check: Option<(Digest, DigestWriter)>,
 }
 
 impl<'a> BlobDownload<'a> {
-    /// Requests the blob from byte `offset` on.
+    /// Requests the blob from byte `offset` on. If that is 0, reading to the end also checks the digest.
     pub fn open(client: &'a Client, digest: &Digest, offset: u64) -> Result<BlobDownload<'a>, ClientError> {
         BlobDownload::open_with(client, digest, offset, None)
     }
@@ -130,6 +132,7 @@ impl<'a> BlobDownload<'a> {
             connection: None,
             last_received: Instant::now(),
             ended: false,
+            check: (offset == 0 && verify.is_none()).then(|| (*digest, DigestWriter::new())),
         };
         blob.connect()?;
         Ok(blob)
@@ -156,6 +159,16 @@ impl<'a> BlobDownload<'a> {
                 Err(failure) => return Err(failure),
             }
         }
+    }
+
+    /// The server's check is not enough: it breaks off a damaged blob, but the download then resumes after the damaged bytes.
+    fn check_piece(&mut self) -> io::Result<()> {
+        let Some((expected, actual)) = &mut self.check else { return Ok(()) };
+        actual.update(self.piece.get_ref());
+        if self.ended && actual.clone().finish() != *expected {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("blob {expected} has arrived damaged")));
+        }
+        Ok(())
     }
 
     /// The next chunk; empty at the end of the blob.
@@ -195,6 +208,7 @@ impl Read for BlobDownload<'_> {
         if !self.ended && self.piece.position() == self.piece.get_ref().len() as u64 {
             self.piece = Cursor::new(self.next_piece()?);
             self.ended = self.piece.get_ref().is_empty();
+            self.check_piece()?;
         }
         self.piece.read(into)
     }
@@ -222,12 +236,11 @@ mod tests {
         (url, request)
     }
 
-    fn read_from(second: &'static str) -> (String, String) {
+    fn read_from(second: &'static str) -> (io::Result<String>, String) {
         let (first, _) = controller("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhello");
         let (next, request) = controller(second);
         let client = Client::of(Servers::new(vec![first, next]).unwrap(), None);
-        let mut text = String::new();
-        BlobDownload::open(&client, &Digest::of(b""), 0).unwrap().read_to_string(&mut text).unwrap();
+        let text = io::read_to_string(BlobDownload::open(&client, &Digest::of(b"helloworld"), 0).unwrap());
         (text, request.join().unwrap())
     }
 
@@ -235,9 +248,15 @@ mod tests {
     fn another_controller_continues_a_download() {
         let rest = "HTTP/1.1 206 Partial Content\r\ncontent-length: 5\r\n\r\nworld";
         let (text, request) = read_from(rest);
-        assert_eq!(text, "helloworld");
+        assert_eq!(text.unwrap(), "helloworld");
         assert!(request.contains("range: bytes=5-"), "{request}");
         // Older releases ignore the range and send the whole blob.
-        assert_eq!(read_from("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhelloworld").0, "helloworld");
+        assert_eq!(read_from("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhelloworld").0.unwrap(), "helloworld");
+    }
+
+    #[test]
+    fn damage_is_found_in_a_resumed_download() {
+        let (text, _) = read_from("HTTP/1.1 206 Partial Content\r\ncontent-length: 5\r\n\r\nw0rld");
+        assert_eq!(text.unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }
