@@ -142,13 +142,15 @@ impl BlobStore {
         self.check_disk_space_for(0)
     }
 
-    /// Checks that the disk has space for `bytes` more. Parts of broken transfers make room for them.
+    /// Checks that the disk has space for `bytes` more. If not, it first removes the parts of broken transfers.
     ///
     /// # Errors
     /// [`StoreError::DiskFull`] if less than [`StoreOptions::keep_free`] would remain.
     pub fn check_disk_space_for(&self, bytes: u64) -> Result<(), StoreError> {
         let check = || error::check_room(&self.inner.folder, self.inner.options.keep_free, bytes);
-        check().or_else(|_| self.drop_idle_parts(KEEP_PARTS_WHEN_FULL).and_then(|()| check()))
+        // In a cache, most parts belong to canceled runs, which must not hold up the next run.
+        let idle = if self.inner.options.durable { KEEP_PARTS_WHEN_FULL } else { Duration::ZERO };
+        check().or_else(|_| self.drop_idle_parts(idle).and_then(|()| check()))
     }
 
     /// Stores a blob. In a durable store it is synced when this returns.

@@ -21,7 +21,7 @@ use crate::{BlobPart, Digest};
 /// The extension of a part's file.
 pub(super) const PART: &str = "part";
 /// How long a part waits for its next transfer.
-pub(super) const KEEP_PARTS: Duration = Duration::from_secs(3600);
+const KEEP_PARTS: Duration = Duration::from_secs(3600);
 /// The same while the disk is full.
 pub(super) const KEEP_PARTS_WHEN_FULL: Duration = Duration::from_secs(300);
 
@@ -72,8 +72,8 @@ impl BlobStore {
         let mut append = |at, piece| self.append_to_part(&part.name, &mut locked(&state), at, piece);
         let arrived =
             append(offset, Vec::new()).and_then(|()| for_each_piece(pieces, offset, part.len, &mut append));
-        // Keep the file open for another transfer that is under way. The table has a reference too.
-        let is_shared = Arc::strong_count(&state) > 2;
+        // Keep the file open for another transfer that is under way.
+        let is_shared = has_other_transfer(&state);
         let mut state = locked(&state);
         match (&arrived, part.digest, &mut *state) {
             (Ok(()), Some(digest), _) => return self.complete_part(&part.name, &mut state, digest),
@@ -91,6 +91,14 @@ impl BlobStore {
         self.end_part(&name, &mut locked(&self.part_state(name)));
     }
 
+    /// Removes the parts that no transfer has continued for an hour.
+    ///
+    /// # Errors
+    /// When their directory cannot be read.
+    pub fn drop_expired_parts(&self) -> Result<(), StoreError> {
+        self.drop_idle_parts(KEEP_PARTS)
+    }
+
     /// Removes the parts, and the files of nodes on this machine, that have waited for this long.
     pub(super) fn drop_idle_parts(&self, idle: Duration) -> Result<(), StoreError> {
         let before = unix_seconds().saturating_sub(idle.as_secs()).cast_signed();
@@ -102,8 +110,8 @@ impl BlobStore {
             }
             match path.file_stem().and_then(|stem| Digest::from_hex(stem.as_encoded_bytes())) {
                 Some(name) if extension == PART => {
-                    // A part that is locked is being read or synced.
-                    if let Ok(mut state) = self.part_state(name).try_lock() {
+                    let state = self.part_state(name);
+                    if !has_other_transfer(&state) && let Ok(mut state) = state.try_lock() {
                         self.end_part(&name, &mut state);
                     }
                 }
@@ -170,6 +178,11 @@ impl BlobStore {
         remove_leftover(&self.part_file(name));
         locked(&self.inner.parts).remove(name);
     }
+}
+
+/// Whether a part is used by anyone but the caller and the table of open parts.
+fn has_other_transfer(state: &Arc<Mutex<PartState>>) -> bool {
+    Arc::strong_count(state) > 2
 }
 
 /// Passes the pieces from byte `at` to byte `len` to `take`, each with its position.

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::error::free_bytes;
-use super::parts::KEEP_PARTS;
 use super::writer::{TOUCH_AFTER, WriteRequest, unix_seconds};
 use super::{BlobStore, StoreError};
 use crate::Digest;
@@ -164,7 +163,7 @@ impl BlobStore {
         untouched_for: Duration,
         mut keep: impl FnMut(&Digest) -> bool,
     ) -> Result<RemovedBlobs, StoreError> {
-        self.drop_idle_parts(KEEP_PARTS)?;
+        self.drop_expired_parts()?;
         let mut unwanted = Vec::new();
         self.for_each(|blob| {
             if !keep(&blob.digest) {
@@ -174,11 +173,12 @@ impl BlobStore {
         self.remove(&unwanted, untouched_for)
     }
 
-    /// Removes the oldest blobs until the store has at most `max_bytes`. For caches.
+    /// Removes the parts of broken transfers, and the oldest blobs until the store has at most `max_bytes`. For caches.
     ///
     /// # Errors
     /// As [`remove`](Self::remove) and [`for_each`](Self::for_each).
     pub fn shrink_to(&self, max_bytes: u64) -> Result<RemovedBlobs, StoreError> {
+        self.drop_idle_parts(Duration::ZERO)?;
         let mut blobs = Vec::new();
         self.for_each(|blob| blobs.push(blob))?;
         blobs.sort_unstable_by_key(|blob| (blob.touched, blob.digest));

@@ -84,6 +84,21 @@ fn wrong_and_abandoned_parts_are_dropped() {
 }
 
 #[test]
+fn shrinking_drops_a_part_unless_it_is_arriving() {
+    let temp = TempDir::new().unwrap();
+    let (bytes, part) = content();
+    let cache = open(&temp, "cache");
+    send(&cache, part, &bytes[..1000], 0).unwrap_err();
+    cache.shrink_to(0).unwrap();
+    assert!(has_no_leftovers(&cache));
+    let mut pieces = bytes.chunks(1_000_000).map(|piece| {
+        cache.shrink_to(0).unwrap();
+        Ok(piece.to_vec())
+    });
+    cache.put_part(part, 0, &mut pieces).unwrap();
+}
+
+#[test]
 fn a_file_is_linked_only_if_nothing_can_change_it() {
     let temp = TempDir::new().unwrap();
     let (bytes, part) = content();

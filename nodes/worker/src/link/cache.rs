@@ -58,6 +58,7 @@ impl Cache {
         let Some(store) = self.0.store.get().cloned() else { return Ok(()) };
         let limit = self.0.limit;
         blocking(move || {
+            store.drop_expired_parts()?;
             let usage = store.usage()?;
             if usage.small_bytes + usage.file_bytes > limit {
                 let removed = store.shrink_to(limit)?;

@@ -1,12 +1,7 @@
 //! Fetches blobs from a controller into the cache.
 
-use std::{
-    io::{self, Read},
-    sync::atomic::{AtomicU64, Ordering},
-};
-
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tidegate_store::{BlobStore, Digest, NearbyStore, StoreError};
+use tidegate_store::{BlobPart, BlobStore, Digest, NearbyStore, StoreError};
 use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link};
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, PARTS_PROTOCOL};
 use tokio::sync::mpsc;
@@ -63,6 +58,8 @@ impl LeaderClient {
                 Err(BlobTransferError::Store(StoreError::Mismatch { .. })) => {
                     tracing::warn!(%digest, "a blob has arrived damaged")
                 }
+                // Another attempt has fetched the same blob, and its transfer has failed.
+                Err(BlobTransferError::Store(StoreError::PartGone)) => {}
                 fetched => return fetched,
             }
         }
@@ -87,33 +84,7 @@ impl LeaderClient {
                 return Ok(());
             }
         }
-        let (pieces, arriving) = mpsc::channel(PIECES);
-        let cache = cache.clone();
-        let reader = FetchedPieces { arriving, piece: Vec::new(), at: 0 };
-        let storing =
-            tokio::spawn(blocking(move || cache.put_stream(reader, Some(digest), LARGEST).map(drop)));
-        let taken = AtomicU64::new(0);
-        let got = self.retry(|link| get_pieces(link, digest, &taken, &pieces)).await;
-        // Send the error: otherwise the store would take the early end for the end of the blob.
-        let broken = got.as_ref().err().map(|error| io::Error::other(error.to_string()));
-        if let Some(error) = broken {
-            // The store may have failed first. Its error is returned below.
-            let _sent = pieces.send(Err(error)).await;
-        }
-        drop(pieces);
-        let stored = storing.await?;
-        match (got, stored) {
-            (
-                Err(
-                    error @ (BlobTransferError::Missing(_)
-                    | BlobTransferError::Refused(_)
-                    | BlobTransferError::Broken(_)),
-                ),
-                _,
-            ) => Err(error),
-            (_, Err(error)) => Err(error.into()),
-            (got, Ok(())) => got,
-        }
+        self.retry(|link| get_rest(link, cache.clone(), digest)).await
     }
 }
 
@@ -141,28 +112,35 @@ async fn get_whole(link: Link, digest: Digest, limit: u64) -> Result<Vec<u8>, Re
     Ok(bytes)
 }
 
-/// Continues where the last try ended.
-async fn get_pieces(
-    link: Link,
-    digest: Digest,
-    taken: &AtomicU64,
-    pieces: &mpsc::Sender<io::Result<Vec<u8>>>,
-) -> Result<(), RequestFailure> {
-    let offset = taken.load(Ordering::Relaxed);
+/// Fetches what the cache lacks of a blob. An earlier try, or an earlier agent, may have left a part of it.
+async fn get_rest(link: Link, cache: BlobStore, digest: Digest) -> Result<(), RequestFailure> {
+    let offset = cache.received(&digest)?;
     let mut stream = link.open_bulk(&BulkRequest::GetBlob { digest, offset }).await?;
     let len = found(&mut stream, digest).await?;
+    if len > LARGEST {
+        return Err(BlobTransferError::TooLarge { digest, len, limit: LARGEST }.into());
+    }
     let mut left = len.saturating_sub(offset);
-    while left > 0 {
-        let piece = data(&mut stream, left).await?;
-        let count = piece.len() as u64;
-        if pieces.send(Ok(piece)).await.is_err() {
-            // The store has stopped reading. It reports the reason.
+    let (pieces, mut arriving) = mpsc::channel(PIECES);
+    let storing = tokio::spawn(blocking(move || {
+        // Another attempt may have fetched the blob in the meantime.
+        if cache.len(&digest)?.is_some() {
             return Ok(());
         }
-        taken.fetch_add(count, Ordering::Relaxed);
-        left -= count;
+        cache.check_disk_space_for(left)?;
+        let mut arriving = std::iter::from_fn(|| arriving.blocking_recv().map(Ok));
+        cache.put_part(BlobPart::of(digest, len), offset, &mut arriving)
+    }));
+    while left > 0 {
+        let piece = data(&mut stream, left).await?;
+        left -= piece.len() as u64;
+        // If the cache has stopped reading, its result says why.
+        if pieces.send(piece).await.is_err() {
+            break;
+        }
     }
-    Ok(())
+    drop(pieces);
+    Ok(storing.await??)
 }
 
 async fn found(stream: &mut BulkStream, digest: Digest) -> Result<u64, RequestFailure> {
@@ -184,30 +162,5 @@ pub(super) fn unexpected(reply: BulkReply) -> RequestFailure {
     match reply {
         BulkReply::Refused { reason } => RequestFailure::Refused(reason),
         _ => RequestFailure::Bulk(BulkError::Ended),
-    }
-}
-
-/// Lets another thread read the pieces as they arrive.
-struct FetchedPieces {
-    arriving: mpsc::Receiver<io::Result<Vec<u8>>>,
-    piece: Vec<u8>,
-    at: usize,
-}
-
-impl Read for FetchedPieces {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.at == self.piece.len() {
-            match self.arriving.blocking_recv() {
-                Some(piece) => {
-                    self.piece = piece?;
-                    self.at = 0;
-                }
-                None => return Ok(0),
-            }
-        }
-        let count = into.len().min(self.piece.len() - self.at);
-        into[..count].copy_from_slice(&self.piece[self.at..self.at + count]);
-        self.at += count;
-        Ok(count)
     }
 }

@@ -6,6 +6,7 @@ mod controller;
 mod ends;
 mod environments;
 mod failures;
+mod fetches;
 mod leaders;
 mod leases;
 mod limits;

@@ -1,0 +1,26 @@
+//! Fetches that are resumed, or that arrive damaged.
+
+use std::fs;
+
+use tidegate_scheduler::message::End;
+
+use crate::agent::node::{AgentNode, job};
+
+#[actix_rt::test]
+async fn the_part_of_an_earlier_agent_is_continued_unless_it_is_damaged() {
+    let mut node = AgentNode::new().await;
+    let incoming = node.config.folder.join("cache/incoming");
+    fs::create_dir_all(&incoming).unwrap();
+    for (fence, letter) in [(1, "a"), (2, "b")] {
+        let digest = node.controller.blobs.put(letter.repeat(300_000)).unwrap();
+        let part = incoming.join(digest.hex()).with_extension("part");
+        fs::write(&part, "aaa").unwrap();
+        let inputs = format!(r#""inputs":{{"text":{{"type":"uri_file","path":"blob:{digest}"}}}}"#);
+        node.run_job(fence, &job("head -c 5 ${{inputs.text}}", &inputs)).await;
+        let ended = node.controller.ended(fence).await;
+        assert_eq!(*ended.end(), End::Succeeded);
+        assert_eq!(node.controller.stdout(&ended), letter.repeat(5));
+        assert!(!part.exists());
+        assert_eq!(node.log().contains("has arrived damaged"), letter == "b");
+    }
+}
