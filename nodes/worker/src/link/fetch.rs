@@ -22,9 +22,14 @@ impl LeaderClient {
     /// Fetches a blob of at most `limit` bytes into memory.
     pub(crate) async fn get(&self, digest: Digest, limit: u64) -> Result<Vec<u8>, BlobTransferError> {
         let bytes = self.retry(|link| get_whole(link, digest, limit)).await?;
+        if Digest::of(&bytes) == digest {
+            return Ok(bytes);
+        }
+        tracing::warn!(%digest, "a blob has arrived damaged");
+        self.retry(|link| report_damage(link, digest)).await?;
+        let bytes = self.retry(|link| get_whole(link, digest, limit)).await.map_err(missing_as_damaged)?;
         let actual = Digest::of(&bytes);
         if actual != digest {
-            self.retry(|link| report_damage(link, digest)).await?;
             return Err(BlobTransferError::WrongContent { digest, actual });
         }
         Ok(bytes)
@@ -64,10 +69,7 @@ impl LeaderClient {
             }
         }
         self.retry(|link| report_damage(link, digest)).await?;
-        match self.fetch_one(cache, nearby, digest).await {
-            Err(BlobTransferError::Missing(_)) => Err(BlobTransferError::Damaged(digest)),
-            fetched => fetched,
-        }
+        self.fetch_one(cache, nearby, digest).await.map_err(missing_as_damaged)
     }
 
     async fn fetch_one(
@@ -85,6 +87,14 @@ impl LeaderClient {
             }
         }
         self.retry(|link| get_rest(link, cache.clone(), digest)).await
+    }
+}
+
+/// A blob that is missing after a report of damage was quarantined, and no controller has a good copy.
+fn missing_as_damaged(error: BlobTransferError) -> BlobTransferError {
+    match error {
+        BlobTransferError::Missing(digest) => BlobTransferError::Damaged(digest),
+        error => error,
     }
 }
 

@@ -54,6 +54,7 @@ async fn answer(
             None => BulkReply::Missing,
             Some(mut reader) => {
                 stream.send.message(&BulkReply::Found { len: reader.len() }).await?;
+                reader.skip_check();
                 let mut bytes = Vec::new();
                 reader.read_to_end(&mut bytes).unwrap();
                 for piece in bytes[usize::try_from(offset).unwrap()..].chunks(MAX_DATA) {
@@ -81,10 +82,12 @@ async fn answer(
             blobs.put_many(small.into_iter().map(|BlobData(bytes)| bytes).collect()).unwrap();
             BulkReply::Stored
         }
+        BulkRequest::CheckBlob { digest } => {
+            if blobs.check(&digest).unwrap() { BulkReply::Stored } else { BulkReply::Missing }
+        }
         BulkRequest::ReadLog { .. }
         | BulkRequest::PutBlob { .. }
         | BulkRequest::DropPart { .. }
-        | BulkRequest::CheckBlob { .. }
         | BulkRequest::LocateStore
         | BulkRequest::GetSecrets { .. }
         | BulkRequest::Enter { .. }

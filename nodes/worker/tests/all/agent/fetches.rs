@@ -4,7 +4,7 @@ use std::fs;
 
 use tidegate_scheduler::message::End;
 
-use crate::agent::node::{AgentNode, job};
+use crate::agent::node::{AgentNode, assignment, job};
 
 #[actix_rt::test]
 async fn the_part_of_an_earlier_agent_is_continued_unless_it_is_damaged() {
@@ -23,4 +23,17 @@ async fn the_part_of_an_earlier_agent_is_continued_unless_it_is_damaged() {
         assert!(!part.exists());
         assert_eq!(node.log().contains("has arrived damaged"), letter == "b");
     }
+}
+
+#[actix_rt::test]
+async fn a_job_that_arrives_damaged_is_requested_again() {
+    let mut node = AgentNode::new().await;
+    let body = job("true", &format!(r#""description":"{}""#, "x".repeat(100_000)));
+    let hex = node.controller.blobs.put(body.clone()).unwrap().hex();
+    let stored = node.controller.blobs.folder().join("blobs").join(&hex[..2]).join(&hex[2..]);
+    fs::remove_file(&stored).unwrap();
+    fs::write(&stored, body.replace('x', "y")).unwrap();
+    node.run_assignment(assignment(1, &body), None).await;
+    let end = format!("{:?}", node.controller.ended(1).await.end());
+    assert!(end.contains("no other controller has it"), "{end}");
 }
