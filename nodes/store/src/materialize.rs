@@ -210,7 +210,11 @@ impl TreeWriter<'_> {
         check(digest.finish())
     }
 
+    /// Has a local store quarantine its copy, so that the next try fetches the content again.
     fn damaged(&self, file: &FileEntry<'_>) -> MaterializeError {
+        if let Some(Err(error)) = self.source.as_store().map(|store| store.check(file.digest)) {
+            return error.into();
+        }
         MaterializeError::Damaged { path: self.dest.join(file.path), digest: *file.digest }
     }
 

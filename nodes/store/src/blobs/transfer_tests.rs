@@ -144,6 +144,7 @@ fn a_write_to_an_input_reaches_neither_the_store_nor_the_next_run() {
         assert!(cache.take_from(&nearby, digest, false).unwrap());
         stage(FileMode::HardLink).unwrap();
         assert!(matches!(stage(next), Err(MaterializeError::Damaged { .. })));
+        assert!(cache.quarantined(&digest).is_some());
     }
     assert!(cache.take_from(&nearby, digest, true).unwrap());
     stage(FileMode::ReadOnly).unwrap();

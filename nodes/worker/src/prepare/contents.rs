@@ -282,8 +282,7 @@ pub(crate) fn write(
 ) -> Result<(), FolderFailure> {
     materialize(tree, place, cache, mode).map_err(|error| match error {
         MaterializeError::Missing { .. } => FolderFailure::Dropped,
-        // The check drops a damaged file from the cache.
-        MaterializeError::Damaged { digest, .. } if matches!(cache.check(&digest), Ok(false)) => {
+        MaterializeError::Damaged { digest, .. } if cache.quarantined(&digest).is_some() => {
             FolderFailure::Dropped
         }
         MaterializeError::Store(StoreError::Io { source, .. }) if is_disk_full(&source) => {
