@@ -22,6 +22,8 @@ pub struct VitalsView {
     pub data: String,
     /// The disk of that directory. Absent if it cannot be read.
     pub disk: Option<DiskView>,
+    /// How many stored files it has found damaged, and not replaced. Absent if they cannot be counted.
+    pub damaged_files: Option<usize>,
     /// When its certificate expires. Absent if its file cannot be read.
     pub certificate_expires: Option<i64>,
     /// When the certificate of `http.certificate` expires, if there is one.

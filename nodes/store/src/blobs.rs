@@ -4,7 +4,7 @@
 //! small.db    blobs up to 64 KiB in one table; one thread commits all waiting writes together
 //! blobs/ab/…  larger blobs, one file each, named by their digest
 //! incoming/   files that are being written, and the parts of broken transfers
-//! damaged/    files that no longer match their digest, until their blob is stored again
+//! damaged/    files that no longer match their digest, until their blob is stored again or no longer needed
 //! lock        locked while the store is open
 //! ```
 
@@ -241,6 +241,14 @@ impl BlobStore {
     /// The file that has the damaged copy of a blob; `None` if no damage is known, or the blob was stored again.
     pub fn quarantined(&self, digest: &Digest) -> Option<PathBuf> {
         self.inner.files.quarantined(digest).or_else(|| self.inner.small.quarantined(digest))
+    }
+
+    /// How many blobs were found damaged, and have not been stored again.
+    ///
+    /// # Errors
+    /// When their directory cannot be read.
+    pub fn count_quarantined(&self) -> Result<usize, StoreError> {
+        Ok(self.inner.files.all_quarantined()?.len() + self.inner.small.count_quarantined())
     }
 
     /// How long ago a large blob of a cache was hashed; `None` if it was not, or if its file has changed since.

@@ -13,7 +13,7 @@ use anyhow::Result;
 use tidegate_store::Digest;
 use tidegate_tests::{CommandResult, FolderMachine, Replicas, TestCluster, wait};
 
-use super::{printed, refused};
+use super::{printed, refused, typed};
 
 const SIZE: usize = 6_000_000;
 const WRITE: &str = "command: yes | head -c 6000000 > ${{outputs.m}}/w\noutputs: {m: {type: uri_folder}}\n";
@@ -45,6 +45,7 @@ fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() 
     refused(&cluster, "run download write", "named/m/w")?;
     assert_eq!(fs::read_dir(cluster.home().path().join("write/named/m"))?.count(), 0, "no part is left");
     refused(&cluster, "submit read.yml", "the file `w` is damaged")?;
+    assert!(typed(&cluster, "doctor")?.stdout.contains("has 1 damaged file"));
 
     let _machine = FolderMachine::join(&cluster, "machine", (2, 0), &[])?;
     for pool in ["default", "lab"] {
@@ -59,6 +60,7 @@ fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() 
         printed(&cluster, &format!("submit read.yml --pool {pool} --wait"))?;
     }
     printed(&cluster, "run download write")?;
+    assert!(!typed(&cluster, "doctor")?.stdout.contains("damaged file"));
     assert!(fs::read(cluster.home().path().join("write/named/m/w"))? == content());
     let incoming = || Ok(fs::read_dir(cluster.data().join("store/blobs/incoming"))?.count());
     wait::until_value("unused parts to be dropped", incoming, |files| *files == 0).map(drop)

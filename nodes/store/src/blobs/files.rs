@@ -193,6 +193,18 @@ impl BlobFiles {
         Some(self.quarantine.join(digest.hex())).filter(|kept| kept.exists())
     }
 
+    pub(super) fn all_quarantined(&self) -> Result<Vec<Digest>, StoreError> {
+        if self.metadata(&self.quarantine)?.is_none() {
+            return Ok(Vec::new());
+        }
+        let paths = read_folder(&self.quarantine)?;
+        Ok(paths.iter().filter_map(|path| Digest::from_hex(path.file_name()?.as_encoded_bytes())).collect())
+    }
+
+    pub(super) fn remove_quarantined(&self, digest: &Digest) {
+        remove_leftover(&self.quarantine.join(digest.hex()));
+    }
+
     /// Writes a stream to a file without a name, which the system removes when it is closed.
     pub(super) fn keep_temporarily(&self, mut from: impl Read) -> Result<File, StoreError> {
         let path = self.incoming.join(self.next_name.fetch_add(1, Relaxed).to_string());

@@ -75,6 +75,11 @@ impl SmallBlobs {
         (is_suspect && self.get(digest).is_err()).then(|| self.readers.path().to_owned())
     }
 
+    pub(super) fn count_quarantined(&self) -> usize {
+        let suspects = locked(&self.suspects).clone();
+        suspects.iter().filter_map(|digest| self.quarantined(digest)).count()
+    }
+
     /// The blob's size in bytes.
     pub(super) fn len(&self, digest: &Digest) -> Result<Option<u64>, StoreError> {
         if self.quarantined(digest).is_some() {

@@ -164,6 +164,11 @@ impl BlobStore {
         mut keep: impl FnMut(&Digest) -> bool,
     ) -> Result<RemovedBlobs, StoreError> {
         self.drop_expired_parts()?;
+        for digest in self.inner.files.all_quarantined()? {
+            if !keep(&digest) {
+                self.inner.files.remove_quarantined(&digest);
+            }
+        }
         let mut unwanted = Vec::new();
         self.for_each(|blob| {
             if !keep(&blob.digest) {

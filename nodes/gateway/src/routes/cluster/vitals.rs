@@ -40,6 +40,7 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
             + &own.process.commit.map(|commit| format!(" ({commit})")).unwrap_or_default(),
         data: own.process.data,
         disk: own.disk.map(disk),
+        damaged_files: own.damaged_files,
         certificate_expires: own.certificate_expires.map(unix_seconds),
         https_certificate_expires: https
             .as_ref()

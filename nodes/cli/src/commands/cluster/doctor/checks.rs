@@ -279,6 +279,11 @@ impl Examination<'_> {
                 }
             }
             self.certificates(vitals, &name);
+            if let Some(damaged @ 1..) = vitals.damaged_files {
+                let text = format!("{name} has {} in {}/store/blobs", count(damaged, "damaged file"), vitals.data);
+                let remedy = "check that disk, then store the files again: see docs/reference/large-files.md";
+                self.add("disks", Warning, text, remedy);
+            }
             if let Some(free) = shortage(vitals.disk) {
                 let remedy =
                     "free space there, or shorten `[retention]`; `tidegate run delete` removes ended runs";
