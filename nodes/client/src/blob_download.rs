@@ -10,6 +10,7 @@ use std::io::{self, Cursor, Read};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
+use tidegate_api::format_size;
 use tidegate_store::{Digest, DigestWriter, ResumableSource, StoreError};
 use ureq::http::Method;
 
@@ -71,6 +72,9 @@ fn read_blob<'a>(
     offset: u64,
     received: &'a dyn Fn(u64),
 ) -> Result<Option<Box<dyn Read + 'a>>, StoreError> {
+    if offset > 0 {
+        (client.sender.notify)(format!("resuming the download of a file after {}", format_size(offset)));
+    }
     match BlobDownload::open_with(client, digest, offset, Some("never")) {
         Ok(blob) => Ok(Some(Box::new(CountingReader { bytes: blob, count: received }))),
         Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
@@ -80,6 +84,7 @@ fn read_blob<'a>(
 
 /// Asks the server to check its copy of a blob, and to replace it if it is damaged.
 fn have_repaired(client: &Client, digest: &Digest) -> Result<(), StoreError> {
+    (client.sender.notify)("a file has arrived damaged; asking the server to check and repair its copy".to_owned());
     let path = format!("/blobs/{digest}");
     let request = ApiRequest {
         verify: Some("first"),

@@ -41,6 +41,7 @@ fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() 
     cluster.home().write("read.yml", READ)?;
     printed(&cluster, "submit write.yml --name write --wait")?;
     damage(cluster.data())?;
+    refused(&cluster, "run download write", "check and repair its copy")?;
     refused(&cluster, "run download write", "is damaged")?;
     refused(&cluster, "run download write", "named/m/w")?;
     assert_eq!(fs::read_dir(cluster.home().path().join("write/named/m"))?.count(), 0, "no part is left");
@@ -113,7 +114,8 @@ fn an_upload_arrives_although_no_connection_carries_the_whole_file() -> Result<(
         .args(["submit", "job.yml", "--hold"])
         .env("TIDEGATE_SERVER", url)
         .env("TIDEGATE_TOKEN", cluster.token()?);
-    CommandResult::run(&mut submit)?.succeeded()?;
+    let submitted = CommandResult::run(&mut submit)?.succeeded()?;
+    assert!(submitted.stderr.contains("resuming the upload of"), "{submitted}");
     assert!(fs::read(stored_file(cluster.data()))? == content());
     Ok(())
 }

@@ -12,7 +12,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Instant;
-use tidegate_api::BlobUpload;
+use tidegate_api::{BlobUpload, format_size};
 use tidegate_os::parallel::map_files;
 use tidegate_store::{Digest, LARGE_FILE_BYTES};
 
@@ -113,6 +113,10 @@ impl SingleUpload<'_> {
             UploadSource::File(path) => {
                 let mut file = File::open(path).map_err(UploadError::read(path))?;
                 file.seek(SeekFrom::Start(offset)).map_err(UploadError::read(path))?;
+                if offset > self.offset.get() {
+                    let note = format!("resuming the upload of {} after {}", path.display(), format_size(offset));
+                    (self.client.sender.notify)(note);
+                }
                 Box::new(file.take(self.length - offset))
             }
         };

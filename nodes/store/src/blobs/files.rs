@@ -142,7 +142,10 @@ impl BlobFiles {
             self.blobs.fetch_add(1, Relaxed);
         }
         self.bytes.fetch_add(found.len().wrapping_sub(before.unwrap_or(0)), Relaxed);
-        remove_leftover(&self.quarantine.join(digest.hex()));
+        if self.quarantined(&digest).is_some() {
+            tracing::info!(%digest, "a damaged blob was replaced");
+            self.remove_quarantined(&digest);
+        }
         Ok(found)
     }
 

@@ -68,6 +68,9 @@ impl BlobStore {
             })?;
             return self.put_expected(bytes, part.digest).map(drop);
         }
+        if (1..part.len).contains(&offset) {
+            tracing::info!(part = %part.name, offset, len = part.len, "resuming a transfer");
+        }
         let state = self.part_state(part.name);
         let mut append = |at, piece| self.append_to_part(&part.name, &mut locked(&state), at, piece);
         let arrived =
