@@ -130,7 +130,8 @@ fn run_workspace() -> Option<String> {
     RequestScope::current()?.run_workspace
 }
 
-fn content_of_version(kind: AssetKind, version: &AssetVersion) -> Vec<HeldContent> {
+/// The content that was checked when this version of an asset was admitted.
+pub fn content_of_version(kind: AssetKind, version: &AssetVersion) -> Vec<HeldContent> {
     // Environments of machine version 2 have no list of blobs.
     if kind.is_in_version_2() && version.blobs.is_empty() {
         let checked =

@@ -48,6 +48,7 @@ pub use assets::data::{check_data, read_data, read_datastore};
 pub use assets::environment::check_environment;
 pub use assets::model::check_model;
 pub use assets::{CheckedDefinition, model};
+pub use content_access::content_of_version;
 pub use data::own_store::OwnDatastore;
 pub use data::places::{DataPlace, DataPlaces};
 pub use data::rules::DataRules;
@@ -55,7 +56,7 @@ pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };
 pub use programs::PROGRAMS_INPUT;
-pub use reference::{ContentReference, reference, references_of_any};
+pub use reference::{ContentReference, content_of_job, reference, references_of_any};
 pub use request::{CommandRequest, JobRequest};
 pub use request_scope::RequestScope;
 pub use submissions::{AdmittedCommand, AdmittedJob, Submissions, SubmitPurpose};

@@ -25,7 +25,7 @@ impl ContentReference {
 }
 
 /// The content that a stored job names. A digest under another key, as in its command, was never checked and does not count.
-pub(crate) fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
+pub fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
     // A pipeline names its plan, which is read like a job in turn.
     if let Some(plan) = PipelinePlan::address_in(body) {
         return plan.parse().into_iter().map(HeldContent::Job).collect();

@@ -84,7 +84,9 @@ fn read_blob<'a>(
 
 /// Asks the server to check its copy of a blob, and to replace it if it is damaged.
 fn have_repaired(client: &Client, digest: &Digest) -> Result<(), StoreError> {
-    (client.sender.notify)("a file has arrived damaged; asking the server to check and repair its copy".to_owned());
+    (client.sender.notify)(
+        "a file has arrived damaged; asking the server to check and repair its copy".to_owned(),
+    );
     let path = format!("/blobs/{digest}");
     let request = ApiRequest {
         verify: Some("first"),
@@ -171,7 +173,10 @@ impl<'a> BlobDownload<'a> {
         let Some((expected, actual)) = &mut self.check else { return Ok(()) };
         actual.update(self.piece.get_ref());
         if self.ended && actual.clone().finish() != *expected {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("blob {expected} has arrived damaged")));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("blob {expected} has arrived damaged"),
+            ));
         }
         Ok(())
     }
@@ -256,7 +261,10 @@ mod tests {
         assert_eq!(text.unwrap(), "helloworld");
         assert!(request.contains("range: bytes=5-"), "{request}");
         // Older releases ignore the range and send the whole blob.
-        assert_eq!(read_from("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhelloworld").0.unwrap(), "helloworld");
+        assert_eq!(
+            read_from("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhelloworld").0.unwrap(),
+            "helloworld"
+        );
     }
 
     #[test]

@@ -44,7 +44,6 @@ mod webhooks;
 pub use backup::NoBackup;
 pub use backup::lost_majority::LostMajority;
 pub use backup::restore::{RestorableCluster, RestoreError};
-pub use blobs::asset_roots::roots_of_version;
 pub use blobs::output_checks::OutputCheck;
 pub use blobs::upload_receipts::Uploader;
 pub use clock::wall;

@@ -8,7 +8,7 @@ use crate::services::{Services, blocking};
 use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::Reconciliation;
 use std::time::{Duration, Instant};
-use tidegate_controller::roots_of_version;
+use tidegate_admission::{content_of_job, content_of_version};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_store::{MeasuredItem, StorageMeter};
@@ -27,11 +27,11 @@ pub async fn measure(app: &Services, workspace: &str) -> ReconcileResult<Vec<Mea
     let history = app.controller.complete_history().await?;
     let workspace = workspace.to_owned();
     blocking(move || {
-        let mut meter = StorageMeter::new(&history);
+        let mut meter = StorageMeter::new(&history, content_of_job);
         for (key, asset) in assets.iter().filter(|(key, _)| key.workspace == workspace) {
             for version in asset.versions() {
                 let name = format!("{}:{}", key.name, version.version);
-                meter.add(key.kind.name, &name, roots_of_version(key.kind, version).collect())?;
+                meter.add(key.kind.name, &name, content_of_version(key.kind, version))?;
             }
         }
         Ok(meter.with_runs_of(&workspace)?)

@@ -114,7 +114,8 @@ impl SingleUpload<'_> {
                 let mut file = File::open(path).map_err(UploadError::read(path))?;
                 file.seek(SeekFrom::Start(offset)).map_err(UploadError::read(path))?;
                 if offset > self.offset.get() {
-                    let note = format!("resuming the upload of {} after {}", path.display(), format_size(offset));
+                    let note =
+                        format!("resuming the upload of {} after {}", path.display(), format_size(offset));
                     (self.client.sender.notify)(note);
                 }
                 Box::new(file.take(self.length - offset))

@@ -29,7 +29,7 @@ pub(crate) fn keep_asset_blobs(history: &RunHistory, core: &CoreHandle) {
 ///
 /// The definition of an environment counts too, because those of machine version 2 have no list of blobs. That of a model
 /// names the data that it was trained on, which it must not keep.
-pub fn roots_of_version(kind: AssetKind, version: &AssetVersion) -> impl Iterator<Item = BlobRoot> {
+fn roots_of_version(kind: AssetKind, version: &AssetVersion) -> impl Iterator<Item = BlobRoot> {
     let listed = version.blobs.iter().map(|blob| match *blob {
         KeptBlob::File(content) => BlobRoot::File(content.into()),
         KeptBlob::Folder(content) => BlobRoot::Folder(content.into()),

@@ -114,7 +114,9 @@ impl BlobStore {
             match path.file_stem().and_then(|stem| Digest::from_hex(stem.as_encoded_bytes())) {
                 Some(name) if extension == PART => {
                     let state = self.part_state(name);
-                    if !has_other_transfer(&state) && let Ok(mut state) = state.try_lock() {
+                    if !has_other_transfer(&state)
+                        && let Ok(mut state) = state.try_lock()
+                    {
                         self.end_part(&name, &mut state);
                     }
                 }

@@ -50,3 +50,20 @@ fn a_full_workspace_takes_nothing_new_until_it_has_room() {
     assert_eq!([limit(Some(1)).status, submit("last").status], [200, 409]);
     assert_eq!([limit(None).status, submit("last").status], [200, 201]);
 }
+
+#[test]
+fn a_digest_that_a_job_only_mentions_reveals_no_size() {
+    let cluster = GatewayCluster::start();
+    let server = cluster.followers(cluster.leader())[0];
+    let digest = Digest::of(&[7; 6000]);
+    assert_eq!(server.put_bytes(&format!("/blobs/{digest}?workspace=lab"), &[7; 6000]).status, 201);
+    let stored_after = |job: &serde_json::Value| {
+        assert_eq!(server.post("/runs", &json!({"job": job})).status, 201);
+        server.get("/usage/storage?workspace=default").json()["items"][0]["bytes"].as_u64().unwrap()
+    };
+    let mut job = job();
+    job["command"] = json!(format!("echo blob:{digest}"));
+    assert!((1..6000).contains(&stored_after(&job)));
+    job["inputs"] = json!({"data": {"type": "uri_file", "path": format!("blob:{digest}")}});
+    assert!(stored_after(&job) > 6000);
+}

@@ -1,12 +1,12 @@
-//! Measures what a workspace stores, by the same references that keep blobs from being removed.
+//! Measures what a workspace stores.
 
 use std::collections::HashSet;
 
 use rusqlite::Connection;
 use tidegate_scheduler::ids::RunId;
 
-use super::{BlobRoot, PAGE, ReferencedBlobs};
-use crate::history::{HistoryError, RunHistory, rows};
+use super::{PAGE, ReferencedBlobs, digests_in};
+use crate::history::{ContentOfJob, HeldContent, HistoryError, RunHistory, rows};
 use crate::tracking::StoredFile;
 use crate::{Digest, cancellation};
 
@@ -23,6 +23,9 @@ pub struct MeasuredItem {
 pub struct StorageMeter<'a> {
     /// The blobs of the item that is being measured.
     found: ReferencedBlobs<'a>,
+    /// Only content that admission has checked counts. A job can mention any digest, and must not reveal the size of another
+    /// workspace's file that way.
+    content_of_job: ContentOfJob,
     counted: HashSet<Digest>,
     /// The trees that were already read, so that code which many runs share is read only once.
     opened: HashSet<Digest>,
@@ -30,9 +33,10 @@ pub struct StorageMeter<'a> {
 }
 
 impl<'a> StorageMeter<'a> {
-    pub fn new(history: &'a RunHistory) -> Self {
+    pub fn new(history: &'a RunHistory, content_of_job: ContentOfJob) -> Self {
         StorageMeter {
             found: ReferencedBlobs::new(history),
+            content_of_job,
             counted: HashSet::new(),
             opened: HashSet::new(),
             items: Vec::new(),
@@ -43,8 +47,13 @@ impl<'a> StorageMeter<'a> {
     ///
     /// # Errors
     /// When the blob store cannot be read.
-    pub fn add(&mut self, kind: &'static str, name: &str, roots: Vec<BlobRoot>) -> Result<(), HistoryError> {
-        roots.into_iter().for_each(|root| self.found.root(root));
+    pub fn add(
+        &mut self,
+        kind: &'static str,
+        name: &str,
+        contents: Vec<HeldContent>,
+    ) -> Result<(), HistoryError> {
+        contents.into_iter().try_for_each(|content| self.find(content))?;
         self.count_found(kind, name)
     }
 
@@ -78,8 +87,7 @@ impl<'a> StorageMeter<'a> {
     fn add_run(&mut self, run: RunId, with_outputs: bool) -> Result<(), HistoryError> {
         let Some(row) = self.found.history.run(run)? else { return Ok(()) };
         let name = &row.submit.name;
-        self.found.body(row.submit.digest.into())?;
-        self.count_found("inputs", name)?;
+        self.add("inputs", name, vec![HeldContent::Job(row.submit.digest.into())])?;
         let reports = self.found.reports_of(run)?;
         reports.iter().for_each(|report| self.found.report(report, false));
         self.count_found("logs", name)?;
@@ -95,8 +103,8 @@ impl<'a> StorageMeter<'a> {
             db.prepare_cached(
                 "SELECT data FROM tracked_values WHERE item = ?1 AND kind = 3 AND data IS NOT NULL",
             )?
-            .query_map([item], |row| Ok(BlobRoot::File(rows::unpack::<StoredFile>(row, 0)?.digest)))?
-            .collect::<rusqlite::Result<Vec<BlobRoot>>>()
+            .query_map([item], |row| Ok(HeldContent::File(rows::unpack::<StoredFile>(row, 0)?.digest)))?
+            .collect::<rusqlite::Result<Vec<HeldContent>>>()
         })?;
         self.add("artifacts", name, files)?;
         let points = self.read(|db| {
@@ -109,6 +117,24 @@ impl<'a> StorageMeter<'a> {
 
     /// Makes an item of the blobs that were found since the last call.
     ///
+    fn find(&mut self, content: HeldContent) -> Result<(), HistoryError> {
+        match content {
+            HeldContent::File(digest) => self.found.digests.extend([digest]),
+            HeldContent::Folder(digest) => self.found.tree(digest, true),
+            HeldContent::Job(digest) => {
+                self.found.digests.insert(digest);
+                // A job without any digest is not worth parsing.
+                if self.found.scanned.insert(digest)
+                    && let Some(job) = self.found.history.inner.blobs.get(&digest)?
+                    && digests_in(&job).next().is_some()
+                {
+                    (self.content_of_job)(&job).into_iter().try_for_each(|named| self.find(named))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Sizes come from the blob store, because those in a tree are only a client's claim.
     fn count_found(&mut self, kind: &'static str, name: &str) -> Result<(), HistoryError> {
         self.found.trees.retain(|tree, _| self.opened.insert(*tree));

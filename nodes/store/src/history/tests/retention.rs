@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidegate_scheduler::event::Ending;
 
 use super::*;
-use crate::{BlobRoot, FolderTree, StorageMeter, TreeEntry, TreeKind};
+use crate::{BlobRoot, FolderTree, HeldContent, StorageMeter, TreeEntry, TreeKind};
 use tidegate_wire::artifacts::StoredLog;
 
 /// Ends an attempt with a log and a folder as artifacts. Returns the digests of the folder's file, the folder and the log.
@@ -203,8 +203,8 @@ fn shared_content_is_measured_once_and_only_for_its_workspace() {
         let fence = fixture.start(run, 0);
         end_with_artifacts(&mut fixture, &blobs, fence, "both")
     });
-    let mut meter = StorageMeter::new(fixture.history());
-    meter.add("model", "best:1", vec![BlobRoot::File(content)]).unwrap();
+    let mut meter = StorageMeter::new(fixture.history(), |_| Vec::new());
+    meter.add("model", "best:1", vec![HeldContent::File(content)]).unwrap();
     let items = meter.with_runs_of("default").unwrap();
     let measured: Vec<_> = items.iter().map(|item| (item.kind, item.name.as_str(), item.bytes)).collect();
     let size = |digest: Digest| blobs.len(&digest).unwrap().unwrap();
@@ -215,7 +215,7 @@ fn shared_content_is_measured_once_and_only_for_its_workspace() {
         ("outputs", "first", size(tree)),
     ];
     assert_eq!(measured, expected);
-    assert!(StorageMeter::new(fixture.history()).with_runs_of("other").unwrap().is_empty());
+    assert!(StorageMeter::new(fixture.history(), |_| Vec::new()).with_runs_of("other").unwrap().is_empty());
 }
 
 #[test]

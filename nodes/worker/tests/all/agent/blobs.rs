@@ -83,7 +83,11 @@ async fn answer(
             BulkReply::Stored
         }
         BulkRequest::CheckBlob { digest } => {
-            if blobs.check(&digest).unwrap() { BulkReply::Stored } else { BulkReply::Missing }
+            if blobs.check(&digest).unwrap() {
+                BulkReply::Stored
+            } else {
+                BulkReply::Missing
+            }
         }
         BulkRequest::ReadLog { .. }
         | BulkRequest::PutBlob { .. }

@@ -280,7 +280,8 @@ impl Examination<'_> {
             }
             self.certificates(vitals, &name);
             if let Some(damaged @ 1..) = vitals.damaged_files {
-                let text = format!("{name} has {} in {}/store/blobs", count(damaged, "damaged file"), vitals.data);
+                let text =
+                    format!("{name} has {} in {}/store/blobs", count(damaged, "damaged file"), vitals.data);
                 let remedy = "check that disk, then store the files again: see docs/reference/large-files.md";
                 self.add("disks", Warning, text, remedy);
             }
