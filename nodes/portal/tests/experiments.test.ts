@@ -62,6 +62,17 @@ test("the server sorts and filters jobs and tracked runs, and the address holds 
   assert.ok((await cells(page, "overfit")).includes("adam"));
 });
 
+test("a run keeps its colour when the selection changes", async () => {
+  const page = await signedIn(cluster, `/runs?tab=metrics&sort=min(metrics.val/loss)&runs=${overfit},${steady}`);
+  const colourOf = (name: string) => page.locator(".run-name", { hasText: name }).locator(".swatch").getAttribute("style");
+  const before = await colourOf("steady");
+  await page.getByLabel("Select overfit").uncheck();
+  await page.getByLabel("Select job").check();
+  await shows(page, ".legend .clip", "steady", "job");
+  assert.equal(await colourOf("steady"), before);
+  assert.notEqual(await colourOf("job"), before);
+});
+
 test("MLflow's links lead to their run and experiment, in any workspace, and so does a run's name", async () => {
   await cluster.sh("tidegate workspace set lab --max-running 10");
   const lab = await notebook(cluster, "elsewhere", "/mlflow/lab");

@@ -22,7 +22,7 @@ import {
 } from "../../parts";
 import { Curve, isByTime, linesOf, setZoom, smoothing, zoom } from "./Curve";
 import { byImportance, entry, groupSplits, joinList, KIND_TITLES, STATISTICS, splitList } from "./keys";
-import { type ChartedRun, charted, findRuns, useKept } from "./runs";
+import { type ChartedRun, charted, findRuns, useKept, usePaints } from "./runs";
 
 const MOST_METRICS_IN_CHART = 8;
 
@@ -38,7 +38,8 @@ const metricsOf = (runs: ChartedRun[]) => byImportance(runs.flatMap(({ run }) =>
 
 /** The charts of runs that are known only by name. */
 export function ChartsOf({ names, labels, ...rest }: { names: string[]; labels: string[] } & Omit<ChartsProps, "runs">) {
-  const ask = async (signal: AbortSignal) => charted(await findRuns(names, signal), labels);
+  const paints = usePaints(names);
+  const ask = async (signal: AbortSignal) => charted(await findRuns(names, signal), paints, labels);
   const runs = useKept(useLoad(names.join(), ask, { live: 5 }));
   return <Show of={runs}>{(found) => <Charts runs={found} {...rest} />}</Show>;
 }

@@ -46,6 +46,7 @@ import {
   TrackedState,
   timesOf,
   useKept,
+  usePaints,
 } from "./runs";
 
 type Keys = Schema<"TrackedRunKeys">;
@@ -136,7 +137,8 @@ function Panes({ page, total, columns, isBusy, experiment }: PanesProps) {
   const others = useKept(useLoad(offPage.join(), ask, { live: offPage.length > 0 && 5 }));
   const find = (reference: string) => page.items.find((run) => referenceOf(run) === reference) ?? others.data?.get(reference);
   const firstRows = page.items.filter((run) => Object.keys(run.metrics).length > 0).slice(0, CHARTED_BY_DEFAULT);
-  const runs = charted(selected.length > 0 ? selected.map(find) : firstRows);
+  const paints = usePaints(selected.length > 0 ? selected : firstRows.map(referenceOf));
+  const runs = charted(selected.length > 0 ? selected.map(find) : firstRows, paints);
   const gone = offPage.filter((reference) => others.data?.has(reference) && !find(reference));
   const hasCharts = !param("table");
   return (

@@ -52,13 +52,32 @@ export async function findRuns(references: string[], signal: AbortSignal): Promi
   }
 }
 
-/** Gives runs their colours by position. Runs that share a name get their job or the start of their id after it. */
-export function charted(runs: (TrackedRun | undefined)[], labels: string[] = []): ChartedRun[] {
-  return runs.flatMap((run, paint) => {
+/** The colour of each run. A run keeps its colour while it stays in the list, and a new one gets the first free colour. */
+export function usePaints(references: string[]): number[] {
+  const assigned = useRef(new Map<string, number>()).current;
+  for (const reference of assigned.keys()) {
+    if (!references.includes(reference)) assigned.delete(reference);
+  }
+  const firstFree = () => {
+    const taken = new Set(assigned.values());
+    let paint = 0;
+    while (taken.has(paint)) paint++;
+    return paint;
+  };
+  return references.map((reference) => {
+    const paint = assigned.get(reference) ?? firstFree();
+    assigned.set(reference, paint);
+    return paint;
+  });
+}
+
+/** By default, runs are coloured by position and labelled by name. A shared name is followed by the job or the start of the id. */
+export function charted(runs: (TrackedRun | undefined)[], paints: number[] = [], labels: string[] = []): ChartedRun[] {
+  return runs.flatMap((run, index) => {
     if (!run) return [];
     const isShared = runs.some((other) => other?.name === run.name && other.id !== run.id);
     const name = isShared ? `${run.name} (${run.is_job ? referenceOf(run) : run.id.slice(0, 6)})` : run.name;
-    return [{ run, paint, label: labels[paint] ?? name }];
+    return [{ run, paint: paints[index] ?? index, label: labels[index] ?? name }];
   });
 }
 

@@ -74,7 +74,7 @@ function Found({ sweep }: { sweep: Trials }) {
   const { metric, items } = sweep;
   const [selection, setSelection] = useState(new Set<string>());
   const scored = items.filter((trial) => trial.value != null);
-  // By number, so that a trial keeps its colour when the ranking changes.
+  // Sorted by number, so that the curves are not fetched again when the ranking changes.
   const drawn = items
     .filter((trial) => selection.size === 0 || selection.has(trial.name))
     .slice(0, MOST_CHARTED)
