@@ -90,6 +90,22 @@ test("a sweep that is a step offers its pipeline, and the form's command does th
   await page.getByText(`${SEED} 2.0`).waitFor();
 });
 
+test("the plain text of a large log is truncated, and says so", async () => {
+  const page = await signedIn(cluster, "/runs/single?tab=logs");
+  await page.route(/logs\?(?!.*tail=)/, (route) => route.fulfill({ body: "x".repeat(17 * 2 ** 20) }));
+  const opened = await page.getByRole("button", { name: "Plain text" }).evaluate(async (button: HTMLElement) => {
+    // Laying out so much text in a tab would take seconds.
+    const blob = await new Promise<Blob>((resolve) => {
+      Object.assign(URL, { createObjectURL: resolve });
+      Object.assign(window, { open: () => null });
+      button.click();
+    });
+    return { mebibytes: Math.round(blob.size / 2 ** 20), end: await blob.slice(-100).text() };
+  });
+  assert.equal(opened.mebibytes, 16);
+  assert.match(opened.end, /Only the first 16 MiB/);
+});
+
 const mlflow = (path: string, body: unknown) => ask(`/api/2.0/mlflow/${path}`, body);
 
 async function logRun(experiment_id: string, run_name: string, loss: number, files: Record<string, string> = {}) {

@@ -1,16 +1,17 @@
 // A log. Only the lines in sight are drawn, once a frame. The text moves only while its end is in sight.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import {
+  bytes,
   Choice,
   changed,
   count,
   download,
   Failure,
-  failTransfer,
   hasEnded,
   Icon,
   param,
   plural,
+  readBeginning,
   request,
   route,
   type Schema,
@@ -29,6 +30,7 @@ const GUTTER_WIDTH = 80;
 const CHARACTER_WIDTH = 7.55;
 const FIRST_LINES = 2000;
 const MAX_LINES = 100_000;
+const MAX_PLAIN_BYTES = 16 * 2 ** 20;
 
 function useReader(run: Schema<"RunDetails">, tail: number) {
   const [, redraw] = useState(0);
@@ -270,8 +272,10 @@ function pieces({ text, styles = [] }: Line, wanted: string) {
 
 /** For the browser's own search, and for screen readers. The type is ours, so it is never taken for HTML. */
 async function openPlain(path: string, query: Parameters<typeof request>[1]) {
-  const content = await (await request(path, query)).blob().catch(failTransfer);
-  const url = URL.createObjectURL(new Blob([content], { type: "text/plain;charset=utf-8" }));
+  const { content, isCut } = await readBeginning(await request(path, query), MAX_PLAIN_BYTES);
+  const note = `[Only the first ${bytes(MAX_PLAIN_BYTES)} of the log are shown. Download it to read the rest.]`;
+  const parts = isCut ? [`${note}\n`, content, `\n${note}`] : [content];
+  const url = URL.createObjectURL(new Blob(parts, { type: "text/plain;charset=utf-8" }));
   open(url, "_blank", "noopener");
   setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }
