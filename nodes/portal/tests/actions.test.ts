@@ -106,6 +106,13 @@ test("the plain text of a large log is truncated, and says so", async () => {
   assert.match(opened.end, /Only the first 16 MiB/);
 });
 
+test("a tab does not inherit the page of another tab's list", async () => {
+  const page = await signedIn(cluster, "/runs/sweep?cursor=1");
+  await page.getByRole("link", { name: "Metrics", exact: true }).click();
+  assert.equal(new URL(page.url()).search, "?tab=metrics");
+  await page.getByRole("row", { name: "loss 1" }).waitFor();
+});
+
 const mlflow = (path: string, body: unknown) => ask(`/api/2.0/mlflow/${path}`, body);
 
 async function logRun(experiment_id: string, run_name: string, loss: number, files: Record<string, string> = {}) {

@@ -96,12 +96,12 @@ export function Facts({ items }: { items: [string, ComponentChildren][] }) {
   );
 }
 
-/** Links that set `tab` in the address. */
+/** Links that set `tab` in the address. Each tab opens at the first page of its own list. */
 export function Tabs({ tabs, current }: { tabs: [key: string, title: string][]; current: string }) {
   return (
     <nav class="tabs" aria-label="Tabs">
       {tabs.map(([key, title]) => (
-        <a key={key} href={changed({ tab: key })} aria-current={key === current ? "true" : undefined}>
+        <a key={key} href={changed({ tab: key, cursor: undefined })} aria-current={key === current ? "true" : undefined}>
           {title}
         </a>
       ))}
