@@ -113,6 +113,11 @@ test("a tab does not inherit the page of another tab's list", async () => {
   await page.getByRole("row", { name: "loss 1" }).waitFor();
 });
 
+test("a link cannot make the preview leave the files of its run", async () => {
+  const page = await signedIn(cluster, "/runs/single?tab=outputs&file=model/../../../../whoami");
+  assert.ok(await page.getByText("Select a file to preview it").isVisible());
+});
+
 const mlflow = (path: string, body: unknown) => ask(`/api/2.0/mlflow/${path}`, body);
 
 async function logRun(experiment_id: string, run_name: string, loss: number, files: Record<string, string> = {}) {

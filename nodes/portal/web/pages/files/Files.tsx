@@ -39,7 +39,9 @@ export const encodePath = (path: string) => path.split("/").map(encodeURICompone
 
 export function Files({ roots, children }: { roots: FileRoot[]; children?: ComponentChildren }) {
   const file = param("file") ?? "";
-  const root = roots.find(({ key }) => file.startsWith(`${key}/`));
+  // The browser resolves `..`, so a link could otherwise make the preview request any route with the user's key.
+  const leavesRoot = file.split("/").includes("..");
+  const root = leavesRoot ? undefined : roots.find(({ key }) => file.startsWith(`${key}/`));
   return (
     <div class="with-tree">
       <Card>
