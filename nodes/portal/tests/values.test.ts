@@ -4,6 +4,7 @@ import { test } from "node:test";
 import { parseExact, stringifyExact } from "../web/frame/json";
 import { rowsOf } from "../web/pages/files/tables";
 import { changeOf, settingsOf } from "../web/pages/run/changes";
+import { parameterText } from "../web/parts/format";
 
 test("JSON comes back as it was written", () => {
   const json = String.raw`{"a":[1.0,6687881544318117707,-0.0,1e-05,2,null],"1.0":"say \"1.0\" \\","b":{"c":true}}`;
@@ -29,4 +30,8 @@ test("CSV, TSV and the tables of MLflow give the same rows", () => {
   assert.deepEqual(rowsOf("tsv", 'name\trecall\ndog, "small"\t1.0'), rows);
   assert.deepEqual(rowsOf("json", String.raw`{"columns":["name","recall"],"data":[["dog, \"small\"",1.0]]}`), rows);
   assert.equal(rowsOf("json", '{"data":[1]}'), undefined);
+});
+
+test("a long parameter is rounded, whatever the sign of its exponent", () => {
+  assert.deepEqual(["1.2345678901234e-20", "1.2345678901234e+20", "1.0"].map(parameterText), ["1.23e-20", "1.23e+20", "1.0"]);
 });

@@ -13,7 +13,7 @@ export function figure(value: number): string {
 }
 
 /** As it was written, except that a long fraction is rounded: cutting it off could hide its exponent. */
-export const parameterText = (text: string) => (/^-?\d+\.\d{9,}(e-?\d+)?$/.test(text) ? figure(Number(text)) : visible(text));
+export const parameterText = (text: string) => (/^-?\d+\.\d{9,}(e[-+]?\d+)?$/.test(text) ? figure(Number(text)) : visible(text));
 
 export function duration(seconds: number): string {
   if (seconds > 0 && seconds < 0.1) return `${Math.ceil(seconds * 1000)} ms`;
