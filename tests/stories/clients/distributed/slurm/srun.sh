@@ -31,5 +31,7 @@ wait
 srun -n1 -r1 sh -c 'trap "exit 5" USR1; echo > begun; sleep 1000 & wait' &
 read -ru 3
 kill -USR1 $!
-wait $! || [ $? = 5 ]
+status=0
+wait $! || status=$?
+[ $status = 5 ]
 exit 9
