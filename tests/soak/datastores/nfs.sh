@@ -1,6 +1,7 @@
 #!/bin/bash
 # The first process of a guest that has no network but its loopback device, and cannot write to the host's files. It runs the
 # kernel's NFS server and a cluster. TOOLS has Debian's packages for NFS, unpacked; PROGRAM is tidegate.
+[ $$ = 1 ] || { echo 'this script is only for the first process of a guest' >&2; exit 1; }
 set -eEx
 trap 'cat /run/lab/up.log; tidegate run list; echo o >/proc/sysrq-trigger' ERR
 export PATH=/run/lab/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/run/lab LD_LIBRARY_PATH=$TOOLS/usr/lib/$(uname -m)-linux-gnu

@@ -1,6 +1,7 @@
 #!/bin/bash
 # The first process of a virtual machine, whose root folder is that of the machine on which it runs. NAME and ADDRESS are
 # arguments of its kernel. It runs each script that appears in /guest, and leaves its output and exit status there.
+[ $$ = 1 ] || { echo 'this script is only for the first process of a guest' >&2; exit 1; }
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LANG=C.UTF-8
 mount -t proc proc /proc
 mount -t sysfs sys /sys
