@@ -103,7 +103,7 @@ function Navigation({ path }: { path: string }) {
   const workspaces = useGet<Paged<Schema<"WorkspaceView">>>("/workspaces", {}, { live: 30 }).data?.items ?? [];
   const names = [...new Set([...workspaces.map(({ name }) => name), ...(workspace.value ? [workspace.value] : [])])];
   const top = `/${path.split("/")[1]}`;
-  // What a page shows need not exist in another workspace, and not every page has a list above it.
+  // The item on this page may not exist in another workspace, so switching opens its list, or else the overview.
   const list = LISTED.some((page) => page.path === top) ? top : "/";
   return (
     <nav aria-label="Pages">

@@ -54,7 +54,7 @@ async function fetchAsUser(url: string, init: RequestInit): Promise<Response> {
   );
 }
 
-/** Users have written the `job` or `definition` of an answer, so the numbers in there keep their spelling. */
+/** Fetches JSON. Numbers in its `job` or `definition` were written by a user, so their exact text is preserved. */
 export async function get<Answer>(path: string, query?: Query, signal?: AbortSignal): Promise<Answer> {
   const text = await (await request(path, query, { signal })).text().catch(failTransfer);
   const answer = JSON.parse(text);
@@ -94,13 +94,11 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
 /** Sends a change. While the server is unavailable it is sent again with the same key, so it is made once. */
 export async function send<Answer>(method: string, path: string, body?: unknown, query?: Query): Promise<Answer> {
   const headers = { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-"), "Content-Type": "application/json" };
+  const json = body === undefined ? undefined : stringifyExact(body);
   for (let tries = 1; ; tries++) {
     try {
-      const text = await (
-        await request(path, query, { method, headers, body: body === undefined ? undefined : stringifyExact(body) })
-      )
-        .text()
-        .catch(failTransfer);
+      const response = await request(path, query, { method, headers, body: json });
+      const text = await response.text().catch(failTransfer);
       return text ? JSON.parse(text) : (undefined as Answer);
     } catch (thrown) {
       if (tries === 5 || !asError(thrown).isTransient) throw asError(thrown);

@@ -1,4 +1,4 @@
-// JSON whose numbers keep their spelling. JavaScript alone turns 1.0 into 1, and rounds a seed of 64 bits.
+// JSON that preserves the exact text of numbers. JavaScript alone turns 1.0 into 1, and rounds a 64-bit seed.
 
 /** A number that JavaScript would write differently. */
 export class WrittenNumber {

@@ -3,7 +3,7 @@ import { Show, useLoad } from "../parts";
 
 type Views = typeof import("../pages/later");
 
-/** A page or a part of one from pages/later.ts, by its name there. */
+/** Lazily loads the component that pages/later.ts exports under this name. */
 export function later<Name extends keyof Views>(name: Name): Views[Name] {
   const Lazy = (props: object) => {
     const views = useLoad(name, () => import("../pages/later"), { live: false });

@@ -55,7 +55,7 @@ export function useLoad<Data>(
       if (seconds < Infinity) timer = window.setTimeout(load, Math.max(startedAt + seconds * 1000, notBefore) - Date.now());
     };
     const load = async () => {
-      // The answer that is under way may be older than the change for which the caller reloads.
+      // The request in flight may predate the caller's change, so another one follows it.
       isReloadWanted = isBusy;
       if (isBusy) return;
       clearTimeout(timer);

@@ -102,7 +102,7 @@ function metricRows(sides: Side[]): Row[] {
   });
 }
 
-/** A side without a map, such as a notebook's run among jobs, makes no row differ. */
+/** Runs without such settings, such as a notebook's run among jobs, are ignored when looking for differences. */
 function settingRows(maps: (Record<string, string> | undefined)[]): Row[] {
   const titles = [...new Set(maps.flatMap((map) => Object.keys(map ?? {})))].sort();
   return titles
@@ -115,7 +115,7 @@ function settingsOf({ job }: Side) {
   return job && settings;
 }
 
-function effortRows(sides: Side[]): Row[] {
+function timeAndCostRows(sides: Side[]): Row[] {
   const row = (title: string, format: Row["format"], value: (side: Side) => number | string | null | undefined): Row => ({
     title,
     format,
@@ -143,12 +143,13 @@ function groupsOf(sides: Side[]): [title: string, rows: Row[]][] {
   return [
     [param("same") ? "Settings" : "Settings that differ", settings],
     ["Metrics", metricRows(sides)],
-    ["Time and cost", effortRows(sides)],
+    ["Time and cost", timeAndCostRows(sides)],
   ];
 }
 
 function Cell({ row: { title, values, format = figure }, at, base }: { row: Row; at: number; base: number }) {
-  const [value, baseline] = [values[at], values[base]];
+  const value = values[at];
+  const baseline = values[base];
   if (value === undefined) return <span class="muted">none</span>;
   if (at !== base && value === baseline) return <span class="muted">Same as baseline</span>;
   if (typeof value === "string") return isVariable(title) && !param("values") ? "••••••" : <UserText text={value} />;

@@ -25,7 +25,7 @@ type ExperimentRow = Schema<"ExperimentView">;
 
 const pageOf = ({ name }: ExperimentRow) => link(route`/experiments/${name}`);
 
-/** With `id`, as in a link of MLflow, it leads on to that experiment. */
+/** Lists the experiments. MLflow's links have the parameter `id`, which redirects to that experiment. */
 export function Experiments() {
   const query = { workspace: workspace.value, id: param("id"), text: param("text"), cursor: param("cursor") };
   const experiments = useGet<Paged<ExperimentRow>>("/experiments", query, { live: 10 });

@@ -40,7 +40,7 @@ import { Deploy } from "./serving/Deploy";
 
 type Version = Schema<"ModelView">;
 
-const AT_ONCE = 200;
+const MAX_ROWS = 200;
 
 const useVersions = () => useGet<Paged<Version>>("/models", { workspace: workspace.value }, { live: 5 });
 const aliases = (versions: Version[]) => (
@@ -99,7 +99,7 @@ export function Models() {
               ) : (
                 <Table
                   label="Models"
-                  rows={rows.slice(0, AT_ONCE)}
+                  rows={rows.slice(0, MAX_ROWS)}
                   rowKey={keyOf}
                   columns={[
                     {
@@ -120,9 +120,9 @@ export function Models() {
                   ]}
                 />
               )}
-              {rows.length > AT_ONCE && (
+              {rows.length > MAX_ROWS && (
                 <small>
-                  The first {AT_ONCE} of {plural(rows.length, "model")}. Search for others.
+                  The first {MAX_ROWS} of {plural(rows.length, "model")}. Search for others.
                 </small>
               )}
             </Card>
@@ -206,7 +206,7 @@ const TYPES: Record<string, string> = { mlflow_model: "MLflow", custom_model: "C
 
 function About({ model, endpoints }: { model: Version; endpoints: ComponentChildren }) {
   const { type, lineage } = model.definition ?? {};
-  // The version outlasts its run, so there may be none.
+  // The source run may have been deleted or have expired.
   const tracked = useGet<Paged<Schema<"TrackedRun">>>(
     model.run_id ? "/tracked-runs" : undefined,
     { workspace: model.workspace, runs: model.run_id },

@@ -34,7 +34,7 @@ import {
   took,
 } from "./run/cells";
 
-/** In log entries. */
+/** A controller that is more log entries behind the leader gets a warning. */
 const MAX_NORMAL_LAG = 1000;
 const FIRST_STEPS = [
   "tidegate submit --name hello -- echo hello",

@@ -49,7 +49,7 @@ export function Run({ name }: { name: string }) {
       </Page>
     );
   }
-  return <Found run={last} />;
+  return <JobPage run={last} />;
 }
 
 /** The page stays while another element is fetched. */
@@ -59,7 +59,7 @@ function useLast<Value>(value: Value | undefined, isKept: boolean) {
   return last.current;
 }
 
-function Found({ run }: { run: Details }) {
+function JobPage({ run }: { run: Details }) {
   const hasSteps = ["pipeline", "sweep"].includes(flatten(run.job).type ?? "");
   const views = {
     overview: ["Overview", Overview],
@@ -140,7 +140,7 @@ function Actions({ run }: { run: Details }) {
 
 function RunAgain({ run }: { run: Details }) {
   const job = flatten(run.job);
-  // A sweep that is a step has no document of its own.
+  // A sweep inside a pipeline has no job file of its own, so only the whole pipeline can be resubmitted.
   const pipeline = job.plan && !job.document ? run.parent : undefined;
   return (
     <a class="button" href={link("/submit", { like: pipeline ?? run.name })}>

@@ -62,7 +62,7 @@ function useSteadyRows(query: Query) {
   return [useLoad(key, ask, { every: 15 }), () => setRound(round + 1)] as const;
 }
 
-/** Reasons and costs take the server long behind a long queue, so the rows do not wait for them. */
+/** Fetches wait reasons and costs separately, because they are slow to compute when the queue is long. */
 function useDetails(rows: RunRow[]) {
   const query = { ...byNames(rows.map((run) => run.name).join()), details: true };
   const details = useGet<Paged<RunRow>>("/runs", query, { live: 5, every: 15 });
@@ -103,11 +103,11 @@ export function Runs() {
   );
 }
 
-/** Where there are only runs from notebooks, it leads on to those. */
+/** The empty list. If there are MLflow runs but no jobs, it redirects to the tab that shows them. */
 function NoJobs() {
-  const mayLeadOn = !param("tab") && !param("cursor") && FILTERS.every((name) => name === "experiment" || !param(name));
+  const mayRedirect = !param("tab") && !param("cursor") && FILTERS.every((name) => name === "experiment" || !param(name));
   const query = { workspace: workspace.value, experiment: param("experiment"), limit: 1 };
-  const tracked = useGet<Paged<Schema<"TrackedRun">>>(mayLeadOn ? "/tracked-runs" : undefined, query, { live: false });
+  const tracked = useGet<Paged<Schema<"TrackedRun">>>(mayRedirect ? "/tracked-runs" : undefined, query, { live: false });
   if (tracked.data?.items.length) return <Redirect to={addressOfTab("metrics")} />;
   return (
     <Card>
@@ -135,7 +135,6 @@ function JobFilters({ counts }: { counts?: RunCounts }) {
     );
   return (
     <>
-      {" "}
       <Chips
         name="state"
         label="States"

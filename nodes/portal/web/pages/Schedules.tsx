@@ -1,4 +1,4 @@
-// Schedules, with their coming and recent runs.
+// Schedules, with their upcoming and recent runs.
 import {
   Action,
   Badge,
@@ -31,7 +31,7 @@ import { JobSettings } from "./run/JobSettings";
 
 type Status = Schema<"ScheduleStatus">;
 
-// A schedule becomes stuck without an event of the cluster.
+// The page polls, because the cluster sends no event when a schedule gets stuck.
 const FRESH = { every: 10 };
 
 function warningsOf({ name, unusable, warnings = [] }: Status): string[] {

@@ -36,7 +36,7 @@ import {
 import { changeOf, settingsOf } from "./run/changes";
 import { Advice, Runs } from "./run/Why";
 
-const OF_COMMAND = {
+const COMMAND_FIELDS = {
   command: "Command",
   compute: "Pool",
   experiment_name: "Experiment",
@@ -46,8 +46,8 @@ const OF_COMMAND = {
   "limits.timeout": "Time limit, in seconds",
   "tidegate.priority": "Priority, 0 to 100",
 };
-const OF_PIPELINE = { experiment_name: "Experiment", "settings.default_compute": "Default pool" };
-const OF_SWEEP = {
+const PIPELINE_FIELDS = { experiment_name: "Experiment", "settings.default_compute": "Default pool" };
+const SWEEP_FIELDS = {
   "trial.command": "Command",
   compute: "Pool",
   experiment_name: "Experiment",
@@ -87,15 +87,15 @@ export function Submit() {
 
 /** The fields that a kind of job always shows, and the change that keeps it from reusing earlier results. */
 function layoutOf(job: Schema<"JobCopy">["job"]): { titles: Record<string, string>; rerun?: string } {
-  if (job.command) return { titles: OF_COMMAND };
-  if (job.trial) return { titles: OF_SWEEP, rerun: "is_deterministic=false" };
+  if (job.command) return { titles: COMMAND_FIELDS };
+  if (job.trial) return { titles: SWEEP_FIELDS, rerun: "is_deterministic=false" };
   // AutoML and parallel jobs have a task.
   if (job.task) return { titles: { compute: "Pool", experiment_name: "Experiment" }, rerun: "is_deterministic=false" };
-  return { titles: OF_PIPELINE, rerun: "settings.force_rerun=true" };
+  return { titles: PIPELINE_FIELDS, rerun: "settings.force_rerun=true" };
 }
 
 /** The value, once it has stayed the same for half a second. */
-function useSettled(value: string): string {
+function useDebounced(value: string): string {
   const [settled, settle] = useState(value);
   useEffect(() => {
     const timer = setTimeout(() => settle(value), 500);
@@ -108,7 +108,7 @@ function useResubmission(original: string, request: Schema<"ResubmitRequest">) {
   const path = route`/runs/${original}/resubmit`;
   const scope = { workspace: workspace.value };
   const current = JSON.stringify(request);
-  const settled = useSettled(current);
+  const settled = useDebounced(current);
   const preview = useLoad(settled, () => send<Schema<"Preview">>("POST", `${path}/dry-run`, JSON.parse(settled), scope), {
     live: 15,
   });

@@ -1,4 +1,4 @@
-// The page of a run that is no job: one from a notebook, or one that a job's program has started.
+// The page of an MLflow run that is not a job: one from a notebook, or one that a job's program has started.
 import {
   type ApiError,
   address,
@@ -28,7 +28,7 @@ import { Delete, EditTags, tagsOf } from "./run/Manage";
 import { Outputs } from "./run/Outputs";
 import { Register, useModelLinks } from "./run/Register";
 
-/** The run with this id, or else some with this name, which need not be unique. */
+/** Finds the run with this id, or else up to two runs with this name, since names are not unique. */
 async function lookUp(name: string, signal: AbortSignal): Promise<TrackedRun[]> {
   const [byId] = await findRuns([name], signal);
   if (byId) return [byId];
@@ -36,12 +36,12 @@ async function lookUp(name: string, signal: AbortSignal): Promise<TrackedRun[]> 
   return (await get<Paged<TrackedRun>>("/tracked-runs", query, signal)).items;
 }
 
-/** Takes over the address of a run when no job has that name. */
+/** The page at `/runs/NAME` when no job has that name. */
 export function Tracked({ name, notFound }: { name: string; notFound: ApiError }) {
   const found = useLoad(name, (signal) => lookUp(name, signal), { live: 3 });
   const [run, namesake] = found.data ?? [];
   if (namesake) return <Redirect to={link("/runs", { tab: "metrics", where: `name = ${quotedPattern(name)}` })} />;
-  if (run?.id === name && !run.is_job) return <Found run={run} />;
+  if (run?.id === name && !run.is_job) return <TrackedRunPage run={run} />;
   if (run && run.job !== name) return <Redirect to={pageOf(run, Object.fromEntries(address.value.searchParams))} />;
   return (
     <Page title={name} above={[["Runs", "/runs"]]}>
@@ -59,7 +59,7 @@ export function Tracked({ name, notFound }: { name: string; notFound: ApiError }
   );
 }
 
-function Found({ run }: { run: TrackedRun }) {
+function TrackedRunPage({ run }: { run: TrackedRun }) {
   const target = { name: run.id, workspace: workspace.value ?? "default", owner: run.user };
   const views = [
     { key: "metrics", title: "Metrics", content: <Charts runs={charted([run])} /> },

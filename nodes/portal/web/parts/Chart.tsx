@@ -6,7 +6,7 @@ import { figure, visible } from "./format";
 import { colour, Swatch } from "./marks";
 import { Table } from "./Table";
 
-export { extent, type Interval, logAxis, valueAxis, xText } from "./chart/axis";
+export { extent, type Interval, logAxis, valueAxis } from "./chart/axis";
 export { type Point, type Series, smoothed } from "./chart/series";
 
 type ChartProps = {
@@ -23,7 +23,7 @@ type ChartProps = {
   range?: Interval;
   /** Gets the range that was dragged over, or none after a double click. */
   onZoom?: (range?: Interval) => void;
-  /** Smoothed lines alone set the vertical axis, and their spreads are cut off. */
+  /** If set, the vertical axis fits only the smoothed lines, and the bands of raw values are clipped. */
   isSmoothed?: boolean;
 };
 
@@ -43,7 +43,7 @@ const TOP = 8;
 const DASHES = [undefined, "6 4", "1 4", "9 4 1 4"];
 /** The most series in a legend or a tooltip. */
 const MOST_NAMED = 12;
-/** A shorter drag is a click. */
+/** A drag of fewer pixels counts as a click. */
 const LEAST_DRAG = 6;
 
 export function useWidth() {
@@ -98,7 +98,7 @@ export function Chart(props: ChartProps) {
   const series = props.series.map((one, index) => ({ ...one, paint: one.paint ?? index }));
   const plot = plotOf(props, width, height);
   const isDimmed = (one: Series) => one.name !== highlighted && series.some(({ name }) => name === highlighted);
-  // An inner SVG cuts off what is outside the axes, but for the width of a dot.
+  // An inner SVG clips the series to the axes, with a margin for dots on the edge.
   const clip = { x: plot.left - 4, y: TOP - 4, width: plot.width + 8, height: plot.bottom - TOP + 8 };
   return (
     <div class="chart" ref={box}>
@@ -203,7 +203,7 @@ function drawBars({ px, py, barWidth }: Plot, { points, paint = 0 }: Series, bel
   return <path d={points.map(bar).join("")} style={{ fill: colour(paint) }} />;
 }
 
-/** A mark has its label only where that does not cover the one before. */
+/** A mark's label is omitted if it would overlap the previous label. */
 function drawMarks(plot: Plot, series: Series[]) {
   const marks = series.flatMap(({ marks = [], paint = 0 }) => marks.map(({ x, text }) => ({ left: plot.px(x), text, paint })));
   const right = plot.left + plot.width;
@@ -242,7 +242,7 @@ export function SeriesName({ series: { name, paint = 0, dash }, value }: { serie
   );
 }
 
-/** Lies over the plot, so that moving the pointer does not draw the series again. */
+/** A separate overlay for the tooltip and zooming, so that moving the pointer does not draw the series again. */
 function Pointer({ plot, ...chart }: ChartProps & { plot: Plot }) {
   const [pointer, setPointer] = useState<Point>();
   const dragStart = useRef<number | undefined>(undefined);

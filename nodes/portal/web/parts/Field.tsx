@@ -1,4 +1,4 @@
-// The labelled controls of a form. Several stand in `<div class="fields">`.
+// The labelled controls of a form. Group them in `<div class="fields">`.
 import { useId } from "preact/hooks";
 import { visible } from "./format";
 import { Sentence } from "./marks";
@@ -18,7 +18,7 @@ type FieldProps = {
   required?: boolean;
   /** Takes a whole row. */
   wide?: boolean;
-  /** What the server has said against the value. */
+  /** The server's validation error for the value. */
   problem?: string;
 };
 

@@ -27,7 +27,6 @@ const PATHS = {
   download: "M8 2v8.5M4.5 7L8 10.5 11.5 7M2.5 13.5h11",
   folder: "M1.5 3h4.5l1.5 2h7v8h-13z",
   file: "M3.5 1.5h5.5l3.5 3.5v9.5h-9zM9 1.5V5h3.5",
-  again: "M13.5 8a5.5 5.5 0 1 1-1.8-4.1L13.5 5.5M13.5 2v3.5H10",
   menu: "M2 4h12M2 8h12M2 12h12",
   close: "M4 4l8 8M12 4l-8 8",
   keys: "M1.5 4h13v8h-13zM4.5 6.75h.01M8 6.75h.01M11.5 6.75h.01M5.5 9.5h5",

@@ -12,7 +12,7 @@ export function figure(value: number): string {
   return value.toLocaleString("en-US", size >= 1000 ? { maximumFractionDigits: 0 } : { maximumSignificantDigits: 4 });
 }
 
-/** As it was written, except that a long fraction is rounded: cutting it off could hide its exponent. */
+/** Shows a parameter as it was written, except that a long fraction is rounded: cutting it off could hide its exponent. */
 export const parameterText = (text: string) => (/^-?\d+\.\d{9,}(e[-+]?\d+)?$/.test(text) ? figure(Number(text)) : visible(text));
 
 export function duration(seconds: number): string {

@@ -13,7 +13,7 @@ export function Show<Data>({ of, children }: { of: Loaded<Data>; children: (data
   return <div class="loading" role="status" aria-label="Loading" />;
 }
 
-/** Leads on to another address, which replaces this one in the browser's history. */
+/** Redirects to another address, which replaces this one in the browser's history. */
 export function Redirect({ to }: { to: string }) {
   useEffect(() => go(to, { replace: true }), [to]);
   return <div class="loading" role="status" aria-label="Loading" />;
@@ -43,7 +43,7 @@ export function Notice({ tone = "info", children }: { tone?: Tone | "info"; chil
   );
 }
 
-/** Sentences of the server, each in a notice of its own. */
+/** The server's warnings, each in a notice of its own. */
 export function Warnings({ texts = [] }: { texts?: string[] }) {
   return (
     <>

@@ -1,4 +1,4 @@
-// One chart of some metrics of some runs. Smoothing, scale and zoom are in the address, and hold for all charts of a page.
+// A chart of one or more metrics and runs. Smoothing, scale and zoom are in the address, and apply to all charts of a page.
 import { useEffect } from "preact/hooks";
 import {
   Chart,
@@ -32,7 +32,7 @@ const WIDEST_SMOOTHING = 0.04;
 export const isByTime = () => param("x") === "time";
 export const smoothing = () => Math.min(Math.max(Number(param("smooth")) || 0, 0), 100);
 
-/** Each axis has its own zoom, since steps say nothing about times. */
+/** The step axis and the time axis are zoomed separately, because their ranges cannot be converted. */
 const zoomParameter = () => (isByTime() ? "ms" : "steps");
 
 export function zoom(): Interval | undefined {
@@ -91,7 +91,7 @@ function useCurves(lines: Line[], metrics: string[], buckets: number) {
 const reaches = ({ buckets }: MetricCurve, [low, high]: Interval) =>
   buckets.some(({ x }) => x >= low) && buckets.some(({ x }) => x <= high);
 
-function filled(series: Series, { buckets, attempts }: MetricCurve, smoothingWidth: number): Series {
+function withPoints(series: Series, { buckets, attempts }: MetricCurve, smoothingWidth: number): Series {
   const means = buckets.map(({ x, mean }): Point => [x, Number(mean)]);
   return {
     ...series,
@@ -101,7 +101,7 @@ function filled(series: Series, { buckets, attempts }: MetricCurve, smoothingWid
   };
 }
 
-/** Says what a chart leaves out, or places differently. */
+/** The notes below a chart about points that are omitted or have no step. */
 function caveats(curves: MetricCurve[], runs: ChartedRun[]): string {
   const diverged = runs.filter(({ run }) => curves.some((curve) => curve.run === run.id && curve.non_finite > 0));
   const whose = runs.length > 1 && diverged.length > 0 ? ` of ${visible(diverged.map(({ label }) => label).join(", "))}` : "";
@@ -126,7 +126,7 @@ function Lines({ runs, lines, metrics, isLarge }: CurveProps & { lines: Line[] }
           const smoothingWidth = (smoothing() / 100) ** 2 * WIDEST_SMOOTHING * (high - low);
           const series = lines.flatMap((line) => {
             const curve = curves.get(`${line.id} ${line.metric}`);
-            return curve && reaches(curve, [low, high]) ? [filled(line.series, curve, smoothingWidth)] : [];
+            return curve && reaches(curve, [low, high]) ? [withPoints(line.series, curve, smoothingWidth)] : [];
           });
           return (
             <>

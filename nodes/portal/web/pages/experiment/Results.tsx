@@ -51,7 +51,7 @@ import {
 
 type Keys = Schema<"TrackedRunKeys">;
 
-/** So many rows are charted while none is selected. */
+/** The number of rows that are charted while none is selected. */
 const CHARTED_BY_DEFAULT = 5;
 
 const selection = () => splitList(param("runs"));
@@ -64,7 +64,7 @@ function filterText(): string | undefined {
   return where ? `${byName} AND (${where})` : byName;
 }
 
-/** The column that the table is sorted by is always among them. */
+/** The chosen or default columns, which always include the sort column. */
 function columnsOf(keys?: Keys): RunKey[] {
   const named = splitList(param("columns")).flatMap((text) => parseKey(text) ?? []);
   const columns = param("columns") || !keys ? named : defaultColumns(keys);
@@ -72,7 +72,7 @@ function columnsOf(keys?: Keys): RunKey[] {
   return sorted && !columns.map(keyText).includes(keyText(sorted)) ? [sorted, ...columns] : columns;
 }
 
-/** Without `experiment`, it has the runs of the whole workspace. */
+/** Shows the runs of `experiment`, or by default those of the whole workspace. */
 export function Results({ experiment }: { experiment?: string }) {
   const scope = { workspace: workspace.value, experiment };
   const filter = filterText();
@@ -128,7 +128,7 @@ type PanesProps = { page: Paged<TrackedRun>; total?: number; columns: RunKey[]; 
 
 function Panes({ page, total, columns, isBusy, experiment }: PanesProps) {
   const selected = selection().slice(0, MOST_CHARTED);
-  // A selection outlasts paging and filtering.
+  // Runs stay selected when paging or filtering hides their rows, so those are fetched separately.
   const offPage = selected.filter((reference) => !page.items.some((run) => referenceOf(run) === reference));
   const ask = async (signal: AbortSignal) => {
     const found = await findRuns(offPage, signal);

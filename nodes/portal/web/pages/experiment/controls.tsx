@@ -8,7 +8,7 @@ type Keys = Schema<"TrackedRunKeys">;
 const MOST_LISTED = 100;
 const ATTRIBUTES = ["status", "name", "user_id", "duration"];
 
-/** A condition as for `tidegate list --where`. It holds once it is submitted, since half of one is an error. */
+/** A filter in the syntax of `tidegate list --where`. It is applied on submit, because a half-typed filter is invalid. */
 export function Filter({ keys, isWrong }: { keys?: Keys; isWrong: boolean }) {
   const [text, setText] = useState(param("where") ?? "");
   useEffect(() => setText(param("where") ?? ""), [param("where")]);

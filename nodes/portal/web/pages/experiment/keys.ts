@@ -9,14 +9,15 @@ export const KIND_TITLES = { last: "Last", min: "Lowest", max: "Highest", params
 
 const DEFAULT_METRICS = 3;
 const DEFAULT_PARAMETERS = 20;
+/** The dataset split at the start or end of a metric's name. */
 const SPLIT = /^(?:train(?:ing)?|val(?:id(?:ation)?)?|eval|test)[/_ -]|[/_ -](?:train(?:ing)?|val(?:id(?:ation)?)?|eval|test)$/i;
 
 const hasWord = (name: string, words: string) => new RegExp(`(^|[^a-z])(${words})($|[^a-z])`, "i").test(name);
 
-/** Keys are the user's, and may be `constructor`. */
+/** Looks up an own property, because a user may name a metric `constructor`. */
 export const entry = <Value>(map: Record<string, Value>, key: string) => (Object.hasOwn(map, key) ? map[key] : undefined);
 
-/** As filters and orders write it, such as `min(metrics.val/loss)`. */
+/** A key in the syntax of filters and sort orders, such as `min(metrics.val/loss)`. */
 export function keyText({ kind, name }: RunKey): string {
   const quoted = /^[\w./:-]+$/.test(name) ? name : `\`${name.replaceAll("`", "``")}\``;
   if (kind === "params" || kind === "tags") return `${kind}.${quoted}`;
@@ -36,13 +37,13 @@ export const joinList = (items: string[]) => items.map((item) => item.replaceAll
 export const splitList = (text = "") =>
   [...new Set(text.split(","))].filter(Boolean).map((item) => item.replaceAll("~1", ",").replaceAll("~0", "~"));
 
-/** Which value of a metric people usually judge it by. It only chooses a default, whose heading says which it is. */
+/** Guesses from a metric's name whether its lowest, highest or last value matters. The guess only sets defaults. */
 export function usualStatistic(metric: string): Statistic {
   if (hasWord(metric, "loss|logloss|error|mse|rmse|mae|perplexity|ppl|wer")) return "min";
   return hasWord(metric, "acc|accuracy|auc|auroc|f1|r2|bleu|iou|precision|recall|reward") ? "max" : "last";
 }
 
-/** Validation results come first, then other results, then the rest, and the figures of the machine last. */
+/** Validation results come first, then other results, then the rest, and system metrics last. */
 export function byImportance(metrics: string[]): string[] {
   const rank = (metric: string) => {
     if (metric.startsWith("system/")) return 3;

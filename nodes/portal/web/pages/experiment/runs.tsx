@@ -5,7 +5,7 @@ import { StateBadge } from "../run/cells";
 
 export type TrackedRun = Schema<"TrackedRun">;
 
-/** A run in a chart. Its label tells it from the others there. */
+/** A run in a chart. Its label is unique within that chart. */
 export type ChartedRun = { run: TrackedRun; label: string; paint: number };
 
 export const MOST_CHARTED = 50;
@@ -34,10 +34,10 @@ export function pageOf({ id, job, is_job, element }: TrackedRun, view: Record<st
   return is_job && job ? link(route`/runs/${job}`, { ...view, element }) : link(route`/runs/${id}`, view);
 }
 
-/** A job that still waits has its submission as its start. */
+/** The API reports a queued job's submission time as `started`, which must not count towards its duration. */
 export const timesOf = (run: TrackedRun) => ({ started_at: stateOf(run) === "Queued" ? null : run.started, ended_at: run.ended });
 
-/** A text in a filter. A backslash cannot come before a quote there, so a pattern's `_` stands for it. */
+/** Quotes a string for a filter. A backslash could escape the quote, so the wildcard `_` replaces it. */
 export const quotedPattern = (text: string) => `'${text.replaceAll("'", "''").replaceAll("\\", "_")}'`;
 
 /** The runs in the order of their references, with `undefined` for each that does not exist. */

@@ -23,17 +23,17 @@ export type FileEntry = { path: string; kind: "dir" | { file?: { size: number };
 
 /** A directory at the top of the tree. */
 export type FileRoot = {
-  /** Begins the parameter `file` for the files below it. */
+  /** The prefix of the parameter `file` for files in this directory. */
   key: string;
   title: string;
   /** The route of the API that lists it, with a final slash. The path of a file is appended. */
   path: string;
   query: Query;
-  /** Changes with its content. */
+  /** The listing and the preview are fetched again when this value changes. */
   version: string;
 };
 
-const AT_ONCE = 1000;
+const PAGE_SIZE = 1000;
 
 export const encodePath = (path: string) => path.split("/").map(encodeURIComponent).join("/");
 
@@ -89,7 +89,7 @@ function Root({ root: { key, title, path, query, version } }: { root: FileRoot }
 }
 
 function Directory({ entries, prefix, root }: { entries: FileEntry[]; prefix: string; root: string }) {
-  const [limit, setLimit] = useState(AT_ONCE);
+  const [limit, setLimit] = useState(PAGE_SIZE);
   const [toggled, setToggled] = useState<Record<string, boolean>>({});
   const own = entries
     .filter(({ path }) => !path.includes("/", prefix.length))
@@ -129,7 +129,7 @@ function Directory({ entries, prefix, root }: { entries: FileEntry[]; prefix: st
       ))}
       {own.length > limit && (
         <li>
-          <button type="button" onClick={() => setLimit(limit + AT_ONCE)}>
+          <button type="button" onClick={() => setLimit(limit + PAGE_SIZE)}>
             Show more of {count(own.length)}
           </button>
         </li>

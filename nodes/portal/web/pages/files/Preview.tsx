@@ -83,7 +83,7 @@ async function contentOf(response: Response, extension: string): Promise<Content
   return { kind: "text", text, isCut, rows: isCut ? rows?.slice(0, -1) : rows };
 }
 
-/** The address of an SVG never reaches the page: opened in a tab, its scripts would have the portal's origin. */
+/** An SVG is drawn on a canvas. If its URL could be opened in a tab, its scripts would run under the portal's origin. */
 async function pictureOf(file: Blob): Promise<Content> {
   const image = new Image();
   image.src = URL.createObjectURL(file);

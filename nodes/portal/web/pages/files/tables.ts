@@ -1,7 +1,7 @@
 // Reads the files that are shown as tables.
 import { isJson, isMap, parseExact, textOf } from "../../frame/json";
 
-/** The rows of a file, beginning with the header. `undefined` if it is no table. */
+/** The rows of a file, beginning with the header. `undefined` if the file is not a table. */
 export function rowsOf(extension: string, text: string): string[][] | undefined {
   if (extension === "csv") return delimitedRows(text, ",");
   if (extension === "tsv") return delimitedRows(text, "\t");

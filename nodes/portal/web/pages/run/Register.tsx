@@ -24,7 +24,7 @@ import type { FileEntry } from "../files/Files";
 import { type AnyRun, directoriesOf } from "./run-files";
 
 const MAX_CHOICES = 300;
-/** The id of a job's own tracked run ends with so many digits for its element. */
+/** The number of digits at the end of a job's MLflow run id that encode the element. */
 const ELEMENT_DIGITS = 8;
 
 export function Register({ run }: { run: AnyRun }) {
@@ -37,7 +37,7 @@ export function Register({ run }: { run: AnyRun }) {
   );
 }
 
-/** What could be the model, the likeliest first. The file that is open in the preview is always among them. */
+/** The files and directories that can be registered. Likely models come first, then the file that is open in the preview. */
 async function choicesOf(run: AnyRun, signal: AbortSignal) {
   const { directories } = await directoriesOf(run, undefined, signal);
   const lists = directories.map(async (directory) => {
@@ -46,9 +46,14 @@ async function choicesOf(run: AnyRun, signal: AbortSignal) {
     return [{ path: "", kind: "dir" }, ...entries].map(({ path, kind }) => {
       const key = `${directory.key}/${path}`;
       const isMlflow = paths.has(path ? `${path}/MLmodel` : "MLmodel");
-      const signs = [isMlflow, kind === "dir" && /model[^/]*\/?$/i.test(key), key === param("file"), kind === "dir", true];
+      const rank = () => {
+        if (isMlflow) return 0;
+        if (kind === "dir" && /model[^/]*\/?$/i.test(key)) return 1;
+        if (key === param("file")) return 2;
+        return kind === "dir" ? 3 : 4;
+      };
       const title = `${directory.title}${path && `: ${path}`}${isMlflow ? " (MLflow model)" : ""}`;
-      return { key, title, rank: signs.indexOf(true), ...directory.source(path) };
+      return { key, title, rank: rank(), ...directory.source(path) };
     });
   });
   return (await Promise.all(lists)).flat().sort((left, right) => left.rank - right.rank);

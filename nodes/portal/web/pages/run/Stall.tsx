@@ -1,4 +1,4 @@
-// Tells that a run is stalled or has been, and shows the stacks of its ranks on request.
+// Reports a current or past stall of a run, and shows the stacks of its ranks on request.
 import { useState } from "preact/hooks";
 import { Card, duration, Notice, RunLink, route, type Schema, Sentence, Show, Time, useGet, visible } from "../../parts";
 import { between } from "./cells";

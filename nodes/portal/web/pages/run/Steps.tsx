@@ -26,7 +26,7 @@ const GAP_X = 52;
 const GAP_Y = 18;
 
 const titleOf = (step: Step) => (step.is_trial ? `Trial ${step.step}` : (step.step ?? step.name ?? ""));
-/** With all attempts, as on the other pages. */
+/** The duration covers all attempts, as it does on the other pages. */
 const durationOf = (step: Step) => took({ started_at: step.run_started_at, ended_at: step.run_ended_at });
 const stateOf = (step: Step) =>
   step.state ? <StateBadge {...step} state={step.state} /> : <Badge tone="idle">Not started</Badge>;

@@ -41,7 +41,7 @@ type Trials = Schema<"SweepView">;
 
 const valueText = (value: unknown) => parameterText(textOf(value));
 
-/** The values of parameters keep their spelling, so that a seed has all its digits. */
+/** Preserves the exact text of parameter values, so that a 64-bit seed is not rounded. */
 async function fetchTrials(path: string, signal: AbortSignal): Promise<Trials> {
   const text = await (await request(path, {}, { signal })).text().catch(failTransfer);
   const sweep: Trials = JSON.parse(text);
@@ -54,7 +54,7 @@ async function fetchTrials(path: string, signal: AbortSignal): Promise<Trials> {
 }
 
 /** The best value after each trial. A failed trial is never the best. */
-function records({ items, goal }: Trials): Point[] {
+function bestSoFar({ items, goal }: Trials): Point[] {
   const better = goal === "minimize" ? Math.min : Math.max;
   const points: Point[] = [];
   for (const { number, value, state } of items.toSorted((a, b) => a.number - b.number)) {
@@ -67,10 +67,10 @@ export function Sweep({ run }: { run: Schema<"RunDetails"> }) {
   const query = { workspace: run.workspace, order: param("order") ?? "best", cursor: param("cursor"), limit: 300 };
   const path = withQuery(route`/runs/${run.name}/trials`, query);
   const sweep = useLoad(path, (signal) => fetchTrials(path, signal), { live: 2, every: 10 });
-  return <Show of={sweep}>{(trials) => <Found sweep={trials} />}</Show>;
+  return <Show of={sweep}>{(trials) => <SweepResults sweep={trials} />}</Show>;
 }
 
-function Found({ sweep }: { sweep: Trials }) {
+function SweepResults({ sweep }: { sweep: Trials }) {
   const { metric, items } = sweep;
   const [selection, setSelection] = useState(new Set<string>());
   const scored = items.filter((trial) => trial.value != null);
@@ -116,7 +116,7 @@ function Found({ sweep }: { sweep: Trials }) {
               label={`Best ${metric} after each trial`}
               x="trial"
               height={262}
-              series={[{ name: metric, points: records(sweep) }]}
+              series={[{ name: metric, points: bestSoFar(sweep) }]}
             />
           </Card>
         </div>
@@ -246,7 +246,7 @@ function axisOf(values: unknown[]) {
   const numbers = values.map(numberOf);
   const [low, high] = extent(numbers);
   const { place, ticks } = low > 0 && high / low > 100 ? logAxis(numbers) : valueAxis(numbers);
-  // A few short numbers are the choices of the search space, and say more than round ones.
+  // A few short values are probably the choices of the search space, which make better ticks than round numbers.
   const areChoices = distinct.length <= 4 && values.every((value) => textOf(value).length <= 6);
   const marks = areChoices ? distinct.map((text) => ({ value: Number(text), text })) : ticks;
   return {

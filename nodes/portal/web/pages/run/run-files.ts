@@ -1,19 +1,20 @@
 // The directories of a run: the outputs of its job, and what it has logged with MLflow.
 import { get, type Paged, param, route, type Schema } from "../../parts";
 import { encodePath, type FileRoot } from "../files/Files";
+import { trackedName } from "./cells";
 import { indicesOf } from "./indices";
 
-/** A job, or a run that was only logged. The name of that one is its id. */
+/** A job, or an MLflow run without a job, whose `name` is its run id. */
 export type AnyRun = Schema<"RunDetails"> | { name: string; workspace: string; owner: string };
 
 export const isJob = (run: AnyRun): run is Schema<"RunDetails"> => "attempts" in run;
 
 export type RunDirectory = FileRoot & {
-  /** How a model is registered from a path in it: the address for the API, and the words for the command line if it has any. */
+  /** How to register a path as a model: its URI for the API, and the arguments of `model register` if that can name it. */
   source: (path: string) => { address: string; words?: string[] };
 };
 
-/** The element whose files are meant. Without one, a distributed run shows those of all its instances. */
+/** The element whose files are shown. Without one, a distributed run shows those of all its instances. */
 export function chosenElement(run: Schema<"RunDetails">): number | undefined {
   return run.count > 1 && (!run.gang || param("element")) ? run.element : undefined;
 }
@@ -49,8 +50,7 @@ async function outputsOf(run: Schema<"RunDetails">, attempt: string | undefined,
 }
 
 async function artifactsOf(run: AnyRun, signal: AbortSignal): Promise<RunDirectory[]> {
-  // The instances of a distributed run log to one tracked run.
-  const tracked = isJob(run) && run.count > 1 && !run.gang ? `${run.name}[${run.element}]` : run.name;
+  const tracked = isJob(run) ? trackedName(run) : run.name;
   const query = { workspace: run.workspace };
   const base = route`/tracked-runs/${tracked}/artifacts`;
   const { items } = await get<Paged<Schema<"OutputView">>>(base, query, signal);

@@ -24,10 +24,10 @@ import { flatten } from "../run/cells";
 type Version = Schema<"ModelView">;
 type Endpoint = Schema<"EndpointStatus">;
 
-/** As in `tidegate deploy`. Servers of language models batch their requests. */
+/** The same default as in `tidegate deploy`. It is high because language model servers batch their requests. */
 const COMMAND_CONCURRENCY = 64;
-/** No registered environment has this name. */
-const OF_RUN = "/run";
+/** The menu value for the environment of the model's source run. It cannot be the name of a registered one. */
+const RUN_ENVIRONMENT = "/run";
 const DEFAULTS = {
   server: "mlflow",
   script: "score.py",
@@ -129,7 +129,7 @@ function SettingsFields({
   const environments: [string, string][] = [
     ["", definitionOf(model).type === "mlflow_model" ? "The model's own" : "The node's own software"],
   ];
-  if (model.run) environments.push([OF_RUN, `Same as run ${model.run}`]);
+  if (model.run) environments.push([RUN_ENVIRONMENT, `Same as run ${model.run}`]);
   for (const { name, version } of registered.filter(({ latest }) => latest))
     environments.push([`azureml:${name}:${version}`, `${name}:${version}`]);
   const bound = (key: keyof Settings) => ({
@@ -162,9 +162,9 @@ function SettingsFields({
   );
 }
 
-/** The options of `tidegate deploy`. It has none for scripts and environments that only the server has. */
+/** The equivalent options of `tidegate deploy`, or `undefined` if that command cannot name the script or environment. */
 function optionsOf({ server, line, environment, pool, cpus, memory, gpus, min, max }: Settings): string[] | undefined {
-  if (server.startsWith("script") || environment === OF_RUN) return undefined;
+  if (server.startsWith("script") || environment === RUN_ENVIRONMENT) return undefined;
   const options = {
     instances: `${min}-${max}`,
     cpus,
@@ -177,9 +177,9 @@ function optionsOf({ server, line, environment, pool, cpus, memory, gpus, min, m
   return Object.entries(options).flatMap(([option, value]) => (value ? [`--${option}`, value] : []));
 }
 
-async function keysOf(model: Version, settings: Settings) {
+async function deploymentDefinition(model: Version, settings: Settings) {
   const { path, lineage } = definitionOf(model);
-  // What is no number goes to the server as text, which says what is wrong with it.
+  // An invalid number is sent as a string, so that the server reports the error.
   const amount = (text: string) => (isJson(text) ? parseExact(text) : text || undefined);
   const keys: Record<string, unknown> = {
     model: referenceTo(model),
@@ -188,7 +188,7 @@ async function keysOf(model: Version, settings: Settings) {
     resources: { cpus: amount(settings.cpus), memory: settings.memory || undefined, gpus: amount(settings.gpus) },
     scale_settings: { min_instances: amount(settings.min), max_instances: amount(settings.max) },
   };
-  if (settings.environment === OF_RUN) {
+  if (settings.environment === RUN_ENVIRONMENT) {
     keys.environment = (
       await get<Schema<"JobCopy">>(route`/runs/${model.run ?? ""}/job`, { workspace: model.workspace })
     ).job.environment;
@@ -209,7 +209,7 @@ async function keysOf(model: Version, settings: Settings) {
 /** `known` is the endpoint, if it exists without a deployment. A new one is removed again if its deployment is refused. */
 async function createDeployment(model: Version, name: string, settings: Settings, known?: Endpoint) {
   const scope = { workspace: model.workspace };
-  const definition = await keysOf(model, settings);
+  const definition = await deploymentDefinition(model, settings);
   if (!known) await send("PUT", route`/endpoints/${name}`, { definition: { auth_mode: "key" } }, scope);
   try {
     await send("PUT", route`/deployments/${name}.default`, { definition }, scope);

@@ -53,7 +53,7 @@ async function invoke(url: string, body: string, deployment: string, signal: Abo
   };
 }
 
-/** A request for the model of a deployment, by default of the one with the most traffic. */
+/** An example request body for a deployment, by default for the one with the most traffic. */
 export function useExampleBody(endpoint: Schema<"EndpointStatus">, deployment = "") {
   const { name, workspace } = endpoint;
   const target = deployment || mainDeployment(endpoint)?.name;

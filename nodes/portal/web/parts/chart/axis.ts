@@ -23,7 +23,7 @@ export function extent(values: number[]): Interval {
 
 export const clamp = (value: number, [low, high]: Interval) => Math.min(Math.max(value, low), high);
 
-const withoutNoise = (value: number) => Number(value.toPrecision(15));
+const roundOffFloatError = (value: number) => Number(value.toPrecision(15));
 
 /** The smallest of 1, 2, 5, 10, 20... that is at least `rough`. */
 function roundStep(rough: number): number {
@@ -32,12 +32,12 @@ function roundStep(rough: number): number {
 }
 
 function multiples([low, high]: Interval, step: number, offset = 0): number[] {
-  const first = Math.ceil(withoutNoise((low - offset) / step));
-  const last = Math.floor(withoutNoise((high - offset) / step));
-  return Array.from({ length: last - first + 1 }, (_, index) => withoutNoise((first + index) * step + offset));
+  const first = Math.ceil(roundOffFloatError((low - offset) / step));
+  const last = Math.floor(roundOffFloatError((high - offset) / step));
+  return Array.from({ length: last - first + 1 }, (_, index) => roundOffFloatError((first + index) * step + offset));
 }
 
-/** As short as possible, with all the digits that tell a tick from its neighbours. */
+/** The shortest label that still distinguishes a tick from its neighbours. */
 function tickText(value: number, largest: number): string {
   if (value === 0) return "0";
   if (largest < 1e-4 || largest >= 1e15) return value.toExponential();
@@ -64,7 +64,7 @@ export function valueAxis(values: number[], format?: (value: number) => string):
   return linear(range, multiples(range, step), format);
 }
 
-/** Holds the positive values. Its ticks are powers of ten, and finer round numbers where it spans few of those. */
+/** A logarithmic axis for the positive values. Its ticks are powers of ten, or finer round numbers if the range is narrow. */
 export function logAxis(values: number[], format?: (value: number) => string): Axis {
   const exponents = extent(values.map(Math.log10));
   const span = exponents[1] - exponents[0];
@@ -92,7 +92,7 @@ function clockStep(roughMs: number): number {
   return seconds ? seconds * 1000 : DAY_MS * Math.ceil(roughMs / DAY_MS);
 }
 
-/** Every unit that is not zero, because ticks that are a second apart may lie days into a run. */
+/** Prints every non-zero unit, because ticks that are a second apart may lie days into a run. */
 function elapsedText(ms: number): string {
   const days = Math.floor(ms / DAY_MS);
   const minutes = Math.floor((ms % DAY_MS) / 60_000);
@@ -103,7 +103,7 @@ function elapsedText(ms: number): string {
 const dayText = (ms: number, timeZone?: string) =>
   new Date(ms).toLocaleDateString("en-US", { month: "short", day: "numeric", timeZone });
 
-/** An x in full, for a tooltip or a table. `unit` is as `x` of a chart. */
+/** Formats an x value for a tooltip or a table. `unit` is the chart's property `x`. */
 export function xText(x: number, unit: string): string {
   if (unit === "day") return dayText(x, "UTC");
   if (unit === "time") return `${dayText(x)}, ${new Date(x).toTimeString().slice(0, 8)}`;
@@ -120,7 +120,7 @@ function ticksAbout(range: Interval, unit: string, rough: number, isWhole: boole
   return linear(range, multiples(range, step, new Date(range[0]).getTimezoneOffset() * 60_000), text);
 }
 
-/** Covers exactly `range`, with as many ticks as fit `width` pixels, and two even if they hardly do. */
+/** Covers exactly `range`, with as many ticks as fit `width` pixels, but at least two. */
 export function horizontalAxis(range: Interval, unit: string, width: number, isWhole: boolean): Axis {
   const withTicks = (most: number) => ticksAbout(range, unit, (range[1] - range[0]) / most, isWhole);
   const fits = ({ ticks }: Axis) => ticks.every(({ text }) => (text.length * 6.5 + 28) * ticks.length <= width);

@@ -5,7 +5,7 @@ export type Point = [x: number, y: number];
 
 export type Series = {
   name: string;
-  /** In the order of x. One that is not finite leaves a gap. */
+  /** Sorted by x. A NaN or infinite value leaves a gap in the line. */
   points: Point[];
   paint?: Paint;
   /** The number of a dash pattern; 0 is a solid line. */
@@ -36,7 +36,7 @@ export function smoothed(points: Point[], width: number): Point[] {
   });
 }
 
-/** Splits pixels at each one that cannot be drawn. */
+/** Splits a line into continuous segments at each point that is not finite. */
 export function stretches<Pixel extends number[]>(pixels: Pixel[]): Pixel[][] {
   const all: Pixel[][] = [[]];
   for (const pixel of pixels) {
