@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the program with which the demo needs no build: the one that is named, or else the installed one, if it is this version.
+# Prints the path of a prebuilt tidegate of this version for the demo: the argument, or else the installed program.
 # Prints nothing if there is none.
 set -euo pipefail
 cd "$(dirname "$0")/.."

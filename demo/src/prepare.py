@@ -11,7 +11,9 @@ table, folder = map(Path, sys.argv[1:])
 _, *lines = csv.reader(table.read_text().splitlines())
 rows = [([float(cell) for cell in line[:-1]], int(line[-1])) for line in lines]
 random.Random(1).shuffle(rows)
-train, validation, test = rows[60:], rows[30:60], rows[:30]
+train = rows[60:]
+validation = rows[30:60]
+test = rows[:30]
 scales = [(statistics.mean(column), statistics.stdev(column)) for column in zip(*(row for row, _ in train), strict=True)]
 (folder / "data.json").write_text(json.dumps({"train": train, "validation": validation, "scales": scales}))
 (folder / "request.json").write_text(json.dumps([row for row, _ in test]))

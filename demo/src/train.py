@@ -11,7 +11,8 @@ from pathlib import Path
 
 from softmax import Model
 
-data, rate = json.loads(Path(sys.argv[1], "data.json").read_text()), float(sys.argv[2])
+data = json.loads(Path(sys.argv[1], "data.json").read_text())
+rate = float(sys.argv[2])
 checkpoint = Path(os.environ["TIDEGATE_CHECKPOINT_DIR"], "model.json")
 model = Model(data["scales"], [[0.0] * (len(data["scales"]) + 1) for _ in range(3)])
 if checkpoint.exists():

@@ -22,12 +22,16 @@ from conftest import ENVIRONMENT, cli, connect, output, write
 import tidegate
 
 
+def contents(directory: str) -> dict[Path, bytes]:
+    return {file.relative_to(directory): file.read_bytes() for file in Path(directory).rglob("*") if file.is_file()}
+
+
 def test_the_life_of_data(ml: MLClient) -> None:
     for text in "ab":
         write("rows/in/x", text)
         folder = ml.data.create_or_update(Data(name="rows", path="rows", tags={"old": "1"}))
     file = ml.data.create_or_update(Data(name="one", version="v1", type="uri_file", path=write("one.csv", "c")))
-    assert [it.version for it in ml.data.list("rows")] == ["2", "1"]
+    assert [data.version for data in ml.data.list("rows")] == ["2", "1"]
     with pytest.raises(ResourceExistsError):
         ml.data.create_or_update(Data(name="rows", version="1", path="rows"))
     inputs = {"a": Input(path="azureml:rows:1"), "b": Input(path=folder.path + "in"), "c": Input(type="uri_file", path=file.path)}
@@ -41,7 +45,7 @@ def test_the_life_of_data(ml: MLClient) -> None:
     ml.data.archive("rows", "2")
     assert ml.data.get("rows", label="latest").version == "1"
     ml.data.archive("one")
-    assert [it.name for it in ml.data.list()] == ["rows"]
+    assert [data.name for data in ml.data.list()] == ["rows"]
 
 
 def test_a_model_comes_back_as_it_was_sent(ml: MLClient) -> None:
@@ -54,10 +58,7 @@ def test_a_model_comes_back_as_it_was_sent(ml: MLClient) -> None:
     assert ml.models.create_or_update(model).description == "first"
     assert cli("model", "show", "net")["stage"] == "Production"
     ml.models.download("net", "1", "back")
-    sent, back = (
-        {it.relative_to(at): it.read_bytes() for it in Path(at).rglob("*") if it.is_file()} for at in ("net", "back/net/net")
-    )
-    assert sent == back
+    assert contents("net") == contents("back/net/net")
     ml.models.create_or_update(Model(name="net", path=write("m.pkl", "file")))
     ml.models.download("net", "2", "back")
     assert Path("back/net/m.pkl").read_text() == "file"
@@ -85,17 +86,17 @@ def test_environments_and_datastores(ml: MLClient) -> None:
     with pytest.raises(HttpResponseError, match="no route returns the credentials"):
         ml.datastores.get("lake", include_secrets=True)
     ml.datastores.delete("lake")
-    assert {it.name for it in ml.datastores.list()} == {ml.datastores.get_default().name, "workspaceartifactstore"}
+    assert {store.name for store in ml.datastores.list()} == {ml.datastores.get_default().name, "workspaceartifactstore"}
 
 
 def test_roles_and_audit_are_those_of_the_cluster(ml: MLClient) -> None:
     ml.workspaces.begin_create(Workspace(name="lab")).result()
-    assert "lab" in [it.name for it in ml.workspaces.list()]
+    assert "lab" in [workspace.name for workspace in ml.workspaces.list()]
     reader, writer = (
-        cli("user", "create", f"a-{it}", "--role", it, "--workspace", "lab")["token"] for it in ("reader", "contributor")
+        cli("user", "create", f"a-{role}", "--role", role, "--workspace", "lab")["token"] for role in ("reader", "contributor")
     )
     connect("lab", writer).data.create_or_update(Data(name="theirs", type="uri_file", path=write("x", "x")))
-    assert any("a-contributor" in str(it) and "theirs" in str(it) for it in cli("audit", "--workspace", "lab")["items"])
+    assert any("a-contributor" in str(entry) and "theirs" in str(entry) for entry in cli("audit", "--workspace", "lab")["items"])
     for refused in (
         lambda: connect("lab", reader).jobs.create_or_update(command(command="true", environment=ENVIRONMENT)),
         lambda: connect("lab", writer).compute.begin_create_or_update(AmlCompute(name="mine")),
@@ -108,7 +109,8 @@ def test_roles_and_audit_are_those_of_the_cluster(ml: MLClient) -> None:
     with pytest.raises(HttpResponseError, match="UploadNeedsContributorRole"):
         connect("lab", reader).data.create_or_update(Data(name="mine", path="."))
     store = connect("lab", reader).datastores.get_default(include_secrets=True)
-    url, sas = f"https://{store.account_name.rstrip('#')}{store.container_name}", store.credentials.sas_token
+    url = f"https://{store.account_name.rstrip('#')}{store.container_name}"
+    sas = store.credentials.sas_token
     assert "LocalUpload" in requests.get(f"{url}?{sas}").text
     assert requests.put(f"{url}/LocalUpload/y?{sas}", data="y").status_code == 403
     for other in (url, f"{url}?{sas[:-4]}", f"{url.replace('/lab/', '/default/')}?{sas}"):
@@ -126,10 +128,10 @@ def test_the_server_moves_the_files_of_another_datastore(ml: MLClient) -> None:
     Path("disk").mkdir()
     cli("datastore", "apply", write("disk.yml", f"{{name: disk, type: folder, path: {Path.cwd()}/disk}}"))
     job = command(
-        # More than the client asks for at first.
+        # The output is larger than the first range that the client requests.
         command="cp ${{inputs.x}} ${{outputs.file}}; head -c 34000000 /dev/zero >${{outputs.folder}}/long",
         inputs={"x": Input(type="uri_file", path=write("x", "moved"), datastore="disk")},
-        outputs={it: Output(type=f"uri_{it}", path=f"azureml://datastores/disk/paths/{it}") for it in ("file", "folder")},
+        outputs={kind: Output(type=f"uri_{kind}", path=f"azureml://datastores/disk/paths/{kind}") for kind in ("file", "folder")},
         environment=ENVIRONMENT,
     )
     cli("run", "wait", name := ml.jobs.create_or_update(job, compute="cpu").name)

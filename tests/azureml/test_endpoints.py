@@ -61,7 +61,7 @@ def test_the_life_of_an_online_endpoint(ml: MLClient) -> None:
     other = ml.begin_create_or_update(ManagedOnlineEndpoint(name="other")).result()
     assert status(colleague.online_endpoints.get_keys("times").primary_key, other.scoring_uri) == 401
     ml.online_endpoints.begin_delete("times").result()
-    assert [it.name for it in ml.online_endpoints.list()] == ["other"]
+    assert [listed.name for listed in ml.online_endpoints.list()] == ["other"]
 
 
 def test_the_life_of_a_batch_endpoint(ml: MLClient) -> None:
@@ -79,7 +79,7 @@ def test_the_life_of_a_batch_endpoint(ml: MLClient) -> None:
         params_override=[{"mini_batch_size": "2"}],
     )
     cli("run", "wait", job.name)
-    assert [(it.name, it.status) for it in ml.batch_endpoints.list_jobs("bulk")] == [(job.name, "Completed")]
+    assert [(listed.name, listed.status) for listed in ml.batch_endpoints.list_jobs("bulk")] == [(job.name, "Completed")]
     ml.jobs.download(job.name, output_name="score")
     assert "all.csv" in str(cli("data", "ls", "azureml://datastores/workspaceblobstore/paths/scored"))
     assert Path("named-outputs/score/all.csv").read_text().split() == ["8", "10"]

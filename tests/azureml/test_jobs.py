@@ -28,8 +28,8 @@ def test_the_life_of_a_compute(ml: MLClient) -> None:
         pass
     ml.compute.begin_stop("spot").result()
     assert ml.compute.get("spot").min_instances == 0
-    assert {"cpu", "spot"} <= {it.name for it in ml.compute.list()}
-    assert made.size in [it.name for it in ml.compute.list_sizes()]
+    assert {"cpu", "spot"} <= {compute.name for compute in ml.compute.list()}
+    assert made.size in [size.name for size in ml.compute.list_sizes()]
     ml.compute.begin_delete("spot").result()
     with pytest.raises(ResourceNotFoundError):
         ml.compute.get("spot")
@@ -67,9 +67,9 @@ def test_the_life_of_a_command_job(ml: MLClient) -> None:
     assert (found.status, found.experiment_name, found.compute) == ("Completed", "sdk", "cpu")
     found.tags["seen"] = "yes"
     ml.jobs.create_or_update(found)
-    assert [it.tags for it in ml.jobs.list() if it.name == name] == [{"seen": "yes"}]
+    assert [listed.tags for listed in ml.jobs.list() if listed.name == name] == [{"seen": "yes"}]
     ml.jobs.archive(name)
-    assert name not in [it.name for it in ml.jobs.list()]
+    assert name not in [listed.name for listed in ml.jobs.list()]
 
 
 def test_a_failure_is_raised_and_a_job_is_cancelled(ml: MLClient) -> None:
@@ -101,16 +101,17 @@ def test_a_pipeline_with_a_registered_and_an_anonymous_component(ml: MLClient) -
     ml.jobs.download(name, all=True)
     assert Path("named-outputs/result/x").read_text() == "ABAB"
     assert Path("artifacts/user_logs/std_log.txt").read_text().count("Completed") == 2
-    steps = {it.display_name: it.name for it in ml.jobs.list(parent_job_name=name)}
+    steps = {step.display_name: step.name for step in ml.jobs.list(parent_job_name=name)}
     assert set(steps) == {"first", "second"}
     ml.jobs.download(steps["first"], output_name="to")
     assert Path("named-outputs/to/x").read_text() == "abab"
-    assert [it.name for it in ml.components.list()] == ["twice"]
+    assert [component.name for component in ml.components.list()] == ["twice"]
 
     again = ml.jobs.get(name)
     assert set(again.jobs) == {"first", "second"}
     write("other/x", "cd")
-    again.name, again.inputs.data = "both-again", Input(path="other")
+    again.name = "both-again"
+    again.inputs.data = Input(path="other")
     cli("run", "wait", ml.jobs.create_or_update(again).name)
     ml.jobs.download("both-again", output_name="result", download_path="again")
     assert Path("again/named-outputs/result/x").read_text() == "CDCD"
@@ -120,7 +121,8 @@ def test_a_copy_of_a_job_keeps_what_the_sdk_cannot_show(ml: MLClient) -> None:
     keys = f"command: echo old, compute: cpu, environment: 'azureml:{ENVIRONMENT}', resources: {{cpus: 3}}"
     cli("submit", write("job.yml", f"{{name: original, {keys}}}"))
     job = ml.jobs.get("original")
-    job.name, job.command = "copy", "echo new"
+    job.name = "copy"
+    job.command = "echo new"
     assert output(ml.create_or_update(job).name) == "new\n" and cli("run", "show", "copy")["need"]["vcpu"] == 3
 
 
@@ -160,7 +162,7 @@ def test_a_sweep_gives_the_outputs_of_its_best_trial(ml: MLClient) -> None:
     sweep = trial.sweep(primary_metric="loss", goal="Minimize", sampling_algorithm="grid", max_total_trials=3)
     name = ml.create_or_update(sweep).name
     cli("run", "wait", name)
-    trials = [it.name for it in ml.jobs.list(parent_job_name=name)]
+    trials = [child.name for child in ml.jobs.list(parent_job_name=name)]
     assert len(trials) == 3 and ml.jobs.get(name).properties["best_child_run_id"] in trials
     ml.jobs.download(name)
     assert Path("artifacts/outputs/x").read_text() == "1\n"

@@ -20,7 +20,9 @@ from botocore.validate import ParamValidator
 from hosts import Answer, Cloud, Vm
 from moto.server import ThreadedMotoServer
 
-KEY, SECRET, REGION = "AKIAMADEUP", "made-up-secret", "us-east-1"
+KEY = "AKIAMADEUP"
+SECRET = "made-up-secret"
+REGION = "us-east-1"
 PRICES = {"m5.large": 0.096, "m5.xlarge": 0.192, "c5.large": 0.085, "c5.xlarge": 0.17, "g4dn.xlarge": 0.526}
 # moto takes many seconds to describe all of its sizes.
 SIZES = [*PRICES, "t3.micro", "m6g.large", "g5.xlarge", "p3dn.24xlarge", "p4d.24xlarge", "p5.48xlarge"]
@@ -154,7 +156,7 @@ class Ec2(Cloud):
         if action == "DescribeInstances" and self.faults.get("empty_lists"):
             return 200, {}, b"<DescribeInstancesResponse><reservationSet/></DescribeInstancesResponse>"
         status, headers, body = self.forward(parameters)
-        # moto takes the end of every VM for a deletion.
+        # moto reports every termination as requested by the user.
         cause = self.faults.get("ends_at_once") or "Client.InstanceInitiatedShutdown"
         body = re.sub(rb"Client\.UserInitiatedShutdown[^<]*", cause.encode(), body)
         # All VMs are on loopback, and the agent of the one that has joined says so.
@@ -165,7 +167,8 @@ class Ec2(Cloud):
         return status, headers, body
 
     def run(self, parameters: dict[str, str]) -> Answer:
-        zone, size = parameters.get("Placement.AvailabilityZone", REGION + "a"), parameters["InstanceType"]
+        zone = parameters.get("Placement.AvailabilityZone", REGION + "a")
+        size = parameters["InstanceType"]
         with self.lock:
             before = self.tokens.get(parameters["ClientToken"])
             if before and not self.faults.get("forget_tokens"):

@@ -71,7 +71,7 @@ class Vm:
         self.ended = self.ended or time.time()
         if self.host:
             self.host.kill()
-        # Each has a copy of the program.
+        # Free the disk space of the VM's copy of the program.
         shutil.rmtree(self.folder / "usr", ignore_errors=True)
 
     def is_on(self) -> bool:
@@ -82,13 +82,20 @@ class Vm:
 
 
 class Cloud:
-    """What both stand-ins have. A test sets `faults`:
+    """The base class of the mock clouds. A test sets these keys of `faults`:
 
-    stock_out: zones and sizes that have no VM;  throttle: so many calls are throttled;  over_quota: creations are refused;
-    lose_answers: so many creations take effect and get no answer;  forget_tokens: a repeated creation makes a second VM;
-    empty_lists: listings show nothing;  hold: the answer to `create` or `delete` waits;  quota: the limit of each family;
-    needs_tag: a policy refuses VMs without this tag;  no_spot: one refuses spot VMs;
-    ends_at_once: EC2 ends new VMs before they boot, with this reason.
+    stock_out: the zones and sizes that have no capacity.
+    throttle: the number of calls to throttle.
+    quota: the limit of each VM family.
+    over_quota: creations are refused.
+    lose_answers: the number of creations that take effect but get no response.
+    forget_tokens: a repeated creation makes a second VM.
+    empty_lists: listings show nothing.
+    hold: `create` or `delete`, whose responses wait until this key changes.
+    leave_disk: a disk of a deleted VM is left behind.
+    needs_tag: a policy refuses VMs without this tag.
+    no_spot: a policy refuses spot VMs.
+    ends_at_once: EC2 terminates new VMs before they boot, with this reason.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -105,7 +112,7 @@ class Cloud:
         raise NotImplementedError
 
     def answer(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Answer | None:
-        """`None` closes the connection."""
+        """Handles a request. Returning `None` closes the connection without a response."""
         raise NotImplementedError
 
     def remove(self, vm: Vm) -> None:
@@ -115,7 +122,7 @@ class Cloud:
         raise NotImplementedError
 
     def take(self, fault: str) -> bool:
-        """Whether a fault that is counted happens once more."""
+        """Uses up one occurrence of a counted fault, and returns whether one was left."""
         with self.lock:
             left = int(self.faults.get(fault, 0))
             self.faults[fault] = max(left - 1, 0)

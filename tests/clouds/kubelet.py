@@ -30,13 +30,13 @@ NETWORK = """ip netns add $0; ip link add $0 type veth peer name eth0 address $2
 ip -n $0 address add $1/16 dev eth0; ip -n $0 link set eth0 up; ip -n $0 link set lo up"""
 ROOT = """hostname $HOSTNAME; mount -t tmpfs -o mode=755 root root; cd root; mkdir proc dev var; mkdir -m 1777 tmp var/tmp dev/shm
 bind() { mkdir -p ".$2"; mount --bind -o "$3" "$1" ".$2"; }
-for it in /usr /etc /bin /sbin /lib* /sys; do bind $it $it ro; done
-for it in null zero random urandom fd stdin stdout stderr; do cp -a /dev/$it dev; done; mount -t proc proc proc"""
+for path in /usr /etc /bin /sbin /lib* /sys; do bind $path $path ro; done
+for device in null zero random urandom fd stdin stdout stderr; do cp -a /dev/$device dev; done; mount -t proc proc proc"""
 
 
 @dataclass
 class Sandbox:
-    """What the machine has of a Pod."""
+    """A Pod's network, directory and process on this machine."""
 
     name: str
     link: str
@@ -44,7 +44,7 @@ class Sandbox:
     folder: Path
     process: subprocess.Popen[bytes] | None = None
     status: Any = None
-    is_told: bool = False
+    has_got_sigterm: bool = False
 
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None
@@ -64,7 +64,7 @@ class Kubelet:
         self.numbers = itertools.count(257)
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
-        """`None` if the object is gone, or has been replaced."""
+        """Calls the API server. Returns `None` if the object is gone or has been replaced."""
         kind = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
         with contextlib.closing(HTTPSConnection(HOST, 6443, context=self.tls)) as server:
             server.request(method, f"/api/v1/{path}", body and json.dumps(body), {"Content-Type": kind})
@@ -84,12 +84,17 @@ class Kubelet:
 
         class Logs(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
-                logs = [it.folder / "log" for it in list(sandboxes.values()) if it.process and f"/{it.name}/" in self.path]
+                logs = [
+                    sandbox.folder / "log"
+                    for sandbox in list(sandboxes.values())
+                    if sandbox.process and f"/{sandbox.name}/" in self.path
+                ]
                 self.send_response(200 if logs else 400)
                 self.end_headers()
                 self.wfile.writelines(log.read_bytes() for log in logs)
 
-        server, tls = ThreadingHTTPServer((HOST, 10250), Logs), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        server = ThreadingHTTPServer((HOST, 10250), Logs)
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(self.folder / "server.crt", self.folder / "server.key")
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -107,65 +112,77 @@ class Kubelet:
                 self.step(pod, f"namespaces/{pod['metadata']['namespace']}")
             time.sleep(0.3)
 
-    def step(self, pod: Any, space: str) -> None:
-        meta, container = pod["metadata"], pod["spec"]["containers"][0]
-        it, path = self.sandboxes.get(meta["uid"]) or self.admit(pod, space), f"{space}/pods/{meta['name']}"
+    def step(self, pod: Any, namespace: str) -> None:
+        meta = pod["metadata"]
+        container = pod["spec"]["containers"][0]
+        sandbox = self.sandboxes.get(meta["uid"]) or self.admit(pod, namespace)
+        path = f"{namespace}/pods/{meta['name']}"
         if "deletionTimestamp" in meta:
-            if not it.is_told:
-                it.send(signal.SIGTERM)
-                it.is_told = True
-            if not it.is_running() or time.time() > datetime.fromisoformat(meta["deletionTimestamp"]).timestamp():
+            if not sandbox.has_got_sigterm:
+                sandbox.send(signal.SIGTERM)
+                sandbox.has_got_sigterm = True
+            if not sandbox.is_running() or time.time() > datetime.fromisoformat(meta["deletionTimestamp"]).timestamp():
                 self.call("DELETE", path, {"gracePeriodSeconds": 0, "preconditions": {"uid": meta["uid"]}})
             return
-        is_ready, state = False, dict[str, Any]()
+        is_ready = False
+        state: dict[str, Any] = {}
         if "missing" in container["image"]:
-            phase, state["waiting"] = "Pending", {"reason": "ImagePullBackOff", "message": f"cannot pull {container['image']}"}
-        elif it.process and not it.is_running() and pod["spec"]["restartPolicy"] == "Never":
-            phase, reason = ("Failed", "Error") if it.process.returncode else ("Succeeded", "Completed")
-            state["terminated"] = {"exitCode": it.process.returncode, "reason": reason}
-        elif it.is_running() and it.status["containerStatuses"][0]["ready"]:
+            phase = "Pending"
+            state["waiting"] = {"reason": "ImagePullBackOff", "message": f"cannot pull {container['image']}"}
+        elif sandbox.process and not sandbox.is_running() and pod["spec"]["restartPolicy"] == "Never":
+            phase, reason = ("Failed", "Error") if sandbox.process.returncode else ("Succeeded", "Completed")
+            state["terminated"] = {"exitCode": sandbox.process.returncode, "reason": reason}
+        elif sandbox.is_running() and sandbox.status["containerStatuses"][0]["ready"]:
             return
-        elif all(volumes := [self.volume(pod, space, volume, it) for volume in pod["spec"].get("volumes", [])]):
-            if not it.is_running():
-                self.start(pod, space, it, dict(filter(None, volumes)))
-            phase, state["running"], is_ready = "Running", {}, self.is_ready(container, it)
+        elif all(volumes := [self.volume(pod, namespace, volume, sandbox) for volume in pod["spec"].get("volumes", [])]):
+            if not sandbox.is_running():
+                self.start(pod, namespace, sandbox, dict(filter(None, volumes)))
+            phase = "Running"
+            state["running"] = {}
+            is_ready = self.is_ready(container, sandbox)
         else:
-            phase, state["waiting"] = "Pending", {"reason": "ContainerCreating"}
-        status = {"phase": phase, "podIP": it.address, "conditions": [{"type": "Ready", "status": str(is_ready)}]}
+            phase = "Pending"
+            state["waiting"] = {"reason": "ContainerCreating"}
+        status = {"phase": phase, "podIP": sandbox.address, "conditions": [{"type": "Ready", "status": str(is_ready)}]}
         status["containerStatuses"] = [{"name": container["name"], "ready": is_ready, "state": state}]
-        if status != it.status:
+        if status != sandbox.status:
             self.call("PATCH", f"{path}/status", {"status": status})
-            it.status = status
+            sandbox.status = status
 
-    def admit(self, pod: Any, space: str) -> Sandbox:
-        meta, number = pod["metadata"], next(self.numbers)
-        services = [service["spec"] for service in self.call("GET", f"{space}/services")["items"]]
-        own = (it["clusterIP"] for it in services if it.get("selector") == {"statefulset.kubernetes.io/pod-name": meta["name"]})
+    def admit(self, pod: Any, namespace: str) -> Sandbox:
+        meta = pod["metadata"]
+        number = next(self.numbers)
+        services = [service["spec"] for service in self.call("GET", f"{namespace}/services")["items"]]
+        selector = {"statefulset.kubernetes.io/pod-name": meta["name"]}
+        own = (service["clusterIP"] for service in services if service.get("selector") == selector)
         address = next(own, f"10.96.{number // 256}.{number % 256}")
-        it = Sandbox(meta["name"], f"pod{number}", address, self.folder / "pods" / f"{meta['name']}.{number}")
-        (it.folder / "root").mkdir(parents=True)
-        # Neighbours remember the hardware address of a Pod that is replaced.
+        sandbox = Sandbox(meta["name"], f"pod{number}", address, self.folder / "pods" / f"{meta['name']}.{number}")
+        (sandbox.folder / "root").mkdir(parents=True)
+        # The MAC address follows from the IP address, so ARP caches stay valid when a Pod is replaced.
         hardware = "02:00:" + bytes(map(int, address.split("."))).hex(":")
-        subprocess.run(["sh", "-ec", NETWORK, it.link, address, hardware], check=True)
-        return self.sandboxes.setdefault(meta["uid"], it)
+        subprocess.run(["sh", "-ec", NETWORK, sandbox.link, address, hardware], check=True)
+        return self.sandboxes.setdefault(meta["uid"], sandbox)
 
-    def volume(self, pod: Any, space: str, volume: Any, it: Sandbox) -> tuple[str, Path] | None:
+    def volume(self, pod: Any, namespace: str, volume: Any, sandbox: Sandbox) -> tuple[str, Path] | None:
         """Fills a volume, and returns its name and folder. `None` while its Secret is missing."""
-        folder, files = it.folder / "volumes" / volume["name"], {}
+        folder = sandbox.folder / "volumes" / volume["name"]
+        files = {}
         if "hostPath" in volume:
             return volume["name"], Path(volume["hostPath"]["path"])
         if claim := volume.get("persistentVolumeClaim"):
-            folder = self.folder / self.call("GET", f"{space}/persistentvolumeclaims/{claim['claimName']}")["spec"]["volumeName"]
+            folder = (
+                self.folder / self.call("GET", f"{namespace}/persistentvolumeclaims/{claim['claimName']}")["spec"]["volumeName"]
+            )
         elif "secret" in volume:
-            secret = self.call("GET", f"{space}/secrets/{volume['secret']['secretName']}") or {}
+            secret = self.call("GET", f"{namespace}/secrets/{volume['secret']['secretName']}") or {}
             if not secret and not volume["secret"].get("optional"):
                 return None
             files = {name: base64.b64decode(data).decode() for name, data in secret.get("data", {}).items()}
         elif "configMap" in volume:
-            files = (self.call("GET", f"{space}/configmaps/{volume['configMap']['name']}") or {}).get("data", {})
+            files = (self.call("GET", f"{namespace}/configmaps/{volume['configMap']['name']}") or {}).get("data", {})
         elif "projected" in volume and not folder.exists():
             request = {"spec": {"expirationSeconds": 86400}}
-            token = self.call("POST", f"{space}/serviceaccounts/{pod['spec']['serviceAccountName']}/token", request)
+            token = self.call("POST", f"{namespace}/serviceaccounts/{pod['spec']['serviceAccountName']}/token", request)
             files = {"token": token["status"]["token"], "ca.crt": (self.folder / "ca.crt").read_text()}
         folder.mkdir(parents=True, exist_ok=True)
         folder.chmod(0o777)
@@ -174,12 +191,13 @@ class Kubelet:
             (folder / ".new").rename(folder / name)
         return volume["name"], folder
 
-    def start(self, pod: Any, space: str, it: Sandbox, volumes: dict[str, Path]) -> None:
-        container, lines = pod["spec"]["containers"][0], [ROOT]
-        rights = pod["spec"].get("securityContext", {}) | container.get("securityContext", {})
-        variables = {"PATH": f"/image:{os.defpath}:/usr/sbin", "HOSTNAME": it.name}
+    def start(self, pod: Any, namespace: str, sandbox: Sandbox, volumes: dict[str, Path]) -> None:
+        container = pod["spec"]["containers"][0]
+        lines = [ROOT]
+        security = pod["spec"].get("securityContext", {}) | container.get("securityContext", {})
+        variables = {"PATH": f"/image:{os.defpath}:/usr/sbin", "HOSTNAME": sandbox.name}
         variables |= {"KUBERNETES_SERVICE_HOST": HOST, "KUBERNETES_SERVICE_PORT": "6443"}
-        for service in self.call("GET", f"{space}/services")["items"] if pod["spec"]["enableServiceLinks"] else []:
+        for service in self.call("GET", f"{namespace}/services")["items"] if pod["spec"]["enableServiceLinks"] else []:
             variables[service["metadata"]["name"].upper().replace("-", "_") + "_SERVICE_HOST"] = service["spec"]["clusterIP"]
         variables |= {entry["name"]: entry.get("value", "") for entry in container.get("env", [])}
         if "tidegate" in container["image"]:
@@ -187,17 +205,19 @@ class Kubelet:
         for mount in container.get("volumeMounts", []):
             mode = "ro" if mount.get("readOnly") else "rw"
             lines.append(shlex.join(["bind", str(volumes[mount["name"]]), mount["mountPath"], mode]))
-        # As a device plugin does.
+        # Create the device files, as a device plugin would.
         lines += [f"cp -a /dev/zero dev/fpga{n}" for n in range(int(container["resources"].get("limits", {}).get(FPGA, 0)))]
-        if rights.get("readOnlyRootFilesystem"):
+        if security.get("readOnlyRootFilesystem"):
             lines.append("mount -o remount,bind,ro .")
-        lines.append(f'exec chroot --userspec={rights.get("runAsUser", 0)}:{rights.get("runAsGroup", 0)} . "$@"')
-        unshare = ["ip", "netns", "exec", it.link, "unshare", "--pid", "--fork", "--kill-child", "--mount", "--uts", "--ipc"]
+        lines.append(f'exec chroot --userspec={security.get("runAsUser", 0)}:{security.get("runAsGroup", 0)} . "$@"')
+        unshare = ["ip", "netns", "exec", sandbox.link, "unshare", "--pid", "--fork", "--kill-child", "--mount", "--uts", "--ipc"]
         command = [*unshare, "sh", "-ec", "\n".join(lines), "sh", *container.get("command", []), *container.get("args", [])]
-        with (it.folder / "log").open("ab") as log:
-            it.process = subprocess.Popen(command, cwd=it.folder, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        with (sandbox.folder / "log").open("ab") as log:
+            sandbox.process = subprocess.Popen(
+                command, cwd=sandbox.folder, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
 
-    def is_ready(self, container: Any, it: Sandbox) -> bool:
+    def is_ready(self, container: Any, sandbox: Sandbox) -> bool:
         probe = container.get("readinessProbe", {}).get("httpGet")
-        url = probe and f"{probe['scheme']}://{it.address}:{probe['port']}{probe['path']}"
+        url = probe and f"{probe['scheme']}://{sandbox.address}:{probe['port']}{probe['path']}"
         return not url or subprocess.run(["curl", "-fskm1", "-o/dev/null", url], check=False).returncode == 0

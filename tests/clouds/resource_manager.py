@@ -13,7 +13,9 @@ from azure.core.pipeline.policies import HeadersPolicy
 from azure.mgmt.compute import ComputeManagementClient, models
 from hosts import Answer, Cloud, Vm
 
-SUBSCRIPTION, GROUP, SECRET = "00000000-0000-0000-0000-000000000000", "tidegate", "made-up-secret"
+SUBSCRIPTION = "00000000-0000-0000-0000-000000000000"
+GROUP = "tidegate"
+SECRET = "made-up-secret"
 VMS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/{GROUP}/providers/Microsoft.Compute/virtualMachines"
 PRICES = {"Standard_D2s_v5": 0.096, "Standard_D4s_v5": 0.192, "Standard_F2s_v2": 0.085, "Standard_NC4as_T4_v3": 0.526}
 # The family, vCPUs, GiB and GPUs of the region's sizes. The built-in catalogue lacks the last one.
@@ -62,7 +64,7 @@ def violations(model: Any, given: Any, path: str) -> list[str]:
         written = next(str(kind.__annotations__[names[key]]) for kind in type(model).__mro__ if names[key] in kind.__annotations__)
         # The model says that its list of sizes is no longer updated.
         kinds = [getattr(models, name) for name in re.findall(r"_models\.(\w+)", written) if name != "VirtualMachineSizeTypes"]
-        if any(issubclass(kind, enum.Enum) and given[key] not in [it.value for it in kind] for kind in kinds):
+        if any(issubclass(kind, enum.Enum) and given[key] not in [member.value for member in kind] for kind in kinds):
             found.append(f"{path}.{key} = {given[key]}")
         found += violations(getattr(model, names[key]), given[key], f"{path}.{key}")
     return found
@@ -100,7 +102,8 @@ class Azure(Cloud):
         return [*self.disks, *(self.failed & self.bodies.keys())]
 
     def answer(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Answer | None:
-        query, path = dict(parse_qsl(urlsplit(path).query)), urlsplit(path).path
+        query = dict(parse_qsl(urlsplit(path).query))
+        path = urlsplit(path).path
         if path.endswith("/oauth2/v2.0/token"):
             is_known = dict(parse_qsl(body.decode()))["client_secret"] == SECRET
             return reply({"access_token": "token"} if is_known else {"error_description": "AADSTS7000215: Invalid client secret"})
@@ -131,7 +134,8 @@ class Azure(Cloud):
             return self.one_vm(method, *path.removeprefix(VMS + "/").split("/"), body=body)
         if path.endswith("/virtualMachines"):
             # Two VMs a page.
-            names, at = [] if self.faults.get("empty_lists") else list(self.bodies), int(query.get("page", 0))
+            names = [] if self.faults.get("empty_lists") else list(self.bodies)
+            at = int(query.get("page", 0))
             more = f"{self.url}{path}?api-version=1&page={at + 2}" if at + 2 < len(names) else None
             return reply({"value": [self.describe(name, path != VMS) for name in names[at : at + 2]], "nextLink": more})
         return self.other_resource(method, path)
@@ -147,9 +151,11 @@ class Azure(Cloud):
     def describe(self, name: str, status_only: bool) -> dict[str, Any]:
         vm = {"id": f"{VMS}/{name}", "name": name, "location": "eastus"}
         if name in self.failed:
-            state, code = "Failed", "ProvisioningState/failed/AllocationFailed"
+            state = "Failed"
+            code = "ProvisioningState/failed/AllocationFailed"
         else:
-            state, code = "Succeeded", "PowerState/running" if self.vms[name].is_on() else "PowerState/stopped"
+            state = "Succeeded"
+            code = "PowerState/running" if self.vms[name].is_on() else "PowerState/stopped"
         if status_only:
             return vm | {"id": vm["id"].upper(), "properties": {"instanceView": {"statuses": [{"code": code}]}}}
         return self.bodies.get(name, {}) | vm | {"properties": {"provisioningState": state}}
@@ -178,7 +184,8 @@ class Azure(Cloud):
     def create(self, name: str, body: dict[str, Any]) -> None:
         self.violations += violations(models.VirtualMachine(body), body, "vm")
         given = body["properties"]
-        zone, size = body.get("zones", [""])[0], given["hardwareProfile"]["vmSize"]
+        zone = body.get("zones", [""])[0]
+        size = given["hardwareProfile"]["vmSize"]
         with self.lock:
             if name in self.bodies:
                 return

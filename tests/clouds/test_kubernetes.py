@@ -52,13 +52,13 @@ class Cluster:
         self.sh("tidegate pool apply pool.yml")
 
     def submit(self, name: str, command: str, count: int = 1) -> None:
-        """To the pool of the same name. `hold` waits for `finish`."""
+        """Submits a run to the pool of the same name. In its command, `hold` blocks until `finish` is called."""
         hold = f"hold() {{ until [ -e /image/{name}.end ]; do sleep 0.1; done; }}; "
         (self.folder / "job.yml").write_text(json.dumps({"command": hold + command, "compute": name}))
         self.sh(f"tidegate submit job.yml --name {name}" + (f" --count {count}" if count > 1 else ""))
 
     def running(self, pool: str, count: int) -> Any:
-        self.until(f"tidegate pool show {pool}", lambda it: it["nodes"]["running"] == count)
+        self.until(f"tidegate pool show {pool}", lambda shown: shown["nodes"]["running"] == count)
         return self.json(f"{NODES} get pods")["items"]
 
     def finish(self, name: str, state: str = "Completed") -> Any:
@@ -77,7 +77,7 @@ class Cluster:
 
 
 @pytest.fixture(scope="module")
-def it(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     folder = tmp_path_factory.mktemp("kubernetes") / "cluster"
     start = [
         sys.executable,
@@ -100,99 +100,101 @@ def it(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             server.kill()
 
 
-def test_a_pool_goes_0_3_0_and_outlives_its_leader(it: Cluster) -> None:
-    it.pool("three", image="tidegate")
-    it.submit("three", '[ "$NVIDIA_VISIBLE_DEVICES" = void ] && [ ! -e /var/run/secrets ] && hold', 3)
-    pods = it.running("three", 3)
+def test_a_pool_goes_0_3_0_and_outlives_its_leader(cluster: Cluster) -> None:
+    cluster.pool("three", image="tidegate")
+    cluster.submit("three", '[ "$NVIDIA_VISIBLE_DEVICES" = void ] && [ ! -e /var/run/secrets ] && hold', 3)
+    pods = cluster.running("three", 3)
     assert [pod["spec"]["containers"][0]["resources"]["limits"] for pod in pods] == [{"cpu": "2", "memory": "4Gi"}] * 3
     assert "tdg1." not in json.dumps(pods)
-    it.kill_leader()
-    assert [pod["metadata"]["uid"] for pod in it.running("three", 3)] == [pod["metadata"]["uid"] for pod in pods]
-    assert len(it.finish("three")["attempts"]) == 1
+    cluster.kill_leader()
+    assert [pod["metadata"]["uid"] for pod in cluster.running("three", 3)] == [pod["metadata"]["uid"] for pod in pods]
+    assert len(cluster.finish("three")["attempts"]) == 1
 
 
-def test_a_secret_whose_pod_was_never_made_is_removed(it: Cluster) -> None:
-    it.pool("left", image="tidegate")
-    it.submit("left", "hold")
-    labels = it.running("left", 1)[0]["metadata"]["labels"]
-    it.finish("left")
+def test_a_secret_whose_pod_was_never_made_is_removed(cluster: Cluster) -> None:
+    cluster.pool("left", image="tidegate")
+    cluster.submit("left", "hold")
+    labels = cluster.running("left", 1)[0]["metadata"]["labels"]
+    cluster.finish("left")
     for name, changed in ("foreign", {"tidegate-owner": "other"}), ("left", {}):
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "labels": labels | changed}}
-        it.sh(f"echo '{json.dumps(secret)}' | {NODES} create -f -")
-    it.until(f"{NODES} get secrets", lambda secrets: len(secrets["items"]) == 1)
-    it.sh(f"{NODES} delete secret foreign")
+        cluster.sh(f"echo '{json.dumps(secret)}' | {NODES} create -f -")
+    cluster.until(f"{NODES} get secrets", lambda secrets: len(secrets["items"]) == 1)
+    cluster.sh(f"{NODES} delete secret foreign")
 
 
-def test_an_eviction_is_a_notice(it: Cluster) -> None:
-    it.pool("train", image="tidegate")
+def test_an_eviction_is_a_notice(cluster: Cluster) -> None:
+    cluster.pool("train", image="tidegate")
     save = "grep -q evicted $TIDEGATE_NOTICE_FILE && touch .new && mv .new saved; exit 1"
-    it.submit("train", f"cd $TIDEGATE_CHECKPOINT_DIR; [ -e saved ] && exit; trap '{save}' TERM; echo armed; sleep 600 & wait")
-    name = it.running("train", 1)[0]["metadata"]["name"]
-    it.sh("until tidegate run logs train | grep armed; do sleep 0.1; done")
+    cluster.submit("train", f"cd $TIDEGATE_CHECKPOINT_DIR; [ -e saved ] && exit; trap '{save}' TERM; echo armed; sleep 600 & wait")
+    name = cluster.running("train", 1)[0]["metadata"]["name"]
+    cluster.sh("until tidegate run logs train | grep armed; do sleep 0.1; done")
     eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
-    it.sh(f"echo '{eviction}' | kubectl create --raw /api/v1/namespaces/tidegate-nodes/pods/{name}/eviction -f -")
-    assert len(it.finish("train")["attempts"]) == 2
+    cluster.sh(f"echo '{eviction}' | kubectl create --raw /api/v1/namespaces/tidegate-nodes/pods/{name}/eviction -f -")
+    assert len(cluster.finish("train")["attempts"]) == 2
 
 
-def test_an_unschedulable_pod_is_a_stock_out_for_the_next_leader_too(it: Cluster) -> None:
-    it.pool("other", image="tidegate")
-    it.pool("huge", "huge", fallbacks=["other"])
-    it.submit("huge", "true")
-    it.until(f"{NODES} get pods", lambda pods: bool(pods["items"]))
-    it.kill_leader()
-    assert it.finish("huge")["pool"] == "other"
-    assert "Insufficient cpu" in str(it.json("tidegate pool show huge")["last_failure"])
+def test_an_unschedulable_pod_is_a_stock_out_for_the_next_leader_too(cluster: Cluster) -> None:
+    cluster.pool("other", image="tidegate")
+    cluster.pool("huge", "huge", fallbacks=["other"])
+    cluster.submit("huge", "true")
+    cluster.until(f"{NODES} get pods", lambda pods: bool(pods["items"]))
+    cluster.kill_leader()
+    assert cluster.finish("huge")["pool"] == "other"
+    assert "Insufficient cpu" in str(cluster.json("tidegate pool show huge")["last_failure"])
 
 
-def test_a_pod_downloads_the_program_and_has_the_devices_of_its_size(it: Cluster) -> None:
+def test_a_pod_downloads_the_program_and_has_the_devices_of_its_size(cluster: Cluster) -> None:
     with pytest.raises(AssertionError, match="has 1 of nvidia.com/gpu"):
-        it.pool("fpga", "gpu", accelerator="amd")
-    it.pool("fpga", "fpga", accelerator={"kind": "fpga", "devices": "/dev/fpga*"})
-    it.submit("fpga", '[ "$TIDEGATE_DEVICES" = /dev/fpga0,/dev/fpga1 ]')
-    it.finish("fpga")
-    assert "/dev/fpga*" in it.sh("tidegate pool show fpga")
+        cluster.pool("fpga", "gpu", accelerator="amd")
+    cluster.pool("fpga", "fpga", accelerator={"kind": "fpga", "devices": "/dev/fpga*"})
+    cluster.submit("fpga", '[ "$TIDEGATE_DEVICES" = /dev/fpga0,/dev/fpga1 ]')
+    cluster.finish("fpga")
+    assert "/dev/fpga*" in cluster.sh("tidegate pool show fpga")
 
 
-def test_a_serverless_run_gets_the_smallest_size_if_none_has_a_price(it: Cluster) -> None:
-    assert "kubernetes-small" in it.sh("mkdir none; cd none; tidegate submit --dry-run --pool serverless --cpus 1 -- true 2>&1")
+def test_a_serverless_run_gets_the_smallest_size_if_none_has_a_price(cluster: Cluster) -> None:
+    assert "kubernetes-small" in cluster.sh(
+        "mkdir none; cd none; tidegate submit --dry-run --pool serverless --cpus 1 -- true 2>&1"
+    )
 
 
 @pytest.mark.parametrize(("key", "value", "said"), [("image", "missing", "ImagePullBackOff"), ("setup", "ls /nope", "/nope")])
-def test_a_run_is_told_why_no_pod_joins(it: Cluster, key: str, value: str, said: str) -> None:
-    it.pool(key, **{"image": "tidegate", key: value})
-    it.submit(key, "true")
-    it.until(f"tidegate run explain {key}", lambda why: said in str(why))
-    it.sh(f"tidegate run cancel {key}")
-    it.finish(key, "Canceled")
+def test_a_run_is_told_why_no_pod_joins(cluster: Cluster, key: str, value: str, said: str) -> None:
+    cluster.pool(key, **{"image": "tidegate", key: value})
+    cluster.submit(key, "true")
+    cluster.until(f"tidegate run explain {key}", lambda why: said in str(why))
+    cluster.sh(f"tidegate run cancel {key}")
+    cluster.finish(key, "Canceled")
 
 
-def test_a_resource_quota_is_a_quota(it: Cluster) -> None:
-    it.sh(f"{NODES} create quota team --hard=requests.cpu=2500m")
-    it.until(f"{NODES} get quota team", lambda quota: "used" in quota["status"])
-    it.pool("quota", image="tidegate")
-    it.submit("quota", "hold", 2)
-    it.until("tidegate run explain quota", lambda why: "exceeded quota: team" in str(why))
-    assert len(it.running("quota", 1)) == 1
-    assert "pool quota can have 1 of its 3" in it.run("tidegate provider check kubernetes").stdout
-    it.finish("quota")
-    it.sh(f"{NODES} delete quota team")
+def test_a_resource_quota_is_a_quota(cluster: Cluster) -> None:
+    cluster.sh(f"{NODES} create quota team --hard=requests.cpu=2500m")
+    cluster.until(f"{NODES} get quota team", lambda quota: "used" in quota["status"])
+    cluster.pool("quota", image="tidegate")
+    cluster.submit("quota", "hold", 2)
+    cluster.until("tidegate run explain quota", lambda why: "exceeded quota: team" in str(why))
+    assert len(cluster.running("quota", 1)) == 1
+    assert "pool quota can have 1 of its 3" in cluster.run("tidegate provider check kubernetes").stdout
+    cluster.finish("quota")
+    cluster.sh(f"{NODES} delete quota team")
 
 
-def test_each_right_is_needed(it: Cluster) -> None:
-    rules = it.json(f"{NODES} get role tidegate")["rules"]
+def test_each_right_is_needed(cluster: Cluster) -> None:
+    rules = cluster.json(f"{NODES} get role tidegate")["rules"]
     rights = [rule | {"verbs": [verb]} for rule in rules for verb in rule["verbs"]]
     for right in rights:
-        it.sh(f"{NODES} patch role tidegate -p '{json.dumps({'rules': [other for other in rights if other != right]})}'")
+        cluster.sh(f"{NODES} patch role tidegate -p '{json.dumps({'rules': [other for other in rights if other != right]})}'")
         said = f'cannot {right["verbs"][0]} resource "{right["resources"][0]}"'
-        it.until("tidegate provider check kubernetes", lambda found, said=said: said in str(found))
-    it.sh(f"{NODES} patch role tidegate -p '{json.dumps({'rules': rules})}'")
-    it.until("tidegate provider check kubernetes", lambda found: all(item["result"] == "ok" for item in found["items"]))
+        cluster.until("tidegate provider check kubernetes", lambda found, said=said: said in str(found))
+    cluster.sh(f"{NODES} patch role tidegate -p '{json.dumps({'rules': rules})}'")
+    cluster.until("tidegate provider check kubernetes", lambda found: all(item["result"] == "ok" for item in found["items"]))
 
 
-def test_a_server_outside_reads_kubeconfigs_and_templates(it: Cluster) -> None:
-    token = it.sh("kubectl -n tidegate create token controller").strip()
+def test_a_server_outside_reads_kubeconfigs_and_templates(cluster: Cluster) -> None:
+    token = cluster.sh("kubectl -n tidegate create token controller").strip()
     printed = {"name": "PRINTED", "value": json.dumps({"status": {"token": token}})}
-    key = base64.b64encode((it.folder / "admin.key").read_bytes()).decode()
+    key = base64.b64encode((cluster.folder / "admin.key").read_bytes()).decode()
     # The user, more keys of the cluster, a change of the template, and what the check says.
     cases: list[tuple[Any, Any, tuple[str, str], str]] = [
         ({"client-certificate": "admin.crt", "client-key-data": key}, {}, ("", ""), "is accepted"),
@@ -204,27 +206,27 @@ def test_a_server_outside_reads_kubeconfigs_and_templates(it: Cluster) -> None:
         ({"token": token}, {}, ("spec:", "spec:\n  restartPolicy: Always"), "remove `.spec.restartPolicy`"),
     ]
     file = ""
-    for n, (user, cluster, change, _) in enumerate(cases):
-        config = json.loads((it.folder / "kubeconfig").read_text())
+    for n, (user, cluster_keys, change, _) in enumerate(cases):
+        config = json.loads((cluster.folder / "kubeconfig").read_text())
         config["users"][0]["user"] = user
-        config["clusters"][0]["cluster"] |= cluster
-        (it.folder / f"k{n}").touch(0o600)
-        (it.folder / f"k{n}").write_text(json.dumps(config))
-        (it.folder / f"t{n}").write_text((ROOT / "packaging/kubernetes/pod.yaml").read_text().replace(*change))
+        config["clusters"][0]["cluster"] |= cluster_keys
+        (cluster.folder / f"k{n}").touch(0o600)
+        (cluster.folder / f"k{n}").write_text(json.dumps(config))
+        (cluster.folder / f"t{n}").write_text((ROOT / "packaging/kubernetes/pod.yaml").read_text().replace(*change))
         file += f"[providers.p{n}]\nkind = 'kubernetes'\nnamespace = 'tidegate-nodes'\ncredentials.kubeconfig = 'k{n}'\n"
         file += f"template = 't{n}'\nsizes.s = {{cpus = 1, memory = '1Gi', gpus = 1}}\n"
-    (it.folder / "outside.toml").write_text(file)
-    it.sh(f"""export HOME=$PWD/outside; tidegate up --config outside.toml --http 10.96.0.1:0 -o json >up.json &
+    (cluster.folder / "outside.toml").write_text(file)
+    cluster.sh(f"""export HOME=$PWD/outside; tidegate up --config outside.toml --http 10.96.0.1:0 -o json >up.json &
         trap 'kill $!; wait' EXIT; until [ -s up.json ]; do kill -0 $!; sleep 0.1; done
         for n in $(seq 0 {len(cases) - 1}); do tidegate provider check p$n >said$n 2>&1 || true; done""")
     for n, (*_, said) in enumerate(cases):
-        found = " ".join((it.folder / f"said{n}").read_text().split())
+        found = " ".join((cluster.folder / f"said{n}").read_text().split())
         assert said in found and token not in found
 
 
-def test_a_controller_that_has_lost_its_volume_waits_to_be_replaced(it: Cluster) -> None:
-    it.sh("""kubectl -n tidegate delete pvc/data-controller-2 pod/controller-2
+def test_a_controller_that_has_lost_its_volume_waits_to_be_replaced(cluster: Cluster) -> None:
+    cluster.sh("""kubectl -n tidegate delete pvc/data-controller-2 pod/controller-2
         until kubectl -n tidegate logs controller-2 | grep 'this volume is new'; do sleep 0.2; done
         mkdir bundles; tidegate controller add --replaces 2 --out bundles/c2.join
         kubectl -n tidegate create secret generic bundles --from-file bundles""")
-    it.until("tidegate controller list", lambda members: [member["id"] for member in members["items"]] == [1, 3, 4])
+    cluster.until("tidegate controller list", lambda members: [member["id"] for member in members["items"]] == [1, 3, 4])

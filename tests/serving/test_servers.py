@@ -91,7 +91,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def client_of(made: Any) -> openai.OpenAI:
-    """It repeats no request, which would hide a failure."""
+    """A client without retries, which would hide failures."""
     http = openai.DefaultHttpxClient(trust_env=False)
     return openai.OpenAI(base_url=made["openai_base_url"], api_key=made["key"], max_retries=0, http_client=http)
 
@@ -132,7 +132,7 @@ def test_an_abandoned_request_frees_its_slot_in_tidegate_and_in_llama(cluster: C
     def assert_stopped_early() -> None:
         until(lambda: cluster.open_requests() == [0])
         url = cluster.api.base_url.join("/serve/default/chat/slots")
-        # Frequent questions would keep llama.cpp from its own check, which it makes after a second without results.
+        # llama.cpp checks for a closed connection after a second without results, which frequent polling would prevent.
         while any(slot["is_processing"] for slot in cluster.api.get(url).json()):
             time.sleep(2)
         slots = cluster.api.get(url).json()

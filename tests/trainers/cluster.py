@@ -54,7 +54,7 @@ class Cluster:
             send(lost, signal.SIGKILL)
 
     def processes_of(self, node: str) -> set[psutil.Process]:
-        """The agent of a node, and all below it."""
+        """The agent of a node, and all its descendants."""
         (settings,) = self.home.glob(f"data/nodes/*/{node}/worker.toml")
         children = [child for child in self.server.children() if child.status() != psutil.STATUS_ZOMBIE]
         (agent,) = [child for child in children if str(settings) in child.cmdline()]
@@ -71,7 +71,7 @@ def send(processes: set[psutil.Process], number: signal.Signals) -> None:
 
 @contextmanager
 def started(home: Path) -> Iterator[Cluster]:
-    """Its runs have the Python of the tests."""
+    """Starts a server whose runs use the Python environment of the tests."""
     environment = {"HOME": str(home), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     up = [PROGRAM, "up", "-o", "json", "--http=127.0.0.1:0", "--on-sigterm=stop", "--data", str(home / "data")]
     with subprocess.Popen(up, env=environment, stdout=subprocess.PIPE) as server:

@@ -12,7 +12,7 @@ import torch
 from cluster import Training, started
 from safetensors.torch import load_file
 
-#: A half-written checkpoint lies still for this long, so that a node could take it for a whole one.
+#: A half-written checkpoint stays unchanged for this long, so that a node could mistake it for a complete one.
 HALF_SAVED_SECONDS = 6
 #: The last and the best weights among the outputs of each example.
 WEIGHTS = {
@@ -24,12 +24,12 @@ WEIGHTS = {
 
 @dataclass(frozen=True)
 class Eviction:
-    #: The step of the last regular save before it.
+    #: The step of the last regular save before the eviction.
     saved: int
     notice_seconds: int
-    #: It comes in the middle of the next save, and not between two steps.
+    #: Whether the eviction comes in the middle of the next save, and not between two steps.
     in_save: bool
-    #: Whose node is taken; -1 is the last rank.
+    #: The rank whose node is evicted; -1 is the last rank.
     rank: int
 
     @property

@@ -25,7 +25,7 @@ def train():
         print("step", step)
         time.sleep(0.2)
 """
-#: Each is quiet for three times as long as a stall takes.
+#: Each script prints nothing for three times the stall threshold.
 HEALTHY = {
     "evaluates": "for seconds in (6, 24, 24): train(); compute(seconds)",
     "silent": "print('fitting'); compute(24)",

@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 
-# A measurement has a time and no count, so that a slow system ends too.
+# Measurements are limited by time rather than by requests, so that a slow system takes no longer.
 CALLERS, SECONDS, STARTS = 16, 3, 5
 SCRIPT = "def init(): pass\ndef run(text): return 'done'\n"
 

@@ -22,7 +22,7 @@ ROUNDS = 5
 SINGLE_REQUESTS = 30
 STREAMS = 200
 TOKENS = 50
-# Like Tidegate, it has two workers, and a new connection to the server for each stream.
+# Like Tidegate, nginx has two workers, and a new connection to the server for each stream.
 NGINX = """
 daemon off; pid nginx.pid; worker_processes 2;
 events { worker_connections 1000; }

@@ -79,7 +79,7 @@ def measure(address, fill):
     batches = ([point(step + 1) for step in range(first, first + 1000)] for first in range(0, POINTS, 1000))
     found += figures(call("runs/log-batch", {"run_id": long, "metrics": batch}) for batch in batches)
     fill(client)
-    # The server may have closed it meanwhile.
+    # The server may have closed the idle connection meanwhile.
     client.connection.close()
     search = {"experiment_ids": ["0"], "filter": "metrics.loss < 0.9", "order_by": ["metrics.loss"], "max_results": 1000}
     assert len(json.loads(call("runs/search", search)[1])["runs"]) == 1000

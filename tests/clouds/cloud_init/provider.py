@@ -10,11 +10,13 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
-disk, vms, action = sys.argv[1], Path(sys.argv[2]), sys.argv[3]
+disk = sys.argv[1]
+vms = Path(sys.argv[2])
+action = sys.argv[3]
 
 
 def kernel(vm: Path) -> int | None:
-    """The process of a guest that is powered on. One that has ended has no command line."""
+    """The pid of a guest's kernel, or `None` if it is powered off. A zombie has an empty command line."""
     process = int((vm / "pid").read_text())
     try:
         return process if vm.name in Path(f"/proc/{process}/cmdline").read_text() else None
@@ -23,7 +25,9 @@ def kernel(vm: Path) -> int | None:
 
 
 def create(name: str, owner: str, node: int, user_data: str, **_: object) -> dict[str, Any]:
-    vm, tap, address = vms / name, f"tap{node}", f"10.79.0.{node + 1}"
+    vm = vms / name
+    tap = f"tap{node}"
+    address = f"10.79.0.{node + 1}"
     if vm.exists():
         return {"id": name}
     vm.mkdir()

@@ -46,7 +46,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     assert not Path("/proc/net/route").read_text().splitlines()[1:], "the guests must have no way out: use `make soak-cloud-init`"
     for line in ("link set lo up", "link add guests type bridge", "address add 10.79.0.1/24 dev guests", "link set guests up"):
         subprocess.run(["ip", *line.split()], check=True)
-    home, image = tmp_path_factory.mktemp("home"), Path(os.environ["CLOUD_IMAGE"]).resolve()
+    home = tmp_path_factory.mktemp("home")
+    image = Path(os.environ["CLOUD_IMAGE"]).resolve()
     (home / "code").mkdir()
     program = [sys.executable, str(Path(__file__).with_name("provider.py")), str(image / "disk.ext4"), str(home)]
     (home / "server.toml").write_text(f"[providers.guests]\nkind = 'command'\nprogram = {program}\npoll = 2\n")

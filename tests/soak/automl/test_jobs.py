@@ -46,7 +46,8 @@ def best_model(run):
 
 def stand_in(file, part):
     """Rows with the columns that the public files name."""
-    random, count = numpy.random.default_rng(len(part)), 14 if part == "test" and "bike" in file else 120
+    random = numpy.random.default_rng(len(part))
+    count = 14 if part == "test" and "bike" in file else 120
     x = random.integers(1, 60, count)
     if "bike" in file:
         days = pandas.date_range("2011-05-01" if part == "test" else "2011-01-01", periods=count)
@@ -80,7 +81,8 @@ def test_public_automl_files_run_unchanged():
     for at, path in enumerate(files):
         file = copied(examples, path, Path(f"files-{at}"))
         name = tidegate("submit", file, "--wait").strip()
-        sweep, target = answer("run", "trials", name), yaml.safe_load(file.read_text())["target_column_name"]
+        sweep = answer("run", "trials", name)
+        target = yaml.safe_load(file.read_text())["target_column_name"]
         assert sweep["counts"]["failed"] == 0, tidegate("run", "logs", name)
         assert sweep["best"]["value"] > 0.85 if sweep["goal"] == "maximize" else sweep["best"]["value"] < 0.1
         test = stand_in(next(file.parent.rglob("*.csv")).name, "test")
@@ -95,7 +97,7 @@ def test_the_manuals_automl_runs():
         subprocess.run([*program, re.search(f"```{kind}\n(.*?)```", page, re.DOTALL)[1]], check=True)
     tidegate("submit", "examples/automl/automl.yml", "--wait")
 
-    Path("rows.csv").write_text("Fläche;Preis\n" + "".join(f"{it},5;{3 * it}.000,25\n" for it in range(1, 60)))
+    Path("rows.csv").write_text("Fläche;Preis\n" + "".join(f"{area},5;{3 * area}.000,25\n" for area in range(1, 60)))
     steps = {
         "copy": {
             "command": "cp ${{inputs.rows}} ${{outputs.table}}/rows.csv",
@@ -125,15 +127,17 @@ def test_automl_is_as_good_as_flaml_alone(name):
         if name == "diabetes"
         else ("classification", "accuracy", metrics.accuracy_score)
     )
-    ours, theirs = [], []
+    ours = []
+    theirs = []
     for seed in range(SEEDS):
         learnt, held = model_selection.train_test_split(rows, test_size=0.3, random_state=seed)
         learnt.to_csv("rows.csv", index=False)
-        run, features = f"{name}-{seed}", held.drop(columns="target")
+        run = f"{name}-{seed}"
+        features = held.drop(columns="target")
         budget = os.environ.get("AUTOML_BUDGET", "20s")
         tidegate("automl", "rows.csv", "--target", "target", "--metric", metric, "--budget", budget, "--cpus", 1, "--name", run)
-        trials = [answer("run", "show", it["name"]) for it in answer("run", "trials", run)["items"]]
-        seconds = sum(it["tracked"]["metrics"]["cpu_seconds"]["last"] for it in trials)
+        trials = [answer("run", "show", trial["name"]) for trial in answer("run", "trials", run)["items"]]
+        seconds = sum(trial["tracked"]["metrics"]["cpu_seconds"]["last"] for trial in trials)
         ours.append(score(held.target, best_model(run).predict(features)))
         alone = flaml.AutoML(task=task, metric=metric.replace("_score", ""), n_jobs=1, seed=seed, verbose=0, mlflow_logging=False)
         # By the wall clock, a busy machine would give it less CPU than the trials had.

@@ -58,8 +58,9 @@ def settings(task, **more):
 def customers(count):
     """Columns of each kind, with gaps. `y` follows from `age` and `plan`."""
     random = numpy.random.default_rng(count)
-    age, plan = random.uniform(20, 70, count), random.choice(["None", "small", "large"], count)
-    rows = pandas.DataFrame({"id": [f"c{it}" for it in range(count)], "age": age, "plan": plan, "noise": random.normal(size=count)})
+    age = random.uniform(20, 70, count)
+    plan = random.choice(["None", "small", "large"], count)
+    rows = pandas.DataFrame({"id": [f"c{n}" for n in range(count)], "age": age, "plan": plan, "noise": random.normal(size=count)})
     rows["since"] = pandas.date_range("2020-01-01", periods=count).strftime("%d.%m.%Y")
     rows["note"] = [" ".join(random.choice(["called", "about", "the", "bill", "late", "again"], 6)) for _ in range(count)]
     rows.loc[::9, ["noise", "note"]] = None
@@ -80,7 +81,7 @@ def sales():
 
 @pytest.mark.parametrize("learner", TREES + CLASSIFIERS)
 def test_each_classifier_learns_from_columns_of_each_kind(trial, learner):
-    rows, test = (it.assign(y=numpy.where(it.y > 72, "stays", "None")) for it in (customers(300), customers(100)))
+    rows, test = (frame.assign(y=numpy.where(frame.y > 72, "stays", "None")) for frame in (customers(300), customers(100)))
     rows.loc[0, "y"] = "rare"
     logged, model = trial("classification", learner, rows, test, positive_label="stays")
     assert (model.predict(test.drop(columns="y")) == test.y).mean() == logged["test_accuracy"] > 0.7
@@ -133,7 +134,8 @@ def test_many_rows_are_sampled_at_first_and_all_used_at_last(trial):
 def test_scores_are_those_of_scikit_learn():
     random = numpy.random.default_rng(0)
     rows = pandas.DataFrame({"x": range(90), "y": random.integers(3, size=90), "w": random.uniform(size=90)})
-    chances, weighted = random.dirichlet([1, 1, 1], 90), {"sample_weight": rows.w}
+    chances = random.dirichlet([1, 1, 1], 90)
+    weighted = {"sample_weight": rows.w}
     scores = Judge(Task(settings("classification", weight_column_name="w"), {"training_data": rows}), rows).scores(chances)
     area = metrics.roc_auc_score(rows.y, chances, multi_class="ovr", average="weighted", **weighted)
     assert (scores["AUC_weighted"], scores["log_loss"]) == pytest.approx((area, metrics.log_loss(rows.y, chances, **weighted)))
@@ -171,14 +173,15 @@ def test_semicolons_and_decimal_commas_are_understood(tmp_path):
 
 def test_a_model_takes_rows_as_its_file_has_them(trial, tmp_path):
     file = tmp_path / "rows.csv"
-    file.write_text("id;size;y\n" + "".join(f"{it};{it}.000,5;{it}\n" for it in range(1, 60)))
+    file.write_text("id;size;y\n" + "".join(f"{size};{size}.000,5;{size}\n" for size in range(1, 60)))
     _, model = trial("regression", "elastic_net", file)
     found = model.predict(pandas.DataFrame({"size": ["10.000,5", "20.000", 30_000.5, "n/a"]}))
     assert found == pytest.approx([10, 20, 30, 30], abs=0.5)
 
 
 def test_a_deployed_model_reads_one_row_as_it_read_its_table(trial, tmp_path):
-    file, rents = tmp_path / "rows.csv", {"02134": 900, "10115": 300, "NA": 0}
+    file = tmp_path / "rows.csv"
+    rents = {"02134": 900, "10115": 300, "NA": 0}
     rows = (f"{code};{size}.000,5;{rent + size}\n" for size in range(1, 30) for code, rent in rents.items())
     file.write_text("zip;size;y\n" + "".join(rows))
     _, model = trial("regression", "lasso_lars", file)

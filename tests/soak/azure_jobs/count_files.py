@@ -20,7 +20,9 @@ from typing import Any, Iterator
 
 import yaml
 
-TIDEGATE, SHARED, HERE = sys.argv[1], Path(sys.argv[2]), Path.cwd()
+TIDEGATE = sys.argv[1]
+SHARED = Path(sys.argv[2])
+HERE = Path.cwd()
 VARIABLES = {"HOME": str(HERE), "PATH": f"{HERE}/bin:{os.environ['PATH']}"}
 #: The kinds in the order in which they need each other.
 ORDER = ["compute", "environment", "data", "model", "component", "job", "schedule", "endpoint", "deployment"]
@@ -131,7 +133,8 @@ def prepare() -> None:
 
 def outcome(number: int, row: list[str]) -> str:
     path, kind, needs = row[:3]
-    family, name = kind.split(".")[0], ["--name", f"n{number}"]
+    family = kind.split(".")[0]
+    name = ["--name", f"n{number}"]
     is_elsewhere = re.search(RUN_ELSEWHERE, "\t".join(row))
     runs = needs.startswith("R") and not is_elsewhere
     if family == "job":
@@ -158,7 +161,7 @@ def main() -> None:
     rows = [line.split("\t") for line in (SHARED / "dev.tsv").read_text().splitlines()[1:]]
     rows.sort(key=lambda row: [*ORDER, row[1].split(".")[0]].index(row[1].split(".")[0]))
     for file in list(Path("cli").rglob("*.y*ml")):
-        # Their scripts fill these in.
+        # Azure's own scripts fill in these placeholders.
         file.write_text(re.sub(r"<[A-Z_]+>|\{insert random GUID}|(?<!\$)\{\{\w+}}", "1", file.read_text()))
         stand_ins(yaml.safe_load(file.read_text()), file.parent)
     for program in ["python", "pip"]:
@@ -179,7 +182,9 @@ def main() -> None:
                 if (row[1] == "datastore") == (name == "stores"):
                     counts[re.sub(r"(?<=^data)\..*|(?<=batch)-.*", "", row[1])][outcome(number, row)] += 1
     for kind, count in [*sorted(counts.items()), ("all", sum(counts.values(), Counter()))]:
-        files, ran, accepted = sum(count.values()), count.pop("runs", 0), count.pop("accepted", 0)
+        files = sum(count.values())
+        ran = count.pop("runs", 0)
+        accepted = count.pop("accepted", 0)
         reasons = "; ".join(f"{reason} ({times})" for reason, times in sorted(count.items()) if kind != "all")
         print(f"| {kind} | {files} | {accepted + ran} | {ran if kind.startswith(('job', 'all')) else ''} | {reasons} |")
 

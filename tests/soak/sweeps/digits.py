@@ -6,13 +6,18 @@ from importlib.metadata import distribution
 
 import numpy as np
 
-rate, decay, epochs = float(sys.argv[1]), float(sys.argv[2]), int(sys.argv[3])
+rate = float(sys.argv[1])
+decay = float(sys.argv[2])
+epochs = int(sys.argv[3])
 # Importing scikit-learn would take as long as the training.
 rows = np.loadtxt(str(distribution("scikit-learn").locate_file("sklearn/datasets/data/digits.csv.gz")), delimiter=",")
 random = np.random.default_rng(0)
 random.shuffle(rows)
-images, labels, held_out = rows[:, :64] / 16, rows[:, 64].astype(int), 450
-first, second = random.normal(0, 0.1, (64, 128)), random.normal(0, 0.1, (128, 10))
+images = rows[:, :64] / 16
+labels = rows[:, 64].astype(int)
+held_out = 450
+first = random.normal(0, 0.1, (64, 128))
+second = random.normal(0, 0.1, (128, 10))
 for epoch in range(1, epochs + 1):
     for batch in np.array_split(held_out + random.permutation(len(rows) - held_out), 200):
         hidden = np.maximum(images[batch] @ first, 0)

@@ -46,7 +46,7 @@ if [ "$first" ]; then
   # As Debian's installer writes it: the machine's own name leads to loopback.
   printf '127.0.0.1\tlocalhost\n127.0.1.1\t%s\n' "$name" >etc/hosts
   tr -d - </proc/sys/kernel/random/uuid >etc/machine-id
-  # The units that start here do not start there.
+  # The host's enabled units must not start on the test machine.
   rm -rf etc/systemd/system
   mkdir -p etc/systemd/system
 fi

@@ -18,7 +18,7 @@ ip address add "$ADDRESS/24" dev vec0
 ip link set vec0 up
 
 if [ "${SYSTEMD:-}" ]; then
-  # The real one becomes the first process, and runs the loop below. Nothing of the host's set-up is to be mounted.
+  # The real systemd becomes the first process, and runs the loop below. It must not mount the host's file systems.
   : >/etc/fstab
   mkdir -p /run/systemd/system/multi-user.target.wants
   { echo '#!/bin/bash'; echo "export PATH=$PATH HOME=/root"; sed -n '/^shopt/,$p' "$0"; } >/run/tasks

@@ -32,9 +32,11 @@ def conda_package(name, version, files):
     with tarfile.open(fileobj=package, mode="w:bz2") as archive:
         for path, text in (files | about).items():
             entry = tarfile.TarInfo(path)
-            entry.size, entry.mode = len(text.encode()), 0o755
+            entry.size = len(text.encode())
+            entry.mode = 0o755
             archive.addfile(entry, io.BytesIO(text.encode()))
-    content, file = package.getvalue(), f"{name}-{version}-0.tar.bz2"
+    content = package.getvalue()
+    file = f"{name}-{version}-0.tar.bz2"
     (place / "channel/noarch" / file).write_bytes(content)
     return {file: index | {"sha256": hashlib.sha256(content).hexdigest(), "size": len(content), "subdir": "noarch"}}
 

@@ -14,7 +14,8 @@ from azure.mgmt.batchai import models as m
 from msrest.authentication import BasicTokenAuthentication
 from msrest.exceptions import ClientException
 
-URL, IS_OLD = os.environ["URL"], hasattr(batchai, "BatchAIManagementClient")
+URL = os.environ["URL"]
+IS_OLD = hasattr(batchai, "BatchAIManagementClient")
 AT = ("group", os.environ["WORKSPACE"])
 SHARE = "$AZ_BATCHAI_MOUNT_ROOT/my-nfs"
 
@@ -73,7 +74,8 @@ def own(path: str) -> str:
     return answer.text
 
 
-client, operator = connect(os.environ["TOKEN"]), connect(os.environ["OPERATOR"])
+client = connect(os.environ["TOKEN"])
+operator = connect(os.environ["OPERATOR"])
 do(client.workspaces, "create", "eastus" if IS_OLD else m.WorkspaceCreateParameters(location="eastus"))
 client.workspaces.update(*AT, {"a": "b"} if IS_OLD else m.WorkspaceUpdateParameters(tags={"a": "b"}))
 assert [(space.name, space.location, space.tags) for space in operator.workspaces.list()] == [(AT[1], "eastus", {"a": "b"})]

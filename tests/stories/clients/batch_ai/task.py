@@ -7,7 +7,9 @@ import sys
 import time
 
 config = json.loads(os.environ["TF_CONFIG"])
-role, index, servers = sys.argv[1], int(sys.argv[2]), os.environ["AZ_BATCHAI_PS_HOSTS"].split(",")
+role = sys.argv[1]
+index = int(sys.argv[2])
+servers = os.environ["AZ_BATCHAI_PS_HOSTS"].split(",")
 assert config["cluster"] == {"ps": servers, "worker": os.environ["AZ_BATCHAI_WORKER_HOSTS"].split(",")}
 assert config["task"] == {"type": role, "index": index}
 

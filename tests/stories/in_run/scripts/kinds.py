@@ -32,11 +32,11 @@ def ends_with_open_runs(name, nested, leave):
     mlflow.start_run(run_name=name, nested=nested)
     with contextlib.suppress(SystemExit):
         leave()
-    # A forked process does not call them itself.
+    # A process of `multiprocessing` does not run exit handlers by itself.
     atexit._run_exitfuncs()
 
 
-endings = [("exit", False, lambda: sys.exit(3)), ("done", False, lambda: sys.exit(0)), ("left", True, int)]
+endings = [("exit", False, lambda: sys.exit(3)), ("done", False, lambda: sys.exit(0)), ("left", True, lambda: None)]
 for script, *args in [(own_store,), (faster_rank,)] + [(ends_with_open_runs, *ending) for ending in endings]:
     process = multiprocessing.get_context("fork").Process(target=script, args=args)
     process.start()
@@ -45,7 +45,7 @@ for script, *args in [(own_store,), (faster_rank,)] + [(ends_with_open_runs, *en
 
 given = os.environ["MLFLOW_RUN_ID"]
 mlflow.MlflowClient().log_metric(given, "a", 1)
-# So it goes for a job that has found the name free just before another one took it.
+# Creating an existing experiment succeeds in a job, because two jobs may race to create it.
 assert mlflow.set_experiment("mine").experiment_id == mlflow.create_experiment("mine")
 
 gate.begin()

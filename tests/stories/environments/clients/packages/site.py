@@ -41,7 +41,8 @@ def channel(folder, *packages):
         with tarfile.open(file, "w:bz2") as archive:
             for path, text in (files | {"info/index.json": json.dumps(index), "info/files": "\n".join(files)}).items():
                 entry = tarfile.TarInfo(path)
-                entry.size, entry.mode = len(text), 0o755
+                entry.size = len(text)
+                entry.mode = 0o755
                 archive.addfile(entry, io.BytesIO(text.encode()))
         found[file.name] = index | {"size": file.stat().st_size, "sha256": hashlib.sha256(file.read_bytes()).hexdigest()}
     pathlib.Path(folder, "noarch/repodata.json").write_text(json.dumps({"packages": found}))
