@@ -1,7 +1,27 @@
 //! Submitting the job of a run again.
 
-use crate::harness::TestGateway;
+use crate::harness::{TestGateway, job};
+use crate::user_changes::UserClient;
 use serde_json::{Value, json};
+
+const AZURE: &str = "/~/subscriptions/s/resourceGroups/g/providers/Microsoft.MachineLearningServices/workspaces/default";
+
+fn schedule_of_first() -> Value {
+    let trigger = json!({"type": "cron", "expression": "0 0 29 2 *"});
+    json!({"definition": {"trigger": trigger, "create_job": "azureml:first"}})
+}
+
+/// Starts a server at which ann owns the run `first` and the schedule `first`, both with her shell variables.
+fn with_shell_of_ann() -> TestGateway {
+    let server = TestGateway::with_pool();
+    let ann = UserClient::new(&server, "ann", "contributor", "default");
+    let (_, shell) = ann.send("POST /shells", &json!({"variables": {"KEY": "private"}}));
+    let mut job = job();
+    job["environment_variables"] = json!({"TIDEGATE_SHELL": shell["address"].as_str().unwrap(), "PLAIN": "x"});
+    assert_eq!(ann.send("POST /runs", &json!({"name": "first", "job": job})).0, 201);
+    assert_eq!(ann.send("PUT /schedules/first", &schedule_of_first()).0, 201);
+    server
+}
 
 fn with_run(request: &Value) -> TestGateway {
     let server = TestGateway::with_pool();
@@ -62,4 +82,21 @@ fn a_password_is_not_copied() {
     assert!(server.get("/runs/first/job").text.contains("ann:****@"));
     let refused = server.post("/runs/first/resubmit", &json!({}));
     assert!(refused.status >= 400 && refused.text.contains("password"), "{refused:?}");
+}
+
+#[test]
+fn copies_through_azure_lack_the_shell_of_another_user() {
+    let server = with_shell_of_ann();
+    for (original, copy, stored) in [
+        ("jobs/first", "jobs/second", "/runs/second"),
+        ("schedules/first", "schedules/second", "/schedules/second/versions/latest"),
+        ("schedules/first", "schedules/first", "/schedules/first/versions/latest"),
+    ] {
+        let mut fetched = server.get(&format!("{AZURE}/{original}")).json();
+        fetched["properties"]["description"] = "mine".into();
+        let answer = server.put(&format!("{AZURE}/{copy}"), &fetched);
+        assert_eq!(answer.status, 200, "{answer:?}");
+        let stored = server.get(stored).text;
+        assert!(stored.contains("PLAIN") && !stored.contains("TIDEGATE_SHELL"), "{copy}: {stored}");
+    }
 }

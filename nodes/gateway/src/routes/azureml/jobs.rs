@@ -7,6 +7,7 @@ use crate::history_view;
 use crate::problem::{ApiResult, internal};
 use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
 use crate::routes::assets::schedules::job_of_run;
+use crate::routes::runs::resubmit::remove_shell;
 use crate::routes::table::Route;
 use actix_web::http::Method;
 use serde_json::{Value, json};
@@ -85,6 +86,10 @@ impl AzureJob {
             self.run
                 .properties
                 .extend(sweep.best.map(|best| ("best_child_run_id".to_owned(), Some(best.name))));
+        }
+        // The SDK copies a job by sending this view back.
+        if self.run.summary.owner != call.caller.user() {
+            remove_shell(&mut self.run.job);
         }
         let inputs = self.run.job.get_mut("inputs").and_then(Value::as_object_mut);
         for input in inputs.into_iter().flat_map(|all| all.values_mut()) {
@@ -165,9 +170,12 @@ async fn with_steps(call: &ArmCall, name: &str) -> ApiResult<Value> {
 }
 
 async fn as_submitted(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let (mut keys, _owner) =
+    let (mut keys, owner) =
         job_of_run(&call.app, &call.workspace, &format!("azureml:{name}").into()).await?;
     hide_passwords_in(&mut keys);
+    if owner != call.caller.user() {
+        remove_shell(&mut keys);
+    }
     remove(&mut keys, "name");
     Ok(keys)
 }

@@ -5,6 +5,7 @@ use super::jobs::default_to_serverless;
 use super::{apply, is_listed, latest, list_of, named, references, remove, route, signed, written};
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, escape, ok, optional};
+use crate::routes::runs::resubmit::remove_shell;
 use crate::routes::table::Route;
 use actix_web::http::Method;
 use serde_json::{Value, json};
@@ -37,7 +38,11 @@ async fn list(call: ArmCall) -> ApiResult {
 
 async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let status: ScheduleStatus = call.get(&format!("/schedules/{}/status", escape(name))).await?;
-    let (keys, added) = latest(call, "schedules", name).await?;
+    let (mut keys, added) = latest(call, "schedules", name).await?;
+    // The SDK copies a schedule by sending this view back.
+    if status.owner != call.caller.user() {
+        remove_shell(&mut keys);
+    }
     let mut body = written(
         call,
         &format!("schedules/{name}"),
@@ -65,14 +70,16 @@ async fn put(call: ArmCall) -> ApiResult {
     if let Some(mut keys) = keys {
         // A user who changes a schedule becomes its owner, and a mere switch must never be mistaken for that.
         if let Some(known) = known.filter(|known| known.owner != call.caller.user())
-            && is_switched
             && was_fetched
         {
-            return Err(bad_request(format!(
-                "this request switches a schedule of {} and also changes it, which would make it yours; switch it \
-                 with `tidegate schedule pause` or `resume`, and send a change separately",
-                known.owner
-            )));
+            if is_switched {
+                return Err(bad_request(format!(
+                    "this request switches a schedule of {} and also changes it, which would make it yours; switch it \
+                     with `tidegate schedule pause` or `resume`, and send a change separately",
+                    known.owner
+                )));
+            }
+            remove_shell(&mut keys);
         }
         if let Some(job) = keys.get_mut("create_job").filter(|job| job["type"].is_string()) {
             default_to_serverless(&call, job).await?;
