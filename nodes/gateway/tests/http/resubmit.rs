@@ -100,3 +100,16 @@ fn copies_through_azure_lack_the_shell_of_another_user() {
         assert!(stored.contains("PLAIN") && !stored.contains("TIDEGATE_SHELL"), "{copy}: {stored}");
     }
 }
+
+#[test]
+fn a_schedule_of_a_run_keeps_its_elements_and_the_settings_of_the_core() {
+    let job = json!({"command": "true", "tidegate": {"keep_files": "1Ki", "on_disconnect": "continue"}});
+    let server = with_run(&json!({"name": "first", "job": job, "count": 3}));
+    assert_eq!(server.put("/schedules/again", &schedule_of_first()).status, 201);
+    let triggered = server.post("/schedules/again/trigger", &json!({})).json();
+    let path = format!("/runs/{}", triggered["run"].as_str().unwrap());
+    let run = server.get(&path).json();
+    assert_eq!(run["count"], 3);
+    assert_eq!(run["keep_files"], 1024);
+    assert_eq!(server.get(&format!("{path}/job")).json()["job"]["tidegate"]["on_disconnect"], "continue");
+}

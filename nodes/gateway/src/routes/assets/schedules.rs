@@ -5,9 +5,10 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
 use crate::idempotency_key::IdempotencyKey;
+use crate::live_view::LiveRun;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::routes::runs::resubmit::{document_of, remove_shell};
+use crate::routes::runs::resubmit::{copy_command, document_of, remove_shell};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -15,7 +16,7 @@ use tidegate_admission::{
     AdmissionError, AdmissionFault, CheckedDefinition, Submissions, SubmitPurpose, reference,
     references_of_any,
 };
-use tidegate_api::{AssetPut, Page, ScheduleDefinition, ScheduleStatus, ScheduleTriggered};
+use tidegate_api::{AssetPut, JobCopy, Page, ScheduleDefinition, ScheduleStatus, ScheduleTriggered};
 use tidegate_reconcile::admit_request;
 use tidegate_reconcile::assets::command;
 use tidegate_reconcile::assets::owners::require_owner;
@@ -271,25 +272,29 @@ pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> Api
     let workspace = workspace.to_owned();
     let name = name.chars().take(300).collect::<String>();
     let found = app.read(move |core| {
-        let state = core.state();
-        let run = state.find_run(&workspace, &name).map(|(id, _)| (id, state.owner(id).to_owned()));
+        let run = core.state().find_run(&workspace, &name).map(|(id, run)| LiveRun::of(core, id, run));
         run.ok_or(Refusal::UnknownRun(name))
     });
-    let (id, owner) = found.await??;
-    let (row, body) = history_view::run(app, id).await?;
-    let mut job: Value = serde_json::from_slice(&body).map_err(internal)?;
-    if let Some(document) = document_of(app, &job).await? {
-        job = document;
-    } else if row.submit.count > 1
-        && row.submit.scheduling.gang.is_none()
-        && job["tidegate"]["array"].is_null()
-    {
-        job["tidegate"]["array"] = format!("0-{}", row.submit.count - 1).into();
-    }
+    let run = found.await??;
+    let (_, body) = history_view::run(app, run.id).await?;
+    let mut job = if run.settings.tree.has_steps {
+        let shown: Value = serde_json::from_slice(&body).map_err(internal)?;
+        document_of(app, &shown).await?.unwrap_or(shown)
+    } else {
+        let JobCopy { mut job, count, .. } = copy_command(&run, &body)?;
+        if let Some(count) = count.filter(|_| job["tidegate"]["array"].is_null()) {
+            job["tidegate"]["array"] = format!("0-{}", count - 1).into();
+        }
+        // The caller may replace the code, which must not get the file times of the old code.
+        if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
+            settings.shift_remove("code_times");
+        }
+        job
+    };
     if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
         settings.retain(|key, _| key != "after" && key != "hold");
     }
-    Ok((job, owner))
+    Ok((job, run.owner))
 }
 
 /// Merges maps key by key. Any other value is replaced.

@@ -129,7 +129,7 @@ pub(crate) fn remove_shell(job: &mut Value) -> bool {
 }
 
 /// The stored job, with the settings that only the core keeps.
-fn copy_command(run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
+pub(crate) fn copy_command(run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
     let mut job = CommandJob::from_json_bytes(body).map_err(internal)?;
     let settings = RunSettings::from(&run.settings);
     job.tidegate.code_times =
