@@ -1,7 +1,8 @@
 //! Idempotency keys over HTTP.
 
 use crate::harness::{TOKEN, TestGateway, job};
-use serde_json::json;
+use crate::user_changes::UserClient;
+use serde_json::{Value, json};
 use std::{fs, path::PathBuf};
 
 #[test]
@@ -34,6 +35,21 @@ fn a_run_without_a_name_is_identified_by_its_key() {
     assert_eq!(submit("two", 1).status, 201);
     assert_eq!(submit("one", 2).status, 409);
     assert_eq!(server.get("/status").json()["open_runs"], 2);
+}
+
+#[test]
+fn a_repeated_revocation_gets_the_same_answer() {
+    let server = TestGateway::start();
+    let admin = UserClient::admin(&server);
+    assert_eq!(server.put("/endpoints/a", &json!({"definition": {}})).status, 201);
+    let endpoint_key = server.post("/endpoints/a/keys", &json!({})).json();
+    assert_eq!(server.post("/tokens", &json!({"for": "worker", "pool": "lab"})).status, 201);
+    let join_token = server.get("/tokens").json()["items"][0].take();
+    for (list, item) in [("/endpoints/a/keys", endpoint_key), ("/tokens", join_token)] {
+        let id = item["id"].as_str().unwrap();
+        let revoke = |key: &str| admin.send_as(key, &format!("DELETE {list}/{id}"), &Value::Null).0;
+        assert_eq!([id, id, "another"].map(revoke), [204, 204, 404], "{list}");
+    }
 }
 
 #[test]

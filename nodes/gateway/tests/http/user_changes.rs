@@ -12,7 +12,7 @@ pub(crate) struct UserClient<'a> {
 }
 
 impl<'a> UserClient<'a> {
-    fn admin(server: &'a TestGateway) -> UserClient<'a> {
+    pub(crate) fn admin(server: &'a TestGateway) -> UserClient<'a> {
         UserClient { server, token: TOKEN.to_owned() }
     }
 

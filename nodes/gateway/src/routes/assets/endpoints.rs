@@ -99,7 +99,8 @@ pub(crate) async fn revoke_key(
 ) -> ApiResult {
     let (name, id) = path.into_inner();
     let (_, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
-    if !endpoint.key_ids().any(|known| known == id) {
+    // A repeated request finds the key revoked, and gets its first answer from the core.
+    if !endpoint.key_ids().any(|known| known == id) && app.earlier_outcome(key).await?.is_none() {
         return Err(not_found(format!(
             "endpoint {name} has no key with this id; `tidegate endpoint show {name}` lists them"
         )));
@@ -153,7 +154,7 @@ pub(crate) async fn remove_deployment(
     let (of, name) = apply::split(&name)?;
     let (table, endpoint) = owned(&app, &caller, &scope.name(), of).await?;
     let asset = endpoint.deployment_key(name);
-    if !table.deployments.contains_key(&asset) {
+    if !table.deployments.contains_key(&asset) && app.earlier_outcome(key).await?.is_none() {
         return Err(Refusal::unknown_asset(&asset, None).into());
     }
     if endpoint.traffic.contains_key(name) || endpoint.mirror.contains_key(name) {

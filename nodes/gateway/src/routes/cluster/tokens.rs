@@ -109,10 +109,11 @@ pub(crate) async fn delete(
         let mut matching = core.state().machines().tokens().map(|(id, _)| *id);
         matching.find(|id| start.len() >= ID_DIGITS && digits(id).starts_with(&start))
     });
-    let unknown =
-        || not_found("no join token has this id; `tidegate token list` shows those that can be used");
-    let id = found.await?.ok_or_else(unknown)?;
-    app.ask(&caller, key, ClientCommand::RemoveJoinToken { id }).await?;
+    if let Some(id) = found.await? {
+        app.ask(&caller, key, ClientCommand::RemoveJoinToken { id }).await?;
+    } else if app.earlier_outcome(key).await?.is_none() {
+        return Err(not_found("no join token has this id; `tidegate token list` shows those that can be used"));
+    }
     Ok(HttpResponse::NoContent().finish())
 }
 
