@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tidegate_api::{ElementView, Page, RunDetails, RunState, RunStatus, RunSummary, SecretView};
 use tidegate_spec::BatchAiTranslation;
+use tokio::time::Instant;
 
 /// The run's property with its [`JobRecord`], and its tag with the toolkit.
 const KEY: &str = "batch_ai";
@@ -185,9 +186,11 @@ async fn stop(call: &ArmCall, runs: &[RunSummary]) -> ApiResult<()> {
             answer => drop(answer?),
         }
     }
+    let deadline = Instant::now() + PATIENCE;
     for name in open() {
+        let seconds_left = deadline.saturating_duration_since(Instant::now()).as_secs();
         let status: RunStatus =
-            call.get(&format!("/runs/{name}/wait?timeout_s={}", PATIENCE.as_secs())).await?;
+            call.get(&format!("/runs/{name}/wait?timeout_s={seconds_left}")).await?;
         if !status.state.is_over() {
             return Err(not_yet(&format!("run {name}")));
         }
