@@ -161,7 +161,7 @@ pub(super) async fn logins(call: ArmCall) -> ApiResult {
 
 /// The port is that of the machine's own SSH server, if it has one.
 pub(super) async fn nodes(call: &ArmCall, filter: &str) -> ApiResult {
-    let nodes = call.get::<Page<NodeView>>(&format!("/nodes?limit=10000&{filter}")).await?.items;
+    let nodes = call.all::<NodeView>(&format!("/nodes?{filter}")).await?;
     let login = |node: NodeView| Some(json!({"nodeId": node.name, "ipAddress": node.address?, "port": 22}));
     call.page(nodes.into_iter().filter_map(login).collect(), None)
 }
