@@ -137,7 +137,7 @@ fn day(wall: WallMicros) -> String {
 
 fn is_period(text: &str) -> bool {
     let is_part = |(part, (digits, most)): (&str, (usize, u16))| {
-        part.len() == digits && part.parse().is_ok_and(|n: u16| (1..=most).contains(&n))
+        part.len() == digits && part.bytes().all(|byte| byte.is_ascii_digit()) && part.parse().is_ok_and(|number: u16| (1..=most).contains(&number))
     };
     text.split('-').count() <= 3 && text.split('-').zip([(4, 9999), (2, 12), (2, 31)]).all(is_part)
 }
@@ -153,5 +153,16 @@ pub(super) fn spending(state: &State, meter: &SpendingMeter, limits: SpendingLim
         monthly_cost: dollars(meter.month(state.plausible_wall(wall()))),
         max_monthly_cost: limits.monthly.map(dollars),
         stop_at_limit: limits.is_cap,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_is_a_year_month_or_day_in_digits() {
+        assert_eq!(["2027", "2027-03", "2027-03-31"].map(is_period), [true; 3]);
+        assert_eq!(["2027-+3", "2027-3", "2027-13"].map(is_period), [false; 3]);
     }
 }
