@@ -10,7 +10,7 @@ use tidegate_reconcile::runs::outputs;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_spec::{EXAMPLE_FILE_BYTES, EXAMPLE_FILES, example_request};
-use tidegate_store::Digest;
+use tidegate_store::{Digest, FolderTree};
 
 /// Returns a request that the MLflow model of a deployment takes.
 #[utoipa::path(operation_id = "get_example_request", tag = "deployments",
@@ -44,8 +44,7 @@ async fn of_model(app: &App, model: Digest) -> ApiResult<Option<String>> {
     let (tree, _memory) = outputs::tree(app, model).await?;
     let mut texts = BTreeMap::new();
     for name in EXAMPLE_FILES {
-        let found = tree.files().find(|(path, _, size)| path.ends_with(name) && *size < EXAMPLE_FILE_BYTES);
-        if let Some((_, digest, _)) = found
+        if let Some(digest) = small_file(&tree, name)
             && let Some(bytes) = app.controller.blobs().get(digest).await?
         {
             texts.insert(name.to_owned(), String::from_utf8_lossy(&bytes).into_owned());
@@ -53,4 +52,30 @@ async fn of_model(app: &App, model: Digest) -> ApiResult<Option<String>> {
     }
     let example = blocking(move || ApiResult::Ok(example_request(&|name| texts.get(name).cloned()))).await?;
     Ok(example.map(|request| request.to_string()))
+}
+
+/// Looks only beside the outermost `MLmodel`, because a model may contain other models that take other requests.
+fn small_file(model: &FolderTree, name: &str) -> Option<Digest> {
+    let wanted = format!("{}{name}", model.directory_with("MLmodel")?);
+    let (_, digest, size) = model.files().find(|(path, ..)| *path == wanted)?;
+    (size < EXAMPLE_FILE_BYTES).then_some(digest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_store::{TreeEntry, TreeKind};
+
+    #[test]
+    fn the_example_of_a_nested_model_is_not_used() {
+        let file = |path: &str| TreeEntry {
+            path: path.to_owned(),
+            kind: TreeKind::File { digest: Digest::of(path.as_bytes()), size: 1, executable: false },
+        };
+        let mut entries = vec![TreeEntry { path: "Encoder".to_owned(), kind: TreeKind::Dir }];
+        entries.extend(["Encoder/MLmodel", "Encoder/serving_input_example.json", "MLmodel"].map(file));
+        let model = FolderTree::new(entries).unwrap();
+        assert_eq!(small_file(&model, "MLmodel"), Some(Digest::of(b"MLmodel")));
+        assert_eq!(small_file(&model, "serving_input_example.json"), None);
+    }
 }
