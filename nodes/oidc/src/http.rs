@@ -73,8 +73,10 @@ fn body_of(url: &str, response: Result<Response<Body>, ureq::Error>) -> Result<V
     if head.status.is_success() {
         return Ok(bytes);
     }
-    match serde_json::from_slice::<OauthRefusal>(&bytes) {
-        Ok(refusal) if head.status.is_client_error() => Err(refusal.into_error()),
+    match serde_json::from_slice::<OauthRefusal>(&bytes).map(OauthRefusal::into_error) {
+        Ok(pending @ OidcError::Pending { .. }) => Err(pending),
+        // A rate limit says nothing about the person, whichever error code comes with it.
+        Ok(refusal) if head.status.is_client_error() && head.status != 429 => Err(refusal),
         _ => Err(OidcError::Status { url: url.to_owned(), status: head.status.as_u16() }),
     }
 }

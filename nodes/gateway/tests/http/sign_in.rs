@@ -237,6 +237,16 @@ fn named_tokens_follow_the_issuer_after_a_sign_out() {
 }
 
 #[test]
+fn a_rate_limit_of_the_issuer_is_not_taken_for_a_refusal() {
+    let rig = SignInRig::start(&json!({}));
+    let request = rig.begin(false, &|claims| rig.sign(&claims));
+    rig.issuer.answer("/token", 429, json!({"error": "access_denied"}));
+    assert_eq!(rig.finish(&request).problem(), "issuer");
+    rig.issuer.answer("/token", 429, json!({"error": "slow_down"}));
+    assert_eq!(rig.finish(&request).json()["slow_down"], true);
+}
+
+#[test]
 fn without_an_issuer_nobody_signs_in() {
     let server = TestGateway::start();
     assert_eq!(server.get("/sign-in").json(), json!({}));
