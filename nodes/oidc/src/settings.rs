@@ -123,7 +123,7 @@ impl SignInSettings {
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ".:[]".contains(letter);
         let is_bare = origin.split_once("://").is_some_and(|(_, authority)| authority.chars().all(is_plain));
         (is_bare && is_protected(origin) && is_loopback(origin))
-            || self.portal_urls.iter().any(|url| url.trim_end_matches('/').eq_ignore_ascii_case(origin))
+            || self.portal_urls.iter().any(|url| origin_of(url).eq_ignore_ascii_case(origin))
     }
 
     pub fn label(&self) -> &str {
@@ -151,4 +151,11 @@ impl SignInSettings {
         let others = scopes.iter().map(String::as_str).filter(|scope| *scope != "openid");
         ["openid"].into_iter().chain(others).collect::<Vec<_>>().join(" ")
     }
+}
+
+/// The origin of a URL as browsers write it: without a path, and without the default port of HTTPS.
+fn origin_of(url: &str) -> &str {
+    // The first two slashes follow the scheme.
+    let path_start = url.match_indices('/').nth(2).map_or(url.len(), |(position, _)| position);
+    url[..path_start].trim_end_matches(":443")
 }

@@ -254,6 +254,15 @@ fn without_an_issuer_nobody_signs_in() {
 }
 
 #[test]
+fn a_portal_url_may_have_a_path_or_the_default_port() {
+    for url in ["https://tide.example/", "https://tide.example/runs", "https://tide.example:443"] {
+        let settings = settings("https://id.example", &json!({"portal_urls": [url]}));
+        assert!(settings.may_redirect_to("https://tide.example"), "{url}");
+        assert!(!settings.may_redirect_to("https://tide.example:8443"), "{url}");
+    }
+}
+
+#[test]
 fn settings_that_cannot_work_are_refused() {
     let check = |changes: &Value| settings("https://id.example", changes).check();
     check(&json!({})).unwrap();
