@@ -95,6 +95,19 @@ fn the_link_names_the_one_controller_that_has_answered() -> Result<()> {
 }
 
 #[test]
+fn the_run_of_a_restricted_token_counts_for_its_user() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    tidegate(&cluster, "user create ann --role operator", &[])?;
+    let created = cluster.json("user tokens create ci --user ann --role contributor".split(' '))?;
+    let token = created["token"].as_str().context("a token")?;
+    tidegate(&cluster, &format!("submit --token {token} --name long --"), &["sleep 600"])?;
+    cluster.wait_for_state("long", "Running")?;
+    assert_eq!(get(&cluster, "/quotas:holders")?["items"][0]["holders"][0]["user"], "ann");
+    assert_eq!(column(&get(&cluster, "/goodput?user=ann")?["pools"], "workspace"), json!(["default"]));
+    Ok(())
+}
+
+#[test]
 fn the_api_serves_the_timelines_and_events_of_runs_and_nodes() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.caller()?.apply_pool("one", &json!({"size": "Standard_D4s_v5", "max_instances": 1}))?;

@@ -14,6 +14,7 @@ use division::TimeParts;
 use reader::GoodputReader;
 use std::collections::BTreeMap;
 use tidegate_api::{GoodputReport, GroupGoodput, RunGoodput, format_wall};
+use tidegate_scheduler::access::principal;
 
 /// Divides the time of a run into kept work, queue, start, lost work, stalls and storing.
 #[utoipa::path(operation_id = "run_goodput", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
@@ -68,7 +69,7 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<UsageQuery>) -
         let mut teams = BTreeMap::new();
         for (id, run) in state.runs().iter() {
             let workspace = state.workspace_name(run.workspace);
-            if !is(&query.workspace, workspace) || !is(&query.user, state.owner(id)) {
+            if !is(&query.workspace, workspace) || !is(&query.user, principal::user_of(state.owner(id))) {
                 continue;
             }
             let mut sum = TimeParts::default();

@@ -9,6 +9,7 @@ use actix_web::{HttpResponse, get, web};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use tidegate_api::{NodeMapGroup, Page, PoolHolders, QuotaHolder};
+use tidegate_scheduler::access::principal;
 use tidegate_scheduler::ids::{PoolId, RunId};
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::sorting::CompactSort;
@@ -104,7 +105,7 @@ fn by_user(state: &State, runs: BTreeMap<RunId, (u64, u64)>) -> Vec<QuotaHolder>
     runs.compact_sort_by_key(|(_, _, has)| Reverse(*has));
     let mut users: BTreeMap<(&str, &str), QuotaHolder> = BTreeMap::new();
     for (id, run, (vcpu, gpu_milli)) in runs {
-        let user = state.owner(id);
+        let user = principal::user_of(state.owner(id));
         let team = run.team();
         let holder = users.entry((user, team)).or_insert_with(|| QuotaHolder {
             user: user.to_owned(),
