@@ -406,7 +406,7 @@ pub struct AttemptView {
     /// Its node is silent or was lost, so its log is what had reached the controllers until then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_may_lack_end: bool,
-    /// It has ended, and the stacks of its last stall were kept.
+    /// `true` if the attempt has ended, and the stacks of its last stall were kept.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_stacks: bool,
 }

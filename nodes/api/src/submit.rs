@@ -108,7 +108,7 @@ pub struct MissingBlobs {
 
 /// The header of a resumable upload: the position in the blob at which its body begins.
 pub const UPLOAD_OFFSET_HEADER: &str = "upload-offset";
-/// The header that says when the server checks a blob that it sends: `never` or `first`. Without it, it checks while it sends.
+/// The header that says when the server checks a blob that it sends: `never` or `first`. By default it checks while sending.
 pub const VERIFY_HEADER: &str = "tidegate-verify";
 
 /// How far the upload of a blob has come.

@@ -57,7 +57,7 @@ pub struct TrackedRun {
     pub user: String,
     /// `SCHEDULED`, `RUNNING`, `FINISHED`, `FAILED` or `KILLED`.
     pub status: String,
-    /// The state in the list of jobs, which says more than `status`. Only for the own run of a whole job.
+    /// The job's state, which is more detailed than `status`. Present only if `is_job` is set and `element` is absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<RunState>,
     /// `true` while that job is held.

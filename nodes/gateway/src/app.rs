@@ -112,8 +112,9 @@ impl App {
         check_right(need, caller.user(), Some(workspace), &self.controller.users())
     }
 
-    /// Refuses an upload or a new tracked run in a workspace that has reached its storage limit, unless a run asks. An upload
-    /// that names no workspace counts for `default`, or for the user's own workspaces if it cannot be used there.
+    /// Refuses an upload or a new tracked run in a workspace that has reached its storage limit. Requests from inside a run
+    /// are exempt. Without a workspace, this checks `default` if the user contributes there, and otherwise every workspace to
+    /// which the user contributes.
     pub(crate) async fn check_room(&self, caller: &Caller, workspace: Option<&str>) -> Result<(), ApiError> {
         if caller.attempt().is_some() {
             return Ok(());

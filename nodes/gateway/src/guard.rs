@@ -70,7 +70,7 @@ impl Guard {
         self.hosts.check(host, origin, headers.contains_key(FROM_BROWSER))
     }
 
-    /// The holder of the token in the header `Authorization`, or of the token that has made the session key there.
+    /// Authenticates the header `Authorization`, and records the token's use. A session key stands for the token that created it.
     pub(crate) fn identify(
         &self,
         authorization: Option<&str>,

@@ -88,7 +88,7 @@ impl IdempotencyKey {
         self.0
     }
 
-    /// A key that only a request for the same `action` can have, so that knowing the key is enough to recognise a repeat.
+    /// Derives a key that is specific to `action`. If the core has an outcome for it, the request is a repeat of that action.
     pub(crate) fn about(self, action: &str) -> IdempotencyKey {
         IdempotencyKey::of(&[&self.0.0[..], action.as_bytes()].concat())
     }

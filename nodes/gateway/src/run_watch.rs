@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// A notification comes at least this often. A silent agent changes a run's state without an event.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
-/// After so many events the cluster is busy, and a watcher reads them in batches, so that not each one wakes its thread.
+/// After skipping this many events, a watcher reads them in batches, so that a busy cluster does not wake it for each one.
 const FEW_EVENTS: u32 = 16;
 
 /// Notifies about possible changes of a run. Create it before the run is first read, so that no change is missed.

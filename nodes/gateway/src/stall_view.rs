@@ -12,7 +12,7 @@ use tidegate_scheduler::stall::{StallAction, StallRule};
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_store::{EventFilter, RunHistory};
 
-/// Says what will become of an element that stands still.
+/// Notes for `run show` on an element that is stalled or whose GPUs are idle.
 pub(crate) fn notes(state: &State, slot: Slot) -> Vec<String> {
     let Some(ElementState::Placed(fence)) = state.element(slot) else { return Vec::new() };
     let rules = state.stall_rules(slot.run);
@@ -31,7 +31,8 @@ fn stopped_after(rule: Option<StallRule>) -> Option<String> {
     rule.filter(|rule| rule.action != StallAction::Report).map(|rule| span(rule.after.0 as f64 / 1000.0))
 }
 
-/// The element of the last attempt that has stalled and ended, among those with this number if one is given. Blocks.
+/// The element of the last attempt that has stalled and ended. `attempt` limits the search to one attempt number.
+/// Blocks on the history database.
 pub(crate) fn last_stalled_element(
     history: &RunHistory,
     run: RunId,
@@ -56,7 +57,7 @@ pub(crate) fn last_stalled_element(
     Ok(None)
 }
 
-/// Has an item for every pool, so that a metric returns to 0.
+/// Counts stalled runs by pool. Pools without stalls are included, so that their gauges return to 0.
 pub(crate) fn by_pool(state: &State) -> Vec<PoolStalls> {
     let mut stalled = BTreeMap::new();
     for attempt in state.stalled_attempts().filter_map(|(fence, _)| state.attempt(fence)) {

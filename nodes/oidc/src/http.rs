@@ -61,15 +61,15 @@ impl IssuerHttp {
     }
 }
 
-/// The parser's own message could quote a token.
+/// Discards the parser's error message, because it could quote a token.
 fn parse<T: DeserializeOwned>(url: &str, body: &[u8]) -> Result<T, OidcError> {
     serde_json::from_slice(body).map_err(|_| OidcError::Unreadable(url.to_owned()))
 }
 
 fn body_of(url: &str, response: Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>, OidcError> {
-    let lost = |cause| OidcError::Unreachable { url: url.to_owned(), cause: Box::new(cause) };
-    let (head, mut body) = response.map_err(lost)?.into_parts();
-    let bytes = body.with_config().limit(MAX_BYTES).read_to_vec().map_err(lost)?;
+    let unreachable = |cause| OidcError::Unreachable { url: url.to_owned(), cause: Box::new(cause) };
+    let (head, mut body) = response.map_err(unreachable)?.into_parts();
+    let bytes = body.with_config().limit(MAX_BYTES).read_to_vec().map_err(unreachable)?;
     if head.status.is_success() {
         return Ok(bytes);
     }
@@ -99,7 +99,7 @@ impl OauthRefusal {
     }
 }
 
-/// Pairs as a form, or as the query of a URL.
+/// Encodes fields for a form body or a query string.
 pub(crate) fn form(fields: &[(&str, &str)]) -> String {
     serde_urlencoded::to_string(fields).expect("pairs of strings can always be encoded")
 }

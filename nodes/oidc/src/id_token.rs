@@ -8,7 +8,7 @@ use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// A JSON Web Key Set. Keys of an unknown kind do not spoil the others.
+/// A JSON Web Key Set. Keys are parsed one by one, so that those of an unknown type can be skipped.
 #[derive(Deserialize)]
 pub struct IssuerKeys {
     keys: Vec<Value>,
@@ -31,9 +31,9 @@ impl IssuerKeys {
         let mut fault = IdTokenFault::Signature;
         for jwk in self.signing_keys().filter(|jwk| header.kid.is_none() || jwk.common.key_id == header.kid) {
             let Ok(key) = DecodingKey::from_jwk(&jwk) else { continue };
-            let is_meant =
-                jwk.common.key_algorithm.is_none_or(|meant| meant == KeyAlgorithm::from(header.alg));
-            if !is_meant || key.family() != header.alg.family() {
+            let allows_algorithm =
+                jwk.common.key_algorithm.is_none_or(|declared| declared == KeyAlgorithm::from(header.alg));
+            if !allows_algorithm || key.family() != header.alg.family() {
                 fault = IdTokenFault::Algorithm;
                 continue;
             }
@@ -55,7 +55,7 @@ impl IssuerKeys {
     }
 }
 
-/// A token with several audiences must say which of them has asked for it.
+/// A token with several audiences must name the client that requested it in the claim `azp`.
 fn is_issued_to(claims: &Value, client_id: &str) -> bool {
     match claims.get("azp") {
         Some(party) => party == client_id,

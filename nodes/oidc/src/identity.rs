@@ -36,7 +36,7 @@ impl PersonClaims {
     }
 }
 
-/// The name of a claim may itself have dots, as a URL does.
+/// Tries `name` as one key before reading it as a dotted path, because some claims are named by URLs.
 fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| name.split('.').try_fold(claims, |outer, key| outer.get(key)))
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// A key that the issuer has withdrawn is accepted for at most this long.
 const CACHE_TIME: Duration = Duration::from_mins(5);
 
-/// The issuer that a controller's file names.
+/// A client of the issuer in the controller's configuration.
 pub struct OidcIssuer {
     pub settings: SignInSettings,
     http: IssuerHttp,
@@ -40,7 +40,7 @@ struct IssuerMetadata {
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
-/// What must be kept, in secret, while a browser is at the issuer.
+/// The secrets of an authorization code flow, which are needed again when the browser returns from the issuer.
 #[derive(Serialize, Deserialize)]
 pub struct CodeFlow {
     pub state: String,
@@ -78,7 +78,7 @@ impl OidcIssuer {
         OidcIssuer { http: IssuerHttp::new(&settings.issuer), settings, cache: Mutex::default() }
     }
 
-    /// Also returns the URL of the issuer's sign-in page.
+    /// Starts an authorization code flow, and returns it with the URL of the issuer's sign-in page.
     pub fn begin_in_browser(&self, redirect_uri: String) -> Result<(CodeFlow, String), OidcError> {
         let flow = CodeFlow {
             state: random_secret(),
@@ -132,7 +132,8 @@ impl OidcIssuer {
         Ok((self.identify(&tokens, None)?, tokens))
     }
 
-    /// If the answer has a new refresh token, the old one may be spent. Keep it even if [`OidcIssuer::groups_now`] fails.
+    /// If the answer has a new refresh token, the old one may no longer work. Store the new one even if
+    /// [`OidcIssuer::groups_now`] fails.
     pub fn refresh(&self, refresh_token: &str) -> Result<IssuedTokens, OidcError> {
         self.grant(&[("grant_type", "refresh_token"), ("refresh_token", refresh_token)])
     }
@@ -149,7 +150,7 @@ impl OidcIssuer {
         Ok(person.groups)
     }
 
-    /// Asks the UserInfo endpoint for what the ID token leaves out.
+    /// Validates the ID token, and asks the UserInfo endpoint for the claims that it lacks.
     fn identify(&self, tokens: &IssuedTokens, nonce: Option<&str>) -> Result<PersonClaims, OidcError> {
         let claims = self.validate(tokens.id_token.as_deref().ok_or(OidcError::NoIdToken)?)?;
         if nonce.is_some_and(|nonce| claims["nonce"] != nonce) {

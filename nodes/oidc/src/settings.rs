@@ -72,7 +72,7 @@ pub struct GroupRole {
 }
 
 impl SignInSettings {
-    /// Refuses settings that cannot work. It does not ask the issuer, so a controller starts while that is down.
+    /// Refuses settings that cannot work. Sends no request, so a controller can start while the issuer is down.
     pub fn check(&self) -> Result<(), InvalidSignInSetting> {
         let mut urls =
             self.portal_urls.iter().map(|url| ("portal_urls", url)).chain([("issuer", &self.issuer)]);

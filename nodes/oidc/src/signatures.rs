@@ -12,7 +12,7 @@ static RING: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// A program that embeds the server keeps its own provider, if it has one.
+/// Makes `ring` the crypto provider, unless a program that embeds the server has installed its own.
 pub(crate) fn install() {
     if CryptoProvider::try_get_default().is_none() {
         // This fails only if another thread was faster.

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 pub struct GoodputView {
     /// `kept_seconds` as a share of `total_seconds`, from 0 to 1.
     pub goodput: f64,
-    /// All the time.
+    /// The sum of the six parts.
     pub total_seconds: f64,
     /// Work that was kept.
     pub kept_seconds: f64,
@@ -18,7 +18,7 @@ pub struct GoodputView {
     pub start_seconds: f64,
     /// Work after the last checkpoint of attempts that failed or were interrupted.
     pub lost_seconds: f64,
-    /// Stalls, each from the last progress before it.
+    /// Time spent stalled, counted from the last progress before each stall.
     pub stalled_seconds: f64,
     /// From the end of the command until its results were stored.
     pub storing_seconds: f64,
@@ -31,10 +31,10 @@ pub struct RunGoodput {
     /// until something was placed on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<GoodputView>,
-    /// Only if interruptions have cost the run much.
+    /// Present only if interruptions have cost at least 5% of the run's work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<SaveAdvice>,
-    /// Of an array, the element of the last attempt that has stalled and ended.
+    /// For an array, the element of the last attempt that has stalled and ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_element: Option<u32>,
 }

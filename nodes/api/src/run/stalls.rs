@@ -34,9 +34,9 @@ pub struct PoolStalls {
 pub struct RunStacks {
     /// Number of the attempt, from 1.
     pub attempt: u32,
-    /// `true` if they were kept from a stall, and `false` if they were read for this request.
+    /// `true` if the stacks were kept from a stall, and `false` if they were read for this request.
     pub of_stall: bool,
-    /// When they were read.
+    /// When the stacks were read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_at: Option<Timestamp>,
     /// The processes by their stacks. The rarest stack comes first, and helpers come last.
@@ -86,7 +86,7 @@ pub struct StackThread {
 pub struct StackFrame {
     /// The function's name.
     pub function: String,
-    /// Its file, from the top package on.
+    /// The path of its file, starting at the top-level package.
     pub file: String,
     /// The line that it executes.
     pub line: u32,

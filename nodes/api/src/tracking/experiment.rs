@@ -18,7 +18,7 @@ pub struct ExperimentView {
     pub last_run_at: Option<Timestamp>,
 }
 
-/// What some runs can be filtered and sorted by. Each list is sorted, and has at most 5,000 keys.
+/// The keys by which the matching runs can be filtered and sorted. Each list is sorted, and has at most 5,000 keys.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TrackedRunKeys {
     /// The number of runs that match.
@@ -63,10 +63,10 @@ pub struct CurveBucket {
     pub x: i64,
     /// The mean of its finite values; `NaN` if it has none.
     pub mean: MetricValue,
-    /// The lowest of those. Absent unless they differ.
+    /// The lowest finite value. Absent if all are equal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min: Option<f64>,
-    /// The highest of those. Absent unless they differ.
+    /// The highest finite value. Absent if all are equal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max: Option<f64>,
 }

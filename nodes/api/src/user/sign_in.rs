@@ -20,7 +20,7 @@ pub struct SignInMethods {
 /// What a client needs to know about the issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IssuerView {
-    /// What follows "Sign in with".
+    /// The text after "Sign in with" on the portal's button.
     pub label: String,
     /// The port of `localhost` at which a program waits for the browser; 0 is any.
     pub login_port: u16,

@@ -15,7 +15,7 @@ use actix_web::{Error, HttpResponse, web};
 use std::net::IpAddr;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
-/// The outermost layer of the port for clients.
+/// Must be the outermost middleware, so that it also sees the refusals of the guard.
 pub(crate) async fn audit(
     request: ServiceRequest,
     next: Next<BoxBody>,
@@ -34,12 +34,12 @@ pub(crate) fn is_refusal(status: StatusCode) -> bool {
     [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status)
 }
 
-/// Notes the response if it is a refusal. Queries and the paths of no route are left out, since they may hold a ticket.
+/// Audits the response if it is a refusal. Query strings and unknown paths are left out, since they may contain a ticket.
 pub(crate) fn note(app: &App, request: &RequestHead, peer: Option<IpAddr>, response: &HttpResponse) {
     let extensions = response.extensions();
     let problem = extensions.get::<ApiError>();
     let is_served = request.path().starts_with(SERVED_PATH);
-    // The server of a model has its own reasons to refuse.
+    // A 401 or 403 from a model's own server is not a refusal by Tidegate.
     if !is_refusal(response.status()) || (is_served && problem.is_none()) {
         return;
     }
@@ -51,12 +51,13 @@ pub(crate) fn note(app: &App, request: &RequestHead, peer: Option<IpAddr>, respo
     let what = format!("{:.10} {path:.200}: {reason}", request.method.as_str());
     let caller = request.caller.as_ref();
     let from = caller.map_or_else(|| address_text(peer), |caller| caller.from.clone());
-    // A stranger must not write into the log of a workspace.
+    // An unauthenticated caller must not be able to fill the audit log of a workspace.
     let workspace =
         caller.zip(route).and_then(|(caller, route)| workspace_of(app, request, route.need, caller));
     app.access_log.refused(caller.map(Caller::user), &from, workspace.as_deref(), &what);
 }
 
+/// The workspace whose audit log lists the refusal; `None` if only the cluster's log does.
 fn workspace_of(app: &App, request: &RequestHead, need: RouteNeed, caller: &Caller) -> Option<String> {
     if let Some(rest) = request.path().strip_prefix("/api/v1/workspaces/") {
         return rest.split('/').next().map(|name| format!("{name:.200}"));

@@ -74,16 +74,16 @@ pub(crate) fn check(
     };
     let Err(fault) = require_role(users, user, role, scope) else { return Ok(()) };
     let is_person = users.account(user).is_some_and(|account| account.person().is_some());
-    let may_mean_another = scope == Some(DEFAULT_WORKSPACE)
+    let may_mean_other_workspace = scope == Some(DEFAULT_WORKSPACE)
         && users.role(user, scope).is_none()
         && users.roles(user).highest() >= Some(role);
-    if is_person && !may_mean_another && role <= principal::split(user).1 {
+    if is_person && !may_mean_other_workspace && role <= principal::split(user).1 {
         return Err(missing_group(need, user, role, scope));
     }
     Err(fault.into())
 }
 
-/// The usual advice would fail, because no owner can grant a role to a person who signs in at an issuer.
+/// The error for a person who signs in at an issuer. It does not suggest `user grant`, because only groups give them roles.
 fn missing_group(need: RouteNeed, user: &str, role: AccessRole, workspace: Option<&str>) -> ApiError {
     let place = match workspace {
         Some(name) => format!("in workspace {name:.300}"),

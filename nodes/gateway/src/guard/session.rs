@@ -1,7 +1,7 @@
 //! Session keys, sign-in codes and download tickets of the portal.
 //!
 //! Keys and tickets are sealed with a key that follows from the cluster's CA, so every controller can check them and nothing is
-//! stored. They name the digest of the token that has made them, so they have its role and end with it.
+//! stored. Each contains the digest of the token that created it, so it has that token's role and ends with that token.
 
 use crate::problem::{ApiError, internal, unauthorized};
 use actix_web::http::header::HeaderValue;

@@ -89,7 +89,7 @@ impl ServerToken {
         };
         let sign_in = named.and_then(|(_, token)| token.sign_in.as_ref());
         match holder.expires.filter(|expires| *expires <= wall()) {
-            // Renewals will move the expiry of a sign-in, up to its end.
+            // Each renewal postpones a sign-in's expiry, so report the time at which renewals stop.
             None => {
                 Ok(TokenHolder { expires: sign_in.map(|sign_in| sign_in.ends).or(holder.expires), ..holder })
             }

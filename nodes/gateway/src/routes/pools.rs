@@ -443,7 +443,10 @@ mod tests {
             "tidegate.preemtion: unknown pool setting; did you mean `preemption`?"
         );
         let problem = settings_error(error, &["colour".into()]).to_string();
-        assert!(problem.contains("mounts, on_stall, on_idle_gpus, and those of its provider kind, boot_delay_s"), "{problem}");
+        assert!(
+            problem.contains("mounts, on_stall, on_idle_gpus, and those of its provider kind, boot_delay_s"),
+            "{problem}"
+        );
         assert_eq!(
             settings_error(error, &["mounts".into(), "stock".into()]).key.as_deref(),
             Some("tidegate")

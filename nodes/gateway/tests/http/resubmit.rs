@@ -4,7 +4,8 @@ use crate::harness::{TestGateway, job};
 use crate::user_changes::UserClient;
 use serde_json::{Value, json};
 
-const AZURE: &str = "/~/subscriptions/s/resourceGroups/g/providers/Microsoft.MachineLearningServices/workspaces/default";
+const AZURE: &str =
+    "/~/subscriptions/s/resourceGroups/g/providers/Microsoft.MachineLearningServices/workspaces/default";
 
 fn schedule_of_first() -> Value {
     let trigger = json!({"type": "cron", "expression": "0 0 29 2 *"});
@@ -17,7 +18,8 @@ fn with_shell_of_ann() -> TestGateway {
     let ann = UserClient::new(&server, "ann", "contributor", "default");
     let (_, shell) = ann.send("POST /shells", &json!({"variables": {"KEY": "private"}}));
     let mut job = job();
-    job["environment_variables"] = json!({"TIDEGATE_SHELL": shell["address"].as_str().unwrap(), "PLAIN": "x"});
+    job["environment_variables"] =
+        json!({"TIDEGATE_SHELL": shell["address"].as_str().unwrap(), "PLAIN": "x"});
     assert_eq!(ann.send("POST /runs", &json!({"name": "first", "job": job})).0, 201);
     assert_eq!(ann.send("PUT /schedules/first", &schedule_of_first()).0, 201);
     server

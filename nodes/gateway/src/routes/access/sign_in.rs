@@ -1,6 +1,7 @@
 //! Signs people in at the OpenID Connect issuer, and out again.
 //!
-//! A sign-in that has begun is sealed and kept by its client. So strangers take up no memory, and any controller can finish it.
+//! A pending sign-in is encrypted and kept by its client. So unauthenticated callers take up no memory, and any controller can
+//! finish the sign-in.
 
 mod flow;
 
@@ -31,7 +32,7 @@ use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_store::Digest;
 
-/// Anyone can have a controller call the issuer, which may answer a flood by refusing renewals too.
+/// Limits the calls to the issuer that unauthenticated clients cause. A flooded issuer might throttle renewals too.
 static REQUESTS_BY_ADDRESS: LazyLock<DefaultKeyedRateLimiter<String>> = LazyLock::new(|| {
     const EACH_SECOND: NonZeroU32 = NonZeroU32::new(10).unwrap();
     const BURST: NonZeroU32 = NonZeroU32::new(200).unwrap();
@@ -60,7 +61,7 @@ pub(crate) async fn begin(
     request: HttpRequest,
     wanted: JsonBody<SignInBegin>,
 ) -> ApiResult {
-    count(&request)?;
+    check_rate(&request)?;
     let seal = |grant| PendingSignIn::new(grant, wanted.session).seal(&app);
     let begun = match &wanted.origin {
         Some(origin) if !issuer_of(&app)?.settings.may_redirect_to(origin) => {
@@ -104,7 +105,7 @@ pub(crate) async fn finish(
     request: HttpRequest,
     given: JsonBody<SignInFinish>,
 ) -> ApiResult {
-    let from = count(&request)?;
+    let from = check_rate(&request)?;
     let settings = &issuer_of(&app)?.settings;
     let PendingSignIn { grant, token_name, .. } = PendingSignIn::open(&app, &given.flow)?;
     let answer = match grant {
@@ -194,7 +195,7 @@ async fn admit(
     app.controller
         .ask_leader(None, command.requested_by(Some(Requester { user: user.clone(), from })))
         .await?;
-    // A browser never gets the token, with which it could make named ones.
+    // A browser gets only a session key, because the token itself could create named tokens.
     let session = SessionGrant { user: user.clone(), token: digest, expires: ends, read_only: false };
     let token = if is_session { app.guard.sessions.key(&session)? } else { secret };
     Ok(SignInView { user, token, renewable, ends_at: Timestamp(format_wall(ends)) })
@@ -214,7 +215,7 @@ fn without_role(claims: &PersonClaims, groups_claim: &str) -> ApiError {
 }
 
 /// Counts a request against the rate of its address, and returns that address.
-fn count(request: &HttpRequest) -> ApiResult<String> {
+fn check_rate(request: &HttpRequest) -> ApiResult<String> {
     let from = address_text(request.peer_addr().map(|peer| peer.ip()));
     REQUESTS_BY_ADDRESS.retain_recent();
     if REQUESTS_BY_ADDRESS.check_key(&from).is_err() {

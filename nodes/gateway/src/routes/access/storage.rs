@@ -15,7 +15,7 @@ use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::state::workspaces::Workspace;
 use tidegate_store::MeasuredItem;
 
-const LARGEST: usize = 20;
+const LISTED_ITEMS: usize = 20;
 
 /// Measures what each workspace stores, and lists what takes the most room.
 #[utoipa::path(operation_id = "list_storage", tag = "workspaces", params(WorkspaceQuery), responses(
@@ -64,7 +64,7 @@ fn view(workspace: &Workspace, items: &[MeasuredItem]) -> StorageView {
         *kinds.entry(item.kind.to_owned()).or_default() += item.bytes;
     }
     let mut by_size: BinaryHeap<_> = items.iter().map(|item| (item.bytes, item.kind, &item.name)).collect();
-    let largest = std::iter::from_fn(|| by_size.pop()).take(LARGEST);
+    let largest = std::iter::from_fn(|| by_size.pop()).take(LISTED_ITEMS);
     StorageView {
         workspace: workspace.name.to_string(),
         bytes: kinds.values().sum(),

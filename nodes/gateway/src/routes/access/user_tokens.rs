@@ -60,7 +60,7 @@ pub(crate) async fn create(
         (None, true) => Millis::NEVER,
         (lifetime, false) => lifetime.unwrap_or(DEFAULT_LIFETIME),
     };
-    // Any user can send this command, and it is in the log even if the core refuses it.
+    // Truncate the name: any user can send this command, and it enters the Raft log even if the core refuses it.
     let token_name = format!("{token_name:.300}");
     let ceiling = role.map_or(AccessRole::Owner, AccessRole::from);
     let add = |token| UserChange::AddToken {
@@ -126,7 +126,7 @@ fn known<'a>(users: &'a Users, name: &str) -> ApiResult<&'a User> {
     )))
 }
 
-/// A higher role would give the token nothing, which its user would only notice later.
+/// Refuses a role above all of the user's own, since the token would silently lack it.
 fn check_ceiling(app: &App, name: &str, ceiling: Option<AccessRole>) -> ApiResult<()> {
     let highest = known(&app.controller.users(), name)?.roles.highest();
     let Some(role) = ceiling.filter(|_| ceiling > highest) else { return Ok(()) };
@@ -152,7 +152,7 @@ fn views(user: &User) -> Vec<UserTokenView> {
         last_used_at: last_used.and_then(Timestamp::of),
     };
     let expiry = |token: &NamedToken| match &token.sign_in {
-        // Renewals will move the expiry of a sign-in, up to its end.
+        // Each renewal postpones a sign-in's expiry, so report the time at which renewals stop.
         Some(sign_in) if token.expires > Some(wall()) => Some(sign_in.ends),
         Some(_) | None => user.expiry_of(token),
     };

@@ -233,7 +233,8 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     let named = job.as_object_mut().and_then(|overrides| overrides.shift_remove("job"));
     if let Some(named) = named.or_else(|| job.is_string().then(|| std::mem::replace(job, json!({})))) {
         let (mut copy, owner) = job_of_run(app, &asset.workspace, &named).await?;
-        // An overridden command could print them. Admission refuses the job unless the overrides replace them.
+        // An overridden command could print the owner's passwords. Admission refuses hidden ones, so the overrides must
+        // replace them.
         if principal::user_of(&owner) != principal::user_of(caller.user()) {
             hide_passwords_in(&mut copy);
         }

@@ -170,8 +170,7 @@ async fn with_steps(call: &ArmCall, name: &str) -> ApiResult<Value> {
 }
 
 async fn as_submitted(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let (mut keys, owner) =
-        job_of_run(&call.app, &call.workspace, &format!("azureml:{name}").into()).await?;
+    let (mut keys, owner) = job_of_run(&call.app, &call.workspace, &format!("azureml:{name}").into()).await?;
     hide_passwords_in(&mut keys);
     if owner != call.caller.user() {
         remove_shell(&mut keys);

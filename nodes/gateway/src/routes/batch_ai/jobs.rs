@@ -189,8 +189,7 @@ async fn stop(call: &ArmCall, runs: &[RunSummary]) -> ApiResult<()> {
     let deadline = Instant::now() + PATIENCE;
     for name in open() {
         let seconds_left = deadline.saturating_duration_since(Instant::now()).as_secs();
-        let status: RunStatus =
-            call.get(&format!("/runs/{name}/wait?timeout_s={seconds_left}")).await?;
+        let status: RunStatus = call.get(&format!("/runs/{name}/wait?timeout_s={seconds_left}")).await?;
         if !status.state.is_over() {
             return Err(not_yet(&format!("run {name}")));
         }

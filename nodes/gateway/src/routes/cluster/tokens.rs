@@ -112,7 +112,9 @@ pub(crate) async fn delete(
     if let Some(id) = found.await? {
         app.ask(&caller, key, ClientCommand::RemoveJoinToken { id }).await?;
     } else if app.earlier_outcome(key).await?.is_none() {
-        return Err(not_found("no join token has this id; `tidegate token list` shows those that can be used"));
+        return Err(not_found(
+            "no join token has this id; `tidegate token list` shows those that can be used",
+        ));
     }
     Ok(HttpResponse::NoContent().finish())
 }

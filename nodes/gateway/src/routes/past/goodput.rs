@@ -64,12 +64,13 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<UsageQuery>) -
     let reader = GoodputReader::new(&app).await?;
     let made = history_view::query(&app, move |history| {
         let state = &reader.state;
-        let is = |wanted: &Option<String>, has: &str| wanted.as_ref().is_none_or(|wanted| wanted == has);
+        let fits =
+            |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|wanted| wanted == actual);
         let mut pools = BTreeMap::new();
         let mut teams = BTreeMap::new();
         for (id, run) in state.runs().iter() {
             let workspace = state.workspace_name(run.workspace);
-            if !is(&query.workspace, workspace) || !is(&query.user, principal::user_of(state.owner(id))) {
+            if !fits(&query.workspace, workspace) || !fits(&query.user, principal::user_of(state.owner(id))) {
                 continue;
             }
             let mut sum = TimeParts::default();

@@ -137,7 +137,9 @@ fn day(wall: WallMicros) -> String {
 
 fn is_period(text: &str) -> bool {
     let is_part = |(part, (digits, most)): (&str, (usize, u16))| {
-        part.len() == digits && part.bytes().all(|byte| byte.is_ascii_digit()) && part.parse().is_ok_and(|number: u16| (1..=most).contains(&number))
+        part.len() == digits
+            && part.bytes().all(|byte| byte.is_ascii_digit())
+            && part.parse().is_ok_and(|number: u16| (1..=most).contains(&number))
     };
     text.split('-').count() <= 3 && text.split('-').zip([(4, 9999), (2, 12), (2, 31)]).all(is_part)
 }

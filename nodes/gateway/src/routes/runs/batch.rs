@@ -24,7 +24,7 @@ pub(crate) const PATH: &str = "/api/v1/runs:batch";
 const MAX_RUNS: usize = 10_000;
 /// Runs that are submitted to the core at once. They share log entries, and so a single disk sync.
 const CONCURRENT_RUNS: usize = 1024;
-/// Runs that are checked at once. So few stay in the processor's cache.
+/// Runs that are checked at once. The number is small so that their data fits in the CPU cache.
 const CONCURRENT_CHECKS: usize = 64;
 
 /// Submits many runs. Each one is accepted or refused separately.

@@ -106,7 +106,7 @@ async fn copy_of(app: &App, caller: &Caller, scope: &WorkspaceQuery, name: &str)
     } else {
         copy_command(&run, &body)?
     };
-    // Also in a copy that never leaves the server: a changed command could print them.
+    // Hide passwords even in a copy that never leaves the server, because a changed command could print them.
     hide_passwords_in(&mut copy.job);
     if caller.user() != run.owner && remove_shell(&mut copy.job) {
         copy.warnings.push(format!("the run does not get the shell variables of {}", run.owner));

@@ -59,7 +59,7 @@ pub(crate) async fn stacks(
     let attempt = query
         .attempt
         .or(running)
-        .or(newest(|found| stored(found).is_some()))
+        .or(newest(|found| stored_stacks(found).is_some()))
         .ok_or_else(|| no_stacks(&run))?;
     let of_stall = query.attempt.is_some() || running.is_none();
     let app = &app;
@@ -83,7 +83,7 @@ pub(crate) async fn stacks(
     Ok(HttpResponse::Ok().json(folded.await?))
 }
 
-/// All attempts of the elements that are meant, each with its element.
+/// All attempts of the elements that [`StacksQuery`] selects, each with its element.
 async fn attempts_of(
     app: &App,
     run: &LiveRun,
@@ -111,7 +111,7 @@ async fn attempts_of(
     .await
 }
 
-fn stored(attempt: &HistoryAttempt) -> Option<&StoredLog> {
+fn stored_stacks(attempt: &HistoryAttempt) -> Option<&StoredLog> {
     attempt.artifacts.as_ref()?.stacks.as_ref()
 }
 
@@ -119,7 +119,7 @@ async fn fetch(app: &App, attempt: &HistoryAttempt, of_stall: bool) -> Result<St
     if attempt.ended.is_none() {
         return app.controller.stacks_on_node(attempt.node, attempt.fence, of_stall).await;
     }
-    app.controller.stored_stacks(stored(attempt).ok_or(StacksUnavailable::NotKept)?).await
+    app.controller.stored_stacks(stored_stacks(attempt).ok_or(StacksUnavailable::NotKept)?).await
 }
 
 /// Says which runs to ask for in place of a pipeline or sweep.

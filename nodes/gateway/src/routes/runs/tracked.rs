@@ -155,7 +155,7 @@ async fn matching(
     .await
 }
 
-/// Lists have every job, even one that has logged nothing, and no deleted run.
+/// The scope of lists: it includes jobs that have logged nothing, and excludes deleted runs.
 fn listed_runs(workspace: String, experiment_name: Option<String>) -> RunScope {
     RunScope {
         workspace,

@@ -9,7 +9,7 @@ use tidegate_controller::wall;
 use tidegate_oidc::{CodeFlow, OidcError};
 use tidegate_scheduler::time::WallMicros;
 
-/// Begins the name of a sign-in that only a session uses.
+/// The prefix of a token's name if the person signed in through the portal.
 pub(super) const SESSION_PREFIX: &str = "portal-";
 const TOKEN_PREFIX: &str = "login-";
 const AS_FLOW: &[u8] = b"sign-in";
@@ -18,7 +18,7 @@ const LIFETIME_MICROS: u64 = 15 * 60 * 1_000_000;
 #[derive(Serialize, Deserialize)]
 pub(super) struct PendingSignIn {
     pub(super) grant: FlowGrant,
-    /// The name of the token that it will become.
+    /// The name of the token that the finished sign-in creates.
     pub(super) token_name: String,
     expires: WallMicros,
 }
@@ -26,7 +26,7 @@ pub(super) struct PendingSignIn {
 #[derive(Serialize, Deserialize)]
 pub(super) enum FlowGrant {
     Browser(CodeFlow),
-    /// With the device code.
+    /// Holds the device code.
     Device(String),
 }
 
@@ -58,7 +58,7 @@ impl PendingSignIn {
             .filter(|pending| pending.expires > wall());
         let pending = pending
             .ok_or_else(|| refused("this sign-in is unknown, or older than 15 minutes; sign in again"))?;
-        // The issuer would refuse the code too, but might also end the sign-in that it has given.
+        // The issuer would refuse a reused code too, but might also revoke the tokens that it has issued for that code.
         if app
             .controller
             .users()

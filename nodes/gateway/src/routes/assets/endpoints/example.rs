@@ -30,7 +30,7 @@ pub(crate) async fn show(
     let model = serving.pinned.job.data_input("model");
     let model: Option<Digest> =
         model.and_then(|input| input.path.as_str().strip_prefix("tree:")?.parse().ok());
-    // A script or a server of the user's own decides for itself what it takes.
+    // A custom scoring script or server defines its own request format.
     let body = match model {
         Some(model) if serving.spec.script.is_none() && serving.spec.command.is_none() => {
             of_model(&app, model).await?

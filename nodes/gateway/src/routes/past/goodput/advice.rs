@@ -1,4 +1,4 @@
-//! Advises how often to save, by Young's formula: the root of twice the time to save times the time between interruptions.
+//! Advises how often to save, by Young's formula: `sqrt(2 * time to save * time between interruptions)`.
 
 use super::division::{AttemptFate, AttemptMoments, TimeParts};
 use super::reader::{GoodputReader, fate};
@@ -9,12 +9,12 @@ use tidegate_api::SaveAdvice;
 use tidegate_scheduler::duration::span;
 use tidegate_store::RunHistory;
 
-/// There is advice once interruptions have cost this share of a run's work, and this many microseconds.
+/// Advice is given only once interruptions have cost both this share of a run's work and `COSTLY_MICROS`.
 const COSTLY_SHARE: f64 = 0.05;
 const COSTLY_MICROS: u64 = 5_000_000;
-/// A pool's rate of interruptions is that of so many of its latest attempts.
+/// A pool's rate of interruptions is measured over this many of its latest attempts.
 const POOL_ATTEMPTS: u32 = 10_000;
-/// Files are looked at once a second, so a quicker save cannot be told from this.
+/// Agents poll checkpoint files once a second, so they cannot measure a shorter save.
 const LEAST_SAVE_SECONDS: f64 = 1.0;
 
 /// How a run has saved, and what interruptions have cost it.
@@ -57,18 +57,21 @@ impl SavingRecord {
                 interruptions.insert((row.slot.run, if is_gang { 0 } else { row.slot.element }, row.attempt));
             }
         }
-        let between = || micros as f64 / 1e6 / interruptions.len() as f64 / f64::from(instances);
-        Ok((!interruptions.is_empty()).then(|| self.advice_for(&run.pool, between())))
+        if interruptions.is_empty() {
+            return Ok(None);
+        }
+        let seconds_between = micros as f64 / 1e6 / interruptions.len() as f64 / f64::from(instances);
+        Ok(Some(self.advice_for(&run.pool, seconds_between)))
     }
 
     fn lost_share(&self) -> f64 {
         self.lost as f64 / self.worked as f64
     }
 
-    fn advice_for(&self, pool: &str, between: f64) -> SaveAdvice {
+    fn advice_for(&self, pool: &str, seconds_between: f64) -> SaveAdvice {
         let mean = || self.save_millis as f64 / 1000.0 / self.saves as f64;
         let save_seconds = (self.saves > 0).then(|| mean().max(LEAST_SAVE_SECONDS));
-        let save_every_seconds = save_seconds.map(|save| (2.0 * save * between).sqrt());
+        let save_every_seconds = save_seconds.map(|save| (2.0 * save * seconds_between).sqrt());
         let remedy = match save_seconds.zip(save_every_seconds) {
             Some((save, every)) => {
                 format!("save about every {}, since a save takes about {}", span(every), span(save))
@@ -78,9 +81,9 @@ impl SavingRecord {
         let text = format!(
             "interruptions cost {:.0}% of its work; {remedy} and pool {pool} interrupts such a run every {}",
             self.lost_share() * 100.0,
-            span(between)
+            span(seconds_between)
         );
-        SaveAdvice { text, interrupted_every_seconds: between, save_seconds, save_every_seconds }
+        SaveAdvice { text, interrupted_every_seconds: seconds_between, save_seconds, save_every_seconds }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Divides the time of attempts into the parts of goodput. It reads nothing.
+//! Divides the time of attempts into the parts of goodput. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -7,7 +7,7 @@ use tidegate_scheduler::stall::SpentTime;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_wire::usage::SaveTimes;
 
-/// The moments of an attempt, in their order. Those that it has not reached are the present.
+/// The timestamps of an attempt, in order. Those that it has not reached yet are set to the current time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AttemptMoments {
     pub(super) number: u32,
@@ -23,11 +23,11 @@ pub(super) struct AttemptMoments {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum AttemptFate {
-    /// It runs, has succeeded, or was cancelled and not retried.
+    /// The attempt runs, has succeeded, or was cancelled and not retried.
     #[default]
     Kept,
     Failed,
-    /// It was evicted, preempted, lost, or restarted by a rule.
+    /// The attempt was evicted, preempted, lost, or restarted by a rule.
     Interrupted,
 }
 
@@ -54,7 +54,7 @@ impl AddAssign for TimeParts {
 }
 
 impl TimeParts {
-    /// The mean of so many instances; `None` if no time was spent.
+    /// The mean time per instance; `None` if no time was spent.
     pub(super) fn view(self, instances: u32) -> Option<GoodputView> {
         let total = self.kept + self.queue + self.start + self.lost + self.stalled + self.storing;
         let seconds = |micros: u64| (micros / u64::from(instances)) as f64 / 1e6;
@@ -79,7 +79,8 @@ pub(super) fn divide(attempts: &[AttemptMoments], visit: &mut VisitAttempt<'_>) 
     for attempt in attempts {
         by_number.entry(attempt.number).or_default().push(attempt);
     }
-    // A stored checkpoint may be incomplete, or only add to a log. What later attempts resumed from is what was kept.
+    // A stored checkpoint may be incomplete, or differ from the previous one only in a log file. So work counts as kept only
+    // up to the checkpoint from which later attempts resumed.
     let mut resumed_from = WallMicros(u64::MAX);
     for instances in by_number.values().rev() {
         let stored = instances.iter().filter_map(|instance| instance.spent.saved).max().unwrap_or_default();
@@ -105,7 +106,7 @@ fn parts(attempt: &AttemptMoments, saved: WallMicros) -> TimeParts {
     let unsaved = exited - saved.0.clamp(started, exited);
     let lost = match attempt.fate {
         AttemptFate::Kept => 0,
-        // Its logs may have been stored once more after a stall, which then looks as if it preceded a save.
+        // A final upload after the exit resets `stalled_since_save`, even if only log files have changed.
         _ if attempt.spent.saved >= Some(attempt.exited) => unsaved.saturating_sub(stalled),
         _ => unsaved.saturating_sub(attempt.spent.stalled_since_save.0.saturating_mul(1000)),
     };

@@ -15,7 +15,7 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_store::{AttemptRow, EventFilter, RunHistory};
 use tidegate_wire::artifacts::Artifacts;
 
-/// The cluster at one moment.
+/// Computes goodput from a snapshot of the cluster's state.
 pub(super) struct GoodputReader {
     pub(super) state: State,
     pub(super) now: WallMicros,
@@ -29,7 +29,7 @@ pub(super) struct GoodputReader {
 #[derive(Default)]
 struct GoodputEvents {
     spent: BTreeMap<Fence, SpentTime>,
-    /// When an element, or all that had not completed, were retried; the newest first.
+    /// The times of manual retries by element, the newest first. `None` stands for a retry of the whole run.
     retries: BTreeMap<Option<u32>, Vec<WallMicros>>,
 }
 
@@ -49,7 +49,7 @@ impl GoodputEvents {
         Ok(events)
     }
 
-    /// When an element was queued again after an attempt. Between its result and a retry it does not wait.
+    /// When an element was queued again after an attempt. The time until a manual retry is not queue time.
     fn queued_after(&self, attempt: &AttemptRow) -> Option<WallMicros> {
         let ended = attempt.ended?;
         let retries =
@@ -90,7 +90,7 @@ impl GoodputReader {
         .await
     }
 
-    /// Shows each attempt of a run to `visit`, with the parts of its time. Blocks.
+    /// Calls `visit` with each attempt of a run and the parts of its time. Blocks on the history database.
     pub(super) fn divide(
         &self,
         history: &RunHistory,
@@ -100,7 +100,7 @@ impl GoodputReader {
         let Some(run) = self.state.run(id) else { return Ok(()) };
         let events = GoodputEvents::of(history, id)?;
         // An array may have a million elements, so they are divided one by one.
-        let mut sharing: Vec<AttemptRow> = Vec::new();
+        let mut group: Vec<AttemptRow> = Vec::new();
         let mut outcome = Ok(());
         let mut flush =
             |rows: &mut Vec<AttemptRow>| match self.moments(&std::mem::take(rows), run.submitted, &events) {
@@ -108,14 +108,14 @@ impl GoodputReader {
                 Err(error) => outcome = Err(error),
             };
         history.scan_attempts(id, &mut |row| {
-            if run.gang().is_none() && sharing.last().is_some_and(|last| last.slot != row.slot) {
-                flush(&mut sharing);
+            if run.gang().is_none() && group.last().is_some_and(|last| last.slot != row.slot) {
+                flush(&mut group);
             }
             if row.node != NodeId::NONE {
-                sharing.push(row);
+                group.push(row);
             }
         })?;
-        flush(&mut sharing);
+        flush(&mut group);
         outcome
     }
 
@@ -167,7 +167,7 @@ impl GoodputReader {
         match self.phases.get(&row.fence) {
             Some((Phase::Preparing | Phase::Starting, _)) => attempt,
             Some((Phase::Running, at)) => AttemptMoments { started: *at, ..attempt },
-            // In these cases only its report will tell when its command started.
+            // In these cases the start of the command is unknown until the attempt's final report.
             Some((Phase::Finalizing, at)) => AttemptMoments { started: row.placed, exited: *at, ..attempt },
             None => AttemptMoments { started: row.placed, ..attempt },
         }

@@ -18,7 +18,7 @@ const HELPER_FILES: [&str; 7] = [
 /// A rank whose innermost call is in one of these probably waits for the others.
 const COLLECTIVE_FILES: [&str; 5] =
     ["torch/distributed/", "torch/autograd/", "torch/nn/parallel/", "torch/cuda/", "deepspeed/comm/"];
-/// A title or a problem names at most so many nodes.
+/// A title or a problem names at most this many nodes.
 const NAMED_NODES: usize = 4;
 
 pub(super) struct InstanceDump {
@@ -42,20 +42,20 @@ fn is_known_helper(process: &DumpedProcess) -> bool {
     })
 }
 
-/// The children of a rank inherit its variables.
+/// A process with the same rank as its parent has only inherited the rank variables, so it is a helper too.
 fn is_helper(process: &DumpedProcess, dump: &StackDump) -> bool {
-    let is_its_rank = |parent: &DumpedProcess| {
+    let is_parent_rank = |parent: &DumpedProcess| {
         parent.pid == process.parent
             && (parent.rank, parent.local_rank) == (process.rank, process.local_rank)
             && !is_known_helper(parent)
     };
-    is_known_helper(process) || process.rank.is_some() && dump.processes.iter().any(is_its_rank)
+    is_known_helper(process) || process.rank.is_some() && dump.processes.iter().any(is_parent_rank)
 }
 
 pub(super) fn groups(dumps: &[InstanceDump]) -> Vec<StackGroup> {
     let mut by_stack = BTreeMap::new();
     let mut ranks = BTreeSet::new();
-    // Where a program starts its ranks itself, they all have the variable of their instance.
+    // If a program spawns its own ranks, they all inherit the `RANK` of their instance, which then identifies none of them.
     let mut are_ranks_unique = true;
     for InstanceDump { element, node, dump } in dumps {
         for process in &dump.processes {
@@ -114,7 +114,7 @@ fn title(group: &StackGroup) -> String {
     }
 }
 
-/// Such as `0-2, 4`.
+/// Formats ranks as ranges, such as `0-2, 4`.
 fn ranges(ranks: BTreeSet<u32>) -> String {
     let ranks = Vec::from_iter(ranks);
     let ranges = ranks.chunk_by(|before, after| before + 1 == *after).map(|range| match range {
