@@ -82,8 +82,9 @@ pub(crate) async fn complete_environment(
     let CommandRequest { job, workspace, name, .. } = request;
     let settings = admission.controller.settings();
     let table = settings.environments();
-    let is_in_table =
-        |environment: &EnvironmentRef| environment.lookup_keys().iter().any(|key| table.contains_key(key));
+    let is_in_table = |environment: &EnvironmentRef| {
+        !table.is_empty() && environment.lookup_keys().iter().any(|key| table.contains_key(key))
+    };
     match defined {
         None => {}
         Some(Err(_)) if is_in_table(&job.environment) => {}
@@ -106,6 +107,12 @@ pub(crate) async fn complete_environment(
     if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(settings.conda())) {
         return Ok(None);
     }
+    let usable = provided::check(&job.environment, workspace, containers, purpose);
+    let has_image = job.environment.definition().is_some_and(|definition| definition.image.is_some());
+    if usable.is_ok() && !has_image {
+        return Ok(None);
+    }
+    // A repeated submission is not refused, and keeps the image that the first one got.
     let submitted = submitted_run(admission, workspace, name).await?;
     if submitted.is_some() {
         if let Some(earlier) = earlier.of(admission, submitted).await? {
@@ -113,7 +120,7 @@ pub(crate) async fn complete_environment(
         }
         return Ok(None);
     }
-    provided::check(&job.environment, workspace, containers, purpose)?;
+    usable?;
     if containers {
         Box::pin(images.pin(admission, workspace.clone(), &mut job.environment)).await
     } else {

@@ -62,7 +62,8 @@ pub struct AdmittedCommand {
     pub warnings: Vec<String>,
 }
 
-/// The jobs of one request of a user. They share the checks of their images and their content.
+/// The jobs of one request of a user. They share the checks of their images and their content, and their reads of the state:
+/// in a batch, each read waits in the core's mailbox behind the runs that were already submitted.
 pub struct Submissions<'a> {
     pub(crate) admission: &'a Admission,
     pub(crate) user: &'a str,
@@ -72,6 +73,9 @@ pub struct Submissions<'a> {
     environments: KnownEnvironments,
     machine_choices: MachineChoices,
     pool_mounts: job_paths::KnownPoolMounts,
+    /// Whether each workspace has reached its storage limit.
+    full_storage: SharedAnswers<String, bool>,
+    machine_version: SharedAnswers<(), u32>,
     /// The slot of a pipeline's dry run, whose caller goes on to work with the plan.
     expansion: Mutex<Option<TakenShare>>,
 }
@@ -87,6 +91,8 @@ impl<'a> Submissions<'a> {
             environments: SharedAnswers::default(),
             machine_choices: SharedAnswers::default(),
             pool_mounts: SharedAnswers::default(),
+            full_storage: SharedAnswers::default(),
+            machine_version: SharedAnswers::default(),
             expansion: Mutex::default(),
         }
     }
@@ -99,6 +105,22 @@ impl<'a> Submissions<'a> {
     ) -> Result<JobRequest, AdmissionError> {
         self.check_role(request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE))?;
         JobRequest::parse(request, default_name)
+    }
+
+    /// Whether a workspace had reached its storage limit when this request first asked.
+    pub async fn is_storage_full(&self, workspace: &str) -> Result<bool, AdmissionError> {
+        let ask = || {
+            let workspace = workspace.to_owned();
+            self.admission.controller.read(move |core| {
+                core.state().storage_limit(&workspace).is_some_and(|limit| limit.is_reached())
+            })
+        };
+        Ok(self.full_storage.get(workspace.to_owned(), ask).await?)
+    }
+
+    async fn machine_version(&self) -> Result<u32, AdmissionError> {
+        let ask = || self.admission.controller.read(|core| core.state().version());
+        Ok(self.machine_version.get((), ask).await?)
     }
 
     /// Checks a job, and pins what it refers to.
@@ -221,9 +243,7 @@ impl<'a> Submissions<'a> {
         for reference in &references {
             warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
         }
-        if !settings.locality.is_empty()
-            && controller.read(|core| core.state().version()).await? < version::LOCALITY
-        {
+        if !settings.locality.is_empty() && self.machine_version().await? < version::LOCALITY {
             settings.locality.clear();
         }
         if !settings.attempts.is_empty() {
@@ -237,7 +257,7 @@ impl<'a> Submissions<'a> {
         &self,
         settings: &mut AttemptSettings,
     ) -> Result<Option<String>, AdmissionError> {
-        if self.admission.controller.read(|core| core.state().version()).await? < version::ATTEMPT_SETTINGS {
+        if self.machine_version().await? < version::ATTEMPT_SETTINGS {
             *settings = AttemptSettings::default();
             let warning =
                 "until all controllers are upgraded, code has no file times and `keep_files` has no effect";

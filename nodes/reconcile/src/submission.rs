@@ -17,9 +17,9 @@ pub async fn admit_request(
     default_name: &(dyn Fn() -> String + Sync),
 ) -> ReconcileResult<AdmittedJob> {
     let mut request = submissions.parse(request, default_name)?;
+    let (JobRequest::Command(head) | JobRequest::Pipeline { head, .. }) = &request;
     // A run that submits children would fail without them.
-    if rights::attempt_of(caller).is_none() {
-        let (JobRequest::Command(head) | JobRequest::Pipeline { head, .. }) = &request;
+    if rights::attempt_of(caller).is_none() && submissions.is_storage_full(&head.workspace).await? {
         storage::check_room(app, &head.workspace, Some(&head.name)).await?;
     }
     match &mut request {
