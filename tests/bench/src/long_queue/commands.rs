@@ -20,7 +20,7 @@ const QUEUED: u64 = 100_000;
 const ONE_PAGE: u64 = 100;
 const TURNS: usize = 21;
 /// Time for the work that a command leaves behind, such as history or a request that it did not wait for.
-const SETTLE: Duration = Duration::from_millis(100);
+const SETTLE: Duration = Duration::from_millis(200);
 /// What the portal's first page asks for again when runs change.
 const PORTAL: [&str; 7] = [
     "/status",
