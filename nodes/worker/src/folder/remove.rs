@@ -14,7 +14,14 @@ pub(super) fn attempt(folder: &AttemptFolder) -> io::Result<()> {
         ignore_absent(fs::remove_file(file))?;
     }
     let work = folder.work();
-    let empty = [work.join("outputs"), work.join("logs"), work, folder.temporary(), folder.root().to_owned()];
+    let empty = [
+        work.join("outputs"),
+        work.join("logs"),
+        work,
+        folder.temporary(),
+        folder.checkpoint(),
+        folder.root().to_owned(),
+    ];
     // Another user may have put links in their place. What follows deletes links themselves.
     for empty in empty.into_iter().filter(|_| !folder.has_other_user()) {
         // A folder that is not empty is deleted below.
