@@ -7,8 +7,8 @@ use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::marker::PhantomData;
-use std::ops::{Bound, RangeBounds};
-use std::sync::Arc;
+use std::ops::{Bound, RangeBounds, RangeInclusive};
+use std::sync::{Arc, Weak};
 
 const PAGE_SIZE: usize = 64;
 
@@ -39,6 +39,11 @@ struct PageTable<K, V> {
     first_keys: Vec<K>,
     pages: Vec<SharedPage<K, V>>,
 }
+
+/// Identifies the contents of some pages, without keeping their entries in memory. A write goes through [`Arc::make_mut`], which
+/// moves a page that has weak pointers to a new address.
+#[derive(Debug)]
+pub struct PageVersion<K, V>(Vec<Weak<Vec<(K, V)>>>);
 
 impl<K, V> Default for PageMap<K, V> {
     fn default() -> Self {
@@ -171,6 +176,20 @@ impl<K: Key, V: Clone> PageMap<K, V> {
     pub(crate) fn after(&self, key: &K) -> Option<&(K, V)> {
         let mut pages = self.pages().iter().skip(self.page_of(key));
         pages.find_map(|page| page.get(page.partition_point(|(known, _)| known <= key)))
+    }
+
+    fn pages_with(&self, keys: &RangeInclusive<K>) -> &[SharedPage<K, V>] {
+        self.pages().get(self.page_of(keys.start())..=self.page_of(keys.end())).unwrap_or_default()
+    }
+
+    /// The current version of the entries with these keys, for a cache of values that are derived from them.
+    pub fn version(&self, keys: &RangeInclusive<K>) -> PageVersion<K, V> {
+        PageVersion(self.pages_with(keys).iter().map(Arc::downgrade).collect())
+    }
+
+    /// Whether the entries with these keys still have this version. A write to another key on their pages also changes it.
+    pub fn has_version(&self, keys: &RangeInclusive<K>, version: &PageVersion<K, V>) -> bool {
+        self.pages_with(keys).iter().map(Arc::as_ptr).eq(version.0.iter().map(Weak::as_ptr))
     }
 
     /// All entries in key order. Unlike `iter`, this does not copy the keys.

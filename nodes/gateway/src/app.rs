@@ -7,6 +7,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, stopping};
 use crate::routes::azureml::blob::{LastListings, upload::OpenUploads};
 use crate::routes::runs::lend::WaitingAttempts;
+use crate::routes::runs::list::blocks::RunBlockCache;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::PathBuf;
@@ -36,6 +37,7 @@ pub(crate) struct App {
     pub(crate) uploads: OpenUploads,
     pub(crate) listings: LastListings,
     pub(crate) waiting: WaitingAttempts,
+    pub(crate) run_blocks: RunBlockCache,
     /// The URL for clients on this machine.
     pub(crate) url: String,
 }
@@ -70,6 +72,7 @@ impl App {
             uploads: OpenUploads::default(),
             listings: LastListings::default(),
             waiting: WaitingAttempts::default(),
+            run_blocks: RunBlockCache::default(),
             services,
             config,
         }

@@ -74,3 +74,28 @@ fn growing_keys_leave_full_pages() {
     }
     assert_eq!(map.pages().len(), 100);
 }
+
+#[test]
+fn every_write_changes_the_version_of_its_own_page_only() {
+    let writes: [fn(&mut PageMap<u16, u32>); 4] = [
+        |map| assert_eq!(map.insert(101, 1), None),
+        |map| assert_eq!(map.insert(100, 1), Some(0)),
+        |map| assert_eq!(map.remove(&100), Some(0)),
+        |map| *map.get_mut(&100).unwrap() = 1,
+    ];
+    for write in writes {
+        for is_forked in [false, true] {
+            let mut map = PageMap::default();
+            for key in (0..1000).step_by(2) {
+                map.insert(key, 0);
+            }
+            let written = map.version(&(0..=299));
+            let untouched = map.version(&(300..=999));
+            let fork = is_forked.then(|| map.clone());
+            write(&mut map);
+            assert!(!map.has_version(&(0..=299), &written));
+            assert!(map.has_version(&(300..=999), &untouched));
+            assert!(fork.is_none_or(|fork| fork.has_version(&(0..=299), &written)));
+        }
+    }
+}

@@ -379,6 +379,11 @@ impl Runs {
         })
     }
 
+    /// The table of all runs. Like [`PageMap`], this may change in any version.
+    pub fn by_id(&self) -> &PageMap<RunId, Run> {
+        &self.by_id
+    }
+
     /// All runs in the order of submission.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (RunId, &Run)> {
         self.by_id.iter()

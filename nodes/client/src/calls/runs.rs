@@ -208,11 +208,9 @@ impl Client {
         }
     }
 
-    /// Counts runs up to `limit`; `None` if the server has an earlier release, which cannot.
-    pub fn count_runs(&self, which: &RunSelection, limit: u64) -> Result<Option<u64>, ClientError> {
-        let mut query = which.filter();
-        query.push(("limit", limit.to_string()));
-        match self.get("/runs:counts", &query) {
+    /// Counts the matching runs; `None` if the server's release is too old to count them.
+    pub fn count_runs(&self, which: &RunSelection) -> Result<Option<u64>, ClientError> {
+        match self.get("/runs:counts", &which.filter()) {
             Ok(RunCounts { total, .. }) => Ok(Some(total)),
             Err(ClientError::Refused(problem)) if matches!(problem.status, 400 | 404) => Ok(None),
             Err(error) => Err(error),

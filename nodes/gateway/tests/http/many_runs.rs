@@ -48,8 +48,6 @@ fn a_list_and_its_count_agree() {
         assert_eq!(server.get(&format!("/runs:counts?{filter}")).json()["total"], expected.len(), "{filter}");
     }
     for (filter, total) in [
-        ("state=Queued&limit=2", 2),
-        ("state=Queued&limit=9", 3),
         ("since=1d", 4),
         ("since=2999-01-01", 0),
         ("before=1d", 0),
@@ -65,6 +63,24 @@ fn a_list_and_its_count_agree() {
         reasons.as_array().unwrap().iter().any(|reason| reason["text"] == newest["items"][0]["wait_reason"]),
         "{newest}"
     );
+}
+
+#[test]
+fn the_filter_for_a_pool_also_finds_the_runs_of_a_deleted_pool_with_that_name() {
+    let server = with_runs();
+    let mut job = job();
+    job["compute"] = json!("azureml:small");
+    let submit = |name: &str| {
+        assert_eq!(server.put("/pools/small", &json!({"max_instances": 0})).status, 200);
+        assert_eq!(server.post("/runs", &json!({"name": name, "job": job})).status, 201);
+    };
+    submit("e");
+    assert_eq!(server.post("/runs/e/cancel", &json!({})).status, 200);
+    assert_eq!(server.delete("/pools/small").status / 100, 2);
+    assert_eq!(names(&server, "pool=small"), "e");
+    submit("f");
+    assert_eq!(names(&server, "pool=small"), "fe");
+    assert_eq!(server.get("/runs:counts?pool=small").json()["states"], json!({"Queued": 1, "Canceled": 1}));
 }
 
 #[test]

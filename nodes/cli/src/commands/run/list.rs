@@ -12,8 +12,6 @@ use tidegate_client::{Client, ClientError, RunSelection};
 
 /// Runs that are listed without `--limit`.
 const LIMIT: usize = 50;
-/// More runs than this are not counted.
-const COUNTED: u64 = 5000;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunListArgs {
@@ -120,11 +118,7 @@ impl RunListArgs {
         note_obstacles(&page.items, client);
         if page.next_cursor.is_some() {
             let shown = page.items.len();
-            let of_all = match client.count_runs(&filters, COUNTED + 1)? {
-                Some(total @ ..=COUNTED) => format!(" of {total}"),
-                Some(_) => format!(" of more than {COUNTED}"),
-                None => String::new(),
-            };
+            let of_all = client.count_runs(&filters)?.map(|total| format!(" of {total}")).unwrap_or_default();
             note(format_args!("{shown}{of_all} shown; --limit shows more"));
         }
         Ok(())

@@ -1,5 +1,7 @@
 //! Lists runs, with filters.
 
+pub(crate) mod blocks;
+mod conditions;
 mod details;
 mod run_search;
 pub(crate) mod selection;
@@ -93,11 +95,10 @@ async fn newest(
     cursor: Option<&str>,
     limit: usize,
 ) -> ApiResult<Page<(RunId, RunSummary)>> {
-    let owner = query.owner(caller);
     let wanted = query.states()?;
     let cursor = cursor.map(HistoryCursor::from_str).transpose();
     let mut next = cursor.map_err(|error| problem::bad_request(error.to_string()))?;
-    let search = RunSearch::new(app, query.filter(app).await?, &wanted, owner, query.children).await?;
+    let search = RunSearch::new(app, caller, query, &wanted).await?;
     let mut found = Vec::new();
     // One run more than requested shows whether there is a next page.
     while found.len() <= limit {

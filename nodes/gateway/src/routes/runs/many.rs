@@ -10,27 +10,18 @@ use crate::problem::{ApiError, ApiResult, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, post, web};
 use futures_util::{StreamExt, stream};
-use serde::Deserialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use tidegate_api::{ChosenElements, ChosenRuns, RefusedRun, RunCounts, TouchedRuns};
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::{ClientCommand, RunSelector};
 use tidegate_scheduler::ids::RunId;
-use utoipa::IntoParams;
 
 const MAX_CHOSEN: usize = 10_000;
 /// Commands that are under way together share entries of the log.
 const AT_ONCE: usize = 256;
 
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-pub(crate) struct RunCountQuery {
-    /// Counts from the newest run, and stops when `total` reaches this number. Without it, all runs are counted.
-    limit: Option<u64>,
-}
-
 /// Counts the runs that fit a filter, by state.
-#[utoipa::path(operation_id = "count_runs", tag = "runs", params(RunFilterQuery, RunCountQuery), responses(
+#[utoipa::path(operation_id = "count_runs", tag = "runs", params(RunFilterQuery), responses(
     (status = 200, description = "The numbers", body = RunCounts),
 ))]
 #[get("/api/v1/runs:counts")]
@@ -38,25 +29,14 @@ pub(crate) async fn counts(
     app: web::Data<App>,
     caller: Caller,
     query: web::Query<RunFilterQuery>,
-    options: web::Query<RunCountQuery>,
 ) -> ApiResult {
     let wanted = query.states()?;
-    let limit = options.limit.unwrap_or(u64::MAX);
     let selected = SelectedRuns::find(&app, &caller, &query).await?;
-    let counted = blocking(move || {
-        let mut total = 0;
-        let mut states = BTreeMap::new();
-        for (_, state) in selected.in_states(&[]) {
-            if total == limit {
-                break;
-            }
-            *states.entry(state).or_insert(0u64) += 1;
-            total += u64::from(wanted.is_empty() || wanted.contains(&state));
-        }
-        let states = states.into_iter().map(|(state, count)| (state.to_string(), count)).collect();
-        ApiResult::Ok(RunCounts { total, states })
-    });
-    Ok(HttpResponse::Ok().json(counted.await?))
+    let by_state = blocking(move || ApiResult::Ok(selected.counts())).await?;
+    let in_total = by_state.iter().filter(|(state, _)| wanted.is_empty() || wanted.contains(state));
+    let total = in_total.map(|(_, count)| count).sum();
+    let states = by_state.into_iter().map(|(state, count)| (state.to_string(), count)).collect();
+    Ok(HttpResponse::Ok().json(RunCounts { total, states }))
 }
 
 /// Cancels runs of one workspace: those with the given names, or all that fit the filter.
@@ -142,7 +122,7 @@ async fn selectors(
             query.workspace = Some(workspace.clone());
             let wanted = query.states()?;
             let selected = SelectedRuns::find(app, caller, &query).await?;
-            let state = selected.state.fork();
+            let state = selected.state().fork();
             let runs: Vec<_> = blocking(move || ApiResult::Ok(selected.in_states(&wanted).collect())).await?;
             if runs.len() as u64 != expected {
                 let detail =

@@ -1,17 +1,20 @@
-//! Finds runs by filter and state. History knows whether and how a run has ended. The state of other runs depends on their
-//! attempts, which only the core knows.
+//! Finds the newest runs by filter and state. A fork or history knows which runs are queued or have ended. The state of other
+//! runs depends on their attempts, which only the core knows.
 
+use super::conditions::StateConditions;
+use super::selection::RunFilterQuery;
 use crate::app::App;
+use crate::caller::Caller;
 use crate::history_view;
 use crate::problem::ApiError;
 use crate::vocabulary::run_state;
 use std::cmp::Reverse;
 use std::collections::HashSet;
+use std::sync::Arc;
 use tidegate_api::RunState;
-use tidegate_scheduler::access::principal;
 use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::{Core, State};
+use tidegate_scheduler::Core;
 use tidegate_store::{HistoryCursor, HistoryPage, RunFilter, RunHistory, RunRow};
 
 /// Placed runs whose state is read from the core at once.
@@ -19,42 +22,14 @@ const PLACED_AT_ONCE: usize = 10_000;
 
 pub(super) struct RunSearch<'a> {
     app: &'a App,
-    filter: RunFilter,
     /// An empty list stands for all states.
     states: &'a [RunState],
     /// Runs with an attempt on a node and parents that have begun, newest first. Only for states of runs that have not ended.
     placed: Vec<RunId>,
-    conditions: StateConditions,
+    conditions: Arc<StateConditions>,
 }
 
-/// The conditions of a search that history does not know.
-#[derive(Clone)]
-struct StateConditions {
-    state: State,
-    owner: Option<String>,
-    has_children: bool,
-}
-
-impl StateConditions {
-    fn leave_out(&self, filter: &RunFilter, run: RunId) -> bool {
-        self.owner.as_ref().is_some_and(|owner| !principal::covers(owner, self.state.owner(run)))
-            || (!self.has_children && is_hidden_child(&self.state, filter, run))
-            // Nothing is known about a run that was submitted after the search began.
-            || self.state.run(run).is_none()
-    }
-}
-
-/// A child that is no step may have another experiment than its parent, so a list of one experiment has it.
-pub(super) fn is_hidden_child(state: &State, filter: &RunFilter, run: RunId) -> bool {
-    let trees = state.trees();
-    trees.parent(run).is_some() && (filter.experiment.is_none() || trees.step(run).is_some())
-}
-
-/// A parent need not have the pool, the name or the tags of its children.
-pub(super) fn finds_children(filter: &RunFilter) -> bool {
-    filter.pool.is_some() || filter.text.is_some() || filter.tag.is_some()
-}
-
+/// The runs with an attempt on a node, and the parents that have begun. A run can appear several times.
 pub(super) fn begun(core: &Core) -> Vec<RunId> {
     let state = core.state();
     let has_begun = |run: &RunId| state.run(*run).is_some_and(|run| run_state(core, run) != RunState::Queued);
@@ -65,22 +40,18 @@ pub(super) fn begun(core: &Core) -> Vec<RunId> {
 impl<'a> RunSearch<'a> {
     pub(super) async fn new(
         app: &'a App,
-        filter: RunFilter,
+        caller: &Caller,
+        query: &RunFilterQuery,
         states: &'a [RunState],
-        owner: Option<&str>,
-        with_children: bool,
     ) -> Result<RunSearch<'a>, ApiError> {
-        let conditions = StateConditions {
-            state: app.read(|core| core.state().fork()).await?,
-            owner: owner.map(str::to_owned),
-            has_children: with_children || finds_children(&filter),
-        };
+        let state = app.read(|core| core.state().fork()).await?;
+        let conditions = Arc::new(StateConditions::new(app, caller, query, state).await?);
         let mut placed: Vec<RunId> =
             if states.iter().all(|state| state.is_over()) { Vec::new() } else { app.read(begun).await? };
         placed.sort_unstable_by(|a, b| b.cmp(a));
         placed.dedup();
-        placed.retain(|run| !conditions.leave_out(&filter, *run));
-        Ok(RunSearch { app, filter, states, placed, conditions })
+        placed.retain(|run| conditions.matching(*run).is_some());
+        Ok(RunSearch { app, states, placed, conditions })
     }
 
     /// The next rows that can be in one of the requested states.
@@ -106,13 +77,20 @@ impl<'a> RunSearch<'a> {
         from: Option<HistoryCursor>,
         limit: u32,
     ) -> Result<HistoryPage<RunRow>, ApiError> {
-        let states = self.states.iter().filter(|state| !needs_attempt(state));
-        let filter = RunFilter { endings: states.map(ending).collect(), ..self.filter.clone() };
+        let states: Vec<RunState> = self.states.iter().copied().filter(|state| !needs_attempt(state)).collect();
         let placed: HashSet<RunId> = self.placed.iter().copied().collect();
-        let conditions = self.conditions.clone();
+        let conditions = Arc::clone(&self.conditions);
         let read = move |history: &RunHistory| {
-            let except = |run| placed.contains(&run) || conditions.leave_out(&filter, run);
-            Ok(history.runs_except(except, &filter, from, limit)?)
+            if conditions.needs_history() {
+                let filter = RunFilter { endings: states.iter().map(ending).collect(), ..conditions.filter.clone() };
+                let except = |run| placed.contains(&run) || conditions.matching(run).is_none();
+                return Ok(history.runs_except(except, &filter, from, limit)?);
+            }
+            let runs = conditions.runs(&states, from.map(|from| from.run())).map(|(id, _)| id);
+            let runs: Vec<RunId> = runs.filter(|run| !placed.contains(run)).take(limit as usize).collect();
+            let last = runs.last().copied().filter(|_| runs.len() == limit as usize);
+            let page = history.runs_among(&runs, &RunFilter::default(), limit)?;
+            Ok(HistoryPage { next: page.next.or(last.map(HistoryCursor::after)), ..page })
         };
         history_view::query(self.app, read).await
     }
@@ -134,7 +112,7 @@ impl<'a> RunSearch<'a> {
             part.into_iter().filter(is).collect::<Vec<_>>()
         });
         let runs = in_state.await?;
-        let filter = self.filter.clone();
+        let filter = self.conditions.filter.clone();
         let read = move |history: &RunHistory| Ok(history.runs_among(&runs, &filter, limit)?);
         let page = history_view::query(self.app, read).await?;
         Ok(HistoryPage { next: page.next.or(last.map(HistoryCursor::after)), ..page })

@@ -1,7 +1,8 @@
 //! Finds all runs that fit a filter, to count, sort or change them. It reads them from a fork of the state, and asks history only
 //! for the conditions that the state does not know.
 
-use super::run_search::{begun, finds_children, is_hidden_child};
+use super::conditions::StateConditions;
+use super::run_search::begun;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
@@ -14,7 +15,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::str::FromStr;
 use tidegate_api::RunState;
 use tidegate_controller::wall;
-use tidegate_scheduler::access::principal;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::{Core, State};
@@ -44,7 +44,7 @@ pub(crate) struct RunFilterQuery {
     #[serde(default)]
     mine: bool,
     /// Only runs that name this team, or are in a pool of this team.
-    team: Option<String>,
+    pub(super) team: Option<String>,
     /// Only the runs with these names, with commas between them; at most 1000.
     names: Option<String>,
     /// Only runs whose name or display name contains this text; case does not matter.
@@ -53,7 +53,7 @@ pub(crate) struct RunFilterQuery {
     tag: Option<String>,
     /// Also lists steps and other children. Without it, only `pool`, `text`, `tag` and `names` find them.
     #[serde(default)]
-    pub(super) children: bool,
+    children: bool,
 }
 
 impl RunFilterQuery {
@@ -90,7 +90,12 @@ impl RunFilterQuery {
         if self.mine { Some(caller.user()) } else { self.owner.as_deref() }
     }
 
-    /// Whether the search for the newest runs knows all conditions.
+    /// A parent need not have the pool, the name or the tags of its children, so these conditions also search children.
+    pub(super) fn finds_children(&self) -> bool {
+        self.children || [&self.pool, &self.text, &self.tag, &self.names].into_iter().any(Option::is_some)
+    }
+
+    /// Whether the search for the newest runs is used. Other lists have an offset as their cursor.
     pub(super) fn is_searchable(&self) -> bool {
         self.team.is_none() && self.names.is_none()
     }
@@ -103,60 +108,56 @@ impl RunFilterQuery {
 
 /// The runs that fit all conditions but the states. They are read lazily, so call its methods on a thread that may block.
 pub(crate) struct SelectedRuns {
-    /// The state in which the runs are found.
-    pub(crate) state: State,
+    conditions: StateConditions,
     placed: BTreeMap<RunId, RunState>,
-    /// The runs that history lets through, the newest first; `None` if the state knows all conditions.
+    /// The runs that match in history, newest first; `None` if the state can decide all conditions.
     candidates: Option<Vec<RunId>>,
-    filter: RunFilter,
-    owner: Option<String>,
-    team: Option<String>,
-    has_children: bool,
 }
 
 impl SelectedRuns {
     pub(crate) async fn find(app: &App, caller: &Caller, query: &RunFilterQuery) -> ApiResult<SelectedRuns> {
-        let filter = query.filter(app).await?;
-        let owner = query.owner(caller).map(str::to_owned);
-        let RunFilterQuery { names, team, children, .. } = query.clone();
-        let has_children = children || names.is_some() || finds_children(&filter);
         let (state, placed) = app.read(|core| (core.state().fork(), states_of_placed(core))).await?;
+        let conditions = StateConditions::new(app, caller, query, state).await?;
+        let names = query.names.clone();
         history_view::query(app, move |history| {
             let candidates = match &names {
-                Some(names) => Some(named(history, &state, names, &filter)?),
-                None if needs_history(&filter) => Some(history.matching_runs(&filter)?),
+                Some(names) => Some(named(history, &conditions.state, names, &conditions.filter)?),
+                None if conditions.needs_history() => Some(history.matching_runs(&conditions.filter)?),
                 None => None,
             };
-            Ok(SelectedRuns { state, placed, candidates, filter, owner, team, has_children })
+            Ok(SelectedRuns { conditions, placed, candidates })
         })
         .await
     }
 
-    /// The runs in one of these states, the newest first. An empty list stands for all states.
-    pub(crate) fn in_states(
-        &self,
-        wanted: &[RunState],
-    ) -> impl DoubleEndedIterator<Item = (RunId, RunState)> {
-        let runs: Box<dyn DoubleEndedIterator<Item = (RunId, &Run)>> = match &self.candidates {
-            Some(ids) => Box::new(ids.iter().filter_map(|id| Some((*id, self.state.run(*id)?)))),
-            None => Box::new(self.state.runs().iter().rev()),
-        };
-        let workspace = self.filter.workspace.as_deref().map(|name| self.state.workspace(name));
-        runs.filter(move |(id, run)| {
-            workspace.is_none_or(|only| only == Some(run.workspace)) && self.fits(*id, run)
-        })
-        .map(|(id, run)| (id, self.state_of(id, run)))
-        .filter(move |(_, state)| wanted.is_empty() || wanted.contains(state))
+    /// The fork in which the runs are found.
+    pub(crate) fn state(&self) -> &State {
+        &self.conditions.state
     }
 
-    fn fits(&self, id: RunId, run: &Run) -> bool {
-        let SelectedRuns { state, filter, .. } = self;
-        let team_of_pool = || state.pool(run.pool)?.settings.team.as_deref();
-        filter.submitted_from.is_none_or(|from| run.submitted >= from)
-            && filter.submitted_before.is_none_or(|before| run.submitted < before)
-            && self.owner.as_ref().is_none_or(|owner| principal::covers(owner, state.owner(id)))
-            && self.team.as_deref().is_none_or(|team| team == run.team() || Some(team) == team_of_pool())
-            && (self.has_children || !is_hidden_child(state, filter, id))
+    /// The runs in one of these states, the newest first. An empty list stands for all states.
+    pub(crate) fn in_states<'a>(
+        &'a self,
+        wanted: &'a [RunState],
+    ) -> impl DoubleEndedIterator<Item = (RunId, RunState)> {
+        let runs: Box<dyn DoubleEndedIterator<Item = (RunId, &Run)>> = match &self.candidates {
+            Some(ids) => Box::new(ids.iter().filter_map(|id| Some((*id, self.conditions.matching(*id)?)))),
+            None => Box::new(self.conditions.runs(wanted, None)),
+        };
+        runs.map(|(id, run)| (id, self.state_of(id, run)))
+            .filter(move |(_, state)| wanted.is_empty() || wanted.contains(state))
+    }
+
+    /// The number of runs in each state that has any.
+    pub(crate) fn counts(&self) -> BTreeMap<RunState, u64> {
+        if self.candidates.is_none() {
+            return self.conditions.counts(|id, run| self.state_of(id, run));
+        }
+        let mut counts = BTreeMap::new();
+        for (_, state) in self.in_states(&[]) {
+            *counts.entry(state).or_default() += 1;
+        }
+        counts
     }
 
     fn state_of(&self, id: RunId, run: &Run) -> RunState {
@@ -180,15 +181,15 @@ impl SelectedRuns {
             "submitted" => return Ok(runs().rev().take(count).collect()),
             "name" => {
                 let mut names: Vec<_> =
-                    runs().filter_map(|id| Some((&self.state.run(id)?.name, id))).collect();
+                    runs().filter_map(|id| Some((&self.state().run(id)?.name, id))).collect();
                 names.sort_unstable();
                 names.into_iter().map(|(_, id)| id).zip(0..).collect()
             }
             "took" => history.durations()?,
             "cost" => {
                 let mut costs = HashMap::new();
-                for (run, parts) in self.state.ledger_at(wall()).runs() {
-                    for payer in self.state.trees().ancestors(run).chain([run]) {
+                for (run, parts) in self.state().ledger_at(wall()).runs() {
+                    for payer in self.state().trees().ancestors(run).chain([run]) {
                         *costs.entry(payer).or_default() += parts.work + parts.lost;
                     }
                 }
@@ -208,13 +209,6 @@ impl SelectedRuns {
         runs.truncate(count);
         Ok(runs)
     }
-}
-
-/// Whether a filter has conditions that [`SelectedRuns`] does not check in the state.
-fn needs_history(filter: &RunFilter) -> bool {
-    let others =
-        RunFilter { workspace: None, submitted_from: None, submitted_before: None, ..filter.clone() };
-    others != RunFilter::default()
 }
 
 /// Only the core knows the states of runs that have begun.
