@@ -17,6 +17,7 @@ impl State {
         self.check_workspaces(&mut broken);
         self.check_teams(&mut broken);
         self.check_dependents(&mut broken);
+        self.runs.check_prerequisites(&mut broken);
         self.check_trees(&mut broken);
         broken
     }

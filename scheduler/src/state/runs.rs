@@ -132,6 +132,10 @@ impl Run {
         self.terms.as_ref().and_then(|terms| terms.team.as_deref()).unwrap_or_default()
     }
 
+    fn prerequisites(&self) -> impl Iterator<Item = RunId> {
+        self.terms.iter().flat_map(|terms| &terms.after).map(|(run, _)| *run)
+    }
+
     /// When the run rises to the next band if it still waits; `NEVER` in the highest band and in strict order.
     pub fn rises_at(&self, order: QueueOrder) -> Millis {
         match (order, self.band) {
@@ -306,12 +310,43 @@ impl Attempt {
 
 /// All runs, by number and by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "StoredRuns")]
 pub struct Runs {
     next: u64,
     by_id: PageMap<RunId, Run>,
     by_name: PageMap<(u64, RunId), ()>,
     /// Ended runs that are still remembered, by the time of their end.
     ended: PageMap<(Millis, RunId), ()>,
+    /// Pairs of a prerequisite and a run that names it, whether or not they have ended. Derived from the runs.
+    #[serde(skip)]
+    by_prerequisite: PageMap<(RunId, RunId), ()>,
+}
+
+/// The fields of [`Runs`] that a snapshot contains.
+#[derive(Deserialize)]
+#[serde(rename = "Runs")]
+struct StoredRuns {
+    next: u64,
+    by_id: PageMap<RunId, Run>,
+    by_name: PageMap<(u64, RunId), ()>,
+    ended: PageMap<(Millis, RunId), ()>,
+}
+
+impl From<StoredRuns> for Runs {
+    fn from(StoredRuns { next, by_id, by_name, ended }: StoredRuns) -> Runs {
+        let by_prerequisite = index_prerequisites(&by_id);
+        Runs { next, by_id, by_name, ended, by_prerequisite }
+    }
+}
+
+fn index_prerequisites(runs: &PageMap<RunId, Run>) -> PageMap<(RunId, RunId), ()> {
+    let mut pairs = PageMap::default();
+    for (id, run) in runs.iter() {
+        for prerequisite in run.prerequisites() {
+            pairs.insert((prerequisite, id), ());
+        }
+    }
+    pairs
 }
 
 impl Runs {
@@ -339,6 +374,9 @@ impl Runs {
         self.next += 1;
         let id = RunId(self.next);
         self.by_name.insert((name_hash(run.workspace, &run.name), id), ());
+        for prerequisite in run.prerequisites() {
+            self.by_prerequisite.insert((prerequisite, id), ());
+        }
         self.by_id.insert(id, run);
         id
     }
@@ -349,7 +387,22 @@ impl Runs {
         let run = self.by_id.remove(&id)?;
         self.by_name.remove(&(name_hash(run.workspace, &run.name), id));
         self.ended.remove(&(ended, id));
+        for prerequisite in run.prerequisites() {
+            self.by_prerequisite.remove(&(prerequisite, id));
+        }
         Some(run)
+    }
+
+    /// The runs that name this one as a prerequisite, including those that no longer wait for it.
+    pub(crate) fn successors(&self, prerequisite: RunId) -> impl Iterator<Item = (RunId, &Run)> {
+        let pairs = self.by_prerequisite.range((prerequisite, RunId(0))..=(prerequisite, RunId(u64::MAX)));
+        pairs.filter_map(|((_, id), ())| Some((id, self.get(id)?)))
+    }
+
+    pub(super) fn check_prerequisites(&self, broken: &mut Vec<String>) {
+        if self.by_prerequisite != index_prerequisites(&self.by_id) {
+            broken.push("the index of prerequisites differs from one that is built from the runs".to_owned());
+        }
     }
 
     /// Sets when a run ended; `None` if it runs again.
@@ -367,16 +420,20 @@ impl Runs {
     /// The runs that were cancelled because they depend, directly or indirectly, on the completion of `first`, in order of
     /// submission.
     pub fn canceled_behind(&self, first: RunId) -> impl Iterator<Item = &Run> {
-        let mut chain = BTreeSet::from([first]);
-        self.by_id.range(first..).filter_map(move |(id, run)| {
-            let needs = |(run, on): &(RunId, DependsOn)| *on == DependsOn::Completed && chain.contains(run);
-            let is_behind = run.terms.as_ref()?.after.iter().any(needs);
-            if !is_behind || run.elements.ending() != Some(Ending::Canceled) {
-                return None;
+        let mut behind = BTreeMap::new();
+        let mut unvisited = vec![first];
+        while let Some(prerequisite) = unvisited.pop() {
+            let condition = (prerequisite, DependsOn::Completed);
+            for (id, run) in self.successors(prerequisite) {
+                if run.elements.ending() == Some(Ending::Canceled)
+                    && run.terms.as_ref().is_some_and(|terms| terms.after.contains(&condition))
+                    && behind.insert(id, run).is_none()
+                {
+                    unvisited.push(id);
+                }
             }
-            chain.insert(id);
-            Some(run)
-        })
+        }
+        behind.into_values()
     }
 
     /// The table of all runs. Like [`PageMap`], this may change in any version.

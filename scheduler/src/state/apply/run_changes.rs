@@ -105,16 +105,9 @@ impl State {
             return Err(Refusal::BadRun { run: name.to_owned(), reason });
         }
         // A run that starts after this one may read its outputs.
-        let needs = |run: &Run| {
-            let after = run.terms.as_ref().map(|terms| terms.after.as_slice()).unwrap_or_default();
-            after
-                .iter()
-                .any(|(first, _)| *first == id || self.trees.ancestors(*first).any(|above| above == id))
-        };
-        // Most open runs are among the newest: the search ends once it has seen all of them.
-        let open = self.runs.len().saturating_sub(self.runs.count_ended());
-        let newest = self.runs.iter().rev().filter(|(_, run)| run.ended.is_none()).take(open);
-        if let Some(by) = newest.map(|(_, run)| run).find(|run| needs(run)) {
+        let successors = self.descendants(id).into_iter().chain([id]).flat_map(|run| self.runs.successors(run));
+        let newest_open = successors.filter(|(_, run)| run.ended.is_none()).max_by_key(|(id, _)| *id);
+        if let Some((_, by)) = newest_open {
             return Err(Refusal::StillNeeded { run: name.to_owned(), by: by.name.to_string() });
         }
         // A run that has ended in this entry may still be in the index, which cannot find it once it is gone.
