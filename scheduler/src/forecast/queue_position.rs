@@ -38,10 +38,12 @@ pub(super) fn position(situation: &Situation<'_>, index: &Index, id: RunId) -> O
     let mut later_runs = Vec::new();
     for (at, (team, order)) in queue.orders().enumerate() {
         let share = share_with(situation, pool, team, 0);
-        let mut runs = order.runs();
+        // Runs of a lower band never come first.
+        let mut runs = order.runs().take_while(move |(rank, _)| rank.band() <= own.band());
         turns.extend(runs.next().map(|(rank, starts)| Reverse((rank.band(), share, rank, starts, at))));
         later_runs.push(runs);
     }
+    let mut turns_taken = vec![0; later_runs.len()];
     let mut position = QueuePosition { ahead: 0, waiting, by_share: false };
     while let Some(Reverse((_, mut share, rank, starts, at))) =
         turns.pop().filter(|_| position.ahead < STARTS)
@@ -49,6 +51,13 @@ pub(super) fn position(situation: &Situation<'_>, index: &Index, id: RunId) -> O
         if rank == own {
             return Some(position);
         }
+        if turns.is_empty() {
+            // Only the run's own team is left, whose runs start by rank.
+            let (_, order) = queue.orders().nth(at)?;
+            position.ahead += order.starts_before(own) - turns_taken[at];
+            return Some(position);
+        }
+        turns_taken[at] += 1;
         position.ahead += 1;
         position.by_share |= rank > own;
         let started = state.run(rank.run())?;

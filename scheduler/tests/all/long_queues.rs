@@ -165,3 +165,25 @@ fn every_run_of_a_long_queue_has_its_exact_position() {
         );
     }
 }
+
+#[test]
+fn a_position_counts_the_turns_of_a_team_with_few_runs_behind_any_queue() {
+    let mut state = busy_pool(Obstacle::Reservation);
+    let of_team = |name: &str, team: &str, count, priority| {
+        let scheduling = Scheduling { team: Some(team.into()), ..Scheduling::default() };
+        let run = Submit::new(name, Need::WholeNode, ContentId([0; 32]));
+        let run = Submit { pool: Some("main".into()), count, priority, scheduling, ..run };
+        request(ClientCommand::Submit(Box::new(run)))
+    };
+    let waiting = vec![
+        of_team("first", "vision", 60_000, 50),
+        of_team("second", "vision", 60_000, 50),
+        of_team("own", "vision", 1, 50),
+        of_team("few", "nlp", 3, 50),
+        of_team("unimportant", "nlp", 5, 1),
+    ];
+    apply(&mut state, Millis(1), waiting);
+    let (own, _) = state.find_run("default", "own").unwrap();
+    let mut present = IndexedFork::around(Fork::of_state(&state, Limits::default()), own);
+    assert_eq!(forecast::reasons(&mut present, own)[0], Blocker::Queue { pool: "main".into(), ahead: 120_003 });
+}
