@@ -1,6 +1,6 @@
 //! Lists runs with filters, newest first.
 //!
-//! Every list reads the index `runs_by_state`, which has all columns that filters compare and is sorted by run within each
+//! Most lists read the index `runs_by_state`, which has all columns that filters compare and is sorted by run within each
 //! state. So a page reads only index entries of the requested states, and stops when it is full.
 
 use std::collections::HashMap;
@@ -15,9 +15,15 @@ use super::query::{HistoryCursor, HistoryPage, PAGE, QueryConditions, integer, p
 use super::rows::{self, RunRow, ending_name};
 use super::{HistoryError, RunHistory};
 
-/// A tag is rare if at most this many runs have it. Their numbers are read from the index of tags. For other tags, each run
-/// of the list is checked, which finds enough runs soon.
+/// A tag or an experiment is rare if at most this many runs have it. The numbers of these runs are read from its own index.
+/// Otherwise each run of the list is checked.
 const RARE: u32 = 5000;
+
+/// The names of all workspaces, with one index search for each. `SELECT DISTINCT` would read an entry of every run.
+const WORKSPACES: &str = "WITH RECURSIVE known (found) AS (
+        SELECT min(workspace) FROM runs
+        UNION ALL SELECT (SELECT min(workspace) FROM runs WHERE workspace > found) FROM known WHERE found NOTNULL
+    ) SELECT found FROM known";
 
 /// Conditions for listing runs. Absent and empty ones match every run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,13 +72,10 @@ impl RunHistory {
         let items = self.inner.readers.read(|db| {
             // One transaction, so that all queries see the same state.
             let transaction = db.unchecked_transaction()?;
-            let mut conditions = conditions(filter, has_rare_tag(&transaction, filter)?);
-            if let Some(cursor) = cursor {
-                conditions.compare("r.run <", integer(cursor.run().0));
-            }
-            let mut list = transaction.prepare_cached(&list_query(&filter.endings, &conditions.text))?;
+            let (query, values) = list_query(&transaction, filter, cursor)?;
+            let mut list = transaction.prepare_cached(&query)?;
             let mut one = transaction.prepare_cached(&run_query("WHERE r.run = ?1"))?;
-            let mut found = list.query(params_from_iter(&conditions.values))?;
+            let mut found = list.query(params_from_iter(values))?;
             let mut items = Vec::new();
             while items.len() <= limit as usize
                 && let Some(row) = found.next()?
@@ -93,9 +96,8 @@ impl RunHistory {
     /// When the database cannot be read.
     pub fn matching_runs(&self, filter: &RunFilter) -> Result<Vec<RunId>, HistoryError> {
         Ok(self.inner.readers.read(|db| {
-            let conditions = conditions(filter, has_rare_tag(db, filter)?);
-            let mut list = db.prepare_cached(&list_query(&filter.endings, &conditions.text))?;
-            list.query_map(params_from_iter(&conditions.values), |row| row.get(0).map(RunId))?.collect()
+            let (query, values) = list_query(db, filter, None)?;
+            db.prepare_cached(&query)?.query_map(params_from_iter(values), |row| row.get(0).map(RunId))?.collect()
         })?)
     }
 
@@ -121,11 +123,8 @@ impl RunHistory {
         limit: u32,
     ) -> Result<HistoryPage<RunRow>, HistoryError> {
         let limit = limit.clamp(1, PAGE);
-        let mut conditions = conditions(filter, false);
-        if !filter.endings.is_empty() {
-            let endings: Vec<String> = filter.endings.iter().map(ending_condition).collect();
-            conditions.add(&format!("({})", endings.join(" OR ")));
-        }
+        let mut conditions = conditions(filter);
+        add_endings(&mut conditions, &filter.endings);
         let run = conditions.value(0);
         conditions.add(&format!("r.run = {run}"));
         let items = self.inner.readers.read(|db| {
@@ -150,9 +149,33 @@ fn run_query(conditions: &str) -> String {
     format!("SELECT {} FROM {} {conditions}", rows::RUN_COLUMNS, rows::RUN_TABLES)
 }
 
+/// A query for the numbers of the matching runs, newest first, with its parameters.
+pub(super) fn list_query(
+    db: &Connection,
+    filter: &RunFilter,
+    cursor: Option<HistoryCursor>,
+) -> rusqlite::Result<(String, Vec<Value>)> {
+    let mut conditions = conditions(filter);
+    if let Some(cursor) = cursor {
+        conditions.compare("r.run <", integer(cursor.run().0));
+    }
+    for subquery in [runs_with_tag, runs_of_experiment] {
+        if is_rare(db, filter, subquery)?
+            && let Some(runs) = subquery(filter, &mut conditions)
+        {
+            conditions.add(&format!("r.run IN ({runs})"));
+            add_endings(&mut conditions, &filter.endings);
+            // Without the hint SQLite may scan an index, instead of looking up these few runs.
+            let query = format!("SELECT r.run FROM runs AS r NOT INDEXED {} ORDER BY r.run DESC", conditions.text);
+            return Ok((query, conditions.values));
+        }
+    }
+    Ok((merged_by_ending(&filter.endings, &conditions.text), conditions.values))
+}
+
 /// A query for the numbers of runs with these endings, newest first. SQLite merges one sorted list for each ending, and reads
 /// no more of them than the caller takes.
-pub(super) fn list_query(endings: &[Option<Ending>], conditions: &str) -> String {
+fn merged_by_ending(endings: &[Option<Ending>], conditions: &str) -> String {
     let all = [None, Some(Ending::Completed), Some(Ending::Failed), Some(Ending::Canceled)];
     let wanted = all.iter().filter(|ending| endings.is_empty() || endings.contains(ending));
     let before = if conditions.is_empty() { "WHERE" } else { "AND" };
@@ -165,6 +188,13 @@ pub(super) fn list_query(endings: &[Option<Ending>], conditions: &str) -> String
     format!("{} ORDER BY run DESC", lists.collect::<Vec<_>>().join(" UNION ALL "))
 }
 
+fn add_endings(conditions: &mut QueryConditions, endings: &[Option<Ending>]) {
+    if !endings.is_empty() {
+        let endings: Vec<String> = endings.iter().map(ending_condition).collect();
+        conditions.add(&format!("({})", endings.join(" OR ")));
+    }
+}
+
 fn ending_condition(ending: &Option<Ending>) -> String {
     match ending {
         None => "r.ending IS NULL".to_owned(),
@@ -173,7 +203,7 @@ fn ending_condition(ending: &Option<Ending>) -> String {
 }
 
 /// The conditions of a filter, except for the endings.
-fn conditions(filter: &RunFilter, has_rare_tag: bool) -> QueryConditions {
+fn conditions(filter: &RunFilter) -> QueryConditions {
     let mut conditions = QueryConditions::default();
     for (column, wanted) in
         [("workspace", &filter.workspace), ("experiment", &filter.experiment), ("pool", &filter.pool)]
@@ -186,15 +216,8 @@ fn conditions(filter: &RunFilter, has_rare_tag: bool) -> QueryConditions {
         let text = conditions.value(text.to_ascii_lowercase());
         conditions.add(&format!("(instr(lower(r.name), {text}) OR instr(lower(r.display_name), {text}))"));
     }
-    if let Some((key, value)) = &filter.tag {
-        let key = conditions.value(key.clone());
-        let value = value.as_ref().map(|value| conditions.value(value.clone()));
-        let value = value.map_or(String::new(), |value| format!(" AND t.value = {value}"));
-        conditions.add(&if has_rare_tag {
-            format!("r.run IN (SELECT t.run FROM tags t WHERE t.key = {key}{value})")
-        } else {
-            format!("EXISTS (SELECT 1 FROM tags t WHERE t.run = r.run AND t.key = {key}{value})")
-        });
+    if let Some(tagged) = runs_with_tag(filter, &mut conditions) {
+        conditions.add(&format!("EXISTS ({tagged} AND t.run = r.run)"));
     }
     if let Some(from) = filter.submitted_from {
         conditions.compare("r.submitted >=", integer(from.0));
@@ -205,11 +228,25 @@ fn conditions(filter: &RunFilter, has_rare_tag: bool) -> QueryConditions {
     conditions
 }
 
-fn has_rare_tag(db: &Connection, filter: &RunFilter) -> rusqlite::Result<bool> {
-    let Some((key, value)) = &filter.tag else { return Ok(false) };
-    let value_is = if value.is_some() { "value = ?2" } else { "?2 IS NULL" };
-    let query =
-        format!("SELECT count(*) FROM (SELECT 1 FROM tags WHERE key = ?1 AND {value_is} LIMIT {})", RARE + 1);
-    let runs: u32 = db.prepare_cached(&query)?.query_row((key, value), |row| row.get(0))?;
-    Ok(runs <= RARE)
+/// Writes a query for the runs that meet one condition, and adds its parameters; `None` if the filter lacks the condition.
+type RunSubquery = fn(&RunFilter, &mut QueryConditions) -> Option<String>;
+
+fn runs_with_tag(filter: &RunFilter, parameters: &mut QueryConditions) -> Option<String> {
+    let (key, value) = filter.tag.clone()?;
+    let key = parameters.value(key);
+    let value = value.map(|value| format!(" AND t.value = {}", parameters.value(value))).unwrap_or_default();
+    Some(format!("SELECT t.run FROM tags t WHERE t.key = {key}{value}"))
+}
+
+fn runs_of_experiment(filter: &RunFilter, parameters: &mut QueryConditions) -> Option<String> {
+    let experiment = parameters.value(filter.experiment.clone()?);
+    let workspaces = filter.workspace.clone().map_or(WORKSPACES.to_owned(), |name| parameters.value(name));
+    Some(format!("SELECT e.run FROM runs e WHERE e.workspace IN ({workspaces}) AND e.experiment = {experiment}"))
+}
+
+fn is_rare(db: &Connection, filter: &RunFilter, subquery: RunSubquery) -> rusqlite::Result<bool> {
+    let mut parameters = QueryConditions::default();
+    let Some(runs) = subquery(filter, &mut parameters) else { return Ok(false) };
+    let mut beyond = db.prepare_cached(&format!("{runs} LIMIT 1 OFFSET {RARE}"))?;
+    Ok(!beyond.exists(params_from_iter(parameters.values))?)
 }

@@ -38,6 +38,7 @@ fn filters_narrow_and_combine() {
     for (filter, expected) in [
         (all.clone(), vec!["Delta", "gamma", "beta", "alpha"]),
         (RunFilter { experiment: Some("one".into()), ..all.clone() }, vec!["beta", "alpha"]),
+        (RunFilter { workspace: Some("default".into()), experiment: Some("one".into()), ..all.clone() }, vec!["beta", "alpha"]),
         (RunFilter { workspace: Some("other".into()), ..all.clone() }, vec![]),
         (
             RunFilter { pool: Some("cpu".into()), text: Some("A R".into()), ..all.clone() },
@@ -99,13 +100,36 @@ fn runs_can_be_excluded_or_selected_by_their_numbers() {
 fn several_endings_are_read_from_the_index_in_order() {
     let fixture = HistoryFixture::new();
     let db = rusqlite::Connection::open(fixture.folder.path().join("history.db")).unwrap();
-    let query = list_query(&[Some(Ending::Failed), Some(Ending::Canceled)], "");
+    let filter = RunFilter { endings: vec![Some(Ending::Failed), Some(Ending::Canceled)], ..RunFilter::default() };
+    let (query, _) = list_query(&db, &filter, None).unwrap();
     let mut plan = db.prepare(&format!("EXPLAIN QUERY PLAN {query}")).unwrap();
     let steps = plan.query_map([], |row| row.get::<_, String>("detail")).unwrap();
     let steps: Vec<String> = steps.collect::<Result<_, _>>().unwrap();
     let searches = steps.iter().filter(|step| step.contains("INDEX runs_by_state (ending=?)")).count();
     let sorts = steps.iter().filter(|step| step.contains("TEMP B-TREE")).count();
     assert_eq!((searches, sorts), (2, 0), "{steps:?}");
+}
+
+#[test]
+fn the_list_of_a_rare_tag_or_experiment_takes_no_step_for_other_runs() {
+    let mut fixture = fixture_with_tagged_runs();
+    let queue = (0..1000).map(|number| submission(&format!("queued-{number}"), 1, "{}"));
+    fixture.apply(queue.map(|run| client(ClientCommand::Submit(Box::new(run)))).collect());
+    let db = rusqlite::Connection::open(fixture.folder.path().join("history.db")).unwrap();
+    let of_experiment = RunFilter { experiment: Some("two".into()), ..RunFilter::default() };
+    for filter in [
+        RunFilter { tag: Some(("kind".into(), None)), ..RunFilter::default() },
+        RunFilter { workspace: Some("default".into()), endings: vec![None], ..of_experiment.clone() },
+        of_experiment,
+    ] {
+        for cursor in [None, Some(HistoryCursor::after(RunId(2000)))] {
+            let (query, values) = list_query(&db, &filter, cursor).unwrap();
+            let mut list = db.prepare(&query).unwrap();
+            let found = list.query_map(rusqlite::params_from_iter(values), |_| Ok(())).unwrap().count();
+            let steps = list.get_status(rusqlite::StatementStatus::VmStep);
+            assert!(found == 2 && steps < 1000, "{found} runs in {steps} steps: {query}");
+        }
+    }
 }
 
 #[test]
