@@ -225,6 +225,11 @@ impl BlobStore {
         Ok(Some(bytes))
     }
 
+    /// Reads the small, intact blobs among `digests` in one transaction. Use [`get`](Self::get) for the others.
+    pub(crate) fn visit_small(&self, digests: &[Digest], visit: &mut dyn FnMut(Digest, &[u8])) -> Result<(), StoreError> {
+        self.inner.small.visit_intact(digests, visit)
+    }
+
     /// Reads a blob, and returns whether it is here and whole. A damaged blob is quarantined.
     ///
     /// # Errors

@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::message::Report;
@@ -148,17 +149,18 @@ impl RunHistory {
         self.add_tracked_files(&mut found.digests)?;
         let mut after = 0;
         loop {
-            let runs = self.inner.readers.read(|db| {
-                db.prepare_cached("SELECT run FROM runs WHERE run > ?1 ORDER BY run LIMIT ?2")?
-                    .query_map((after, PAGE), |row| row.get(0).map(RunId))?
-                    .collect::<rusqlite::Result<Vec<RunId>>>()
+            let (runs, bodies): (Vec<RunId>, Vec<Digest>) = self.inner.readers.read(|db| {
+                db.prepare_cached("SELECT run, submit FROM runs WHERE run > ?1 ORDER BY run LIMIT ?2")?
+                    .query_map((after, PAGE), |row| {
+                        Ok((RunId(row.get(0)?), Digest::from(rows::unpack::<Submit>(row, 1)?.digest)))
+                    })?
+                    .collect()
             })?;
-            let Some(last) = runs.last() else { break };
-            after = last.0;
+            let Some(&RunId(last)) = runs.last() else { break };
             let expired = self.inner.expired.get().map(|select| select(&runs)).unwrap_or_default();
-            for run in runs {
-                found.run(run, !expired.contains(&run))?;
-            }
+            found.bodies(bodies)?;
+            found.results(after + 1, last, &expired)?;
+            after = last;
         }
         found.add_tree_files()?;
         Ok(found)
@@ -193,12 +195,30 @@ impl<'a> ReferencedBlobs<'a> {
         *self.trees.entry(digest).or_insert(false) |= is_certain;
     }
 
-    fn run(&mut self, run: RunId, with_outputs: bool) -> Result<(), HistoryError> {
-        let Some(row) = self.history.run(run)? else { return Ok(()) };
-        self.body(row.submit.digest.into())?;
-        self.checkpoints(run, &row, with_outputs)?;
-        self.reports_of(run)?.iter().for_each(|report| self.report(report, with_outputs));
-        Ok(())
+    /// Adds the checkpoints, logs and outputs of the runs from `first` to `last`.
+    fn results(&mut self, first: u64, last: u64, expired: &HashSet<RunId>) -> Result<(), HistoryError> {
+        let history = self.history;
+        let with_checkpoints: Vec<RunId> = history.inner.readers.read(|db| {
+            db.prepare_cached("SELECT DISTINCT run FROM checkpoints WHERE run BETWEEN ?1 AND ?2")?
+                .query_map((first, last), |row| row.get(0).map(RunId))?
+                .collect()
+        })?;
+        for run in with_checkpoints {
+            if let Some(row) = history.run(run)? {
+                self.checkpoints(run, &row, !expired.contains(&run))?;
+            }
+        }
+        let query = format!("SELECT {} FROM attempts WHERE run BETWEEN ?1 AND ?2", rows::ATTEMPT_COLUMNS);
+        Ok(history.inner.readers.read(|db| {
+            let mut attempts = db.prepare_cached(&query)?;
+            for attempt in attempts.query_map((first, last), rows::attempt)? {
+                let attempt = attempt?;
+                if let Some(report) = &attempt.report {
+                    self.report(report, !expired.contains(&attempt.slot.run));
+                }
+            }
+            Ok(())
+        })?)
     }
 
     fn reports_of(&self, run: RunId) -> Result<Vec<Report>, HistoryError> {
@@ -243,6 +263,19 @@ impl<'a> ReferencedBlobs<'a> {
         if let Some(place) = self.history.inner.blobs.quarantined(&digest) {
             self.unreadable.get_or_insert(StoreError::Damaged { digest, place }.into());
         }
+    }
+
+    /// Adds many specifications. Most are small, and are read together.
+    fn bodies(&mut self, mut digests: Vec<Digest>) -> Result<(), HistoryError> {
+        digests.sort_unstable();
+        digests.dedup();
+        let history = self.history;
+        history.inner.blobs.visit_small(&digests, &mut |digest, body| {
+            if self.scanned.insert(digest) {
+                self.text(body);
+            }
+        })?;
+        digests.into_iter().try_for_each(|digest| self.body(digest))
     }
 
     /// Adds a run's specification and every digest in its text, under any key.

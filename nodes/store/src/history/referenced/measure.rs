@@ -115,8 +115,6 @@ impl<'a> StorageMeter<'a> {
         Ok(())
     }
 
-    /// Makes an item of the blobs that were found since the last call.
-    ///
     fn find(&mut self, content: HeldContent) -> Result<(), HistoryError> {
         match content {
             HeldContent::File(digest) => self.found.digests.extend([digest]),
@@ -135,6 +133,8 @@ impl<'a> StorageMeter<'a> {
         Ok(())
     }
 
+    /// Makes an item of the blobs that were found since the last call.
+    ///
     /// Sizes come from the blob store, because those in a tree are only a client's claim.
     fn count_found(&mut self, kind: &'static str, name: &str) -> Result<(), HistoryError> {
         self.found.trees.retain(|tree, _| self.opened.insert(*tree));
