@@ -54,6 +54,16 @@ impl RunHistory {
         })?)
     }
 
+    /// The runs that have or had an attempt.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn runs_with_attempts(&self) -> Result<Vec<RunId>, HistoryError> {
+        Ok(self.inner.readers.read(|db| {
+            db.prepare_cached("SELECT DISTINCT run FROM attempts")?.query_map([], |row| row.get(0).map(RunId))?.collect()
+        })?)
+    }
+
     /// Shows the attempts of a run to `visit`, sorted by element, and then the oldest first.
     ///
     /// # Errors

@@ -68,7 +68,8 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<UsageQuery>) -
             |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|wanted| wanted == actual);
         let mut pools = BTreeMap::new();
         let mut teams = BTreeMap::new();
-        for (id, run) in state.runs().iter() {
+        for id in history.runs_with_attempts()? {
+            let Some(run) = state.run(id) else { continue };
             let workspace = state.workspace_name(run.workspace);
             if !fits(&query.workspace, workspace) || !fits(&query.user, principal::user_of(state.owner(id))) {
                 continue;
