@@ -226,7 +226,11 @@ impl BlobStore {
     }
 
     /// Reads the small, intact blobs among `digests` in one transaction. Use [`get`](Self::get) for the others.
-    pub(crate) fn visit_small(&self, digests: &[Digest], visit: &mut dyn FnMut(Digest, &[u8])) -> Result<(), StoreError> {
+    pub(crate) fn visit_small(
+        &self,
+        digests: &[Digest],
+        visit: &mut dyn FnMut(Digest, &[u8]),
+    ) -> Result<(), StoreError> {
         self.inner.small.visit_intact(digests, visit)
     }
 

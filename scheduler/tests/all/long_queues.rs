@@ -185,5 +185,8 @@ fn a_position_counts_the_turns_of_a_team_with_few_runs_behind_any_queue() {
     apply(&mut state, Millis(1), waiting);
     let (own, _) = state.find_run("default", "own").unwrap();
     let mut present = IndexedFork::around(Fork::of_state(&state, Limits::default()), own);
-    assert_eq!(forecast::reasons(&mut present, own)[0], Blocker::Queue { pool: "main".into(), ahead: 120_003 });
+    assert_eq!(
+        forecast::reasons(&mut present, own)[0],
+        Blocker::Queue { pool: "main".into(), ahead: 120_003 }
+    );
 }

@@ -5,7 +5,7 @@ pub(crate) mod checkpoint;
 use std::{fs, path::Path, time::Instant};
 
 use anyhow::{Context, Result};
-use tidegate_tests::{CommandResult, TestCluster, TestHome};
+use tidegate_tests::{CommandResult, TestCluster, TestHome, percentile};
 
 use crate::report::{BenchFigure, BenchReport, FigureBound};
 
@@ -135,9 +135,7 @@ fn seconds_since(mark: &Path) -> Result<f64> {
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+    percentile(&mut values.collect::<Vec<_>>(), 50)
 }
 
 fn peak_mib(pid: i32) -> Result<f64> {

@@ -47,12 +47,9 @@ fn a_list_and_its_count_agree() {
         assert_eq!(names(&server, &format!("{filter}{order}")), expected, "{filter}{order}");
         assert_eq!(server.get(&format!("/runs:counts?{filter}")).json()["total"], expected.len(), "{filter}");
     }
-    for (filter, total) in [
-        ("since=1d", 4),
-        ("since=2999-01-01", 0),
-        ("before=1d", 0),
-        ("workspace=default", 4),
-    ] {
+    for (filter, total) in
+        [("since=1d", 4), ("since=2999-01-01", 0), ("before=1d", 0), ("workspace=default", 4)]
+    {
         assert_eq!(server.get(&format!("/runs:counts?{filter}")).json()["total"], total, "{filter}");
     }
     assert_eq!(server.get("/runs:counts?state=Failed").json()["states"], json!({"Queued": 3, "Canceled": 1}));

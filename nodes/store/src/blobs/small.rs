@@ -69,12 +69,17 @@ impl SmallBlobs {
     }
 
     /// Reads blobs in one transaction, and skips those that are missing or damaged.
-    pub(super) fn visit_intact(&self, digests: &[Digest], visit: &mut dyn FnMut(Digest, &[u8])) -> Result<(), StoreError> {
+    pub(super) fn visit_intact(
+        &self,
+        digests: &[Digest],
+        visit: &mut dyn FnMut(Digest, &[u8]),
+    ) -> Result<(), StoreError> {
         self.readers.read(|db| {
             let transaction = db.unchecked_transaction()?;
             let mut query = transaction.prepare_cached("SELECT data FROM small WHERE digest = ?1")?;
             for digest in digests {
-                let data: Option<Vec<u8>> = query.query_row([digest.as_bytes()], |row| row.get(0)).optional()?;
+                let data: Option<Vec<u8>> =
+                    query.query_row([digest.as_bytes()], |row| row.get(0)).optional()?;
                 if let Some(data) = data.filter(|data| Digest::of(data) == *digest) {
                     visit(*digest, &data);
                 }

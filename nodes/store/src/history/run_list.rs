@@ -97,7 +97,9 @@ impl RunHistory {
     pub fn matching_runs(&self, filter: &RunFilter) -> Result<Vec<RunId>, HistoryError> {
         Ok(self.inner.readers.read(|db| {
             let (query, values) = list_query(db, filter, None)?;
-            db.prepare_cached(&query)?.query_map(params_from_iter(values), |row| row.get(0).map(RunId))?.collect()
+            db.prepare_cached(&query)?
+                .query_map(params_from_iter(values), |row| row.get(0).map(RunId))?
+                .collect()
         })?)
     }
 
@@ -166,7 +168,8 @@ pub(super) fn list_query(
             conditions.add(&format!("r.run IN ({runs})"));
             add_endings(&mut conditions, &filter.endings);
             // Without the hint SQLite may scan an index, instead of looking up these few runs.
-            let query = format!("SELECT r.run FROM runs AS r NOT INDEXED {} ORDER BY r.run DESC", conditions.text);
+            let query =
+                format!("SELECT r.run FROM runs AS r NOT INDEXED {} ORDER BY r.run DESC", conditions.text);
             return Ok((query, conditions.values));
         }
     }
@@ -241,7 +244,9 @@ fn runs_with_tag(filter: &RunFilter, parameters: &mut QueryConditions) -> Option
 fn runs_of_experiment(filter: &RunFilter, parameters: &mut QueryConditions) -> Option<String> {
     let experiment = parameters.value(filter.experiment.clone()?);
     let workspaces = filter.workspace.clone().map_or(WORKSPACES.to_owned(), |name| parameters.value(name));
-    Some(format!("SELECT e.run FROM runs e WHERE e.workspace IN ({workspaces}) AND e.experiment = {experiment}"))
+    Some(format!(
+        "SELECT e.run FROM runs e WHERE e.workspace IN ({workspaces}) AND e.experiment = {experiment}"
+    ))
 }
 
 fn is_rare(db: &Connection, filter: &RunFilter, subquery: RunSubquery) -> rusqlite::Result<bool> {

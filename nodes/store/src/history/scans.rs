@@ -60,7 +60,9 @@ impl RunHistory {
     /// When the database cannot be read.
     pub fn runs_with_attempts(&self) -> Result<Vec<RunId>, HistoryError> {
         Ok(self.inner.readers.read(|db| {
-            db.prepare_cached("SELECT DISTINCT run FROM attempts")?.query_map([], |row| row.get(0).map(RunId))?.collect()
+            db.prepare_cached("SELECT DISTINCT run FROM attempts")?
+                .query_map([], |row| row.get(0).map(RunId))?
+                .collect()
         })?)
     }
 

@@ -105,7 +105,8 @@ impl State {
             return Err(Refusal::BadRun { run: name.to_owned(), reason });
         }
         // A run that starts after this one may read its outputs.
-        let successors = self.descendants(id).into_iter().chain([id]).flat_map(|run| self.runs.successors(run));
+        let successors =
+            self.descendants(id).into_iter().chain([id]).flat_map(|run| self.runs.successors(run));
         let newest_open = successors.filter(|(_, run)| run.ended.is_none()).max_by_key(|(id, _)| *id);
         if let Some((_, by)) = newest_open {
             return Err(Refusal::StillNeeded { run: name.to_owned(), by: by.name.to_string() });

@@ -30,7 +30,9 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     let home = TestHome::new()?;
     let _server = LoopbackSshd::start(&home, &sshd)?;
     let rounds = (0..ROUNDS).map(|_| round(&home, mib)).collect::<Result<Vec<_>>>()?;
-    let [rsync, synced, stored] = [0, 1, 2].map(|index| median(rounds.iter().map(|times| times[index])));
+    let rsync = median(rounds.iter().map(|times| times.rsync));
+    let synced = median(rounds.iter().map(|times| times.rsync + times.sync));
+    let stored = median(rounds.iter().map(|times| times.stored));
     let figures = vec![
         BenchFigure::new("large_rsync", rsync, "s"),
         BenchFigure::new("large_rsync_and_sync", synced, "s"),
@@ -40,8 +42,15 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.add(NAME, figures, None)
 }
 
-/// The seconds of `rsync`, of that with a sync, and from the end of a command until its checkpoint is stored.
-fn round(home: &TestHome, mib: u64) -> Result<[f64; 3]> {
+/// The seconds of one round.
+struct CheckpointRoundTimes {
+    rsync: f64,
+    sync: f64,
+    /// From the end of a command until its checkpoint is stored.
+    stored: f64,
+}
+
+fn round(home: &TestHome, mib: u64) -> Result<CheckpointRoundTimes> {
     let here = home.path().display();
     (0..4).try_for_each(|shard| write_random(home, &format!("shard-{shard}"), mib / 4))?;
     let rsync = shell(home, &format!("rsync -e 'ssh -F ssh_config' shard-* 127.0.0.1:{here}/copy/"))?;
@@ -55,10 +64,10 @@ fn round(home: &TestHome, mib: u64) -> Result<[f64; 3]> {
         "save",
         &format!("command: mv {here}/shard-* $TIDEGATE_CHECKPOINT_DIR && touch {here}/saved\ncompute: lab"),
     )?;
-    Ok([rsync, rsync + sync, seconds_since(&home.path().join("saved"))?])
+    Ok(CheckpointRoundTimes { rsync, sync, stored: seconds_since(&home.path().join("saved"))? })
 }
 
-/// An `sshd` that accepts only a key of its own. The file `ssh_config` leads to it.
+/// An `sshd` that accepts only a key of its own. Clients connect to it with the file `ssh_config`.
 struct LoopbackSshd(Child);
 
 impl LoopbackSshd {

@@ -19,7 +19,7 @@ const QUEUED: u64 = 100_000;
 /// Lists are compared with a queue that fills their page, since an empty list has nothing to show.
 const ONE_PAGE: u64 = 100;
 const TURNS: usize = 21;
-/// Time for the work that a command leaves behind, such as history or a request that it did not wait for.
+/// Time for the work that a command leaves behind, such as history, which is written after 100 ms.
 const SETTLE: Duration = Duration::from_millis(200);
 /// What the portal's first page asks for again when runs change.
 const PORTAL: [&str; 7] = [
@@ -52,9 +52,14 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         server.connect().post("/runs", &run("last".into(), "/bin/true", (64, 1024), 60))?;
     }
     figures.extend(command("list", &["run", "list"])?);
+    figures.extend(command("list_owner", &["run", "list", "--owner", "nobody"])?);
+    figures.extend(command("list_experiment", &["run", "list", "--experiment", "none"])?);
     figures.extend(command("show", &["run", "show", "last"])?);
     figures.extend(compare("portal", &servers, &|server| {
         let connection = server.connect();
+        // The portal refreshes only after a change, which also invalidates a part of the cached counts.
+        connection
+            .post("/runs", &run(format!("new-{}", rand::random::<u64>()), "/bin/true", (64, 1024), 60))?;
         PORTAL.iter().try_for_each(|path| connection.get(path).map(drop))
     })?);
     report.add("behind_queue", figures, None)

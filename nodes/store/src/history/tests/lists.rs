@@ -38,7 +38,10 @@ fn filters_narrow_and_combine() {
     for (filter, expected) in [
         (all.clone(), vec!["Delta", "gamma", "beta", "alpha"]),
         (RunFilter { experiment: Some("one".into()), ..all.clone() }, vec!["beta", "alpha"]),
-        (RunFilter { workspace: Some("default".into()), experiment: Some("one".into()), ..all.clone() }, vec!["beta", "alpha"]),
+        (
+            RunFilter { workspace: Some("default".into()), experiment: Some("one".into()), ..all.clone() },
+            vec!["beta", "alpha"],
+        ),
         (RunFilter { workspace: Some("other".into()), ..all.clone() }, vec![]),
         (
             RunFilter { pool: Some("cpu".into()), text: Some("A R".into()), ..all.clone() },
@@ -100,7 +103,8 @@ fn runs_can_be_excluded_or_selected_by_their_numbers() {
 fn several_endings_are_read_from_the_index_in_order() {
     let fixture = HistoryFixture::new();
     let db = rusqlite::Connection::open(fixture.folder.path().join("history.db")).unwrap();
-    let filter = RunFilter { endings: vec![Some(Ending::Failed), Some(Ending::Canceled)], ..RunFilter::default() };
+    let filter =
+        RunFilter { endings: vec![Some(Ending::Failed), Some(Ending::Canceled)], ..RunFilter::default() };
     let (query, _) = list_query(&db, &filter, None).unwrap();
     let mut plan = db.prepare(&format!("EXPLAIN QUERY PLAN {query}")).unwrap();
     let steps = plan.query_map([], |row| row.get::<_, String>("detail")).unwrap();

@@ -59,13 +59,14 @@ impl RunBlock {
         self.groups.get_or_init(|| {
             let mut groups = BTreeMap::new();
             for (id, run) in state.runs().by_id().range(self.ids.clone()) {
-                let group = groups.entry(GroupingKey::of(state, id, run)).or_insert_with_key(|key| AlikeRuns {
-                    ids: Vec::new(),
-                    state: key.state,
-                    pool: key.pool,
-                    earliest: run.submitted,
-                    latest: run.submitted,
-                });
+                let group =
+                    groups.entry(GroupingKey::of(state, id, run)).or_insert_with_key(|key| AlikeRuns {
+                        ids: Vec::new(),
+                        state: key.state,
+                        pool: key.pool,
+                        earliest: run.submitted,
+                        latest: run.submitted,
+                    });
                 group.ids.push(id);
                 group.earliest = group.earliest.min(run.submitted);
                 group.latest = group.latest.max(run.submitted);
@@ -105,7 +106,8 @@ struct GroupingKey<'a> {
 impl<'a> GroupingKey<'a> {
     fn of(state: &'a State, id: RunId, run: &'a Run) -> GroupingKey<'a> {
         let elements = run.elements.counts();
-        let is_queued = run.has_pool() && !run.cancel_requested && elements.waiting > 0 && elements.placed == 0;
+        let is_queued =
+            run.has_pool() && !run.cancel_requested && elements.waiting > 0 && elements.placed == 0;
         GroupingKey {
             state: run.ending().map(ending_state).or(is_queued.then_some(RunState::Queued)),
             workspace: run.workspace,

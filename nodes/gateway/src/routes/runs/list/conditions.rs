@@ -144,7 +144,9 @@ impl StateConditions {
     }
 
     fn in_period(&self, id: RunId) -> Option<&Run> {
-        self.state.run(id).filter(|run| self.is_late_enough(run.submitted) && self.is_early_enough(run.submitted))
+        self.state
+            .run(id)
+            .filter(|run| self.is_late_enough(run.submitted) && self.is_early_enough(run.submitted))
     }
 
     fn is_late_enough(&self, submitted: WallMicros) -> bool {

@@ -12,9 +12,9 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::Arc;
 use tidegate_api::RunState;
+use tidegate_scheduler::Core;
 use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::Core;
 use tidegate_store::{HistoryCursor, HistoryPage, RunFilter, RunHistory, RunRow};
 
 /// Placed runs whose state is read from the core at once.
@@ -77,12 +77,14 @@ impl<'a> RunSearch<'a> {
         from: Option<HistoryCursor>,
         limit: u32,
     ) -> Result<HistoryPage<RunRow>, ApiError> {
-        let states: Vec<RunState> = self.states.iter().copied().filter(|state| !needs_attempt(state)).collect();
+        let states: Vec<RunState> =
+            self.states.iter().copied().filter(|state| !needs_attempt(state)).collect();
         let placed: HashSet<RunId> = self.placed.iter().copied().collect();
         let conditions = Arc::clone(&self.conditions);
         let read = move |history: &RunHistory| {
             if conditions.needs_history() {
-                let filter = RunFilter { endings: states.iter().map(ending).collect(), ..conditions.filter.clone() };
+                let filter =
+                    RunFilter { endings: states.iter().map(ending).collect(), ..conditions.filter.clone() };
                 let except = |run| placed.contains(&run) || conditions.matching(run).is_none();
                 return Ok(history.runs_except(except, &filter, from, limit)?);
             }

@@ -17,7 +17,8 @@ const RUNS: u64 = 2500;
 const POOLS: [&str; 2] = ["cpu", "gpu"];
 const OWNERS: [&str; 2] = ["ann", "ben"];
 const TEAMS: [&str; 2] = ["nlp", "vision"];
-const STATES: [RunState; 4] = [RunState::Queued, RunState::Running, RunState::CancelRequested, RunState::Canceled];
+const STATES: [RunState; 4] =
+    [RunState::Queued, RunState::Running, RunState::CancelRequested, RunState::Canceled];
 
 fn request(command: ClientCommand) -> Command {
     Command::Client { key: None, command }
@@ -54,7 +55,11 @@ fn change(state: &State, random: &mut StdRng) -> Command {
         0..2 => request(ClientCommand::Cancel(RunSelector { workspace, run, element: None })),
         2 => request(ClientCommand::Retry(RunSelector { workspace, run, element: None })),
         3 => request(ClientCommand::DeleteRun { workspace, run }),
-        4 => request(ClientCommand::SetRun { workspace, run, settings: vec![RunSetting::Team(pick(TEAMS, random))] }),
+        4 => request(ClientCommand::SetRun {
+            workspace,
+            run,
+            settings: vec![RunSetting::Team(pick(TEAMS, random))],
+        }),
         5..7 => {
             let slot = Slot { run: RunId(number), element: 0 };
             Command::Plan(PlanCommand::Start { slot, node: NodeId(1), devices: Default::default() })
