@@ -87,6 +87,14 @@ impl FolderTree {
             .min_by_key(|directory| directory.len())
     }
 
+    /// A file of an MLflow model, if it is smaller than `limit`. Looks only beside the outermost `MLmodel`, because a model
+    /// may contain other models.
+    pub fn model_file(&self, name: &str, limit: u64) -> Option<Digest> {
+        let wanted = format!("{}{name}", self.directory_with("MLmodel")?);
+        let (_, digest, size) = self.files().find(|(path, ..)| *path == wanted)?;
+        (size < limit).then_some(digest)
+    }
+
     /// All entries, sorted by path.
     pub fn entries(&self) -> &[TreeEntry] {
         &self.entries

@@ -10,7 +10,7 @@ use tidegate_reconcile::runs::outputs;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_spec::{EXAMPLE_FILE_BYTES, EXAMPLE_FILES, example_request};
-use tidegate_store::{Digest, FolderTree};
+use tidegate_store::Digest;
 
 /// Returns a request that the MLflow model of a deployment takes.
 #[utoipa::path(operation_id = "get_example_request", tag = "deployments",
@@ -44,7 +44,7 @@ async fn of_model(app: &App, model: Digest) -> ApiResult<Option<String>> {
     let (tree, _memory) = outputs::tree(app, model).await?;
     let mut texts = BTreeMap::new();
     for name in EXAMPLE_FILES {
-        if let Some(digest) = small_file(&tree, name)
+        if let Some(digest) = tree.model_file(name, EXAMPLE_FILE_BYTES)
             && let Some(bytes) = app.controller.blobs().get(digest).await?
         {
             texts.insert(name.to_owned(), String::from_utf8_lossy(&bytes).into_owned());
@@ -54,17 +54,10 @@ async fn of_model(app: &App, model: Digest) -> ApiResult<Option<String>> {
     Ok(example.map(|request| request.to_string()))
 }
 
-/// Looks only beside the outermost `MLmodel`, because a model may contain other models that take other requests.
-fn small_file(model: &FolderTree, name: &str) -> Option<Digest> {
-    let wanted = format!("{}{name}", model.directory_with("MLmodel")?);
-    let (_, digest, size) = model.files().find(|(path, ..)| *path == wanted)?;
-    (size < EXAMPLE_FILE_BYTES).then_some(digest)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_store::{TreeEntry, TreeKind};
+    use tidegate_store::{FolderTree, TreeEntry, TreeKind};
 
     #[test]
     fn the_example_of_a_nested_model_is_not_used() {
@@ -75,7 +68,7 @@ mod tests {
         let mut entries = vec![TreeEntry { path: "Encoder".to_owned(), kind: TreeKind::Dir }];
         entries.extend(["Encoder/MLmodel", "Encoder/serving_input_example.json", "MLmodel"].map(file));
         let model = FolderTree::new(entries).unwrap();
-        assert_eq!(small_file(&model, "MLmodel"), Some(Digest::of(b"MLmodel")));
-        assert_eq!(small_file(&model, "serving_input_example.json"), None);
+        assert_eq!(model.model_file("MLmodel", EXAMPLE_FILE_BYTES), Some(Digest::of(b"MLmodel")));
+        assert_eq!(model.model_file("serving_input_example.json", EXAMPLE_FILE_BYTES), None);
     }
 }

@@ -10,10 +10,7 @@ use tidegate_store::FolderTree;
 pub(super) fn example(client: &Client, job: &Value) -> Option<Value> {
     let tree = job["inputs"]["model"]["path"].as_str()?.strip_prefix("tree:")?.parse().ok()?;
     let tree = FolderTree::decode(&list_blob(client, "the model", tree).ok()?).ok()?;
-    let read = |name: &str| {
-        let (_, digest, _) =
-            tree.files().find(|(path, _, size)| path.ends_with(name) && *size < EXAMPLE_FILE_BYTES)?;
-        String::from_utf8(list_blob(client, name, digest).ok()?).ok()
-    };
-    example_request(&read)
+    example_request(&|name| {
+        String::from_utf8(list_blob(client, name, tree.model_file(name, EXAMPLE_FILE_BYTES)?).ok()?).ok()
+    })
 }
