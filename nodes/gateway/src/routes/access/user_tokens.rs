@@ -93,7 +93,9 @@ pub(crate) async fn revoke(
             "the default token cannot be revoked; replace it with `tidegate user token {name:.300}`"
         )));
     }
-    app.ask(&caller, key, ClientCommand::ChangeUser(UserChange::RevokeToken { name, token_name })).await?;
+    // Truncate the names, as `create` does.
+    let change = UserChange::RevokeToken { name: format!("{name:.300}"), token_name: format!("{token_name:.300}") };
+    app.ask(&caller, key, ClientCommand::ChangeUser(change)).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
