@@ -40,6 +40,8 @@ const AT_ONCE: usize = 8;
 /// Limits the calls of py-spy on the node, however many people ask.
 static CALLS: Semaphore = Semaphore::const_new(AT_ONCE);
 const CALL_LIMIT: Duration = Duration::from_secs(8);
+/// A controller waits for 30 seconds, so it still gets the stacks that were read within this time.
+const DUMP_LIMIT: Duration = Duration::from_secs(25);
 /// The process is not paused, so a stack can change while it is read.
 const TRIES: usize = 4;
 const MAX_PROCESSES: usize = 128;
@@ -54,6 +56,8 @@ enum DumpError {
     NotInstalled,
     #[error("the run has no Python process")]
     NoPython,
+    #[error("reading the stacks took more than {0} s, so the remaining processes are left out")]
+    TimedOut(u64),
     #[error(
         "the agent may not read it; run the agent as root, or set the sysctl `kernel.yama.ptrace_scope` to 0"
     )]
@@ -71,7 +75,8 @@ enum DumpError {
 /// Returns an encoded [`StackDump`], which also says what has gone wrong.
 pub(crate) async fn take(command: Result<RunningCommand, EnterRefusal>) -> Vec<u8> {
     let mut dump = StackDump { taken: AgentClock.now().wall, ..StackDump::default() };
-    if let Err(error) = fill(&mut dump, command).await {
+    let filled = tokio::time::timeout(DUMP_LIMIT, fill(&mut dump, command)).await;
+    if let Err(error) = filled.unwrap_or(Err(DumpError::TimedOut(DUMP_LIMIT.as_secs()))) {
         dump.problems.push(error.to_string());
     }
     stored::write(&dump)
@@ -119,9 +124,14 @@ async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal
     let program = &find_py_spy().ok_or(DumpError::NotInstalled)?;
     let calls = processes.iter().copied().take(MAX_PROCESSES).map(|process| async move {
         // The semaphore is never closed.
-        let _permit = CALLS.acquire().await;
+        let permit = CALLS.acquire().await;
         let program = program.clone();
-        (process, detached(move || dump_process(&program, process)).await)
+        let call = move || {
+            // The thread holds the permit, because py-spy keeps running when the dump times out.
+            let _permit = permit;
+            dump_process(&program, process)
+        };
+        (process, detached(call).await)
     });
     let mut answers = stream::iter(calls).buffered(AT_ONCE);
     let mut left_out = processes.len().saturating_sub(MAX_PROCESSES);
