@@ -20,11 +20,23 @@ pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError>
     let mut report = checks::check(&ask_all(client, first));
     let has_failed = report.items.iter().any(|finding| finding.result == Severity::Failed);
     // The list needs a leader, whose absence the other checks report.
-    if !has_failed && let Ok(workspaces) = client.clone().without_retries().workspaces() {
-        report.items.extend(workspaces.items.iter().filter_map(full_workspace));
+    if !has_failed {
+        match client.clone().without_retries().workspaces() {
+            Ok(workspaces) => report.items.extend(workspaces.items.iter().filter_map(full_workspace)),
+            Err(error) => report.items.push(unchecked_storage(&error)),
+        }
     }
     format.print(&report, text)?;
     if has_failed { Err(CliError::Command(1)) } else { Ok(()) }
+}
+
+fn unchecked_storage(error: &ClientError) -> DoctorFinding {
+    DoctorFinding {
+        check: "workspaces",
+        result: Severity::Warning,
+        text: format!("storage limits were not checked, because the workspaces cannot be listed: {error}"),
+        remedy: "run `tidegate doctor` again".to_owned(),
+    }
 }
 
 fn full_workspace(workspace: &WorkspaceView) -> Option<DoctorFinding> {
