@@ -1,6 +1,6 @@
 //! The goodput in `tidegate run show`.
 
-use crate::error::CliError;
+use crate::output::note;
 use crate::table::span;
 use tidegate_api::{GoodputView, RunDetails, RunGoodput};
 use tidegate_client::{Client, ClientError};
@@ -8,14 +8,18 @@ use tidegate_client::{Client, ClientError};
 /// The server reads every attempt, which would make `run show` slow for a larger array.
 const MAX_ELEMENTS: u32 = 10_000;
 
-/// `None` for a very large array, and if the server is of an earlier release.
-pub(super) fn fetch(client: &Client, details: &RunDetails) -> Result<Option<RunGoodput>, CliError> {
+/// `None` for a very large array, if the server is of an earlier release, and with a warning if the request fails.
+pub(super) fn fetch(client: &Client, details: &RunDetails) -> Option<RunGoodput> {
     if details.summary.count > MAX_ELEMENTS {
-        return Ok(None);
+        return None;
     }
     match client.run_goodput(&details.summary.name) {
-        Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
-        goodput => Ok(Some(goodput?)),
+        Err(ClientError::Refused(problem)) if problem.status == 404 => None,
+        Err(error) => {
+            note(format!("warning: the run's goodput cannot be shown: {error}"));
+            None
+        }
+        Ok(goodput) => Some(goodput),
     }
 }
 

@@ -61,7 +61,7 @@ impl RunShowArgs {
             };
         let has_failures = details.summary.count > 1 && details.summary.elements.failed > 0;
         let failures = (has_failures && !is_chosen).then(|| failures_of(client, &name)).transpose()?;
-        let goodput = goodput::fetch(client, &details)?;
+        let goodput = goodput::fetch(client, &details);
         let failed = failures.iter().flatten().next().and_then(|group| group.elements.first().copied());
         let stalled = stacks::stalled_element(&details.summary).or_else(|| goodput.as_ref()?.stalled_element);
         // Programs get element 0, as for runs without failures.
