@@ -87,6 +87,15 @@ fn a_password_is_not_copied() {
 }
 
 #[test]
+fn a_resubmission_and_its_dry_run_warn_that_the_shell_is_not_copied() {
+    let server = with_shell_of_ann();
+    for path in ["/runs/first/resubmit/dry-run", "/runs/first/resubmit"] {
+        let answer = server.post(path, &json!({}));
+        assert!(answer.json()["warnings"].to_string().contains("the shell variables of ann"), "{answer:?}");
+    }
+}
+
+#[test]
 fn copies_through_azure_lack_the_shell_of_another_user() {
     let server = with_shell_of_ann();
     for (original, copy, stored) in [

@@ -31,18 +31,21 @@ pub(crate) async fn dry_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    predict(&app, &caller, key, scope.of_run(request.into_inner().0)).await
+    predict(&app, &caller, key, scope.of_run(request.into_inner().0), Vec::new()).await
 }
 
+/// Answers a dry run. `extra_warnings` are added to those of admission.
 pub(super) async fn predict(
     app: &App,
     caller: &Caller,
     key: IdempotencyKey,
     request: SubmitRequest,
+    extra_warnings: Vec<String>,
 ) -> ApiResult {
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
     let AdmittedJob { mut job, mut warnings, plan } =
         admit_request(app, caller, &submissions, request, &|| key.run_name(0)).await?;
+    warnings.extend(extra_warnings);
     if let Some(plan) = plan {
         let Some(trials) = preview::as_array(app, &submissions, (&job, &plan), &mut warnings).await? else {
             let preview = pipeline_preview::preview(app, &submissions, *job, &plan, warnings).await?;

@@ -68,8 +68,9 @@ pub(crate) async fn dry_run(
     wanted: JsonBody<ResubmitRequest>,
 ) -> ApiResult {
     let copy = copy_of(&app, &caller, &scope, &name).await?;
+    let warnings = copy.warnings.clone();
     let request = changed_request(copy, wanted.into_inner().0).await?;
-    predict(&app, &caller, key, scope.of_run(request)).await
+    predict(&app, &caller, key, scope.of_run(request), warnings).await
 }
 
 async fn changed_request(copy: JobCopy, wanted: ResubmitRequest) -> ApiResult<SubmitRequest> {
