@@ -33,16 +33,44 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(100);
 const PROMPT_CONTENT: [&str; 4] =
     [PROMPT, "mlflow.prompt.text", "_mlflow_prompt_type", "_mlflow_prompt_response_format"];
 
+/// What a route changes: a registered model, or one of its versions.
+#[derive(Clone, Copy)]
+enum RegistryTarget {
+    Model,
+    Version,
+}
+
+/// Models and prompts share one namespace.
+#[derive(Clone, Copy)]
+enum RegistryKind {
+    Model,
+    Prompt,
+}
+
+impl RegistryKind {
+    fn of(labels: &Labels) -> Self {
+        if is_prompt(labels) { Self::Prompt } else { Self::Model }
+    }
+
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Model => "registered model",
+            Self::Prompt => "prompt",
+        }
+    }
+}
+
 pub(super) fn routes() -> Vec<Route> {
+    use RegistryTarget::{Model, Version};
     vec![
         route(Method::POST, "registered-models/create", Contributor, create),
         route(Method::GET, "registered-models/get", Reader, get),
         route(Method::GET, "registered-models/search", Reader, view::search_models),
         route(Method::POST, "registered-models/rename", Contributor, rename),
-        route(Method::PATCH, "registered-models/update", Contributor, |call, key| describe(call, key, false)),
-        route(Method::DELETE, "registered-models/delete", Contributor, |call, key| delete(call, key, false)),
-        route(Method::POST, "registered-models/set-tag", Contributor, |call, key| tag(call, key, false)),
-        route(Method::DELETE, "registered-models/delete-tag", Contributor, |call, key| tag(call, key, false)),
+        route(Method::PATCH, "registered-models/update", Contributor, |call, key| describe(call, key, Model)),
+        route(Method::DELETE, "registered-models/delete", Contributor, |call, key| delete(call, key, Model)),
+        route(Method::POST, "registered-models/set-tag", Contributor, |call, key| tag(call, key, Model)),
+        route(Method::DELETE, "registered-models/delete-tag", Contributor, |call, key| tag(call, key, Model)),
         route(Method::GET, "registered-models/get-latest-versions", Reader, latest_versions),
         route(Method::POST, "registered-models/get-latest-versions", Reader, latest_versions),
         route(Method::GET, "registered-models/alias", Reader, by_alias),
@@ -51,10 +79,10 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::POST, "model-versions/create", Contributor, create_version),
         route(Method::GET, "model-versions/get", Reader, get_version),
         route(Method::GET, "model-versions/search", Reader, view::search_versions),
-        route(Method::PATCH, "model-versions/update", Contributor, |call, key| describe(call, key, true)),
-        route(Method::DELETE, "model-versions/delete", Contributor, |call, key| delete(call, key, true)),
-        route(Method::POST, "model-versions/set-tag", Contributor, |call, key| tag(call, key, true)),
-        route(Method::DELETE, "model-versions/delete-tag", Contributor, |call, key| tag(call, key, true)),
+        route(Method::PATCH, "model-versions/update", Contributor, |call, key| describe(call, key, Version)),
+        route(Method::DELETE, "model-versions/delete", Contributor, |call, key| delete(call, key, Version)),
+        route(Method::POST, "model-versions/set-tag", Contributor, |call, key| tag(call, key, Version)),
+        route(Method::DELETE, "model-versions/delete-tag", Contributor, |call, key| tag(call, key, Version)),
         route(Method::POST, "model-versions/transition-stage", Contributor, transition),
         route(Method::GET, "model-versions/get-download-uri", Reader, files::download_uri),
         route(Method::GET, "/model-versions/get-artifact", Reader, files::download),
@@ -95,8 +123,12 @@ impl MlflowCall {
     }
 
     /// The name, and for the routes of versions the version.
-    fn model_target(&self, is_version: bool) -> ApiResult<(&str, Option<String>)> {
-        Ok((self.model_name("name")?, is_version.then(|| self.model_version()).transpose()?))
+    fn model_target(&self, target: RegistryTarget) -> ApiResult<(&str, Option<String>)> {
+        let name = self.model_name("name")?;
+        match target {
+            RegistryTarget::Model => Ok((name, None)),
+            RegistryTarget::Version => Ok((name, Some(self.model_version()?))),
+        }
     }
 
     /// The author, the tags and the description of something new.
@@ -155,7 +187,7 @@ impl MlflowCall {
         }
         reply.map_err(|problem| match (problem.word(), &change) {
             ("unknown-asset", _) => unknown(name, change.version()),
-            ("name-conflict", AssetChange::Rename { to }) => taken(to, [false, false]),
+            ("name-conflict", AssetChange::Rename { to }) => taken(to, RegistryKind::Model, RegistryKind::Model),
             _ => problem,
         })
     }
@@ -168,15 +200,15 @@ fn unknown(name: &str, version: Option<&str>) -> ApiError {
     })
 }
 
-/// `are_prompts` says what the new and the known one are.
-fn taken(name: &str, are_prompts: [bool; 2]) -> ApiError {
-    let [new, known] = are_prompts.map(|is_prompt| if is_prompt { "prompt" } else { "registered model" });
-    exists(match are_prompts {
-        [false, false] => format!("Registered Model (name={name}) already exists."),
-        [true, true] => format!("Prompt (name={name}) already exists."),
+fn taken(name: &str, new: RegistryKind, known: RegistryKind) -> ApiError {
+    exists(match (new, known) {
+        (RegistryKind::Model, RegistryKind::Model) => format!("Registered Model (name={name}) already exists."),
+        (RegistryKind::Prompt, RegistryKind::Prompt) => format!("Prompt (name={name}) already exists."),
         _ => format!(
-            "Tried to create a {new} with name '{name}', but the name is already taken by a {known}. MLflow does not allow \
-             creating a model and a prompt with the same name."
+            "Tried to create a {} with name '{name}', but the name is already taken by a {}. MLflow does not allow \
+             creating a model and a prompt with the same name.",
+            new.noun(),
+            known.noun()
         ),
     })
 }
@@ -205,11 +237,12 @@ fn label(version: Option<String>, key: String, value: Option<String>) -> AssetCh
 async fn create(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     let name = call.model_name("name")?;
     let labels = call.model_labels()?;
-    let is_new_prompt = is_prompt(&labels);
+    let new = RegistryKind::of(&labels);
     match call.change_model(key, name, AssetChange::Create { labels }).await {
         Ok(_) => call.show_model(name, None).await,
         Err(problem) if problem.word() == "name-conflict" => {
-            Err(taken(name, [is_new_prompt, call.names_prompt(name).await?]))
+            let known = if call.names_prompt(name).await? { RegistryKind::Prompt } else { RegistryKind::Model };
+            Err(taken(name, new, known))
         }
         Err(problem) => Err(problem),
     }
@@ -232,25 +265,25 @@ async fn rename(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     call.show_model(to, None).await
 }
 
-async fn describe(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResult {
-    let (name, version) = call.model_target(is_version)?;
+async fn describe(call: MlflowCall, key: IdempotencyKey, target: RegistryTarget) -> ApiResult {
+    let (name, version) = call.model_target(target)?;
     let text = call.filled("description")?;
     call.change_model(key, name, label(version.clone(), DESCRIPTION.to_owned(), text.map(str::to_owned)))
         .await?;
     call.show_model(name, version.as_deref()).await
 }
 
-async fn delete(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResult {
-    let (name, version) = call.model_target(is_version)?;
+async fn delete(call: MlflowCall, key: IdempotencyKey, target: RegistryTarget) -> ApiResult {
+    let (name, version) = call.model_target(target)?;
     call.change_model(key, name, AssetChange::Delete { version }).await?;
     answer(json!({}))
 }
 
 /// Sets or deletes a tag.
-async fn tag(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResult {
-    let (name, version) = call.model_target(is_version)?;
+async fn tag(call: MlflowCall, key: IdempotencyKey, target: RegistryTarget) -> ApiResult {
+    let (name, version) = call.model_target(target)?;
     let tag = call.required("key")?;
-    if is_version && PROMPT_CONTENT.contains(&tag) && call.names_prompt(name).await? {
+    if version.is_some() && PROMPT_CONTENT.contains(&tag) && call.names_prompt(name).await? {
         return Err(invalid(format!(
             "Tag '{tag}' is set when the prompt version is registered and cannot be modified or deleted. Register a new prompt \
              version to change it."
