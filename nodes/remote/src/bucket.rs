@@ -206,7 +206,10 @@ impl Rclone {
                 before = all;
             }
             match pauses.next() {
-                Some(pause) if !fault.is_lasting() => std::thread::sleep(*pause),
+                Some(pause) if !fault.is_lasting() => {
+tracing::debug!(?pause, files = all.files, "retrying a transfer");
+std::thread::sleep(*pause);
+}
                 _ => return Err(fault),
             }
         }

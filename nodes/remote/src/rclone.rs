@@ -207,6 +207,8 @@ impl Rclone {
         command: &mut Command,
     ) -> Result<(OwnedChild, Receiver<RcloneLine>), RemoteFault> {
         let mut child = OwnedChild(command.spawn().map_err(RemoteFault::at(&self.program))?);
+        // The options and rclone's own log can contain secrets, so they are not traced.
+        tracing::debug!(pid = child.0.id(), path = %self.target, "started rclone");
         let (sender, lines) = mpsc::channel();
         let log = child.0.stderr.take();
         let read = move || {
@@ -284,6 +286,7 @@ impl Rclone {
         }
         on_moved(moved);
         let status = child.0.wait().map_err(RemoteFault::failed)?;
+        tracing::debug!(pid = child.0.id(), %status, bytes = moved.bytes, files = moved.files, "rclone ended");
         match &report.first_error {
             _ if status.success() => Ok(()),
             Some(line) => Err(self.fault(line)),

@@ -73,6 +73,9 @@ impl Remote {
             StoreDriver::Web(web) => web.list(),
             StoreDriver::Rclone(rclone) => rclone.list(depth, on_moved),
         };
+        if let Ok(listing) = &listed {
+            tracing::debug!(entries = listing.entries.len(), "listed a path of a datastore");
+        }
         listed.map_err(|fault| self.error(fault))
     }
 

@@ -111,7 +111,10 @@ impl WebFile {
                 most = have;
             }
             match pauses.next() {
-                Some(pause) if !fault.is_lasting() => std::thread::sleep(*pause),
+                Some(pause) if !fault.is_lasting() => {
+tracing::debug!(?pause, bytes = have, "retrying a download");
+std::thread::sleep(*pause);
+}
                 _ => return Err(fault),
             }
         }
