@@ -42,11 +42,24 @@ pub fn ask(command: &mut Command, limit: Duration) -> io::Result<CommandAnswer> 
 
 /// Gives a command its input, and returns what it has printed, up to 16 MiB on each stream. It must end within the time limit.
 pub fn exchange(command: &mut Command, input: Vec<u8>, limit: Duration) -> io::Result<Output> {
-    fn read(stream: Option<impl Read + Send + 'static>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
+    exchange_up_to(command, input, limit, 16 << 20)
+}
+
+/// Like [`exchange`], but reads up to `max_bytes` of each stream.
+pub fn exchange_up_to(
+    command: &mut Command,
+    input: Vec<u8>,
+    limit: Duration,
+    max_bytes: u64,
+) -> io::Result<Output> {
+    fn read(
+        stream: Option<impl Read + Send + 'static>,
+        max_bytes: u64,
+    ) -> mpsc::Receiver<io::Result<Vec<u8>>> {
         let (sender, receiver) = mpsc::channel();
         thread::spawn(move || {
             let mut bytes = Vec::new();
-            let read = stream.map_or(Ok(0), |stream| stream.take(16 << 20).read_to_end(&mut bytes));
+            let read = stream.map_or(Ok(0), |stream| stream.take(max_bytes).read_to_end(&mut bytes));
             // The receiver is gone if the time limit has passed.
             drop(sender.send(read.map(|_| bytes)));
         });
@@ -56,8 +69,8 @@ pub fn exchange(command: &mut Command, input: Vec<u8>, limit: Duration) -> io::R
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.process_group(0).spawn()?;
     let stdin = child.stdin.take();
-    let stdout = read(child.stdout.take());
-    let stderr = read(child.stderr.take());
+    let stdout = read(child.stdout.take(), max_bytes);
+    let stderr = read(child.stderr.take(), max_bytes);
     // A command need not read its input.
     thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(&input)));
     let status = wait_or_kill(child, deadline, limit)?;

@@ -207,9 +207,9 @@ impl Rclone {
             }
             match pauses.next() {
                 Some(pause) if !fault.is_lasting() => {
-tracing::debug!(?pause, files = all.files, "retrying a transfer");
-std::thread::sleep(*pause);
-}
+                    tracing::debug!(?pause, files = all.files, "retrying a transfer");
+                    std::thread::sleep(*pause);
+                }
                 _ => return Err(fault),
             }
         }

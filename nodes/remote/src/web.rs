@@ -112,9 +112,9 @@ impl WebFile {
             }
             match pauses.next() {
                 Some(pause) if !fault.is_lasting() => {
-tracing::debug!(?pause, bytes = have, "retrying a download");
-std::thread::sleep(*pause);
-}
+                    tracing::debug!(?pause, bytes = have, "retrying a download");
+                    std::thread::sleep(*pause);
+                }
                 _ => return Err(fault),
             }
         }

@@ -151,6 +151,7 @@ pub fn scan_folder_with(
             walk::walk(&root, folder, "", &ignored, IgnoreVerdict::default(), options.unsupported)?
         }
     };
+    ignored.check_git()?;
     if options.ignore != IgnoreRules::Nothing {
         credentials::leave_out(folder, &mut found)?;
     }
@@ -175,7 +176,9 @@ pub fn scan_folder_with(
 /// As [`scan_folder`], except for errors in reading files.
 pub fn preview_code(folder: &Path, code: CodeRules<'_>) -> Result<(Vec<IgnoredPath>, Vec<u64>), ScanError> {
     refuse_home(folder)?;
-    let mut found = follow::gather(folder, &IgnoreFile::read(folder, code)?)?;
+    let ignored = IgnoreFile::read(folder, code)?;
+    let mut found = follow::gather(folder, &ignored)?;
+    ignored.check_git()?;
     credentials::leave_out(folder, &mut found)?;
     Ok((found.ignored, found.files.iter().map(|file| file.size).collect()))
 }

@@ -6,16 +6,27 @@
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use ignore::gitignore::Gitignore;
+use tidegate_os::command::exchange_up_to;
+
+use super::ScanError;
+
+/// Long enough for a large repository on a network file system.
+const GIT_LIMIT: Duration = Duration::from_secs(300);
+/// Git also lists every untracked file.
+const MAX_STATUS_BYTES: u64 = 1 << 30;
 
 pub(super) struct GitIgnores {
     /// The scanned folder, without links in its path.
     folder: PathBuf,
     known: RefCell<HashMap<PathBuf, FolderIgnores>>,
+    timeout: RefCell<Option<ScanError>>,
 }
 
 /// What one folder says about the paths below it.
@@ -29,7 +40,12 @@ struct FolderIgnores {
 
 impl GitIgnores {
     pub(super) fn new(folder: PathBuf) -> GitIgnores {
-        GitIgnores { folder, known: RefCell::default() }
+        GitIgnores { folder, known: RefCell::default(), timeout: RefCell::default() }
+    }
+
+    /// Fails if git has timed out, because the scan could then include files that only git knows to be ignored.
+    pub(super) fn check_answered(&self) -> Result<(), ScanError> {
+        self.timeout.take().map_or(Ok(()), Err)
     }
 
     /// Whether git ignores `path`, whose folder it does not ignore.
@@ -74,11 +90,21 @@ impl GitIgnores {
     }
 
     fn ask_git(&self, repository: &Path) -> Option<HashSet<PathBuf>> {
+        if self.timeout.borrow().is_some() {
+            return None;
+        }
         let start = if repository.starts_with(&self.folder) { repository } else { &self.folder };
         let mut git = Command::new("git");
         git.current_dir(start).args(["--no-optional-locks", "status", "--porcelain", "-z", "--no-renames"]);
         git.args(["--ignored=matching", "--untracked-files=all", "--ignore-submodules=all", "."]);
-        let answer = git.output().ok().filter(|answer| answer.status.success())?.stdout;
+        let answer = match exchange_up_to(&mut git, Vec::new(), GIT_LIMIT, MAX_STATUS_BYTES) {
+            Ok(answer) if answer.status.success() => answer.stdout,
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                *self.timeout.borrow_mut() = Some(ScanError::io("run `git status` in", start, "", error));
+                return None;
+            }
+            Ok(_) | Err(_) => return None,
+        };
         let ignored = answer.split(|byte| *byte == 0).filter_map(|line| line.strip_prefix(b"!! "));
         let listed: HashSet<PathBuf> = ignored.map(|path| repository.join(OsStr::from_bytes(path))).collect();
         // If the scanned folder is ignored as a whole, git names nothing in it.

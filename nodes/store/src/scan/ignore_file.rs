@@ -84,6 +84,11 @@ impl IgnoreFile {
         Ok(read)
     }
 
+    /// Fails if git has timed out. Call it after all paths have been judged.
+    pub(super) fn check_git(&self) -> Result<(), ScanError> {
+        self.0.as_ref().and_then(|rules| rules.git.as_ref()).map_or(Ok(()), GitIgnores::check_answered)
+    }
+
     /// Whether a path stays although it is left out by default for this reason: a download that the command names.
     pub(super) fn is_needed(&self, path: &str, reason: &str) -> bool {
         reason == DOWNLOAD

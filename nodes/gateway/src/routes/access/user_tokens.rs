@@ -94,7 +94,8 @@ pub(crate) async fn revoke(
         )));
     }
     // Truncate the names, as `create` does.
-    let change = UserChange::RevokeToken { name: format!("{name:.300}"), token_name: format!("{token_name:.300}") };
+    let change =
+        UserChange::RevokeToken { name: format!("{name:.300}"), token_name: format!("{token_name:.300}") };
     app.ask(&caller, key, ClientCommand::ChangeUser(change)).await?;
     Ok(HttpResponse::NoContent().finish())
 }

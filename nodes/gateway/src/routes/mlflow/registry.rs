@@ -187,7 +187,9 @@ impl MlflowCall {
         }
         reply.map_err(|problem| match (problem.word(), &change) {
             ("unknown-asset", _) => unknown(name, change.version()),
-            ("name-conflict", AssetChange::Rename { to }) => taken(to, RegistryKind::Model, RegistryKind::Model),
+            ("name-conflict", AssetChange::Rename { to }) => {
+                taken(to, RegistryKind::Model, RegistryKind::Model)
+            }
             _ => problem,
         })
     }
@@ -202,7 +204,9 @@ fn unknown(name: &str, version: Option<&str>) -> ApiError {
 
 fn taken(name: &str, new: RegistryKind, known: RegistryKind) -> ApiError {
     exists(match (new, known) {
-        (RegistryKind::Model, RegistryKind::Model) => format!("Registered Model (name={name}) already exists."),
+        (RegistryKind::Model, RegistryKind::Model) => {
+            format!("Registered Model (name={name}) already exists.")
+        }
         (RegistryKind::Prompt, RegistryKind::Prompt) => format!("Prompt (name={name}) already exists."),
         _ => format!(
             "Tried to create a {} with name '{name}', but the name is already taken by a {}. MLflow does not allow \
@@ -241,7 +245,8 @@ async fn create(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     match call.change_model(key, name, AssetChange::Create { labels }).await {
         Ok(_) => call.show_model(name, None).await,
         Err(problem) if problem.word() == "name-conflict" => {
-            let known = if call.names_prompt(name).await? { RegistryKind::Prompt } else { RegistryKind::Model };
+            let known =
+                if call.names_prompt(name).await? { RegistryKind::Prompt } else { RegistryKind::Model };
             Err(taken(name, new, known))
         }
         Err(problem) => Err(problem),
