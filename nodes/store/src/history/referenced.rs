@@ -258,6 +258,17 @@ impl<'a> ReferencedBlobs<'a> {
         self.unreadable.get_or_insert_with(|| HistoryError::Unreadable { what, reason: error.to_string() });
     }
 
+    /// Reads a tree or specification. Damage prevents a sweep, but not the search for missing blobs, which leads to the repair.
+    fn read_intact(&mut self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError> {
+        match self.history.inner.blobs.get(&digest) {
+            Err(error @ StoreError::Damaged { .. }) => {
+                self.unreadable.get_or_insert(error.into());
+                Ok(None)
+            }
+            read => read,
+        }
+    }
+
     /// A quarantined tree or specification counts as missing, but the blobs that it names are intact and must be kept.
     fn note_if_quarantined(&mut self, digest: Digest) {
         if let Some(place) = self.history.inner.blobs.quarantined(&digest) {
@@ -284,7 +295,7 @@ impl<'a> ReferencedBlobs<'a> {
         if !self.scanned.insert(digest) {
             return Ok(());
         }
-        match self.history.inner.blobs.get(&digest)? {
+        match self.read_intact(digest)? {
             Some(body) => self.text(&body),
             None => self.note_if_quarantined(digest),
         }
@@ -329,7 +340,7 @@ impl<'a> ReferencedBlobs<'a> {
             for (digest, is_certain) in std::mem::take(&mut self.trees) {
                 // A larger blob cannot be a folder tree.
                 let may_be_tree = blobs.len(&digest)?.is_some_and(|length| length <= MAX_TREE_BYTES as u64);
-                let bytes = if may_be_tree { blobs.get(&digest)? } else { None };
+                let bytes = if may_be_tree { self.read_intact(digest)? } else { None };
                 let Some(bytes) = bytes else {
                     self.note_if_quarantined(digest);
                     continue;

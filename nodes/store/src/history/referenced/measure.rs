@@ -123,7 +123,7 @@ impl<'a> StorageMeter<'a> {
                 self.found.digests.insert(digest);
                 // A job without any digest is not worth parsing.
                 if self.found.scanned.insert(digest)
-                    && let Some(job) = self.found.history.inner.blobs.get(&digest)?
+                    && let Some(job) = self.found.read_intact(digest)?
                     && digests_in(&job).next().is_some()
                 {
                     (self.content_of_job)(&job).into_iter().try_for_each(|named| self.find(named))?;

@@ -238,3 +238,18 @@ fn the_files_of_a_quarantined_tree_are_kept() {
     assert!(blobs.check(&content).unwrap());
     assert_eq!(fixture.history().missing_blobs().unwrap(), [tree]);
 }
+
+#[test]
+fn a_damaged_small_job_counts_as_missing_until_it_is_stored_again() {
+    let mut fixture = HistoryFixture::new();
+    fixture.submit(submission("run", 1, "{}"));
+    let db = rusqlite::Connection::open(fixture.folder.path().join("blobs/small.db")).unwrap();
+    assert_eq!(db.execute("UPDATE small SET data = x'00'", []).unwrap(), 1);
+    let history = fixture.history();
+    assert_eq!(history.missing_blobs().unwrap(), [Digest::of(b"{}")]);
+    assert!(StorageMeter::new(history, |_| Vec::new()).with_runs_of("default").is_ok());
+    assert!(history.sweep_blobs(Duration::ZERO).is_err());
+
+    history.inner.blobs.put(b"{}".to_vec()).unwrap();
+    assert!(history.sweep_blobs(Duration::ZERO).is_ok());
+}
