@@ -198,3 +198,31 @@ fn exports_have_every_point_and_charts_are_small() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn jobs_that_never_started_are_listed_alike_with_columns_and_without() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let said = |words: &str| lines(&cluster, words);
+    said("drain")?;
+    let job = json!({"command": "true", "tags": {"k": "x"}});
+    let runs = ["r1", "r2", "r3"].map(|name| json!({"name": name, "job": job}));
+    let batch = json!({"runs": runs}).to_string();
+    let caller = cluster.caller()?;
+    let kind = [("Content-Type", "application/json")];
+    assert_eq!(caller.send_with("POST /api/v1/runs:batch", &kind, batch.as_bytes())?.status, 200);
+    said("cancel|r2")?;
+    said("run|hold|r1")?;
+
+    assert_eq!(said("list|-q|--tag|k=x|--column|tags.k")?, ["r3", "r2", "r1"]);
+    assert_has_lines(&said("list|--where|tags.k='x'")?, &["r3 x Queued", "r2 x Canceled"]);
+    let first = cluster.tidegate(["list", "--tracked", "--state", "queued", "--limit", "1"])?.succeeded()?;
+    assert!(first.stderr.contains("1 of 2 shown"), "{first}");
+    let rows = said("list|--name|r2|--csv|--column|tags.k")?;
+    assert!(rows.len() == 2 && rows[1].ends_with(",Canceled,,,x"), "{rows:#?}");
+    let found = caller.list("/tracked-runs?text=R2")?;
+    assert_eq!(found.len(), 1);
+    // Clients take empty tags to mean that nothing was logged.
+    assert_eq!(found[0]["tags"], json!({}));
+    assert_has_lines(&said("status")?, &["elements 1 queued, 0 on nodes (not counting any that are held"]);
+    Ok(())
+}

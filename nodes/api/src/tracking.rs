@@ -68,10 +68,16 @@ pub struct TrackedRun {
     pub stopped_early: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Timestamp>,
+    /// `true` for a job that waits for its first start, or that ended without one. `started` is then its submission.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_started: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Timestamp>,
     pub params: BTreeMap<String, String>,
     pub tags: BTreeMap<String, String>,
+    /// The tags of a job to which nothing was logged. Once something is logged, they are among `tags`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub job_tags: BTreeMap<String, String>,
     pub metrics: BTreeMap<String, MetricSummary>,
 }
 

@@ -3,7 +3,9 @@
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::{present, segment};
-use tidegate_api::{MetricHistories, MetricPoint, MoveTrackedRun, OutputView, Page, TrackedRun};
+use tidegate_api::{
+    MetricHistories, MetricPoint, MoveTrackedRun, OutputView, Page, TrackedRun, TrackedRunKeys,
+};
 
 /// Which tracked runs are listed. The fields are the query parameters of `GET /tracked-runs`.
 #[derive(Debug, Clone, Default)]
@@ -11,6 +13,8 @@ pub struct TrackedSelection {
     pub experiment: Option<String>,
     /// The job's own run, those of its elements, and those that it has started.
     pub job: Option<String>,
+    /// A part of the run's name, or of its job's. Servers of earlier releases refuse it.
+    pub text: Option<String>,
     /// A condition such as `params.lr < 0.1`.
     pub filter: Option<String>,
     /// Keys such as `metrics.loss DESC, params.lr`.
@@ -25,16 +29,30 @@ impl Client {
         limit: usize,
         cursor: Option<String>,
     ) -> Result<Page<TrackedRun>, ClientError> {
-        let TrackedSelection { experiment, job, filter, order_by } = which.clone();
+        let TrackedSelection { experiment, job, text, filter, order_by } = which.clone();
         let query = present([
             ("experiment", experiment),
             ("job", job),
+            ("text", text),
             ("filter", filter),
             ("order_by", order_by),
             ("limit", Some(limit.to_string())),
             ("cursor", cursor),
         ]);
         self.unescaped().get("/tracked-runs", &query)
+    }
+
+    /// How many tracked runs match. `None` for the runs of one job, and if the server is too old to count.
+    pub fn count_tracked_runs(&self, which: &TrackedSelection) -> Result<Option<u64>, ClientError> {
+        let TrackedSelection { experiment, job: None, text, filter, .. } = which.clone() else {
+            return Ok(None);
+        };
+        let query = present([("experiment", experiment), ("text", text), ("filter", filter)]);
+        match self.get("/tracked-runs:keys", &query) {
+            Ok(TrackedRunKeys { total, .. }) => Ok(Some(total)),
+            Err(ClientError::Refused(problem)) if matches!(problem.status, 400 | 404) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Exactly these runs, in this order. `NAME[3]` is an element of an array.

@@ -35,6 +35,8 @@ fn table(server: &str, status: &StatusView) -> String {
     let draining = status.draining.then(|| {
         format!("no more runs start until `tidegate resume`, and nodes are released when idle{persists}")
     });
+    let uncounted =
+        if status.open_runs > 0 { " (not counting any that are held or wait for other runs)" } else { "" };
     pairs([
         ("server", Some(server.to_owned())),
         ("version", Some(status.version.clone())),
@@ -63,7 +65,10 @@ fn table(server: &str, status: &StatusView) -> String {
         ("runs", Some(format!("{} open, {} ended", status.open_runs, status.ended_runs))),
         (
             "elements",
-            Some(format!("{} queued, {} on nodes", status.queued_elements, status.running_elements)),
+            Some(format!(
+                "{} queued, {} on nodes{uncounted}",
+                status.queued_elements, status.running_elements
+            )),
         ),
     ])
 }

@@ -117,12 +117,16 @@ impl RunListArgs {
         }
         note_obstacles(&page.items, client);
         if page.next_cursor.is_some() {
-            let shown = page.items.len();
-            let of_all = client.count_runs(&filters)?.map(|total| format!(" of {total}")).unwrap_or_default();
-            note(format_args!("{shown}{of_all} shown; --limit shows more"));
+            note_shown(page.items.len(), client.count_runs(&filters)?);
         }
         Ok(())
     }
+}
+
+/// Notes that the list is not complete.
+fn note_shown(shown: usize, total: Option<u64>) {
+    let of_all = total.map(|total| format!(" of {total}")).unwrap_or_default();
+    note(format_args!("{shown}{of_all} shown; --limit shows more"));
 }
 
 /// Explains the first held, stalled and blocked run. Many blockages usually have one cause.

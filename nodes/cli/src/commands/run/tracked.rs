@@ -130,7 +130,7 @@ pub(super) fn state(run: &TrackedRun) -> String {
 
 /// How long it ran, or has run so far.
 pub(super) fn seconds(run: &TrackedRun) -> Option<f64> {
-    let from = run.started.as_ref().filter(|_| run.status != "SCHEDULED")?.micros()?;
+    let from = run.started.as_ref().filter(|_| !run.never_started && run.status != "SCHEDULED")?.micros()?;
     let to = run.ended.clone().or_else(|| Timestamp::ago(0))?.micros()?;
     Some(to.saturating_sub(from) as f64 / 1e6)
 }

@@ -42,6 +42,8 @@ pub(crate) struct TrackedRunsQuery {
     experiment: Option<String>,
     /// Only the runs of this job: its own, those of its elements, and those that it has started.
     job: Option<String>,
+    /// Only runs whose name, or whose job's name, contains this text in any case.
+    text: Option<String>,
     /// Only runs that match, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
     filter: Option<String>,
     /// Sorts by these keys, such as `metrics.loss DESC, params.lr`. Runs without the value come last.
@@ -97,7 +99,8 @@ fn views_of_page(
     for run in runs {
         let job = run.job.as_ref().and_then(|job| jobs.get(&job.run));
         for (run, values) in history.with_values(vec![run])? {
-            let shown = view(run, &values, job);
+            let job_tags = history.tags_of_silent_job(&run)?;
+            let shown = view(run, &values, job, job_tags);
             bytes += serde_json::to_vec(&shown).map_err(problem::internal)?.len();
             views.push(shown);
         }
@@ -114,7 +117,7 @@ async fn named(
     names: &str,
     query: &TrackedRunsQuery,
 ) -> ApiResult<Vec<TrackedItem>> {
-    let others = [&query.experiment, &query.job, &query.filter, &query.order_by, &query.cursor];
+    let others = [&query.experiment, &query.job, &query.text, &query.filter, &query.order_by, &query.cursor];
     if others.iter().any(|other| other.is_some()) || names.split(',').count() > MAX_RUNS {
         return Err(
             problem::bad_request(format!("name at most {MAX_RUNS} runs, and no other condition")).at("runs")
@@ -144,7 +147,7 @@ async fn matching(
         }
         None => None,
     };
-    let scope = RunScope { job, ..listed_runs(workspace, query.experiment.clone()) };
+    let scope = RunScope { job, ..listed_runs(workspace, query.experiment.clone(), query.text.clone()) };
     let filter = parse_filter(query.filter.as_deref())?;
     let order = SearchOrder::parse(query.order_by.as_deref().as_slice(), &RUN_SCHEMA)
         .map_err(|error| problem::bad_request(with_advice(&error)).at("order_by"))?;
@@ -156,10 +159,11 @@ async fn matching(
 }
 
 /// The scope of lists: it includes jobs that have logged nothing, and excludes deleted runs.
-fn listed_runs(workspace: String, experiment_name: Option<String>) -> RunScope {
+fn listed_runs(workspace: String, experiment_name: Option<String>, text: Option<String>) -> RunScope {
     RunScope {
         workspace,
         experiment_name,
+        text,
         is_deleted: Some(false),
         with_silent_jobs: true,
         ..RunScope::default()
@@ -199,7 +203,12 @@ fn time(millis: i64) -> Option<Timestamp> {
     Timestamp::of(WallMicros(u64::try_from(millis).ok()?.saturating_mul(1000)))
 }
 
-fn view(run: TrackedItem, values: &ItemValues, job: Option<&LiveRun>) -> TrackedRun {
+fn view(
+    run: TrackedItem,
+    values: &ItemValues,
+    job: Option<&LiveRun>,
+    job_tags: BTreeMap<String, String>,
+) -> TrackedRun {
     let is_job = run.job.as_ref().is_some_and(|job| job.fence.is_none());
     let element = run.job.as_ref().and_then(|job| job.element);
     let whole_job = job.filter(|_| is_job && element.is_none());
@@ -221,9 +230,12 @@ fn view(run: TrackedItem, values: &ItemValues, job: Option<&LiveRun>) -> Tracked
         stopped_early: whole_job.is_some_and(|job| job.stopped_early),
         status: run.status,
         started: time(run.started),
+        // A pipeline has no attempt of its own, and starts with its first step.
+        never_started: run.lacks_start && whole_job.is_none_or(|job| job.started.is_none()),
         ended: run.ended.and_then(time),
         params: values.texts(ValueKind::Param).iter().cloned().collect(),
         tags: values.texts(ValueKind::Tag).iter().cloned().collect(),
+        job_tags,
         metrics: summaries.collect(),
     }
 }

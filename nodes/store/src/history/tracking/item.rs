@@ -62,6 +62,8 @@ pub struct TrackedItem {
     /// One of MLflow's words, such as `FINISHED`.
     pub status: String,
     pub started: i64,
+    /// No start of its job is recorded, so `started` is the submission. MLflow's clients expect a time there.
+    pub lacks_start: bool,
     /// Of experiments and models: the last change.
     pub ended: Option<i64>,
     pub is_deleted: bool,
@@ -132,6 +134,7 @@ fn as_logged(kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
         owner: row.get(11)?,
         status: row.get(12)?,
         started: row.get(13)?,
+        lacks_start: false,
         ended: row.get(14)?,
         is_deleted: row.get(15)?,
         location: row.get(16)?,
@@ -212,6 +215,7 @@ fn follow_job(
     }
     let open = if is_placed { "RUNNING" } else { "SCHEDULED" };
     item.status = end.as_ref().map_or(open, |(_, ending)| status_of(Some(ending))).to_owned();
+    item.lacks_start = started.is_none();
     item.started = started.unwrap_or(submitted) / 1000;
     item.ended = end.map(|(ended, _)| ended / 1000);
     Ok(())

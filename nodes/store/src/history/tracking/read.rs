@@ -1,6 +1,6 @@
 //! Reads tracked items, their values, points and files.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use rusqlite::{Connection, OptionalExtension};
 use tidegate_scheduler::ids::RunId;
@@ -51,6 +51,16 @@ impl RunHistory {
             items.push(TrackedItem::default_experiment());
         }
         Ok(items)
+    }
+
+    /// The tags of the run's job, until something is logged to the run. From then on they are among its values.
+    pub fn tags_of_silent_job(&self, run: &TrackedItem) -> Result<BTreeMap<String, String>, HistoryError> {
+        let Some(job) = run.job.as_ref().filter(|_| !run.is_stored()) else { return Ok(BTreeMap::new()) };
+        self.read_at_once(|db| {
+            let mut query = db.prepare_cached("SELECT key, coalesce(value, '') FROM tags WHERE run = ?1")?;
+            let tags = query.query_map([job.run.0], |row| <(String, String)>::try_from(row))?;
+            tags.collect()
+        })
     }
 
     /// Adds their values to items.

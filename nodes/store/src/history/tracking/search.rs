@@ -57,6 +57,18 @@ pub struct RunScope {
     pub is_deleted: Option<bool>,
     /// Also the jobs to which nothing was logged.
     pub with_silent_jobs: bool,
+    /// Only the runs whose name, or whose job's name, contains this text in any case.
+    pub text: Option<String>,
+}
+
+impl RunScope {
+    fn admits_name(&self, name: &str) -> bool {
+        self.text.as_ref().is_none_or(|text| name.to_lowercase().contains(&text.to_lowercase()))
+    }
+
+    fn admits_names_of(&self, run: &TrackedItem) -> bool {
+        self.admits_name(&run.name) || run.job.as_ref().is_some_and(|job| self.admits_name(&job.name))
+    }
 }
 
 /// A query's conditions with their values.
@@ -84,6 +96,10 @@ struct SearchedRun {
 }
 
 impl SearchedRun {
+    fn job(&self) -> Option<RunId> {
+        Some(self.item.as_ref()?.job.as_ref()?.run)
+    }
+
     fn whole(item: TrackedItem, values: Vec<Option<SearchValue>>) -> SearchedRun {
         let row = item.id;
         let started = item.started;
@@ -124,10 +140,13 @@ impl RunHistory {
         let mut keys = order.keys();
         let end = offset.saturating_add(size);
         keys.extend(filter.keys().into_iter().filter(|key| !order.keys().contains(key)));
+        // The jobs of a batch have one time. Lists of jobs put the last one first, while MLflow sorts them by id.
+        let job = |run: &SearchedRun| run.job().filter(|_| scope.with_silent_jobs);
         let compare = |a: &SearchedRun, b: &SearchedRun| {
             order
                 .compare(&a.values, &b.values)
                 .then(b.started.cmp(&a.started))
+                .then_with(|| job(b).cmp(&job(a)))
                 .then_with(|| a.key.cmp(&b.key))
         };
         let sorted_by = order.keys().len();
@@ -175,7 +194,8 @@ fn visit_stored(
         format!(", (SELECT data FROM tracked_values WHERE item = t.id AND kind = {} AND key = ?)", kind as u8)
     };
     let columns: String = keys.iter().map(column).collect();
-    let needs_item = keys.iter().any(|key| matches!(key.kind, KeyKind::Attribute | KeyKind::Dataset));
+    let needs_item = scope.text.is_some()
+        || keys.iter().any(|key| matches!(key.kind, KeyKind::Attribute | KeyKind::Dataset));
     // The index of ids would lead through the tables in a random order.
     let index = if scope.job.is_some() { "tracked_by_job" } else { "tracked_by_experiment" };
     let experiments =
@@ -202,6 +222,9 @@ fn visit_stored(
             // The start of a job's run is the job's.
             let item =
                 (needs_item || row.get::<_, bool>(3)?).then(|| item::run_in_row(db, id)).transpose()?;
+            if item.as_ref().is_some_and(|item| !scope.admits_names_of(item)) {
+                continue;
+            }
             let values = keys.iter().zip(4..).map(|(key, at)| value(db, item.as_ref(), key, row, at));
             let values = values.collect::<Result<_, _>>()?;
             visit(match item {
@@ -228,9 +251,16 @@ fn visit_silent_jobs(
         "{JOBS} WHERE NOT EXISTS (SELECT 1 FROM tracked t WHERE t.job = r.run AND t.fence IS NULL) {conditions}"
     ))?;
     let mut tag = db.prepare_cached("SELECT coalesce(value, '') FROM tags WHERE run = ?1 AND key = ?2")?;
-    for run in query.query_map(params_from_iter(values), |row| item::unopened(db, row, None))? {
+    let mut rows = query.query(params_from_iter(values))?;
+    while let Some(row) = rows.next()? {
         cancellation::check()?;
-        let run = run?;
+        // The names are checked first, because a job's state takes another query.
+        let name: String = row.get(0)?;
+        let display_name: Option<String> = row.get(7)?;
+        if !scope.admits_name(&name) && !display_name.is_some_and(|name| scope.admits_name(&name)) {
+            continue;
+        }
+        let run = item::unopened(db, row, None)?;
         let job = run.job.as_ref().map(|job| job.run.0);
         let values = keys.iter().map(|key| match key.kind {
             KeyKind::Attribute => Ok(attribute(&run, &key.name)),

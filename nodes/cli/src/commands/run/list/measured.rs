@@ -1,6 +1,6 @@
 //! `tidegate run list` by what runs measured. It then lists tracked runs: also elements, nested runs and those of notebooks.
 
-use super::RunListArgs;
+use super::{RunListArgs, note_shown};
 use crate::commands::run::tracked::{LabelledRun, PAGE, is_own, seconds, state, told_apart};
 use crate::csv::print_csv;
 use crate::error::CliError;
@@ -74,7 +74,8 @@ impl RunListArgs {
     pub(super) fn run_measured(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut keys = self.measured.keys()?;
         let is_csv = self.measured.csv;
-        let Page { items, next_cursor } = self.find(client)?;
+        let which = self.selection()?;
+        let Page { items, next_cursor } = self.find(client, which.clone())?;
         let page = Page { items: LabelledRun::all(client, items)?, next_cursor };
         let runs = &page.items;
         for key in keys.iter().filter(|key| runs.iter().all(|run| value(run, key, false).is_none())) {
@@ -98,7 +99,10 @@ impl RunListArgs {
             format.print(&page, |_| table(runs, &keys))?;
         }
         if format == OutputFormat::Table && page.next_cursor.is_some() {
-            note(format_args!("the first {} are shown; --limit shows more", runs.len()));
+            // The server cannot count by the conditions that this command applies.
+            let can_count = self.pool.is_none() && self.owner.is_none() && !self.mine;
+            let total = if can_count { client.count_tracked_runs(&which)? } else { None };
+            note_shown(runs.len(), total);
         }
         Ok(())
     }
@@ -119,44 +123,15 @@ impl RunListArgs {
         Ok(())
     }
 
-    fn find(&self, client: &Client) -> Result<Page<TrackedRun>, CliError> {
-        let MeasuredArgs { sort, condition, job, csv, .. } = &self.measured;
+    /// The conditions that the server applies.
+    fn selection(&self) -> Result<TrackedSelection, CliError> {
+        let MeasuredArgs { sort, condition, job, .. } = &self.measured;
         let condition =
             condition.as_ref().filter(|text| !text.trim().is_empty()).map(|text| format!("({text})"));
         let tag = self.tag.as_ref().map(|tag| match tag.replace('\'', "''").split_once('=') {
             Some((key, value)) => format!("tags.'{key}' = '{value}'"),
             None => format!("tags.'{}' IS NOT NULL", tag.replace('\'', "''")),
         });
-        let which = TrackedSelection {
-            experiment: self.experiment.clone(),
-            job: job.clone(),
-            filter: Some(condition.into_iter().chain(tag).collect::<Vec<_>>().join(" AND ")),
-            order_by: Some(sort.join(",")),
-        };
-        let limit = self.limit.unwrap_or(if *csv { usize::MAX } else { super::LIMIT }).max(1);
-        let is_wanted = self.other_conditions(client)?;
-        let mut size = limit.min(PAGE);
-        let mut items = Vec::new();
-        let mut cursor = self.cursor.clone();
-        loop {
-            let page = client.tracked_runs(&which, size, cursor.clone())?;
-            let sent = page.items.len();
-            let wanted = page.items.into_iter().zip(1..).filter(|(run, _)| is_wanted(run));
-            let (wanted, places): (Vec<_>, Vec<usize>) = wanted.take(limit - items.len()).unzip();
-            items.extend(wanted);
-            cursor = match places.last().filter(|used| items.len() == limit && **used < sent) {
-                Some(used) => client.tracked_runs(&which, *used, cursor)?.next_cursor,
-                None => page.next_cursor,
-            };
-            if cursor.is_none() || items.len() == limit {
-                return Ok(Page { items, next_cursor: cursor });
-            }
-            size = PAGE;
-        }
-    }
-
-    /// The options that the server has only for jobs.
-    fn other_conditions(&self, client: &Client) -> Result<impl Fn(&TrackedRun) -> bool, CliError> {
         let status = |given: &str| {
             let found = RUN_STATES.iter().find(|(_, word)| word.eq_ignore_ascii_case(given.trim()));
             let all = RUN_STATES.map(|(_, word)| word).join(", ");
@@ -176,14 +151,56 @@ impl RunListArgs {
                 ))
             })
         });
-        let since = since.transpose()?;
+        let since = since.transpose()?.map(|micros| format!("start_time >= {}", micros / 1000));
+        let statuses: Vec<String> = statuses.iter().map(|status| format!("status = '{status}'")).collect();
+        let any_status = (!statuses.is_empty()).then(|| format!("({})", statuses.join(" OR ")));
+        let conditions: Vec<String> = [condition, tag, any_status, since].into_iter().flatten().collect();
+        Ok(TrackedSelection {
+            experiment: self.experiment.clone(),
+            job: job.clone(),
+            text: self.name.clone(),
+            filter: Some(conditions.join(" AND ")),
+            order_by: Some(sort.join(",")),
+        })
+    }
+
+    fn find(&self, client: &Client, mut which: TrackedSelection) -> Result<Page<TrackedRun>, CliError> {
+        let limit = self.limit.unwrap_or(if self.measured.csv { usize::MAX } else { super::LIMIT }).max(1);
+        let is_wanted = self.other_conditions(client)?;
+        let mut size = limit.min(PAGE);
+        let mut items = Vec::new();
+        let mut cursor = self.cursor.clone();
+        loop {
+            let page = match client.tracked_runs(&which, size, cursor.clone()) {
+                // A server of an earlier release cannot search names.
+                Err(ClientError::Refused(problem)) if problem.status == 400 && which.text.is_some() => {
+                    which.text = None;
+                    continue;
+                }
+                page => page?,
+            };
+            let sent = page.items.len();
+            let wanted = page.items.into_iter().zip(1..).filter(|(run, _)| is_wanted(run));
+            let (wanted, places): (Vec<_>, Vec<usize>) = wanted.take(limit - items.len()).unzip();
+            items.extend(wanted);
+            cursor = match places.last().filter(|used| items.len() == limit && **used < sent) {
+                Some(used) => client.tracked_runs(&which, *used, cursor)?.next_cursor,
+                None => page.next_cursor,
+            };
+            if cursor.is_none() || items.len() == limit {
+                return Ok(Page { items, next_cursor: cursor });
+            }
+            size = PAGE;
+        }
+    }
+
+    /// The options that the server has only for jobs, and `--name` for servers of earlier releases.
+    fn other_conditions(&self, client: &Client) -> Result<impl Fn(&TrackedRun) -> bool, CliError> {
         let text = self.name.as_deref().unwrap_or_default().to_lowercase();
         let owner = if self.mine { Some(client.whoami()?.name) } else { self.owner.clone() };
         let in_pool = self.pool.as_ref().map(|pool| jobs_in(client, pool)).transpose()?;
         Ok(move |run: &TrackedRun| {
-            (statuses.is_empty() || statuses.contains(&run.status.as_str()))
-                && run.started.as_ref().and_then(Timestamp::micros) >= since
-                && run.job.iter().chain([&run.name]).any(|name| name.to_lowercase().contains(&text))
+            run.job.iter().chain([&run.name]).any(|name| name.to_lowercase().contains(&text))
                 && owner.as_ref().is_none_or(|owner| principal::covers(owner, &run.user))
                 && in_pool.as_ref().is_none_or(|jobs| run.job.as_ref().is_some_and(|job| jobs.contains(job)))
         })
@@ -243,7 +260,9 @@ fn value(listed: &LabelledRun, SearchKey { kind, name }: &SearchKey, is_exact: b
         KeyKind::MetricMin => listed.metric(name, |all| all.min, is_exact),
         KeyKind::MetricMax => listed.metric(name, |all| all.max, is_exact),
         KeyKind::Param => listed.run.params.get(name).cloned(),
-        KeyKind::Tag | KeyKind::Attribute | KeyKind::Dataset => listed.run.tags.get(name).cloned(),
+        KeyKind::Tag | KeyKind::Attribute | KeyKind::Dataset => {
+            listed.run.tags.get(name).or_else(|| listed.run.job_tags.get(name)).cloned()
+        }
     }
 }
 
@@ -284,6 +303,7 @@ fn csv_rows(runs: &[LabelledRun], keys: &[SearchKey]) -> Vec<Vec<String>> {
     let first = "run id name job array_value parent experiment user state started seconds".split(' ');
     let row = |listed: &LabelledRun| {
         let TrackedRun { id, name, job, parent, experiment, user, started, .. } = &listed.run;
+        let started = started.as_ref().filter(|_| !listed.run.never_started);
         let state = state(&listed.run);
         let seconds = seconds(&listed.run).map(|seconds| seconds.to_string());
         let names = [&listed.label, id, name]
@@ -293,7 +313,7 @@ fn csv_rows(runs: &[LabelledRun], keys: &[SearchKey]) -> Vec<Vec<String>> {
         let rest = [experiment, user, &state]
             .map(Some)
             .into_iter()
-            .chain([started.as_ref().map(|at| &at.0), seconds.as_ref()]);
+            .chain([started.map(|at| &at.0), seconds.as_ref()]);
         let values = keys.iter().map(|key| value(listed, key, true));
         names.chain(rest).map(|cell| cell.cloned()).chain(values).map(Option::unwrap_or_default).collect()
     };

@@ -59,6 +59,8 @@ pub(crate) async fn list(
 pub(crate) struct LoggedKeysQuery {
     /// Only runs of the experiment with this name.
     experiment: Option<String>,
+    /// Only runs whose name, or whose job's name, contains this text in any case.
+    text: Option<String>,
     /// Only runs that match, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
     filter: Option<String>,
 }
@@ -73,7 +75,7 @@ pub(crate) async fn keys(
     query: web::Query<LoggedKeysQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let scope = listed_runs(scope.name(), query.experiment.clone());
+    let scope = listed_runs(scope.name(), query.experiment.clone(), query.text.clone());
     let filter = parse_filter(query.filter.as_deref())?;
     let answer = history_view::query(&app, move |history| {
         let (newest, total) =
