@@ -6,7 +6,7 @@
 //! | request | then sent | answer |
 //! |---|---|---|
 //! | `HasBlobs` | | `MissingBlobs` or `Refused` |
-//! | `GetBlob` | | `Found`, then `Data` until `len - offset` bytes are there; or `Missing`, or `Refused` |
+//! | `GetBlob` | | `Found`, then `Data` until `len - offset` bytes are there; or `Missing`, `Damaged` or `Refused` |
 //! | `PutBlob` | [`BlobData`] until `len` bytes are there | `Stored` or `Refused`, the latter at any time |
 //! | `PutPart` | after `Resume`, [`BlobData`] from there on | `Resume`, then `Stored`; that or `Refused` at any time |
 //! | `DropPart` | | `Missing` or `Refused` |
@@ -209,6 +209,11 @@ pub enum BulkReply {
         offset: u64,
     },
     Store(StoreLocation),
+    /// The receiver's copy of the blob is damaged, and it has found no other. Only sent to nodes, from [`PARTS_PROTOCOL`] on.
+    Damaged {
+        /// Whether all controllers were asked, so that a retry would not help.
+        is_lost: bool,
+    },
 }
 
 /// The value of a secret. Its debug output hides it, because messages can end up in logs.
@@ -351,6 +356,7 @@ mod tests {
             BulkReply::MissingBlobs { digests: vec![digest] },
             BulkReply::Stored,
             BulkReply::Resume { offset: 5 },
+            BulkReply::Damaged { is_lost: true },
             BulkReply::LogEnd { len: 9, complete: true },
             BulkReply::Refused { reason: BulkRefusal::DiskFull("no space left".into()) },
             BulkReply::Secrets { values: vec![None, Some(SecretText("hunter2".into()))] },

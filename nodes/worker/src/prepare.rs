@@ -158,9 +158,7 @@ impl Preparer {
             return Ok(parsed);
         }
         let bytes = self.remote.get(Digest::from(assignment.body), tidegate_spec::FILE_LIMIT).await;
-        let bytes = bytes.map_err(|error| End::System {
-            reason: format!("cannot fetch the run's specification: {error}"),
-        })?;
+        let bytes = bytes.map_err(|error| error.end_of_fetch("the run's specification"))?;
         let mut bodies = self.bodies();
         bodies.put(assignment.body, &bytes);
         let missing =

@@ -13,7 +13,7 @@ use tidegate_transport::error::BulkError;
 use tidegate_transport::link::Link;
 use tidegate_wire::Digest;
 use tidegate_wire::bulk::BulkRefusal;
-use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DIGESTS};
+use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DIGESTS, PARTS_PROTOCOL};
 
 /// Answers a node's requests until the link closes. A node that is no longer a member may transfer nothing.
 pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, handles: Arc<Handles>) {
@@ -68,11 +68,8 @@ async fn answer_node(
             return handles.forwarder.answer(from, head, stream).await;
         }
         BulkRequest::GetBlob { digest, .. } => {
-            let local = blobs.local().clone();
-            if blocking(move || local.missing(&[digest])).await.is_ok_and(|missing| !missing.is_empty())
-                && let Err(error) = blobs.fetch(digest).await
-            {
-                stream.send.message(&refused(error)).await?;
+            if let Some(failure) = fetch_for_node(digest, protocol, handles).await {
+                stream.send.message(&failure).await?;
                 return stream.send.delivered().await;
             }
         }
@@ -111,6 +108,24 @@ async fn answer_node(
         | BulkRequest::CopyLogs => {}
     }
     answer_locally(request, stream, protocol, blobs.local().clone()).await
+}
+
+/// Fetches a blob that is missing or damaged here. Returns the node's reply if the local store is not to answer it.
+async fn fetch_for_node(digest: Digest, protocol: u32, handles: &Handles) -> Option<BulkReply> {
+    let blobs = &handles.blobs;
+    let local = blobs.local().clone();
+    if !blocking(move || local.missing(&[digest])).await.is_ok_and(|missing| !missing.is_empty()) {
+        return None;
+    }
+    // A controller that connects or disconnects during the fetch may not be asked.
+    let reached_all = blobs.reaches_all();
+    match blobs.fetch(digest).await {
+        Ok(false) if protocol >= PARTS_PROTOCOL && blobs.local().quarantined(&digest).is_some() => {
+            Some(BulkReply::Damaged { is_lost: reached_all && blobs.reaches_all() })
+        }
+        Ok(_) => None,
+        Err(error) => Some(refused(error)),
+    }
 }
 
 async fn take_and_spread(

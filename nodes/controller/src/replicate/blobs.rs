@@ -65,6 +65,12 @@ impl ReplicatedBlobs {
         &self.peers
     }
 
+    /// Whether this controller has a link to every other member.
+    pub(crate) fn reaches_all(&self) -> bool {
+        let members: Vec<u64> = self.roster.borrow().members().collect();
+        members.into_iter().all(|id| id == self.own || self.peers.link(id).is_some())
+    }
+
     /// The store of this controller alone.
     pub fn local(&self) -> &BlobStore {
         &self.local

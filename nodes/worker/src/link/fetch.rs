@@ -27,7 +27,7 @@ impl LeaderClient {
         }
         tracing::warn!(%digest, "a blob has arrived damaged");
         self.retry(|link| report_damage(link, digest)).await?;
-        let bytes = self.retry(|link| get_whole(link, digest, limit)).await.map_err(missing_as_damaged)?;
+        let bytes = self.retry(|link| get_whole(link, digest, limit)).await?;
         let actual = Digest::of(&bytes);
         if actual != digest {
             return Err(BlobTransferError::WrongContent { digest, actual });
@@ -69,7 +69,7 @@ impl LeaderClient {
             }
         }
         self.retry(|link| report_damage(link, digest)).await?;
-        self.fetch_one(cache, nearby, digest).await.map_err(missing_as_damaged)
+        self.fetch_one(cache, nearby, digest).await
     }
 
     async fn fetch_one(
@@ -87,14 +87,6 @@ impl LeaderClient {
             }
         }
         self.retry(|link| get_rest(link, cache.clone(), digest)).await
-    }
-}
-
-/// A blob that is missing after a report of damage was quarantined, and no controller has a good copy.
-fn missing_as_damaged(error: BlobTransferError) -> BlobTransferError {
-    match error {
-        BlobTransferError::Missing(digest) => BlobTransferError::Damaged(digest),
-        error => error,
     }
 }
 
@@ -157,6 +149,8 @@ async fn found(stream: &mut BulkStream, digest: Digest) -> Result<u64, RequestFa
     match stream.recv.message().await? {
         BulkReply::Found { len } => Ok(len),
         BulkReply::Missing => Err(RequestFailure::Final(BlobTransferError::Missing(digest))),
+        BulkReply::Damaged { is_lost: true } => Err(BlobTransferError::Lost(digest).into()),
+        BulkReply::Damaged { is_lost: false } => Err(BlobTransferError::Damaged(digest).into()),
         reply => Err(unexpected(reply)),
     }
 }

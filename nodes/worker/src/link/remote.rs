@@ -2,6 +2,7 @@
 
 use std::{future::Future, io, path::PathBuf, time::Duration};
 
+use tidegate_scheduler::message::End;
 use tidegate_store::{Digest, NearbyStore, ScanError, StoreError};
 use tidegate_transport::{error::BulkError, link::Link};
 use tidegate_wire::bulk::{BulkRefusal, BulkReply, BulkRequest, PARTS_PROTOCOL};
@@ -42,6 +43,8 @@ pub(crate) enum BlobTransferError {
     #[error(
         "blob {0} is damaged on the controller's disk, and no other controller has it; store the file again"
     )]
+    Lost(Digest),
+    #[error("blob {0} is damaged on the controller's disk, and a controller that may have it cannot be reached")]
     Damaged(Digest),
     /// The controller refused every try.
     #[error("the controller refuses: {0}")]
@@ -66,6 +69,17 @@ pub(crate) enum BlobTransferError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Panicked(#[from] JoinError),
+}
+
+impl BlobTransferError {
+    /// The end of an attempt that could not fetch `what`. The run is retried unless the content is lost.
+    pub(crate) fn end_of_fetch(&self, what: &str) -> End {
+        let reason = format!("cannot fetch {what}: {self}");
+        match self {
+            Self::Lost(_) => End::CannotStart { reason },
+            _ => End::System { reason },
+        }
+    }
 }
 
 /// Why one try of a request failed.

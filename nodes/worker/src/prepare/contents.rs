@@ -55,7 +55,7 @@ pub(super) async fn fetch(
         job.code.into_iter().chain(job.inputs.iter().map(|input| input.content.digest())).collect();
     let roots = roots.into_iter().chain(assignment.settings.code_times.map(Digest::from)).collect();
     let fetched = preparer.remote.fetch(&cache, roots).await;
-    fetched.map_err(|error| system("cannot fetch the run's code or an input", &error))?;
+    fetched.map_err(|error| error.end_of_fetch("the run's code or an input"))?;
     let mut trees = BTreeMap::new();
     let inputs = job.inputs.iter().filter_map(|input| match input.content {
         InputContent::Tree(digest) => Some((format!("inputs.{}", input.name), digest)),
@@ -76,7 +76,7 @@ pub(super) async fn fetch(
     fetched.map_err(|error| {
         let file = damaged_file(&error, &folders, &trees);
         let file = file.as_deref().unwrap_or("a file of the run's code or inputs");
-        system(&format!("cannot fetch {file}"), &error)
+        error.end_of_fetch(file)
     })?;
     Ok(FetchedContents { cache: Some(cache), trees })
 }
@@ -87,7 +87,7 @@ fn damaged_file(
     folders: &[(String, Digest)],
     trees: &BTreeMap<Digest, FolderTree>,
 ) -> Option<String> {
-    let BlobTransferError::Damaged(content) = error else { return None };
+    let (BlobTransferError::Damaged(content) | BlobTransferError::Lost(content)) = error else { return None };
     folders.iter().find_map(|(key, tree)| {
         let path = trees.get(tree)?.path_of(*content)?;
         Some(format!("`{path}` of `{key}`"))

@@ -51,6 +51,7 @@ async fn answer(
             BulkReply::MissingBlobs { digests: blobs.missing(&digests).unwrap() }
         }
         BulkRequest::GetBlob { digest, offset } => match blobs.open_blob(&digest).unwrap() {
+            None if blobs.quarantined(&digest).is_some() => BulkReply::Damaged { is_lost: true },
             None => BulkReply::Missing,
             Some(mut reader) => {
                 stream.send.message(&BulkReply::Found { len: reader.len() }).await?;

@@ -35,5 +35,5 @@ async fn a_job_that_arrives_damaged_is_requested_again() {
     fs::write(&stored, body.replace('x', "y")).unwrap();
     node.run_assignment(assignment(1, &body), None).await;
     let end = format!("{:?}", node.controller.ended(1).await.end());
-    assert!(end.contains("no other controller has it"), "{end}");
+    assert!(end.starts_with("CannotStart") && end.contains("no other controller has it"), "{end}");
 }
