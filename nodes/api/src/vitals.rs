@@ -24,6 +24,9 @@ pub struct VitalsView {
     pub disk: Option<DiskView>,
     /// How many stored files it has found damaged, and not replaced. Absent if they cannot be counted.
     pub damaged_files: Option<usize>,
+    /// The SHA-256 digests of up to ten of them, as `sha256sum` prints them.
+    #[serde(default)]
+    pub damaged_digests: Vec<String>,
     /// When its certificate expires. Absent if its file cannot be read.
     pub certificate_expires: Option<i64>,
     /// When the certificate of `http.certificate` expires, if there is one.

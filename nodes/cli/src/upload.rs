@@ -5,7 +5,7 @@ use crate::output::note;
 use crate::printable::one_line;
 use crate::table::{count, size};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -65,10 +65,22 @@ pub(crate) fn gather_pipeline(document: &mut PipelineDocument, folder: &Path) ->
 
 /// [`Upload::send`] with a progress bar.
 pub(crate) fn send_files(upload: &Upload, client: &Client) -> Result<(), CliError> {
+    send_and_count(upload, client).map(drop)
+}
+
+/// Like [`send_files`], but returns how many bytes the server lacked.
+pub(crate) fn send_and_count(upload: &Upload, client: &Client) -> Result<u64, CliError> {
     let bar = OnceCell::new();
-    let sent = upload.send(client, &|event| report(event, &bar));
+    let lacked = Cell::new(0);
+    let sent = upload.send(client, &|event| {
+        if let UploadEvent::Begun(bytes) = &event {
+            lacked.set(*bytes);
+        }
+        report(event, &bar);
+    });
     bar.get().into_iter().for_each(ProgressBar::finish_and_clear);
-    Ok(sent?)
+    sent?;
+    Ok(lacked.get())
 }
 
 /// Puts the content of the environment's files into a job that is not submitted.

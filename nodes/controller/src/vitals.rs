@@ -5,6 +5,7 @@ use crate::process::ProcessView;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 use tidegate_scheduler::event::{Ending, NodeChange, What};
+use tidegate_store::Digest;
 use tidegate_transport::tls::Identity;
 
 /// The kinds of events that are counted.
@@ -54,8 +55,8 @@ pub struct ControllerVitals {
     pub peers: Vec<u64>,
     /// The free and all bytes of the disk of its data folder.
     pub disk: Option<(u64, u64)>,
-    /// How many blobs it has found damaged, and not replaced.
-    pub damaged_files: Option<usize>,
+    /// The blobs that it has found damaged, and not replaced.
+    pub damaged_files: Option<Vec<Digest>>,
     pub certificate_expires: Option<SystemTime>,
     pub events: [(&'static str, u64); COUNTED.len()],
 }
@@ -72,7 +73,7 @@ impl Controller {
             disk: disk.map(|disk| {
                 (disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize))
             }),
-            damaged_files: handles.blobs.local().count_quarantined().ok(),
+            damaged_files: handles.blobs.local().all_quarantined().ok(),
             certificate_expires: Identity::load(&certificate).ok().map(|identity| identity.not_after()),
             events: std::array::from_fn(|kind| {
                 (COUNTED[kind], handles.process.events.0[kind].load(Ordering::Relaxed))

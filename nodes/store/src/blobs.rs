@@ -252,12 +252,15 @@ impl BlobStore {
         self.inner.files.quarantined(digest).or_else(|| self.inner.small.quarantined(digest))
     }
 
-    /// How many blobs were found damaged, and have not been stored again.
+    /// The blobs that were found damaged, and have not been stored again.
     ///
     /// # Errors
     /// When their directory cannot be read.
-    pub fn count_quarantined(&self) -> Result<usize, StoreError> {
-        Ok(self.inner.files.all_quarantined()?.len() + self.inner.small.count_quarantined())
+    pub fn all_quarantined(&self) -> Result<Vec<Digest>, StoreError> {
+        let mut digests = self.inner.files.all_quarantined()?;
+        digests.extend(self.inner.small.all_quarantined());
+        digests.sort_unstable();
+        Ok(digests)
     }
 
     /// How long ago a large blob of a cache was hashed; `None` if it was not, or if its file has changed since.

@@ -68,6 +68,27 @@ fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() 
 }
 
 #[test]
+fn a_damaged_data_asset_fails_its_run_at_once_and_registering_it_again_repairs_it() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let _machine = FolderMachine::join(&cluster, "machine", (2, 0), &[])?;
+    fs::write(cluster.home().path().join("w"), content())?;
+    cluster.home().write("read.yml", "command: wc -c ${{inputs.f}}\ninputs: {f: {path: 'azureml:fix:1'}}\n")?;
+    printed(&cluster, "data register fix w")?;
+    damage(cluster.data())?;
+    assert!(typed(&cluster, "submit read.yml --pool lab --name read --wait")?.succeeded().is_err());
+    let run = cluster.run("read")?.to_string();
+    assert!(run.contains("could not start: cannot fetch `w` of `inputs.f`"), "{run}");
+    assert!(run.contains("is damaged") && !run.contains("does not have blob"), "{run}");
+    refused(&cluster, "submit read.yml --pool lab", "the file `w` is damaged")?;
+    assert!(typed(&cluster, "doctor")?.stdout.contains(&Digest::of(&content()).hex()));
+    for words in ["repaired the latest version", "has these files already"] {
+        let said = typed(&cluster, "data register fix w")?.succeeded()?;
+        assert!(said.stderr.contains(words), "{said}");
+    }
+    printed(&cluster, "submit read.yml --pool lab --wait").map(drop)
+}
+
+#[test]
 fn a_damaged_copy_is_replaced_from_another_controller() -> Result<()> {
     let mut replicas = Replicas::found(3)?;
     replicas.start_all()?;

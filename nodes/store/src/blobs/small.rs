@@ -95,9 +95,9 @@ impl SmallBlobs {
         (is_suspect && self.get(digest).is_err()).then(|| self.readers.path().to_owned())
     }
 
-    pub(super) fn count_quarantined(&self) -> usize {
+    pub(super) fn all_quarantined(&self) -> Vec<Digest> {
         let suspects = locked(&self.suspects).clone();
-        suspects.iter().filter_map(|digest| self.quarantined(digest)).count()
+        suspects.into_iter().filter(|digest| self.quarantined(digest).is_some()).collect()
     }
 
     /// The blob's size in bytes.

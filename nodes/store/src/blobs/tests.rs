@@ -172,7 +172,7 @@ fn damaged_content_is_never_returned() {
     assert_eq!(store.hold(&[digest]).unwrap(), [digest], "the next sender is asked for it");
     for is_needed in [true, false] {
         store.sweep(Duration::ZERO, |_| is_needed).unwrap();
-        assert_eq!(store.count_quarantined().unwrap(), usize::from(is_needed));
+        assert_eq!(store.all_quarantined().unwrap().len(), usize::from(is_needed));
     }
 
     for content in [&content[..], &content[..100]] {
@@ -205,7 +205,7 @@ fn a_damaged_row_is_never_returned_and_is_repaired_by_a_write() {
     }
     assert_eq!(store.missing(&[digest]).unwrap(), [digest], "a client is asked for it");
     assert_eq!(store.hold(&[digest]).unwrap(), [digest], "a node is asked for it");
-    assert_eq!(store.count_quarantined().unwrap(), 1);
+    assert_eq!(store.all_quarantined().unwrap(), [digest]);
     store.put(b"content".to_vec()).unwrap();
     assert!(store.missing(&[digest]).unwrap().is_empty());
     assert_eq!(store.get(&digest).unwrap().unwrap(), b"content");

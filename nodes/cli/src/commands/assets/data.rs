@@ -128,12 +128,8 @@ impl AssetAction for DataSubcommand {
                 note_caveats_at(client, &path)?;
                 let definition =
                     json!(DataDefinition { kind, path, description, ..DataDefinition::default() });
-                let before = client.asset(AssetKind::DATA, &name, LATEST);
                 let file = AssetFile::new(AssetKind::DATA, None, definition);
-                let view = with_local_files(file, Path::new(""))?.send(&name, client)?;
-                if before.is_ok_and(|before| before.version == view.version) {
-                    note("the latest version has these files already, so none was added");
-                }
+                let view = with_local_files(file, Path::new(""))?.register(&name, client)?;
                 note_use(&view);
                 format.print(&view, |view| format!("{}:{}", view.name, view.version))
             }

@@ -4,12 +4,13 @@ use super::commands_of;
 use crate::commands::submit::JobFile;
 use crate::error::CliError;
 use crate::output::note;
-use crate::upload::{gather_files, send_files};
+use crate::table::size;
+use crate::upload::{gather_files, send_and_count, send_files};
 use serde_json::{Map, Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_api::{AssetPut, AssetView, SecretPut};
 use tidegate_client::{Client, Upload};
-use tidegate_scheduler::asset::AssetKind;
+use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::{CommandJob, DataPath, SpecError};
 
 /// A version of an asset, with the local content that its definition names.
@@ -94,6 +95,24 @@ impl AssetFile {
             note(format_args!("a credential of the file is stored as the secret {secret}"));
         }
         Ok(())
+    }
+
+    /// Sends the files of a data asset or a model, and says what has happened if that adds no version.
+    pub(super) fn register(&self, name: &str, client: &Client) -> Result<AssetView, CliError> {
+        let before = client.asset(self.kind, name, LATEST);
+        let uploaded = send_and_count(&self.upload, client)?;
+        let view = commands_of(self.kind).put(name, &self.put, client)?;
+        if before.is_ok_and(|before| before.version == view.version) {
+            if uploaded == 0 {
+                note("the latest version has these files already, so none was added");
+            } else {
+                note(format_args!(
+                    "repaired the latest version by uploading {} of damaged or missing files; no version was added",
+                    size(uploaded)
+                ));
+            }
+        }
+        Ok(view)
     }
 
     pub(crate) fn send(&self, name: &str, client: &Client) -> Result<AssetView, CliError> {

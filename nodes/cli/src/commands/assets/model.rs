@@ -257,12 +257,8 @@ impl ModelRegisterArgs {
             definition["type"] = "mlflow_model".into();
         }
         note_caveats_at(client, definition["path"].as_str().unwrap_or_default())?;
-        let before = client.asset(AssetKind::MODEL, &self.name, LATEST);
         let file = AssetFile::new(AssetKind::MODEL, None, definition);
-        let view = with_local_files(file, Path::new(""))?.send(&self.name, client)?;
-        if before.is_ok_and(|before| before.version == view.version) {
-            note("the latest version has these files already, so none was added");
-        }
+        let view = with_local_files(file, Path::new(""))?.register(&self.name, client)?;
         note(format_args!(
             "jobs name it as the input `{{path: \"azureml:{}:{}\"}}`",
             view.name, view.version

@@ -16,6 +16,8 @@ use tidegate_scheduler::state::nodes::Node;
 use tidegate_transport::tls::web::WebIdentity;
 use tidegate_wire::usage::unix_seconds;
 
+const LISTED_DIGESTS: usize = 10;
+
 /// Returns what this controller observes of itself and of the cluster. It answers without a leader too.
 #[utoipa::path(tag = "server", responses(
     (status = 200, description = "The readings of the controller that was asked", body = VitalsView),
@@ -40,7 +42,8 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
             + &own.process.commit.map(|commit| format!(" ({commit})")).unwrap_or_default(),
         data: own.process.data,
         disk: own.disk.map(disk),
-        damaged_files: own.damaged_files,
+        damaged_files: own.damaged_files.as_ref().map(Vec::len),
+        damaged_digests: own.damaged_files.iter().flatten().take(LISTED_DIGESTS).map(|digest| digest.hex()).collect(),
         certificate_expires: own.certificate_expires.map(unix_seconds),
         https_certificate_expires: https
             .as_ref()

@@ -279,12 +279,7 @@ impl Examination<'_> {
                 }
             }
             self.certificates(vitals, &name);
-            if let Some(damaged @ 1..) = vitals.damaged_files {
-                let text =
-                    format!("{name} has {} in {}/store/blobs", count(damaged, "damaged file"), vitals.data);
-                let remedy = "check that disk, then store the files again: see docs/reference/large-files.md";
-                self.add("disks", Warning, text, remedy);
-            }
+            self.damaged_files(vitals, &name);
             if let Some(free) = shortage(vitals.disk) {
                 let remedy =
                     "free space there, or shorten `[retention]`; `tidegate run delete` removes ended runs";
@@ -299,6 +294,17 @@ impl Examination<'_> {
                 "free space there; nothing has to be repaired",
             );
         }
+    }
+
+    fn damaged_files(&mut self, vitals: &VitalsView, name: &str) {
+        let Some(damaged @ 1..) = vitals.damaged_files else { return };
+        let files = count(damaged, "damaged file");
+        let digests = vitals.damaged_digests.join(", ");
+        let more = if damaged > vitals.damaged_digests.len() { " and others" } else { "" };
+        let text = format!("{name} has {files} in {}/store/blobs, with SHA-256 {digests}{more}", vitals.data);
+        let remedy = "check that disk, find the originals with `sha256sum`, and store them again, as with \
+                      `tidegate data register NAME PATH`: see docs/reference/large-files.md";
+        self.add("disks", Warning, text, remedy);
     }
 
     fn certificates(&mut self, vitals: &VitalsView, name: &str) {
