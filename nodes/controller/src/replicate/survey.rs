@@ -125,7 +125,12 @@ impl<'a> Surveyor<'a> {
         let mut wanted = blocking(move || reader.referenced()).await?;
         let mut here = HashSet::new();
         let listing = move || local.for_each(|blob| here.extend([blob.digest])).map(|()| here);
-        let here = blocking(listing).await?;
+        let mut here = blocking(listing).await?;
+        // A damaged small blob stays in the store until it is replaced.
+        let local = self.handles.blobs.local().clone();
+        for damaged in blocking(move || local.all_quarantined()).await? {
+            here.remove(&damaged);
+        }
         let links = self.roster.members().filter_map(|id| Some((id, self.handles.peers.link(id)?)));
         let asked = links.map(|(id, link)| async move {
             let found = async {

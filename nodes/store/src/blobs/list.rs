@@ -5,12 +5,16 @@ use crate::Digest;
 
 impl BlobStore {
     /// The next `limit` blobs after `after`, by digest. Fewer than `limit` means the end. Blobs that are stored or removed at
-    /// the same time may be missing.
+    /// the same time may be missing. Those known to be damaged are left out, so that they are copied again.
     ///
     /// # Errors
     /// When the database or a folder cannot be read.
     pub fn digests_after(&self, after: Option<Digest>, limit: u32) -> Result<Vec<BlobInfo>, StoreError> {
-        let small = self.inner.small.page(after, limit)?;
+        let damaged = self.inner.small.all_quarantined();
+        // A short page would end the listing, so read enough to make up for the damaged ones.
+        let spare = u32::try_from(damaged.len()).unwrap_or(u32::MAX);
+        let mut small = self.inner.small.page(after, limit.saturating_add(spare))?;
+        small.retain(|(digest, ..)| !damaged.contains(digest));
         let mut blobs = self.inner.files.page(after, limit as usize)?;
         blobs.extend(small.into_iter().map(|(digest, size, touched)| BlobInfo { digest, size, touched }));
         blobs.sort_unstable_by_key(|blob| blob.digest);

@@ -212,6 +212,18 @@ fn a_damaged_row_is_never_returned_and_is_repaired_by_a_write() {
 }
 
 #[test]
+fn a_damaged_row_is_not_listed_and_does_not_shorten_its_page() {
+    let folder = TempDir::new().unwrap();
+    let store = open(&folder);
+    let mut digests = store.put_many(vec![b"one".to_vec(), b"two".to_vec()]).unwrap();
+    digests.sort_unstable();
+    let db = rusqlite::Connection::open(store.folder().join("small.db")).unwrap();
+    db.execute("UPDATE small SET data = x'00' WHERE digest = ?1", [digests[0].as_bytes()]).unwrap();
+    assert!(!store.check(&digests[0]).unwrap());
+    assert_eq!(store.digests_after(None, 1).unwrap()[0].digest, digests[1]);
+}
+
+#[test]
 fn recently_stored_blobs_are_not_removed() {
     let folder = TempDir::new().unwrap();
     let store = open(&folder);
