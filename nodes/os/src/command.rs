@@ -100,3 +100,25 @@ fn wait_until(child: &mut Child, deadline: Instant) -> io::Result<Option<ExitSta
         thread::sleep(POLL);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exchange_reads_each_stream_up_to_its_limit() {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "cat; printf error >&2"]);
+        let output = exchange_up_to(&mut shell, b"input".to_vec(), Duration::from_secs(60), 3).unwrap();
+        assert_eq!(output.stdout, b"inp");
+        assert_eq!(output.stderr, b"err");
+    }
+
+    #[test]
+    fn an_exchange_with_a_hanging_command_times_out() {
+        let mut hanging = Command::new("tail");
+        hanging.args(["-f", "/dev/null"]);
+        let error = exchange_up_to(&mut hanging, Vec::new(), Duration::ZERO, 3).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+}

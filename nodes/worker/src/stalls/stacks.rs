@@ -75,11 +75,14 @@ enum DumpError {
 /// Returns an encoded [`StackDump`], which also says what has gone wrong.
 pub(crate) async fn take(command: Result<RunningCommand, EnterRefusal>) -> Vec<u8> {
     let mut dump = StackDump { taken: AgentClock.now().wall, ..StackDump::default() };
-    let filled = tokio::time::timeout(DUMP_LIMIT, fill(&mut dump, command)).await;
-    if let Err(error) = filled.unwrap_or(Err(DumpError::TimedOut(DUMP_LIMIT.as_secs()))) {
+    if let Err(error) = within(DUMP_LIMIT, fill(&mut dump, command)).await {
         dump.problems.push(error.to_string());
     }
     stored::write(&dump)
+}
+
+async fn within(limit: Duration, filling: impl Future<Output = Result<(), DumpError>>) -> Result<(), DumpError> {
+    tokio::time::timeout(limit, filling).await.unwrap_or(Err(DumpError::TimedOut(limit.as_secs())))
 }
 
 /// Takes the stacks of a stall, and writes them to the file that is stored with the attempt's logs.
@@ -209,5 +212,16 @@ fn ask_py_spy(program: &Path, pid: i32) -> Result<Vec<DumpedThread>, DumpError> 
     match std::fs::File::open(format!("/proc/{pid}/mem")) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(DumpError::Forbidden),
         _ => Err(DumpError::Failed(complaint)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[actix_rt::test]
+    async fn a_hanging_dump_ends_at_its_deadline() {
+        let error = within(Duration::ZERO, std::future::pending()).await.unwrap_err();
+        assert!(error.to_string().contains("the remaining processes are left out"), "{error}");
     }
 }

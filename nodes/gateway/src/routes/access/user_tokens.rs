@@ -93,9 +93,7 @@ pub(crate) async fn revoke(
             "the default token cannot be revoked; replace it with `tidegate user token {name:.300}`"
         )));
     }
-    // Truncate the names, as `create` does.
-    let change =
-        UserChange::RevokeToken { name: format!("{name:.300}"), token_name: format!("{token_name:.300}") };
+    let change = revocation(&name, &token_name);
     app.ask(&caller, key, ClientCommand::ChangeUser(change)).await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -167,4 +165,20 @@ fn views(user: &User) -> Vec<UserTokenView> {
         });
     let default = user.person().is_none().then(|| view(DEFAULT_TOKEN, user.expires, user.last_used()));
     default.into_iter().chain(named).collect()
+}
+
+/// Truncates the names, because even a refused request enters the Raft log.
+fn revocation(name: &str, token_name: &str) -> UserChange {
+    UserChange::RevokeToken { name: format!("{name:.300}"), token_name: format!("{token_name:.300}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{UserChange, revocation};
+
+    #[test]
+    fn the_names_in_a_revocation_are_truncated() {
+        let expected = UserChange::RevokeToken { name: "é".repeat(300), token_name: "t".repeat(300) };
+        assert_eq!(revocation(&"é".repeat(9000), &"t".repeat(9000)), expected);
+    }
 }
