@@ -72,7 +72,9 @@ fn a_damaged_data_asset_fails_its_run_at_once_and_registering_it_again_repairs_i
     let cluster = TestCluster::up()?;
     let _machine = FolderMachine::join(&cluster, "machine", (2, 0), &[])?;
     fs::write(cluster.home().path().join("w"), content())?;
-    cluster.home().write("read.yml", "command: wc -c ${{inputs.f}}\ninputs: {f: {path: 'azureml:fix:1'}}\n")?;
+    cluster
+        .home()
+        .write("read.yml", "command: wc -c ${{inputs.f}}\ninputs: {f: {path: 'azureml:fix:1'}}\n")?;
     printed(&cluster, "data register fix w")?;
     damage(cluster.data())?;
     assert!(typed(&cluster, "submit read.yml --pool lab --name read --wait")?.succeeded().is_err());

@@ -44,7 +44,9 @@ pub(crate) enum BlobTransferError {
         "blob {0} is damaged on the controller's disk, and no other controller has it; store the file again"
     )]
     Lost(Digest),
-    #[error("blob {0} is damaged on the controller's disk, and a controller that may have it cannot be reached")]
+    #[error(
+        "blob {0} is damaged on the controller's disk, and a controller that may have it cannot be reached"
+    )]
     Damaged(Digest),
     /// The controller refused every try.
     #[error("the controller refuses: {0}")]

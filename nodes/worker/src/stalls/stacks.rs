@@ -81,7 +81,10 @@ pub(crate) async fn take(command: Result<RunningCommand, EnterRefusal>) -> Vec<u
     stored::write(&dump)
 }
 
-async fn within(limit: Duration, filling: impl Future<Output = Result<(), DumpError>>) -> Result<(), DumpError> {
+async fn within(
+    limit: Duration,
+    filling: impl Future<Output = Result<(), DumpError>>,
+) -> Result<(), DumpError> {
     tokio::time::timeout(limit, filling).await.unwrap_or(Err(DumpError::TimedOut(limit.as_secs())))
 }
 

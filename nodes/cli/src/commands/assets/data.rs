@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use tidegate_api::{AssetView, DataDefinition, DataEntry, RunDetails};
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{AssetKind, DataAssetKind, KindType, LATEST};
+use tidegate_scheduler::asset::{AssetKind, DataAssetKind, KindType};
 use tidegate_spec::{DataAddress, read_keys};
 use tidegate_store::{DATA_PROPERTY, PUBLISHES_PROPERTY};
 

@@ -43,7 +43,13 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         data: own.process.data,
         disk: own.disk.map(disk),
         damaged_files: own.damaged_files.as_ref().map(Vec::len),
-        damaged_digests: own.damaged_files.iter().flatten().take(LISTED_DIGESTS).map(|digest| digest.hex()).collect(),
+        damaged_digests: own
+            .damaged_files
+            .iter()
+            .flatten()
+            .take(LISTED_DIGESTS)
+            .map(|digest| digest.hex())
+            .collect(),
         certificate_expires: own.certificate_expires.map(unix_seconds),
         https_certificate_expires: https
             .as_ref()
