@@ -594,8 +594,10 @@ class TrackedRun(TypedDict):
     id: str
     is_job: NotRequired[bool]
     job: NotRequired[str | None]
+    job_tags: NotRequired[dict[str, str]]
     metrics: dict[str, MetricSummary]
     name: str
+    never_started: NotRequired[bool]
     params: dict[str, str]
     parent: NotRequired[str | None]
     started: NotRequired[Timestamp | None]
