@@ -226,3 +226,23 @@ fn jobs_that_never_started_are_listed_alike_with_columns_and_without() -> Result
     assert_has_lines(&said("status")?, &["elements 1 queued, 0 on nodes (not counting any that are held"]);
     Ok(())
 }
+
+#[test]
+fn pages_of_a_search_by_name_and_pool_have_each_run_once() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let said = |words: &str| lines(&cluster, words);
+    said("drain")?;
+    let pool = json!({"name": "other", "type": "amlcompute", "size": "Standard_F64s_v2"});
+    said(&format!("pool|apply|{}", cluster.job(&pool.to_string())?))?;
+    for (name, pool) in [("a1", "other"), ("a2", "other"), ("b3", "other"), ("a4", "default")] {
+        let job = json!({"name": name, "command": "true", "compute": format!("azureml:{pool}")});
+        said(&format!("submit|{}", cluster.job(&job.to_string())?))?;
+    }
+
+    let search = "list|--tracked|--name|a|--pool|other|--limit|1";
+    let first: Value = serde_json::from_str(&said(&format!("{search}|-o|json"))?.concat())?;
+    assert_eq!(first["items"][0]["job"], "a2");
+    let cursor = first["next_cursor"].as_str().expect("there is a second page");
+    assert_eq!(said(&format!("{search}|-q|--cursor|{cursor}"))?, ["a1"]);
+    Ok(())
+}

@@ -13,8 +13,6 @@ pub struct TrackedSelection {
     pub experiment: Option<String>,
     /// The job's own run, those of its elements, and those that it has started.
     pub job: Option<String>,
-    /// A part of the run's name, or of its job's. Servers of earlier releases refuse it.
-    pub text: Option<String>,
     /// A condition such as `params.lr < 0.1`.
     pub filter: Option<String>,
     /// Keys such as `metrics.loss DESC, params.lr`.
@@ -29,7 +27,19 @@ impl Client {
         limit: usize,
         cursor: Option<String>,
     ) -> Result<Page<TrackedRun>, ClientError> {
-        let TrackedSelection { experiment, job, text, filter, order_by } = which.clone();
+        self.search_tracked_runs(which, None, limit, cursor)
+    }
+
+    /// Like [`Client::tracked_runs`], but the name of each run or of its job must contain `text`. Servers of earlier releases
+    /// refuse a text.
+    pub fn search_tracked_runs(
+        &self,
+        which: &TrackedSelection,
+        text: Option<String>,
+        limit: usize,
+        cursor: Option<String>,
+    ) -> Result<Page<TrackedRun>, ClientError> {
+        let TrackedSelection { experiment, job, filter, order_by } = which.clone();
         let query = present([
             ("experiment", experiment),
             ("job", job),
@@ -43,8 +53,12 @@ impl Client {
     }
 
     /// How many tracked runs match. `None` for the runs of one job, and if the server is too old to count.
-    pub fn count_tracked_runs(&self, which: &TrackedSelection) -> Result<Option<u64>, ClientError> {
-        let TrackedSelection { experiment, job: None, text, filter, .. } = which.clone() else {
+    pub fn count_tracked_runs(
+        &self,
+        which: &TrackedSelection,
+        text: Option<String>,
+    ) -> Result<Option<u64>, ClientError> {
+        let TrackedSelection { experiment, job: None, filter, .. } = which.clone() else {
             return Ok(None);
         };
         let query = present([("experiment", experiment), ("text", text), ("filter", filter)]);

@@ -75,7 +75,7 @@ impl RunListArgs {
         let mut keys = self.measured.keys()?;
         let is_csv = self.measured.csv;
         let which = self.selection()?;
-        let Page { items, next_cursor } = self.find(client, which.clone())?;
+        let Page { items, next_cursor } = self.find(client, &which)?;
         let page = Page { items: LabelledRun::all(client, items)?, next_cursor };
         let runs = &page.items;
         for key in keys.iter().filter(|key| runs.iter().all(|run| value(run, key, false).is_none())) {
@@ -101,7 +101,7 @@ impl RunListArgs {
         if format == OutputFormat::Table && page.next_cursor.is_some() {
             // The server cannot count by the conditions that this command applies.
             let can_count = self.pool.is_none() && self.owner.is_none() && !self.mine;
-            let total = if can_count { client.count_tracked_runs(&which)? } else { None };
+            let total = if can_count { client.count_tracked_runs(&which, self.name.clone())? } else { None };
             note_shown(runs.len(), total);
         }
         Ok(())
@@ -158,23 +158,23 @@ impl RunListArgs {
         Ok(TrackedSelection {
             experiment: self.experiment.clone(),
             job: job.clone(),
-            text: self.name.clone(),
             filter: Some(conditions.join(" AND ")),
             order_by: Some(sort.join(",")),
         })
     }
 
-    fn find(&self, client: &Client, mut which: TrackedSelection) -> Result<Page<TrackedRun>, CliError> {
+    fn find(&self, client: &Client, which: &TrackedSelection) -> Result<Page<TrackedRun>, CliError> {
         let limit = self.limit.unwrap_or(if self.measured.csv { usize::MAX } else { super::LIMIT }).max(1);
         let is_wanted = self.other_conditions(client)?;
         let mut size = limit.min(PAGE);
         let mut items = Vec::new();
         let mut cursor = self.cursor.clone();
+        let mut text = self.name.clone();
         loop {
-            let page = match client.tracked_runs(&which, size, cursor.clone()) {
+            let page = match client.search_tracked_runs(which, text.clone(), size, cursor.clone()) {
                 // A server of an earlier release cannot search names.
-                Err(ClientError::Refused(problem)) if problem.status == 400 && which.text.is_some() => {
-                    which.text = None;
+                Err(ClientError::Refused(problem)) if problem.status == 400 && text.is_some() => {
+                    text = None;
                     continue;
                 }
                 page => page?,
@@ -184,7 +184,7 @@ impl RunListArgs {
             let (wanted, places): (Vec<_>, Vec<usize>) = wanted.take(limit - items.len()).unzip();
             items.extend(wanted);
             cursor = match places.last().filter(|used| items.len() == limit && **used < sent) {
-                Some(used) => client.tracked_runs(&which, *used, cursor)?.next_cursor,
+                Some(used) => client.search_tracked_runs(which, text.clone(), *used, cursor)?.next_cursor,
                 None => page.next_cursor,
             };
             if cursor.is_none() || items.len() == limit {
