@@ -34,8 +34,12 @@ pub(crate) struct RequestBody<'a> {
     open: Box<dyn Fn() -> Result<OpenedBody<'a>, ClientError> + 'a>,
 }
 
-/// The bytes to send, and where they begin if the upload is resumable.
-pub(crate) type OpenedBody<'a> = (Box<dyn Read + 'a>, Option<u64>);
+/// The part of a body that one try sends.
+pub(crate) struct OpenedBody<'a> {
+    pub(crate) bytes: Box<dyn Read + 'a>,
+    /// Where `bytes` begin in the whole body, if the upload is resumable.
+    pub(crate) offset: Option<u64>,
+}
 
 /// Reads the body, and keeps its read error: that one must not be taken for a failure of the server.
 pub(crate) struct BodyUpload<'a> {
@@ -104,7 +108,7 @@ impl<'a> RequestBody<'a> {
     pub(crate) fn json(value: &impl Serialize) -> Result<RequestBody<'a>, ClientError> {
         let bytes = serde_json::to_vec(value)?;
         let length = bytes.len() as u64;
-        let open = move || Ok((Box::new(Cursor::new(bytes.clone())) as Box<dyn Read>, None));
+        let open = move || Ok(OpenedBody { bytes: Box::new(Cursor::new(bytes.clone())), offset: None });
         Ok(RequestBody { kind: "application/json", length, open: Box::new(open) })
     }
 
@@ -113,7 +117,7 @@ impl<'a> RequestBody<'a> {
         length: u64,
         open: impl Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a,
     ) -> RequestBody<'a> {
-        RequestBody::resumable(length, move || Ok((open()?, None)))
+        RequestBody::resumable(length, move || Ok(OpenedBody { bytes: open()?, offset: None }))
     }
 
     /// A body of `length` bytes; `open` returns those that the server lacks.
@@ -125,7 +129,7 @@ impl<'a> RequestBody<'a> {
     }
 
     pub(crate) fn open(&self) -> Result<BodyUpload<'a>, ClientError> {
-        let (bytes, offset) = (self.open)()?;
+        let OpenedBody { bytes, offset } = (self.open)()?;
         Ok(BodyUpload {
             bytes,
             offset,

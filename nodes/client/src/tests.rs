@@ -1,6 +1,7 @@
 //! Tests the client against small local servers that answer, are busy, hang or break off.
 
 use super::*;
+use crate::request::OpenedBody;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Cursor, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -199,7 +200,7 @@ fn a_hanging_server_is_replaced_by_the_next() {
 fn an_upload_is_repeated_from_its_first_byte() {
     let (busy, at_busy) = server(ServerBehaviour::Busy);
     let (good, at_good) = server(ServerBehaviour::Answer(""));
-    let open = || Ok((Box::new(Cursor::new("content")) as Box<dyn Read>, None));
+    let open = || Ok(OpenedBody { bytes: Box::new(Cursor::new("content")), offset: None });
     client(&[&busy, &good]).put_bytes("/blobs/d", 7, open).unwrap();
     assert_eq!([at_busy, at_good].map(|at| at.recv().unwrap().body), ["content", "content"]);
 }
@@ -258,7 +259,7 @@ fn servers_that_do_not_run_end_a_command_soon() {
 fn an_upload_moves_on_from_a_full_disk() {
     let (full, _at_full) = server(ServerBehaviour::NoRoom);
     let (good, _at_good) = server(ServerBehaviour::Answer(""));
-    let open = || Ok((Box::new(Cursor::new("content")) as Box<dyn Read>, None));
+    let open = || Ok(OpenedBody { bytes: Box::new(Cursor::new("content")), offset: None });
     client(&[&full, &good]).put_bytes("/blobs/d", 7, open).unwrap();
     let failure = client(&[&full, &full]).without_retries().put_bytes("/blobs/d", 7, open).unwrap_err();
     assert!(
@@ -299,7 +300,7 @@ fn servers_with_https_are_used_like_others() {
     let (busy, at_busy) = server(ServerBehaviour::Busy);
     let (good, at_good) = server(ServerBehaviour::Answer(""));
     let content = "content ".repeat(100_000);
-    let open = || Ok((Box::new(Cursor::new(&content)) as Box<dyn Read>, None));
+    let open = || Ok(OpenedBody { bytes: Box::new(Cursor::new(&content)), offset: None });
     trusting(&[&busy, &good]).put_bytes("/blobs/d", content.len() as u64, open).unwrap();
     assert!([at_busy, at_good].iter().all(|at| at.recv().unwrap().body == content));
 }

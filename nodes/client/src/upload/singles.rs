@@ -124,7 +124,7 @@ impl SingleUpload<'_> {
         self.offset.set(offset);
         self.move_to(offset);
         let count = move |piece: u64| self.move_to(self.position.get() + piece);
-        Ok((Box::new(CountingReader { bytes, count }), resumed))
+        Ok(OpenedBody { bytes: Box::new(CountingReader { bytes, count }), offset: resumed })
     }
 
     /// `None` if the blob is small, or the server is of a release that cannot resume.
