@@ -111,9 +111,9 @@ lint-python: $(PYTHON_TOOLS)
 	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging ../tests/azureml ../tests/serving ../tests/trainers ../tests/soak/slurm ../examples/trainers ../examples/gpu
 	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging ../tests/azureml ../tests/serving ../tests/trainers ../tests/soak/slurm ../examples/trainers ../examples/gpu
 	cd python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy
-	cd nodes/admission/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
-	cd nodes/admission/programs && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy-programs
-	$(PYTHON_BIN)/ruff check --no-cache --config nodes/admission/programs/pyproject.toml tests/soak/automl tests/soak/spark tests/soak/azure_jobs/count_files.py
+	cd nodes/programs/python && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
+	cd nodes/programs/python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy-programs
+	$(PYTHON_BIN)/ruff check --no-cache --config nodes/programs/python/pyproject.toml tests/soak/automl tests/soak/spark tests/soak/azure_jobs/count_files.py
 	cd demo/src && $(PYTHON_BIN)/ruff check --no-cache --config ../../python/pyproject.toml
 	cd nodes/launch/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
 	cd nodes/launch/programs && $(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-programs .

@@ -8,5 +8,5 @@ from conftest import REPOSITORY, tool
 
 
 def test_tables_are_read_as_they_are_meant() -> None:
-    variables = {**os.environ, "PYTHONPATH": str(REPOSITORY / "nodes/admission/programs")}
+    variables = {**os.environ, "PYTHONPATH": str(REPOSITORY / "nodes/programs/python")}
     subprocess.run([tool("mlflow3"), "-B", Path(__file__).with_name("table_cases.py")], env=variables, check=True)

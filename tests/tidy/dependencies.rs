@@ -57,6 +57,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-scheduler-tests", "scheduler/tests", &[]),
     ("tidegate-os", "nodes/os", &[]),
     ("tidegate-portal", "nodes/portal", &[]),
+    ("tidegate-programs", "nodes/programs", &[]),
     ("tidegate-frame", "transport/frame", &[]),
     ("tidegate-transport", "transport", &["frame"]),
     ("tidegate-sim-base", "sim/base", &[]),
@@ -89,7 +90,18 @@ const OURS: &[(&str, &str, &[&str])] = &[
     (
         "tidegate-admission",
         "nodes/admission",
-        &["api", "cloud", "controller", "provider", "spec", "store", "transport", "wire", "scheduler"],
+        &[
+            "api",
+            "cloud",
+            "controller",
+            "programs",
+            "provider",
+            "spec",
+            "store",
+            "transport",
+            "wire",
+            "scheduler",
+        ],
     ),
     (
         "tidegate-reconcile",

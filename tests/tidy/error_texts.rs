@@ -12,7 +12,7 @@ const SEARCHES: &str = ".contains( .starts_with( .ends_with( .strip_prefix( .str
 /// The files that give a type to what arrives as nothing but text.
 const BOUNDARIES: &[&str] = &[
     // What other programs say.
-    "nodes/admission/programs/tidegate_mlflow.py",
+    "nodes/programs/python/tidegate_mlflow.py",
     "nodes/cloud/src/azure/api.rs",
     "nodes/cloud/src/kubernetes/api.rs",
     "nodes/remote/src/rclone.rs",

@@ -5,38 +5,11 @@
 
 use crate::admission::Admission;
 use crate::error::AdmissionError;
+use tidegate_programs::FILES;
 use tidegate_spec::{CommandJob, DataInput, DataKind, JobInput};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 pub use tidegate_spec::PROGRAMS_INPUT;
-
-macro_rules! files {
-    ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../programs/", $name))),)*] };
-}
-
-/// They stand first in `sys.path`, so their names must not hide a user's modules.
-#[rustfmt::skip]
-const FILES: &[(&str, &str)] = files![
-    "tidegate_automl.py",
-    "tidegate_automl_learners.py",
-    "tidegate_automl_model.py",
-    "tidegate_automl_report.py",
-    "tidegate_automl_scores.py",
-    "tidegate_automl_search.py",
-    "tidegate_automl_task.py",
-    "tidegate_columns.py",
-    "tidegate_http.py",
-    "tidegate_journal.py",
-    "tidegate_merge.py",
-    "tidegate_mlflow.py",
-    "tidegate_mltable.py",
-    "tidegate_parallel.py",
-    "tidegate_script.py",
-    "tidegate_serve.py",
-    "tidegate_table_files.py",
-    "tidegate_tables.py",
-    "tidegate_worker.py",
-];
 
 pub(crate) fn are_wanted(job: &CommandJob) -> bool {
     job.inputs.get(PROGRAMS_INPUT.0).and_then(JobInput::text) == Some(PROGRAMS_INPUT.1)

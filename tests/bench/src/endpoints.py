@@ -53,7 +53,7 @@ def rate(url, key=""):
 
 def direct():
     """The same scoring server, without Tidegate."""
-    server = Path(sys.argv[1], "../nodes/admission/programs/tidegate_serve.py")
+    server = Path(sys.argv[1], "../nodes/programs/python/tidegate_serve.py")
     began = time.perf_counter()
     command = ["python3", "-u", server, "--script", "score.py"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:

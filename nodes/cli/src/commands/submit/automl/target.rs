@@ -1,6 +1,6 @@
 //! Looks at the target column of a local file, to choose the task and to catch a misspelt name before anything is uploaded.
 //!
-//! What the rows mean is decided by the reader on the nodes, `nodes/admission/programs/tidegate_tables.py`.
+//! What the rows mean is decided by the reader on the nodes, `nodes/programs/python/tidegate_tables.py`.
 
 use crate::error::CliError;
 use anyhow::Context as _;
