@@ -33,8 +33,8 @@ def create(name: str, owner: str, node: int, user_data: str, **_: object) -> dic
         subprocess.run(f"ip tuntap add {tap} mode tap && ip link set {tap} master {bridge} up", shell=True, check=True)
         kernel = f"linux.uml umid={name} mem=1G rootfstype=hostfs ro init={folder}/init con=null con0=null,fd:1 quiet"
         with (folder / "console").open("w") as log:
-            words = [*kernel.split(), f"vec0:transport=tap,ifname={tap},gro=1"]
-            subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+            args = [*kernel.split(), f"vec0:transport=tap,ifname={tap},gro=1"]
+            subprocess.Popen(args, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
     return {"id": name}
 
 

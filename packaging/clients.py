@@ -26,13 +26,13 @@ LANGUAGES = {
 }
 
 
-def generator() -> Path:
+def fetch_generator() -> Path:
     """The archive of OpenAPI Generator."""
     package = importlib.metadata.distribution("openapi-generator-cli")
     return Path(str(package.locate_file("openapi_generator_cli/openapi-generator.jar")))
 
 
-def simplified(document: Any, language: str) -> Any:
+def simplify(document: Any, language: str) -> Any:
     """The document without what the generator gets wrong."""
     document = json.loads(json.dumps(document))
     for operation in (operation for path in document["paths"].values() for operation in path.values()):
@@ -52,9 +52,9 @@ def generate(document: Any, language: str, folder: Path) -> None:
     if folder.exists():
         shutil.rmtree(folder)
     folder.mkdir(parents=True)
-    (folder / "openapi.json").write_text(json.dumps(simplified(document, language)))
+    (folder / "openapi.json").write_text(json.dumps(simplify(document, language)))
     name, settings = LANGUAGES[language]
-    command = ["java", *SHORT_RUN, "-jar", str(generator()), "generate", "-g", name, "-p", settings]
+    command = ["java", *SHORT_RUN, "-jar", str(fetch_generator()), "generate", "-g", name, "-p", settings]
     command += ["-i", "openapi.json", "--global-property", "apiTests=false,modelTests=false,apiDocs=false,modelDocs=false"]
     done = subprocess.run(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     if done.returncode != 0:

@@ -31,17 +31,17 @@ playground.runnable = false
 """
 
 
-def linked_files(page: Path, text: str) -> list[Path]:
+def find_linked_files(page: Path, text: str) -> list[Path]:
     """The files of the repository that a part of a page links to."""
     paths = [Path(os.path.normpath(page.parent / target)) for target in re.findall(r"\]\(([^)#:\s]+)[)#]", text)]
     return [path for path in paths if path.is_file()]
 
 
-def sections() -> dict[str, list[Path]]:
+def read_sections() -> dict[str, list[Path]]:
     """The pages below each heading of the index, followed by the design. A page stands where it is first linked."""
     _, *parts = re.split(r"(?m)^#{2,} ", INDEX.read_text())
     linked = {"": [ROOT / "README.md", INDEX]}
-    linked |= {part.partition("\n")[0]: linked_files(INDEX, part) for part in parts}
+    linked |= {part.partition("\n")[0]: find_linked_files(INDEX, part) for part in parts}
     linked.setdefault("Design", []).extend(sorted(ROOT.glob("*.md")) + sorted(ROOT.glob("docs/design/*.md")))
     seen: set[Path] = set()
     found = {}
@@ -51,7 +51,7 @@ def sections() -> dict[str, list[Path]]:
     return found
 
 
-def summary(contents: dict[str, list[Path]]) -> str:
+def format_summary(contents: dict[str, list[Path]]) -> str:
     lines = []
     for heading, pages in contents.items():
         lines.append(f"\n# {heading or 'Summary'}\n")
@@ -62,15 +62,15 @@ def summary(contents: dict[str, list[Path]]) -> str:
 
 
 def build(site: Path) -> None:
-    contents = sections()
+    contents = read_sections()
     pages = [page for section in contents.values() for page in section]
     with tempfile.TemporaryDirectory() as book:
         source = Path(book, "src")
-        for file in {*pages, *(file for page in pages for file in linked_files(page, page.read_text()))}:
+        for file in {*pages, *(file for page in pages for file in find_linked_files(page, page.read_text()))}:
             copy = source / file.relative_to(ROOT)
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(file, copy)
-        (source / "SUMMARY.md").write_text(summary(contents))
+        (source / "SUMMARY.md").write_text(format_summary(contents))
         Path(book, "book.toml").write_text(SETTINGS)
         subprocess.run(["mdbook", "build", "--dest-dir", site, book], check=True)
 

@@ -68,7 +68,7 @@ def tool(environment: str, program: str = "python") -> str:
 def blocks(page: str, kind: str) -> list[str]:
     """The blocks of one kind in a page of the manual, except those that are marked as not run."""
     found = re.findall(rf"(?ms)^(<!-- not run: [^\n]*\n)?```{kind}\n(.*?)^```", (REPOSITORY / "docs" / page).read_text())
-    return [code for mark, code in found if not mark]
+    return [code for marker, code in found if not marker]
 
 
 def until(is_reached: Callable[[], object]) -> None:

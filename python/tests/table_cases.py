@@ -9,7 +9,7 @@ from typing import Any
 import pandas
 from tidegate_automl_report import report
 from tidegate_automl_scores import Judge
-from tidegate_automl_task import Task, training_reader
+from tidegate_automl_task import Task, create_training_reader
 from tidegate_columns import TableError
 from tidegate_mltable import read_table
 from tidegate_tables import Purpose, TableReader
@@ -24,9 +24,9 @@ def read(content: str | bytes, reader: Any = None, name: str = "t.csv") -> Any:
     return read_table(Path(name), reader)
 
 
-def task_of(content: str | bytes, validation: str = "", **more: Any) -> Any:
+def make_task(content: str | bytes, validation: str = "", **more: Any) -> Any:
     settings = {"task": "regression", "target_column_name": "y", "primary_metric": "r2_score", **more}
-    reader = training_reader(settings)
+    reader = create_training_reader(settings)
     tables = {"training_data": content, "validation_data": validation}
     return Task(settings, {name: read(text, reader) for name, text in tables.items() if text}, reader)
 
@@ -82,12 +82,12 @@ class Scoring(unittest.TestCase):
             read("a,b\n0,1,2\n1,2,3\n")
 
     def test_random_text_is_read_or_refused(self) -> None:
-        pieces = '1 0 07 . , , ; \t \n \n \r " - e 99999999999999999999 #N/A $ ( ) 01/02/2024 13/2/24 Jan true é ² \0 Total'.split(
-            " "
+        fragments = (
+            '1 0 07 . , , ; \t \n \n \r " - e 99999999999999999999 #N/A $ ( ) 01/02/2024 13/2/24 Jan true é ² \0 Total'.split(" ")
         )
         for seed in range(200):
             choose = random.Random(seed)
-            text = choose.choice(["", "a,b\n", "a;b\n", "a\n"]) + "".join(choose.choices([*pieces, " "], k=choose.randrange(12)))
+            text = choose.choice(["", "a,b\n", "a;b\n", "a\n"]) + "".join(choose.choices([*fragments, " "], k=choose.randrange(12)))
             kind = choose.choice(["string", "integer", "number", "boolean", "datetime"])
             reader = TableReader(choose.choice(list(Purpose)), choose.choice([{}, {"a": kind}]))
             with self.subTest(seed=seed, text=text), contextlib.suppress(TableError):
@@ -108,24 +108,24 @@ class Training(unittest.TestCase):
             f"{CLEAN}{sum(SIZES)},,780\n",
         ]:
             with self.subTest(content[:30]):
-                pandas.testing.assert_frame_equal(task_of(content).rows, task_of(CLEAN).rows)
+                pandas.testing.assert_frame_equal(make_task(content).rows, make_task(CLEAN).rows)
 
     def test_amounts_are_numbers(self) -> None:
         for form in ["-${:,}", "({})", "{}-", "\N{MINUS SIGN}{:_} m²"]:
             written = [form.format(size).replace("_", "\xa0") for size in SIZES]
-            self.assertEqual((-task_of(with_column(written)).rows.x).tolist(), SIZES, form)
-        self.assertEqual(task_of(with_column(["5k", "6k", "900"] * 9)).features[0]["x"], "categorical")
+            self.assertEqual((-make_task(with_column(written)).rows.x).tolist(), SIZES, form)
+        self.assertEqual(make_task(with_column(["5k", "6k", "900"] * 9)).features[0]["x"], "categorical")
 
     def test_a_few_bad_cells_are_reported_gaps(self) -> None:
-        task = task_of(with_column([*SIZES, "#DIV/0!", "about 12"]))
+        task = make_task(with_column([*SIZES, "#DIV/0!", "about 12"]))
         self.assertEqual(task.rows.x.dropna().tolist(), SIZES)
         self.assertIn("row 41 of `x` has '#DIV/0!' (the first of 2 such rows)", task.notes[0])
         for values in (SIZES, DAYS):
-            self.assertRegex(task_of(with_column([*values, *["later"] * 9])).notes[0], "row 41 of `x` has 'later'.* stays text")
+            self.assertRegex(make_task(with_column([*values, *["later"] * 9])).notes[0], "row 41 of `x` has 'later'.* stays text")
 
     def test_a_column_has_one_format_of_dates(self) -> None:
         for form in ["%d/%m/%Y", "%m/%d/%y", "%d.%m.%Y", "%Y/%m/%d", "%d-%b-%y", "%B %d, %Y", "%d/%m/%Y %I:%M %p"]:
-            task = task_of(with_column(DAYS.strftime(form)), validation=with_column(DAYS[1:2].strftime(form)))
+            task = make_task(with_column(DAYS.strftime(form)), validation=with_column(DAYS[1:2].strftime(form)))
             self.assertEqual((task.rows.x.tolist(), task.validation.x[0]), (list(DAYS), DAYS[1]), form)
             model = task.new_model()
             learnt, _ = model.prepare(task.rows, task.truth(task.rows))
@@ -134,25 +134,25 @@ class Training(unittest.TestCase):
     def test_it_asks_where_two_formats_fit(self) -> None:
         text = with_column(DAYS[:12].strftime("%d/%m/%Y"))
         with self.assertRaisesRegex(TableError, "row 2 of `x` has '02/01/2023'.*--date-order"):
-            task_of(text)
-        self.assertEqual(task_of(text, featurization={"date_order": "dmy"}).rows.x.tolist(), list(DAYS[:12]))
-        self.assertIn("x", task_of(text, featurization={"column_name_and_types": {"x": "ignore"}}).left_out)
+            make_task(text)
+        self.assertEqual(make_task(text, featurization={"date_order": "dmy"}).rows.x.tolist(), list(DAYS[:12]))
+        self.assertIn("x", make_task(text, featurization={"column_name_and_types": {"x": "ignore"}}).left_out)
         with self.assertRaisesRegex(TableError, "in one format"):
-            task_of(with_column([*DAYS.strftime("%d/%m/%Y"), "01/13/2023"]))
+            make_task(with_column([*DAYS.strftime("%d/%m/%Y"), "01/13/2023"]))
 
     def test_the_report_has_columns_classes_and_the_simplest_guess(self) -> None:
         labels = ["healthy"] * 20 + [" healthy "] * 10 + ["HEALTHY"] * 10
         text = "Nr,size,y\n,,\n" + "".join(f"{row}.0,{SIZES[row]} kg,{label}\n" for row, label in enumerate(labels))
-        task = task_of(text, task="classification", primary_metric="accuracy")
-        said = report(task, task.folds(), Judge(task, pandas.concat(held for _, held in task.folds())))
-        for words in [
+        task = make_task(text, task="classification", primary_metric="accuracy")
+        report_text = report(task, task.folds(), Judge(task, pandas.concat(held for _, held in task.folds())))
+        for expected in [
             "healthy (30), HEALTHY (10)",
             "spell them alike",
             "`size` (in kg)",
             "`Nr`: it numbers the rows",
             "accuracy 0.75,",
         ]:
-            self.assertIn(words, said)
+            self.assertIn(expected, report_text)
 
 
 if __name__ == "__main__":

@@ -86,4 +86,4 @@ def test_a_list_of_packages_travels_with_the_modules(folder, monkeypatch, name):
     (folder / name).write_text("numpy")
     tidegate.function(abs, environment=name)
     assert modules.is_environment_path(name)
-    assert folder / name in modules._sources().values()
+    assert folder / name in modules._collect_sources().values()

@@ -22,8 +22,8 @@ def serve():
     """Starts a server whose requests a function answers, and returns its address."""
     servers = []
 
-    def start(answer, tls=None):
-        server = HTTPServer(("127.0.0.1", 0), type("Handler", (BaseHTTPRequestHandler,), {"do_GET": answer, "do_POST": answer}))
+    def start(handler, tls=None):
+        server = HTTPServer(("127.0.0.1", 0), type("Handler", (BaseHTTPRequestHandler,), {"do_GET": handler, "do_POST": handler}))
         if tls:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
@@ -44,9 +44,9 @@ def test_a_change_whose_answer_is_lost_is_made_once(client, serve):
         lost.append(httpx.post(client.servers[0] + request.path, content=body, headers=request.headers.items(), trust_env=False))
 
     unlucky = tidegate.Client(f"http://{serve(swallow)},{client.servers[0]}", token=client.variables()["TIDEGATE_TOKEN"])
-    answer = unlucky.request("POST", "/runs", {"job": {"command": "true"}, "experiment": "once"})
-    assert [first.json()["name"] for first in lost] == [answer["name"]]
-    assert [run["name"] for run in client.runs(experiment="once")] == [answer["name"]]
+    response = unlucky.request("POST", "/runs", {"job": {"command": "true"}, "experiment": "once"})
+    assert [first.json()["name"] for first in lost] == [response["name"]]
+    assert [run["name"] for run in client.runs(experiment="once")] == [response["name"]]
 
 
 def test_a_log_a_wait_and_calls_outlast_the_leader(tmp_path):
@@ -130,21 +130,21 @@ def test_a_context_brings_its_token_and_its_ca_which_may_be_renewed(secure, tmp_
 
     # The same CA has certified this one, but not for HTTPS.
     member = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    asked = []
+    requests = []
     member.load_cert_chain(home / "data/tls/controller.pem")
-    both = f"https://{serve(asked.append, member)},{url}"
+    both = f"https://{serve(requests.append, member)},{url}"
     for other in tidegate.Client(url), tidegate.AsyncClient(url):
         other._link.servers = both.split(",")
         other._link._token = client._link._token
         other._link._authority = client._link._authority
-        answer = other.whoami()
-        assert (asyncio.run(answer) if asyncio.iscoroutine(answer) else answer)["name"] == "admin"
-    assert not asked
+        response = other.whoami()
+        assert (asyncio.run(response) if asyncio.iscoroutine(response) else response)["name"] == "admin"
+    assert not requests
 
-    former = client.status()["authority"]["certificate"]
+    previous = client.status()["authority"]["certificate"]
     renewed = client.request("POST", "/authority/renew")["certificate"]
     client.close()
-    assert client.status()["authority"]["certificate"] == renewed != former
+    assert client.status()["authority"]["certificate"] == renewed != previous
 
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "stranger"))
     with pytest.raises(tidegate.Unreachable, match="tidegate login"):

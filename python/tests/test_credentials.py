@@ -39,7 +39,7 @@ def test_an_imported_package_travels_without_its_key(package: Path, monkeypatch:
     monkeypatch.syspath_prepend(package.parent)
     importlib.import_module(package.name)
     try:
-        packed = {name for name in modules._sources() if name.startswith(package.name)}
+        packed = {name for name in modules._collect_sources() if name.startswith(package.name)}
     finally:
         del sys.modules[package.name]
     assert packed == {"with_key/__init__.py", "with_key/words.txt"}

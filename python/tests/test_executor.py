@@ -132,7 +132,7 @@ def test_calls_that_were_taken_ahead_can_be_cancelled(client, folder):
     with tidegate.Executor(1, pool="functions") as executor:
         executor.submit(abs, 1).result()
         with executor._lock:
-            executor._interpreters[0]._room = 64
+            executor._interpreters[0]._capacity = 64
             first, *behind = [executor.submit(waiter(folder / "go")) for _ in range(5)]
         until(first.stdout)
         executor.shutdown(wait=False, cancel_futures=True)
@@ -294,7 +294,7 @@ def test_too_large_modules_name_their_largest_file(folder, monkeypatch):
         (folder / name).write_bytes(b"#" * (2 << 20 if name.endswith("bin") else 10))
     monkeypatch.syspath_prepend(folder)
     __import__("heavy")
-    assert sorted(name for name in modules._sources() if "heavy" in name) == ["heavy/__init__.py", "heavy/weights.bin"]
+    assert sorted(name for name in modules._collect_sources() if "heavy" in name) == ["heavy/__init__.py", "heavy/weights.bin"]
     monkeypatch.setattr(modules, "LIMIT", 1 << 20)
     with pytest.raises(tidegate.UsageError, match=r"largest files are \S+weights.bin \(2 MiB\)"):
         modules.snapshot()
@@ -321,8 +321,8 @@ def test_output_is_live_and_a_call_outlasts_its_connection(executor, folder, cap
 
 
 def test_a_stream_goes_on_after_a_cut_at_any_byte():
-    messages = [(wire.CALL, 1, b"short"), (wire.PART, 0, os.urandom(2 * wire.PIECE)), (wire.BYE, 0, b"")]
-    for cut in (0, 3, 13, 20, wire.PIECE + 40, 2 * wire.PIECE + 50):
+    messages = [(wire.CALL, 1, b"short"), (wire.PART, 0, os.urandom(2 * wire.CHUNK_SIZE)), (wire.BYE, 0, b"")]
+    for cut in (0, 3, 13, 20, wire.CHUNK_SIZE + 40, 2 * wire.CHUNK_SIZE + 50):
         sender = wire.Stream()
         receiver = wire.Stream()
         for message in messages:

@@ -23,15 +23,15 @@ def score(client: tidegate.LocalServer, script: str, data: dict[str, str], **key
     task = {"code": "src", "entry_script": "score.py", "append_row_to": "${{outputs.o}}/rows", **keys.pop("task", {})}
     job = {"type": "parallel", "inputs": {"d": data}, "input_data": "${{inputs.d}}", "outputs": {"o": {}}, "task": task, **keys}
     name = client.submit(job).name
-    said = cli_output(client, "run", "wait", name) + cli_output(client, "logs", f"{name}-shards", "--all")
+    output = cli_output(client, "run", "wait", name) + cli_output(client, "logs", f"{name}-shards", "--all")
     cli_output(client, "run", "download", f"{name}-merge", "--all")
-    return said, Path(f"{name}-merge")
+    return output, Path(f"{name}-merge")
 
 
-def cli_output(client: tidegate.LocalServer, *words: str) -> str:
+def cli_output(client: tidegate.LocalServer, *args: str) -> str:
     """What a command prints for this server."""
     variables = {**os.environ, "TIDEGATE_SERVER": client.servers[0], "TIDEGATE_TOKEN": (client.data / "token").read_text().strip()}
-    ended = subprocess.run([tidegate.program(), *words], env=variables, capture_output=True, text=True, check=False)
+    ended = subprocess.run([tidegate.program(), *args], env=variables, capture_output=True, text=True, check=False)
     return ended.stdout + ended.stderr
 
 
@@ -87,8 +87,8 @@ def run(paths):
 
 def test_each_failed_item_is_counted_and_listed(client: tidegate.LocalServer, files: dict[str, str]) -> None:
     keys = {"mini_batch_size": 1, "max_concurrency_per_instance": 2, "retry_settings": {"max_retries": 1, "timeout": 1}}
-    said, got = score(client, FAULTS, files, resources={"instance_count": 2}, **keys)
-    assert "Completed" in said and "7 items read, 3 scored, 4 failed" in said
+    output, got = score(client, FAULTS, files, resources={"instance_count": 2}, **keys)
+    assert "Completed" in output and "7 items read, 3 scored, 4 failed" in output
     assert (got / "named/o/rows").read_text() == "a\nflaky\nz\n"
     failed = {line["items"][0]: line["error"] for line in map(json.loads, (got / "outputs/failed.jsonl").read_text().splitlines())}
     assert "SIGABRT" in failed["crashes"] and "more than 1 s" in failed["hangs"]
@@ -96,7 +96,7 @@ def test_each_failed_item_is_counted_and_listed(client: tidegate.LocalServer, fi
 
 
 @pytest.mark.parametrize(
-    ("script", "keys", "words"),
+    ("script", "keys", "expected"),
     [
         ("def init(): open('weights')\ndef run(paths): pass", {}, "line 1, in init"),
         ("def run(paths): pass", {}, "7 items read, 0 scored, 7 failed; nothing was scored"),
@@ -109,9 +109,9 @@ def test_each_failed_item_is_counted_and_listed(client: tidegate.LocalServer, fi
         ("def run(paths): 1 / 0", {"mini_batch_error_threshold": 0}, "`mini_batch_error_threshold` allows (0)"),
     ],
 )
-def test_a_run_fails_and_says_why(client: tidegate.LocalServer, files: Any, script: str, keys: Any, words: str) -> None:
-    said, _ = score(client, script, files, mini_batch_size=4, **keys)
-    assert "Failed" in said and words in said
+def test_a_run_fails_and_says_why(client: tidegate.LocalServer, files: Any, script: str, keys: Any, expected: str) -> None:
+    output, _ = score(client, script, files, mini_batch_size=4, **keys)
+    assert "Failed" in output and expected in output
 
 
 def test_a_table_gives_the_rows_of_one_process(client: tidegate.LocalServer) -> None:
@@ -120,20 +120,20 @@ def test_a_table_gives_the_rows_of_one_process(client: tidegate.LocalServer) -> 
     variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
     keys = {"resources": {"instance_count": 2}, "environment_variables": variables}
     header = {"program_arguments": "--append_row_dataframe_header True"}
-    said, got = score(client, "def run(t): return t.assign(n=t.n * 2)", table, mini_batch_size="10kb", task=header, **keys)
-    assert "100000 items read, 100000 scored" in said
+    output, got = score(client, "def run(t): return t.assign(n=t.n * 2)", table, mini_batch_size="10kb", task=header, **keys)
+    assert "100000 items read, 100000 scored" in output
     assert (got / "named/o/rows").read_text() == "n kind\n" + "".join(f"{n * 2} k{n % 3}\n" for n in range(100_000))
     script = "def run(t, context): return [(context.partition_key_value['kind'], len(t))]"
-    said, got = score(client, script, table, partition_keys=["kind"], **keys)
-    assert (got / "named/o/rows").read_text() == "('k0', 33334)\n('k1', 33333)\n('k2', 33333)\n" and "0 failed" in said
+    output, got = score(client, script, table, partition_keys=["kind"], **keys)
+    assert (got / "named/o/rows").read_text() == "('k0', 33334)\n('k1', 33333)\n('k2', 33333)\n" and "0 failed" in output
 
 
 def test_the_result_names_a_missing_row_and_an_error_cell(client: tidegate.LocalServer) -> None:
     Path("t.csv").write_text("id,size\n007,1\n008,#DIV/0!\n009,3\n")
     table = {"type": "uri_file", "path": "t.csv"}
     variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
-    said, got = score(client, "def run(t): return t.dropna()", table, mini_batch_size="1kb", environment_variables=variables)
-    assert "2 scored, 1 failed; row 2 of `size` has '#DIV/0!'" in said
+    output, got = score(client, "def run(t): return t.dropna()", table, mini_batch_size="1kb", environment_variables=variables)
+    assert "2 scored, 1 failed; row 2 of `size` has '#DIV/0!'" in output
     assert (got / "named/o/rows").read_text() == "007 1\n009 3\n"
     assert json.loads((got / "outputs/failed.jsonl").read_text())["missing"] == 1
 
@@ -209,8 +209,8 @@ def test_public_pipelines_run_unchanged(client: tidegate.LocalServer, public: Pa
         variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
         runs[end] = client.submit(Path(folder, "pipeline.yml"), env=variables).name
     for end, name in runs.items():
-        said = cli_output(client, "run", "wait", name)
-        assert "Completed" in said and end in said, cli_output(client, "logs", name)
+        output = cli_output(client, "run", "wait", name)
+        assert "Completed" in output and end in output, cli_output(client, "logs", name)
 
 
 def test_a_batch_endpoint_scores_with_an_mlflow_model_without_code(client: tidegate.LocalServer) -> None:

@@ -124,9 +124,9 @@ def send(port: int, *request: Any) -> http.client.HTTPResponse:
 
 
 def seen(port: int, *request: Any) -> tuple[Any, ...]:
-    answer = send(port, *request)
-    headers = [answer.headers[name] for name in ["Content-Type", "X-Own", "x-ms-client-request-id"]]
-    return answer.status, answer.read(), headers, answer.headers["x-ms-run-function-failed"] == "True"
+    response = send(port, *request)
+    headers = [response.headers[name] for name in ["Content-Type", "X-Own", "x-ms-client-request-id"]]
+    return response.status, response.read(), headers, response.headers["x-ms-run-function-failed"] == "True"
 
 
 @pytest.mark.parametrize("script", TABLE, ids=["plain", "raw", "flask", "schema"])
@@ -158,15 +158,15 @@ def run(data):
 """
 
 
-def test_pieces_arrive_at_once_probes_pass_meanwhile_and_a_stop_waits_for_the_answer(start: Start) -> None:
+def test_chunks_arrive_at_once_probes_pass_meanwhile_and_a_stop_waits_for_the_response(start: Start) -> None:
     server, port = start(GATED)
-    answer = send(port, "POST", "/score", "2")
-    assert answer.readline() == b"first\n"
+    response = send(port, "POST", "/score", "2")
+    assert response.readline() == b"first\n"
     assert send(port, "GET", "/").status == 200
     server.terminate()
     until(lambda: send(port, "GET", "/").headers["Connection"] == "close")
     Path("go").touch()
-    assert (answer.read(), server.wait()) == (b'{"n": 0.5}\n', 0)
+    assert (response.read(), server.wait()) == (b'{"n": 0.5}\n', 0)
 
 
 def test_a_broken_stream_is_an_error(start: Start) -> None:
@@ -181,14 +181,14 @@ def test_a_broken_stream_is_an_error(start: Start) -> None:
 
 
 @pytest.mark.parametrize(
-    ("script", "said"),
+    ("script", "expected"),
     [("def init():\n    open('weights')\ndef run(data): pass", "line 2, in init"), ("def init(): pass", "has no function run()")],
 )
-def test_a_script_that_cannot_start_says_why(script: str, said: str) -> None:
+def test_a_script_that_cannot_start_says_why(script: str, expected: str) -> None:
     Path("score.py").write_text(script)
     ended = subprocess.run([sys.executable, "-B", SERVE, "--script", "score.py"], capture_output=True, text=True, check=False)
     assert (ended.returncode, ended.stdout) == (3, "")
-    assert said in ended.stderr and "tidegate_" not in ended.stderr
+    assert expected in ended.stderr and "tidegate_" not in ended.stderr
 
 
 SAVE_MODEL = """
@@ -215,13 +215,13 @@ def test_an_mlflow_model_needs_no_code(start: Start) -> None:
     ]:
         assert json.load(send(port, "POST", "/score", json.dumps(body), JSON)) == wanted
     assert json.load(send(port, "POST", "/score", "a,b\n1,0\n", {"Content-Type": "text/csv"})) == {"predictions": ["yes"]}
-    for body, said in [
+    for body, expected in [
         ({"data": 1}, b"input_data"),
         ({"dataframe_records": [{"a": 1}]}, b"signature"),
         ({"input_data": [[1]]}, b"The request cannot be read"),
     ]:
         status, message = seen(port, "POST", "/score", json.dumps(body), JSON)[:2]
-        assert status == 400 and said in message
+        assert status == 400 and expected in message
 
 
 # It answers with the values and types that it was given.

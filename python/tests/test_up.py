@@ -60,9 +60,9 @@ def test_a_second_server_has_a_warning_and_all_its_clients_learn_of_its_end(clie
         futures = [executor.submit(abs, 1), tidegate.function(abs, hold=True).spawn(1)]
     executor.shutdown()
     assert not concurrent.futures.wait(futures).not_done
-    for ask in [other.status, *(future.result for future in futures)]:
+    for call in [other.status, *(future.result for future in futures)]:
         with pytest.raises(tidegate.Unreachable, match="was stopped"):
-            ask()
+            call()
     assert "may still run" not in caplog.text
 
 

@@ -11,7 +11,7 @@ from ._program import log, program
 from .errors import UsageError
 
 
-def credentials_among(directory: Path, files: Iterable[Path]) -> frozenset[Path]:
+def find_credentials(directory: Path, files: Iterable[Path]) -> frozenset[Path]:
     """Those files below a directory that must not be uploaded. A warning names them."""
     # Most packages have only source files, and need no process.
     suspects = [file for file in files if file.suffix != ".py" and file.is_file()]
@@ -19,11 +19,11 @@ def credentials_among(directory: Path, files: Iterable[Path]) -> frozenset[Path]
         return frozenset()
     deciding = [*suspects, directory / ".gitignore", directory / ".amlignore"]
     times = tuple(file.stat().st_mtime_ns for file in deciding if file.exists())
-    return _ask_program(directory, tuple(str(file.relative_to(directory)) for file in suspects), times)
+    return _query_program(directory, tuple(str(file.relative_to(directory)) for file in suspects), times)
 
 
 @functools.lru_cache(maxsize=64)
-def _ask_program(directory: Path, names: tuple[str, ...], _times: tuple[int, ...]) -> frozenset[Path]:
+def _query_program(directory: Path, names: tuple[str, ...], _times: tuple[int, ...]) -> frozenset[Path]:
     """The modification times only keep the cache from answering for files that have changed."""
     command = [program(), "find-credentials", "--", str(directory)]
     ended = subprocess.run(command, input=json.dumps(names), capture_output=True, text=True, check=False)
@@ -34,7 +34,7 @@ def _ask_program(directory: Path, names: tuple[str, ...], _times: tuple[int, ...
     return frozenset(directory / name for name in json.loads(ended.stdout))
 
 
-def checked_directory(directory: str | os.PathLike[str]) -> str:
+def check_directory(directory: str | os.PathLike[str]) -> str:
     """The absolute path of a directory that may become code. Refuses one that holds all of the user's files."""
     path = os.path.abspath(directory)
     if os.path.realpath(path) in ("/", "/home", os.path.realpath(os.path.expanduser("~"))):
@@ -45,12 +45,12 @@ def checked_directory(directory: str | os.PathLike[str]) -> str:
     return path
 
 
-def uploadable(directory: Path) -> list[Path]:
+def list_uploadable(directory: Path) -> list[Path]:
     """A directory and everything below it, except credentials."""
     paths: list[Path] = []
     for parent, _, names in os.walk(directory, followlinks=True, onerror=_fail):
         paths += [Path(parent), *(Path(parent, name) for name in names)]
-    return sorted(set(paths) - credentials_among(directory, paths))
+    return sorted(set(paths) - find_credentials(directory, paths))
 
 
 def _fail(error: OSError) -> None:

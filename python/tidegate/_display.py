@@ -17,13 +17,13 @@ SHOWN_ROWS = 50
 BAR_AFTER = 0.5
 
 
-def _text(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, Mapping):
         value = [f"{count} {key}" for key, count in value.items() if count]
     if isinstance(value, list):
         value = ", ".join(map(str, value))
     text = "-" if value is None or value == "" else str(value)
-    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 class Table(list[Row]):
@@ -35,24 +35,27 @@ class Table(list[Row]):
         #: Whether the server has more rows than `limit` allowed.
         self.has_more = False
 
-    def _cells(self) -> list[list[str]]:
+    def _format_cells(self) -> list[list[str]]:
         columns = self._columns or list(dict.fromkeys(key for row in self[:SHOWN_ROWS] for key in row))
-        return [[_text(key) for key in columns], *([_text(row.get(key)) for key in columns] for row in self[:SHOWN_ROWS])]
+        return [
+            [_format_value(key) for key in columns],
+            *([_format_value(row.get(key)) for key in columns] for row in self[:SHOWN_ROWS]),
+        ]
 
-    def _notes(self) -> list[str]:
+    def _format_notes(self) -> list[str]:
         hidden = [f"and {len(self) - SHOWN_ROWS} more rows"] if len(self) > SHOWN_ROWS else []
         return hidden + (["the server has more: raise `limit`"] if self.has_more else [])
 
     def __repr__(self) -> str:
-        cells = self._cells()
+        cells = self._format_cells()
         widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
         lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in cells]
-        return "\n".join(lines + self._notes())
+        return "\n".join(lines + self._format_notes())
 
     def _repr_html_(self) -> str:
-        head, *rows = ([html.escape(cell) for cell in row] for row in self._cells())
+        head, *rows = ([html.escape(cell) for cell in row] for row in self._format_cells())
         body = "".join(f"<tr><td>{'</td><td>'.join(row)}</td></tr>" for row in rows)
-        notes = "".join(f"<p>{note}</p>" for note in self._notes())
+        notes = "".join(f"<p>{note}</p>" for note in self._format_notes())
         return f"<table><thead><tr><th>{'</th><th>'.join(head)}</th></tr></thead><tbody>{body}</tbody></table>{notes}"
 
 
@@ -72,7 +75,7 @@ class ProgressBar:
         if not self.is_shown or time.monotonic() < self._from or self._last == (text, done):
             return
         self._last = (text, done)
-        text = _text(text)
+        text = _format_value(text)
         if self._in_notebook:
             value = "" if done is None else f' value="{done:.3f}"'
             self._display({"text/html": f"<progress{value}></progress> {html.escape(text)}", "text/plain": text})

@@ -15,15 +15,15 @@ PR_SET_PDEATHSIG = 1
 
 
 def main(owner: str, scratch: str, *command: str) -> int:
-    asked: list[int] = []
-    signal.signal(signal.SIGTERM, lambda number, _: asked.append(number))
+    signals: list[int] = []
+    signal.signal(signal.SIGTERM, lambda number, _: signals.append(number))
     # `pkill -9 python` ends this process too. Then the kernel tells the server.
     prctl = ctypes.CDLL(None).prctl
     server = subprocess.Popen(command, preexec_fn=lambda: prctl(PR_SET_PDEATHSIG, signal.SIGTERM))  # noqa: PLW1509 (no threads)
     # Only the server holds the pipe now, so its reader notices if the server ends.
     os.close(sys.stdout.fileno())
     # A pipe from the owner would stay open in its forked children, and the kernel's signal would come when one thread ends.
-    while os.getppid() == int(owner) and not asked:
+    while os.getppid() == int(owner) and not signals:
         server.poll()
         time.sleep(0.1)
     server.terminate()

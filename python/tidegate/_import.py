@@ -43,15 +43,15 @@ class ImportReport(TypedDict):
     problems: list[str]
 
 
-def _pairs(values: Mapping[str, object]) -> list[dict[str, str]]:
+def _to_pairs(values: Mapping[str, object]) -> list[dict[str, str]]:
     return [{"key": key, "value": str(value)} for key, value in values.items()]
 
 
-def _tags(item: Mapping[str, Any]) -> dict[str, str]:
+def _parse_tags(item: Mapping[str, Any]) -> dict[str, str]:
     return {tag["key"]: tag.get("value", "") for tag in item.get("tags", [])}
 
 
-def _point(metric: Any) -> dict[str, object]:
+def _to_point(metric: Any) -> dict[str, object]:
     # As a text, NaN and infinities are JSON too.
     return {"key": metric.key, "value": repr(float(metric.value)), "step": metric.step, "timestamp": metric.timestamp}
 
@@ -89,31 +89,31 @@ class StoreImport:
             pages.append(await self._read(search, *arguments, page_token=pages[-1].token))
         return [item for page in pages for item in page]
 
-    async def _ask(self, route: str, method: str = "POST", /, **fields: object) -> Any:
+    async def _request(self, route: str, method: str = "POST", /, **fields: object) -> Any:
         path = f"/api/2.0/mlflow/{route}"
         if method == "GET":
-            return await self._link.ask(method, path, query=fields)
-        return await self._link.ask(method, path, body={key: value for key, value in fields.items() if value is not None})
+            return await self._link.request_json(method, path, query=fields)
+        return await self._link.request_json(method, path, body={key: value for key, value in fields.items() if value is not None})
 
     async def _search(self, route: str, items: str, method: str = "POST", /, **fields: object) -> list[Any]:
-        pages = [await self._ask(f"{route}/search", method, **fields)]
+        pages = [await self._request(f"{route}/search", method, **fields)]
         while token := pages[-1].get("next_page_token"):
-            pages.append(await self._ask(f"{route}/search", method, **fields, page_token=token))
+            pages.append(await self._request(f"{route}/search", method, **fields, page_token=token))
         return [item for page in pages for item in page.get(items, [])]
 
-    def _problem(self, text: str) -> None:
+    def _report_problem(self, text: str) -> None:
         log.warning("%s", text)
         self._report["problems"].append(text)
 
     @contextmanager
-    def _trying(self, what: str) -> Iterator[None]:
+    def _catch_problems(self, what: str) -> Iterator[None]:
         """One damaged item does not keep the others out. A lost connection or a missing role ends the import."""
         try:
             yield
         except Exception as error:
             if isinstance(error, TidegateError) and not (isinstance(error, Refused) and error.status in (400, 404, 413)):
                 raise
-            self._problem(f"cannot import {what}: {error}")
+            self._report_problem(f"cannot import {what}: {error}")
 
     async def copy(self, names: set[str]) -> ImportReport:
         # Without this, MLflow 3 refuses to open a folder.
@@ -125,7 +125,7 @@ class StoreImport:
             if unknown := names - {experiment.name for experiment in experiments}:
                 raise UsageError(f"`experiments`: the store has no {sorted(unknown)}")
             await self._copy_experiments([experiment for experiment in experiments if not names or experiment.name in names])
-            with self._trying("the registered models"):
+            with self._catch_problems("the registered models"):
                 await self._copy_registry(is_whole=not names)
         except self._mlflow.MlflowException as error:
             raise UsageError(f"MLflow cannot read the store: {error}") from error
@@ -141,37 +141,39 @@ class StoreImport:
         }
         # A copy may have been moved or deleted since.
         copies = dict(experiment_ids=list(there.values()), filter=f"tags.`{ORIGIN}` LIKE '%'")
-        known = {_tags(run["data"])[ORIGIN]: run for run in await self._search("runs", "runs", run_view_type="ALL", **copies)}
-        models = {_tags(model["info"])[ORIGIN]: model["info"] for model in await self._search("logged-models", "models", **copies)}
+        known = {_parse_tags(run["data"])[ORIGIN]: run for run in await self._search("runs", "runs", run_view_type="ALL", **copies)}
+        models = {
+            _parse_tags(model["info"])[ORIGIN]: model["info"] for model in await self._search("logged-models", "models", **copies)
+        }
         runs: list[tuple[Any, Any]] = []
         logged = []
         # Runs name their parents and models, so all get their ids first.
         for experiment in experiments:
-            with self._trying(f"experiment {experiment.name}"):
+            with self._catch_problems(f"experiment {experiment.name}"):
                 if not (target := there.get(experiment.name)):
-                    made = await self._ask("experiments/create", name=experiment.name, tags=_pairs(experiment.tags))
+                    made = await self._request("experiments/create", name=experiment.name, tags=_to_pairs(experiment.tags))
                     target = made["experiment_id"]
                     self._report["experiments"] += 1
                 for run in await self._read_all(self._source.search_runs, [experiment.experiment_id]):
                     self._bar.show(f"finding runs: {len(runs)}")
                     info = run.info
                     fields = dict(experiment_id=target, run_name=info.run_name, user_id=info.user_id, start_time=info.start_time)
-                    tags = _pairs({ORIGIN: info.run_id})
-                    copy = known.get(info.run_id) or (await self._ask("runs/create", **fields, tags=tags))["run"]
+                    tags = _to_pairs({ORIGIN: info.run_id})
+                    copy = known.get(info.run_id) or (await self._request("runs/create", **fields, tags=tags))["run"]
                     self._ids[info.run_id] = copy["info"]["run_id"]
                     if copy["info"]["lifecycle_stage"] == "active":
                         runs.append((run, copy))
-                logged += [(model, target) for model in await self._logged_models(experiment)]
+                logged += [(model, target) for model in await self._list_logged_models(experiment)]
         for at, (model, target) in enumerate(logged):
             self._bar.show(f"logged model {at + 1} of {len(logged)}", at / len(logged))
-            with self._trying(f"the logged model {model.model_id}"):
+            with self._catch_problems(f"the logged model {model.model_id}"):
                 await self._copy_logged_model(model, target, models.get(model.model_id))
         for at, (run, copy) in enumerate(runs):
             self._bar.show(f"run {at + 1} of {len(runs)}: {run.info.run_name}", at / len(runs))
-            with self._trying(f"run {run.info.run_name} ({run.info.run_id})"):
+            with self._catch_problems(f"run {run.info.run_name} ({run.info.run_id})"):
                 await self._copy_run(run, copy)
 
-    async def _logged_models(self, experiment: Any) -> list[Any]:
+    async def _list_logged_models(self, experiment: Any) -> list[Any]:
         """Since MLflow 3 the files of a model are beside its run."""
         try:
             search = getattr(self._source, "search_logged_models", None)
@@ -184,20 +186,20 @@ class StoreImport:
     async def _copy_logged_model(self, model: Any, experiment: str, copy: Any) -> None:
         run = self._ids.get(model.source_run_id)
         fields = dict(experiment_id=experiment, name=model.name, model_type=model.model_type, source_run_id=run)
-        tags = _pairs({**model.tags, ORIGIN: model.model_id})
-        copy = copy or (await self._ask("logged-models", **fields, params=_pairs(model.params), tags=tags))["model"]["info"]
+        tags = _to_pairs({**model.tags, ORIGIN: model.model_id})
+        copy = copy or (await self._request("logged-models", **fields, params=_to_pairs(model.params), tags=tags))["model"]["info"]
         own = self._ids[model.model_id] = copy["model_id"]
-        if copy["status"] == "LOGGED_MODEL_PENDING" and (files := await self._files(model.artifact_location))[1]:
+        if copy["status"] == "LOGGED_MODEL_PENDING" and (files := await self._list_files(model.artifact_location))[1]:
             await self._copy_files(*files, f"{own}/artifacts")
-            points = [{**_point(metric), "model_id": own} for metric in model.metrics or []]
+            points = [{**_to_point(metric), "model_id": own} for metric in model.metrics or []]
             if run:
                 await self._log(run, "metrics", points)
-            await self._ask(f"logged-models/{own}", "PATCH", status="LOGGED_MODEL_READY")
+            await self._request(f"logged-models/{own}", "PATCH", status="LOGGED_MODEL_READY")
 
     async def _log(self, run: str | None, kind: str, items: list[Any]) -> None:
-        most = 1000 if kind == "metrics" else 100
-        for at in range(0, len(items), most):
-            await self._ask("runs/log-batch", run_id=run, **{kind: items[at : at + most]})
+        batch_size = 1000 if kind == "metrics" else 100
+        for at in range(0, len(items), batch_size):
+            await self._request("runs/log-batch", run_id=run, **{kind: items[at : at + batch_size]})
 
     async def _copy_run(self, run: Any, copy: Any) -> None:
         info = run.info
@@ -208,38 +210,38 @@ class StoreImport:
             tags[key] = re.sub(ITEM_ID, lambda old: self._ids.get(old[0], old[0]), tags[key])
         repository = None
         files: dict[str, int] = {}
-        with self._trying(f"the artifacts of {name}"):
-            repository, files = await self._files(info.artifact_uri)
-        latest = sorted(json.dumps(_point(metric)) for metric in run.data.to_proto().metrics)
+        with self._catch_problems(f"the artifacts of {name}"):
+            repository, files = await self._list_files(info.artifact_uri)
+        latest = sorted(json.dumps(_to_point(metric)) for metric in run.data.to_proto().metrics)
         state = json.dumps([info.status, info.end_time, latest, run.data.params, tags, files], sort_keys=True)
         state = hashlib.sha256(state.encode()).hexdigest()
-        if _tags(copy["data"]).get(COPIED) == state:
+        if _parse_tags(copy["data"]).get(COPIED) == state:
             return
         problems = len(self._report["problems"])
-        await self._ask("runs/update", run_id=own, status=info.status, end_time=info.end_time)
+        await self._request("runs/update", run_id=own, status=info.status, end_time=info.end_time)
         for key in run.data.metrics:
-            with self._trying(f"the metric {key} of {name}"):
+            with self._catch_problems(f"the metric {key} of {name}"):
                 points = await self._read(self._source.get_metric_history, info.run_id, key)
-                await self._log(own, "metrics", [_point(point) for point in points])
+                await self._log(own, "metrics", [_to_point(point) for point in points])
                 self._report["points"] += len(points)
         for kind, values in [("params", run.data.params), ("tags", tags)]:
-            with self._trying(f"the {kind} of {name}"):
-                await self._log(own, kind, _pairs(values))
-        with self._trying(f"the artifacts of {name}"):
+            with self._catch_problems(f"the {kind} of {name}"):
+                await self._log(own, kind, _to_pairs(values))
+        with self._catch_problems(f"the artifacts of {name}"):
             await self._copy_files(repository, files, f"{own}/artifacts")
         as_json = self._mlflow.utils.proto_json_utils.message_to_json
         if datasets := [json.loads(as_json(dataset.to_proto())) for dataset in getattr(run.inputs, "dataset_inputs", [])]:
-            await self._ask("runs/log-inputs", run_id=own, datasets=datasets)
+            await self._request("runs/log-inputs", run_id=own, datasets=datasets)
         outputs = getattr(getattr(run, "outputs", None), "model_outputs", [])
         if models := [
             {"model_id": self._ids[output.model_id], "step": output.step} for output in outputs if output.model_id in self._ids
         ]:
-            await self._ask("runs/outputs", run_id=own, models=models)
+            await self._request("runs/outputs", run_id=own, models=models)
         self._report["runs"] += 1
         if len(self._report["problems"]) == problems:
-            await self._log(own, "tags", _pairs({COPIED: state}))
+            await self._log(own, "tags", _to_pairs({COPIED: state}))
 
-    async def _files(self, uri: str) -> tuple[Any, dict[str, int]]:
+    async def _list_files(self, uri: str) -> tuple[Any, dict[str, int]]:
         """MLflow's reader of the artifacts at a URI, and the path and size of each."""
         address = urlparse(uri)
         path = Path(unquote(address.path))
@@ -270,7 +272,7 @@ class StoreImport:
     def _without_files(self, root: Path) -> tuple[Any, dict[str, int]]:
         if not root.exists() and root not in self._absent:
             self._absent.add(root)
-            self._problem(f"there is no folder {root}; if runs have artifacts, put them there and import again")
+            self._report_problem(f"there is no folder {root}; if runs have artifacts, put them there and import again")
         return None, {}
 
     async def _copy_files(self, repository: Any, files: Mapping[str, int], target: str) -> None:
@@ -286,28 +288,30 @@ class StoreImport:
     async def _copy_registry(self, is_whole: bool) -> None:
         there = {model["name"]: model for model in await self._search("registered-models", "registered_models", "GET")}
         present = await self._search("model-versions", "model_versions", "GET")
-        known = {_tags(version).get(ORIGIN): version for version in present}
-        foreign = {version["name"] for version in present} - {version["name"] for version in present if ORIGIN in _tags(version)}
+        known = {_parse_tags(version).get(ORIGIN): version for version in present}
+        foreign = {version["name"] for version in present} - {
+            version["name"] for version in present if ORIGIN in _parse_tags(version)
+        }
         versions = sorted(await self._read_all(self._source.search_model_versions), key=lambda version: int(version.version))
         for model in await self._read_all(self._source.search_registered_models):
             own = [version for version in versions if version.name == model.name and (is_whole or version.run_id in self._ids)]
-            with self._trying(f"model {model.name}"):
+            with self._catch_problems(f"model {model.name}"):
                 if own and model.name in foreign:
                     raise FileExistsError("a model here has this name, and would get another `latest`; rename one and import again")
                 if model.name not in there and (own or is_whole):
-                    await self._ask(
-                        "registered-models/create", name=model.name, description=model.description, tags=_pairs(model.tags)
+                    await self._request(
+                        "registered-models/create", name=model.name, description=model.description, tags=_to_pairs(model.tags)
                     )
                 taken = [entry["alias"] for entry in there.get(model.name, {}).get("aliases", [])]
                 for version in own:
                     self._bar.show(f"model {model.name}:{version.version}")
-                    with self._trying(f"model {model.name}:{version.version}"):
+                    with self._catch_problems(f"model {model.name}:{version.version}"):
                         origin = f"{model.name}:{version.version} of {version.creation_timestamp}"
                         number = (known.get(origin) or await self._copy_version(version, origin))["version"]
                         for alias, meant in model.aliases.items():
                             # An alias that was moved here since the last import stays.
                             if str(meant) == str(version.version) and (alias not in taken or origin not in known):
-                                await self._ask("registered-models/alias", name=model.name, alias=alias, version=number)
+                                await self._request("registered-models/alias", name=model.name, alias=alias, version=number)
 
     async def _copy_version(self, version: Any, origin: str) -> Any:
         name = version.name
@@ -322,23 +326,25 @@ class StoreImport:
             if found and uri.startswith("runs:"):
                 uri = (await self._read(self._source.get_run, found[1])).info.artifact_uri + found[2]
             loose = f"imported/{hashlib.sha256(origin.encode()).hexdigest()}"
-            await self._copy_files(*await self._files(uri), loose)
+            await self._copy_files(*await self._list_files(uri), loose)
             source = f"mlflow-artifacts:/{loose}"
-        tags = _pairs({**version.tags, ORIGIN: origin})
+        tags = _to_pairs({**version.tags, ORIGIN: origin})
         fields = dict(name=name, source=source, run_id=self._ids.get(version.run_id), description=version.description, tags=tags)
         # Programs name versions by number, so the numbers of deleted ones are used up.
         while True:
-            copy = (await self._ask("model-versions/create", **fields))["model_version"]
+            copy = (await self._request("model-versions/create", **fields))["model_version"]
             if int(copy["version"]) >= int(version.version):
                 break
-            await self._ask("model-versions/delete", "DELETE", name=name, version=copy["version"])
+            await self._request("model-versions/delete", "DELETE", name=name, version=copy["version"])
         if loose:
             await self._link.send("DELETE", f"{ARTIFACTS}/{loose}", body={})
         if copy["version"] != str(version.version):
-            self._problem(f"version {version.version} of model {name} has the number {copy['version']} here, as its own was taken")
+            self._report_problem(
+                f"version {version.version} of model {name} has the number {copy['version']} here, as its own was taken"
+            )
         if copy.get("status_message"):
-            self._problem(f"model {name}:{copy['version']} has no files, as none are at {uri}")
+            self._report_problem(f"model {name}:{copy['version']} has no files, as none are at {uri}")
         if version.current_stage not in (None, "None"):
-            await self._ask("model-versions/transition-stage", name=name, version=copy["version"], stage=version.current_stage)
+            await self._request("model-versions/transition-stage", name=name, version=copy["version"], stage=version.current_stage)
         self._report["model_versions"] += 1
         return copy

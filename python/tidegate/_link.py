@@ -25,8 +25,8 @@ from .errors import Refused, Unreachable, UsageError
 #: Seconds for which servers are tried that have never accepted a connection: probably none is running.
 START_SECONDS = 3
 #: Seconds that a server may take to answer: if there are others to try, and if there are none. They double with each round.
-ANSWER_SECONDS = 5
-ANSWER_SECONDS_ALONE = 60
+RESPONSE_TIMEOUT = 5
+RESPONSE_TIMEOUT_ALONE = 60
 #: The server sends something at least this often in a stream of events.
 KEEP_ALIVE_SECONDS = 15
 
@@ -168,12 +168,12 @@ class Link:
             count = len(self.servers)
             server = self.servers[at % count]
             rounds = min((tries - 1) // count, 6)
-            seconds = (ANSWER_SECONDS if count > 1 else ANSWER_SECONDS_ALONE) * 2**rounds
+            seconds = (RESPONSE_TIMEOUT if count > 1 else RESPONSE_TIMEOUT_ALONE) * 2**rounds
             if self._learns:
                 sent.update({"Tidegate-Controllers": "?", **self._restored})
             http = self._http()
             source = self.mode.file(content) if isinstance(content, Path) else content
-            timeout = httpx.Timeout(3 * seconds, connect=ANSWER_SECONDS, read=seconds + held)
+            timeout = httpx.Timeout(3 * seconds, connect=RESPONSE_TIMEOUT, read=seconds + held)
             request = http.build_request(
                 method, server + path, params=params, json=body, content=source, headers=sent, timeout=timeout
             )
@@ -181,7 +181,7 @@ class Link:
             try:
                 response = await self._send_once(http, request)
                 self._had_contact = True
-                answer = b"".join([piece async for piece in self._body(response)]) if read or not response.is_success else b""
+                payload = b"".join([chunk async for chunk in self._read_body(response)]) if read or not response.is_success else b""
             except httpx.TransportError as error:
                 reason = f"{server}: {str(error) or type(error).__name__}"
                 if _is_untrusted(error) and tries % count == 0:
@@ -193,8 +193,8 @@ class Link:
             else:
                 if response.is_success:
                     self._learn(response.headers)
-                    return response, answer
-                refusal = _refusal(server, response, answer)
+                    return response, payload
+                refusal = _parse_refusal(server, response, payload)
                 # Such a server takes no more changes, but another one may.
                 is_closed = response.status_code == 507 or (refusal.kind == "unavailable" and method != "GET")
                 if is_closed:
@@ -226,7 +226,7 @@ class Link:
         """The pieces of a model's answer. Only a request that has reached no controller goes to the next one."""
         await self.variables()
         sent = {"Authorization": f"Bearer {self._token}", **headers}
-        timeout = httpx.Timeout(None, connect=ANSWER_SECONDS)
+        timeout = httpx.Timeout(None, connect=RESPONSE_TIMEOUT)
         for left in reversed(range(len(self.servers))):
             server = self.servers[self._at % len(self.servers)]
             http = self._http()
@@ -234,11 +234,11 @@ class Link:
                 response = await self._send_once(
                     http, http.build_request("POST", server + path, content=body, headers=sent, timeout=timeout)
                 )
-                async with aclosing(self._body(response)) as pieces:
+                async with aclosing(self._read_body(response)) as chunks:
                     if not response.is_success:
-                        raise _refusal(server, response, b"".join([piece async for piece in pieces]))
-                    async for piece in pieces:
-                        yield piece
+                        raise _parse_refusal(server, response, b"".join([chunk async for chunk in chunks]))
+                    async for chunk in chunks:
+                        yield chunk
                 return
             except httpx.TransportError as error:
                 self._at += 1
@@ -252,11 +252,11 @@ class Link:
         finally:
             _is_sending.set(False)
 
-    async def _body(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
+    async def _read_body(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
         try:
-            async with aclosing(self.mode.body(response)) as pieces:
-                async for piece in pieces:
-                    yield piece
+            async with aclosing(self.mode.body(response)) as chunks:
+                async for chunk in chunks:
+                    yield chunk
         finally:
             await self.mode.close(response)
 
@@ -268,13 +268,15 @@ class Link:
             if restored := headers.get("Tidegate-Restored"):
                 self._restored = {"Tidegate-Restored": restored}
 
-    async def ask(self, method: str, path: str, query: Mapping[str, object] | None = None, body: object = None, **how: Any) -> Any:
+    async def request_json(
+        self, method: str, path: str, query: Mapping[str, object] | None = None, body: object = None, **how: Any
+    ) -> Any:
         """The JSON of an answer; `None` if it is empty."""
-        response, answer = await self.send(method, path, query, body, **how)
+        response, payload = await self.send(method, path, query, body, **how)
         try:
-            return json.loads(answer or "null")
+            return json.loads(payload or "null")
         except ValueError:
-            raise UsageError(f"{response.url} has not answered with JSON, but with {answer[:100]!r}") from None
+            raise UsageError(f"{response.url} has not answered with JSON, but with {payload[:100]!r}") from None
 
     async def table(
         self, path: str, columns: str, query: Mapping[str, object] | None = None, limit: int | None = None
@@ -284,7 +286,7 @@ class Link:
         cursor = None
         while limit is None or len(table) < limit:
             size = {} if limit is None else {"limit": min(limit - len(table), 1000)}
-            page = await self.ask("GET", path, {**(query or {}), **size, "cursor": cursor})
+            page = await self.request_json("GET", path, {**(query or {}), **size, "cursor": cursor})
             table += page["items"]
             if not (cursor := page.get("next_cursor")):
                 break
@@ -300,9 +302,9 @@ class Link:
             rest = b""
             empty = empty + 1
             with suppress(httpx.TransportError):
-                async with aclosing(self._body(response)) as pieces:
-                    async for piece in pieces:
-                        *events, rest = (rest + piece).split(b"\n\n")
+                async with aclosing(self._read_body(response)) as chunks:
+                    async for chunk in chunks:
+                        *events, rest = (rest + chunk).split(b"\n\n")
                         for event in events:
                             empty = 0
                             fields = dict(line.partition(": ")[::2] for line in event.decode().split("\n"))
@@ -324,11 +326,11 @@ def _is_untrusted(error: BaseException | None) -> bool:
     )
 
 
-def _refusal(server: str, response: httpx.Response, answer: bytes) -> Refused:
+def _parse_refusal(server: str, response: httpx.Response, payload: bytes) -> Refused:
     with suppress(ValueError, KeyError, TypeError):
-        problem = json.loads(answer)
+        problem = json.loads(payload)
         return Refused(problem["detail"], problem)
-    detail = f"{server} has answered {response.status_code} {response.reason_phrase}: {answer[:500].decode(errors='replace')}"
+    detail = f"{server} has answered {response.status_code} {response.reason_phrase}: {payload[:500].decode(errors='replace')}"
     return Refused(
         detail, {"type": "about:blank", "title": response.reason_phrase, "status": response.status_code, "detail": detail}
     )

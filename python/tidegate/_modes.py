@@ -19,7 +19,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def _pieces(path: Path) -> Iterator[bytes]:
+def _read_chunks(path: Path) -> Iterator[bytes]:
     with path.open("rb") as file:
         yield from iter(lambda: file.read(1 << 20), b"")
 
@@ -41,11 +41,11 @@ class Blocking:
         return response
 
     def file(self, path: Path) -> Any:
-        return _pieces(path)
+        return _read_chunks(path)
 
     async def body(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
-        for piece in response.iter_bytes():
-            yield piece
+        for chunk in response.iter_bytes():
+            yield chunk
 
     async def close(self, closable: Any) -> None:
         closable.close()
@@ -67,12 +67,12 @@ class Awaiting:
         return response
 
     async def file(self, path: Path) -> Any:
-        for piece in _pieces(path):
-            yield piece
+        for chunk in _read_chunks(path):
+            yield chunk
 
     async def body(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
-        async for piece in response.aiter_bytes():
-            yield piece
+        async for chunk in response.aiter_bytes():
+            yield chunk
 
     async def close(self, closable: Any) -> None:
         await closable.aclose()

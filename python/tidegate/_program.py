@@ -28,14 +28,14 @@ _commands: list[int] = []
 
 def program() -> str:
     """The path of the program: `TIDEGATE_BIN`, the one that was installed with this package, or the one in `PATH`."""
-    found = os.environ.get("TIDEGATE_BIN") or _installed() or shutil.which("tidegate")
+    found = os.environ.get("TIDEGATE_BIN") or _find_installed() or shutil.which("tidegate")
     if not found:
         raise UsageError("the program `tidegate` is missing; install the wheel again, or set TIDEGATE_BIN to its path")
     return os.path.abspath(shutil.which(found) or found)
 
 
 @cache
-def _installed() -> str | None:
+def _find_installed() -> str | None:
     packages = Path(__file__).parent.parent
     # The installer has recorded where it put the program. Only `pip install --target` moves it afterwards.
     places = [packages / "bin/tidegate"]
@@ -87,16 +87,16 @@ async def _run(
             process = subprocess.Popen(command, stdin=given, stdout=printed, stderr=stderr, cwd=folder, env=variables)
         except OSError as error:
             raise UsageError(f"cannot start {command[0]}: {error}") from error
-        said = b""
+        terminal_output = b""
         pause = 0.001
         try:
             while True:
                 code = process.poll()
-                while piece := terminal.read(1 << 16):
-                    said += piece
+                while chunk := terminal.read(1 << 16):
+                    terminal_output += chunk
                 if code is not None:
                     break
-                if frame := _visible(said.rpartition(b"\n")[2]):
+                if frame := _render_line(terminal_output.rpartition(b"\n")[2]):
                     drawn = re.search("[█░]+", frame)
                     bar.show(re.sub(" *[█░]+", "", frame), drawn[0].count("█") / len(drawn[0]) if drawn else None)
                 pause = min(pause * 1.2, 0.1)
@@ -105,21 +105,21 @@ async def _run(
             process.kill()
             process.wait()
         printed.seek(0)
-        answer = printed.read()
+        stdout_bytes = printed.read()
         report = reported.read()
-    messages = [line for line in map(_visible, said.split(b"\r\n")) if line]
+    messages = [line for line in map(_render_line, terminal_output.split(b"\r\n")) if line]
     if code != 0:
         text = re.sub(r"(?m)^error: ", "", "\n".join(line for line in messages if not line.startswith("code: ")))
-        text = with_keywords(text) if has_keywords else text
-        raise _error(code, text or f"{command[0]} has ended with code {code}", report)
+        text = reword_for_keywords(text) if has_keywords else text
+        raise _build_error(code, text or f"{command[0]} has ended with code {code}", report)
     for line in messages:
         log.log(logging.INFO if re.match(r"code: |[^:]+: \d+ files?, [\d.]+ \w+$", line) else logging.WARNING, "%s", line)
     with suppress(ValueError):
-        return json.loads(answer or "null")
-    return answer.decode(errors="replace")
+        return json.loads(stdout_bytes or "null")
+    return stdout_bytes.decode(errors="replace")
 
 
-def _error(code: int, text: str, report: bytes) -> TidegateError:
+def _build_error(code: int, text: str, report: bytes) -> TidegateError:
     try:
         facts = json.loads(report)
     except ValueError:
@@ -130,12 +130,12 @@ def _error(code: int, text: str, report: bytes) -> TidegateError:
     return error
 
 
-def with_keywords(text: str) -> str:
+def reword_for_keywords(text: str) -> str:
     """An error about options, for a caller who has given them as keywords and has seen no command line."""
     text = re.sub(r"(?ms)^error: |\s*^(Usage: |For more information, try).*", "", text)
     return re.sub(r"(?:^|'(?=--[a-z-]+ <))--([a-z-]+)(?: <[^']*>')?", lambda flag: f"`{flag[1].replace('-', '_')}`", text)
 
 
-def _visible(line: bytes) -> str:
+def _render_line(line: bytes) -> str:
     """What a terminal shows of a line that was drawn several times."""
     return re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", line.rpartition(b"\r")[2].decode(errors="replace")).rstrip()

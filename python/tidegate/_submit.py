@@ -51,20 +51,20 @@ class SubmitOptions(TypedDict, total=False):
     set: Mapping[str, object] | None
 
 
-def opened(job: JobSource) -> AbstractContextManager[Any]:
+def open_job(job: JobSource) -> AbstractContextManager[Any]:
     return job._as_job() if isinstance(job, BuiltJob) else nullcontext(job)
 
 
-def command_line(job: JobSource, options: SubmitOptions) -> tuple[list[str], bytes]:
+def build_command_line(job: JobSource, options: SubmitOptions) -> tuple[list[str], bytes]:
     """The arguments after `submit`, and the standard input."""
     arguments = []
     for key, value in options.items():
         if key not in SubmitOptions.__annotations__:
             raise TypeError(f"there is no option {key!r}; the options are {', '.join(SubmitOptions.__annotations__)}")
         if value is not None and value is not False:
-            arguments += _arguments(key, _plain(key, value))
+            arguments += _format_option(key, _format_value(key, value))
     if isinstance(job, Mapping):
-        return [*arguments, "-"], _json(job).encode()
+        return [*arguments, "-"], _to_json(job).encode()
     if isinstance(job, os.PathLike):
         return [*arguments, f"--file={os.fspath(job)}"], b""
     if isinstance(job, bytes) or not isinstance(job, Iterable):
@@ -72,13 +72,13 @@ def command_line(job: JobSource, options: SubmitOptions) -> tuple[list[str], byt
             "; `tidegate.Executor` and `@tidegate.function` run functions, and a pipeline is called first" if callable(job) else ""
         )
         raise TypeError(f"a job is a command, the Path of a job file or a dictionary, not a {type(job).__name__}{advice}")
-    words = [job] if isinstance(job, str) else [str(word) for word in job]
-    if not words or not words[0].strip():
+    args = [job] if isinstance(job, str) else [str(arg) for arg in job]
+    if not args or not args[0].strip():
         raise UsageError("the command is empty")
-    return [*arguments, "--", *words], b""
+    return [*arguments, "--", *args], b""
 
 
-def _plain(key: str, value: Any) -> Any:
+def _format_value(key: str, value: Any) -> Any:
     """The text for a run, a time, a size or a range. Other values stay as they are."""
     # The handle of a function's call has a `run`.
     if isinstance(run := getattr(value, "run", value), Run):
@@ -93,16 +93,16 @@ def _plain(key: str, value: Any) -> Any:
     return value
 
 
-def _arguments(key: str, value: Any) -> list[str]:
+def _format_option(key: str, value: Any) -> list[str]:
     flag = "--" + key.replace("_", "-")
     if key in ("spot", "hold") and value is True:
         return [flag]
     if key == "set" and isinstance(value, Mapping):
-        return [f"{flag}={name}={_json(item)}" for name, item in value.items()]
+        return [f"{flag}={name}={_to_json(item)}" for name, item in value.items()]
     if key in ("env", "input", "require") and isinstance(value, Mapping):
         return [f"{flag}={name}={item}" for name, item in value.items() if item is not None]
     is_single = isinstance(value, str) or not isinstance(value, Iterable)
-    items = [str(_plain(key, item)) for item in ([value] if is_single else value)]
+    items = [str(_format_value(key, item)) for item in ([value] if is_single else value)]
     if key in ("each", "array") and not (value if isinstance(value, str) else items):
         raise UsageError(f"`{key}` is empty, so there is nothing to run")
     if is_single or key in ("after", "env", "require", "set"):
@@ -110,11 +110,11 @@ def _arguments(key: str, value: Any) -> list[str]:
     if key not in ("each", "array"):
         raise TypeError(f"`{key}` takes one value, not a {type(value).__name__}")
     # The program splits `--each` at commas; `--set` then puts the whole values in their place.
-    whole = [f"--set=tidegate.array={_json(items)}"] if key == "each" and any("," in item for item in items) else []
+    whole = [f"--set=tidegate.array={_to_json(items)}"] if key == "each" and any("," in item for item in items) else []
     return [f"{flag}={','.join(items)}", *whole]
 
 
-def _json(value: object) -> str:
+def _to_json(value: object) -> str:
     def plain(item: Any) -> object:
         return dict(item) if isinstance(item, Mapping) else os.fspath(item)
 

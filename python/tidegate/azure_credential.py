@@ -38,7 +38,7 @@ class AzureCredential:
             raise UsageError(
                 f"this credential is not sent to {other[0]}; `tidegate data cp` copies files to and from a datastore in Azure"
             )
-        session = finish(self._client._link.ask("POST", "/sessions", body={}))
+        session = finish(self._client._link.request_json("POST", "/sessions", body={}))
         return AccessToken(JWT_PREFIX + session["key"].partition(".")[2], int(time.time()) + RENEW_SECONDS)
 
     def close(self) -> None:

@@ -12,12 +12,12 @@ from urllib.parse import parse_qs
 
 from typing_extensions import Self, Unpack
 
-from ._credentials import checked_directory, uploadable
+from ._credentials import check_directory, list_uploadable
 from ._display import Table
 from ._link import Link, segment
 from ._modes import Awaiting, Blocking, Mode, call
 from ._program import log
-from ._submit import JobSource, SubmitOptions, command_line, opened
+from ._submit import JobSource, SubmitOptions, build_command_line, open_job
 from .data import DataCalls
 from .endpoint import Endpoint, option_words
 from .errors import Refused
@@ -72,27 +72,27 @@ class Calls(DataCalls[Mode]):
         A command runs in a copy of that folder. The same job under the same `name` is accepted once; the name of another user's run is refused.
         """
         try:
-            with opened(job) as source:
-                arguments, stdin = command_line(source, options)
-                answer = await self._link.program(
+            with open_job(job) as source:
+                arguments, stdin = build_command_line(source, options)
+                result = await self._link.program(
                     ["submit", *arguments], stdin=stdin, folder=folder, progress=progress, has_keywords=True
                 )
         except KeyboardInterrupt:
             raise KeyboardInterrupt("the run may have been submitted; `client.runs()` lists it then") from None
-        run = self.run(answer["name"])
+        run = self.run(result["name"])
         # The caller would take the other user's results for its own, and unpickle those of a function.
         # The token of a run finds only its own children by their names.
-        may_be_foreign = answer["known"] and self._link._token != os.environ.get("TIDEGATE_RUN_TOKEN", "")
-        owner = (await run._ask("GET")).get("owner") if may_be_foreign else None
-        if owner and owner != (await self._link.ask("GET", "/whoami"))["name"]:
+        may_be_foreign = result["known"] and self._link._token != os.environ.get("TIDEGATE_RUN_TOKEN", "")
+        owner = (await run._request("GET")).get("owner") if may_be_foreign else None
+        if owner and owner != (await self._link.request_json("GET", "/whoami"))["name"]:
             raise Refused(f"run {run.name} belongs to {owner}; choose another `name`, or get it by `client.run({run.name!r})`")
         return run
 
     @call
     async def dry_run(self, job: JobSource, *, folder: Folder = None, **options: Unpack[SubmitOptions]) -> Preview:
         """Where and when the run would start, and its price."""
-        with opened(job) as source:
-            arguments, stdin = command_line(source, options)
+        with open_job(job) as source:
+            arguments, stdin = build_command_line(source, options)
             return await self._link.program(["submit", "--dry-run", *arguments], stdin=stdin, folder=folder, has_keywords=True)
 
     @call
@@ -107,12 +107,12 @@ class Calls(DataCalls[Mode]):
         set: Mapping[str, object] | None = None,
     ) -> Run[Mode]:
         """Scores a file, a folder or an address by a batch endpoint. A pipeline's deployment takes its `inputs` by name."""
-        words = ["batch-endpoint", "invoke", endpoint, *([f"--input={os.fspath(data)}"] if data else [])]
-        words += [f"--input={key}={value}" for key, value in (inputs or {}).items()]
-        words += [f"--{flag}={value}" for flag, value in [("deployment", deployment), ("run-name", name)] if value]
+        args = ["batch-endpoint", "invoke", endpoint, *([f"--input={os.fspath(data)}"] if data else [])]
+        args += [f"--input={key}={value}" for key, value in (inputs or {}).items()]
+        args += [f"--{flag}={value}" for flag, value in [("deployment", deployment), ("run-name", name)] if value]
         # Without the `-` that stands for the job.
-        words += command_line({}, {"set": set})[0][:-1]
-        return self.run((await self._link.program(words))["name"])
+        args += build_command_line({}, {"set": set})[0][:-1]
+        return self.run((await self._link.program(args))["name"])
 
     @call
     async def upload(self, files: Mapping[str, bytes | Path]) -> str:
@@ -125,14 +125,14 @@ class Calls(DataCalls[Mode]):
                         entry.size = len(content)
                         archive.addfile(entry, io.BytesIO(content))
                     elif os.path.isdir(content):
-                        directory = Path(checked_directory(content))
-                        for path in uploadable(directory):
+                        directory = Path(check_directory(content))
+                        for path in list_uploadable(directory):
                             archive.add(path, str(name / path.relative_to(directory)), recursive=False)
                     elif os.path.exists(content):
                         archive.add(content, name)
                     else:
                         raise FileNotFoundError(f"{name}: there is no file {str(content)[:200]!r}; give contents as bytes")
-            return (await self._link.ask("POST", "/folders", content=Path(file.name), held=60))["path"]
+            return (await self._link.request_json("POST", "/folders", content=Path(file.name), held=60))["path"]
 
     @call
     async def runs(
@@ -172,7 +172,7 @@ class Calls(DataCalls[Mode]):
     @call
     async def put_pool(self, /, name: str, **keys: object) -> PoolView:
         """Creates or changes a pool. The keys are those of a pool file."""
-        return await self._link.ask("PUT", f"/pools/{segment(name)}", body={"name": name, "type": "amlcompute", **keys})
+        return await self._link.request_json("PUT", f"/pools/{segment(name)}", body={"name": name, "type": "amlcompute", **keys})
 
     @call
     async def nodes(self, pool: str | None = None, *, limit: int | None = 1000) -> Table[NodeView]:
@@ -190,7 +190,7 @@ class Calls(DataCalls[Mode]):
 
         `command` is the line that starts a server of your own. A list repeats an option, and so does a dict, as `KEY=VALUE`.
         """
-        given = [word for key, value in options.items() for word in option_words(key, value)]
+        given = [arg for key, value in options.items() for arg in option_words(key, value)]
         made = await self._link.program(["deploy", *given, "--", os.fspath(model)], folder=folder, has_keywords=True)
         return Endpoint(self._mode, self._link, made["name"], made["key"])
 
@@ -206,12 +206,12 @@ class Calls(DataCalls[Mode]):
     @call
     async def status(self) -> StatusView:
         """The state of the server."""
-        return await self._link.ask("GET", "/status")
+        return await self._link.request_json("GET", "/status")
 
     @call
     async def whoami(self) -> UserView:
         """The user of the token, with its roles."""
-        return await self._link.ask("GET", "/whoami")
+        return await self._link.request_json("GET", "/whoami")
 
     @call
     async def request(self, method: str, path: str, /, body: object = None, **query: object) -> Any:
@@ -219,7 +219,7 @@ class Calls(DataCalls[Mode]):
         # httpx would drop a query in the path, and a request about one element would then hit the whole run.
         path, _, written = path.partition("?")
         given = {key: value for key, value in query.items() if value is not None}
-        return await self._link.ask(method.upper(), path, {**parse_qs(written, keep_blank_values=True), **given}, body)
+        return await self._link.request_json(method.upper(), path, {**parse_qs(written, keep_blank_values=True), **given}, body)
 
     @call
     async def command(self, *arguments: str, folder: Folder = None) -> Any:

@@ -6,7 +6,7 @@ from typing import Literal
 from ._display import Table
 from ._link import segment
 from ._modes import Mode, call
-from .tracking import TrackingCalls, _options
+from .tracking import TrackingCalls, _format_options
 from .types import AssetView, DataCopied, DataEntry, DataLineage
 
 Place = str | os.PathLike[str]
@@ -29,13 +29,13 @@ class DataCalls(TrackingCalls[Mode]):
         progress: bool | None = None,
     ) -> AssetView:
         """Adds a version from a local file or folder, or from an address as inputs have it."""
-        arguments = ["data", "register", *_options({"type": type, "description": description}), "--", name, os.fspath(path)]
+        arguments = ["data", "register", *_format_options({"type": type, "description": description}), "--", name, os.fspath(path)]
         return await self._link.program(arguments, progress=progress, has_keywords=True)
 
     @call
     async def data_lineage(self, name: str, version: str | int = "latest") -> DataLineage:
         """The run that made a version, and the newest runs that used it."""
-        return await self._link.ask("GET", f"/data/{segment(name)}/versions/{segment(str(version))}/runs")
+        return await self._link.request_json("GET", f"/data/{segment(name)}/versions/{segment(str(version))}/runs")
 
     @call
     async def datastores(self) -> Table[AssetView]:
@@ -45,7 +45,7 @@ class DataCalls(TrackingCalls[Mode]):
     @call
     async def put_datastore(self, /, name: str, **keys: object) -> AssetView:
         """Adds or changes a datastore. The keys are those of its file, and each credential is `${{secrets.NAME}}`."""
-        return await self._link.ask("PUT", f"/datastores/{segment(name)}", body={"definition": keys})
+        return await self._link.request_json("PUT", f"/datastores/{segment(name)}", body={"definition": keys})
 
     @call
     async def list_data(self, path: str, *, recursive: bool = False) -> list[DataEntry]:

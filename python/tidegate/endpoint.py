@@ -36,37 +36,37 @@ class Endpoint(HasCalls[Mode]):
     def __repr__(self) -> str:
         return f"<tidegate.Endpoint {self.name}>"
 
-    async def _pieces(self, request: object, deployment: str | None) -> AsyncGenerator[bytes, None]:
+    async def _stream_chunks(self, request: object, deployment: str | None) -> AsyncGenerator[bytes, None]:
         if not self._scoring_path:
-            self._scoring_path = (await self._link.ask("GET", f"{self._path}/status"))["scoring_path"]
+            self._scoring_path = (await self._link.request_json("GET", f"{self._path}/status"))["scoring_path"]
         headers = {"Content-Type": "application/octet-stream" if isinstance(request, bytes) else "application/json"}
         if deployment:
             headers["azureml-model-deployment"] = deployment
         body = request if isinstance(request, bytes) else json.dumps(request).encode()
-        async with aclosing(self._link.invoke(self._scoring_path, body, headers)) as pieces:
-            async for piece in pieces:
-                yield piece
+        async with aclosing(self._link.invoke(self._scoring_path, body, headers)) as chunks:
+            async for chunk in chunks:
+                yield chunk
 
     @call
     async def invoke(self, request: object, *, deployment: str | None = None) -> Any:
         """Sends bytes as they are, and anything else as JSON. Returns the JSON of the answer, or its bytes if it is none."""
-        answer = b"".join([piece async for piece in self._pieces(request, deployment)])
+        response = b"".join([chunk async for chunk in self._stream_chunks(request, deployment)])
         try:
-            return json.loads(answer)
+            return json.loads(response)
         except ValueError:
-            return answer
+            return response
 
     @stream
     async def stream(self, request: object, *, deployment: str | None = None) -> AsyncGenerator[bytes, None]:
         """The same, with the pieces of the answer as they arrive."""
-        async with aclosing(self._pieces(request, deployment)) as pieces:
-            async for piece in pieces:
-                yield piece
+        async with aclosing(self._stream_chunks(request, deployment)) as chunks:
+            async for chunk in chunks:
+                yield chunk
 
     @call
     async def status(self) -> EndpointStatus:
         """Its traffic, deployments and instances."""
-        return await self._link.ask("GET", f"{self._path}/status")
+        return await self._link.request_json("GET", f"{self._path}/status")
 
     @call
     async def set_traffic(
@@ -74,7 +74,7 @@ class Endpoint(HasCalls[Mode]):
     ) -> EndpointStatus:
         """Percent of the requests by deployment, and of the copies. `None` leaves one as it is."""
         given = {"traffic": traffic, "mirror_traffic": mirror}
-        return await self._link.ask(
+        return await self._link.request_json(
             "POST", f"{self._path}/traffic", body={key: dict(shares) for key, shares in given.items() if shares is not None}
         )
 
@@ -86,9 +86,9 @@ class Endpoint(HasCalls[Mode]):
     @call
     async def create_key(self) -> str:
         """A new key. The server cannot show it again."""
-        return (await self._link.ask("POST", f"{self._path}/keys"))["key"]
+        return (await self._link.request_json("POST", f"{self._path}/keys"))["key"]
 
     @call
     async def delete(self) -> None:
         """Deletes it with its keys and deployments."""
-        await self._link.ask("DELETE", self._path)
+        await self._link.request_json("DELETE", self._path)

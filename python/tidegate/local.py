@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ._modes import finish
-from ._program import log, program, with_keywords
+from ._program import log, program, reword_for_keywords
 from .client import Client
 from .errors import TidegateError, UsageError
 
@@ -45,7 +45,7 @@ class LocalServer(Client):
         self.log = scratch / "server.log"
         self._owner = os.getpid()
         self._address = ("", "")
-        with self.log.open("ab") as written, self.log.open(errors="replace") as said:
+        with self.log.open("ab") as written, self.log.open(errors="replace") as log_file:
             # In its own session, Ctrl-C in the terminal or notebook does not reach the server.
             self._guard = subprocess.Popen(
                 guard + command,
@@ -60,7 +60,7 @@ class LocalServer(Client):
                 with self._guard.stdout as announced:
                     line = announced.readline()
                 if not line:
-                    raise UsageError(f"the server has not started:\n{with_keywords(said.read().strip())}")
+                    raise UsageError(f"the server has not started:\n{reword_for_keywords(log_file.read().strip())}")
                 #: The URLs of the controllers.
                 self.servers: list[str] = json.loads(line)["servers"]
                 if self.servers[0].startswith("https:"):
@@ -100,7 +100,7 @@ class LocalServer(Client):
     def _warn_of_open_runs(self) -> None:
         # A server that has ended already has no runs to stop.
         with suppress(TidegateError):
-            if count := finish(self._link.ask("GET", "/status", retry_for=0))["open_runs"]:
+            if count := finish(self._link.request_json("GET", "/status", retry_for=0))["open_runs"]:
                 fate = "the next `up` with this `data` starts such runs again"
                 if not self._is_kept:
                     fate = "all its runs are deleted. `up(data=...)` keeps runs, and those of the command `tidegate up` outlive a program"

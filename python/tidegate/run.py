@@ -48,23 +48,23 @@ class Run(HasCalls[Mode]):
     def _repr_html_(self) -> str:
         return f"run <code>{html.escape(self.name)}</code>"
 
-    async def _ask(self, method: str, route: str = "", body: object = None, **query: object) -> Any:
-        return await self._link.ask(method, self._path + route, query, body)
+    async def _request(self, method: str, route: str = "", body: object = None, **query: object) -> Any:
+        return await self._link.request_json(method, self._path + route, query, body)
 
     @call
     async def status(self) -> RunStatus:
         """The state of the run now, and how many elements are in each."""
-        return await self._ask("GET", "/wait", timeout_s=0)
+        return await self._request("GET", "/wait", timeout_s=0)
 
     @call
     async def details(self, element: int | None = None) -> RunDetails:
         """Everything about the run, with its job and the attempts of one element."""
-        return await self._ask("GET", element=element)
+        return await self._request("GET", element=element)
 
     @call
     async def explain(self) -> Explanation:
         """Why the run waits, and what would start it."""
-        return await self._ask("GET", "/explain")
+        return await self._request("GET", "/explain")
 
     @call
     async def elements(self, state: RunState | None = None, limit: int | None = 1000) -> Table[ElementView]:
@@ -84,7 +84,7 @@ class Run(HasCalls[Mode]):
                 left = max(deadline - time.monotonic(), 0)
                 held = int(min(left, 1 if bar.is_shown else LONG_POLL))
                 try:
-                    status: RunStatus = await self._link.ask(
+                    status: RunStatus = await self._link.request_json(
                         "GET", self._path + "/wait", {"timeout_s": held}, held=held, retry_for=left
                     )
                 except Unreachable as error:
@@ -100,38 +100,41 @@ class Run(HasCalls[Mode]):
                 if status["state"] in ENDED:
                     break
                 if left == 0:
-                    raise WaitTimeout(f"after {timeout} s, {(await self._progress(status))[0]}; {self._advice()}")
+                    raise WaitTimeout(f"after {timeout} s, {(await self._describe_progress(status))[0]}; {self._advice()}")
                 if bar.is_shown:
-                    bar.show(*await self._progress(status))
+                    bar.show(*await self._describe_progress(status))
                 if held == 0:
                     await self._mode.sleep(min(left, 0.1))
         if check and status["state"] != "Completed":
-            raise RunFailed(await self._failure(status), status)
+            raise RunFailed(await self._describe_failure(status), status)
         return status
 
-    async def _progress(self, status: RunStatus) -> tuple[str, float | None]:
+    async def _describe_progress(self, status: RunStatus) -> tuple[str, float | None]:
         text = f"run {self.name} is {status['state']}"
         elements = status["elements"]
         ended = elements["completed"] + elements["failed"] + elements["canceled"]
         if status["state"] == "Queued":
-            text += "".join(f": {reason['text']}" for reason in (await self._ask("GET", "/explain"))["reasons"][:1])
+            text += "".join(f": {reason['text']}" for reason in (await self._request("GET", "/explain"))["reasons"][:1])
         if status["count"] > 1:
             return f"{text}; {ended} of {status['count']} have ended, {elements['failed']} failed", ended / status["count"]
-        told = (await self._ask("GET")).get("progress") or {}
-        return (f"{text}: {told['message']}" if told.get("message") else text), told.get("done")
+        progress = (await self._request("GET")).get("progress") or {}
+        return (f"{text}: {progress['message']}" if progress.get("message") else text), progress.get("done")
 
-    async def _failure(self, status: RunStatus) -> str:
+    async def _describe_failure(self, status: RunStatus) -> str:
         text = f"run {self.name}: {status['state']}"
         element = None
         if status.get("result"):
             text += f" ({status['result']})"
         try:
             if status.get("is_pipeline"):
-                failed_steps = list((await self._steps("Failed")).values())[:3]
+                failed_steps = list((await self._fetch_steps("Failed")).values())[:3]
                 return "\n".join(
-                    [text, *[await step._failure(await step._ask("GET", "/wait", timeout_s=0)) for step in failed_steps]]
+                    [
+                        text,
+                        *[await step._describe_failure(await step._request("GET", "/wait", timeout_s=0)) for step in failed_steps],
+                    ]
                 )
-            if status["count"] > 1 and (failed := (await self._ask("GET", "/elements", state="Failed", limit=1))["items"]):
+            if status["count"] > 1 and (failed := (await self._request("GET", "/elements", state="Failed", limit=1))["items"]):
                 element = failed[0]["element"]
                 text += f"\n{status['elements']['failed']} of {status['count']} have failed, such as element {element}"
                 if failed[0].get("result"):
@@ -158,7 +161,7 @@ class Run(HasCalls[Mode]):
 
     async def _logs_by_step(self, element: int | None) -> bool:
         """Whether this is a pipeline, which has no log of its own. Warns if the log is that of one element of many."""
-        status = {} if element is not None else await self._ask("GET", "/wait", timeout_s=0)
+        status = {} if element is not None else await self._request("GET", "/wait", timeout_s=0)
         if (count := status.get("count", 1)) > 1:
             log.warning("run %s has %d elements, and this is the output of one; `element=` selects it", self.name, count)
         return status.get("is_pipeline", False)
@@ -170,7 +173,7 @@ class Run(HasCalls[Mode]):
         """What the run has printed so far, or its last `tail` lines. With `both`, stderr comes after stdout."""
         query = {"stream": stream, "tail": tail, "element": element, "attempt": attempt}
         if await self._logs_by_step(element):
-            steps = await self._steps("Running", *ENDED)
+            steps = await self._fetch_steps("Running", *ENDED)
             texts = {name: (await self._link.send("GET", step._path + "/logs", query))[1] for name, step in steps.items()}
             return "".join(f"{name}: {line}\n" for name in texts for line in texts[name].decode(errors="replace").splitlines())
         return (await self._link.send("GET", self._path + "/logs", query))[1].decode(errors="replace")
@@ -180,17 +183,17 @@ class Run(HasCalls[Mode]):
         self, stream: LogStream = "both", *, tail: int | None = None, element: int | None = None
     ) -> AsyncGenerator[str, None]:
         """Pieces of what the run prints in all its attempts, until it ends. None is lost or repeated if a controller fails."""
-        async with aclosing(self._follow(stream, tail, element)) as pieces:
-            async for _, text in pieces:
+        async with aclosing(self._follow(stream, tail, element)) as chunks:
+            async for _, text in chunks:
                 yield text
 
     async def _follow(self, stream: LogStream, tail: int | None, element: int | None) -> AsyncGenerator[tuple[str, str], None]:
         query = {"follow": True, "all_attempts": tail is None, "stream": stream, "tail": tail, "element": element}
         with self._going_on():
             if await self._logs_by_step(element):
-                async with aclosing(self._follow_steps(stream, tail)) as pieces:
-                    async for piece in pieces:
-                        yield piece
+                async with aclosing(self._follow_steps(stream, tail)) as chunks:
+                    async for chunk in chunks:
+                        yield chunk
                 return
             async with aclosing(self._link.events(self._path + "/logs", query)) as events:
                 async for kind, data in events:
@@ -204,14 +207,14 @@ class Run(HasCalls[Mode]):
         seen = list[str]()
         has_ended = False
         while not has_ended:
-            has_ended = (await self._ask("GET", "/wait", timeout_s=1))["state"] in ENDED
-            for name, step in (await self._steps("Running", *ENDED)).items():
+            has_ended = (await self._request("GET", "/wait", timeout_s=1))["state"] in ENDED
+            for name, step in (await self._fetch_steps("Running", *ENDED)).items():
                 if name not in seen:
                     seen.append(name)
                     yield "stdout", f"step {name}:\n"
-                    async with aclosing(step._follow(stream, tail, None)) as pieces:
-                        async for piece in pieces:
-                            yield piece
+                    async with aclosing(step._follow(stream, tail, None)) as chunks:
+                        async for chunk in chunks:
+                            yield chunk
 
     @call
     async def watch(self, *, element: int | None = None, check: bool = True) -> RunStatus:
@@ -219,12 +222,12 @@ class Run(HasCalls[Mode]):
         with self._going_on(), ProgressBar() as bar:
             # A run that is queued prints nothing, so say why it waits.
             while bar.is_shown:
-                status = await self._ask("GET", "/wait", until="changed", state="Queued", timeout_s=1)
+                status = await self._request("GET", "/wait", until="changed", state="Queued", timeout_s=1)
                 if status["state"] != "Queued":
                     break
-                bar.show(*await self._progress(status))
-        async with aclosing(self._follow("both", None, element)) as pieces:
-            async for kind, text in pieces:
+                bar.show(*await self._describe_progress(status))
+        async with aclosing(self._follow("both", None, element)) as chunks:
+            async for kind, text in chunks:
                 print(text, end="", file=sys.stdout if kind == "stdout" else sys.stderr, flush=True)
         return await self._wait(None, check, None)
 
@@ -243,7 +246,7 @@ class Run(HasCalls[Mode]):
         except Refused as error:
             if error.status != 404:
                 raise
-            state = (await self._ask("GET", "/wait", timeout_s=0))["state"]
+            state = (await self._request("GET", "/wait", timeout_s=0))["state"]
             advice = "paths start at the output, as in `outputs/model.txt`" if state in ENDED else "`wait()` for its outputs"
             raise Refused(f"{error}; the run is {state}: {advice}", error.problem) from None
         if response.headers.get("Content-Type") == "application/json":
@@ -253,13 +256,15 @@ class Run(HasCalls[Mode]):
     @call
     async def steps(self) -> dict[str, "Run[Mode]"]:
         """The runs of a pipeline's steps that have begun, by the names of the steps."""
-        return await self._steps()
+        return await self._fetch_steps()
 
-    async def _steps(self, *states: str) -> dict[str, "Run[Mode]"]:
-        begun = [
+    async def _fetch_steps(self, *states: str) -> dict[str, "Run[Mode]"]:
+        started = [
             row for row in await self._link.table(self._path + "/tree", "") if row["depth"] == 1 and {"step", "name"} <= set(row)
         ]
-        return {row["step"]: Run(self._mode, self._link, row["name"]) for row in begun if not states or row.get("state") in states}
+        return {
+            row["step"]: Run(self._mode, self._link, row["name"]) for row in started if not states or row.get("state") in states
+        }
 
     @call
     async def trials(
@@ -273,7 +278,7 @@ class Run(HasCalls[Mode]):
     @call
     async def best(self) -> TrialView:
         """The best trial of a sweep so far. Once the sweep has completed, `download()` gets the outputs of that trial."""
-        sweep = await self._ask("GET", "/trials", limit=1)
+        sweep = await self._request("GET", "/trials", limit=1)
         if "best" not in sweep:
             why = sweep.get("notes", [f"it is {sweep['state']}" if "metric" in sweep else "it has no `objective`"])
             raise Refused(f"no trial of sweep {self.name} has a value: {'; '.join(why)}")
@@ -318,37 +323,37 @@ class Run(HasCalls[Mode]):
     @call
     async def cancel(self, element: int | None = None) -> Touched:
         """Cancels the run, or one element. It has ended when `wait` returns."""
-        return await self._ask("POST", "/cancel", element=element)
+        return await self._request("POST", "/cancel", element=element)
 
     @call
     async def retry(self, element: int | None = None, *, checkpoint: str | None = None) -> Touched:
         """Queues again what has failed or was cancelled. It resumes from the `checkpoint` "latest", "previous" or "none"."""
-        return await self._ask("POST", "/retry", element=element, checkpoint=checkpoint)
+        return await self._request("POST", "/retry", element=element, checkpoint=checkpoint)
 
     @call
     async def hold(self) -> None:
         """Keeps the run from starting."""
-        await self._ask("POST", "/hold")
+        await self._request("POST", "/hold")
 
     @call
     async def release(self) -> None:
         """Lets a held run start."""
-        await self._ask("POST", "/release")
+        await self._request("POST", "/release")
 
     @call
     async def set(self, **changes: Unpack[RunChange]) -> None:
         """Changes settings of a run that has not ended. Times are in seconds."""
-        await self._ask("POST", "/set", changes)
+        await self._request("POST", "/set", changes)
 
     @call
     async def keep(self, until: str | None = None) -> KeepAnswer:
         """Keeps the run for longer than others, as `tidegate run keep` does."""
-        return await self._ask("POST", "/keep", {"until": until})
+        return await self._request("POST", "/keep", {"until": until})
 
     @call
     async def delete(self) -> None:
         """Deletes an ended run with its logs and outputs."""
-        await self._ask("DELETE")
+        await self._request("DELETE")
 
 
 AsyncRun = Run[Awaiting]

@@ -40,26 +40,26 @@ class RunFilters(TypedDict, total=False):
     limit: int | None
 
 
-def _package(name: str) -> Any:
+def _import_package(name: str) -> Any:
     try:
         return importlib.import_module(name)
     except ImportError as error:
         raise UsageError(f"this call needs the package {name} ({error}); install it with `pip install {name}`") from error
 
 
-def _options(given: Mapping[str, object]) -> list[str]:
+def _format_options(given: Mapping[str, object]) -> list[str]:
     return [f"--{key}={value.name if isinstance(value, Run) else value}" for key, value in given.items() if value is not None]
 
 
-def _each(option: str, values: str | Iterable[str]) -> list[str]:
+def _repeat_option(option: str, values: str | Iterable[str]) -> list[str]:
     return [f"--{option}={value}" for value in ([values] if isinstance(values, str) else values)]
 
 
 class TrackingCalls(HasCalls[Mode]):
     _link: Link
 
-    async def _tracked(self, filters: RunFilters) -> Table[ListedRun]:
-        options = _options({**filters, "limit": filters.get("limit") or 2**31})
+    async def _list_tracked(self, filters: RunFilters) -> Table[ListedRun]:
+        options = _format_options({**filters, "limit": filters.get("limit") or 2**31})
         page = await self._link.program(["run", "list", "--tracked", *options], has_keywords=True)
         table = Table[ListedRun](page["items"], ["label", "name", "experiment", "status", "started"])
         table.has_more = "next_cursor" in page
@@ -71,15 +71,15 @@ class TrackingCalls(HasCalls[Mode]):
     @call
     async def tracked_runs(self, **filters: Unpack[RunFilters]) -> Table[ListedRun]:
         """Jobs, elements, nested runs and runs of notebooks, with their parameters, tags and metrics."""
-        return await self._tracked(filters)
+        return await self._list_tracked(filters)
 
     @call
     async def runs_frame(self, **filters: Unpack[RunFilters]) -> "DataFrame":
         """One row for each run. Columns are named as in conditions: `params.lr`, `metrics.loss`, `min(metrics.loss)`."""
-        pandas = _package("pandas")
+        pandas = _import_package("pandas")
         rows = []
         first = "label id name job element array_value parent experiment user status started ended".split()
-        for run in await self._tracked(filters):
+        for run in await self._list_tracked(filters):
             row = {key: value for key, value in run.items() if key in first}
             row |= {f"params.{key}": value for key, value in run["params"].items()}
             row |= {f"tags.{key}": value for key, value in run["tags"].items()}
@@ -104,9 +104,9 @@ class TrackingCalls(HasCalls[Mode]):
     @call
     async def metrics_frame(self, *runs: str | Run[Any], keys: str | Iterable[str] = ()) -> "DataFrame":
         """One row for every point of these runs. A job comes with its elements and nested runs."""
-        pandas = _package("pandas")
+        pandas = _import_package("pandas")
         names = [run.name if isinstance(run, Run) else run for run in runs]
-        page = await self._link.program(["run", "metrics", *_each("key", keys), "--", *names]) if names else {"items": []}
+        page = await self._link.program(["run", "metrics", *_repeat_option("key", keys), "--", *names]) if names else {"items": []}
         rows = [
             (run["label"], run["name"], key, point["step"], point["time_ms"], float(point["value"]), point["attempt"])
             for run in page["items"]
@@ -135,8 +135,10 @@ class TrackingCalls(HasCalls[Mode]):
         progress: bool | None = None,
     ) -> AssetView:
         """Adds a version from a local folder or file; with `run`, from this path or this named `output` of the run."""
-        options = _options({"run": run, "output-name": output, "description": description}) + _each("alias", aliases)
-        options += _each("tag", (f"{key}={value}" for key, value in (tags or {}).items()))
+        options = _format_options({"run": run, "output-name": output, "description": description}) + _repeat_option(
+            "alias", aliases
+        )
+        options += _repeat_option("tag", (f"{key}={value}" for key, value in (tags or {}).items()))
         paths = [] if path is None else [os.fspath(path)]
         return await self._link.program(["model", "register", *options, "--", name, *paths], progress=progress, has_keywords=True)
 
@@ -144,14 +146,14 @@ class TrackingCalls(HasCalls[Mode]):
     async def set_model_alias(self, name: str, alias: str, version: str | int) -> AssetView:
         """Lets the alias mean this version, and no other."""
         path = f"/models/{segment(name)}/versions/{segment(str(version))}/set"
-        return await self._link.ask("POST", path, body={"aliases": [alias]})
+        return await self._link.request_json("POST", path, body={"aliases": [alias]})
 
     @call
     async def download_model(
         self, model: str, folder: str | os.PathLike[str] | None = None, *, progress: bool | None = None
     ) -> Path:
         """Writes the files of `NAME`, `NAME:2` or `NAME@champion` to a folder, by default `NAME-VERSION`. Returns the folder."""
-        options = _options({"path": folder and os.fspath(folder)})
+        options = _format_options({"path": folder and os.fspath(folder)})
         return Path(
             (await self._link.program(["model", "download", *options, "--", model], progress=progress))["folder"]
         ).absolute()
@@ -165,5 +167,5 @@ class TrackingCalls(HasCalls[Mode]):
         A second call adds only what is new. What could not be copied is logged as a warning, and is in the report's `problems`.
         """
         with ProgressBar(progress) as bar:
-            work = StoreImport(_package("mlflow"), os.fspath(source), self._link, bar)
+            work = StoreImport(_import_package("mlflow"), os.fspath(source), self._link, bar)
             return await work.copy({experiments} if isinstance(experiments, str) else set(experiments))

@@ -17,7 +17,7 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.validate import ParamValidator
-from hosts import Answer, Cloud, Vm
+from hosts import Cloud, Response, Vm
 from moto.server import ThreadedMotoServer
 
 KEY = "AKIAMADEUP"
@@ -35,12 +35,12 @@ IMAGES = {
 MODELS = botocore.session.get_session()
 
 
-def error(status: int, code: str, message: str = "") -> Answer:
+def error(status: int, code: str, message: str = "") -> Response:
     body = f"<Response><Errors><Error><Code>{code}</Code><Message>{message or code}</Message></Error></Errors></Response>"
     return status, {}, body.encode()
 
 
-def tags_of(parameters: dict[str, str]) -> dict[str, str]:
+def parse_tags(parameters: dict[str, str]) -> dict[str, str]:
     keys = [name for name in parameters if re.fullmatch(r"TagSpecification\.1\.Tag\.\d+\.Key", name)]
     return {parameters[name]: parameters[name.replace("Key", "Value")] for name in keys}
 
@@ -74,8 +74,14 @@ def is_signed(path: str, headers: dict[str, str], body: bytes) -> bool:
 class Ec2(Cloud):
     def start(self) -> None:
         logging.getLogger("werkzeug").setLevel(logging.ERROR)
-        usual = {"state": "available", "public": True, "architecture": "x86_64", "root_device_name": "/dev/sda1", "description": ""}
-        images = [usual | {"ami_id": image, "owner_id": owner, "name": name} for image, (owner, name) in IMAGES.items()]
+        defaults = {
+            "state": "available",
+            "public": True,
+            "architecture": "x86_64",
+            "root_device_name": "/dev/sda1",
+            "description": "",
+        }
+        images = [defaults | {"ami_id": image, "owner_id": owner, "name": name} for image, (owner, name) in IMAGES.items()]
         (self.folder / "images.json").write_text(json.dumps(images))
         os.environ["MOTO_AMIS_PATH"] = str(self.folder / "images.json")
         moto = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
@@ -83,13 +89,13 @@ class Ec2(Cloud):
         self.moto = "http://{}:{}".format(*moto.get_host_and_port())
         self.client = boto3.client("ec2", REGION, endpoint_url=self.moto, aws_access_key_id=KEY, aws_secret_access_key=SECRET)
         self.model = MODELS.get_service_model("ec2")
-        self.tokens: dict[str, tuple[dict[str, str], Answer]] = {}
-        self.catalogue: dict[str, Answer] = {}
+        self.tokens: dict[str, tuple[dict[str, str], Response]] = {}
+        self.catalogue: dict[str, Response] = {}
         image = self.client.describe_images(Owners=["099720109477"])["Images"][0]["ImageId"]
         stranger = self.client.run_instances(ImageId=image, MinCount=1, MaxCount=1)["Instances"][0]["InstanceId"]
         self.vms[stranger] = Vm(stranger, {}, "", "", False, self.folder / stranger)
 
-    def forward(self, parameters: dict[str, str]) -> Answer:
+    def forward(self, parameters: dict[str, str]) -> Response:
         headers = {"Authorization": f"AWS4-HMAC-SHA256 Credential={KEY}/20200101/{REGION}/ec2/aws4_request"}
         request = urllib.request.Request(self.moto, urlencode(parameters).encode(), headers)
         with self.lock:
@@ -115,7 +121,7 @@ class Ec2(Cloud):
                 volumes.append(self.client.create_volume(Size=1, AvailabilityZone=REGION + "a", TagSpecifications=tagged))
         return [volume["VolumeId"] for volume in volumes]
 
-    def answer(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Answer | None:
+    def respond(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Response | None:
         if "/latest/" in path:
             return self.metadata(path, headers)
         if not is_signed(path, headers, body):
@@ -129,12 +135,12 @@ class Ec2(Cloud):
         self.violations += [f"{action} {name}" for name, value in given if not is_in_model(shape, name.split("."), value)]
         if self.take("throttle"):
             return error(503, "RequestLimitExceeded")
-        if action == "RunInstances" and self.is_denied(tags_of(parameters), "InstanceMarketOptions.MarketType" in parameters):
+        if action == "RunInstances" and self.is_denied(parse_tags(parameters), "InstanceMarketOptions.MarketType" in parameters):
             return error(403, "UnauthorizedOperation", "You are not authorized, with an explicit deny in a service control policy")
         if action == "RunInstances" and "DryRun" not in parameters:
-            answer = self.run(parameters)
+            response = self.run(parameters)
             self.hold("create")
-            return None if answer[0] == 200 and self.take("lose_answers") else answer
+            return None if response[0] == 200 and self.take("lose_answers") else response
         if action == "TerminateInstances" and (vm := self.vms.get(parameters["InstanceId.1"])):
             self.hold("delete")
             self.remove(vm)
@@ -143,7 +149,7 @@ class Ec2(Cloud):
             return 200, {}, b"<GetConsoleOutputResponse><output>%s</output></GetConsoleOutputResponse>" % output
         return self.describe(action, parameters)
 
-    def describe(self, action: str, parameters: dict[str, str]) -> Answer:
+    def describe(self, action: str, parameters: dict[str, str]) -> Response:
         if parameters.get("Owner.1") == "amazon":
             parameters["Owner.1"] = "898082745236"
         if action in ("DescribeInstanceTypes", "DescribeSpotPriceHistory"):
@@ -166,7 +172,7 @@ class Ec2(Cloud):
                 body = re.sub(address, rb"\g<1>127.0.0.1", body, count=1, flags=re.DOTALL)
         return status, headers, body
 
-    def run(self, parameters: dict[str, str]) -> Answer:
+    def run(self, parameters: dict[str, str]) -> Response:
         zone = parameters.get("Placement.AvailabilityZone", REGION + "a")
         size = parameters["InstanceType"]
         with self.lock:
@@ -179,20 +185,20 @@ class Ec2(Cloud):
                 return error(400, "VcpuLimitExceeded", "You have requested more vCPU capacity than your current vCPU limit")
             # moto needs a subnet where EC2 takes the default one.
             subnets = self.client.describe_subnets(Filters=[{"Name": "availability-zone", "Values": [zone]}])["Subnets"]
-            answer = self.forward({"NetworkInterface.1.SubnetId": subnets[0]["SubnetId"]} | parameters)
-            if made := re.search(r"<instanceId>([^<]+)", answer[2].decode()):
-                self.tokens[parameters["ClientToken"]] = parameters, answer
+            response = self.forward({"NetworkInterface.1.SubnetId": subnets[0]["SubnetId"]} | parameters)
+            if made := re.search(r"<instanceId>([^<]+)", response[2].decode()):
+                self.tokens[parameters["ClientToken"]] = parameters, response
                 spot = "InstanceMarketOptions.MarketType" in parameters
-                vm = self.vms[made[1]] = Vm(made[1], tags_of(parameters), zone, size, spot, self.folder / made[1])
+                vm = self.vms[made[1]] = Vm(made[1], parse_tags(parameters), zone, size, spot, self.folder / made[1])
                 vm.request = parameters | {"UserData": ""}
                 vm.unpack_image(self, has_driver="Nvidia" in IMAGES[parameters["ImageId"]][1])
                 if self.faults.get("ends_at_once"):
                     self.remove(vm)
                 else:
                     vm.boot(base64.b64decode(parameters["UserData"]), self.remove)
-            return answer
+            return response
 
-    def other_service(self, target: str, request: dict[str, Any]) -> Answer:
+    def other_service(self, target: str, request: dict[str, Any]) -> Response:
         prefix, operation = target.split(".")
         model = MODELS.get_service_model("pricing" if operation == "GetProducts" else "service-quotas")
         report = ParamValidator().validate(request, model.operation_model(operation).input_shape)
@@ -206,11 +212,11 @@ class Ec2(Cloud):
         # One product a page.
         at = int(request.get("NextToken", 0))
         size, price = list(PRICES.items())[at]
-        terms = {"OnDemand": {"a": {"priceDimensions": {"b": {"pricePerUnit": {"USD": f"{price:.10f}"}}}}}}
-        page = {"PriceList": [json.dumps({"product": {"attributes": {"instanceType": size}}, "terms": terms})]}
+        offers = {"OnDemand": {"a": {"priceDimensions": {"b": {"pricePerUnit": {"USD": f"{price:.10f}"}}}}}}
+        page = {"PriceList": [json.dumps({"product": {"attributes": {"instanceType": size}}, "terms": offers})]}
         return 200, {}, json.dumps(page | ({"NextToken": str(at + 1)} if at + 1 < len(PRICES) else {})).encode()
 
-    def metadata(self, path: str, headers: dict[str, str]) -> Answer:
+    def metadata(self, path: str, headers: dict[str, str]) -> Response:
         if path.endswith("/api/token"):
             return 200, {}, b"session"
         if headers.get("x-aws-ec2-metadata-token") != "session":

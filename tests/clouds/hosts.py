@@ -23,7 +23,7 @@ case $1 in
 esac
 """
 
-Answer = tuple[int, dict[str, str], bytes]
+Response = tuple[int, dict[str, str], bytes]
 
 
 @dataclass
@@ -111,7 +111,7 @@ class Cloud:
     def start(self) -> None:
         raise NotImplementedError
 
-    def answer(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Answer | None:
+    def respond(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Response | None:
         """Handles a request. Returning `None` closes the connection without a response."""
         raise NotImplementedError
 

@@ -64,7 +64,7 @@ def serve(folder: Path, tools: Path, program: Path) -> None:
 
 
 if __name__ == "__main__":
-    folder, tools, program = (Path(word).resolve() for word in sys.argv[1:])
+    folder, tools, program = (Path(arg).resolve() for arg in sys.argv[1:])
     if os.getpid() == 1:
         serve(folder, tools, program)
     folder.mkdir(0o700)

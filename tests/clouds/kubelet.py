@@ -68,10 +68,10 @@ class Kubelet:
         kind = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
         with contextlib.closing(HTTPSConnection(HOST, 6443, context=self.tls)) as server:
             server.request(method, f"/api/v1/{path}", body and json.dumps(body), {"Content-Type": kind})
-            answer = server.getresponse()
-            if answer.status >= 300 and answer.status not in (404, 409):
-                raise OSError(f"{method} {path}: {answer.read().decode()}")
-            return json.load(answer) if answer.status < 300 else None
+            response = server.getresponse()
+            if response.status >= 300 and response.status not in (404, 409):
+                raise OSError(f"{method} {path}: {response.read().decode()}")
+            return json.load(response) if response.status < 300 else None
 
     def register(self) -> None:
         status = {"capacity": CAPACITY, "addresses": [{"type": "InternalIP", "address": HOST}]}

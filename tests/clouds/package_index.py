@@ -40,7 +40,7 @@ def wheel(name: str) -> bytes:
     return content.getvalue()
 
 
-def answer(path: str) -> tuple[int, dict[str, str], bytes]:
+def respond(path: str) -> tuple[int, dict[str, str], bytes]:
     """Answers `/simple/NAME/` and `/simple/NAME/WHEEL`."""
     name = path.split("/")[2]
     if name not in [*MOCKS, *INSTALLED]:

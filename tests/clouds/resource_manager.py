@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from azure.core.pipeline.policies import HeadersPolicy
 from azure.mgmt.compute import ComputeManagementClient, models
-from hosts import Answer, Cloud, Vm
+from hosts import Cloud, Response, Vm
 
 SUBSCRIPTION = "00000000-0000-0000-0000-000000000000"
 GROUP = "tidegate"
@@ -43,12 +43,12 @@ def skus() -> list[Any]:
     return [sku(name, *size) for name, size in SIZES.items()] + others
 
 
-def reply(body: object, status: int = 200, **headers: str) -> Answer:
+def reply(body: object, status: int = 200, **headers: str) -> Response:
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     return status, {"Content-Type": "application/json"} | named, json.dumps(body).encode()
 
 
-def error(status: int, code: str, message: str, **headers: str) -> Answer:
+def error(status: int, code: str, message: str, **headers: str) -> Response:
     return reply({"error": {"code": code, "message": message}}, status, **headers)
 
 
@@ -101,7 +101,7 @@ class Azure(Cloud):
             self.disks["left"] = next(vm.tags for vm in list(self.vms.values()) if vm.tags and vm.ended)
         return [*self.disks, *(self.failed & self.bodies.keys())]
 
-    def answer(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Answer | None:
+    def respond(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Response | None:
         query = dict(parse_qsl(urlsplit(path).query))
         path = urlsplit(path).path
         if path.endswith("/oauth2/v2.0/token"):
@@ -140,7 +140,7 @@ class Azure(Cloud):
             return reply({"value": [self.describe(name, path != VMS) for name in names[at : at + 2]], "nextLink": more})
         return self.other_resource(method, path)
 
-    def validate(self, resource: dict[str, Any]) -> Answer:
+    def validate(self, resource: dict[str, Any]) -> Response:
         del resource["apiVersion"]
         if self.is_denied(resource["tags"], resource["properties"].get("priority") == "Spot"):
             cause = {"code": "RequestDisallowedByPolicy", "message": f"Resource '{resource['name']}' was disallowed by policy."}
@@ -160,7 +160,7 @@ class Azure(Cloud):
             return vm | {"id": vm["id"].upper(), "properties": {"instanceView": {"statuses": [{"code": code}]}}}
         return self.bodies.get(name, {}) | vm | {"properties": {"provisioningState": state}}
 
-    def one_vm(self, method: str, name: str, action: str = "", *, body: bytes) -> Answer | None:
+    def one_vm(self, method: str, name: str, action: str = "", *, body: bytes) -> Response | None:
         operation = f"{self.url}/operations/{method}/{name}?api-version=1"
         if action == "retrieveBootDiagnosticsData":
             return reply({"serialConsoleLogBlobUri": f"{self.url}/console/{name}?sig=secret"})
@@ -169,8 +169,8 @@ class Azure(Cloud):
                 return error(409, "OperationNotAllowed", "Operation results in exceeding approved Cores quota.")
             self.create(name, json.loads(body))
             self.hold("create")
-            answer = reply(self.describe(name, False) | {"properties": {}}, 201, Azure_AsyncOperation=operation)
-            return None if self.take("lose_answers") else answer
+            response = reply(self.describe(name, False) | {"properties": {}}, 201, Azure_AsyncOperation=operation)
+            return None if self.take("lose_answers") else response
         if name not in self.bodies:
             return (204, {}, b"") if method == "DELETE" else error(404, "ResourceNotFound", name)
         if method == "GET":
@@ -200,7 +200,7 @@ class Azure(Cloud):
                 # A VM that powers off stays, and is billed.
                 vm.boot(base64.b64decode(given["osProfile"]["customData"]), lambda _: None)
 
-    def other_resource(self, method: str, path: str) -> Answer:
+    def other_resource(self, method: str, path: str) -> Response:
         kind, name = path.split("/")[-2:]
         if path.startswith("/operations/"):
             failure = {"status": "Failed", "error": {"code": "ZonalAllocationFailed", "message": "Allocation failed."}}
@@ -223,7 +223,7 @@ class Azure(Cloud):
             return reply({"value": lists.get(name)})
         return error(404, "ResourceNotFound", f"{path} was not found.")
 
-    def metadata(self, path: str) -> Answer:
+    def metadata(self, path: str) -> Response:
         if "/identity/" in path:
             return reply({"access_token": "token"})
         vm = self.of_node(path.split("/")[2])

@@ -33,17 +33,17 @@ def control(cloud: Cloud, wanted: dict[str, Any]) -> dict[str, Any]:
 
 def serve(cloud: Cloud) -> None:
     class Handler(BaseHTTPRequestHandler):
-        def answer(self) -> None:
+        def respond(self) -> None:
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             headers = {name.lower(): value for name, value in self.headers.items()}
             if self.path == "/control":
-                answer = 200, {}, json.dumps(control(cloud, json.loads(body or "{}"))).encode()
+                response = 200, {}, json.dumps(control(cloud, json.loads(body or "{}"))).encode()
             elif self.path.startswith("/simple/"):
-                answer = package_index.answer(self.path)
+                response = package_index.respond(self.path)
             else:
-                answer = cloud.answer(self.command, self.path, headers, body)
-            if answer:
-                status, headers, body = answer
+                response = cloud.respond(self.command, self.path, headers, body)
+            if response:
+                status, headers, body = response
                 self.send_response(status)
                 for name, value in {**headers, "Content-Length": str(len(body)), "Connection": "close"}.items():
                     self.send_header(name, value)
@@ -52,7 +52,7 @@ def serve(cloud: Cloud) -> None:
                     self.end_headers()
                     self.wfile.write(b"" if self.command == "HEAD" else body)
 
-        do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = answer
+        do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = respond
 
         def log_message(self, *_: object) -> None:
             pass

@@ -159,11 +159,11 @@ def test_a_serverless_run_gets_the_smallest_size_if_none_has_a_price(cluster: Cl
     )
 
 
-@pytest.mark.parametrize(("key", "value", "said"), [("image", "missing", "ImagePullBackOff"), ("setup", "ls /nope", "/nope")])
-def test_a_run_is_told_why_no_pod_joins(cluster: Cluster, key: str, value: str, said: str) -> None:
+@pytest.mark.parametrize(("key", "value", "message"), [("image", "missing", "ImagePullBackOff"), ("setup", "ls /nope", "/nope")])
+def test_a_run_is_told_why_no_pod_joins(cluster: Cluster, key: str, value: str, message: str) -> None:
     cluster.pool(key, **{"image": "tidegate", key: value})
     cluster.submit(key, "true")
-    cluster.until(f"tidegate run explain {key}", lambda why: said in str(why))
+    cluster.until(f"tidegate run explain {key}", lambda why: message in str(why))
     cluster.sh(f"tidegate run cancel {key}")
     cluster.finish(key, "Canceled")
 
@@ -185,8 +185,8 @@ def test_each_right_is_needed(cluster: Cluster) -> None:
     rights = [rule | {"verbs": [verb]} for rule in rules for verb in rule["verbs"]]
     for right in rights:
         cluster.sh(f"{NODES} patch role tidegate -p '{json.dumps({'rules': [other for other in rights if other != right]})}'")
-        said = f'cannot {right["verbs"][0]} resource "{right["resources"][0]}"'
-        cluster.until("tidegate provider check kubernetes", lambda found, said=said: said in str(found))
+        message = f'cannot {right["verbs"][0]} resource "{right["resources"][0]}"'
+        cluster.until("tidegate provider check kubernetes", lambda found, message=message: message in str(found))
     cluster.sh(f"{NODES} patch role tidegate -p '{json.dumps({'rules': rules})}'")
     cluster.until("tidegate provider check kubernetes", lambda found: all(item["result"] == "ok" for item in found["items"]))
 
@@ -219,9 +219,9 @@ def test_a_server_outside_reads_kubeconfigs_and_templates(cluster: Cluster) -> N
     cluster.sh(f"""export HOME=$PWD/outside; tidegate up --config outside.toml --http 10.96.0.1:0 -o json >up.json &
         trap 'kill $!; wait' EXIT; until [ -s up.json ]; do kill -0 $!; sleep 0.1; done
         for n in $(seq 0 {len(cases) - 1}); do tidegate provider check p$n >said$n 2>&1 || true; done""")
-    for n, (*_, said) in enumerate(cases):
+    for n, (*_, message) in enumerate(cases):
         found = " ".join((cluster.folder / f"said{n}").read_text().split())
-        assert said in found and token not in found
+        assert message in found and token not in found
 
 
 def test_a_controller_that_has_lost_its_volume_waits_to_be_replaced(cluster: Cluster) -> None:

@@ -59,8 +59,8 @@ class Cluster:
     def shell(self, line: str) -> str:
         return subprocess.check_output(["bash", "-c", line], env=self.environment, cwd=self.directory, text=True)
 
-    def deploy_as_in_guide(self, word: str) -> Any:
-        (line,) = re.findall(rf"^tidegate (deploy .*{word}.*)$", GUIDE, re.MULTILINE)
+    def deploy_as_in_guide(self, keyword: str) -> Any:
+        (line,) = re.findall(rf"^tidegate (deploy .*{keyword}.*)$", GUIDE, re.MULTILINE)
         return json.loads(self.shell(f"tidegate -o json {line}"))
 
     def status(self) -> Any:
@@ -118,14 +118,14 @@ def whole(chat: openai.OpenAI, tokens: int) -> str:
 
 def test_llama_answers_with_and_without_streaming_and_wakes_from_zero(cluster: Cluster, chat: openai.OpenAI) -> None:
     assert [model.id for model in chat.models.list()] == ["chat"]
-    answer = whole(chat, 20)
-    assert len(answer) == 20
-    assert streamed(chat, 20) == answer
+    reply = whole(chat, 20)
+    assert len(reply) == 20
+    assert streamed(chat, 20) == reply
     with pytest.raises(openai.NotFoundError, match="may call chat"):
         chat.chat.completions.create(**QUESTION | {"model": "other"})
     cluster.shell("tidegate deploy chat --idle-time 1s")
     until(lambda: not cluster.status()["instances"])
-    assert streamed(chat, 20) == answer
+    assert streamed(chat, 20) == reply
 
 
 def test_an_abandoned_request_frees_its_slot_in_tidegate_and_in_llama(cluster: Cluster, chat: openai.OpenAI) -> None:
@@ -148,10 +148,10 @@ def test_an_abandoned_request_frees_its_slot_in_tidegate_and_in_llama(cluster: C
 
 
 def test_an_eviction_with_a_notice_fails_no_request(cluster: Cluster, chat: openai.OpenAI) -> None:
-    def keep_asking(ask: Callable[[openai.OpenAI, int], str]) -> int:
+    def keep_requesting(call: Callable[[openai.OpenAI, int], str]) -> int:
         count = 0
         while not is_over.is_set():
-            assert len(ask(chat, 200)) == 200
+            assert len(call(chat, 200)) == 200
             count += 1
         return count
 
@@ -162,7 +162,7 @@ def test_an_eviction_with_a_notice_fails_no_request(cluster: Cluster, chat: open
     evicted, _ = cluster.busy_nodes()
     is_over = threading.Event()
     with ThreadPoolExecutor(4) as threads:
-        callers = [threads.submit(keep_asking, ask) for ask in (whole, streamed) * 2]
+        callers = [threads.submit(keep_requesting, call) for call in (whole, streamed) * 2]
         try:
             until(lambda: all(cluster.open_requests()))
             cluster.api.post(f"nodes/{evicted}/evict", json={"notice_s": 30}).raise_for_status()

@@ -20,7 +20,7 @@ import yaml
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 PROGRAM = os.environ["TIDEGATE_BIN"]
-PATIENCE_SECONDS = 400
+TIMEOUT_SECONDS = 400
 
 
 @dataclass
@@ -41,8 +41,8 @@ class Cluster:
         token = (self.home / "data/token").read_text().strip()
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
         request = urllib.request.Request(f"{self.url}/api/v1/{path}", json.dumps(body).encode() if body else None, headers)
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
-            return json.load(answer)
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+            return json.load(response)
 
     def evict(self, node: str, notice_seconds: int) -> None:
         """Without a notice the node loses its power: no process of it gets a signal that it could handle, or stores anything."""
@@ -117,7 +117,7 @@ class Training:
         return "\n".join([self.cluster.cli("run", "show", self.name), *(log[-2000:] for log in logs)])
 
     def wait(self, what: str, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
             has_ended = self.state() in ("Completed", "Failed")
             if condition():
@@ -125,7 +125,7 @@ class Training:
             assert not has_ended and time.monotonic() < deadline, f"waited in vain for {what}\n{self.describe()}"
             time.sleep(1)
 
-    def told(self, attempt: int, event: str, rank: int) -> Any:
+    def read_report(self, attempt: int, event: str, rank: int) -> Any:
         file = self.control / str(attempt) / f"{event}.{rank}"
         self.wait(f"`{event}` of rank {rank} in attempt {attempt}", file.exists)
         return json.loads(file.read_text())

@@ -24,7 +24,7 @@ RANK = os.environ.get("RANK", "0")
 PLAN = json.loads((CONTROL / "plan").read_text())
 
 
-def tell(event: str, value: object) -> None:
+def report(event: str, value: object) -> None:
     draft = CONTROL / f".{RANK}"
     draft.write_text(json.dumps(value))
     draft.replace(CONTROL / f"{event}.{RANK}")
@@ -40,7 +40,7 @@ def pause(digests: list[str]) -> None:
     """Waits until the test lets the training go on, or any rank has got SIGTERM."""
     signals, writer = os.pipe2(os.O_NONBLOCK)
     signal.set_wakeup_fd(writer)
-    tell("paused", {"node": os.environ["TIDEGATE_NODE"], "digests": digests})
+    report("paused", {"node": os.environ["TIDEGATE_NODE"], "digests": digests})
     while not (CONTROL / "go").exists():
         if select.select([signals], [], [], 0.1)[0] and signal.SIGTERM in os.read(signals, 100):
             (CONTROL / "go").touch()
@@ -51,7 +51,7 @@ def pause(digests: list[str]) -> None:
 
 
 def hang() -> None:
-    tell("half-saved", True)
+    report("half-saved", True)
     while True:
         time.sleep(1)
 
@@ -76,7 +76,7 @@ def hang_in_next_save() -> None:
 
 class Steps:
     def __init__(self) -> None:
-        self.has_begun = False
+        self.has_started = False
         self.before_save: dict[tuple[Path, int], str] = {}
 
     def after_step(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
@@ -84,9 +84,9 @@ class Steps:
         if optimizer.param_groups[0]["lr"] == 0:
             return
         step = int(next(iter(optimizer.state.values()))["step"])
-        if not self.has_begun:
-            self.has_begun = True
-            tell("resumed", step - 1)
+        if not self.has_started:
+            self.has_started = True
+            report("resumed", step - 1)
         if step == PLAN.get("saved"):
             self.before_save = saved_files()
         if step == PLAN.get("paused"):

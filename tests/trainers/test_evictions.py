@@ -53,13 +53,13 @@ EVICTIONS = [
 
 
 def evict(training: Training, attempt: int, eviction: Eviction) -> None:
-    ranks = [training.told(attempt, "paused", rank) for rank in range(training.nodes)]
+    ranks = [training.read_report(attempt, "paused", rank) for rank in range(training.nodes)]
     saved = {digest for rank in ranks for digest in rank["digests"]}
     assert saved
     training.wait(f"the checkpoint of step {eviction.saved}", lambda: saved <= training.stored_digests())
     if eviction.in_save:
         training.go_on(attempt)
-        training.told(attempt, "half-saved", 0)
+        training.read_report(attempt, "half-saved", 0)
         time.sleep(HALF_SAVED_SECONDS)
     training.cluster.evict(ranks[eviction.rank]["node"], eviction.notice_seconds)
 
@@ -79,7 +79,7 @@ def test_an_evicted_training_ends_as_an_undisturbed_one(tmp_path: Path, example:
         for attempt, eviction in enumerate(EVICTIONS, 1):
             evict(evicted, attempt, eviction)
             # A start from step 0 would give the same weights.
-            resumed = [evicted.told(attempt + 1, "resumed", rank) for rank in range(nodes)]
+            resumed = [evicted.read_report(attempt + 1, "resumed", rank) for rank in range(nodes)]
             assert resumed == [eviction.resumed(example)] * nodes, f"{eviction}\n{evicted.describe()}"
         found = weights(evicted, example)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import PATIENCE_SECONDS, Cluster, started
+from cluster import TIMEOUT_SECONDS, Cluster, started
 
 HANGING = Path(__file__).with_name("hanging.py")
 TORCHRUN = "torchrun --nnodes $WORLD_SIZE --node_rank $NODE_RANK --master_addr $MASTER_ADDR --master_port $MASTER_PORT"
@@ -45,7 +45,7 @@ def submit_script(cluster: Cluster, name: str, script: str) -> None:
 
 
 def wait(cluster: Cluster, name: str, condition: Callable[[Any], object]) -> Any:
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while not condition(run := cluster.request(f"runs/{name}")):
         assert "ended_at" not in run and time.monotonic() < deadline, cluster.cli("run", "show", name)
         time.sleep(0.5)

@@ -14,11 +14,11 @@ TOKENS, BATCH, SAVE_EVERY = 64, 4, 20
 DEVICE = "cuda" if torch.cuda.is_available() else "cpu"
 
 
-def pieces_of_text(tokenizer) -> torch.Tensor:
-    """Returns the manual in shuffled pieces of equal length."""
+def load_text_chunks(tokenizer) -> torch.Tensor:
+    """Returns the manual in shuffled chunks of equal length."""
     tokens = torch.tensor(tokenizer(" ".join(" ".join(topics.values()).split()), verbose=False).input_ids)
-    pieces = tokens[: len(tokens) // TOKENS * TOKENS].view(-1, TOKENS)
-    return pieces[torch.randperm(len(pieces), generator=torch.Generator().manual_seed(7))].to(DEVICE)
+    chunks = tokens[: len(tokens) // TOKENS * TOKENS].view(-1, TOKENS)
+    return chunks[torch.randperm(len(chunks), generator=torch.Generator().manual_seed(7))].to(DEVICE)
 
 
 def save(state: dict) -> None:
@@ -28,9 +28,9 @@ def save(state: dict) -> None:
     draft.replace(CHECKPOINT)
 
 
-def loss_on(model, pieces: torch.Tensor) -> float:
+def loss_on(model, chunks: torch.Tensor) -> float:
     with torch.no_grad():
-        return model.eval()(pieces, labels=pieces).loss.item()
+        return model.eval()(chunks, labels=chunks).loss.item()
 
 
 def main() -> None:
@@ -43,8 +43,8 @@ def main() -> None:
 
     tokenizer = AutoTokenizer.from_pretrained(options.model)
     model = AutoModelForCausalLM.from_pretrained(options.model).to(DEVICE)
-    pieces = pieces_of_text(tokenizer)
-    held_out, training = pieces[:16], pieces[16:]
+    chunks = load_text_chunks(tokenizer)
+    held_out, training = chunks[:16], chunks[16:]
     print(f"loss before: {loss_on(model, held_out):.3f}")
     # Only the last two layers learn, which keeps a checkpoint at 170 MB.
     layers = model.requires_grad_(False).transformer.h[-2:].requires_grad_(True)

@@ -10,7 +10,7 @@ import torch
 from torch import nn
 
 EPOCHS = 12
-# All ranks together take 8 pieces at a step, so an epoch has 10 steps.
+# All ranks together take 8 chunks at a step, so an epoch has 10 steps.
 BATCH = max(1, 8 // int(os.environ.get("WORLD_SIZE", "1")))
 
 _TEXT = " ".join(topics["types"].split()).encode()
@@ -18,7 +18,7 @@ TRAINING, HELD_OUT = torch.tensor(list(_TEXT[: 96 * 16])).view(96, 16).split([80
 
 
 class NextByte(nn.Module):
-    """Returns its loss on a batch of pieces."""
+    """Returns its loss on a batch of chunks."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -26,6 +26,6 @@ class NextByte(nn.Module):
         self.memory = nn.GRU(64, 64, batch_first=True)
         self.head = nn.Linear(64, 256)
 
-    def forward(self, pieces: torch.Tensor) -> torch.Tensor:
-        states, _ = self.memory(self.embedding(pieces[:, :-1]))
-        return nn.functional.cross_entropy(self.head(states).flatten(0, 1), pieces[:, 1:].flatten())
+    def forward(self, chunks: torch.Tensor) -> torch.Tensor:
+        states, _ = self.memory(self.embedding(chunks[:, :-1]))
+        return nn.functional.cross_entropy(self.head(states).flatten(0, 1), chunks[:, 1:].flatten())

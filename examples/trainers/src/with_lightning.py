@@ -21,11 +21,11 @@ class Training(lightning.LightningModule):
         super().__init__()
         self.model = NextByte()
 
-    def training_step(self, pieces: torch.Tensor) -> torch.Tensor:
-        return self.model(pieces)
+    def training_step(self, chunks: torch.Tensor) -> torch.Tensor:
+        return self.model(chunks)
 
-    def validation_step(self, pieces: torch.Tensor) -> None:
-        self.log("val_loss", self.model(pieces), sync_dist=True)
+    def validation_step(self, chunks: torch.Tensor) -> None:
+        self.log("val_loss", self.model(chunks), sync_dist=True)
 
     def configure_optimizers(self) -> torch.optim.Optimizer:
         return torch.optim.AdamW(self.parameters(), lr=0.02)
@@ -47,10 +47,10 @@ def main() -> None:
         enable_progress_bar=False,
     )
 
-    def loader(pieces: torch.Tensor) -> DataLoader:
+    def loader(chunks: torch.Tensor) -> DataLoader:
         # Lightning's own sampler shuffles, and gives a resumed epoch another order than an undisturbed one.
-        sampler = DistributedSampler(pieces, RANKS, int(os.environ.get("RANK", "0")), shuffle=False)
-        return DataLoader(pieces, batch_size=BATCH, sampler=sampler, num_workers=1)
+        sampler = DistributedSampler(chunks, RANKS, int(os.environ.get("RANK", "0")), shuffle=False)
+        return DataLoader(chunks, batch_size=BATCH, sampler=sampler, num_workers=1)
 
     trainer.fit(Training(), loader(TRAINING), loader(HELD_OUT), ckpt_path="last")
 

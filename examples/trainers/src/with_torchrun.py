@@ -47,8 +47,8 @@ class Training:
             for old in sorted(CHECKPOINTS.glob("step-*"))[:-2]:
                 shutil.rmtree(old)
 
-    def learn(self, pieces: torch.Tensor) -> None:
-        self.model(pieces).backward()
+    def learn(self, chunks: torch.Tensor) -> None:
+        self.model(chunks).backward()
         self.optimizer.step()
         self.optimizer.zero_grad()
         self.step += 1
@@ -81,8 +81,8 @@ def main() -> None:
 
     for epoch in range(training.step // len(loader), EPOCHS):
         sampler.set_epoch(epoch)
-        for pieces in islice(loader, training.step % len(loader), None):
-            training.learn(pieces)
+        for chunks in islice(loader, training.step % len(loader), None):
+            training.learn(chunks)
             ends_epoch = training.step % len(loader) == 0
             # Ranks get the signal at different moments, but must save the same step.
             must_stop = on_any_rank(bool(signals))

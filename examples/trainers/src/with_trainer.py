@@ -53,8 +53,8 @@ def main() -> None:
     trainer = Trainer(
         GPT2LMHeadModel(GPT2Config(bos_token_id=0, eos_token_id=0, **size, **no_dropout)),
         arguments,
-        train_dataset=[{"input_ids": piece, "labels": piece} for piece in TRAINING],
-        eval_dataset=[{"input_ids": piece, "labels": piece} for piece in HELD_OUT],
+        train_dataset=[{"input_ids": chunk, "labels": chunk} for chunk in TRAINING],
+        eval_dataset=[{"input_ids": chunk, "labels": chunk} for chunk in HELD_OUT],
         callbacks=[SaveTogether()] if RANKS > 1 else [],
     )
     trainer.train(resume_from_checkpoint=get_last_checkpoint(CHECKPOINTS))

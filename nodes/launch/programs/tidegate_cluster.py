@@ -18,7 +18,7 @@ IDENTITY, CA = FOLDER / "identity.pem", FOLDER / "ca.pem"
 START_SECONDS = 600
 
 
-def say(text: str) -> None:
+def print_message(text: str) -> None:
     print(f"[tidegate: {text}]", file=sys.stderr, flush=True)
 
 
@@ -42,7 +42,7 @@ class Daemon:
         if self.restarts == 0:
             last = "\n".join(self.log.read_text(errors="replace").splitlines()[-20:])
             fail(f"{ended}. The end of {self.log}:\n{last}")
-        say(f"{ended}, and starts again; see {self.log}")
+        print_message(f"{ended}, and starts again; see {self.log}")
         self.restarts -= 1
         self.start()
 
@@ -109,5 +109,5 @@ class Instance:
         sys.exit(command.returncode if command.returncode >= 0 else 128 - command.returncode)
 
 
-def in_url(address: str) -> str:
+def format_url_host(address: str) -> str:
     return f"[{address}]" if ":" in address else address

@@ -16,8 +16,8 @@ from http.client import HTTPSConnection
 from pathlib import Path
 from urllib.parse import urlencode
 
-from tidegate_cluster import CA, FOLDER, IDENTITY, Instance, fail, in_url, say
-from tidegate_webhdfs import PREFIX, FileServer, tls
+from tidegate_cluster import CA, FOLDER, IDENTITY, Instance, fail, format_url_host, print_message
+from tidegate_webhdfs import PREFIX, FileServer, create_tls_context
 
 CONF, WORK = FOLDER / "conf", FOLDER / "work"
 # The folder protects the key store, but its format needs a password.
@@ -49,41 +49,51 @@ def find_spark() -> Path:
 def check_java() -> None:
     """Java before 15 does not know the signatures of the run's CA."""
     java = shutil.which(f"{os.environ['JAVA_HOME']}/bin/java" if os.environ.get("JAVA_HOME") else "java")
-    said = subprocess.run([java, "-fullversion"], capture_output=True, text=True, check=False).stderr.strip() if java else "no Java"
-    version = re.search(r'version "(\d+)', said)
+    version_output = (
+        subprocess.run([java, "-fullversion"], capture_output=True, text=True, check=False).stderr.strip() if java else "no Java"
+    )
+    version = re.search(r'version "(\d+)', version_output)
     if not version or int(version[1]) < 17:
-        fail(f"Spark needs Java 17 or later, and the run has {said}; add `openjdk=17` to its conda file, or set JAVA_HOME")
+        fail(
+            f"Spark needs Java 17 or later, and the run has {version_output}; add `openjdk=17` to its conda file, or set JAVA_HOME"
+        )
 
 
-def key_store() -> bytes:
+def build_key_store() -> bytes:
     """The identity and the CA in the format JKS. Java reads no PEM, and `keytool` imports no key from it."""
 
-    def first(file: Path, label: str) -> bytes:
+    def read_first_pem(file: Path, label: str) -> bytes:
         return base64.b64decode(file.read_text().split(f"-----BEGIN {label}-----")[1].split("-----")[0])
 
-    def sized(size: str, content: bytes) -> bytes:
+    def prefix_length(size: str, content: bytes) -> bytes:
         return struct.pack(size, len(content)) + content
 
-    password, key, stream = PASSWORD.encode("utf-16-be"), first(IDENTITY, "PRIVATE KEY"), bytes(20)
+    password, key, stream = PASSWORD.encode("utf-16-be"), read_first_pem(IDENTITY, "PRIVATE KEY"), bytes(20)
     while len(stream) < 20 + len(key):
         stream += hashlib.sha1(password + stream[-20:]).digest()
     masked = stream[:20] + bytes(a ^ b for a, b in zip(key, stream[20:])) + hashlib.sha1(password + key).digest()
 
     def der(tag: int, content: bytes) -> bytes:
-        return bytes([tag] + [0x81] * (len(content) > 127)) + sized("B", content)
+        return bytes([tag] + [0x81] * (len(content) > 127)) + prefix_length("B", content)
 
     wrapped = der(0x30, bytes.fromhex("300e060a2b060104012a021101010500") + der(4, masked))
-    own, ca = (sized(">H", b"X.509") + sized(">I", first(file, "CERTIFICATE")) for file in (IDENTITY, CA))
-    store = struct.pack(">4I", 0xFEEDFEED, 2, 2, 1) + sized(">H", b"own") + bytes(8) + sized(">I", wrapped) + struct.pack(">I", 1)
-    store += own + struct.pack(">I", 2) + sized(">H", b"ca") + bytes(8) + ca
+    own, ca = (prefix_length(">H", b"X.509") + prefix_length(">I", read_first_pem(file, "CERTIFICATE")) for file in (IDENTITY, CA))
+    store = (
+        struct.pack(">4I", 0xFEEDFEED, 2, 2, 1)
+        + prefix_length(">H", b"own")
+        + bytes(8)
+        + prefix_length(">I", wrapped)
+        + struct.pack(">I", 1)
+    )
+    store += own + struct.pack(">I", 2) + prefix_length(">H", b"ca") + bytes(8) + ca
     return store + hashlib.sha1(password + b"Mighty Aphrodite" + store).digest()
 
 
-def properties(settings: dict[str, object]) -> bytes:
-    def escaped(text: object) -> str:
+def format_properties(settings: dict[str, object]) -> bytes:
+    def escape(text: object) -> str:
         return re.sub(r"[\\\s=:#!]", lambda found: f"\\u{ord(found[0]):04x}", str(text))
 
-    return "".join(f"\n{escaped(key)}={escaped(value)}" for key, value in settings.items()).encode()
+    return "".join(f"\n{escape(key)}={escape(value)}" for key, value in settings.items()).encode()
 
 
 def prepare_folder(home: Path) -> None:
@@ -94,7 +104,7 @@ def prepare_folder(home: Path) -> None:
             shutil.copyfile(file, CONF / file.name)
     if not (CONF / "log4j2.properties").exists():
         (CONF / "log4j2.properties").write_text(LOGGING)
-    (CONF / "run.jks").write_bytes(key_store())
+    (CONF / "run.jks").write_bytes(build_key_store())
     entries = [
         f"<property><name>ssl.client.{store}.{key}</name><value>{value}</value></property>"
         for store in ("keystore", "truststore")
@@ -113,7 +123,7 @@ def configure(instance: Instance, master: str) -> int:
     cores = int(conf.get("spark.executor.cores", max(instance.cores // here, 1)))
     # Half of the memory is for Python, the driver and the daemons.
     memory = conf.get("spark.executor.memory", f"{max((instance.memory_mib - 1024) // 2 // here, 512)}m")
-    files = f"swebhdfs://{in_url(instance.addresses[0])}:{instance.port}"
+    files = f"swebhdfs://{format_url_host(instance.addresses[0])}:{instance.port}"
     secured = {
         "spark.authenticate": "true",
         "spark.authenticate.secret": instance.secret,
@@ -123,10 +133,10 @@ def configure(instance: Instance, master: str) -> int:
     }
     # The web servers of the daemons ask for no secret, and cannot be turned off. No request fits into one byte.
     closed = {"spark.master.rest.enabled": "false", "spark.ui.requestHeaderSize": 1, "spark.port.maxRetries": 0}
-    (CONF / "daemons.conf").write_bytes(properties({**secured, **closed}))
+    (CONF / "daemons.conf").write_bytes(format_properties({**secured, **closed}))
     defaults = {
         "spark.master": master,
-        "spark.driver.host": in_url(instance.address),
+        "spark.driver.host": format_url_host(instance.address),
         "spark.ui.enabled": "false",
         "spark.ui.showConsoleProgress": "false",
         "spark.executor.cores": cores,
@@ -145,11 +155,13 @@ def configure(instance: Instance, master: str) -> int:
         "spark.hadoop.hadoop.ssl.hostname.verifier": "ALLOW_ALL",
     }
     with (CONF / "spark-defaults.conf").open("ab") as file:
-        file.write(properties({**defaults, **conf, **secured, "spark.dynamicAllocation.enabled": "false"}))
+        file.write(format_properties({**defaults, **conf, **secured, "spark.dynamicAllocation.enabled": "false"}))
     if instance.number == 0:
-        say(f"executors: {executors}; cores of each: {cores}; memory of each: {memory}; instances: {len(instance.addresses)}")
+        print_message(
+            f"executors: {executors}; cores of each: {cores}; memory of each: {memory}; instances: {len(instance.addresses)}"
+        )
         if conf.get("spark.dynamicAllocation.enabled", "").lower() == "true":
-            say("dynamic allocation is off, since a run does not grow; set `spark.executor.instances` for more executors")
+            print_message("dynamic allocation is off, since a run does not grow; set `spark.executor.instances` for more executors")
     return here * cores
 
 
@@ -161,7 +173,7 @@ def meet(instance: Instance) -> int:
             server.master_port = free.getsockname()[1]
     else:
         instance.wait_for_port(instance.port)
-        first = HTTPSConnection(instance.addresses[0], instance.port, context=tls(is_server=False))
+        first = HTTPSConnection(instance.addresses[0], instance.port, context=create_tls_context(is_server=False))
         first.request("PUT", f"{PREFIX}/?{urlencode(dict(server.inputs, op='JOIN', port=server.server_address[1]))}")
         server.master_port = int(first.getresponse().read())
     threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -172,10 +184,10 @@ def main() -> None:
     instance, home = Instance("spark"), find_spark()
     check_java()
     for jar in home.glob("jars/spark-core_*.jar"):
-        say(f"Spark {jar.stem.split('-', 2)[2]}; the logs of its daemons and executors go to {instance.logs}")
+        print_message(f"Spark {jar.stem.split('-', 2)[2]}; the logs of its daemons and executors go to {instance.logs}")
     prepare_folder(home)
     port = meet(instance)
-    master, host = f"spark://{in_url(instance.addresses[0])}:{port}", in_url(instance.address)
+    master, host = f"spark://{format_url_host(instance.addresses[0])}:{port}", format_url_host(instance.address)
     cores = configure(instance, master)
     # Only web servers listen at SPARK_LOCAL_IP.
     os.environ.update(SPARK_HOME=str(home), SPARK_CONF_DIR=str(CONF), SPARK_LOCAL_IP="127.0.0.1", SPARK_LOCAL_HOSTNAME=host)

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, quote, unquote
 
-from tidegate_cluster import CA, IDENTITY, in_url
+from tidegate_cluster import CA, IDENTITY, format_url_host
 
 PREFIX = "/webhdfs/v1"
 EXCEPTIONS: dict[type, tuple[int, str]] = {
@@ -32,7 +32,7 @@ EXCEPTIONS: dict[type, tuple[int, str]] = {
 }
 
 
-def tls(is_server: bool) -> ssl.SSLContext:
+def create_tls_context(is_server: bool) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_REQUIRED
     context.load_cert_chain(IDENTITY)
@@ -40,11 +40,11 @@ def tls(is_server: bool) -> ssl.SSLContext:
     return context
 
 
-def paths_of(kind: str) -> dict[str, str]:
+def find_paths(kind: str) -> dict[str, str]:
     return {name: path for name, path in os.environ.items() if name.startswith(f"AZURE_ML_{kind}_") and path.startswith("/")}
 
 
-def local(name: str) -> Path:
+def resolve_path(name: str) -> Path:
     """Hadoop's relative paths start at `/user/NAME`, which stands for the working folder."""
     path = Path(name)
     return Path.cwd().joinpath(*path.parts[3:]) if path.parts[1:2] == ("user",) else path
@@ -65,9 +65,9 @@ class FileServer(socketserver.ThreadingTCPServer):
     def __init__(self, address: str, port: int) -> None:
         self.address_family = socket.AF_INET6 if ":" in address else socket.AF_INET
         super().__init__((address, port), Request)
-        self.tls, self.started, self.master_port = tls(is_server=True), time.time(), 0
-        self.inputs = paths_of("INPUT")
-        self.outputs = {Path(path) for path in paths_of("OUTPUT").values() if os.path.isdir(path)} | {Path.cwd() / "outputs"}
+        self.tls, self.started, self.master_port = create_tls_context(is_server=True), time.time(), 0
+        self.inputs = find_paths("INPUT")
+        self.outputs = {Path(path) for path in find_paths("OUTPUT").values() if os.path.isdir(path)} | {Path.cwd() / "outputs"}
         # Spark refuses to write to a folder that exists. So an empty output does not, until Spark has made it.
         self.unmade = set(self.outputs)
         # The port and the inputs of the other instances, by address.
@@ -97,27 +97,27 @@ class Request(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         name, _, query = self.path.partition("?")
-        self.query, self.has_answered = dict(parse_qsl(query)), False
+        self.query, self.has_responded = dict(parse_qsl(query)), False
         name = unquote(name[len(PREFIX) :])
         # Hadoop cannot take the status of a relative path, unless the answer has the absolute one.
         self.absolute = name if name.startswith("/user/") else ""
         try:
-            answer = self.operate(self.query["op"], local(name))
+            result = self.operate(self.query["op"], resolve_path(name))
             code = 200
         except (OSError, NotImplementedError) as error:
-            if self.has_answered:
+            if self.has_responded:
                 raise
             code, java = EXCEPTIONS.get(type(error), (403, "java.io.IOException"))
-            answer = {"RemoteException": dict(exception=java.split(".")[-1], javaClassName=java, message=str(error))}
-        if not self.has_answered:
-            body = json.dumps(answer).encode()
+            result = {"RemoteException": dict(exception=java.split(".")[-1], javaClassName=java, message=str(error))}
+        if not self.has_responded:
+            body = json.dumps(result).encode()
             self.head(code, len(body))
             self.wfile.write(body)
 
     do_PUT = do_POST = do_DELETE = do_GET
 
     def head(self, code: int, length: int = 0, location: str = "") -> None:
-        self.has_answered = True
+        self.has_responded = True
         self.send_response_only(code)
         self.send_header("Content-Length", str(length))
         if location:
@@ -163,7 +163,7 @@ class Request(BaseHTTPRequestHandler):
         if operation == "GETHOMEDIRECTORY":
             return {"Path": os.getcwd()}
         if operation == "RENAME":
-            return {"boolean": self.rename(path, local(self.query["destination"]))}
+            return {"boolean": self.rename(path, resolve_path(self.query["destination"]))}
         if operation == "DELETE":
             return {"boolean": self.delete(path)}
         if operation == "MKDIRS":
@@ -187,7 +187,9 @@ class Request(BaseHTTPRequestHandler):
         for name, root in self.server.inputs.items():
             if peer.get(name, root) != root and Path(root) in (path, *path.parents) and found.st_mtime < self.server.started:
                 theirs = quote(str(peer[name] / path.relative_to(root)))
-                return self.head(307, location=f"https://{in_url(address)}:{peer['port']}{PREFIX}{theirs}?op=OPEN&offset={offset}")
+                return self.head(
+                    307, location=f"https://{format_url_host(address)}:{peer['port']}{PREFIX}{theirs}?op=OPEN&offset={offset}"
+                )
         with path.open("rb") as file:
             file.seek(offset)
             self.head(200, max(found.st_size - offset, 0))

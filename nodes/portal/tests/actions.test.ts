@@ -3,13 +3,13 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import type { Page } from "playwright-core";
-import { findings, signedIn, visit } from "./browser";
+import { findViolations, openSignedIn, visit } from "./browser";
 import { startCluster } from "./cluster";
 import { poolFile } from "./sample";
 
 const cluster = await startCluster();
 after(cluster.stop);
-const { sh, write, ask } = cluster;
+const { sh, write, request } = cluster;
 
 const SEED = "6687881544318117707";
 const INPUTS = `inputs: {seed: ${SEED}, share: 1.0}`;
@@ -41,7 +41,7 @@ async function act(page: Page, button: string, fields: Record<string, string> = 
   await page.getByRole("button", { name: button, exact: true }).click();
   const dialog = page.getByRole("dialog");
   for (const [label, text] of Object.entries(fields)) await dialog.getByLabel(label, { exact: true }).fill(text);
-  if (audit) assert.deepEqual(await findings(page), []);
+  if (audit) assert.deepEqual(await findViolations(page), []);
   await dialog.locator("[type=submit]").click();
   await page.waitForFunction(() => !document.querySelector("dialog") || document.querySelector("dialog [role=alert]"));
   assert.deepEqual(await dialog.getByRole("alert").allInnerTexts(), []);
@@ -51,7 +51,7 @@ const fact = (page: Page, name: string) => page.locator(`dt:text-is("${name}") +
 
 for (const run of ["single", "array", "gang", "pipeline", "pipeline-fit", "sweep", "sweep-1"]) {
   test(`${run}: is tagged, kept and registered, and its exact copy is run and deleted`, async () => {
-    const page = await signedIn(cluster, `/runs/${run}`);
+    const page = await openSignedIn(cluster, `/runs/${run}`);
     await act(page, "Edit tags", { Key: "verdict", Value: "good" });
     await act(page, "Keep");
     await fact(page, "Tags").getByText("verdict: good").waitFor();
@@ -67,16 +67,16 @@ for (const run of ["single", "array", "gang", "pipeline", "pipeline-fit", "sweep
     if (run === "pipeline" || run === "sweep") await page.getByLabel("Do not reuse").check();
     await page.getByRole("button", { name: /^Submit/ }).click();
     await page.locator(".page-head").getByText("Completed").waitFor();
-    assert.equal((await ask(`/api/v1/runs/${run}-copy`)).count, (await ask(`/api/v1/runs/${run}`)).count);
+    assert.equal((await request(`/api/v1/runs/${run}-copy`)).count, (await request(`/api/v1/runs/${run}`)).count);
     await visit(page, `/runs/${run}-copy?tab=outputs&file=model/weights`);
     assert.equal(await page.locator("pre").innerText(), `${SEED} 1.0\n`);
     await act(page, "Delete");
-    await assert.rejects(ask(`/api/v1/runs/${run}-copy`), /no run/);
+    await assert.rejects(request(`/api/v1/runs/${run}-copy`), /no run/);
   });
 }
 
 test("a sweep that is a step offers its pipeline, and the form's command does the same", async () => {
-  const page = await signedIn(cluster, "/runs/pipeline-tune");
+  const page = await openSignedIn(cluster, "/runs/pipeline-tune");
   await page.getByRole("link", { name: "Run the pipeline again" }).click();
   await page.getByText("All other settings").click();
   assert.equal(await page.getByLabel("jobs.fit.inputs.seed").inputValue(), SEED);
@@ -91,7 +91,7 @@ test("a sweep that is a step offers its pipeline, and the form's command does th
 });
 
 test("the plain text of a large log is truncated, and says so", async () => {
-  const page = await signedIn(cluster, "/runs/single?tab=logs");
+  const page = await openSignedIn(cluster, "/runs/single?tab=logs");
   await page.route(/logs\?(?!.*tail=)/, (route) => route.fulfill({ body: "x".repeat(17 * 2 ** 20) }));
   const opened = await page.getByRole("button", { name: "Plain text" }).evaluate(async (button: HTMLElement) => {
     // Laying out so much text in a tab would take seconds.
@@ -107,18 +107,18 @@ test("the plain text of a large log is truncated, and says so", async () => {
 });
 
 test("a tab does not inherit the page of another tab's list", async () => {
-  const page = await signedIn(cluster, "/runs/sweep?cursor=1");
+  const page = await openSignedIn(cluster, "/runs/sweep?cursor=1");
   await page.getByRole("link", { name: "Metrics", exact: true }).click();
   assert.equal(new URL(page.url()).search, "?tab=metrics");
   await page.getByRole("row", { name: "loss 1" }).waitFor();
 });
 
 test("a link cannot make the preview leave the files of its run", async () => {
-  const page = await signedIn(cluster, "/runs/single?tab=outputs&file=model/../../../../whoami");
+  const page = await openSignedIn(cluster, "/runs/single?tab=outputs&file=model/../../../../whoami");
   assert.ok(await page.getByText("Select a file to preview it").isVisible());
 });
 
-const mlflow = (path: string, body: unknown) => ask(`/api/2.0/mlflow/${path}`, body);
+const mlflow = (path: string, body: unknown) => request(`/api/2.0/mlflow/${path}`, body);
 
 async function logRun(experiment_id: string, run_name: string, loss: number, files: Record<string, string> = {}) {
   const { run_id, artifact_uri } = (await mlflow("runs/create", { experiment_id, run_name, start_time: Date.now() })).run.info;
@@ -132,7 +132,9 @@ async function logRun(experiment_id: string, run_name: string, loss: number, fil
   return run_id;
 }
 
-const scoring = (answer: string) => ({ "model/score.py": `def init(): pass\ndef run(text): return "${answer} got " + text\n` });
+const scoring = (response: string) => ({
+  "model/score.py": `def init(): pass\ndef run(text): return "${response} got " + text\n`,
+});
 
 test("the best of 200 logged runs is found, compared, registered, deployed and called", async () => {
   const { experiment_id } = await mlflow("experiments/create", { name: "wine" });
@@ -143,7 +145,7 @@ test("the best of 200 logged runs is found, compared, registered, deployed and c
       }
     }),
   );
-  const page = await signedIn(cluster, "/experiments");
+  const page = await openSignedIn(cluster, "/experiments");
   await page.getByRole("link", { name: "wine" }).click();
   await page.getByRole("link", { name: "Lowest loss" }).click();
   await page.locator("tbody tr:first-child", { hasText: "try-37" }).waitFor();
@@ -161,22 +163,22 @@ test("the best of 200 logged runs is found, compared, registered, deployed and c
   await page.getByRole("button", { name: "Send request" }).click();
   await page.getByText("best got [1.0]").waitFor();
   await page.getByRole("img", { name: "Latency" }).waitFor();
-  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await findViolations(page), []);
   await page.getByRole("link", { name: "wine:1" }).click();
   await fact(page, "Source run").getByRole("link", { name: "try-37" }).waitFor();
   await fact(page, "Endpoints").getByRole("link", { name: "wine" }).waitFor();
 });
 
 test("a new version keeps the settings of its deployment, and a refused one leaves no endpoint", async () => {
-  const page = await signedIn(cluster, `/runs/${await logRun("0", "next", 0, scoring("next"))}`);
+  const page = await openSignedIn(cluster, `/runs/${await logRun("0", "next", 0, scoring("next"))}`);
   await act(page, "Register model", { "Model name": "wine" });
   await assert.rejects(act(page, "Deploy", { Endpoint: "other", Pool: "absent" }), /absent/);
-  assert.equal((await ask("/api/v1/endpoints")).items.length, 1);
+  assert.equal((await request("/api/v1/endpoints")).items.length, 1);
   await page.getByRole("button", { name: "Close" }).click();
   await act(page, "Deploy");
-  const { definition } = await ask("/api/v1/deployments/wine.default/versions/latest");
+  const { definition } = await request("/api/v1/deployments/wine.default/versions/latest");
   assert.deepEqual([definition.model, definition.compute], ["azureml:wine:2", "cpu"]);
-  assert.equal(definition.code_configuration.code, (await ask("/api/v1/models/wine/versions/2")).definition.path);
+  assert.equal(definition.code_configuration.code, (await request("/api/v1/models/wine/versions/2")).definition.path);
 });
 
 test("a model is served by a script of its run's code, or by a command", async () => {
@@ -184,7 +186,7 @@ test("a model is served by a script of its run's code, or by a command", async (
   await sh(
     "tidegate submit job.yml --name coded --set code=. --wait; tidegate model register coded --run coded --output-name model",
   );
-  const page = await signedIn(cluster);
+  const page = await openSignedIn(cluster);
   for (const isCommand of [false, true]) {
     await visit(page, "/models/coded");
     await page.getByRole("button", { name: "Deploy" }).click();
@@ -206,7 +208,7 @@ test("a model is served by a script of its run's code, or by a command", async (
 
 test("each kind of run is released, held, canceled and retried", async () => {
   await sh("tidegate pool drain cpu");
-  const page = await signedIn(cluster);
+  const page = await openSignedIn(cluster);
   const kinds = {
     single: "",
     array: "",
@@ -218,7 +220,7 @@ test("each kind of run is released, held, canceled and retried", async () => {
     await sh(`tidegate submit --like ${run} --name ${run}-held --hold ${options}`);
     await visit(page, `/runs/${run}-held?tab=settings`);
     for (const button of ["Release", "Hold", "Cancel", "Retry in place"]) await act(page, button);
-    assert.notEqual((await ask(`/api/v1/runs/${run}-held`)).state, "Canceled");
+    assert.notEqual((await request(`/api/v1/runs/${run}-held`)).state, "Canceled");
   }
 });
 
@@ -229,7 +231,7 @@ test("the artifacts of a logged run are shown without running, and it is tagged 
     "report.html": script,
     "large.csv": `name,count\n${"cat,1\n".repeat(200_000)}`,
   });
-  const page = await signedIn(cluster, `/runs/${id}?tab=outputs`);
+  const page = await openSignedIn(cluster, `/runs/${id}?tab=outputs`);
   await page.getByRole("link", { name: "plot.svg" }).click();
   const pixel = (canvas: HTMLCanvasElement) => canvas.getContext("2d")?.getImageData(9, 9, 1, 1).data.join();
   assert.equal(await page.locator("canvas").evaluate(pixel), "255,0,0,255");
@@ -245,13 +247,13 @@ test("the artifacts of a logged run are shown without running, and it is tagged 
   for (const name of ["Edit tags", "Remove draft", "Save"]) await page.getByRole("button", { name }).click();
   await fact(page, "draft").waitFor({ state: "detached" });
   await act(page, "Delete");
-  await assert.rejects(ask(`/api/v1/tracked-runs?runs=${id}`), /no run/);
+  await assert.rejects(request(`/api/v1/tracked-runs?runs=${id}`), /no run/);
 });
 
 test("a schedule is paused, resumed, run and deleted, and what is stuck shows its warning", async () => {
   await write("schedule.yml", "{name: leap, trigger: {type: cron, expression: '0 3 29 2 *'}, create_job: ./job.yml}");
   await sh("tidegate schedule apply schedule.yml");
-  const page = await signedIn(cluster, "/schedules/leap");
+  const page = await openSignedIn(cluster, "/schedules/leap");
   for (const button of ["Pause", "Resume", "Run now"]) await act(page, button);
   await page.getByRole("heading", { name: /^leap-/ }).waitFor();
 

@@ -33,15 +33,15 @@ export async function newPage(cluster: Cluster, options: BrowserContextOptions =
 }
 
 /** Opens the portal as `tidegate ui` does. */
-export async function signedIn(cluster: Cluster, path = "/", words = "", options?: BrowserContextOptions): Promise<Page> {
+export async function openSignedIn(cluster: Cluster, path = "/", args = "", options?: BrowserContextOptions): Promise<Page> {
   const page = await newPage(cluster, options);
-  await page.goto(path + new URL(await cluster.sh(`tidegate ui --print ${words}`)).hash);
-  await settled(page);
+  await page.goto(path + new URL(await cluster.sh(`tidegate ui --print ${args}`)).hash);
+  await waitUntilSettled(page);
   return page;
 }
 
 /** Waits until the page has its title and all its parts. */
-export async function settled(page: Page) {
+export async function waitUntilSettled(page: Page) {
   await page.waitForFunction(
     () => document.querySelector("main h1") && !document.querySelector(".loading, .log[aria-busy=true]"),
   );
@@ -54,11 +54,11 @@ export async function visit(page: Page, path: string) {
     dispatchEvent(new PopStateEvent("popstate"));
     for (const _frame of [1, 2]) await new Promise(requestAnimationFrame);
   }, path);
-  await settled(page);
+  await waitUntilSettled(page);
 }
 
 /** What axe-core finds against WCAG 2.2 A and AA, or only against some rules. */
-export async function findings(page: Page, rules?: string[]): Promise<string[]> {
+export async function findViolations(page: Page, rules?: string[]): Promise<string[]> {
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
   const tags = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"];
   const options: axe.RunOptions = { runOnly: rules ?? tags, resultTypes: ["violations"] };

@@ -86,7 +86,7 @@ async function log(page: Page) {
 }
 
 /** A headless browser hides no tab, so the page is told that it is hidden. */
-async function hidden(page: Page) {
+async function hideTab(page: Page) {
   const open = new Set<unknown>();
   page.on("request", (request) => open.add(request));
   page.on("requestfinished", (request) => open.delete(request));
@@ -136,7 +136,7 @@ try {
     first_row_slow_cpu_p95: await firstRow(page, 4),
     map_p95: await map(page),
     ...(await log(page)),
-    ...(await hidden(page)),
+    ...(await hideTab(page)),
   };
   console.log(JSON.stringify(figures));
 } finally {

@@ -4,7 +4,7 @@ import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { findings, person, settled, signedIn, visit } from "./browser";
+import { findViolations, openSignedIn, person, visit, waitUntilSettled } from "./browser";
 import { startCluster, until } from "./cluster";
 
 /** A provider whose one VM is billed, at a dollar a second, and never boots. */
@@ -37,12 +37,12 @@ await cluster.sh(`
   tidegate quota set standardDSv5Family --for-workspace default --for-team vision --nominal 4
   ann=$(tidegate user create ann --role contributor -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["token"])')
   TIDEGATE_TOKEN=$ann tidegate submit --name pretrain --pool text --count 2 -- sleep 3600`);
-await until("both elements run", async () => (await cluster.ask("/api/v1/nodes?run=pretrain")).items.length === 2);
+await until("both elements run", async () => (await cluster.request("/api/v1/nodes?run=pretrain")).items.length === 2);
 await cluster.sh("tidegate submit --name evaluate --pool text -- true");
 
 for (const hand of ["mouse", "keyboard"] as const) {
   test(`find who uses the quota, by ${hand}`, async () => {
-    const page = await signedIn(cluster);
+    const page = await openSignedIn(cluster);
     const click = person(page, hand);
     await click(page.getByRole("navigation").getByRole("link", { name: "Quota" }));
     await page.getByRole("row", { name: /Team nlp 8 vCPU, 4 of them borrowed/ }).waitFor();
@@ -54,11 +54,11 @@ for (const hand of ["mouse", "keyboard"] as const) {
 }
 
 test("see what last week cost", async () => {
-  await until("a dollar is spent", async () => (await cluster.ask("/api/v1/costs?period=all")).total.total > 1);
+  await until("a dollar is spent", async () => (await cluster.request("/api/v1/costs?period=all")).total.total > 1);
   await cluster.sh("tidegate pool delete rented");
-  await until("the VM is gone", async () => (await cluster.ask("/api/v1/nodes?pool=rented")).items.length === 0);
-  const [day] = (await cluster.ask("/api/v1/costs?period=all&by=day")).items;
-  const page = await signedIn(cluster);
+  await until("the VM is gone", async () => (await cluster.request("/api/v1/nodes?pool=rented")).items.length === 0);
+  const [day] = (await cluster.request("/api/v1/costs?period=all&by=day")).items;
+  const page = await openSignedIn(cluster);
   await page.clock.setSystemTime(Date.parse(day.name) + 7 * 86400_000);
   const click = person(page, "keyboard");
   await click(page.getByRole("navigation").getByRole("link", { name: "Cost" }));
@@ -70,7 +70,7 @@ test("see what last week cost", async () => {
     .getByText(dollars)
     .last()
     .waitFor();
-  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await findViolations(page), []);
   const saved = page.waitForEvent("download");
   await click(page.getByRole("button", { name: "CSV" }));
   assert.match(await readFile(await (await saved).path(), "utf8"), new RegExp(`^"default","rented",${day.cost.total},`, "m"));
@@ -79,8 +79,8 @@ test("see what last week cost", async () => {
 });
 
 test("a node is found on the map, drained, and evicted, and the pages follow", async () => {
-  const [{ name }] = (await cluster.ask("/api/v1/nodes?pool=text")).items;
-  const page = await signedIn(cluster, "/pools/text");
+  const [{ name }] = (await cluster.request("/api/v1/nodes?pool=text")).items;
+  const page = await openSignedIn(cluster, "/pools/text");
   await page.getByText(/evaluate, waits: .*quota.*one more node needs 4 vCPU, 8 of 8 are used/).waitFor();
   await page.locator("canvas").click({ position: { x: 8, y: 32 } });
   await page.getByText("pretrain is on 2 nodes").waitFor();
@@ -92,23 +92,23 @@ test("a node is found on the map, drained, and evicted, and the pages follow", a
 
   await visit(page, "/interruptions");
   await page.getByText("No run was interrupted in 7 days").waitFor();
-  await cluster.ask(`/api/v1/nodes/${name}/evict`, { notice_s: 0 });
+  await cluster.request(`/api/v1/nodes/${name}/evict`, { notice_s: 0 });
   await page.getByRole("row", { name: new RegExp(`Evicted by the provider ${name} text pretrain`) }).waitFor();
-  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await findViolations(page), []);
   await page.getByRole("link", { name, exact: true }).click();
   await page.getByRole("cell", { name: "Evicted without notice" }).waitFor();
 });
 
 test("the planner answers a read-only session, and says what it cannot read", async () => {
   await cluster.sh("tidegate run cancel pretrain; tidegate run wait evaluate");
-  const page = await signedIn(cluster, "/planner", "--read-only");
+  const page = await openSignedIn(cluster, "/planner", "--read-only");
   await page.getByLabel("Question", { exact: true }).fill("<b>tea</b>");
   await page.keyboard.press("Enter");
   await page.getByRole("alert").filter({ hasText: "<b>tea</b>" }).waitFor();
   await page.getByRole("link", { name: "p90 wait < 10min" }).click();
-  const answer = await page.locator(".answer").innerText();
+  const result = await page.locator(".answer").innerText();
   // The promise follows from how long the runs took here, and is never above the target.
-  assert.match(answer, /D4s_v5.*nine of ten runs start within (\d+ seconds?|([1-9]|10) minutes?)\b/);
-  await settled(page);
-  assert.deepEqual(await findings(page), []);
+  assert.match(result, /D4s_v5.*nine of ten runs start within (\d+ seconds?|([1-9]|10) minutes?)\b/);
+  await waitUntilSettled(page);
+  assert.deepEqual(await findViolations(page), []);
 });

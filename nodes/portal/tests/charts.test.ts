@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { groupSplits, joinList, keyText, parseKey, splitList } from "../web/pages/experiment/keys";
 import { type Axis, horizontalAxis, logAxis, valueAxis } from "../web/parts/chart/axis";
-import { type Point, smoothed, stretches } from "../web/parts/chart/series";
+import { type Point, smoothPoints, splitSegments } from "../web/parts/chart/series";
 
 const texts = ({ ticks }: Axis) => ticks.map(({ text }) => text).join(" | ");
 
@@ -37,10 +37,10 @@ test("every axis has at least two ticks, whose labels differ", () => {
 
 test("smoothing removes noise without lagging, and keeps a gap", () => {
   const noisy = Array.from({ length: 100 }, (_, x): Point => [x, x === 90 ? Number.NaN : x + (x % 2 ? 5 : -5)]);
-  const smooth = smoothed(noisy, 4);
+  const smooth = smoothPoints(noisy, 4);
   assert.equal(smooth[50]?.[1].toFixed(1), "50.0");
   assert.deepEqual(
-    stretches(smooth).map(({ length }) => length),
+    splitSegments(smooth).map(({ length }) => length),
     [90, 9],
   );
 });

@@ -13,9 +13,9 @@ const PROGRAM = resolve(process.env.TIDEGATE_BIN ?? "../../target/debug/tidegate
 export const SOAK = !!process.env.SOAK;
 
 /** Asks until there is an answer. The limit only ends a test that hangs. */
-export async function until<Value>(what: string, ask: () => Promise<Value>): Promise<NonNullable<Value>> {
+export async function until<Value>(what: string, probe: () => Promise<Value>): Promise<NonNullable<Value>> {
   for (const end = Date.now() + 90_000; Date.now() < end; await sleep(100)) {
-    const value = await ask();
+    const value = await probe();
     if (value) return value;
   }
   throw new Error(`waited in vain until ${what}`);
@@ -34,14 +34,14 @@ export async function startCluster(...options: string[]) {
     ["up", "--data", join(home, "data"), "--http", "127.0.0.1:0", "--on-sigterm", "stop", "-o", "json", ...options],
     { cwd, env },
   );
-  let said = "";
+  let output = "";
   let log = "";
-  server.stdout.on("data", (text) => (said += text));
+  server.stdout.on("data", (text) => (output += text));
   server.stderr.on("data", (text) => (log = (log + text).slice(-4000)));
   const exit = once(server, "exit");
   await until("the server listens", async () => {
     if (server.exitCode !== null) throw new Error(`the server has ended: ${log}`);
-    return said.trimEnd().endsWith("}");
+    return output.trimEnd().endsWith("}");
   });
 
   /** Runs lines of bash, as a user would, and returns what they print. */
@@ -49,11 +49,11 @@ export async function startCluster(...options: string[]) {
     (
       await promisify(execFile)("bash", ["--norc", "-euc", script], { cwd, env, maxBuffer: 1 << 26, timeout: 240_000 })
     ).stdout.trim();
-  const { server: url, servers }: { server: string; servers: string[] } = JSON.parse(said);
+  const { server: url, servers }: { server: string; servers: string[] } = JSON.parse(output);
   const token = await sh(`cat "$(find "$HOME/data" -maxdepth 2 -name token | head -1)"`);
   // With these, no command can reach another server of this machine.
   Object.assign(env, { TIDEGATE_SERVER: servers.join(","), TIDEGATE_TOKEN: token });
-  const ask = async (path: string, body?: unknown) => {
+  const request = async (path: string, body?: unknown) => {
     const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
     const response = await fetch(url + path, { method: body ? "POST" : "GET", headers, body: JSON.stringify(body) });
     if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
@@ -65,7 +65,7 @@ export async function startCluster(...options: string[]) {
     servers,
     token,
     sh,
-    ask,
+    request,
     write: (name: string, text: string) => writeFile(join(cwd, name), text),
     read: (path: string) => readFile(join(home, path), "utf8"),
     async stop() {

@@ -2,16 +2,16 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import type { Page } from "playwright-core";
-import { findings, signedIn, visit } from "./browser";
+import { findViolations, openSignedIn, visit } from "./browser";
 import { startCluster, until } from "./cluster";
-import { notebook } from "./notebook";
+import { logNotebook } from "./notebook";
 import { poolFile } from "./sample";
 
 const cluster = await startCluster();
 after(cluster.stop);
 
 const EXPERIMENT = "/experiments/team%2Fwine";
-const wine = await notebook(cluster, "team/wine");
+const wine = await logNotebook(cluster, "team/wine");
 const overfit = await wine.run("overfit", {
   params: { depth: 99, optimizer: "adam" },
   metrics: { "val/loss": [1, 0.175, 0.72], "train/loss": [1, 0.1, "NaN"], constructor: [1, 2] },
@@ -29,22 +29,22 @@ await cluster.sh(`
   tidegate submit --name job --pool cpu --wait -- 'tidegate metric val/loss=0.25'`);
 
 const cells = (page: Page, row: string | RegExp) => page.getByRole("row", { name: row }).getByRole("cell").allInnerTexts();
-const shows = (page: Page, selector: string, ...wanted: string[]) =>
+const expectTexts = (page: Page, selector: string, ...wanted: string[]) =>
   until(
     `${selector} begins with ${wanted}`,
     async () => `${(await page.locator(selector).allTextContents()).slice(0, wanted.length)}` === `${wanted}`,
   );
 
 test("the server sorts and filters jobs and tracked runs, and the address holds the view", async () => {
-  const page = await signedIn(cluster, "/runs?tab=metrics");
+  const page = await openSignedIn(cluster, "/runs?tab=metrics");
   await page.getByRole("link", { name: "Lowest val/loss" }).click();
-  await shows(page, "tbody td:nth-child(2)", "overfit", "job", "steady");
+  await expectTexts(page, "tbody td:nth-child(2)", "overfit", "job", "steady");
   assert.ok((await cells(page, "steady")).includes("1.0"), "a parameter is shown as it was logged");
   assert.equal(await page.getByRole("columnheader", { name: "optimizer" }).count(), 0, "it does not differ");
   for (const name of ["steady", "job"]) await page.getByLabel(`Select ${name}`).check();
   await page.getByRole("button", { name: "Columns" }).click();
   await page.getByLabel("Parameter optimizer").check();
-  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await findViolations(page), []);
   await page.keyboard.press("Escape");
 
   await page.getByLabel("Filter").fill("params.depth >");
@@ -57,27 +57,27 @@ test("the server sorts and filters jobs and tracked runs, and the address holds 
   await page.keyboard.press("Enter");
   await page.reload();
   await page.getByRole("heading", { name: "2 runs" }).waitFor();
-  await shows(page, "tbody td:nth-child(2)", "overfit", "tree-51");
-  await shows(page, ".legend .clip", "steady", "job");
+  await expectTexts(page, "tbody td:nth-child(2)", "overfit", "tree-51");
+  await expectTexts(page, ".legend .clip", "steady", "job");
   assert.ok((await cells(page, "overfit")).includes("adam"));
 });
 
 test("a run keeps its colour when the selection changes", async () => {
-  const page = await signedIn(cluster, `/runs?tab=metrics&sort=min(metrics.val/loss)&runs=${overfit},${steady}`);
+  const page = await openSignedIn(cluster, `/runs?tab=metrics&sort=min(metrics.val/loss)&runs=${overfit},${steady}`);
   const colourOf = (name: string) => page.locator(".run-name", { hasText: name }).locator(".swatch").getAttribute("style");
   const before = await colourOf("steady");
   await page.getByLabel("Select overfit").uncheck();
   await page.getByLabel("Select job").check();
-  await shows(page, ".legend .clip", "steady", "job");
+  await expectTexts(page, ".legend .clip", "steady", "job");
   assert.equal(await colourOf("steady"), before);
   assert.notEqual(await colourOf("job"), before);
 });
 
 test("MLflow's links lead to their run and experiment, in any workspace, and so does a run's name", async () => {
   await cluster.sh("tidegate workspace set lab --max-running 10");
-  const lab = await notebook(cluster, "elsewhere", "/mlflow/lab");
-  const [job] = (await cluster.ask("/api/v1/tracked-runs?runs=job")).items;
-  const page = await signedIn(cluster);
+  const lab = await logNotebook(cluster, "elsewhere", "/mlflow/lab");
+  const [job] = (await cluster.request("/api/v1/tracked-runs?runs=job")).items;
+  const page = await openSignedIn(cluster);
   for (const [address, title] of [
     [`/#/experiments/${wine.id}/runs/${overfit}`, "overfit"],
     [`/mlflow/lab/#/experiments/${lab.id}/runs/${await lab.run("ours", {})}`, "ours"],
@@ -86,7 +86,7 @@ test("MLflow's links lead to their run and experiment, in any workspace, and so 
     ["/runs?experiment=team/wine", "team/wine"],
   ] as const) {
     await page.goto(address);
-    await shows(page, "h1", title);
+    await expectTexts(page, "h1", title);
   }
   await visit(page, "/runs/steady?tab=details");
   await page.waitForURL((url) => url.pathname + url.search === `/runs/${steady}?tab=details`);
@@ -95,7 +95,7 @@ test("MLflow's links lead to their run and experiment, in any workspace, and so 
 });
 
 test("a comparison begins with curves, and has the lowest value beside the last", async () => {
-  const page = await signedIn(cluster, `/compare?runs=${steady},${overfit},job,gone`);
+  const page = await openSignedIn(cluster, `/compare?runs=${steady},${overfit},job,gone`);
   const chart = await page.getByRole("img", { name: "val/loss" }).boundingBox();
   assert.ok(chart && chart.y + chart.height < 860);
   assert.match((await cells(page, "val/loss lowest")).join(), /^0.327\s*,0.175.*−46 %.*,0.25/);
@@ -108,7 +108,7 @@ test("a comparison begins with curves, and has the lowest value beside the last"
 test("a curve is smoothed, zoomed to single points, joined by another metric, and follows its run", async () => {
   const id = await wine.run("noisy", { metrics: { rate: [1, 2] } });
   await wine.log(id, { metrics: { loss: Array.from({ length: 1000 }, (_, step) => 1 + (step % 2) * 2) } });
-  const page = await signedIn(cluster, `${EXPERIMENT}?runs=${id}`);
+  const page = await openSignedIn(cluster, `${EXPERIMENT}?runs=${id}`);
   const hasValue = (value: string) => page.locator(".chart").getByRole("cell", { name: value, exact: true }).nth(9).waitFor();
   await page.getByLabel("Table of loss").click();
   await hasValue("2");
@@ -121,9 +121,9 @@ test("a curve is smoothed, zoomed to single points, joined by another metric, an
 
   await page.getByLabel("Expand loss").click();
   await page.getByLabel("Add a metric").selectOption("rate");
-  await shows(page, "dialog .legend .clip", "loss", "rate");
+  await expectTexts(page, "dialog .legend .clip", "loss", "rate");
   await page.getByRole("button", { name: "Pin to the page" }).click();
-  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await findViolations(page), []);
   await page.getByLabel("Close").click();
   await wine.log(id, { metrics: { loss: [2] } }, 20_000);
   await page.locator(".charts").getByRole("img", { name: "loss, rate" }).getByText("20K").waitFor();
@@ -147,11 +147,11 @@ test("a trial has one name, state and duration on all pages, and its curve marks
   };
   await cluster.write("flow.yml", JSON.stringify({ type: "pipeline", jobs: { tune } }));
   await cluster.sh("tidegate submit flow.yml --name flow --wait");
-  const [, stopped] = (await cluster.ask("/api/v1/runs/flow-tune/trials")).items;
-  const page = await signedIn(cluster, "/runs/flow-tune");
+  const [, stopped] = (await cluster.request("/api/v1/runs/flow-tune/trials")).items;
+  const page = await openSignedIn(cluster, "/runs/flow-tune");
   await page.getByText("2 / 2 ended").waitFor();
   await page.getByText("Attempt 2").waitFor();
-  await shows(page, ".charts .legend .clip", "Trial 1", "Trial 2");
+  await expectTexts(page, ".charts .legend .clip", "Trial 1", "Trial 2");
   const durations: (string | undefined)[] = [];
   for (const path of ["/runs/flow-tune", "/runs/flow"]) {
     await visit(page, path);
@@ -165,14 +165,14 @@ test("a trial has one name, state and duration on all pages, and its curve marks
     await page.locator(".badge").getByText("Stopped").waitFor();
   }
   await visit(page, "/runs/flow?tab=metrics");
-  await shows(page, ".legend .clip", "Trial 1 of tune", "Trial 2 of tune");
+  await expectTexts(page, ".legend .clip", "Trial 1 of tune", "Trial 2 of tune");
 });
 
 test("every instance of a distributed run shows the run's metrics", async () => {
   const job = { command: "tidegate metric loss=0.5", compute: "azureml:cpu", resources: { instance_count: 2 } };
   await cluster.write("gang.yml", JSON.stringify(job));
   await cluster.sh("tidegate submit gang.yml --name gang --wait");
-  const page = await signedIn(cluster, "/runs/gang?tab=metrics&element=1");
+  const page = await openSignedIn(cluster, "/runs/gang?tab=metrics&element=1");
   await page.getByRole("row", { name: "loss 0.5" }).waitFor();
 });
 
@@ -186,7 +186,7 @@ test("a sweep shows its seeds in full, and a failed trial sets no record", async
     objective: {goal: minimize, primary_metric: loss}`;
   await cluster.write("seeds.yml", file);
   await cluster.sh("tidegate submit seeds.yml --name seeds --wait");
-  const page = await signedIn(cluster, "/runs/seeds");
+  const page = await openSignedIn(cluster, "/runs/seeds");
   await page.getByRole("cell", { name: "6687881544318117707" }).waitFor();
   await page.getByLabel("Table of Best loss").click();
   assert.deepEqual(await page.locator(".chart td.number").allInnerTexts(), ["5"]);
@@ -196,10 +196,10 @@ test("a change of all matching runs reports a refusal that is on another page", 
   await cluster.write("empty.yml", poolFile("empty", "Standard_D4s_v5", 0));
   await cluster.sh("tidegate pool apply empty.yml");
   const job = { command: "true", compute: "azureml:empty" };
-  await cluster.ask("/api/v1/runs:batch", {
+  await cluster.request("/api/v1/runs:batch", {
     runs: Array.from({ length: 101 }, (_, index) => ({ name: `queued-${index}`, job })),
   });
-  const page = await signedIn(cluster, "/runs?pool=empty");
+  const page = await openSignedIn(cluster, "/runs?pool=empty");
   await page.route(/runs:cancel/, (route) => route.fulfill({ json: { refused: [{ name: "queued-0", detail: "not yours" }] } }));
   await page.getByLabel("Select all on this page").check();
   for (const name of ["Select all 101 matching", "Cancel", "Cancel 101 runs"])

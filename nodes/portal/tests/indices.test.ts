@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { indicesOf } from "../web/pages/run/indices";
+import { parseIndices } from "../web/pages/run/indices";
 
-const of = (array: unknown, count: number) => indicesOf({ job: { tidegate: { array } }, count });
+const of = (array: unknown, count: number) => parseIndices({ job: { tidegate: { array } }, count });
 
 test("elements have the indices of `--array`", () => {
   const { index, element } = of("70, 5,10-35:10", 5);

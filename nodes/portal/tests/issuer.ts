@@ -31,7 +31,7 @@ export async function startIssuer() {
   const people = new Map<string, { preferred_username: string; groups: string[] }>();
   const outage = { isOn: false, refused: 0 };
   const server = createServer((request, response) => {
-    if (!outage.isOn) return answer(request, response);
+    if (!outage.isOn) return respond(request, response);
     outage.refused++;
     response.writeHead(503).end();
   });
@@ -43,7 +43,7 @@ export async function startIssuer() {
     adapter: (model) => (first as unknown as Record<string, { adapter: Adapter }>)[model]?.adapter as Adapter,
     findAccount: (_context, sub) => people.get(sub) && { accountId: sub, claims: () => ({ sub, ...people.get(sub) }) },
   };
-  let answer = withNewKey(url, shared).callback();
+  let respond = withNewKey(url, shared).callback();
   const folder = await mkdtemp(join(tmpdir(), "issuer-"));
   await writeFile(join(folder, "secret"), `${SECRET}\n`);
   await writeFile(join(folder, "server.toml"), settings(url));
@@ -52,7 +52,7 @@ export async function startIssuer() {
     outage,
     config: join(folder, "server.toml"),
     replaceKeys() {
-      answer = withNewKey(url, shared).callback();
+      respond = withNewKey(url, shared).callback();
     },
     async stop() {
       server.close().closeAllConnections();

@@ -1,7 +1,7 @@
 // Logs a large experiment to the server that is named, and measures its page for `make bench`. Prints the figures as JSON.
 import assert from "node:assert/strict";
 import { chromium, type Page } from "playwright-core";
-import { notebook } from "./notebook";
+import { logNotebook } from "./notebook";
 
 const [url = ""] = process.argv.slice(2);
 const RUNS = 30_000;
@@ -17,7 +17,7 @@ type Timing = { page: number; request: number };
 const numbers = (length: number) => Array.from({ length }, (_, index) => index);
 const noise = (index: number) => ((index * 7919) % 30_011) / 30_011;
 
-async function ask(path: string, body?: unknown) {
+async function request(path: string, body?: unknown) {
   const headers = { Authorization: `Bearer ${process.env.TIDEGATE_TOKEN}`, "Content-Type": "application/json" };
   const response = await fetch(url + path, { method: "POST", headers, body: JSON.stringify(body) });
   const text = await response.text();
@@ -26,7 +26,7 @@ async function ask(path: string, body?: unknown) {
 }
 
 async function logManyRuns() {
-  const { run } = await notebook({ ask }, "many");
+  const { run } = await logNotebook({ request }, "many");
   const write = async (first: number) => {
     for (let index = first; index < RUNS; index += WRITERS) {
       const params = { rate: noise(index + 1), depth: index % 12, seed: index, optimizer: "adam" };
@@ -37,7 +37,7 @@ async function logManyRuns() {
 }
 
 async function logLongCurves(): Promise<string[]> {
-  const { run, log } = await notebook({ ask }, "long");
+  const { run, log } = await logNotebook({ request }, "long");
   const write = async (curve: number) => {
     const id = await run(`curve-${curve}`, { params: { curve } });
     for (let first = 0; first < POINTS; first += BATCH) {
@@ -80,7 +80,7 @@ async function open(page: Page, runs: string[]): Promise<Timing> {
   return { page: Number(await drawn.jsonValue()), request: await lastRequest(page, ":curves") };
 }
 
-async function medians(name: string, measure: () => Promise<Timing>) {
+async function measureMedians(name: string, measure: () => Promise<Timing>) {
   const timings: Timing[] = [];
   while (timings.length < REPEATS) timings.push(await measure());
   const median = (part: keyof Timing) => timings.map((timing) => timing[part]).sort((a, b) => a - b)[(REPEATS - 1) / 2];
@@ -96,11 +96,11 @@ const browser = await chromium.launch({
 try {
   const page = await browser.newPage({ baseURL: url, viewport: { width: 1360, height: 860 } });
   page.setDefaultTimeout(120_000);
-  await page.goto(`/experiments#code=${(await ask("/api/v1/sessions:code", {})).code}`);
+  await page.goto(`/experiments#code=${(await request("/api/v1/sessions:code", {})).code}`);
   await page.getByRole("link", { name: "many" }).waitFor();
   const figures = {
-    ...(await medians("sort_30000", () => sort(page))),
-    ...(await medians("curves_10_million", () => open(page, longRuns))),
+    ...(await measureMedians("sort_30000", () => sort(page))),
+    ...(await measureMedians("curves_10_million", () => open(page, longRuns))),
   };
   console.log(JSON.stringify(figures));
 } finally {

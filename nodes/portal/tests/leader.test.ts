@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { person, signedIn } from "./browser";
+import { openSignedIn, person } from "./browser";
 import { startCluster } from "./cluster";
 
 const cluster = await startCluster("--controllers", "3");
@@ -11,11 +11,11 @@ test("task: follow a log over the death of the leader, without a lost or doubled
   const gate = (name: string) => `until test -e ${cluster.home}/${name}; do sleep 0.1; done`;
   const script = `seq 5; ${gate("go")}; for n in $(seq 6 30); do echo $n; sleep 0.2; done; ${gate("stop")}; echo end`;
   await cluster.sh(`tidegate submit --name counting -- '${script}'`);
-  const { controllers } = await cluster.ask("/api/v1/status");
+  const { controllers } = await cluster.request("/api/v1/status");
   const leader = controllers.find((controller: { leader: boolean }) => controller.leader);
   // The page is that of the leader itself, which is the worst case: its own server dies too, and is started again.
   // Only the controller that made a sign-in code knows it.
-  const page = await signedIn(cluster, "/", `--server ${leader.http}`, { baseURL: leader.http });
+  const page = await openSignedIn(cluster, "/", `--server ${leader.http}`, { baseURL: leader.http });
   const use = person(page);
   await use(page.getByRole("link", { name: "counting" }));
   await use(page.getByRole("link", { name: "Logs", exact: true }));

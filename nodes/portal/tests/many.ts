@@ -1,7 +1,7 @@
 // Every page with 100,000 queued runs. `make soak` runs it.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { signedIn, visit } from "./browser";
+import { openSignedIn, visit } from "./browser";
 import { startCluster } from "./cluster";
 import { fill } from "./sample";
 import { tour } from "./tour";
@@ -13,11 +13,11 @@ test("behind 100,000 queued runs, those that run are on the first page, and ever
   await fill(cluster);
   const job = { command: "true", compute: "azureml:large", experiment_name: "backlog" };
   for (let first = 0; first < 100_000; first += 5000) {
-    await cluster.ask("/api/v1/runs:batch", {
+    await cluster.request("/api/v1/runs:batch", {
       runs: Array.from({ length: 5000 }, (_, at) => ({ name: `backlog-${first + at}`, job })),
     });
   }
-  const page = await signedIn(cluster);
+  const page = await openSignedIn(cluster);
   await page.getByRole("link", { name: "pretrain-small" }).waitFor();
   await visit(page, "/runs?experiment=backlog");
   await page.getByText("100 of 100,000").waitFor();

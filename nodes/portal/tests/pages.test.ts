@@ -1,7 +1,7 @@
 // The tests share one server, and go on from where the last one ended.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { findings, newPage, person, settled, signedIn, visit } from "./browser";
+import { findViolations, newPage, openSignedIn, person, visit, waitUntilSettled } from "./browser";
 import { SOAK, startCluster, until } from "./cluster";
 import { ADDRESSES, fill } from "./sample";
 import { tour } from "./tour";
@@ -9,8 +9,8 @@ import { tour } from "./tour";
 const cluster = await startCluster();
 after(cluster.stop);
 let filling: Promise<void> | undefined;
-const filled = () => (filling ??= fill(cluster));
-const show = (name: string) => cluster.ask(`/api/v1/runs/${name}`);
+const ensureFilled = () => (filling ??= fill(cluster));
+const show = (name: string) => cluster.request(`/api/v1/runs/${name}`);
 
 test("sign-in asks for a token, keeps only a key, and returns to the page", async () => {
   const page = await newPage(cluster);
@@ -18,7 +18,7 @@ test("sign-in asks for a token, keeps only a key, and returns to the page", asyn
   await page.getByLabel("token").fill("wrong");
   await page.keyboard.press("Enter");
   await page.getByRole("alert").waitFor();
-  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await findViolations(page), []);
   await page.getByLabel("token").fill(cluster.token);
   await page.keyboard.press("Enter");
   await page.getByText("No jobs match these filters").waitFor();
@@ -29,22 +29,22 @@ test("sign-in asks for a token, keeps only a key, and returns to the page", asyn
 });
 
 test("every page of an empty cluster shows no error", async () => {
-  const page = await signedIn(cluster);
+  const page = await openSignedIn(cluster);
   assert.equal(new URL(page.url()).hash, "", "the code is gone from the address");
   await page.getByText("No runs yet").waitFor();
-  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await findViolations(page), []);
   assert.deepEqual(await tour(page, "empty", ["/submit"], { audit: false }), []);
 });
 
 test("axe-core finds nothing on any page, and each fits 320 pixels", async () => {
-  await filled();
-  assert.deepEqual(await tour(await signedIn(cluster), "ten", ADDRESSES), []);
+  await ensureFilled();
+  assert.deepEqual(await tour(await openSignedIn(cluster), "ten", ADDRESSES), []);
 });
 
 for (const hand of ["mouse", "keyboard"] as const) {
   test(`task by ${hand}: see which of two trainings was better, and why`, async () => {
-    await filled();
-    const page = await signedIn(cluster);
+    await ensureFilled();
+    const page = await openSignedIn(cluster);
     const use = person(page, hand);
     await use(page.getByRole("link", { name: "Runs", exact: true }));
     await use(page.getByLabel("Select resnet-deep"));
@@ -64,20 +64,20 @@ for (const hand of ["mouse", "keyboard"] as const) {
 }
 
 test("a pipeline is a graph from left to right, and a sweep has a line for each trial", async () => {
-  await filled();
-  const page = await signedIn(cluster, "/runs/nightly");
+  await ensureFilled();
+  const page = await openSignedIn(cluster, "/runs/nightly");
   const left = async (name: string) => (await page.locator(".step", { hasText: name }).boundingBox())?.x ?? Number.NaN;
   assert.ok((await left("fetch")) < (await left("clean")) && (await left("clean")) < (await left("train")));
   assert.equal(await left("clean"), await left("label"));
   await visit(page, "/runs/find-rate");
-  const { best } = await cluster.ask("/api/v1/runs/find-rate/trials");
+  const { best } = await cluster.request("/api/v1/runs/find-rate/trials");
   assert.equal(await page.locator("path.trial").count(), 10);
   assert.match(await page.getByRole("row").nth(1).innerText(), new RegExp(`Trial ${best.number}\\s+best`));
 });
 
 test("reload and back keep the filters, keys lead through rows, and new runs wait to be shown", async () => {
-  await filled();
-  const page = await signedIn(cluster, "/runs");
+  await ensureFilled();
+  const page = await openSignedIn(cluster, "/runs");
   const names = () => page.locator("tbody td:nth-child(2)").allInnerTexts();
   const shows = (...wanted: string[]) => until(`the list is ${wanted}`, async () => (await names()).join() === wanted.join());
   await page.getByRole("link", { name: /^Failed/ }).click();
@@ -96,8 +96,8 @@ test("reload and back keep the filters, keys lead through rows, and new runs wai
 });
 
 test("the rows of the list do not wait for their reasons", async () => {
-  await filled();
-  const page = await signedIn(cluster, "/models");
+  await ensureFilled();
+  const page = await openSignedIn(cluster, "/models");
   let release = () => {};
   const released = new Promise<void>((resolve) => (release = resolve));
   await page.route(/details=true/, (route) => released.then(() => route.continue()));
@@ -109,8 +109,8 @@ test("the rows of the list do not wait for their reasons", async () => {
 });
 
 test("a run is submitted again with a change, after a preview that names a wrong key", async () => {
-  await filled();
-  const page = await signedIn(cluster, "/submit?like=resnet-fast");
+  await ensureFilled();
+  const page = await openSignedIn(cluster, "/submit?like=resnet-fast");
   await page.getByLabel("Priority").fill("900");
   await page.getByLabel("Priority").and(page.locator("[aria-invalid=true]")).waitFor();
   await page.getByLabel("Priority").fill("");
@@ -124,33 +124,33 @@ test("a run is submitted again with a change, after a preview that names a wrong
 });
 
 test("a contributor and a read-only session cannot cancel, and the owner cancels what is ticked", async () => {
-  await filled();
+  await ensureFilled();
   const { token } = JSON.parse(await cluster.sh("tidegate user create ben --role contributor -o json"));
-  const watcher = await signedIn(cluster, "/runs/publish", `--token ${token}`);
+  const watcher = await openSignedIn(cluster, "/runs/publish", `--token ${token}`);
   assert.ok(await watcher.getByRole("button", { name: "Cancel" }).isDisabled(), "it is another user's run");
   // A link counts also in a tab that has its page already.
   await watcher.goto(await cluster.sh("tidegate ui --print --read-only publish"));
   await watcher.locator(".side").getByText("read-only").waitFor();
   assert.ok(await watcher.getByRole("button", { name: "Cancel" }).isDisabled());
-  const page = await signedIn(cluster, "/runs");
+  const page = await openSignedIn(cluster, "/runs");
   for (const name of ["publish", "embed-corpus"]) await page.getByLabel(`Select ${name}`).check();
   await page.getByRole("button", { name: "Cancel", exact: true }).click();
-  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await findViolations(page), []);
   await page.getByRole("button", { name: "Cancel 2 runs, 2 elements on nodes" }).click();
   await watcher.locator(".page-head").getByText("Canceled").waitFor();
 });
 
 test("a reader of one workspace begins there, sees only its runs, and is refused on no page", async () => {
-  await filled();
+  await ensureFilled();
   await cluster.sh(
     "tidegate workspace set lab --max-running 10; tidegate pool apply cpu.yml --workspace lab; tidegate submit train.yml --name ours --workspace lab --hold",
   );
   const { token } = JSON.parse(await cluster.sh("tidegate user create ann --role reader --workspace lab -o json"));
-  const page = await signedIn(cluster, "/runs", `--token ${token}`);
+  const page = await openSignedIn(cluster, "/runs", `--token ${token}`);
   assert.deepEqual(await page.locator("tbody td:nth-child(2)").allInnerTexts(), ["ours"]);
   assert.deepEqual(await tour(page, "reader", ["/runs/ours?workspace=lab"], { audit: false }), []);
   assert.ok(await page.getByRole("button", { name: "Apply" }).isDisabled());
-  const owner = await signedIn(cluster, "/runs");
+  const owner = await openSignedIn(cluster, "/runs");
   await owner.getByRole("link", { name: "ours" }).click();
   await owner.getByRole("button", { name: "Apply" }).click();
   await owner.getByRole("button", { name: "Release run ours" }).click();
@@ -158,17 +158,17 @@ test("a reader of one workspace begins there, sees only its runs, and is refused
 });
 
 test("another workspace can be chosen on any page, and the overview charts only that one", async () => {
-  await filled();
+  await ensureFilled();
   await cluster.sh("tidegate workspace set lab --max-running 10");
-  const page = await signedIn(cluster, "/datastores/workspaceblobstore");
+  const page = await openSignedIn(cluster, "/datastores/workspaceblobstore");
   const series = page.waitForRequest(/v1\/series/);
   await page.getByLabel("Workspace", { exact: true }).selectOption("lab");
   assert.match((await series).url(), /workspace=lab/);
 });
 
 test("the field for the element follows the back button", async () => {
-  await filled();
-  const page = await signedIn(cluster, "/runs/tokenize?tab=logs&element=3");
+  await ensureFilled();
+  const page = await openSignedIn(cluster, "/runs/tokenize?tab=logs&element=3");
   const field = page.getByRole("spinbutton");
   const fetched = page.waitForResponse(/logs.*element=5/);
   await field.fill("5");
@@ -179,8 +179,8 @@ test("the field for the element follows the back button", async () => {
 });
 
 test("a refresh is not lost while an earlier request is under way", async () => {
-  await filled();
-  const page = await signedIn(cluster, "/runs/finetune-llama");
+  await ensureFilled();
+  const page = await openSignedIn(cluster, "/runs/finetune-llama");
   // Without timers, no request is a periodic one.
   await page.evaluate(() => Object.assign(window, { setTimeout: () => 0 }));
   let requests = 0;
@@ -193,10 +193,10 @@ test("a refresh is not lost while an earlier request is under way", async () => 
 });
 
 test("all runs that fit a filter are cancelled, also those on other pages", async () => {
-  await filled();
+  await ensureFilled();
   const job = { command: "true", compute: "azureml:large", experiment_name: "mistake" };
-  await cluster.ask("/api/v1/runs:batch", { runs: Array.from({ length: 101 }, () => ({ job })) });
-  const page = await signedIn(cluster, "/runs?experiment=mistake");
+  await cluster.request("/api/v1/runs:batch", { runs: Array.from({ length: 101 }, () => ({ job })) });
+  const page = await openSignedIn(cluster, "/runs?experiment=mistake");
   await page.getByLabel("Select all on this page").check();
   for (const name of ["Select all 101 matching", "Cancel", "Cancel 101 runs"])
     await page.getByRole("button", { name, exact: true }).click();
@@ -205,8 +205,8 @@ test("all runs that fit a filter are cancelled, also those on other pages", asyn
 });
 
 test("old data stays and is marked while the server answers 503", async () => {
-  await filled();
-  const page = await signedIn(cluster, "/runs/pretrain-small?tab=settings");
+  await ensureFilled();
+  const page = await openSignedIn(cluster, "/runs/pretrain-small?tab=settings");
   await page.route("**/api/v1/runs/**", (route) => route.fulfill({ status: 503, json: { detail: "no leader" } }));
   await cluster.sh("tidegate run set pretrain-small priority=60");
   await page.getByText("This is as of").waitFor();
@@ -218,15 +218,15 @@ test("old data stays and is marked while the server answers 503", async () => {
 const TABS = SOAK ? 7 : 2;
 
 test(`${TABS} tabs that follow a log all load, and a hidden one has no connection`, async () => {
-  await filled();
+  await ensureFilled();
   const address = "/runs/pretrain-small?tab=logs";
-  const first = await signedIn(cluster, address);
+  const first = await openSignedIn(cluster, address);
   const open = new Set<unknown>();
   first.on("request", (request) => open.add(request));
   first.on("requestfinished", (request) => open.delete(request));
   first.on("requestfailed", (request) => open.delete(request));
   await first.reload();
-  await settled(first);
+  await waitUntilSettled(first);
   for (let tab = 1; tab < TABS; tab++) {
     const page = await first.context().newPage();
     await page.goto(address);

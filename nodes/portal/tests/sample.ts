@@ -66,8 +66,8 @@ objective: {goal: minimize, primary_metric: loss}
 limits: {max_total_trials: 10, max_concurrent_trials: 4}
 `;
 
-export const poolFile = (name: string, size: string, most: number) =>
-  `type: amlcompute\nname: ${name}\nsize: ${size}\nmax_instances: ${most}\nidle_time_before_scale_down: 3600\n`;
+export const poolFile = (name: string, size: string, maxNodes: number) =>
+  `type: amlcompute\nname: ${name}\nsize: ${size}\nmax_instances: ${maxNodes}\nidle_time_before_scale_down: 3600\n`;
 
 export async function fill({ sh, write }: Pick<Cluster, "sh" | "write">) {
   const files = {

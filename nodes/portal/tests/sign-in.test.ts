@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { findings, newPage } from "./browser";
+import { findViolations, newPage } from "./browser";
 import { startCluster, until } from "./cluster";
 import { authenticate, startIssuer } from "./issuer";
 
@@ -13,7 +13,7 @@ after(cluster.stop);
 const on = (machine: string, script: string) =>
   cluster.sh(`unset TIDEGATE_SERVER TIDEGATE_TOKEN; export XDG_CONFIG_HOME=~/${machine}; ${script}`);
 const whoami = (machine: string) => on(machine, "tidegate whoami 2>&1 || true");
-const written = (file: string, pattern: RegExp) =>
+const waitForText = (file: string, pattern: RegExp) =>
   until(`${file} has ${pattern}`, async () => (await cluster.read(file).catch(() => "")).match(pattern));
 const statusWith = async (token: string | null, path: string) =>
   (await fetch(`${cluster.url}/api/v1${path}`, { headers: { Authorization: `Bearer ${token}` } })).status;
@@ -44,7 +44,7 @@ test("a person without a group, and a link from a stranger, are refused with a r
   issuer.people.set("2", { preferred_username: "guest", groups: ["sales"] });
   const page = await inPortal("2");
   await page.getByText(/\(guest\) is in no group.*sales/i).waitFor();
-  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await findViolations(page), []);
   assert.doesNotMatch(await cluster.sh("tidegate user list"), /guest/);
   await page.goto("/signed-in?code=theirs&state=theirs");
   await page.getByText("This tab has not begun that sign-in").waitFor();
@@ -53,7 +53,7 @@ test("a person without a group, and a link from a stranger, are refused with a r
 test("a terminal without a browser shows a code, and the issuer can end the sign-in", async () => {
   issuer.people.set("3", { preferred_username: "cat", groups: ["research"] });
   const login = on("server", `script -qefc '${LOGIN}' ~/terminal`);
-  const [, url = "", code = ""] = await written("terminal", /(http\S+)\s+and enter the code (\S+)\s/);
+  const [, url = "", code = ""] = await waitForText("terminal", /(http\S+)\s+and enter the code (\S+)\s/);
   const page = await newPage(cluster);
   await page.goto(url);
   await page.locator("[name=user_code]").fill(code);
@@ -73,21 +73,21 @@ test("a sign-in outlasts an outage, new keys and a new leader, and a run outlast
   await cluster.write("browser", '#!/bin/sh\necho "$1" > ~/opened\n');
   const login = on("laptop", `chmod +x browser; BROWSER=./browser script -qec '${LOGIN}' /dev/null`);
   const page = await newPage(cluster);
-  await page.goto(`file://${(await written("opened", /.+(?=\n)/))[0]}`, { waitUntil: "commit" });
+  await page.goto(`file://${(await waitForText("opened", /.+(?=\n)/))[0]}`, { waitUntil: "commit" });
   await authenticate(page, "4");
   await page.getByText("You are signed in to Tidegate").waitFor();
   await login;
   const training = `echo yes > ${cluster.home}/began; until test -e ${cluster.home}/done; do sleep 0.1; done`;
   await on("laptop", `tidegate submit --name training -- '${training}'`);
-  await written("began", /yes/);
-  assert.equal((await cluster.ask("/api/v1/runs/training")).team, "nlp");
+  await waitForText("began", /yes/);
+  assert.equal((await cluster.request("/api/v1/runs/training")).team, "nlp");
   await on("laptop", "tidegate user tokens create ci > ~/ci-token");
 
   issuer.outage.isOn = true;
   await until("renewals fail", async () => issuer.outage.refused > 1);
   await on("ci", `${LOGIN} < ~/ci-token`);
   await assert.rejects(on("other", `${LOGIN} --with code`), /the issuer answers with status 503/);
-  const { controllers } = await cluster.ask("/api/v1/status");
+  const { controllers } = await cluster.request("/api/v1/status");
   const leader = controllers.find((controller: { leader: boolean }) => controller.leader);
   process.kill(Number(await cluster.read(`data/c${leader.id}/lock`)), "SIGKILL");
   assert.match(await whoami("laptop"), /ben: contributor in default/);

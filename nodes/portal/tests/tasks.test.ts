@@ -2,20 +2,20 @@
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { after, test } from "node:test";
-import { person, signedIn, visit } from "./browser";
+import { openSignedIn, person, visit } from "./browser";
 import { SOAK, startCluster, until } from "./cluster";
 import { poolFile } from "./sample";
 
 const cluster = await startCluster();
 after(cluster.stop);
-const { sh, write, ask } = cluster;
+const { sh, write, request } = cluster;
 
 test("task by mouse: find why a run waits, and start it", async () => {
   await write("big.yml", poolFile("big", "Standard_D16s_v5", 1));
   await sh(
     "tidegate pool apply big.yml; tidegate quota set standardDSv5Family 8; tidegate submit --name stuck --pool big -- true",
   );
-  const page = await signedIn(cluster);
+  const page = await openSignedIn(cluster);
   const use = person(page);
   await use(page.getByRole("link", { name: "stuck" }));
   await page.getByText("one more node needs 16 vCPU, 0 of 8 are used").waitFor();
@@ -29,7 +29,7 @@ test("task by keyboard: the command that starts a run is copied and run", async 
   await sh(
     "tidegate pool apply other.yml; tidegate quota set standardESv5Family 2; tidegate submit --name second --pool other -- true",
   );
-  const page = await signedIn(cluster);
+  const page = await openSignedIn(cluster);
   const use = person(page, "keyboard");
   await use(page.getByRole("link", { name: "second" }));
   await use(page.locator(".suggestion", { hasText: "Raise the quota" }).getByRole("button", { name: "Copy" }));
@@ -43,16 +43,16 @@ test("a pool that is allowed more nodes keeps its other settings", async () => {
   await sh(
     "tidegate pool apply full.yml; tidegate submit --name first --pool full -- sleep 600; tidegate submit --name next --pool full -- true",
   );
-  await ask("/api/v1/runs/first/wait?until=running&timeout_s=60");
+  await request("/api/v1/runs/first/wait?until=running&timeout_s=60");
   const settings = async () => ({
-    ...(await ask("/api/v1/pools/full")),
+    ...(await request("/api/v1/pools/full")),
     nodes: 0,
     open_runs: 0,
     queued_elements: 0,
     boot_seconds: 0,
   });
   const before = await settings();
-  const page = await signedIn(cluster, "/runs/next");
+  const page = await openSignedIn(cluster, "/runs/next");
   await page.locator(".suggestion", { hasText: "max_instances" }).getByRole("button", { name: "Apply" }).click();
   await page.getByRole("dialog").locator("button.primary").click();
   await page.locator(".page-head").getByText("Completed").waitFor();
@@ -67,7 +67,7 @@ test(`task by keyboard: find which of ${ELEMENTS} elements failed, and run those
   await sh(`
     tidegate pool apply wide.yml; tidegate submit --name many --pool wide --cpus 1 --array 1-${ELEMENTS} -- '${script}'
     ! tidegate run wait many; touch ~/mended`);
-  const page = await signedIn(cluster);
+  const page = await openSignedIn(cluster);
   const use = person(page, "keyboard");
   await use(page.getByRole("link", { name: "many" }));
   await use(page.getByRole("link", { name: "See which elements" }));
@@ -78,7 +78,7 @@ test(`task by keyboard: find which of ${ELEMENTS} elements failed, and run those
   await page.getByText(`for n in 7 17 ${ELEMENTS}; do tidegate run retry many --element $n; done`).waitFor();
   await use(page.getByRole("dialog").getByRole("button", { name: "Retry 3 elements" }));
   await page.getByRole("link", { name: `Completed ${ELEMENTS - 1}` }).waitFor();
-  assert.equal((await ask("/api/v1/runs/many?element=19")).attempts.length, 1, "the other failure was left alone");
+  assert.equal((await request("/api/v1/runs/many?element=19")).attempts.length, 1, "the other failure was left alone");
   await page.getByLabel("Go to element").fill("20");
   await page.keyboard.press("Enter");
   await page.waitForURL(/element=19/);
@@ -112,7 +112,7 @@ open("outputs/${MARKUP}#?.html", "w").write("${page}")`,
   };
   await write("odd.yml", JSON.stringify(job));
   await sh("tidegate submit odd.yml --wait");
-  const tab = await signedIn(cluster);
+  const tab = await openSignedIn(cluster);
   for (const path of [
     "/runs",
     "/runs/odd",
@@ -150,7 +150,7 @@ test("a log stays where it is read, and search finds lines that were not loaded"
     `tidegate submit --name long --pool big -- 'seq 5000; until test -e ${cluster.home}/more; do sleep 0.1; done; seq 5001 5240; sleep 600'`,
   );
   await until("it has printed", async () => (await sh("tidegate logs long")).endsWith("5000"));
-  const page = await signedIn(cluster, "/runs/long?tab=logs");
+  const page = await openSignedIn(cluster, "/runs/long?tab=logs");
   const line = (text: string) => page.locator(".stdout > span").getByText(text, { exact: true });
   await line("5000").hover();
   await page.mouse.wheel(0, -100);

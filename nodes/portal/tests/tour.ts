@@ -1,6 +1,6 @@
 // Visits pages and lists what is wrong with them. With PICTURES set to a folder, it leaves a picture of each.
 import type { Page } from "playwright-core";
-import { findings, visit } from "./browser";
+import { findViolations, visit } from "./browser";
 import { SOAK } from "./cluster";
 
 const LOOKS = [
@@ -23,7 +23,7 @@ export async function tour(page: Page, title: string, more: string[], { audit = 
     for (const { name, colorScheme, width, rules } of audit ? looks : LOOKS.slice(0, 1)) {
       await page.emulateMedia({ colorScheme });
       await page.setViewportSize({ width, height: 860 });
-      if (audit && (SOAK || !rules)) wrong.push(...(await findings(page, rules && [...rules])));
+      if (audit && (SOAK || !rules)) wrong.push(...(await findViolations(page, rules && [...rules])));
       if (await page.evaluate(() => document.documentElement.scrollWidth > innerWidth))
         wrong.push(`${path} is wider than ${width} px`);
       const file = `${title}-${name}${path.replace(/\W+/g, "-").slice(0, 40)}.png`;

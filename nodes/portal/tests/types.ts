@@ -4,6 +4,6 @@ import openapiTS, { astToString } from "openapi-typescript";
 import { startCluster } from "./cluster";
 
 const cluster = await startCluster();
-const document = await cluster.ask("/openapi.json").finally(cluster.stop);
+const document = await cluster.request("/openapi.json").finally(cluster.stop);
 const types = await openapiTS({ ...document, paths: {} }, { emptyObjectsUnknown: true, defaultNonNullable: false });
 await writeFile("web/schema.d.ts", astToString(types));

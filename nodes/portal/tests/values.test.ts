@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { parseExact, stringifyExact } from "../web/frame/json";
-import { rowsOf } from "../web/pages/files/tables";
-import { changeOf, settingsOf } from "../web/pages/run/changes";
+import { parseRows } from "../web/pages/files/tables";
+import { flattenSettings, formatChange } from "../web/pages/run/changes";
 import { parameterText } from "../web/parts/format";
 
 test("JSON comes back as it was written", () => {
@@ -12,10 +12,10 @@ test("JSON comes back as it was written", () => {
 });
 
 test("a change keeps the type of a string, and a map with dotted keys is one setting", () => {
-  assert.equal(changeOf("inputs.rate", 0.1, " 1.0"), "inputs.rate=1.0");
-  assert.equal(changeOf("command", "ls", "true"), 'command="true"');
-  assert.equal(changeOf("compute", "gpu", ""), "compute=null");
-  assert.deepEqual(settingsOf({ inputs: { rate: 1 }, tags: { "a.b": "c" } }), [
+  assert.equal(formatChange("inputs.rate", 0.1, " 1.0"), "inputs.rate=1.0");
+  assert.equal(formatChange("command", "ls", "true"), 'command="true"');
+  assert.equal(formatChange("compute", "gpu", ""), "compute=null");
+  assert.deepEqual(flattenSettings({ inputs: { rate: 1 }, tags: { "a.b": "c" } }), [
     ["inputs.rate", 1],
     ["tags", { "a.b": "c" }],
   ]);
@@ -26,10 +26,10 @@ test("CSV, TSV and the tables of MLflow give the same rows", () => {
     ["name", "recall"],
     ['dog, "small"', "1.0"],
   ];
-  assert.deepEqual(rowsOf("csv", 'name,recall\r\n"dog, ""small""",1.0\r\n'), rows);
-  assert.deepEqual(rowsOf("tsv", 'name\trecall\ndog, "small"\t1.0'), rows);
-  assert.deepEqual(rowsOf("json", String.raw`{"columns":["name","recall"],"data":[["dog, \"small\"",1.0]]}`), rows);
-  assert.equal(rowsOf("json", '{"data":[1]}'), undefined);
+  assert.deepEqual(parseRows("csv", 'name,recall\r\n"dog, ""small""",1.0\r\n'), rows);
+  assert.deepEqual(parseRows("tsv", 'name\trecall\ndog, "small"\t1.0'), rows);
+  assert.deepEqual(parseRows("json", String.raw`{"columns":["name","recall"],"data":[["dog, \"small\"",1.0]]}`), rows);
+  assert.equal(parseRows("json", '{"data":[1]}'), undefined);
 });
 
 test("a long parameter is rounded, whatever the sign of its exponent", () => {

@@ -7,24 +7,24 @@ import "./pages/cluster/cluster.css";
 import { render } from "preact";
 import { App } from "./frame/App";
 import { asError, sessionKey } from "./frame/api";
-import { addressOfMlflowLink } from "./frame/mlflow-links";
+import { resolveMlflowLink } from "./frame/mlflow-links";
 import { go } from "./frame/router";
 import { returnFromIssuer, signIn } from "./frame/session";
 
 function followMlflowLink() {
-  const to = addressOfMlflowLink(location);
+  const to = resolveMlflowLink(location);
   if (to) go(to, { replace: true });
 }
 followMlflowLink();
 addEventListener("hashchange", followMlflowLink);
 
-const codeOfLink = () => new URLSearchParams(location.hash.slice(1)).get("code");
+const readLinkCode = () => new URLSearchParams(location.hash.slice(1)).get("code");
 // A link that is pasted into a tab with the same page does not load it again.
-addEventListener("hashchange", () => codeOfLink() && location.reload());
+addEventListener("hashchange", () => readLinkCode() && location.reload());
 
 let refusal: string | undefined;
 const refuse = (thrown: unknown) => (refusal = asError(thrown).message);
-const code = codeOfLink();
+const code = readLinkCode();
 if (code) {
   go(location.pathname + location.search, { replace: true });
   // A code that fails must not leave an earlier user signed in.

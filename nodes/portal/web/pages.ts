@@ -1,6 +1,6 @@
 // Every page. To add one, write its file in pages/ and add a line here.
 import type { ComponentType } from "preact";
-import { later } from "./frame/later";
+import { lazyView } from "./frame/later";
 import { Now } from "./pages/Now";
 import { Run } from "./pages/Run";
 import { Runs } from "./pages/Runs";
@@ -21,29 +21,29 @@ export const PAGES: Entry[] = [
   { path: "/runs/:name", view: Run },
   {
     path: "/experiments",
-    view: later("Experiments"),
+    view: lazyView("Experiments"),
     nav: { title: "Experiments", group: "Work", icon: "experiment", key: "x" },
   },
-  { path: "/experiments/:name", view: later("Experiment") },
-  { path: "/compare", view: later("Compare"), nav: { title: "Compare", group: "Work", icon: "compare" } },
-  { path: "/submit", view: later("Submit") },
-  { path: "/schedules", view: later("Schedules"), nav: { title: "Schedules", group: "Work", icon: "wait", key: "s" } },
-  { path: "/schedules/:name", view: later("Schedule") },
+  { path: "/experiments/:name", view: lazyView("Experiment") },
+  { path: "/compare", view: lazyView("Compare"), nav: { title: "Compare", group: "Work", icon: "compare" } },
+  { path: "/submit", view: lazyView("Submit") },
+  { path: "/schedules", view: lazyView("Schedules"), nav: { title: "Schedules", group: "Work", icon: "wait", key: "s" } },
+  { path: "/schedules/:name", view: lazyView("Schedule") },
   // Assets
-  { path: "/data", view: later("Data"), nav: { title: "Data", group: "Assets", icon: "data", key: "d" } },
-  { path: "/data/:name", view: later("DataAsset") },
-  { path: "/datastores/:name", view: later("Datastore") },
-  { path: "/models", view: later("Models"), nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
-  { path: "/models/:name", view: later("Model") },
-  { path: "/endpoints", view: later("Endpoints"), nav: { title: "Endpoints", group: "Assets", icon: "endpoint", key: "e" } },
-  { path: "/endpoints/:name", view: later("Endpoint") },
+  { path: "/data", view: lazyView("Data"), nav: { title: "Data", group: "Assets", icon: "data", key: "d" } },
+  { path: "/data/:name", view: lazyView("DataAsset") },
+  { path: "/datastores/:name", view: lazyView("Datastore") },
+  { path: "/models", view: lazyView("Models"), nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
+  { path: "/models/:name", view: lazyView("Model") },
+  { path: "/endpoints", view: lazyView("Endpoints"), nav: { title: "Endpoints", group: "Assets", icon: "endpoint", key: "e" } },
+  { path: "/endpoints/:name", view: lazyView("Endpoint") },
   // Cluster
-  { path: "/pools", view: later("Pools"), nav: { title: "Pools", group: "Cluster", icon: "pools", key: "p" } },
-  { path: "/pools/:name", view: later("PoolPage") },
-  { path: "/nodes", view: later("Nodes"), nav: { title: "Nodes", group: "Cluster", icon: "nodes", key: "n" } },
-  { path: "/nodes/:name", view: later("NodePage") },
-  { path: "/quota", view: later("Quota"), nav: { title: "Quota", group: "Cluster", icon: "quota", key: "q" } },
-  { path: "/interruptions", view: later("Interruptions"), nav: { title: "Interruptions", group: "Cluster", icon: "bolt" } },
-  { path: "/cost", view: later("Cost"), nav: { title: "Cost", group: "Cluster", icon: "cost", key: "c" } },
-  { path: "/planner", view: later("Planner"), nav: { title: "Planner", group: "Cluster", icon: "planner" } },
+  { path: "/pools", view: lazyView("Pools"), nav: { title: "Pools", group: "Cluster", icon: "pools", key: "p" } },
+  { path: "/pools/:name", view: lazyView("PoolPage") },
+  { path: "/nodes", view: lazyView("Nodes"), nav: { title: "Nodes", group: "Cluster", icon: "nodes", key: "n" } },
+  { path: "/nodes/:name", view: lazyView("NodePage") },
+  { path: "/quota", view: lazyView("Quota"), nav: { title: "Quota", group: "Cluster", icon: "quota", key: "q" } },
+  { path: "/interruptions", view: lazyView("Interruptions"), nav: { title: "Interruptions", group: "Cluster", icon: "bolt" } },
+  { path: "/cost", view: lazyView("Cost"), nav: { title: "Cost", group: "Cluster", icon: "cost", key: "c" } },
+  { path: "/planner", view: lazyView("Planner"), nav: { title: "Planner", group: "Cluster", icon: "planner" } },
 ];

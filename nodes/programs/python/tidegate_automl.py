@@ -31,7 +31,7 @@ def main() -> None:
     os.environ["MLFLOW_DISABLE_TELEMETRY"] = "true"
     try:
         import tidegate_automl_search as search
-        from tidegate_automl_task import Task, training_reader
+        from tidegate_automl_task import Task, create_training_reader
     except ImportError as error:
         packages = " ".join(f"'{package}'" for package in settings["packages"])
         sys.exit(NO_PACKAGES.format(python=sys.executable, error=error, packages=packages))
@@ -40,7 +40,7 @@ def main() -> None:
     for library in ("flaml", "mlflow"):
         logging.getLogger(library).setLevel(logging.ERROR)
     try:
-        reader = training_reader(settings)
+        reader = create_training_reader(settings)
         tables = {name: read_table(getattr(given, name), reader) for name in TABLES if getattr(given, name)}
         search.run(Task(settings, tables, reader), given.learner, given.seed, given.model)
     except TableError as error:

@@ -24,15 +24,15 @@ OF_FLAML = {
 MAX_ROWS = {"svm": 10_000}
 
 
-def _log(least: float, first: float, most: float) -> dict[str, Any]:
-    return {"domain": (tune.lograndint if isinstance(first, int) else tune.loguniform)(least, most), "init_value": first}
+def _build_log_range(low: float, first: float, high: float) -> dict[str, Any]:
+    return {"domain": (tune.lograndint if isinstance(first, int) else tune.loguniform)(low, high), "init_value": first}
 
 
-def _choice(*values: Any) -> dict[str, Any]:
+def _build_choice(*values: Any) -> dict[str, Any]:
     return {"domain": tune.choice(list(values)), "init_value": values[0]}
 
 
-def _multinomial(alpha: float) -> Any:
+def _build_multinomial(alpha: float) -> Any:
     return pipeline.make_pipeline(preprocessing.MinMaxScaler(clip=True), naive_bayes.MultinomialNB(alpha=alpha))
 
 
@@ -45,29 +45,35 @@ class Learner:
         if name in OF_FLAML:
             self.space = OF_FLAML[name].search_space(data_size=shape, task=self.task)
             return
-        strength = _log(1e-4, 1.0, 1e4)
+        strength = _build_log_range(1e-4, 1.0, 1e4)
         ratio = {"domain": tune.uniform(0.01, 1), "init_value": 0.5}
-        penalty = _log(1e-6, 1e-3, 1.0)
-        orders = {order: {"domain": tune.randint(0, most), "init_value": 1} for order, most in dict(p=5, d=2, q=4).items()}
+        penalty = _build_log_range(1e-6, 1e-3, 1.0)
+        orders = {order: {"domain": tune.randint(0, high), "init_value": 1} for order, high in dict(p=5, d=2, q=4).items()}
         known: dict[str, tuple[Any, dict[str, Any]]] = {
             "logistic_regression": (linear_model.LogisticRegression, dict(C=strength, max_iter=1000)),
             "linear_svm": (svm.LinearSVC, dict(C=strength)),
-            "svm": (svm.SVC, dict(C=_log(0.01, 1.0, 1e3), gamma=_log(1e-3 / shape[1], 1 / shape[1], 30 / shape[1]))),
+            "svm": (
+                svm.SVC,
+                dict(C=_build_log_range(0.01, 1.0, 1e3), gamma=_build_log_range(1e-3 / shape[1], 1 / shape[1], 30 / shape[1])),
+            ),
             "bernoulli_naive_bayes": (naive_bayes.BernoulliNB, dict(alpha=strength)),
-            "multinomial_naive_bayes": (_multinomial, dict(alpha=strength)),
+            "multinomial_naive_bayes": (_build_multinomial, dict(alpha=strength)),
             "elastic_net": (linear_model.ElasticNet, dict(alpha=penalty, l1_ratio=ratio)),
             "lasso_lars": (linear_model.LassoLars, dict(alpha=penalty)),
             "sgd": (linear_model.SGDClassifier if classes else linear_model.SGDRegressor, dict(alpha=penalty, l1_ratio=ratio)),
             "knn": (
                 neighbors.KNeighborsClassifier if classes else neighbors.KNeighborsRegressor,
-                dict(n_neighbors=_log(1, 3, min(128, max(shape[0], 5))), weights=_choice("distance", "uniform")),
+                dict(n_neighbors=_build_log_range(1, 3, min(128, max(shape[0], 5))), weights=_build_choice("distance", "uniform")),
             ),
             "decision_tree": (
                 tree.DecisionTreeClassifier if classes else tree.DecisionTreeRegressor,
-                dict(max_depth=_log(1, 4, 32), min_samples_leaf=_log(1, 2, 64)),
+                dict(max_depth=_build_log_range(1, 4, 32), min_samples_leaf=_build_log_range(1, 2, 64)),
             ),
-            "exponential_smoothing": (None, dict(trend=_choice("damped", "linear", "none"), seasonal=_choice(True, False))),
-            "auto_arima": (None, dict(orders, seasonal=_choice(False, True))),
+            "exponential_smoothing": (
+                None,
+                dict(trend=_build_choice("damped", "linear", "none"), seasonal=_build_choice(True, False)),
+            ),
+            "auto_arima": (None, dict(orders, seasonal=_build_choice(False, True))),
             **{method: (None, {}) for method in ("naive", "seasonal_naive", "average", "seasonal_average")},
         }
         known["sgd"][1].update(penalty="elasticnet", loss="log_loss" if classes else "squared_error")

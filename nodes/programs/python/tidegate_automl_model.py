@@ -18,7 +18,7 @@ from tidegate_columns import Cells, Format, Numbers, TableError, as_text, trimme
 
 # A column with more categories gets a column for each of the most frequent ones, and their numbers.
 CATEGORIES = 32
-WORDS = 256
+MAX_VOCABULARY = 256
 TIME_PARTS = ("year", "month", "day", "day_of_week", "day_of_year", "hour")
 
 
@@ -36,7 +36,7 @@ class Features:
 
     def fit(self, rows: Any) -> Any:
         self.fills = {name: self._fill(rows[name], name) for name in self.imputers if name in self.kinds}
-        typed = self._typed(rows)
+        typed = self._convert_columns(rows)
         numbers = list(typed.select_dtypes("number"))
         categories = [name for name, kind in self.kinds.items() if kind == "categorical"]
         parts = [("numbers", SimpleImputer(strategy="median", add_indicator=True, keep_empty_features=True), numbers)]
@@ -47,7 +47,7 @@ class Features:
         if "label_encoder" not in self.blocked:
             parts.append(("labels", OrdinalEncoder(handle_unknown="use_encoded_value", unknown_value=-1), categories))
         texts: list[Any] = [name for name, kind in self.kinds.items() if kind == "text"]
-        parts += [(f"text{at}", TfidfVectorizer(max_features=WORDS), name) for at, name in enumerate(texts)]
+        parts += [(f"text{at}", TfidfVectorizer(max_features=MAX_VOCABULARY), name) for at, name in enumerate(texts)]
         self.steps = make_pipeline(ColumnTransformer(parts, sparse_threshold=0), StandardScaler())
         return self.steps.fit_transform(typed)
 
@@ -55,7 +55,7 @@ class Features:
         missing = [name for name in self.kinds if name not in rows]
         if missing:
             raise UnusableRows(f"the rows lack the columns {', '.join(missing)}, which the model was trained with")
-        return self.steps.transform(self._typed(rows))
+        return self.steps.transform(self._convert_columns(rows))
 
     def _fill(self, column: Any, name: str) -> Any:
         strategy = self.imputers[name].get("strategy", "most_frequent")
@@ -67,7 +67,7 @@ class Features:
             return column.agg(strategy)
         return next(iter(column.mode()), 0)
 
-    def _typed(self, rows: Any) -> Any:
+    def _convert_columns(self, rows: Any) -> Any:
         typed = {}
         for name, kind in self.kinds.items():
             column = rows[name].reset_index(drop=True)
@@ -106,7 +106,7 @@ class Model:
         return self.features.fit(rows), (target - self.mean) / self.scale
 
     def encode(self, rows: Any) -> Any:
-        return self.features.transform(self._frame(rows))
+        return self.features.transform(self._to_frame(rows))
 
     def outputs(self, encoded: Any) -> Any:
         return self.estimator.predict(encoded).astype(float) * self.scale + self.mean
@@ -114,7 +114,7 @@ class Model:
     def predict(self, rows: Any) -> Any:
         return self.outputs(self.encode(rows))
 
-    def _frame(self, rows: Any) -> Any:
+    def _to_frame(self, rows: Any) -> Any:
         rows = pandas.DataFrame(rows)
         has_no_names = list(rows.columns) == list(range(len(self.columns)))
         names = [name if name in self.columns else trimmed(name) for name in map(str, rows.columns)]
@@ -173,29 +173,29 @@ class Forecaster(Model):
 
     def prepare(self, rows: Any, target: Any) -> tuple[Any, Any]:
         rows = rows.reset_index(drop=True)
-        known = self._with_holidays(self.features.fit(rows), rows)
+        known = self._add_holidays(self.features.fit(rows), rows)
         past = numpy.zeros((len(rows), len(self.lags)))
         change = numpy.zeros(len(rows))
         self.series = {}
-        for key, part in series_of(rows, self.ids):
+        for key, part in split_series(rows, self.ids):
             values = pandas.Series(target[part.index], index=part[self.time]).sort_index()
             values = values.reindex(pandas.date_range(values.index[0], values.index[-1], freq=self.frequency)).interpolate()
             history = values.to_numpy()
             scale = values.std(ddof=0) or 1.0
             self.series[key] = (values.index[-1], history, scale)
             for row, at in zip(part.index, values.index.get_indexer(part[self.time])):
-                level, past[row] = self._past(history[: max(at, 1)], scale)
+                level, past[row] = self._build_lags(history[: max(at, 1)], scale)
                 change[row] = (target[row] - level) / scale
         return numpy.c_[known, past], change
 
     def encode(self, rows: Any) -> Any:
         """For each series: the rows that ask for it, their steps, and the features and known values of all steps up to them."""
-        rows = self._frame(rows)
+        rows = self._to_frame(rows)
         if missing := [name for name in (self.time, *self.ids) if name not in rows]:
             raise UnusableRows(f"the rows lack the columns {', '.join(missing)}, which say what to forecast")
         rows = rows.assign(**{self.time: without_zone(rows[self.time])})
         encoded = []
-        for key, part in series_of(rows, self.ids):
+        for key, part in split_series(rows, self.ids):
             if key not in self.series:
                 raise UnusableRows(f"the model was not trained on the series {', '.join(key)}")
             end = self.series[key][0]
@@ -207,14 +207,14 @@ class Forecaster(Model):
             future = part.drop_duplicates(self.time).set_index(self.time).reindex(times)
             actual = future[self.target].to_numpy(float) if self.target in future else numpy.full(len(times), numpy.nan)
             future = future.bfill().rename_axis(self.time).reset_index()
-            encoded.append((key, part.index, steps, self._with_holidays(self.features.transform(future), future), actual))
+            encoded.append((key, part.index, steps, self._add_holidays(self.features.transform(future), future), actual))
         return encoded
 
     def outputs(self, encoded: Any) -> Any:
         values = {key: list(self.series[key][1]) for key, *_ in encoded}
         for step in range(0 if isinstance(self.estimator, dict) else max(len(actual) for *_, actual in encoded)):
             open_series = [(key, known[step], actual[step]) for key, _, _, known, actual in encoded if step < len(actual)]
-            pasts = [self._past(values[key], self.series[key][2]) for key, *_ in open_series]
+            pasts = [self._build_lags(values[key], self.series[key][2]) for key, *_ in open_series]
             changes = self.estimator.predict(
                 numpy.array([numpy.r_[series[1], past[1]] for series, past in zip(open_series, pasts)])
             )
@@ -223,15 +223,15 @@ class Forecaster(Model):
         forecast = numpy.zeros(sum(len(rows) for _, rows, *_ in encoded))
         for key, rows, steps, _, actual in encoded:
             history = self.series[key][1]
-            ahead = self._continued(history, actual) if isinstance(self.estimator, dict) else values[key][len(history) :]
+            ahead = self._extend_history(history, actual) if isinstance(self.estimator, dict) else values[key][len(history) :]
             forecast[rows] = numpy.array(ahead)[steps]
         return forecast
 
-    def _past(self, values: Any, scale: float) -> tuple[float, Any]:
+    def _build_lags(self, values: Any, scale: float) -> tuple[float, Any]:
         level = float(numpy.mean(values[-self.window :]))
         return level, (numpy.array([values[max(len(values) - lag, 0)] for lag in self.lags]) - level) / scale
 
-    def _with_holidays(self, matrix: Any, rows: Any) -> Any:
+    def _add_holidays(self, matrix: Any, rows: Any) -> Any:
         if not self.country:
             return matrix
         import holidays
@@ -239,7 +239,7 @@ class Forecaster(Model):
         days = holidays.country_holidays(self.country)
         return numpy.c_[matrix, [time in days for time in rows[self.time]]]
 
-    def _continued(self, history: Any, actual: Any) -> Any:
+    def _extend_history(self, history: Any, actual: Any) -> Any:
         given = numpy.flatnonzero(~numpy.isnan(actual))
         start = int(given[-1]) + 1 if len(given) else 0
         values = pandas.Series(numpy.r_[history, actual[:start]]).interpolate().to_numpy()
@@ -247,7 +247,7 @@ class Forecaster(Model):
         return numpy.r_[values[len(history) :], _forecast(values, steps, self.season, **self.estimator) if steps else []]
 
 
-def series_of(rows: Any, ids: list[str]) -> list[tuple[tuple[str, ...], Any]]:
+def split_series(rows: Any, ids: list[str]) -> list[tuple[tuple[str, ...], Any]]:
     """The rows of each series, after the values that name it."""
     return list(rows.groupby([rows[name].map(as_text) for name in ids], sort=False)) if ids else [((), rows)]
 

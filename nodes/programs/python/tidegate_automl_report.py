@@ -8,7 +8,7 @@ from typing import Any, Iterator
 
 import numpy
 
-from tidegate_automl_model import series_of
+from tidegate_automl_model import split_series
 from tidegate_automl_scores import Judge
 from tidegate_automl_task import Task
 from tidegate_columns import ORDERS, Booleans, Dates, Numbers, as_text
@@ -16,7 +16,7 @@ from tidegate_columns import ORDERS, Booleans, Dates, Numbers, as_text
 # The command line prints a trial's log from this line to the next empty one: see nodes/cli/src/follow/table_report.rs.
 HEADING = "AutoML has read the table:"
 # A line names so many columns or classes.
-MOST_NAMES = 100
+MAX_NAMES = 100
 # Spreadsheets count days from 1900. These are the years 1954 to 2064.
 SERIAL_DAYS = (20_000, 60_000)
 DATE_NAME = re.compile(r"date|day|time|month|week|datum|fecha", re.IGNORECASE)
@@ -30,25 +30,29 @@ def report(task: Task, folds: list[tuple[Any, Any]], judge: Judge) -> str:
     lines = [("rows", ", ".join(rows))]
     if task.kind == "classification":
         counts = task.rows[task.target].map(as_text).value_counts()
-        lines.append(("classes", f"of `{task.target}`: " + _listed([f"{label} ({count})" for label, count in counts.items()])))
+        lines.append(
+            ("classes", f"of `{task.target}`: " + _format_names([f"{label} ({count})" for label, count in counts.items()]))
+        )
     else:
         target = task.rows[task.target]
-        lines.append(("target", f"{_described(task, task.target, 'numeric')}, from {target.min():.7g} to {target.max():.7g}"))
+        lines.append(("target", f"{_describe_column(task, task.target, 'numeric')}, from {target.min():.7g} to {target.max():.7g}"))
     kinds = task.features[0]
     for kind, label in (("numeric", "numbers"), ("datetime", "dates"), ("categorical", "categories"), ("text", "free text")):
-        if names := [_described(task, name, kind) for name in kinds if kinds[name] == kind]:
-            lines.append((label, _listed(names)))
+        if names := [_describe_column(task, name, kind) for name in kinds if kinds[name] == kind]:
+            lines.append((label, _format_names(names)))
     for why in dict.fromkeys(task.left_out.values()):
-        lines.append(("left out", _listed([f"`{name}`" for name in task.left_out if task.left_out[name] == why]) + f": {why}"))
-    lines += [("note", note) for note in dict.fromkeys([*task.notes, *_doubts(task)])]
+        lines.append(
+            ("left out", _format_names([f"`{name}`" for name in task.left_out if task.left_out[name] == why]) + f": {why}")
+        )
+    lines += [("note", note) for note in dict.fromkeys([*task.notes, *_find_doubts(task)])]
     metric = task.settings["primary_metric"]
-    score = judge.metrics[metric](numpy.concatenate([_simplest_guess(task, learnt, held) for learnt, held in folds]))
+    score = judge.metrics[metric](numpy.concatenate([_predict_baseline(task, learnt, held) for learnt, held in folds]))
     guess = {"classification": "the most frequent class", "regression": "the mean", "forecasting": "the last value"}[task.kind]
     lines.append(("baseline", f"{metric} {score:.4g}, by always guessing {guess}"))
     return "\n".join([HEADING, *(f"  {label:<10}  {' '.join(text.splitlines())}" for label, text in lines), ""])
 
 
-def _doubts(task: Task) -> Iterator[str]:
+def _find_doubts(task: Task) -> Iterator[str]:
     """What is taken as it is written, but may be meant otherwise."""
     kinds = {**task.features[0], task.target: "categorical" if task.kind == "classification" else "numeric"}
     for name in task.rows:
@@ -67,11 +71,11 @@ def _doubts(task: Task) -> Iterator[str]:
                     break
 
 
-def _listed(names: list[str]) -> str:
-    return ", ".join(names[:MOST_NAMES]) + (f" and {len(names) - MOST_NAMES} more" if len(names) > MOST_NAMES else "")
+def _format_names(names: list[str]) -> str:
+    return ", ".join(names[:MAX_NAMES]) + (f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else "")
 
 
-def _described(task: Task, name: str, kind: str) -> str:
+def _describe_column(task: Task, name: str, kind: str) -> str:
     column = task.rows[name]
     form = task.reader.formats.get(name)
     details = []
@@ -93,7 +97,7 @@ def _described(task: Task, name: str, kind: str) -> str:
     return f"`{name}` ({', '.join(details)})" if details else f"`{name}`"
 
 
-def _simplest_guess(task: Task, learnt: Any, held: Any) -> Any:
+def _predict_baseline(task: Task, learnt: Any, held: Any) -> Any:
     truth = task.truth(learnt)
     weights = task.weights(learnt)
     if task.kind == "classification":
@@ -101,7 +105,7 @@ def _simplest_guess(task: Task, learnt: Any, held: Any) -> Any:
         return numpy.tile(counts / counts.sum(), (len(held), 1))
     guess = numpy.full(len(held), numpy.average(truth, weights=weights))
     if task.kind == "forecasting":
-        last = {key: task.truth(part)[-1] for key, part in series_of(learnt, task.ids)}
-        for key, part in series_of(held.reset_index(drop=True), task.ids):
+        last = {key: task.truth(part)[-1] for key, part in split_series(learnt, task.ids)}
+        for key, part in split_series(held.reset_index(drop=True), task.ids):
             guess[part.index] = last[key]
     return guess

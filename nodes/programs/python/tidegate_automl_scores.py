@@ -8,7 +8,7 @@ import numpy
 from scipy.stats import spearmanr
 from sklearn import metrics
 
-from tidegate_automl_model import series_of
+from tidegate_automl_model import split_series
 from tidegate_automl_task import Task
 from tidegate_columns import as_text
 
@@ -20,34 +20,38 @@ class Judge:
         self.truth = task.truth(rows)
         weights = task.weights(rows)
         self.weights = numpy.ones(len(rows)) if weights is None else weights
-        self.metrics = self._of_classes(task) if task.kind == "classification" else self._of_numbers(task, rows)
+        self.metrics = (
+            self._build_classification_metrics(task)
+            if task.kind == "classification"
+            else self._build_regression_metrics(task, rows)
+        )
 
     def scores(self, outputs: Any, prefix: str = "") -> dict[str, float]:
         return {prefix + name: float(metric(outputs)) for name, metric in self.metrics.items()}
 
-    def _of_classes(self, task: Task) -> dict[str, Callable[[Any], Any]]:
+    def _build_classification_metrics(self, task: Task) -> dict[str, Callable[[Any], Any]]:
         truth = self.truth
         weights = self.weights
         present = numpy.unique(self.truth)
 
-        def of_labels(metric: Any, **options: Any) -> Callable[[Any], Any]:
+        def wrap_label_metric(metric: Any, **options: Any) -> Callable[[Any], Any]:
             return lambda chances: metric(truth, chances.argmax(axis=1), sample_weight=weights, **options)
 
-        def of_ranks(metric: Any) -> Callable[[Any], Any]:
+        def wrap_rank_metric(metric: Any) -> Callable[[Any], Any]:
             sizes = [weights[truth == label].sum() for label in present]
             return lambda chances: numpy.average(
                 [metric(truth == label, chances[:, label], sample_weight=weights) for label in present], weights=sizes
             )
 
-        balanced = of_labels(metrics.recall_score, average="macro", labels=present)
+        balanced = wrap_label_metric(metrics.recall_score, average="macro", labels=present)
         guess = 1 / len(task.classes)
         found = {
             "accuracy": lambda chances: numpy.average(chances.argmax(axis=1) == truth, weights=weights),
-            "AUC_weighted": of_ranks(metrics.roc_auc_score),
-            "average_precision_score_weighted": of_ranks(metrics.average_precision_score),
+            "AUC_weighted": wrap_rank_metric(metrics.roc_auc_score),
+            "average_precision_score_weighted": wrap_rank_metric(metrics.average_precision_score),
             "balanced_accuracy": balanced,
             "norm_macro_recall": lambda chances: max(0, (balanced(chances) - guess) / (1 - guess)),
-            "matthews_correlation": of_labels(metrics.matthews_corrcoef),
+            "matthews_correlation": wrap_label_metric(metrics.matthews_corrcoef),
             "log_loss": lambda chances: numpy.average(
                 -numpy.log(chances[numpy.arange(len(truth)), truth].clip(1e-15)), weights=weights
             ),
@@ -61,18 +65,18 @@ class Judge:
         for name in ("precision_score", "recall_score", "f1_score"):
             found.update(
                 {
-                    f"{name}_{how}": of_labels(getattr(metrics, name), zero_division=0, **options)
+                    f"{name}_{how}": wrap_label_metric(getattr(metrics, name), zero_division=0, **options)
                     for how, options in averages.items()
                 }
             )
         return found
 
-    def _of_numbers(self, task: Task, rows: Any) -> dict[str, Callable[[Any], Any]]:
+    def _build_regression_metrics(self, task: Task, rows: Any) -> dict[str, Callable[[Any], Any]]:
         truth = self.truth
         weights = self.weights
         # An error is divided by the range of the training rows. Each series counts the same, however large its values are.
-        ranges = {key: numpy.ptp(task.truth(part)) or 1.0 for key, part in series_of(task.rows, task.ids)}
-        series = [(part.index, ranges.get(key, 1.0)) for key, part in series_of(rows.reset_index(drop=True), task.ids)]
+        ranges = {key: numpy.ptp(task.truth(part)) or 1.0 for key, part in split_series(task.rows, task.ids)}
+        series = [(part.index, ranges.get(key, 1.0)) for key, part in split_series(rows.reset_index(drop=True), task.ids)]
 
         def error(power: int, parts: list[tuple[Any, float]]) -> Callable[[Any], Any]:
             return lambda values: numpy.mean(

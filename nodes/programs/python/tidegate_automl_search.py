@@ -30,7 +30,7 @@ from tidegate_mlflow import RAW_COLUMNS
 
 # With early termination a search ends after this many settings without a gain, for each setting that it tunes; or after as
 # many as its last gain took, if those are more.
-PATIENCE = 12
+MAX_STALE_STEPS = 12
 # On more rows the search begins with so many, and takes more when they are used up.
 FIRST_ROWS = 10_000
 # On fewer numbers, threads cost more than they gain.
@@ -94,8 +94,8 @@ class Search:
         settings = self.task.settings
         saved = Path(os.environ.get("TIDEGATE_CHECKPOINT_DIR") or tempfile.mkdtemp()) / "search.json"
         earlier: dict[str, Any] = json.loads(saved.read_text()) if saved.exists() else {"seconds": 0, "step": 0}
-        began = time.monotonic() - earlier["seconds"]
-        searcher = self._searcher(earlier.get("config"))
+        start_time = time.monotonic() - earlier["seconds"]
+        searcher = self._create_searcher(earlier.get("config"))
         tuned = sum(hasattr(axis["domain"], "sample") for axis in self.learner.space.values())
         best: tuple[float, dict[str, Any], Any] | None = None
         step = gained = earlier["step"]
@@ -103,8 +103,8 @@ class Search:
         took = 0.0
         repeats = 0
         while repeats < 100:
-            left = settings["seconds"] - (time.monotonic() - began)
-            is_stale = settings["early_termination"] and step - gained >= max(PATIENCE * tuned, gained)
+            left = settings["seconds"] - (time.monotonic() - start_time)
+            is_stale = settings["early_termination"] and step - gained >= max(MAX_STALE_STEPS * tuned, gained)
             if step > earlier["step"] and (left < took or is_stale or not tuned):
                 break
             config = searcher.suggest(f"{step}-{repeats}") if tuned else {}
@@ -130,21 +130,21 @@ class Search:
             if loss < (best[0] if best else math.inf):
                 gained = step if not best or best[0] - loss > 1e-4 * abs(loss) else gained
                 best = (loss, config, outputs)
-                tried = ", ".join(f"{key}={_short(value)}" for key, value in config.items())
+                tried = ", ".join(f"{key}={_format_value(value)}" for key, value in config.items())
                 print(f"step {step}: {self.metric} {score:.6g}{tried and ' with '}{tried}")
                 mlflow.log_metric(self.metric, score, step=step)
             if best:
-                state = {"seconds": time.monotonic() - began, "step": step, "config": _plain(best[1])}
+                state = {"seconds": time.monotonic() - start_time, "step": step, "config": _to_builtins(best[1])}
                 saved.with_suffix(".new").write_text(json.dumps(state))
                 saved.with_suffix(".new").replace(saved)
                 if "exit_score" in settings and best[0] <= self.sign * settings["exit_score"] + 1e-7:
                     break
         if not best:
             raise UnusableRows(f"{self.learner.name} cannot learn from these rows: {failure}")
-        print(f"the search ended at step {step}, after {time.monotonic() - began:.0f} s")
+        print(f"the search ended at step {step}, after {time.monotonic() - start_time:.0f} s")
         return best[1], best[2]
 
-    def _searcher(self, first: dict[str, Any] | None) -> Any:
+    def _create_searcher(self, first: dict[str, Any] | None) -> Any:
         space = self.learner.space
         rows = len(self.folds[0].parts[1])
         if not space:
@@ -180,11 +180,11 @@ class Search:
         return found.sort_values(ascending=False).rename_axis("column")
 
 
-def _short(value: Any) -> str:
+def _format_value(value: Any) -> str:
     return f"{value:.4g}" if isinstance(value, float) else str(value)
 
 
-def _plain(config: dict[str, Any]) -> dict[str, Any]:
+def _to_builtins(config: dict[str, Any]) -> dict[str, Any]:
     return {key: value.item() if isinstance(value, numpy.generic) else value for key, value in config.items()}
 
 
@@ -198,7 +198,7 @@ def run(task: Task, learner: str, seed: int, folder: Path) -> None:
     Path("outputs").mkdir(exist_ok=True)
     if task.settings.get("explain"):
         search.importances(config).to_csv("outputs/importances.csv")
-    config = {key: value for key, value in _plain(config).items() if key != "rows"}
+    config = {key: value for key, value in _to_builtins(config).items() if key != "rows"}
     model = Fold(task, task.rows).train(search.learner, config, None)
     if task.test is not None:
         scores.update(Judge(task, task.test).scores(model.outputs(model.encode(task.test[task.columns])), "test_"))

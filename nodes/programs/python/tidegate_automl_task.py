@@ -9,7 +9,7 @@ import numpy
 import pandas
 from sklearn import model_selection
 
-from tidegate_automl_model import Classifier, Features, Forecaster, Model, UnusableRows, series_of
+from tidegate_automl_model import Classifier, Features, Forecaster, Model, UnusableRows, split_series
 from tidegate_columns import Dates, Numbers, TableError, as_text, holds_text, trimmed, with_nan, without_zone
 from tidegate_mltable import require_columns
 from tidegate_tables import Purpose, TableReader
@@ -22,7 +22,7 @@ MIN_ROWS = 10
 COUNTS_ROWS = "it numbers the rows; to use it, set its type in `featurization.column_name_and_types`"
 
 
-def training_reader(settings: dict[str, Any]) -> TableReader:
+def create_training_reader(settings: dict[str, Any]) -> TableReader:
     featurization = settings.get("featurization") or {}
     forecasting = settings.get("forecasting") or {}
     reader = TableReader(Purpose.TRAINING, date_order=featurization.get("date_order"))
@@ -31,7 +31,7 @@ def training_reader(settings: dict[str, Any]) -> TableReader:
         forecasting.get(key) for key in ("time_column_name", "time_series_id_column_names", "features_unknown_at_forecast_time")
     ]
     named += [imputer["fields"] for imputer in featurization.get("imputers") or []]
-    reader.names.update(featurization.get("column_name_and_types") or {}, *map(_listed, named))
+    reader.names.update(featurization.get("column_name_and_types") or {}, *map(_as_list, named))
     return reader
 
 
@@ -39,7 +39,7 @@ class Task:
     """All trials of a job divide the rows alike, so their scores can be compared."""
 
     def __init__(self, settings: dict[str, Any], tables: dict[str, Any], reader: TableReader | None = None) -> None:
-        self.reader = reader or training_reader(settings)
+        self.reader = reader or create_training_reader(settings)
         self.notes = self.reader.notes
         self.kind = settings["task"]
         self.named = (settings.get("featurization") or {}).get("column_name_and_types") or {}
@@ -47,27 +47,27 @@ class Task:
         self.target = settings["target_column_name"]
         self.weight = settings.get("weight_column_name")
         self.forecasting = dict(settings.get("forecasting") or {})
-        self.ids = self.forecasting["time_series_id_column_names"] = _listed(self.forecasting.get("time_series_id_column_names"))
-        self.marks = settings.get("cv_split_column_names") or []
+        self.ids = self.forecasting["time_series_id_column_names"] = _as_list(self.forecasting.get("time_series_id_column_names"))
+        self.fold_columns = settings.get("cv_split_column_names") or []
         # For each column that is no feature: why not.
         self.left_out = dict.fromkeys(
-            _listed(self.forecasting.get("features_unknown_at_forecast_time")), "it is not known in advance"
+            _as_list(self.forecasting.get("features_unknown_at_forecast_time")), "it is not known in advance"
         )
-        self.left_out.update(dict.fromkeys(self.marks, "it marks a fold"))
-        self.left_out.update(dict.fromkeys(_listed(self.weight), "it has the weights"))
-        tables = {name: self._with_target(table, name) for name, table in tables.items()}
+        self.left_out.update(dict.fromkeys(self.fold_columns, "it marks a fold"))
+        self.left_out.update(dict.fromkeys(_as_list(self.weight), "it has the weights"))
+        tables = {name: self._prepare_target(table, name) for name, table in tables.items()}
         self.rows = tables["training_data"]
         self.validation = tables.get("validation_data")
         self.test = tables.get("test_data")
         if self.kind == "classification":
-            self.classes = self._classes(pandas.concat([table[self.target] for table in tables.values()]))
+            self.classes = self._find_classes(pandas.concat([table[self.target] for table in tables.values()]))
         if self.kind == "forecasting":
             self._complete_forecasting()
         require_columns(self.rows, list(self.left_out), "training_data")
         self.columns = [name for name in self.rows if name != self.target and name not in self.left_out]
-        self.features = self._features(settings.get("featurization") or {})
+        self.features = self._select_features(settings.get("featurization") or {})
         if settings.get("test_data_size"):
-            kept, held = self._splits(1, settings["test_data_size"])[0]
+            kept, held = self._split_rows(1, settings["test_data_size"])[0]
             self.rows, self.test = self.rows.iloc[kept], self.rows.iloc[held]
 
     def new_model(self) -> Model:
@@ -79,7 +79,7 @@ class Task:
         else:
             model = Model(features, self.columns)
         used = [*self.features[0], *([self.target] if self.kind == "forecasting" else [])]
-        used += [*self.ids, *_listed(self.forecasting.get("time_column_name"))]
+        used += [*self.ids, *_as_list(self.forecasting.get("time_column_name"))]
         model.formats = {name: self.reader.formats[name] for name in used if name in self.reader.formats}
         return model
 
@@ -96,28 +96,28 @@ class Task:
         """Pairs of rows to learn from, and rows to be judged by."""
         if self.validation is not None:
             return [(self.rows, self.validation)]
-        if self.marks:
-            return [(self.rows[self.rows[name] == 1], self.rows[self.rows[name] == 0]) for name in self.marks]
+        if self.fold_columns:
+            return [(self.rows[self.rows[name] == 1], self.rows[self.rows[name] == 0]) for name in self.fold_columns]
         count = self.settings.get("n_cross_validations")
         share = self.settings.get("validation_data_size")
         if not isinstance(count, int):
             share = share or (0.1 if len(self.rows) > 20_000 and self.kind != "forecasting" else None)
             count = 1 if share else 5 if len(self.rows) < 1000 and self.kind != "forecasting" else 3
-        return [(self.rows.iloc[kept], self.rows.iloc[held]) for kept, held in self._splits(count, share)]
+        return [(self.rows.iloc[kept], self.rows.iloc[held]) for kept, held in self._split_rows(count, share)]
 
-    def _with_target(self, table: Any, name: str) -> Any:
+    def _prepare_target(self, table: Any, name: str) -> Any:
         table = table.rename(columns=str)
         time = self.forecasting.get("time_column_name")
-        require_columns(table, [self.target, *_listed(time), *self.ids], name)
+        require_columns(table, [self.target, *_as_list(time), *self.ids], name)
         table = table if table.index.is_unique and table.index.dtype.kind == "i" else table.reset_index(drop=True)
-        target = self._typed(table[self.target], name)
+        target = self._convert_column(table[self.target], name)
         if target.hasnans:
             self.notes.append(f"{name}: rows without a value of `{self.target}` are left out: {target.isna().sum()}")
         table = table[target.notna()]
         target = target.dropna().infer_objects()
         if len(table) < (MIN_ROWS if name == "training_data" else 1):
             raise UnusableRows(f"{name} has only {len(table)} rows with a `{self.target}`; AutoML needs more")
-        columns = {column: target if column == self.target else self._typed(table[column], name) for column in table}
+        columns = {column: target if column == self.target else self._convert_column(table[column], name) for column in table}
         table = pandas.DataFrame(columns).reset_index(drop=True)
         numeric = [] if self.kind == "classification" else [self.target]
         if self.weight in table:
@@ -129,9 +129,9 @@ class Task:
             table[column] = table[column].astype(float)
         if name == "training_data" and table[self.target].nunique() < 2:
             raise UnusableRows(f"`{self.target}` has the same value in all rows, so there is nothing to learn")
-        return self._in_steps(table, time, name) if time else table
+        return self._resample(table, time, name) if time else table
 
-    def _typed(self, column: Any, table: str) -> Any:
+    def _convert_column(self, column: Any, table: str) -> Any:
         """The values of a column. The training table comes first, and its formats hold for the others."""
         reader = self.reader
         name = column.name
@@ -167,7 +167,7 @@ class Task:
             return {"numeric": "number", "datetime": "datetime", "text": "string", "ignore": "string"}.get(self.named[name])
         return self.reader.types.get(name)
 
-    def _classes(self, labels: Any) -> Any:
+    def _find_classes(self, labels: Any) -> Any:
         count = labels.nunique()
         if count > max(20, len(labels) / 3):
             raise UnusableRows(f"`{self.target}` has {count} values in {len(labels)} rows; for amounts the task is regression")
@@ -181,14 +181,14 @@ class Task:
             raise UnusableRows(f"positive_label: `{self.target}` has no class `{positive}`")
         return classes
 
-    def _features(self, given: dict[str, Any]) -> tuple[dict[str, str], dict[str, dict[str, Any]], list[str]]:
+    def _select_features(self, given: dict[str, Any]) -> tuple[dict[str, str], dict[str, dict[str, Any]], list[str]]:
         named = self.named
         blocked = given.get("blocked_transformers") or []
         imputers = {name: imputer.get("parameters") or {} for imputer in given.get("imputers") or [] for name in imputer["fields"]}
         require_columns(self.rows, [*named, *imputers], "featurization")
         kinds = {}
         for name in self.columns:
-            kind = named.get(name) or ("categorical" if name in self.ids else _kind(self.rows[name], self.kind))
+            kind = named.get(name) or ("categorical" if name in self.ids else _classify_column(self.rows[name], self.kind))
             if given.get("mode") == "off" and self.kind != "forecasting" and self.rows[name].dtype.kind not in "biuf":
                 raise UnusableRows(f"featurization is off, but `{name}` has no numbers; set `featurization.mode: auto`")
             if (kind == "text" and "tf_idf" in blocked) or (
@@ -211,9 +211,9 @@ class Task:
             )
         return kinds, imputers, blocked
 
-    def _splits(self, count: int, share: float | None) -> list[tuple[Any, Any]]:
+    def _split_rows(self, count: int, share: float | None) -> list[tuple[Any, Any]]:
         if self.kind == "forecasting":
-            return self._origins(count, share)
+            return self._split_by_time(count, share)
         truth = self.truth(self.rows)
         if count > len(truth):
             raise UnusableRows(f"{len(truth)} rows are too few for {count} folds; lower `n_cross_validations`")
@@ -228,7 +228,7 @@ class Task:
         split = model_selection.StratifiedKFold if fits else model_selection.KFold
         return list(split(count, shuffle=True, random_state=0).split(truth, truth))
 
-    def _origins(self, count: int, share: float | None) -> list[tuple[Any, Any]]:
+    def _split_by_time(self, count: int, share: float | None) -> list[tuple[Any, Any]]:
         """Each fold learns from the past of each series, and is judged by the horizon that follows."""
         times = self.rows.groupby(self.ids or numpy.zeros(len(self.rows)), dropna=False)[self.forecasting["time_column_name"]]
         from_end = times.rank(ascending=False).to_numpy()
@@ -251,12 +251,12 @@ class Task:
             for end in ends
         ]
 
-    def _in_steps(self, table: Any, time: str, name: str) -> Any:
+    def _resample(self, table: Any, time: str, name: str) -> Any:
         """The table in the order of its times, with one row for each series and time."""
         if table[time].isna().any():
             raise UnusableRows(f"{name}: some rows have no `{time}`; remove them")
         how = self.forecasting.get("target_aggregate_function")
-        frequency = self._frequency()
+        frequency = self._parse_frequency()
         if how and how != "none":
             others = [column for column in table if column not in (time, *self.ids)]
             ways = {column: "mean" if pandas.api.types.is_numeric_dtype(table[column]) else "first" for column in others}
@@ -270,10 +270,10 @@ class Task:
             )
         return table.sort_values(time, kind="stable", ignore_index=True)
 
-    def _frequency(self) -> str | None:
+    def _parse_frequency(self) -> str | None:
         written = self.forecasting.get("frequency") or ""
-        letters = written.lstrip("0123456789")
-        frequency = written[: len(written) - len(letters)] + FREQUENCIES.get(letters, letters)
+        unit = written.lstrip("0123456789")
+        frequency = written[: len(written) - len(unit)] + FREQUENCIES.get(unit, unit)
         try:
             return pandas.tseries.frequencies.to_offset(frequency).freqstr if frequency else None
         except ValueError:
@@ -282,9 +282,9 @@ class Task:
     def _complete_forecasting(self) -> None:
         given = self.forecasting
         time = self.forecasting["time_column_name"]
-        series = [pandas.DatetimeIndex(part[time]) for _, part in series_of(self.rows, self.ids)]
+        series = [pandas.DatetimeIndex(part[time]) for _, part in split_series(self.rows, self.ids)]
         longest = max(series, key=len)
-        stated = self._frequency()
+        stated = self._parse_frequency()
         # With gaps pandas finds no frequency in the whole series, but in parts of it.
         parts = (longest[at : at + size] for size in (len(longest), 8, 3) for at in range(min(len(longest) - size + 1, 200)))
         found = (pandas.infer_freq(part) for part in parts if len(part) > 2)
@@ -305,7 +305,7 @@ class Task:
             given["target_rolling_window_size"] = max(given["seasonality"], 3)
         lags = given.get("target_lags", "auto")
         given["target_lags"] = (
-            sorted({1, 2, 3, given["seasonality"], 2 * given["seasonality"]}) if lags == "auto" else _listed(lags)
+            sorted({1, 2, 3, given["seasonality"], 2 * given["seasonality"]}) if lags == "auto" else _as_list(lags)
         )
         if country := given.get("country_or_region_for_holidays"):
             import holidays
@@ -315,7 +315,7 @@ class Task:
         self.notes.append(f"{len(series)} series in steps of {given['frequency']}, with a season of {given['seasonality']}")
 
 
-def _listed(value: Any) -> list[Any]:
+def _as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [] if value is None else [value]
 
 
@@ -331,7 +331,7 @@ def _counts_rows(values: Any, task: str) -> bool:
     return task != "forecasting" and (numpy.diff(numpy.unique(values)) == 1).mean() >= (0.5 if is_sorted else 0.9)
 
 
-def _kind(column: Any, task: str) -> str:
+def _classify_column(column: Any, task: str) -> str:
     """The kind of a column, or why it is of no use."""
     values = column.dropna()
     if values.empty:

@@ -167,8 +167,8 @@ class Booleans(Format):
         import pandas
 
         def truth(value: Any) -> bool | None:
-            word = re.sub(r"^([01])\.0+$", r"\1", as_text(value).lower())
-            return self.words.get(word, value if isinstance(value, bool) else self.otherwise)
+            token = re.sub(r"^([01])\.0+$", r"\1", as_text(value).lower())
+            return self.words.get(token, value if isinstance(value, bool) else self.otherwise)
 
         return pandas.Series([truth(value) for value in values], dtype=object)
 
@@ -237,7 +237,7 @@ def split_unit(text: str) -> tuple[str, str]:
     return sign.replace("(", "-") + re.sub("[ '’]", "", found["digits"]), found["currency"] + found["unit"]
 
 
-def usual_unit(cells: Cells) -> str:
+def find_common_unit(cells: Cells) -> str:
     sample = cells.column.dropna()
     texts = (as_text(value).strip() for value in sample.iloc[:: len(sample) // 1000 + 1])
     units = Counter(split_unit(text)[1] for text in texts if not is_gap(text))
@@ -268,11 +268,11 @@ class Dates(Format):
     def of(cells: Cells, preferred: str | None, advice: str) -> Dates:
         """The one order of a column. Where several fit and `preferred` is none of them, it asks with `advice`."""
         short = [found for found in map(SHORT_DATE.fullmatch, cells.texts) if found]
-        days = {order: [_day(found, order) for found in short] for order in ORDERS}
+        days = {order: [_parse_day(found, order) for found in short] for order in ORDERS}
         best = min(days, key=lambda order: days[order].count(None))
         if not any(days[best]):
             return Dates(preferred)
-        if odd := [found.string for found, day in zip(short, days[best]) if not day and _days(found)]:
+        if odd := [found.string for found, day in zip(short, days[best]) if not day and _find_possible_days(found)]:
             raise TableError(f"{cells.locate(odd)}, but other rows have {ORDERS[best]}; write all its dates in one format")
         fitting = [order for order in days if days[order].count(None) == days[best].count(None)]
         if preferred in fitting:
@@ -292,14 +292,14 @@ class Dates(Format):
 
         if self.patterns:
             texts = [value if isinstance(value, datetime.date) else as_text(value) for value in values]
-            times = _times(texts, self.patterns[0])
+            times = _parse_times(texts, self.patterns[0])
             for pattern in self.patterns[1:]:
-                times = times.fillna(_times(texts, pattern))
+                times = times.fillna(_parse_times(texts, pattern))
             if times.hasnans and times.dtype.kind == "M" and times.dt.tz is None:
                 # JSON has dates in this form, whatever the training file had.
-                times = times.fillna(_times(texts, "%Y-%m-%d"))
+                times = times.fillna(_parse_times(texts, "%Y-%m-%d"))
             return times
-        times = _times([self._unambiguous(as_text(value)) for value in values], None if pandas.__version__ < "2" else "mixed")
+        times = _parse_times([self._unambiguous(as_text(value)) for value in values], None if pandas.__version__ < "2" else "mixed")
         # Nanoseconds reach no further, and pandas gives a date without a year the year 1.
         return times.where(times.dt.year.between(1678, 2261))
 
@@ -308,7 +308,7 @@ class Dates(Format):
             return None
         if found := SHORT_DATE.fullmatch(text):
             order = self.order or ("dmy" if found["mark"] == "." else None)
-            days = {_day(found, order)} - {None} if order else _days(found)
+            days = {_parse_day(found, order)} - {None} if order else _find_possible_days(found)
             return f"{days.pop()}{found['time']}" if len(days) == 1 else None
         if re.fullmatch(r"(19|20)\d{4}", text):
             return f"{text[:4]}-{text[4:]}"
@@ -319,11 +319,11 @@ class Dates(Format):
 
 def looks_like_date(text: str) -> bool:
     if found := SHORT_DATE.fullmatch(text):
-        return bool(_days(found)) and not VERSION.fullmatch(text)
+        return bool(_find_possible_days(found)) and not VERSION.fullmatch(text)
     return CLEAR_DATE.fullmatch(text) is not None
 
 
-def _day(found: re.Match[str], order: str) -> datetime.date | None:
+def _parse_day(found: re.Match[str], order: str) -> datetime.date | None:
     parts = dict(zip(order, found.group(1, 3, 4)))
     year = int(parts["y"])
     if len(parts["y"]) == 2:
@@ -334,11 +334,11 @@ def _day(found: re.Match[str], order: str) -> datetime.date | None:
         return None
 
 
-def _days(found: re.Match[str]) -> set[datetime.date | None]:
-    return {_day(found, order) for order in ORDERS} - {None}
+def _find_possible_days(found: re.Match[str]) -> set[datetime.date | None]:
+    return {_parse_day(found, order) for order in ORDERS} - {None}
 
 
-def _times(texts: list[Any], pattern: str | None) -> Any:
+def _parse_times(texts: list[Any], pattern: str | None) -> Any:
     """Times keep their zone if all have the same, and are in UTC otherwise."""
     import pandas
 

@@ -88,13 +88,13 @@ class AMLRequest:
     def form(self) -> MultiDict:
         if self.mimetype == "application/x-www-form-urlencoded":
             return MultiDict(parse_qsl(self.data.decode(errors="replace"), keep_blank_values=True))
-        return MultiDict((name, part.read().decode(errors="replace")) for name, part in self._parts() if not part.filename)
+        return MultiDict((name, part.read().decode(errors="replace")) for name, part in self._parse_parts() if not part.filename)
 
     @property
     def files(self) -> MultiDict:
-        return MultiDict((name, part) for name, part in self._parts() if part.filename)
+        return MultiDict((name, part) for name, part in self._parse_parts() if part.filename)
 
-    def _parts(self) -> Iterable[tuple[str, Upload]]:
+    def _parse_parts(self) -> Iterable[tuple[str, Upload]]:
         if self.mimetype == "multipart/form-data":
             head = f"Content-Type: {self.content_type}\r\n\r\n".encode("latin-1")
             whole: Any = email.parser.BytesParser(policy=email.policy.HTTP).parsebytes(head + self.data)

@@ -17,7 +17,7 @@ from typing import Any, Callable, Iterator
 Record = Any
 
 
-def segments(folder: Path) -> Iterator[tuple[Path, dict[str, Any], int]]:
+def read_segments(folder: Path) -> Iterator[tuple[Path, dict[str, Any], int]]:
     """Each segment up to the first gap, with its description and the position of its rows."""
     number = 0
     while (path := folder / "segments" / str(number)).exists():
@@ -27,7 +27,7 @@ def segments(folder: Path) -> Iterator[tuple[Path, dict[str, Any], int]]:
         number += 1
 
 
-def files_below(
+def walk_files(
     folder: Path, on_error: Callable[[OSError], None] | None = None, on_link: Callable[[Path], None] | None = None
 ) -> Iterator[Path]:
     """`on_link` gets each link to a directory, since those are not followed."""
@@ -55,9 +55,9 @@ class Journal:
         self.records: dict[int, Record] = {}
         self.sizes: dict[str, int] = {}
         self.unsaved: list[tuple[Record, bytes]] = []
-        self.began = self.saved_at = time.monotonic()
+        self.start_time = self.saved_at = time.monotonic()
         (folder / "segments").mkdir(parents=True, exist_ok=True)
-        found = [head for _, head, _ in segments(folder)]
+        found = [head for _, head, _ in read_segments(folder)]
         if found and found[0]["plan"] != plan:
             print("the input has changed since the last attempt, so all mini-batches are scored again")
             shutil.rmtree(self.outputs, ignore_errors=True)
@@ -88,7 +88,7 @@ class Journal:
 
     def output_sizes(self) -> dict[str, int]:
         sizes = {}
-        for path in files_below(self.outputs):
+        for path in walk_files(self.outputs):
             try:
                 sizes[str(path.relative_to(self.outputs))] = path.lstat().st_size
             except FileNotFoundError:
@@ -103,7 +103,7 @@ class Journal:
     def is_due(self) -> bool:
         """The pause grows with the run, so that a long one has few segments and loses at most a hundredth of its time."""
         now = time.monotonic()
-        return now - self.saved_at >= max(0.2, (now - self.began) / 100)
+        return now - self.saved_at >= max(0.2, (now - self.start_time) / 100)
 
     def save(self) -> None:
         if not self.unsaved:

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 from typing import Any, Iterable
 
-from tidegate_journal import Record, files_below, segments
+from tidegate_journal import Record, read_segments, walk_files
 
 # The log names so many failed mini-batches.
 NAMED = 10
@@ -48,7 +48,7 @@ def gather_files(shards: list[Path]) -> list[str]:
     """Copies what the scripts wrote to the step's outputs. Returns warnings."""
     clashes = []
     for shard in shards:
-        for source in files_below(shard / "outputs"):
+        for source in walk_files(shard / "outputs"):
             below = source.relative_to(shard / "outputs")
             target = Path(os.environ[f"AZURE_ML_OUTPUT_{below.parts[0]}"], *below.parts[1:])
             if target.exists() and not filecmp.cmp(source, target, shallow=False):
@@ -103,7 +103,7 @@ def main() -> int:
     plans = [json.loads((shard / "shard.json").read_text()) for shard in shards]
     by_index = {}
     for shard in shards:
-        for segment, head, position in segments(shard):
+        for segment, head, position in read_segments(shard):
             for record in head["records"]:
                 # After a loss, a mini-batch that had failed has a later record too.
                 by_index[record["index"]] = {**record, "segment": segment, "position": position}

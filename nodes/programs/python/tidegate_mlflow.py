@@ -13,7 +13,7 @@ from typing import Any
 from tidegate_columns import EXACT_FLOATS, Cells, TableError, without_zone
 from tidegate_http import AMLRequest, AMLResponse
 from tidegate_script import ScriptError, describe
-from tidegate_tables import Purpose, TableReader, reader_of
+from tidegate_tables import Purpose, TableReader, find_reader
 
 FORMS = ["input_data", "dataframe_split", "dataframe_records", "inputs", "instances"]
 NEEDS_FORM = f'a table needs one of the keys {", ".join(FORMS)}, as in {{"input_data": [[1, 2], [3, 4]]}}'
@@ -37,18 +37,18 @@ RAW_COLUMNS = "tidegate_raw_columns"
 LOGGED_NOTES = 100
 
 
-def model_file(folder: str) -> Path:
+def find_model_file(folder: str) -> Path:
     found = [path for below in ["", "*"] for path in sorted(glob.glob(os.path.join(glob.escape(folder), below, "MLmodel")))]
     if not found:
         raise ScriptError("the model has no file MLmodel, so it is not MLflow's; give it a scoring script")
     return Path(found[0])
 
 
-def column_types(folder: str) -> dict[Any, str]:
+def read_column_types(folder: str) -> dict[Any, str]:
     """The types that a model declares, found without loading it."""
     import yaml  # type: ignore[import-untyped,unused-ignore]
 
-    model = yaml.safe_load(model_file(folder).read_bytes())
+    model = yaml.safe_load(find_model_file(folder).read_bytes())
     inputs = json.loads((model.get("signature") or {}).get("inputs") or "[]")
     types = {column.get("name") or at: TYPES[column["type"]] for at, column in enumerate(inputs) if column["type"] in TYPES}
     return types or (model.get("metadata") or {}).get(RAW_COLUMNS, {})
@@ -56,7 +56,7 @@ def column_types(folder: str) -> dict[Any, str]:
 
 class MlflowModel:
     def __init__(self, folder: str) -> None:
-        file = model_file(folder)
+        file = find_model_file(folder)
         try:
             import mlflow.pyfunc
         except ModuleNotFoundError as error:
@@ -65,11 +65,11 @@ class MlflowModel:
             ) from None
         self.model = mlflow.pyfunc.load_model(str(file.parent))
         self.schema = self.model.metadata.get_input_schema()
-        self.types = column_types(folder)
+        self.types = read_column_types(folder)
         # What the reader has said about the last mini-batch, or about all requests.
         self.notes: list[str] = []
 
-    def answer(self, request: AMLRequest) -> AMLResponse:
+    def respond(self, request: AMLRequest) -> AMLResponse:
         """Azure ML's `input_data` gets the predictions alone. Other requests get the answer of MLflow's own server."""
         from mlflow.exceptions import MlflowException
 
@@ -182,13 +182,13 @@ class MlflowModel:
             return image.astype(self.schema.numpy_types()[0]) if self.schema else image
         file = Path(path)
         reader = TableReader(Purpose.MODEL, self.types)
-        if not reader_of(file) or ending == ".txt" and not self.types:
+        if not find_reader(file) or ending == ".txt" and not self.types:
             raise ScriptError(f"without a scoring script, only tables and images are read, not {file.name}")
         cells = reader.read_file(file)
         self.notes += reader.notes
         reader.notes.clear()
         try:
-            table = self.fit(reader.typed(cells, guesses=reader_of(file) != "read_parquet"))
+            table = self.fit(reader.typed(cells, guesses=find_reader(file) != "read_parquet"))
         except TableError as error:
             raise ScriptError(f"{file.name}: {error}") from None
         self.notes += [f"{file.name}: {note}" for note in reader.notes]

@@ -7,22 +7,22 @@ from pathlib import Path
 from typing import Any
 
 from tidegate_columns import Booleans, Dates, TableError, holds_text
-from tidegate_tables import READERS, Purpose, TableReader, reader_of
+from tidegate_tables import READERS, Purpose, TableReader, find_reader
 
 STEPS = ("keep_columns", "drop_columns", "convert_column_types", "skip", "take", "take_random_sample")
 
 
-def table_files(folder: Path) -> list[Path]:
+def list_table_files(folder: Path) -> list[Path]:
     """The files that the `paths` of a folder's MLTable name."""
     found: list[Path] = []
-    for entry in _definition(folder).get("paths") or []:
+    for entry in _read_definition(folder).get("paths") or []:
         if not isinstance(entry, dict) or len(entry) != 1 or not set(entry) <= {"file", "folder", "pattern"}:
             raise TableError(f"MLTable: each entry of `paths` must be `file:`, `folder:` or `pattern:`, not {entry!r}")
         kind, written = next((key, str(value)) for key, value in entry.items())
         if "://" in written or written.startswith("/") or ".." in Path(written).parts:
             raise TableError(f"MLTable: `{written}` is outside of its folder, which is all that a run gets; move the data there")
         matches = glob.glob(f"{glob.escape(str(folder))}/{written}", recursive=True) if kind == "pattern" else [folder / written]
-        files = [file for match in sorted(map(Path, matches)) for file in _files(match)]
+        files = [file for match in sorted(map(Path, matches)) for file in _list_files(match)]
         if not files:
             raise TableError(f"MLTable: there is no file at `{written}`; check the path, and that no ignore file leaves it out")
         found += files
@@ -37,12 +37,12 @@ def read_table(path: Path, reader: TableReader | None = None) -> Any:
     if path.name == "MLTable":
         path = path.parent
     if (path / "MLTable").is_file():
-        files = table_files(path)
-        steps = [_step(step) for step in _definition(path).get("transformations") or []]
+        files = list_table_files(path)
+        steps = [_step(step) for step in _read_definition(path).get("transformations") or []]
     else:
-        files = [file for file in _files(path) if file == path or reader_of(file, READERS)]
+        files = [file for file in _list_files(path) if file == path or find_reader(file, READERS)]
         steps = []
-        files = files or [file for file in _files(path) if file.suffix.lower() == ".xlsx"]
+        files = files or [file for file in _list_files(path) if file.suffix.lower() == ".xlsx"]
     if not files:
         raise TableError(f"{path.name} has no MLTable file, and no file that ends with {', '.join(READERS)} or .xlsx")
     kind, given = steps.pop(0) if steps and steps[0][0] in READERS.values() else (None, None)
@@ -51,25 +51,25 @@ def read_table(path: Path, reader: TableReader | None = None) -> Any:
     for name, settings in steps:
         if name == "convert_column_types":
             # They stay text until their step.
-            declared = {column: "string" for change in settings for column in _names(change.get("columns"))}
+            declared = {column: "string" for change in settings for column in _parse_names(change.get("columns"))}
             reader.types = {**declared, **reader.types}
             reader.names.update(declared)
         elif name in ("keep_columns", "drop_columns"):
-            reader.names.update(_names(settings))
-    table = _joined(path, files, kind, options, reader)
+            reader.names.update(_parse_names(settings))
+    table = _join_files(path, files, kind, options, reader)
     for name, settings in steps:
         table = _transform(table, name, settings, reader)
     if options.get("infer_column_types") is False:
         reader.types = {**dict.fromkeys(table.columns, "string"), **reader.types}
     if reader.purpose is Purpose.TRAINING:
         return table
-    table = reader.typed(table, guesses=any((kind or reader_of(file)) != "read_parquet" for file in files))
+    table = reader.typed(table, guesses=any((kind or find_reader(file)) != "read_parquet" for file in files))
     if options.get("empty_as_string"):
         table = table.fillna({name: "" for name in table if holds_text(table[name])})
     return table.reset_index(drop=True)
 
 
-def _joined(path: Path, files: list[Path], kind: str | None, options: dict[str, Any], reader: TableReader) -> Any:
+def _join_files(path: Path, files: list[Path], kind: str | None, options: dict[str, Any], reader: TableReader) -> Any:
     """Files are joined before their text is converted, so a column has one type in all of them."""
     import pandas
 
@@ -98,7 +98,7 @@ def require_columns(table: Any, names: list[str], what: str) -> None:
         raise TableError(f"{what}: there is no column `{name}`. The columns are {listed}; {advice}")
 
 
-def _definition(folder: Path) -> dict[str, Any]:
+def _read_definition(folder: Path) -> dict[str, Any]:
     import yaml  # type: ignore[import-untyped,unused-ignore]
 
     try:
@@ -110,14 +110,14 @@ def _definition(folder: Path) -> dict[str, Any]:
     return definition
 
 
-def _files(path: Path) -> list[Path]:
+def _list_files(path: Path) -> list[Path]:
     if not path.is_dir():
         return [path] if path.is_file() else []
     below = (file for file in path.rglob("*") if file.is_file() and file.name not in ("MLTable", "_SUCCESS"))
     return sorted(file for file in below if not any(part.startswith(".") for part in file.relative_to(path).parts))
 
 
-def _names(written: Any) -> list[str]:
+def _parse_names(written: Any) -> list[str]:
     return [str(name) for name in (written if isinstance(written, list) else [written])]
 
 
@@ -134,8 +134,8 @@ def _step(step: Any) -> tuple[str, Any]:
 
 def _transform(table: Any, name: str, options: Any, reader: TableReader) -> Any:
     if name in ("keep_columns", "drop_columns"):
-        require_columns(table, _names(options), f"MLTable: {name}")
-        return table[_names(options)] if name == "keep_columns" else table.drop(columns=_names(options))
+        require_columns(table, _parse_names(options), f"MLTable: {name}")
+        return table[_parse_names(options)] if name == "keep_columns" else table.drop(columns=_parse_names(options))
     try:
         if name == "skip":
             return table.iloc[int(options) :]
@@ -147,16 +147,16 @@ def _transform(table: Any, name: str, options: Any, reader: TableReader) -> Any:
         if name != "convert_column_types":
             raise ValueError("it must be the first transformation")
         for change in options:
-            require_columns(table, _names(change["columns"]), f"MLTable: {name}")
-            for column in _names(change["columns"]):
-                table = table.assign(**{column: _converted(table[column], change["column_type"], reader)})
+            require_columns(table, _parse_names(change["columns"]), f"MLTable: {name}")
+            for column in _parse_names(change["columns"]):
+                table = table.assign(**{column: _convert_column(table[column], change["column_type"], reader)})
         return table
     except (KeyError, TypeError, ValueError) as error:
         raise TableError(f"MLTable: {name}: {'it lacks ' if isinstance(error, KeyError) else ''}{error}") from None
 
 
-def _converted(column: Any, kind: Any, reader: TableReader) -> Any:
-    kind, options = _only(kind)
+def _convert_column(column: Any, kind: Any, reader: TableReader) -> Any:
+    kind, options = _split_type(kind)
     if kind == "string":
         return column.astype(object).map(str, na_action="ignore")
     if kind in ("int", "float"):
@@ -164,17 +164,17 @@ def _converted(column: Any, kind: Any, reader: TableReader) -> Any:
         return numbers.astype(float) if kind == "float" else numbers
     if kind == "datetime":
         if "formats" in options:
-            return reader.convert(column, Dates(patterns=tuple(_names(options["formats"]))))
+            return reader.convert(column, Dates(patterns=tuple(_parse_names(options["formats"]))))
         # A short validation table may not show the order that the training table has.
         return reader.convert(column, reader.formats.get(column.name, "datetime"))
     if kind == "boolean":
-        words = {word.lower(): True for word in _names(options.get("true_values", ["true", "1"]))}
-        words.update({word.lower(): False for word in _names(options.get("false_values", ["false", "0"]))})
+        booleans = {token.lower(): True for token in _parse_names(options.get("true_values", ["true", "1"]))}
+        booleans.update({token.lower(): False for token in _parse_names(options.get("false_values", ["false", "0"]))})
         otherwise = {"true": True, "false": False}.get(str(options.get("mismatch_as")).lower())
-        return reader.convert(column.astype(object).fillna(""), Booleans(words, otherwise))
+        return reader.convert(column.astype(object).fillna(""), Booleans(booleans, otherwise))
     raise ValueError(f"the type `{kind}` is not supported; the types are string, int, float, boolean and datetime")
 
 
-def _only(kind: Any) -> tuple[str, Any]:
+def _split_type(kind: Any) -> tuple[str, Any]:
     """A type is a word, or a map from that word to its options."""
     return next((str(key), value or {}) for key, value in kind.items()) if isinstance(kind, dict) and kind else (str(kind), {})

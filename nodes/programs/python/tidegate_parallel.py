@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any
 
 from tidegate_columns import TableError
-from tidegate_journal import Journal, files_below
+from tidegate_journal import Journal, walk_files
 from tidegate_merge import Totals
-from tidegate_mlflow import column_types
-from tidegate_mltable import read_table, table_files
+from tidegate_mlflow import read_column_types
+from tidegate_mltable import list_table_files, read_table
 from tidegate_script import ScriptError, describe, offer_model
 from tidegate_tables import Purpose, TableReader
 
@@ -54,7 +54,9 @@ class Plan:
             size = options.size
             values: Any = ([self.folder_value(path, key) for key in keys] for path in self.files)
         else:
-            reader = TableReader() if options.script else TableReader(Purpose.MODEL, column_types(os.environ["AZUREML_MODEL_DIR"]))
+            reader = (
+                TableReader() if options.script else TableReader(Purpose.MODEL, read_column_types(os.environ["AZUREML_MODEL_DIR"]))
+            )
             table = self.table = read_table(self.root, reader)
             self.notes = reader.notes
             for note in self.notes:
@@ -79,11 +81,11 @@ class Plan:
 
     def list_files(self) -> list[Path]:
         if (self.root / "MLTable").is_file():
-            return table_files(self.root)
+            return list_table_files(self.root)
         if not self.root.is_dir():
             return [self.root]
         links: list[Path] = []
-        files = list(files_below(self.root, self.report_unlisted, links.append))
+        files = list(walk_files(self.root, self.report_unlisted, links.append))
         if links:
             more = f" and {len(links) - 1} more" if len(links) > 1 else ""
             self.notes.append(f"links to directories are not followed, so the files in {self.name(links[0])}{more} are skipped")
@@ -232,13 +234,13 @@ class Shard:
                 worker.since = time.monotonic()
         wait([worker.connection for worker in self.workers], 0.1)
         for worker in self.workers:
-            answer = worker.receive(self.options.timeout)
-            if answer is None or self.is_stopped and "error" in answer:
+            reply = worker.receive(self.options.timeout)
+            if reply is None or self.is_stopped and "error" in reply:
                 continue
-            if not worker.is_ready and "error" in answer:
-                raise ScriptError(f"the script could not start:\n{answer['error'].rstrip()}")
+            if not worker.is_ready and "error" in reply:
+                raise ScriptError(f"the script could not start:\n{reply['error'].rstrip()}")
             if worker.index is not None:
-                self.note(worker.index, answer)
+                self.note(worker.index, reply)
             worker.is_ready = True
             worker.index = None
         self.workers = [worker for worker in self.workers if not worker.connection.closed]
@@ -250,30 +252,30 @@ class Shard:
         if excess := self.totals.excess(self.limits, len(self.plan.batches)):
             raise ScriptError(f"{excess}; {self.totals} so far")
 
-    def note(self, index: int, answer: dict[str, Any]) -> None:
+    def note(self, index: int, reply: dict[str, Any]) -> None:
         positions, partition = self.plan.batches[index]
         record: dict[str, Any] = {"index": index, "read": len(positions), "scored": 0}
-        if "error" in answer:
+        if "error" in reply:
             self.tries[index] += 1
             names = self.plan.item_names(index)
-            line = answer["error"].splitlines()[-1]
+            line = reply["error"].splitlines()[-1]
             what = f"mini-batch {index} ({names[0]}{', ...' if len(names) > 1 else ''}) failed in try {self.tries[index]}"
-            print(f"{what}: {answer['error'].rstrip() if sum(self.tries.values()) <= TRACEBACKS else line}", file=sys.stderr)
+            print(f"{what}: {reply['error'].rstrip() if sum(self.tries.values()) <= TRACEBACKS else line}", file=sys.stderr)
             if self.tries[index] <= self.options.retries:
                 self.waiting.append(index)
                 return
             record["error"] = line
         else:
             # The rows for a partition, such as a forecast, do not stand for its items one by one.
-            record["scored"] = len(positions) if partition else min(answer["count"], len(positions))
-            record["returned"] = answer["count"]
-            if answer.get("notes"):
-                record["notes"] = answer["notes"]
-            if self.limits["header"] and answer.get("header"):
-                record["header"] = answer["header"]
+            record["scored"] = len(positions) if partition else min(reply["count"], len(positions))
+            record["returned"] = reply["count"]
+            if reply.get("notes"):
+                record["notes"] = reply["notes"]
+            if self.limits["header"] and reply.get("header"):
+                record["header"] = reply["header"]
         if record["scored"] < record["read"]:
             record["items"] = self.plan.item_names(index)
-        self.journal.add(record, answer.get("rows", b""))
+        self.journal.add(record, reply.get("rows", b""))
         self.totals.add(record)
 
     def shut_down(self) -> None:

@@ -33,7 +33,7 @@ class Refusal(Exception):
     """A status, and its message."""
 
 
-def error_answer(status: int, message: str, script_failed: bool = False) -> AMLResponse:
+def error_response(status: int, message: str, script_failed: bool = False) -> AMLResponse:
     return AMLResponse({"message": message}, status, json_str=True, run_function_failed=script_failed)
 
 
@@ -58,7 +58,7 @@ class Script:
         self.has_schema = schemas is not None and schemas.is_schema_decorated(self.run)
         getattr(module, "init", lambda: None)()
 
-    def answer(self, request: AMLRequest) -> Any:
+    def respond(self, request: AMLRequest) -> Any:
         named: dict[str, Any] = {}
         if self.wants_headers:
             named["request_headers"] = {name.title(): value for name, value in request.headers.items()}
@@ -118,10 +118,10 @@ class Server(socketserver.ThreadingTCPServer):
     daemon_threads = allow_reuse_address = True
     request_queue_size = 1024
 
-    def __init__(self, options: argparse.Namespace, answer: Callable[[AMLRequest], Any]) -> None:
+    def __init__(self, options: argparse.Namespace, respond: Callable[[AMLRequest], Any]) -> None:
         super().__init__((options.host, options.port), Connection)
         self.options = options
-        self.answer = answer
+        self.respond = respond
         self.calls: queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = queue.SimpleQueue()
         self.open: set[Connection] = set()
         self.is_stopping = False
@@ -160,7 +160,7 @@ class Connection(BaseHTTPRequestHandler):
         except Refusal as refusal:
             # The rest of the body is unread.
             self.close_connection = True
-            response = error_answer(*refusal.args)
+            response = error_response(*refusal.args)
         except BaseException:
             self.server.open.discard(self)
             raise
@@ -199,9 +199,9 @@ class Connection(BaseHTTPRequestHandler):
     def route(self, request: AMLRequest) -> AMLResponse | None:
         """`None` if the answer has been streamed."""
         if request.path not in ("/", "/score", "/invocations"):
-            return error_answer(404, "The requested URL was not found on the server. Requests go to /score.")
+            return error_response(404, "The requested URL was not found on the server. Requests go to /score.")
         if request.method not in ("GET", "HEAD", "OPTIONS") and (request.method != "POST" or request.path == "/"):
-            return error_answer(405, "The method is not allowed for the requested URL.")
+            return error_response(405, "The method is not allowed for the requested URL.")
         if request.path == "/":
             return AMLResponse("Healthy", 200)
         result: Future[AMLResponse | None] = Future()
@@ -210,42 +210,42 @@ class Connection(BaseHTTPRequestHandler):
 
     def score(self, request: AMLRequest) -> AMLResponse | None:
         flask = self.server.flask
-        began = time.perf_counter()
+        start_time = time.perf_counter()
         with flask.request_context(request.environ()) if flask else contextlib.nullcontext():
             try:
-                response = as_response(self.server.answer(request))
-                response.headers["x-ms-run-fn-exec-ms"] = f"{(time.perf_counter() - began) * 1000:.3f}"
+                response = as_response(self.server.respond(request))
+                response.headers["x-ms-run-fn-exec-ms"] = f"{(time.perf_counter() - start_time) * 1000:.3f}"
                 if response.status_code >= 500:
                     del response.headers["x-ms-run-function-failed"]
                     response.headers["x-ms-run-function-failed"] = "True"
                 if isinstance(response.data, (bytes, bytearray)):
                     return response
-                pieces = iter(response.data)
+                chunks = iter(response.data)
             except Refusal as refusal:
-                return error_answer(*refusal.args)
+                return error_response(*refusal.args)
             except (Exception, SystemExit) as error:
                 sys.stderr.write(describe(error))
-                return error_answer(500, SCRIPT_FAILED, script_failed=True)
-            self.stream(response, pieces)
+                return error_response(500, SCRIPT_FAILED, script_failed=True)
+            self.stream(response, chunks)
             return None
 
-    def stream(self, response: AMLResponse, pieces: Iterator[Any]) -> None:
+    def stream(self, response: AMLResponse, chunks: Iterator[Any]) -> None:
         try:
             self.wfile.write(self.head(response, "Transfer-Encoding: chunked"))
             if self.command == "HEAD":
                 return
-            for piece in pieces:
-                if not isinstance(piece, bytes):
-                    piece = (piece if isinstance(piece, str) else json.dumps(piece) + "\n").encode()
-                if piece:
-                    self.wfile.write(b"%x\r\n%s\r\n" % (len(piece), piece))
+            for chunk in chunks:
+                if not isinstance(chunk, bytes):
+                    chunk = (chunk if isinstance(chunk, str) else json.dumps(chunk) + "\n").encode()
+                if chunk:
+                    self.wfile.write(b"%x\r\n%s\r\n" % (len(chunk), chunk))
             self.wfile.write(b"0\r\n\r\n")
         except (Exception, SystemExit) as error:
             # Without the last chunk, the caller knows that the answer is incomplete.
             self.close_connection = True
             sys.stderr.write("an answer was not streamed to its end\n" + describe(error))
         finally:
-            getattr(pieces, "close", lambda: None)()
+            getattr(chunks, "close", lambda: None)()
 
     def head(self, response: AMLResponse, framing: str) -> bytes:
         request_id = self.headers["x-request-id"] or str(uuid.uuid4())
@@ -275,12 +275,12 @@ def load(options: argparse.Namespace) -> Callable[[AMLRequest], Any]:
     if options.script:
         # A script that parses arguments must not see ours.
         sys.argv = [options.script]
-        return Script(load_script(options.script)).answer
+        return Script(load_script(options.script)).respond
     if not options.model:
         raise ScriptError("give --script, or an MLflow model as --model")
     from tidegate_mlflow import MlflowModel
 
-    return MlflowModel(options.model).answer
+    return MlflowModel(options.model).respond
 
 
 def main() -> int:
@@ -295,11 +295,11 @@ def main() -> int:
     parser.add_argument("--max-body", type=int, default=100 << 20, help="in bytes")
     options = parser.parse_args()
     try:
-        answer = load(options)
+        respond = load(options)
     except (Exception, SystemExit) as error:
         sys.stderr.write(describe(error))
         return INIT_FAILED
-    server = Server(options, answer)
+    server = Server(options, respond)
     signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.stop).start())
     for target in [server.serve_forever] + [server.work] * (options.concurrency - 1):
         threading.Thread(target=target, daemon=True).start()

@@ -20,7 +20,7 @@ from tidegate_columns import TableError, is_gap, whole_numbers
 DELIMITERS = (";", "\t", "|", ",")
 # Azure's names of encodings, where Python has another one or the file may begin with a byte order mark.
 ENCODINGS = {"utf8bom": "utf-8", "ascii": "utf-8", "iso88591": "latin-1", "windows1252": "cp1252"}
-MARKS = {codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF32_BE: "utf-32", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
+BOMS = {codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF32_BE: "utf-32", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
 # So many lines decide the layout.
 HEAD_LINES = 50
 LINE = re.compile(rb"[^\r\n]+(?:\r\n?|\n)?|\r\n?|\n")
@@ -34,7 +34,7 @@ Note = Callable[[str], None]
 def as_utf8(data: bytes, encoding: str | None, note: Note) -> bytes:
     if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0")):
         raise TableError("it is a workbook or an archive, not text; save it as CSV, or as a file that ends with .xlsx")
-    encoding = encoding or next((name for mark, name in MARKS.items() if data.startswith(mark)), None)
+    encoding = encoding or next((name for bom, name in BOMS.items() if data.startswith(bom)), None)
     if not encoding and 0 in data[:2]:
         encoding = "utf-16-le" if data[0] else "utf-16-be"
     if not encoding and data.isascii():
@@ -58,17 +58,17 @@ class Layout:
         self.start = hint.end() if hint else 0
         lines = [line[0] for line in itertools.islice(LINE.finditer(data, self.start), HEAD_LINES)]
         delimiter = delimiter or (hint[1].decode() if hint else None)
-        split = {mark: _records(lines, mark) for mark in (*DELIMITERS, delimiter or ",")}
+        split = {candidate: _parse_records(lines, candidate) for candidate in (*DELIMITERS, delimiter or ",")}
         if not all(split.values()):
             raise TableError("it is empty")
-        rows = {mark: list(records.values()) for mark, records in split.items()}
-        titles = {mark: _title_rows(found, names) if may_have_title else 0 for mark, found in rows.items()}
+        rows = {candidate: list(records.values()) for candidate, records in split.items()}
+        titles = {candidate: _count_title_rows(found, names) if may_have_title else 0 for candidate, found in rows.items()}
 
-        def fitness(mark: str) -> tuple[Any, ...]:
-            header, *body = rows[mark][titles[mark] :]
+        def fitness(candidate: str) -> tuple[Any, ...]:
+            header, *body = rows[candidate][titles[candidate] :]
             is_even = len(header) > 1 and len(header) == statistics.mode(map(len, body or [header]))
             known = sum(name in names or name.strip() in names for name in header)
-            return known, is_even, -titles[mark], len(header), len(header) == 1 and mark == ","
+            return known, is_even, -titles[candidate], len(header), len(header) == 1 and candidate == ","
 
         likely = max(DELIMITERS, key=fitness)
         self.delimiter = delimiter or likely
@@ -80,7 +80,7 @@ class Layout:
         self.start += sum(map(len, lines[: list(split[self.delimiter])[skipped]]))
 
 
-def _records(lines: list[bytes], delimiter: str) -> dict[int, list[str]]:
+def _parse_records(lines: list[bytes], delimiter: str) -> dict[int, list[str]]:
     """The rows that are not blank, by their first line."""
     # A cell may hold a whole document.
     csv.field_size_limit(2**31 - 1)
@@ -94,7 +94,7 @@ def _records(lines: list[bytes], delimiter: str) -> dict[int, list[str]]:
     return records
 
 
-def _title_rows(rows: list[list[str]], names: Container[str]) -> int:
+def _count_title_rows(rows: list[list[str]], names: Container[str]) -> int:
     """Counts the half-empty rows above a row of names. Figures below it, or a known name, tell that row from data."""
     filled = [[cell.strip() for cell in row if cell.strip()] for row in rows]
     half = (max(map(len, filled)) + 1) // 2
@@ -123,13 +123,13 @@ def sheet_as_csv(file: Path, note: Note) -> bytes:
             note(f"only the first of its {len(sheets)} sheets is read, `{sheets[0].title}`")
         # Some programs state a wrong size, which would cut the table short.
         sheets[0].reset_dimensions()
-        rows = [[_shown(cell) for cell in row] for row in sheets[0].iter_rows()]
+        rows = [[_format_cell(cell) for cell in row] for row in sheets[0].iter_rows()]
     width = max(map(len, rows), default=0)
     csv.writer(text).writerows(row + [None] * (width - len(row)) for row in rows)
     return text.getvalue().encode()
 
 
-def _shown(cell: Any) -> Any:
+def _format_cell(cell: Any) -> Any:
     """Excel stores the postcode 02134 as 2134 with the format 00000."""
     is_padded = type(cell.value) is int and re.fullmatch("00+", cell.number_format or "")
     return str(cell.value).zfill(len(cell.number_format)) if is_padded else cell.value

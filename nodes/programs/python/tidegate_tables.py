@@ -25,10 +25,10 @@ from tidegate_columns import (
     Numbers,
     TableError,
     decimal_marks,
+    find_common_unit,
     holds_text,
     looks_like_date,
     trimmed,
-    usual_unit,
 )
 from tidegate_table_files import HEAD_LINES, Layout, Note, as_utf8, read_json_lines, read_parquet, sheet_as_csv
 
@@ -60,7 +60,7 @@ class Purpose(enum.Enum):
     REQUEST = enum.auto()
 
 
-def reader_of(file: Path, readers: dict[str, str] | None = None) -> str | None:
+def find_reader(file: Path, readers: dict[str, str] | None = None) -> str | None:
     ending = Path(file.stem if file.suffix == ".gz" else file.name).suffix.lower()
     return (readers or {**READERS, **OTHER_READERS}).get(ending)
 
@@ -83,7 +83,7 @@ class TableReader:
         self.notes: list[str] = []
         self.delimiter = ","
         # The decimal marks that the first rows leave no doubt about.
-        self.marks: set[str] = set()
+        self.known_decimal_marks: set[str] = set()
 
     def read_file(self, file: Path, reader: str | None = None, options: dict[str, Any] | None = None) -> Any:
         """The cells of a file. `reader` and `options` are those of an MLTable."""
@@ -91,14 +91,14 @@ class TableReader:
         def note(text: str) -> None:
             self.notes.append(f"{file.name}: {text}")
 
-        reader = reader or reader_of(file)
+        reader = reader or find_reader(file)
         options = options or {}
         try:
             if reader == "read_parquet":
                 return read_parquet(file)
             if file.suffix.lower() == ".xlsx":
                 return self.read_text(sheet_as_csv(file, note), dict(options, delimiter=",", encoding="utf8"), note)
-            data = _content(file)
+            data = _read_content(file)
             if reader == "read_json_lines":
                 return read_json_lines(as_utf8(data, options.get("encoding"), note))
             return self.read_text(data, options, note)
@@ -121,7 +121,7 @@ class TableReader:
         header = layout.rows[0]
         if self.delimiter != ",":
             found = (decimal_marks([cell.strip()]) for row in layout.rows for cell in row)
-            self.marks.update(marks[0] for marks in found if len(marks) == 1)
+            self.known_decimal_marks.update(marks[0] for marks in found if len(marks) == 1)
         names = None if has_header else options.get("names") or [f"Column{at + 1}" for at in range(len(header))]
         # Earlier versions round the last digits of a fraction wrongly, unless they are told not to.
         is_inexact = pandas.__version__ < "3.1"
@@ -131,7 +131,7 @@ class TableReader:
             stream,
             sep=self.delimiter,
             names=names,
-            dtype=dict.fromkeys(self._text_columns(layout, names or header, options, note), str),
+            dtype=dict.fromkeys(self._find_text_columns(layout, names or header, options, note), str),
             skipinitialspace=len(header) > 1 and all(name[:1] == " " and self._name(name) != name for name in header[1:]),
             keep_default_na=self.is_like_mlflow,
             na_values=[""],
@@ -145,13 +145,13 @@ class TableReader:
             table.columns = renamed
         if spaced := [name for name in table.columns if name != name.strip() and name not in self.names]:
             note(f"the name of the column {spaced[0]!r} has spaces around it")
-        return table if keeps_rows else self._data_rows(table, note)
+        return table if keeps_rows else self._select_data_rows(table, note)
 
     def _name(self, written: str) -> str:
         is_wanted = self.purpose is Purpose.TRAINING or trimmed(written) in self.names
         return trimmed(written) if is_wanted and written not in self.names else written
 
-    def _text_columns(self, layout: Layout, names: list[str], options: dict[str, Any], note: Note) -> Iterable[int]:
+    def _find_text_columns(self, layout: Layout, names: list[str], options: dict[str, Any], note: Note) -> Iterable[int]:
         """The other columns are left to pandas, which is much faster, and gives text too if a cell is no number."""
         for at, name in enumerate(names):
             declared = self.types.get(self._name(name), self.types.get(at))
@@ -167,7 +167,7 @@ class TableReader:
             elif not _are_measurements(head):
                 yield at
 
-    def _data_rows(self, table: Any, note: Note) -> Any:
+    def _select_data_rows(self, table: Any, note: Note) -> Any:
         """In scoring, only empty rows at the end are dropped, so that results stay beside their rows."""
         is_training = self.purpose is Purpose.TRAINING
         is_filled = table.notna().any(axis=1)
@@ -211,7 +211,7 @@ class TableReader:
                 place = cells.locate(text for text in cells.texts if decimal_marks([text]))
                 self.notes.append(f"{place}, which can be read in two ways; the decimal mark of the training table is taken")
             return column
-        form = self._format(cells, wanted) if isinstance(wanted, str) else wanted
+        form = self._choose_format(cells, wanted) if isinstance(wanted, str) else wanted
         values, wrong = form.read(cells)
         if self.purpose is Purpose.REQUEST:
             wrong += cells.gaps
@@ -223,7 +223,7 @@ class TableReader:
     def guess(self, column: Any, is_feature: bool = False) -> Any:
         """The column in the type that its text has. Only a feature may be dates, have a unit, or lose a few stray words."""
         cells = Cells(column)
-        form = self._likely_format(cells, is_feature)
+        form = self._guess_format(cells, is_feature)
         if form:
             values, wrong = form.read(cells)
             if wrong and not (is_feature and _are_few(cells, wrong)):
@@ -233,7 +233,7 @@ class TableReader:
                 if is_feature:
                     self.notes.append(f"{cells.locate(altered)}, which would lose a digit as a number, so the column stays text")
             else:
-                if twins := _padded_twins(cells.texts):
+                if twins := _find_padded_twins(cells.texts):
                     self.notes.append(
                         f"{cells.locate(twins[:1])}, which is read as the same number as {twins[0][:-1]!r};"
                         " if they differ, give the column the type `string` in an MLTable file"
@@ -242,23 +242,23 @@ class TableReader:
                 return values
         return self.convert(column, "string") if self.purpose is Purpose.TRAINING else column
 
-    def _likely_format(self, cells: Cells, is_feature: bool) -> Format | None:
+    def _guess_format(self, cells: Cells, is_feature: bool) -> Format | None:
         if cells.texts and all(text.lower() in ("true", "false") for text in cells.texts):
             return Booleans()
         sample = cells.texts[:: len(cells.texts) // SAMPLE + 1]
         if is_feature and any(map(looks_like_date, sample)):
             others = [text for text in cells.texts if not looks_like_date(text)]
             if _are_few(cells, others):
-                return self._format(cells, "datetime")
+                return self._choose_format(cells, "datetime")
             if cells.share(others) < 0.5:
                 self.notes.append(f"{cells.locate(others)}, which is not a date, so the column stays text")
-        unit = usual_unit(cells) if is_feature else None
+        unit = find_common_unit(cells) if is_feature else None
         has_numbers = any(Numbers(mark, unit).number(text) is not None for text in sample for mark in ".,")
         if has_numbers or any(isinstance(value, (int, float)) for value in cells.values):
-            return Numbers(self._decimal_mark(cells), unit)
+            return Numbers(self._choose_decimal_mark(cells), unit)
         return None
 
-    def _format(self, cells: Cells, kind: str) -> Format:
+    def _choose_format(self, cells: Cells, kind: str) -> Format:
         is_training = self.purpose is Purpose.TRAINING
         if kind == "datetime":
             advice = "write the dates as 2024-01-31"
@@ -269,10 +269,10 @@ class TableReader:
             return Dates.of(cells, self.date_order, advice)
         if kind in ("integer", "number"):
             # Another model may have learnt `5%` as 0.05, so a unit is not dropped for it.
-            return Numbers(self._decimal_mark(cells), usual_unit(cells) if is_training else "")
+            return Numbers(self._choose_decimal_mark(cells), find_common_unit(cells) if is_training else "")
         return Booleans() if kind == "boolean" else Labels.of(cells)
 
-    def _decimal_mark(self, cells: Cells) -> str:
+    def _choose_decimal_mark(self, cells: Cells) -> str:
         has_commas = any("," in text for text in cells.texts)
         if not has_commas and self.delimiter == ",":
             return "."
@@ -281,13 +281,13 @@ class TableReader:
         marks = decimal_marks(cells.texts)
         if len(marks) == 1:
             return marks[0]
-        if len(self.marks) == 1:
-            mark = next(iter(self.marks))
+        if len(self.known_decimal_marks) == 1:
+            mark = next(iter(self.known_decimal_marks))
         else:
             mark = "," if self.delimiter == ";" and has_commas else "."
-        if marks and (has_commas or mark == "," or self.delimiter == ";" and self.marks != {"."}):
+        if marks and (has_commas or mark == "," or self.delimiter == ";" and self.known_decimal_marks != {"."}):
             place = cells.locate([next(text for text in cells.texts if decimal_marks([text]))])
-            if self.purpose is Purpose.REQUEST and has_commas and len(self.marks) != 1:
+            if self.purpose is Purpose.REQUEST and has_commas and len(self.known_decimal_marks) != 1:
                 raise TableError(f"{place}, whose comma can be a decimal mark or separate thousands; write it without a comma")
             self.notes.append(f"{place}, which can be read in two ways; {mark!r} is taken as the decimal mark")
         return mark
@@ -322,12 +322,12 @@ def _ends_with_its_sum(column: Any) -> bool:
 
 
 def _are_measurements(head: list[str]) -> bool:
-    if any(map(CODE.fullmatch, head)) or _padded_twins(head):
+    if any(map(CODE.fullmatch, head)) or _find_padded_twins(head):
         return False
     return sum(1 for cell in head if MEASUREMENT.fullmatch(cell)) >= HEAD_LINES / 2
 
 
-def _padded_twins(texts: list[str]) -> list[str]:
+def _find_padded_twins(texts: list[str]) -> list[str]:
     """Such as `3.10` beside `3.1`, which are one amount, but two versions."""
     known = set(texts)
     return [text for text in texts if text.endswith("0") and text[:-1] in known and re.fullmatch(r"\d+\.[1-9]\d*", text)]
@@ -339,7 +339,7 @@ def _has_more_fields(layout: Layout, table: Any) -> bool:
     return len(row) > table.shape[1] and row[0].strip() == "0" and not any('"' in cell for cell in row)
 
 
-def _content(file: Path) -> bytes:
+def _read_content(file: Path) -> bytes:
     if file.suffix == ".gz":
         return gzip.decompress(file.read_bytes())
     if file.suffix in (".bz2", ".xz", ".zip", ".zst"):

@@ -113,8 +113,8 @@ class ParentClient(Client):
     def _offer(self) -> bool:
         """Whether a child has started."""
         try:
-            answer = self.request("POST", f"/runs/{self.name}/lend")
-            for child in answer["deadlocked"]:
+            response = self.request("POST", f"/runs/{self.name}/lend")
+            for child in response["deadlocked"]:
                 log.warning("the call %s is cancelled: %s", child, DEADLOCK)
                 self.deadlocked.add(child)
                 self.run(child).cancel()
@@ -123,7 +123,7 @@ class ParentClient(Client):
             if isinstance(error, Refused):
                 _warn_once(f"this run cannot lend its place to its calls, so the pool needs room for both: {error}")
             return False
-        return bool(answer["started"])
+        return bool(response["started"])
 
 
 class ChildRun(Run):

@@ -35,7 +35,7 @@ OWN_INPUTS = 100
 WATCHERS = 8
 
 
-def _inputs(requests: Sequence[Request]) -> dict[str, Part]:
+def _build_inputs(requests: Sequence[Request]) -> dict[str, Part]:
     bodies = [request.seal() for request in requests]
     index = bytearray()
     at = len(requests) * INDEX_ENTRY.size
@@ -69,7 +69,7 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
         inherited, options = client.for_child(options)
 
     def start() -> Run:
-        job, given = prepare(client, options, start_command("call", name_of(function)), _inputs(requests))
+        job, given = prepare(client, options, start_command("call", name_of(function)), _build_inputs(requests))
         if held:
             if (details := held.details())["state"] != "Queued":
                 raise CancelledError(f"the call {name} was cancelled with the run {held.name}")
@@ -121,14 +121,14 @@ def _download(run: Run, file: str, element: int | None) -> IO[bytes]:
         response, _body = finish(run._link.send("GET", path, {"element": element}, read=False))
         copy = tempfile.SpooledTemporaryFile(1 << 20)
         with closing(response), suppress(httpx.TransportError):
-            for piece in response.iter_bytes():
-                copy.write(piece)
+            for chunk in response.iter_bytes():
+                copy.write(chunk)
             copy.seek(0)
             return copy
     raise Unreachable(f"the download of the result of {run.name} breaks off again and again; the cluster keeps it, so ask again")
 
 
-def _exception(run: Run, state: str, element: int | None = None) -> BaseException | None:
+def _load_exception(run: Run, state: str, element: int | None = None) -> BaseException | None:
     """The exception of a call that has ended, or `None` if it has completed."""
     subject = f"the call {run.name}" if element is None else f"call {element} of {run.name}"
     if state == "Canceled" and children.is_deadlocked(run):
@@ -145,7 +145,7 @@ def _exception(run: Run, state: str, element: int | None = None) -> BaseExceptio
     return failure(f"{subject} has failed", run, element)
 
 
-def _result(run: Run, element: int | None = None) -> Any:
+def _fetch_result(run: Run, element: int | None = None) -> Any:
     return load_result(_download(run, RESULT_FILE, element), run.name)
 
 
@@ -224,7 +224,7 @@ class Call(_Handle, Future[T]):
     def _note(self, state: str) -> bool:
         """Whether the run has ended. The result stays in the cluster until it is asked for."""
         if state in ENDED and not self._end:
-            self._end = (_exception(self.run, state),)
+            self._end = (_load_exception(self.run, state),)
             self._announce(self._end[0], state == "Canceled" and self.cancelled())
         return state in ENDED
 
@@ -240,7 +240,7 @@ class Call(_Handle, Future[T]):
             self.set_exception(error)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        began = time.monotonic()
+        start_time = time.monotonic()
         try:
             self._submission.result(timeout)
         except BaseException:
@@ -249,7 +249,7 @@ class Call(_Handle, Future[T]):
                 raise
         while not self._end:
             with _going_on("Call", self.run):
-                left = timeout and max(round(timeout - time.monotonic() + began, 1), 0)
+                left = timeout and max(round(timeout - time.monotonic() + start_time, 1), 0)
                 self._note(self.run.wait(left, check=False)["state"])
         if isinstance(self._end[0], CancelledError):
             raise self._end[0]
@@ -259,7 +259,7 @@ class Call(_Handle, Future[T]):
         if (error := self.exception(timeout)) is not None:
             raise error
         with _going_on("Call", self.run):
-            self._value = self._value or (_result(self.run),)
+            self._value = self._value or (_fetch_result(self.run),)
         return self._value[0]
 
     def _is_done(self) -> bool:
@@ -301,13 +301,13 @@ class Call(_Handle, Future[T]):
     def watch(self) -> T:
         """Prints what the call prints as it comes, and returns its result."""
         with _going_on("Call", self.run), self.run._going_on():
-            told = ""
+            last_reasons = ""
             # A call that is queued prints nothing, so say why it waits.
             query = {"until": "changed", "state": "Queued", "timeout_s": 5}
-            while finish(self.run._link.ask("GET", f"/runs/{self.name}/wait", query, held=5))["state"] == "Queued":
-                if (reasons := "; ".join(reason["text"] for reason in self.run.explain()["reasons"])) not in ("", told):
+            while finish(self.run._link.request_json("GET", f"/runs/{self.name}/wait", query, held=5))["state"] == "Queued":
+                if (reasons := "; ".join(reason["text"] for reason in self.run.explain()["reasons"])) not in ("", last_reasons):
                     log.warning("the call %s is queued: %s", self.name, reasons)
-                    told = reasons
+                    last_reasons = reasons
             self.run.watch(check=False)
         return self.result()
 
@@ -342,7 +342,7 @@ class _Watchers:
                     # Among many calls, one that is slow must not hide those that have ended.
                     query = {"timeout_s": 0 if others else 1}
                     link = call.run._link
-                    call._note(finish(link.ask("GET", f"/runs/{call.name}/wait", query, held=1, retry_for=0))["state"])
+                    call._note(finish(link.request_json("GET", f"/runs/{call.name}/wait", query, held=1, retry_for=0))["state"])
             except Unreachable as error:
                 # Otherwise a later look decides, however long the cluster is away.
                 if call.run._link.ended:
@@ -382,7 +382,7 @@ class CallMap(_Handle, Generic[T]):
     def __len__(self) -> int:
         return self._count
 
-    def _ended(self, wanted: range, in_order: bool) -> Iterator[tuple[int, str]]:
+    def _iterate_ended(self, wanted: range, in_order: bool) -> Iterator[tuple[int, str]]:
         """Elements and their states, as they end."""
         first = wanted.start
         given = set[int]()
@@ -394,7 +394,7 @@ class CallMap(_Handle, Generic[T]):
             seen = counts
             pause = 0.01 if cursor is not None else min(pause * 1.5, 1)
             while cursor is not None and first < wanted.stop:
-                page = finish(self.run._ask("GET", "/elements", cursor=cursor, limit=min(wanted.stop - int(cursor), 1000)))
+                page = finish(self.run._request("GET", "/elements", cursor=cursor, limit=min(wanted.stop - int(cursor), 1000)))
                 for item in page["items"]:
                     if item["state"] in ENDED and item["element"] not in given and (item["element"] == first or not in_order):
                         given.add(item["element"])
@@ -407,16 +407,16 @@ class CallMap(_Handle, Generic[T]):
                 children.note_poll(self.run)
                 time.sleep(pause)
 
-    def _results(self, wanted: range, in_order: bool) -> Iterator[Any]:
+    def _iterate_results(self, wanted: range, in_order: bool) -> Iterator[Any]:
         with _going_on("CallMap", self.run):
-            for element, state in self._ended(wanted, in_order):
-                error = _exception(self.run, state, element)
+            for element, state in self._iterate_ended(wanted, in_order):
+                error = _load_exception(self.run, state, element)
                 if error is not None and not self.return_exceptions:
                     raise error
-                yield _result(self.run, element) if error is None else error
+                yield _fetch_result(self.run, element) if error is None else error
 
     def __iter__(self) -> Iterator[T]:
-        return self._results(range(self._count), self.order_outputs)
+        return self._iterate_results(range(self._count), self.order_outputs)
 
     @overload
     def __getitem__(self, index: int) -> T: ...
@@ -427,7 +427,7 @@ class CallMap(_Handle, Generic[T]):
         if isinstance(index, slice):
             return [self[element] for element in range(self._count)[index]]
         element = range(self._count)[index]
-        result: T = next(self._results(range(element, element + 1), True))
+        result: T = next(self._iterate_results(range(element, element + 1), True))
         return result
 
     def retry(self) -> int:

@@ -103,7 +103,7 @@ def _fail(calls: Iterable[CallFuture[Any]], error: BaseException | None) -> None
             call.set_exception(error)
 
 
-def _capacity(pool: PoolView, need: NeedView) -> int:
+def _count_fitting_runs(pool: PoolView, need: NeedView) -> int:
     """How many runs with this need the pool can hold."""
     sizes: list[Any] = pool.get("machine_sizes") or [{**pool, "count": pool["max_instances"]}]
     amounts = {key: amount for key, amount in dict[str, Any](need).items() if key in ("vcpu", "memory_mib", "gpus") and amount}
@@ -142,7 +142,7 @@ class Executor(concurrent.futures.Executor):
         for name, number in ("max_workers", max_workers), ("max_tasks_per_child", max_tasks_per_child):
             if number is not None and number <= 0:
                 raise ValueError(f"{name} must be greater than 0")
-        self._most_calls = max_tasks_per_child or sys.maxsize
+        self._max_calls = max_tasks_per_child or sys.maxsize
         self._client = options.get("client") or Client()
         self._options: CallOptions = reusable(options)
         self._idle_timeout = IDLE_SECONDS if idle_timeout is None else idle_timeout
@@ -172,12 +172,12 @@ class Executor(concurrent.futures.Executor):
         self._threads: list[Interpreter] = []
         self._lost = 0
         self._is_closed = False
-        self._told = ""
-        self._told_at = time.monotonic()
+        self._last_reasons = ""
+        self._reported_at = time.monotonic()
         #: The most interpreters at a time; `None` until the first call has shown the pool.
         self.max_workers = max_workers
         # The server refuses here what no node can ever meet.
-        job, given = self._job()
+        job, given = self._build_job()
         self._client.dry_run(job, **given)
         # Registered last, it runs before the server of `up` is stopped.
         atexit.unregister(_finish_all)
@@ -186,7 +186,7 @@ class Executor(concurrent.futures.Executor):
     def __reduce__(self) -> tuple[Any, ...]:
         return NodeExecutor, (None, *self._initializer)
 
-    def _job(self) -> tuple[dict[str, Any], Any]:
+    def _build_job(self) -> tuple[dict[str, Any], Any]:
         job, given = prepare(self._client, self._options, start_command("serve", sha256(self._key).hexdigest()), {})
         return job, {**given, "name": f"{self._name}-0"}
 
@@ -194,14 +194,14 @@ class Executor(concurrent.futures.Executor):
         """Submits the first interpreter, which fixes `code` and the environment for all. Returns `max_workers`."""
         with self._first_lock:
             if not self._pinned_job:
-                job, given = self._job()
+                job, given = self._build_job()
                 run = self._client.submit(job, **given)
                 details = run.details()
-                fitting = _capacity(self._client.request("GET", f"/pools/{details['pool']}"), details["need"])
+                fitting = _count_fitting_runs(self._client.request("GET", f"/pools/{details['pool']}"), details["need"])
                 self.max_workers = self.max_workers or min(max(fitting, 1), MOST_WORKERS)
                 self._pool = details["pool"]
                 self._pinned_job = dict(details["job"])
-                self._told_at = time.monotonic()
+                self._reported_at = time.monotonic()
                 self._add_interpreter(run)
         return self.max_workers or 1
 
@@ -226,7 +226,7 @@ class Executor(concurrent.futures.Executor):
                 raise RuntimeError("cannot schedule new futures after shutdown")
             self._unfinished.add(call)
             _active.add(self)
-        call.add_done_callback(self._finished)
+        call.add_done_callback(self._on_finished)
         self._release(call, request)
         return call
 
@@ -234,7 +234,7 @@ class Executor(concurrent.futures.Executor):
         """Queues a call once the futures among its arguments are done."""
         for future in request.futures:
             if not future.done():
-                return future.add_done_callback(lambda _: _one_by_one(lambda: self._release(call, request)))
+                return future.add_done_callback(lambda _: _run_flat(lambda: self._release(call, request)))
         try:
             call._request = request.seal(self._initial_parts[0].digest if self._initial_parts else "")
             call._parts = request.parts + self._initial_parts
@@ -244,7 +244,7 @@ class Executor(concurrent.futures.Executor):
             self._queue.append(call)
             self._find_takers()
 
-    def _finished(self, call: Any) -> None:
+    def _on_finished(self, call: Any) -> None:
         with self._lock:
             self._unfinished.discard(call)
             if not call.cancelled():
@@ -284,17 +284,17 @@ class Executor(concurrent.futures.Executor):
                     _fail(failed, error)
                 break
 
-    def _take(self, interpreter: Interpreter, room: int) -> list[CallFuture[Any]]:
+    def _take(self, interpreter: Interpreter, capacity: int) -> list[CallFuture[Any]]:
         taken: list[CallFuture[Any]] = []
-        room = min(room, self._most_calls - interpreter.answers - len(interpreter.calls))
+        capacity = min(capacity, self._max_calls - interpreter.reply_count - len(interpreter.calls))
         with self._lock:
             self._hungry.discard(interpreter)
-            while self._queue and len(taken) < room and not interpreter.has_left:
+            while self._queue and len(taken) < capacity and not interpreter.has_left:
                 if (call := self._queue.popleft())._begin():
                     taken.append(interpreter.calls.setdefault(call._number, call))
             if self._queue:
                 self._find_takers()
-            elif len(taken) < room and not interpreter.has_left:
+            elif len(taken) < capacity and not interpreter.has_left:
                 self._hungry.add(interpreter)
         return taken
 
@@ -325,7 +325,7 @@ class Executor(concurrent.futures.Executor):
             if (
                 (is_idle and not self._queue)
                 or (self._is_closed and not self._unfinished)
-                or interpreter.answers >= self._most_calls
+                or interpreter.reply_count >= self._max_calls
             ):
                 self._remove(interpreter, None)
             return interpreter.has_left
@@ -343,7 +343,7 @@ class Executor(concurrent.futures.Executor):
                 self._lost += 1
             if not self._interpreters:
                 self._lost = 0
-                self._told_at = time.monotonic()
+                self._reported_at = time.monotonic()
                 if problem:
                     failed = list(self._queue)
                     self._queue = deque()
@@ -369,18 +369,18 @@ class Executor(concurrent.futures.Executor):
         own = sum(thread.is_alive() and not thread.is_attached for thread in self._threads)
         # Without an answer, the next look decides.
         with suppress(Refused, Unreachable):
-            if finish(self._client._link.ask("GET", f"/pools/{self._pool}", retry_for=0))["queued_elements"] > own:
+            if finish(self._client._link.request_json("GET", f"/pools/{self._pool}", retry_for=0))["queued_elements"] > own:
                 self._give_way(GIVE_WAY_SECONDS)
 
-    def _tell_why(self, run: Run) -> None:
+    def _report_wait_reasons(self, run: Run) -> None:
         with self._lock:
             is_waiting = bool(self._queue) and not any(other.is_attached for other in self._interpreters)
-            if not is_waiting or time.monotonic() - self._told_at < QUIET_SECONDS:
+            if not is_waiting or time.monotonic() - self._reported_at < QUIET_SECONDS:
                 return
-            self._told_at = time.monotonic() + 10
+            self._reported_at = time.monotonic() + 10
         reasons = "; ".join(reason["text"] for reason in run.explain()["reasons"])
-        if reasons and reasons != self._told:
-            self._told = reasons
+        if reasons and reasons != self._last_reasons:
+            self._last_reasons = reasons
             log.warning("calls wait for the interpreter %s, which is queued: %s", run.name, reasons)
 
     @property
@@ -446,13 +446,13 @@ class Executor(concurrent.futures.Executor):
         self._cancel_waiting()
         with self._lock:
             threads = self._threads
-            begun = self._queue
+            started = self._queue
             self._queue = deque()
             for interpreter in list(self._interpreters):
                 interpreter.is_terminated = True
                 interpreter.wake()
                 self._remove(interpreter, None)
-        _fail(begun, concurrent.futures.CancelledError())
+        _fail(started, concurrent.futures.CancelledError())
         self._join(threads)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
@@ -486,7 +486,7 @@ _active: set[Executor] = set()
 _steps = threading.local()
 
 
-def _one_by_one(step: Callable[[], None]) -> None:
+def _run_flat(step: Callable[[], None]) -> None:
     """Keeps the stack flat while a failure passes down a long chain of futures."""
     steps = vars(_steps).setdefault("steps", deque())
     steps.append(step)

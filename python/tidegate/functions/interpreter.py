@@ -51,11 +51,11 @@ class Interpreter(threading.Thread):
         self._executor._give_back(list(calls.values()))
         self._stream = wire.Stream()
         self._session = bytes(16)
-        self._room = 1
+        self._capacity = 1
         self._parts: dict[str, int] = {}
         self._died: int | None = None
-        self.answers = 0
-        self._said_bye = False
+        self.reply_count = 0
+        self._has_sent_bye = False
         self._decoders = {kind: codecs.getincrementaldecoder("utf-8")("replace") for kind in (wire.STDOUT, wire.STDERR)}
 
     def run(self) -> None:
@@ -82,7 +82,7 @@ class Interpreter(threading.Thread):
 
     def _end(self, run: Run) -> None:
         """Returns when its processes are gone."""
-        if self._said_bye:
+        if self._has_sent_bye:
             with suppress(WaitTimeout):
                 run.wait(5, check=False, progress=False)
         if run.status()["state"] not in ENDED:
@@ -99,7 +99,7 @@ class Interpreter(threading.Thread):
                 return False
             if state == "Queued":
                 self._forget()
-                self._executor._tell_why(run)
+                self._executor._report_wait_reasons(run)
             if state != "Running":
                 refused_since = None
                 state = client.request("GET", f"/runs/{run.name}/wait", until="changed", state=state, timeout_s=1)["state"]
@@ -128,7 +128,7 @@ class Interpreter(threading.Thread):
             raise failure(f"the interpreter {run.name} has ended", run)
         # A call that is cut off, as by the time limit, gets one whole life of an interpreter.
         number = self._died
-        if number is None and not self.answers:
+        if number is None and not self.reply_count:
             number = next(iter(self.calls), None)
         if number in self.calls:
             call = self.calls[number]
@@ -165,14 +165,14 @@ class Interpreter(threading.Thread):
                     self._receive(data)
 
     def _send(self, command: Command) -> None:
-        if not self._said_bye:
+        if not self._has_sent_bye:
             if self._died is not None or self._executor._dismisses(self):
-                self._said_bye = True
+                self._has_sent_bye = True
                 self._stream.send(wire.BYE)
-            elif len(self.calls) <= self._room // 2 and not self._stream.is_full:
-                for call in self._executor._take(self, self._room - len(self.calls)):
+            elif len(self.calls) <= self._capacity // 2 and not self._stream.is_full:
+                for call in self._executor._take(self, self._capacity - len(self.calls)):
                     self._send_call(call)
-        while data := self._stream.unsent(command.room):
+        while data := self._stream.unsent(command.capacity):
             command.write(data)
             self._stream.advance(len(data))
 
@@ -201,7 +201,7 @@ class Interpreter(threading.Thread):
         for kind, number, body in messages:
             if kind in (wire.RESULT, wire.RAISED):
                 call = self.calls.pop(number)
-                self.answers = self.answers + 1
+                self.reply_count = self.reply_count + 1
                 self.used_at = time.monotonic()
                 try:
                     if kind == wire.RAISED:
@@ -221,8 +221,8 @@ class Interpreter(threading.Thread):
                         print(text, end="", file=sys.stderr if kind == wire.STDERR else sys.stdout, flush=True)
             elif kind == wire.RETURNED:
                 self._executor._take_back(self.calls.pop(number))
-            elif kind == wire.ROOM:
-                self._room = number
+            elif kind == wire.CAPACITY:
+                self._capacity = number
             elif kind == wire.DIED:
                 self._died = number
 

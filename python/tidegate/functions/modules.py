@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from .._credentials import credentials_among
+from .._credentials import find_credentials
 from .._program import log
 from ..errors import UsageError
 from .inside import Here
@@ -49,7 +49,7 @@ def _own_folder() -> Path:
 
 
 @functools.cache
-def _origin(name: str, file: str) -> tuple[Path, Path] | None:
+def _find_origin(name: str, file: str) -> tuple[Path, Path] | None:
     """Of a module of the user: its folder of `sys.path`, and its outermost package or else its file."""
     path = Path(file).absolute()
     names = name.split(".")
@@ -62,7 +62,7 @@ def _origin(name: str, file: str) -> tuple[Path, Path] | None:
     return root, next((package for package in packages if (package / "__init__.py").is_file()), path)
 
 
-def _imported() -> dict[str, tuple[Path, Path]]:
+def _find_imported() -> dict[str, tuple[Path, Path]]:
     found = {}
     for name, module in sys.modules.copy().items():
         try:
@@ -70,12 +70,12 @@ def _imported() -> dict[str, tuple[Path, Path]]:
             file = object.__getattribute__(module, "__dict__").get("__file__")
         except AttributeError:
             continue
-        if isinstance(file, str) and (origin := _origin(name, file)):
+        if isinstance(file, str) and (origin := _find_origin(name, file)):
             found[name] = origin
     return found
 
 
-def _files(path: Path) -> Iterator[Path]:
+def _walk_files(path: Path) -> Iterator[Path]:
     if path.is_file():
         yield path
     for folder, folders, names in os.walk(path):
@@ -113,7 +113,7 @@ def _can_travel(environment: Path) -> bool:
     return environment.is_file() and not re.search(obstacle, environment.read_text(errors="replace"))
 
 
-def _sources() -> dict[str, Path]:
+def _collect_sources() -> dict[str, Path]:
     """The files by their names on the node."""
     if Here.is_node:
         received = (path for path in Path(Here.modules).rglob("*") if path.is_file() and path.parent.name != "__pycache__")
@@ -123,10 +123,10 @@ def _sources() -> dict[str, Path]:
     # A function may import its neighbours only when it is called.
     for path in [*own.glob("[!.]*.py"), *(init.parent for init in own.glob("[!.]*/__init__.py"))]:
         if path.stem not in ("tidegate", "cloudpickle"):
-            files |= {str(file.relative_to(own)): file for file in _files(path) if file.suffix == ".py"}
-    for root, path in set(_imported().values()):
-        found = list(_files(path))
-        private = credentials_among(root, found)
+            files |= {str(file.relative_to(own)): file for file in _walk_files(path) if file.suffix == ".py"}
+    for root, path in set(_find_imported().values()):
+        found = list(_walk_files(path))
+        private = find_credentials(root, found)
         files |= {str(file.relative_to(root)): file for file in found if file not in private}
     return files
 
@@ -146,8 +146,8 @@ def importable_sources(name: str) -> dict[str, Path]:
             continue
         # A directory next to the script, or without `__init__.py`, may hold any amount of data.
         takes_data = spec.has_location and path.parent != _own_folder()
-        found = [file for file in _files(path) if takes_data or file.suffix == ".py"]
-        private = credentials_among(path.parent, found)
+        found = [file for file in _walk_files(path) if takes_data or file.suffix == ".py"]
+        private = find_credentials(path.parent, found)
         top = name if path.is_dir() else path.name
         files |= {str(top / file.relative_to(path)): file for file in found if file not in private}
     return files
@@ -169,7 +169,7 @@ _changed_at: dict[str, tuple[object, int]] = {}
 
 
 def _warn_of_edits() -> None:
-    for name in _imported():
+    for name in _find_imported():
         with suppress(OSError, AttributeError, KeyError, TypeError):
             spec: Any = sys.modules[name].__spec__
             known = now = int(os.stat(spec.origin).st_mtime)
@@ -187,7 +187,7 @@ def _warn_of_edits() -> None:
 def snapshot() -> Part:
     """The modules as their files are now."""
     _warn_of_edits()
-    found = [(name, path, path.stat()) for name, path in _sources().items()]
+    found = [(name, path, path.stat()) for name, path in _collect_sources().items()]
     return _pack(tuple((status.st_size, name, path, status.st_mtime_ns) for name, path, status in found))
 
 
@@ -204,6 +204,6 @@ class LoadedModules:
             if all(getattr(sys.modules.get(name), "__spec__", None) is spec for name, spec in specs.items()):
                 return part
         count = len(sys.modules)
-        specs = {name: getattr(sys.modules.get(name), "__spec__", None) for name in _imported()}
+        specs = {name: getattr(sys.modules.get(name), "__spec__", None) for name in _find_imported()}
         self._state = count, specs, snapshot()
         return self._state[2]

@@ -224,7 +224,7 @@ def run_one() -> None:
         sys.exit(pickle.loads(failure)[2].rstrip())
 
 
-class _Answer:
+class _Reply:
     """Takes a pickle: a short one in memory, a long one in a file."""
 
     def __init__(self, path: str) -> None:
@@ -233,7 +233,7 @@ class _Answer:
         self.file: IO[bytes] | None = None
 
     def write(self, data: bytes) -> None:
-        if not self.file and len(self.short) + memoryview(data).nbytes < wire.PIECE:
+        if not self.file and len(self.short) + memoryview(data).nbytes < wire.CHUNK_SIZE:
             self.short += data
             return
         self.file = self.file or open(self._path, "wb")
@@ -250,14 +250,14 @@ class _Answer:
 
 
 def serve(supervisor: socket.socket, folder: str) -> None:
-    """Executes calls until the supervisor closes the socket. An answer without a body is in the file `answer`."""
+    """Executes calls until the supervisor closes the socket. A reply without a body is in the file `answer`."""
     caller = Caller(lambda digest: _mapped(f"{folder}/{digest}"))
     requests = supervisor.makefile("rb")
     while header := requests.read(wire.HEADER.size):
         _, number, length = wire.HEADER.unpack(header)
-        answer = _Answer(f"{folder}/answer")
-        failure = caller.call(requests.read(length), answer.dump)
-        body = failure or answer.short
+        reply = _Reply(f"{folder}/answer")
+        failure = caller.call(requests.read(length), reply.dump)
+        body = failure or reply.short
         for stream in (sys.stdout, sys.stderr):
             with suppress(Exception):
                 stream.flush()

@@ -48,7 +48,7 @@ def load_result(body: Body, name: str) -> Any:
             raise pickle.UnpicklingError(f"the result of {name} ({size:,} bytes) cannot be loaded: {error!r}; {advice}") from error
 
 
-def _with_source(frame: re.Match[str]) -> str:
+def _format_frame(frame: re.Match[str]) -> str:
     line = linecache.getline(frame[1], int(frame[2])).strip()
     return f"{frame[0]}    {line}\n" if line else frame[0]
 
@@ -59,7 +59,7 @@ def load_exception(description: bytes, run: str) -> BaseException:
     with suppress(Exception):
         error = pickle.loads(pickled)
     # The node has the source of neither a script nor a notebook.
-    text = re.sub(r'(?m)^  File "(.+)", line (\d+), in .+\n(?!    )', _with_source, text)
+    text = re.sub(r'(?m)^  File "(.+)", line (\d+), in .+\n(?!    )', _format_frame, text)
     error.__cause__ = RemoteTraceback(f"in run {run}\n{text.rstrip()}")
     return error
 

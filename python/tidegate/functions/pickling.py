@@ -144,17 +144,17 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         return rebuild, tuple(value.co_filename if field == "<dynamic-code>" else field for field in fields)
 
     def persistent_id(self, value: Any) -> object:
-        least = _LARGE.get(type(value))
-        if least is None:
+        min_length = _LARGE.get(type(value))
+        if min_length is None:
             if not isinstance(value, Future):
                 return None
             self.packed.futures.append(value)
             return len(self.packed.futures) - 1
-        if len(value) < least:
+        if len(value) < min_length:
             return None
         if id(value) not in self.seen:
             # Other items could be shared with the rest of the pickle, and would then arrive twice.
-            is_flat = least == LARGE_BYTES or _ATOMS.issuperset(map(type, value))
+            is_flat = min_length == LARGE_BYTES or _ATOMS.issuperset(map(type, value))
             if not is_flat or (type(value) is dict and not _ATOMS.issuperset(map(type, value.values()))):
                 return None
             self.seen[id(value)] = value, (self.packed.add(pickle.dumps(value, 5)), len(self.seen))
@@ -194,7 +194,7 @@ def name_of(function: object) -> str:
     return str(getattr(function, "__name__", type(function).__name__))
 
 
-def _variables(function: object) -> Iterator[tuple[str, object]]:
+def _list_variables(function: object) -> Iterator[tuple[str, object]]:
     """What a function brings along."""
     if isinstance(function, functools.partial):
         yield from ((f"argument {at}", value) for at, value in enumerate(function.args, 1))
@@ -203,7 +203,9 @@ def _variables(function: object) -> Iterator[tuple[str, object]]:
         yield from ((f"the variable `{name}`", value) for name, value in {**found.globals, **found.nonlocals}.items())
 
 
-def _refusal(error: Exception, function: object, suspects: Iterator[tuple[str, object]], kind: Any = None) -> pickle.PicklingError:
+def _build_pickling_error(
+    error: Exception, function: object, suspects: Iterator[tuple[str, object]], kind: Any = None
+) -> pickle.PicklingError:
     culprit = "something"
     for name, value in suspects:
         try:
@@ -225,15 +227,15 @@ def pack_function(function: object, kind: Any = None) -> Packed:
     except UsageError:
         raise
     except Exception as error:
-        raise _refusal(error, function, _variables(function), kind) from error
+        raise _build_pickling_error(error, function, _list_variables(function), kind) from error
     if packed.futures:
         raise pickle.PicklingError(f"{name_of(function)} refers to a future; pass it as an argument, and it becomes its result")
     # A batch of joblib also holds the arguments of its calls, which may each have a generator of their own.
     if packed.generators and type(function) is not _loaded("joblib.parallel", "BatchedCalls"):
-        holders = (name for name, value in _variables(function) if value is packed.generators[0])
+        holders = (name for name, value in _list_variables(function) if value is packed.generators[0])
         _warn_of_generator(name_of(function), next(holders, "its variables"))
     if packed.parts and packed.size > FUNCTION_LIMIT:
-        sizes = [(Packed(value, kind).size, name) for name, value in _variables(function)]
+        sizes = [(Packed(value, kind).size, name) for name, value in _list_variables(function)]
         size, name = max(sizes, default=(packed.size, "its state"))
         raise pickle.PicklingError(
             f"{name_of(function)} brings along {packed.size >> 20} MiB, and may have {FUNCTION_LIMIT >> 20}: "
@@ -257,7 +259,7 @@ class Request:
         except Exception as error:
             named = [(f"argument {at}", value) for at, value in enumerate(args, 1)]
             named += [(f"the argument `{name}`", value) for name, value in kwargs.items()]
-            raise _refusal(error, function, iter(named)) from error
+            raise _build_pickling_error(error, function, iter(named)) from error
         self.name = name_of(function)
         self.futures = arguments.futures
         self.parts = [modules, *packed.parts, *arguments.parts]

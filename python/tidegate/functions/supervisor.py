@@ -18,9 +18,9 @@ from . import node, wire
 LINGER = 120
 #: Seconds of work that an interpreter takes ahead, and the most calls.
 AHEAD = 0.02
-MOST_CALLS = 512
+MAX_CALLS = 512
 #: Calls that wait behind one that takes this long go back to the executor, for other interpreters.
-PATIENCE = 0.05
+SLOW_CALL_SECONDS = 0.05
 #: While more calls wait, results are gathered for this long.
 GATHER = 0.002
 
@@ -60,7 +60,7 @@ class Supervisor:
         self._pid = pid
         self._pipes = pipes
         self._child = child
-        self._answers = child.makefile("rb")
+        self._replies = child.makefile("rb")
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(f"{folder}/socket")
         self._listener.listen()
@@ -70,9 +70,9 @@ class Supervisor:
         self._calls: deque[tuple[int, bytes]] = deque()
         self._current = 0
         self._part = ""
-        self._room = 1
+        self._capacity = 1
         self._mean = AHEAD
-        self._began = self._left = self._flushed = time.monotonic()
+        self._start_time = self._left = self._flushed = time.monotonic()
         #: How the child has ended.
         self._status: int | None = None
 
@@ -88,10 +88,10 @@ class Supervisor:
                 watched.append(child)
             if self._link:
                 watched.append(self._link.stdin)
-            timeout = PATIENCE if self._calls else 5
+            timeout = SLOW_CALL_SECONDS if self._calls else 5
             ready = select.select(watched, blocked, [], GATHER if is_gathering else timeout)[0]
             if child in ready:
-                self._take_answer()
+                self._take_reply()
             elif not self._pipes.keys().isdisjoint(ready):
                 self._pass_output()
             if self._link and self._link.stdin in ready:
@@ -168,26 +168,26 @@ class Supervisor:
             return
         if not self._current and not self._stream.is_full:
             self._current, request = self._calls.popleft()
-            self._began = time.monotonic()
+            self._start_time = time.monotonic()
             # The next read notices a child that has died.
             with suppress(ConnectionError):
                 self._child.sendall(wire.HEADER.pack(wire.CALL, self._current, len(request)) + request)
-        elif self._current and time.monotonic() - self._began > PATIENCE:
+        elif self._current and time.monotonic() - self._start_time > SLOW_CALL_SECONDS:
             self._offer(1)
             while self._calls:
                 self._stream.send(wire.RETURNED, self._calls.pop()[0])
 
-    def _offer(self, room: int) -> None:
-        if room != self._room:
-            self._room = room
-            self._stream.send(wire.ROOM, room)
+    def _offer(self, capacity: int) -> None:
+        if capacity != self._capacity:
+            self._capacity = capacity
+            self._stream.send(wire.CAPACITY, capacity)
 
-    def _take_answer(self) -> None:
+    def _take_reply(self) -> None:
         header = b""
         with suppress(ConnectionError):
-            header = self._answers.read(wire.HEADER.size)
+            header = self._replies.read(wire.HEADER.size)
         kind, number, length = wire.HEADER.unpack(header.ljust(wire.HEADER.size, b"\0"))
-        body = self._answers.read(length)
+        body = self._replies.read(length)
         self._pass_output()
         if not kind or len(body) < length:
             self._status = os.waitpid(self._pid, 0)[1]
@@ -197,9 +197,9 @@ class Supervisor:
                 self._exit()
             self._stream.send(wire.DIED, self._current)
             return
-        self._mean += (time.monotonic() - self._began - self._mean) / 4
+        self._mean += (time.monotonic() - self._start_time - self._mean) / 4
         # Rounded down to a power of two, so that the offer seldom changes.
-        self._offer(min(1 << max(int(AHEAD / self._mean).bit_length() - 1, 0), MOST_CALLS))
+        self._offer(min(1 << max(int(AHEAD / self._mean).bit_length() - 1, 0), MAX_CALLS))
         self._stream.send(kind, number, body or open(f"{self._folder}/answer", "rb"))
         if not body:
             os.unlink(f"{self._folder}/answer")

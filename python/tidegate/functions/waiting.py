@@ -82,18 +82,18 @@ _open: set[Submission] = set()
 os.register_at_fork(after_in_child=_open.clear)
 
 
-def _waiting() -> str:
+def _format_waiting() -> str:
     return ", ".join(sorted(submission.name for submission in list(_open) if not submission.done()))[:300]
 
 
 def _finish_all() -> None:
     with suppress(KeyboardInterrupt):
         if not isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
-            if names := _waiting():
+            if names := _format_waiting():
                 log.warning("the program ends when it has submitted the calls that wait for their arguments: %s", names)
             while _open:
                 time.sleep(0.05)
-    if names := _waiting():
+    if names := _format_waiting():
         log.warning("the program ends by Ctrl-C, so these calls are not submitted: %s", names)
     for submission in list(_open):
         submission.cancel()

@@ -22,8 +22,8 @@ from ..errors import Refused
 #: Seconds after which a controller counts as gone. It sends a ping every five.
 SILENCE = 20
 #: The most bytes of a message that a controller takes, and of one that it may send.
-MOST_SENT = 256 << 10
-MOST_RECEIVED = 16 << 20
+MAX_SENT = 256 << 10
+MAX_RECEIVED = 16 << 20
 
 # At the level DEBUG, the library would write the token and the executor's key to the program's log.
 _log = logging.getLogger("tidegate.websocket")
@@ -34,7 +34,7 @@ def _open(client: Client, run: str) -> tuple[socket.socket, ClientProtocol]:
     server, headers, tls = finish(client._link.endpoint())
     query = urlencode({"workspace": client._link.workspace or "default"})
     url = parse_uri(f"ws{server.removeprefix('http')}/api/v1/runs/{segment(run)}/exec?{query}")
-    protocol = ClientProtocol(url, max_size=MOST_RECEIVED, logger=_log)
+    protocol = ClientProtocol(url, max_size=MAX_RECEIVED, logger=_log)
     connection = socket.create_connection((url.host, url.port), SILENCE)
     try:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -62,21 +62,21 @@ def _open(client: Client, run: str) -> tuple[socket.socket, ClientProtocol]:
 class Command:
     """Each method raises `OSError` when the command has ended, or the way to it is broken."""
 
-    def __init__(self, client: Client, run: str, words: list[str]) -> None:
+    def __init__(self, client: Client, run: str, args: list[str]) -> None:
         self.socket, self._protocol = _open(client, run)
         self.socket.setblocking(False)
         self._message = list[Frame]()
         self._outbox = bytearray()
         self._stderr = b""
         self._window = 0
-        self._heard = time.monotonic()
+        self._received_at = time.monotonic()
         self._end = ""
-        self._protocol.send_text(json.dumps({"start": {"command": words}}).encode())
+        self._protocol.send_text(json.dumps({"start": {"command": args}}).encode())
 
     @property
-    def room(self) -> int:
+    def capacity(self) -> int:
         """How many bytes `write` takes now."""
-        return 0 if self._end else max(min(self._window, MOST_SENT), 0)
+        return 0 if self._end else max(min(self._window, MAX_SENT), 0)
 
     def write(self, data: bytes | bytearray) -> None:
         self._window -= len(data)
@@ -84,7 +84,7 @@ class Command:
 
     def flush(self) -> bool:
         """Whether everything is sent."""
-        if self._end or time.monotonic() - self._heard > SILENCE:
+        if self._end or time.monotonic() - self._received_at > SILENCE:
             raise ConnectionError(self._end or f"the controller has been silent for {SILENCE} s")
         self._outbox += b"".join(self._protocol.data_to_send())
         with suppress(BlockingIOError, ssl.SSLWantWriteError, ssl.SSLWantReadError):
@@ -100,12 +100,12 @@ class Command:
             self._protocol.receive_data(data := self.socket.recv(1 << 18))
         except (BlockingIOError, ssl.SSLWantWriteError, ssl.SSLWantReadError):
             return output
-        self._heard = time.monotonic()
+        self._received_at = time.monotonic()
         for frame in self._protocol.events_received():
             if isinstance(frame, Frame) and frame.opcode in (Opcode.TEXT, Opcode.BINARY, Opcode.CONT):
                 self._message.append(frame)
                 if frame.fin:
-                    output += self._take(self._message[0].opcode, b"".join(piece.data for piece in self._message))
+                    output += self._take(self._message[0].opcode, b"".join(chunk.data for chunk in self._message))
                     self._message.clear()
         if not data or self._protocol.state is not State.OPEN:
             self._end = self._end or f"the connection has ended: {self._protocol.parser_exc or 'the controller has closed it'}"

@@ -13,7 +13,7 @@ CALL, NAME, PART, DROP, BYE = range(2, 7)
 #: From the interpreter, with the number of a call. `RETURNED` was not begun, and `DIED` has ended its process.
 RESULT, RAISED, STDOUT, STDERR, RETURNED, DIED = range(7, 13)
 #: From the interpreter: how many calls it takes at once.
-ROOM = 13
+CAPACITY = 13
 
 #: Kind, number, and length of the body.
 HEADER = struct.Struct("<BQI")
@@ -22,7 +22,7 @@ HELLO = struct.Struct("<32s16sQ")
 #: The interpreter's session, and how many bytes it has.
 WELCOME = struct.Struct("<16sQ")
 #: A longer body is sent in pieces, and arrives as a file.
-PIECE = 128 << 10
+CHUNK_SIZE = 128 << 10
 #: The most bytes of long bodies that are under way.
 WINDOW = 4 << 20
 
@@ -56,7 +56,7 @@ class Stream:
         return bool(self._waiting) or len(self._kept) >= WINDOW
 
     def send(self, kind: int, number: int = 0, body: Body = b"") -> None:
-        if isinstance(body, bytes) and len(body) < PIECE and not self._waiting:
+        if isinstance(body, bytes) and len(body) < CHUNK_SIZE and not self._waiting:
             self._frame(kind, number, body)
         else:
             self._waiting.append((kind, number, io.BytesIO(body) if isinstance(body, bytes) else body))
@@ -69,9 +69,9 @@ class Stream:
         """The next bytes to send. `advance` says how many of them were."""
         while self._waiting and len(self._kept) < WINDOW:
             kind, number, file = self._waiting[0]
-            piece = file.read(PIECE)
-            self._frame(MORE if len(piece) == PIECE else kind, number, piece)
-            if len(piece) < PIECE:
+            chunk = file.read(CHUNK_SIZE)
+            self._frame(MORE if len(chunk) == CHUNK_SIZE else kind, number, chunk)
+            if len(chunk) < CHUNK_SIZE:
                 self._waiting.popleft()[2].close()
         return self._kept[self._sent : self._sent + limit]
 
@@ -98,8 +98,8 @@ class Stream:
         self.received += len(data)
         while len(inbox) - at >= HEADER.size:
             kind, number, length = HEADER.unpack_from(inbox, at)
-            if length > PIECE:
-                raise ValueError(f"a message claims {length} bytes, and may have {PIECE}")
+            if length > CHUNK_SIZE:
+                raise ValueError(f"a message claims {length} bytes, and may have {CHUNK_SIZE}")
             if (end := at + HEADER.size + length) > len(inbox):
                 break
             body = bytes(inbox[end - length : end])

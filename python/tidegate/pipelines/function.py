@@ -18,11 +18,11 @@ from typing import Any, cast, get_args, get_origin
 
 from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_CLASS, _DYNAMIC_CLASS_TRACKER_BY_ID
 
-from .._credentials import checked_directory
+from .._credentials import check_directory
 from .._program import log
 from ..functions import modules, node
 from ..functions.decorator import Function
-from ..functions.durable import _inputs
+from ..functions.durable import _build_inputs
 from ..functions.jobs import CallOptions, _runtime, _start_script, start_command
 from ..functions.outcomes import step_classes
 from ..functions.pickling import _ATOMS, Part, Request, _Pickler, name_of, pack_function
@@ -40,7 +40,7 @@ class _Made:
         return self._call
 
 
-def _source(code: CodeType) -> str:
+def _read_source(code: CodeType) -> str:
     last = max(line or 0 for *_, line in code.co_lines())
     return "".join(linecache.getlines(code.co_filename)[code.co_firstlineno - 1 : last])
 
@@ -92,7 +92,7 @@ class _StepPickler(_Pickler):
         if isinstance(value, CodeType):
             self._needs.update(step.argval for step in dis.get_instructions(value) if step.opname == "IMPORT_NAME")
             # Lines count from the function's start, so that an edit above it changes nothing.
-            source = _source(value)
+            source = _read_source(value)
             file = f"<{value.co_name} {zlib.crc32(source.encode()):x}>"
             rebuild, fields = super().reducer_override(value.replace(co_filename=file, co_firstlineno=1))
             return node.with_source, (_Made(rebuild, *fields), source)
@@ -108,7 +108,7 @@ class _StepPickler(_Pickler):
 
 def _identify(kind: type) -> None:
     """cloudpickle would give the class a random name, by which it knows it again in results."""
-    methods = "".join(_source(item.__code__) for item in vars(kind).values() if isinstance(item, FunctionType))
+    methods = "".join(_read_source(item.__code__) for item in vars(kind).values() if isinstance(item, FunctionType))
     name = f"{kind.__qualname__} {zlib.crc32(methods.encode())}"
     while _DYNAMIC_CLASS_TRACKER_BY_ID.setdefault(name, kind) is not kind:
         name += "'"
@@ -119,7 +119,7 @@ def _identify(kind: type) -> None:
         delattr(kind, "__slotnames__")
 
 
-def _imports(source: bytes) -> Iterator[str]:
+def _find_imports(source: bytes) -> Iterator[str]:
     """The top-level modules that a file imports. One that Python cannot read imports nothing."""
     with suppress(SyntaxError, ValueError):
         for item in ast.walk(ast.parse(source)):
@@ -129,10 +129,10 @@ def _imports(source: bytes) -> Iterator[str]:
                 yield item.module.partition(".")[0]
 
 
-def _own_modules(needs: set[str]) -> dict[str, Part]:
+def _pack_own_modules(needs: set[str]) -> dict[str, Part]:
     """An input for each of these modules and packages of the user, and all that they import. Others must not spoil the reuse."""
     modules._warn_of_edits()
-    known = modules._sources()
+    known = modules._collect_sources()
     files = dict[str, bytes]()
     names = {name.partition(".")[0] for name in needs}
     searched = {"", "__main__"}
@@ -145,25 +145,25 @@ def _own_modules(needs: set[str]) -> dict[str, Part]:
         for file, path in found.items():
             files[file] = path.read_bytes()
             if file.endswith(".py"):
-                names.update(_imports(files[file]))
+                names.update(_find_imports(files[file]))
     inputs: dict[str, dict[str, bytes]] = {}
     for file in sorted(files):
         inputs.setdefault("module_" + re.sub("[^a-z0-9]", "_", re.split("[./]", file.lower())[0]), {})[file] = files[file]
     return {name: modules.zipped(own) for name, own in inputs.items()}
 
 
-def _within(value: Any, depth: int = 4) -> Iterator[object]:
+def _flatten(value: Any, depth: int = 4) -> Iterator[object]:
     """The items of nested lists, tuples and dictionaries, or else the value."""
     if depth and type(value) in (list, tuple, dict):
         for item in [*value, *value.values()] if isinstance(value, dict) else value:
-            yield from _within(item, depth - 1)
+            yield from _flatten(item, depth - 1)
     else:
         yield value
 
 
 def _plain_input(name: str, value: Any, inputs: dict[str, Any]) -> Any:
     """Makes plain data an input of its own, so that the reason for a new run can name it. Other values stay in the call."""
-    if not all(type(item) in _ATOMS and not (type(item) is str and "${{parent." in item) for item in _within(value)):
+    if not all(type(item) in _ATOMS and not (type(item) is str and "${{parent." in item) for item in _flatten(value)):
         return value
     # Other numbers might not come back from their text as they are.
     is_literal = type(value) in (bool, int, float) and (
@@ -173,14 +173,14 @@ def _plain_input(name: str, value: Any, inputs: dict[str, Any]) -> Any:
     return _Made(node.step_value, f"INPUT_arg_{name}", LITERALS[type(value)] if is_literal else "result")
 
 
-def _with_inputs(value: Any, depth: int = 4) -> Any:
+def _replace_paths(value: Any, depth: int = 4) -> Any:
     """The value with an `Input` for each path in it. A container without one stays the same object."""
     if isinstance(value, os.PathLike) and not isinstance(value, Promise):
         return Input(value)
     if not depth or type(value) not in (list, tuple, dict):
         return value
     old = list(value.values() if isinstance(value, dict) else value)
-    new = [_with_inputs(item, depth - 1) for item in old]
+    new = [_replace_paths(item, depth - 1) for item in old]
     if all(map(operator.is_, old, new)):
         return value
     return dict(zip(value, new, strict=True)) if isinstance(value, dict) else type(value)(new)
@@ -201,12 +201,12 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
     except TypeError as error:
         raise TypeError(f"{title}(): {error}") from None
     call.apply_defaults()
-    given = {name: _with_inputs(value) for name, value in call.arguments.items()}
+    given = {name: _replace_paths(value) for name, value in call.arguments.items()}
     inputs = dict[str, Any]()
     needs = set[str]()
     names = dict[int, str]()
     for name in filter(str.isascii, given):
-        names |= {id(item): name for item in _within(given[name]) if isinstance(item, Promise | Input | str)}
+        names |= {id(item): name for item in _flatten(given[name]) if isinstance(item, Promise | Input | str)}
         if signature.parameters[name].kind not in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD):
             given[name] = _plain_input(name, given[name], inputs)
     given |= {name: _Made(node.step_value, f"OUTPUT_{name}", "path") for name in written}
@@ -214,12 +214,12 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
     whole = functools.update_wrapper(functools.partial(function, *call.args, **call.kwargs), function, ["__name__"], ())
     packed = pack_function(whole, functools.partial(_StepPickler, graph, names, inputs, needs))
     parts = {"start": _start_script(cast(CallOptions, options)), "runtime": _runtime()}
-    parts |= _inputs([Request(modules.zipped({}), function, packed, (), {})]) | _own_modules(needs)
+    parts |= _build_inputs([Request(modules.zipped({}), function, packed, (), {})]) | _pack_own_modules(needs)
     parts["function"] = parts.pop("calls")
     inputs |= {name: {"type": "uri_file", "path": part} for name, part in parts.items()}
     keys = {"command": start_command("call", title), "inputs": inputs, "tidegate": {"keep_files": "10Gi"}}
     if code := options.get("code"):
-        keys["code"] = graph.input("code", Input(checked_directory(code)))["path"]
+        keys["code"] = graph.input("code", Input(check_directory(code)))["path"]
     options = {
         "cpus": None if isinstance(gpus := options.get("gpus"), Promise) or gpus else 1,
         **options,

@@ -217,10 +217,10 @@ class PipelineJob:
                 yield self._json(Path(files), str)
             except (UsageError, Refused) as error:
                 if error._findings:
-                    error.args = ("\n".join(map(self._for_python, error._findings)),)
+                    error.args = ("\n".join(map(self._reword_for_python, error._findings)),)
                 raise
 
-    def _for_python(self, finding: _Finding) -> str:
+    def _reword_for_python(self, finding: _Finding) -> str:
         """The user has not seen the file that was submitted, so an error in it names the call of its step."""
         key = finding.get("key")
         place = finding.get("file")
@@ -240,7 +240,7 @@ class PipelineJob:
         return path
 
 
-def _input_type(value: object) -> str | None:
+def _infer_input_type(value: object) -> str | None:
     """The type of the pipeline's input for an argument, or `None` if the argument stays a Python value."""
     if isinstance(value, Port):
         return value._kind
@@ -269,8 +269,8 @@ class Pipeline(Configurable):
         given = {}
         declared = {}
         for name, wanted in annotations(self._function).items():
-            value = (outer or graph).port(self._checked(name, call.arguments[name], wanted))
-            if kind := _input_type(value):
+            value = (outer or graph).port(self._check_value(name, call.arguments[name], wanted))
+            if kind := _infer_input_type(value):
                 given[name] = (outer or graph).input(name, value)
                 declared[name] = {"type": kind}
                 call.arguments[name] = Port(graph, f"inputs.{name}", kind, value._modules if isinstance(value, Port) else None)
@@ -293,7 +293,7 @@ class Pipeline(Configurable):
         outer.places |= {f"jobs.{step.name}.component.{key}": place for key, place in graph.places.items()}
         return step
 
-    def _checked(self, name: str, value: Any, wanted: Any) -> Any:
+    def _check_value(self, name: str, value: Any, wanted: Any) -> Any:
         if wanted in (Path, Input) and isinstance(value, str):
             return Input(value)
         if value is None or isinstance(value, Promise) or not any(wanted is kind for kind in LITERALS):

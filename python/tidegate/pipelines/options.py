@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from .._submit import _plain
+from .._submit import _format_value
 
 KEYS = {
     "pool": "compute",
@@ -38,7 +38,7 @@ def step_keys(step: str, options: Mapping[str, Any]) -> Iterator[tuple[str, obje
         if name == "spot":
             yield "queue_settings.job_tier", "spot"
         elif name == "environment":
-            yield name, _environment(os.fspath(value))
+            yield name, _parse_environment(os.fspath(value))
         elif name == "gpus" and isinstance(value, str) and value[:1].isalpha():
             model, _, count = value.partition(":")
             yield from {"tidegate.require.gpu": model, KEYS[name]: count or 1}.items()
@@ -47,7 +47,7 @@ def step_keys(step: str, options: Mapping[str, Any]) -> Iterator[tuple[str, obje
         elif name in ("env", "require"):
             yield KEYS[name], {key: str(item) for key, item in value.items() if item is not None}
         elif name in KEYS:
-            yield KEYS[name], _plain(name, value)
+            yield KEYS[name], _format_value(name, value)
         else:
             raise TypeError(f"step {step} cannot have the option {name!r}; the options are {', '.join([*KEYS, *OTHERS])}")
     yield from (options.get("set") or {}).items()
@@ -63,7 +63,7 @@ class EnvironmentFile(os.PathLike[str]):
         return self._path
 
 
-def _environment(written: str) -> object:
+def _parse_environment(written: str) -> object:
     """Reads a word as `tidegate submit --environment` does."""
     if written.startswith("azureml:"):
         return written

@@ -105,6 +105,8 @@ def annotations(function: Callable[..., object]) -> dict[str, Any]:
     found = {}
     for name, parameter in inspect.signature(function).parameters.items():
         kind = evaluated(parameter.annotation, function)
-        marks = [mark for mark in (kind, *getattr(kind, "__metadata__", ())) if mark is Output or isinstance(mark, Output)]
-        found[name] = Output(marks[0].type) if marks else kind
+        markers = [
+            marker for marker in (kind, *getattr(kind, "__metadata__", ())) if marker is Output or isinstance(marker, Output)
+        ]
+        found[name] = Output(markers[0].type) if markers else kind
     return found

@@ -29,12 +29,12 @@ def seconds(url, key, duration=0):
     request = f"POST {parts.path} HTTP/1.1\r\nHost: {parts.netloc}\r\nAuthorization: Bearer {key}\r\nContent-Length: 2\r\n\r\n{{}}"
     with socket.create_connection((parts.hostname, parts.port)) as connection:
         while not times or time.perf_counter() < end:
-            began, answer = time.perf_counter(), b""
+            start_time, response = time.perf_counter(), b""
             connection.sendall(request.encode())
-            while not answer.endswith((b'"done"', b"\r\n0\r\n\r\n")):
-                answer += (piece := connection.recv(4096))
-                assert piece and answer.startswith(b"HTTP/1.1 200"), answer
-            times.append(time.perf_counter() - began)
+            while not response.endswith((b'"done"', b"\r\n0\r\n\r\n")):
+                response += (chunk := connection.recv(4096))
+                assert chunk and response.startswith(b"HTTP/1.1 200"), response
+            times.append(time.perf_counter() - start_time)
     return times
 
 
@@ -46,21 +46,21 @@ def median(url, key=""):
 
 def rate(url, key=""):
     with ThreadPoolExecutor(CALLERS) as callers:
-        began = time.perf_counter()
+        start_time = time.perf_counter()
         count = sum(callers.map(lambda _: len(seconds(url, key, SECONDS)), range(CALLERS)))
-        return round(count / (time.perf_counter() - began))
+        return round(count / (time.perf_counter() - start_time))
 
 
 def direct():
     """The same scoring server, without Tidegate."""
     server = Path(sys.argv[1], "../nodes/programs/python/tidegate_serve.py")
-    began = time.perf_counter()
+    start_time = time.perf_counter()
     command = ["python3", "-u", server, "--script", "score.py"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         try:
             url = "http://" + re.search(r"listening on (\S+)", process.stdout.readline().decode())[1] + "/score"
             seconds(url, "")
-            own_start = time.perf_counter() - began
+            own_start = time.perf_counter() - start_time
             return median(url), round(own_start * 1e3)
         finally:
             process.terminate()

@@ -20,11 +20,11 @@ def run(client, count, stamp):
     job.program(
         ["/bin/sh", "-c", f"date +%s.%N > {stamp}"], stdout=None, stderr=None, deps=tasks
     )
-    began = time.time()
+    start_time = time.time()
     submitted = client.submit(job)
     if not client.wait_for_jobs([submitted]):
         sys.exit("not all tasks succeeded")
-    return float(stamp.read_text()) - began
+    return float(stamp.read_text()) - start_time
 
 
 def used():

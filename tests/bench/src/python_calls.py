@@ -19,9 +19,9 @@ def empty():
 
 def measure(submit, gather):
     def seconds(count):
-        began = time.perf_counter()
+        start_time = time.perf_counter()
         assert gather([submit() for _ in range(count)]) == [None] * count
-        return time.perf_counter() - began
+        return time.perf_counter() - start_time
 
     seconds(MANY)
     rate = max(MANY / seconds(MANY) for _ in range(ROUNDS))

@@ -40,7 +40,7 @@ http {
 async def stream(connection, url, key, tokens):
     """The nanoseconds until the first token, and those that each token was on its way."""
     reader, writer = connection
-    began = time.monotonic_ns()
+    start_time = time.monotonic_ns()
     writer.write(f"GET {url.path}/{tokens} HTTP/1.1\r\nHost: {url.netloc}\r\nAuthorization: Bearer {key}\r\n\r\n".encode())
     head = await reader.readuntil(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200"), head
@@ -49,7 +49,7 @@ async def stream(connection, url, key, tokens):
         event = await reader.readuntil(b"\n\n")
         times.append((time.monotonic_ns(), int(event.split()[-1])))
     await reader.readuntil(b"0\r\n\r\n")
-    return times[0][0] - began, [arrived - sent for arrived, sent in times]
+    return times[0][0] - start_time, [arrived - sent for arrived, sent in times]
 
 
 async def one_round(url, key):

@@ -29,11 +29,11 @@ class Client:
         """The seconds that a request takes, and its answer."""
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
         data = body and json.dumps(body).encode()
-        began = time.perf_counter()
+        start_time = time.perf_counter()
         self.connection.request("POST" if body else "GET", f"/api/2.0/mlflow/{path}", data, headers)
         response = self.connection.getresponse()
         text = response.read()
-        took = time.perf_counter() - began
+        took = time.perf_counter() - start_time
         assert response.status == 200, text
         return took, text
 

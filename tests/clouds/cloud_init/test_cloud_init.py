@@ -67,8 +67,8 @@ def test_a_plain_image_joins_builds_an_environment_and_trains(cluster: Cluster) 
     cluster.pool("plain", f'set -u; [ "$HOME $USER" = "/root root" ]; {MIRROR}')
     (cluster.home / "code/requirements.txt").write_text("numpy\n")
     (cluster.home / "code/train.py").write_text(TRAIN)
-    said = cluster.run("submit --pool plain --environment requirements.txt --stream -- python train.py")
-    assert "this VM has no uv yet" in said and "weight 3.000" in said
+    output = cluster.run("submit --pool plain --environment requirements.txt --stream -- python train.py")
+    assert "this VM has no uv yet" in output and "weight 3.000" in output
     assert "DataSourceNoCloud" in cluster.run("submit --pool plain --stream -- cat /run/cloud-init/result.json")
     cluster.run("pool delete plain")
 

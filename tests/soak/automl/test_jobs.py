@@ -29,14 +29,14 @@ def own_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def tidegate(*words):
-    ran = subprocess.run(["tidegate", *map(str, words)], capture_output=True, text=True, check=False)
+def tidegate(*args):
+    ran = subprocess.run(["tidegate", *map(str, args)], capture_output=True, text=True, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
     return ran.stdout
 
 
-def answer(*words):
-    return json.loads(tidegate(*words, "-o", "json"))
+def tidegate_json(*args):
+    return json.loads(tidegate(*args, "-o", "json"))
 
 
 def best_model(run):
@@ -81,7 +81,7 @@ def test_public_automl_files_run_unchanged():
     for at, path in enumerate(files):
         file = copied(examples, path, Path(f"files-{at}"))
         name = tidegate("submit", file, "--wait").strip()
-        sweep = answer("run", "trials", name)
+        sweep = tidegate_json("run", "trials", name)
         target = yaml.safe_load(file.read_text())["target_column_name"]
         assert sweep["counts"]["failed"] == 0, tidegate("run", "logs", name)
         assert sweep["best"]["value"] > 0.85 if sweep["goal"] == "maximize" else sweep["best"]["value"] < 0.1
@@ -136,15 +136,15 @@ def test_automl_is_as_good_as_flaml_alone(name):
         features = held.drop(columns="target")
         budget = os.environ.get("AUTOML_BUDGET", "20s")
         tidegate("automl", "rows.csv", "--target", "target", "--metric", metric, "--budget", budget, "--cpus", 1, "--name", run)
-        trials = [answer("run", "show", trial["name"]) for trial in answer("run", "trials", run)["items"]]
+        trials = [tidegate_json("run", "show", trial["name"]) for trial in tidegate_json("run", "trials", run)["items"]]
         seconds = sum(trial["tracked"]["metrics"]["cpu_seconds"]["last"] for trial in trials)
         ours.append(score(held.target, best_model(run).predict(features)))
         alone = flaml.AutoML(task=task, metric=metric.replace("_score", ""), n_jobs=1, seed=seed, verbose=0, mlflow_logging=False)
         # By the wall clock, a busy machine would give it less CPU than the trials had.
-        began = time.process_time()
+        start_time = time.process_time()
         with mock.patch("time.time", time.process_time):
             alone.fit(learnt.drop(columns="target"), learnt.target, time_budget=seconds)
-        used = time.process_time() - began
+        used = time.process_time() - start_time
         theirs.append(score(held.target, alone.predict(features)))
         print(f"{run}: {seconds:.0f} s of CPU; AutoML {ours[-1]:.4f}, FLAML alone {theirs[-1]:.4f} in {used:.0f} s")
     assert statistics.mean(ours) >= statistics.mean(theirs) - statistics.pstdev(theirs)

@@ -13,10 +13,10 @@ import tidegate_automl_search as search
 from sklearn import datasets, metrics
 from tidegate_automl_model import UnusableRows
 from tidegate_automl_scores import Judge
-from tidegate_automl_task import Task, training_reader
+from tidegate_automl_task import Task, create_training_reader
 from tidegate_columns import TableError
 from tidegate_mlflow import MlflowModel
-from tidegate_mltable import read_table, table_files
+from tidegate_mltable import list_table_files, read_table
 
 TREES = ["light_gbm", "random_forest", "extreme_random_trees", "gradient_boosting", "decision_tree", "knn", "sgd"]
 CLASSIFIERS = [
@@ -42,7 +42,7 @@ def trial(tmp_path, monkeypatch):
     monkeypatch.setattr(mlflow, "log_params", logged.update)
 
     def run(task, learner, rows, test=None, **more):
-        reader = training_reader(settings(task, **more))
+        reader = create_training_reader(settings(task, **more))
         rows = read_table(rows, reader) if isinstance(rows, Path) else rows
         tables = {"training_data": rows} if test is None else {"training_data": rows, "test_data": test}
         search.run(Task(settings(task, **more), tables, reader), learner, 0, tmp_path / "model")
@@ -96,18 +96,18 @@ def test_each_regressor_learns_from_columns_of_each_kind(trial, learner):
 
 
 @pytest.mark.parametrize(
-    ("learner", "most"),
+    ("learner", "max_error"),
     dict(light_gbm=0.25, elastic_net=0.03, exponential_smoothing=0.03, seasonal_naive=0.03, auto_arima=0.3, naive=0.5).items(),
 )
-def test_forecasts_continue_each_series(trial, learner, most):
+def test_forecasts_continue_each_series(trial, learner, max_error):
     rows, test = sales()
     given = dict(
         time_column_name="day", time_series_id_column_names="shop", forecast_horizon=7, country_or_region_for_holidays="US"
     )
     logged, model = trial("forecasting", learner, rows, test, forecasting=given, seconds=3)
-    assert logged["test_normalized_root_mean_squared_error"] < most
-    asked = test[["shop", "day"]].astype(str)
-    assert model.predict(asked[::-3]) == pytest.approx(model.predict(asked)[::-3])
+    assert logged["test_normalized_root_mean_squared_error"] < max_error
+    queries = test[["shop", "day"]].astype(str)
+    assert model.predict(queries[::-3]) == pytest.approx(model.predict(queries)[::-3])
     with pytest.raises(ValueError, match="forecasts steps of D after 2024-05-12"):
         model.predict(rows[["shop", "day"]])
 
@@ -144,7 +144,7 @@ def test_scores_are_those_of_scikit_learn():
 
 
 @pytest.mark.parametrize(
-    ("task", "more", "said"),
+    ("task", "more", "message"),
     [
         ("regression", {"target_column_name": "Age"}, "no column `Age`. The columns are id, age, .* did you mean `age`"),
         ("regression", {"target_column_name": "plan"}, "the task is classification"),
@@ -154,8 +154,8 @@ def test_scores_are_those_of_scikit_learn():
         ("forecasting", {"forecasting": {"time_column_name": "since", "frequency": "W"}}, "target_aggregate_function"),
     ],
 )
-def test_rows_that_cannot_be_learnt_say_what_to_do(task, more, said):
-    with pytest.raises((UnusableRows, TableError), match=said):
+def test_rows_that_cannot_be_learnt_say_what_to_do(task, more, message):
+    with pytest.raises((UnusableRows, TableError), match=message):
         Task(settings(task, **more), {"training_data": customers(50)})
 
 
@@ -212,13 +212,13 @@ def test_an_mltable_is_followed(tmp_path):
         tmp_path, a_csv="zip,b\n01,1\n02,2\n", b_csv="03,3\n", MLTable=f"paths: [pattern: '*.csv']\ntransformations: {steps}"
     )
     assert found == {"zip": ["02", "03"]}
-    assert [file.name for file in table_files(tmp_path)] == ["a.csv", "b.csv"]
+    assert [file.name for file in list_table_files(tmp_path)] == ["a.csv", "b.csv"]
     pandas.DataFrame({"a": [1, 2]}).to_parquet(tmp_path / "rows")
     assert table(tmp_path, MLTable="paths: [file: rows]\ntransformations: [read_parquet, take: 1]") == {"a": [1]}
 
 
 @pytest.mark.parametrize(
-    ("path", "steps", "said"),
+    ("path", "steps", "message"),
     [
         ("a.csv", "read_delimited: {delimiter: ','}", "has ';' between its columns"),
         ("a.csv", "read_delimited, filter: x", "`filter` is not supported"),
@@ -230,6 +230,6 @@ def test_an_mltable_is_followed(tmp_path):
         ("../a.csv", "", "outside of its folder"),
     ],
 )
-def test_a_wrong_mltable_says_what_to_do(tmp_path, path, steps, said):
-    with pytest.raises(TableError, match=said):
+def test_a_wrong_mltable_says_what_to_do(tmp_path, path, steps, message):
+    with pytest.raises(TableError, match=message):
         table(tmp_path, a_csv="a;b\n1;x\n", MLTable=f"paths: [file: {path}]\ntransformations: [{steps}]")

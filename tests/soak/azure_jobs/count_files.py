@@ -50,14 +50,14 @@ CONTENT = {"MLmodel": "flavors: {}", "MLTable": "paths: []", "conda.yaml": "depe
 HOSTS = ["https://azuremlexamples", "https://dprepdata", "wasbs://account-name"]
 
 
-def refusal(*words: object) -> str:
-    ended = subprocess.run([TIDEGATE, *map(str, words)], env=VARIABLES, capture_output=True, text=True, check=False)
+def refusal(*args: object) -> str:
+    ended = subprocess.run([TIDEGATE, *map(str, args)], env=VARIABLES, capture_output=True, text=True, check=False)
     return " ".join(f"{ended.returncode} {ended.stdout} {ended.stderr}".replace("│", " ").split()) if ended.returncode else ""
 
 
-def tidegate(*words: object) -> None:
-    said = refusal(*words)
-    assert not said, f"{words}: {said}"
+def tidegate(*args: object) -> None:
+    message = refusal(*args)
+    assert not message, f"{args}: {message}"
 
 
 def write(path: Path, text: str = "a,b\n1,2\n") -> Path:
@@ -140,18 +140,18 @@ def outcome(number: int, row: list[str]) -> str:
     if family == "job":
         # That file leaves its input to the submission.
         given = ["--input", "input_data=azureml:sampledata:1"] if "with-preprocessing/pipeline-job" in path else []
-        said = refusal("submit", path, *name, *given, "--wait" if runs else "--hold")
+        message = refusal("submit", path, *name, *given, "--wait" if runs else "--hold")
     elif family in ("endpoint", "deployment"):
         tidegate("drain")
         more = ["--endpoint", "e", *([] if ".batch" in kind else ["--no-wait"])] if family == "deployment" else []
-        said = refusal(("batch-" if ".batch" in kind else "") + family, "apply", path, *name, *more)
+        message = refusal(("batch-" if ".batch" in kind else "") + family, "apply", path, *name, *more)
     elif family in ("component", "environment"):
         is_named = re.search("registered_components|with-preprocessing/(env|components)", path) or family == "environment"
-        said = refusal(family, "apply", path, *([] if is_named else name))
+        message = refusal(family, "apply", path, *([] if is_named else name))
     else:
-        said = refusal("apply", path)
-    if said:
-        return next((reason for words, reason in REASONS.items() if re.search(words, said)), f"\n{path}: {said}\n")
+        message = refusal("apply", path)
+    if message:
+        return next((reason for args, reason in REASONS.items() if re.search(args, message)), f"\n{path}: {message}\n")
     return "runs" if family == "job" and (runs or is_elsewhere) else "accepted"
 
 

@@ -23,8 +23,8 @@ def words(line: str) -> list[tuple[str, int]]:
 
 def lines(counts: Iterable[tuple[str, int]]) -> Iterator[str]:
     yield from (f"{count} {word}" for word, count in counts)
-    with Path(f"/shared/writing/{socket.gethostname()}-{os.environ['TIDEGATE_ATTEMPT']}").open("a") as marks:
-        marks.write("x")
+    with Path(f"/shared/writing/{socket.gethostname()}-{os.environ['TIDEGATE_ATTEMPT']}").open("a") as marker_file:
+        marker_file.write("x")
     while not Path("/shared/go").exists():
         time.sleep(0.2)
 

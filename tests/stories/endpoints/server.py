@@ -7,13 +7,13 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-MARKS = Path(os.environ["MARKS"])
+MARKERS = Path(os.environ["MARKS"])
 
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
-    def answer(self, status: int, body: bytes = b"", **headers: str) -> None:
+    def respond(self, status: int, body: bytes = b"", **headers: str) -> None:
         self.send_response(status)
         for name, value in {"Content-Length": str(len(body)), **headers}.items():
             self.send_header(name, value)
@@ -22,31 +22,31 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         if self.headers["Upgrade"] == "websocket" and self.path.startswith("/v1/realtime"):
-            self.answer(101, Upgrade="websocket", Connection="Upgrade")
+            self.respond(101, Upgrade="websocket", Connection="Upgrade")
             while (line := self.rfile.readline()).strip():
                 self.wfile.write(line.upper())
             self.close_connection = True
         elif self.path == "/moved":
-            self.answer(307, Location=f"http://{self.headers['Host']}/moved/")
+            self.respond(307, Location=f"http://{self.headers['Host']}/moved/")
         elif self.path == "/until-left":
-            (MARKS / "begun").touch()
+            (MARKERS / "begun").touch()
             select.select([self.connection], [], [])
-            (MARKS / "left").touch()
+            (MARKERS / "left").touch()
         elif self.path == "/until-released":
-            (MARKS / f"node-{os.environ['TIDEGATE_NODE']}").touch()
-            while not (MARKS / "released").exists():
+            (MARKERS / f"node-{os.environ['TIDEGATE_NODE']}").touch()
+            while not (MARKERS / "released").exists():
                 if os.path.exists(os.environ["TIDEGATE_NOTICE_FILE"]):
-                    (MARKS / "noticed").touch()
+                    (MARKERS / "noticed").touch()
                 time.sleep(0.01)
-            self.answer(200)
+            self.respond(200)
         else:
-            self.answer(404)
+            self.respond(404)
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
         model = os.environ.get("TIDEGATE_MODEL_DIR")
         seen = {**self.headers, "path": self.path, "pid": os.getpid(), "model": model and Path(model, "w.txt").read_text()}
-        self.answer(200, json.dumps(seen).encode())
+        self.respond(200, json.dumps(seen).encode())
 
 
 ThreadingHTTPServer(("127.0.0.1", int(os.environ["TIDEGATE_PORT"])), Handler).serve_forever()

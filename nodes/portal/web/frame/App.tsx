@@ -9,9 +9,9 @@ import { staleSince, useGet } from "./load";
 import { address, go, link, match, setParams, withQuery, workspace } from "./router";
 import { SignIn } from "./SignIn";
 import { may, readOnly, signOut, user } from "./session";
-import { stored } from "./stored";
+import { createStoredSignal } from "./stored";
 
-const theme = stored("theme");
+const theme = createStoredSignal("theme");
 theme.subscribe((name) => document.documentElement.setAttribute("data-theme", name));
 
 const LISTED = PAGES.flatMap(({ path, nav }) => (nav ? [{ path, ...nav }] : []));

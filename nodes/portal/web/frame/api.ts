@@ -2,13 +2,13 @@
 import type { components } from "../schema";
 import { parseExact, stringifyExact } from "./json";
 import { type Query, withQuery } from "./router";
-import { stored } from "./stored";
+import { createStoredSignal } from "./stored";
 
 /** A body of the API, by its name in /openapi.json. */
 export type Schema<Name extends keyof components["schemas"]> = components["schemas"][Name];
 export type Paged<Item> = { items: Item[]; next_cursor?: string | null };
 
-export const sessionKey = stored("key");
+export const sessionKey = createStoredSignal("key");
 
 /** A refusal of the server. The status is 0 if no answer came. */
 export class ApiError extends Error {
@@ -55,13 +55,13 @@ async function fetchAsUser(url: string, init: RequestInit): Promise<Response> {
 }
 
 /** Fetches JSON. Numbers in its `job` or `definition` were written by a user, so their exact text is preserved. */
-export async function get<Answer>(path: string, query?: Query, signal?: AbortSignal): Promise<Answer> {
+export async function get<Result>(path: string, query?: Query, signal?: AbortSignal): Promise<Result> {
   const text = await (await request(path, query, { signal })).text().catch(failTransfer);
-  const answer = JSON.parse(text);
+  const parsed = JSON.parse(text);
   for (const key of ["job", "definition"]) {
-    if (answer[key]) answer[key] = (parseExact(text) as typeof answer)[key];
+    if (parsed[key]) parsed[key] = (parseExact(text) as typeof parsed)[key];
   }
-  return answer;
+  return parsed;
 }
 
 /** Reads at most `limit` bytes of a body, and drops the rest. */
@@ -92,14 +92,14 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
 }
 
 /** Sends a change. While the server is unavailable it is sent again with the same key, so it is made once. */
-export async function send<Answer>(method: string, path: string, body?: unknown, query?: Query): Promise<Answer> {
+export async function send<Result>(method: string, path: string, body?: unknown, query?: Query): Promise<Result> {
   const headers = { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-"), "Content-Type": "application/json" };
   const json = body === undefined ? undefined : stringifyExact(body);
   for (let tries = 1; ; tries++) {
     try {
       const response = await request(path, query, { method, headers, body: json });
       const text = await response.text().catch(failTransfer);
-      return text ? JSON.parse(text) : (undefined as Answer);
+      return text ? JSON.parse(text) : (undefined as Result);
     } catch (thrown) {
       if (tries === 5 || !asError(thrown).isTransient) throw asError(thrown);
       await sleep(1000);

@@ -9,11 +9,11 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 export function parseExact(json: string): unknown {
   // A random key, so that no object of the document can pose as a number.
-  const mark = `number ${Math.random()}`;
+  const marker = `number ${Math.random()}`;
   const marked = json.replace(STRING_OR_NUMBER, (token) =>
-    token.startsWith('"') || String(Number(token)) === token ? token : `{"${mark}":"${token}"}`,
+    token.startsWith('"') || String(Number(token)) === token ? token : `{"${marker}":"${token}"}`,
   );
-  return JSON.parse(marked, (_key, value) => (value?.[mark] ? new WrittenNumber(value[mark]) : value));
+  return JSON.parse(marked, (_key, value) => (value?.[marker] ? new WrittenNumber(value[marker]) : value));
 }
 
 export function stringifyExact(value: unknown): string {
@@ -29,7 +29,7 @@ export function isMap(value: unknown): value is Record<string, unknown> {
 }
 
 /** A string as it is, and any other value as JSON. */
-export const textOf = (value: unknown) => (typeof value === "string" ? value : stringifyExact(value));
+export const toText = (value: unknown) => (typeof value === "string" ? value : stringifyExact(value));
 
 export function isJson(text: string): boolean {
   try {

@@ -1,8 +1,8 @@
 // Keyboard shortcuts. They can be switched off, because screen readers use the same ones.
 import { useEffect, useRef } from "preact/hooks";
-import { stored } from "./stored";
+import { createStoredSignal } from "./stored";
 
-export const keysOff = stored("keys-off");
+export const keysOff = createStoredSignal("keys-off");
 
 let previous = { key: "", at: 0 };
 const listeners = new Set<{ current: Record<string, () => void> }>();

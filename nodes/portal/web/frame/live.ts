@@ -16,29 +16,29 @@ export function refresh() {
   changes.value = changes.peek() + 1;
 }
 
-function hear(connected: boolean) {
+function receive(connected: boolean) {
   isConnected.value = connected;
   if (isVisible.peek()) refresh();
 }
 
 async function listen(signal: AbortSignal) {
-  const tell = (connected: boolean) => {
-    hear(connected);
+  const broadcast = (connected: boolean) => {
+    receive(connected);
     tabs.postMessage(connected);
   };
   while (!signal.aborted) {
     try {
       const response = await request("/changes", {}, { signal, headers: { Accept: "text/event-stream" } });
-      tell(true);
-      await readEvents(response, () => tell(true));
+      broadcast(true);
+      await readEvents(response, () => broadcast(true));
     } catch {
-      if (!signal.aborted) tell(false);
+      if (!signal.aborted) broadcast(false);
     }
     await sleep(1000, signal);
   }
 }
 
-tabs.onmessage = (message) => hear(message.data);
+tabs.onmessage = (message) => receive(message.data);
 document.addEventListener("visibilitychange", () => {
   isVisible.value = !document.hidden;
 });

@@ -23,15 +23,15 @@ export type Pace = {
 /** When the data on the page was last loaded, while requests fail with transient errors. */
 export const staleSince = signal<number | undefined>(undefined);
 
-/** Calls `ask` whenever `key` changes, and at the given pace. One call is under way at a time. No key, no call. */
+/** Calls `fetcher` whenever `key` changes, and at the given pace. One call is under way at a time. No key, no call. */
 export function useLoad<Data>(
   key: string | undefined,
-  ask: (signal: AbortSignal) => Promise<Data>,
+  fetcher: (signal: AbortSignal) => Promise<Data>,
   pace: Pace = {},
 ): Loaded<Data> {
   const [state, setState] = useState<Omit<Loaded<Data>, "reload"> & { key?: string }>({});
-  const latest = useRef({ ask, pace, reload: () => {} });
-  Object.assign(latest.current, { ask, pace });
+  const latest = useRef({ fetcher, pace, reload: () => {} });
+  Object.assign(latest.current, { fetcher, pace });
   useEffect(() => {
     if (key === undefined) return;
     const stop = new AbortController();
@@ -63,7 +63,7 @@ export function useLoad<Data>(
       startedAt = Date.now();
       seenChanges = changes.peek();
       try {
-        const data = await latest.current.ask(stop.signal);
+        const data = await latest.current.fetcher(stop.signal);
         if (stop.signal.aborted) return;
         isFailing = false;
         loadedAt = Date.now();

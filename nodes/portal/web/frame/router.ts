@@ -31,7 +31,7 @@ export function link(path: string, query: Query = {}): string {
 }
 
 /** The present address with other parameters. */
-export function changed(query: Query): string {
+export function linkWithParams(query: Query): string {
   return withQuery(address.value.pathname, { ...Object.fromEntries(address.value.searchParams), ...query });
 }
 
@@ -43,7 +43,7 @@ export function go(to: string, { replace = false } = {}) {
 }
 
 export function setParams(query: Query, options?: { replace: boolean }) {
-  go(changed(query), options);
+  go(linkWithParams(query), options);
 }
 
 /** The value of `:name` in a pattern such as `/runs/:name`; `undefined` if the path is another. */

@@ -2,10 +2,10 @@
 import { signal } from "@preact/signals";
 import { ApiError, failTransfer, request, type Schema, send, sessionKey } from "./api";
 import { go, workspace } from "./router";
-import { stored } from "./stored";
+import { createStoredSignal } from "./stored";
 
 export const user = signal<Schema<"UserView"> | undefined>(undefined);
-export const readOnly = stored("read-only");
+export const readOnly = createStoredSignal("read-only");
 
 const ROLES: Schema<"RoleName">[] = ["reader", "contributor", "operator", "owner"];
 

@@ -2,12 +2,13 @@
 import {
   bytes,
   Card,
-  changed,
   duration,
   Empty,
+  escapeInvisible,
   figure,
   get,
   link,
+  linkWithParams,
   money,
   Notice,
   Page,
@@ -20,19 +21,18 @@ import {
   Switch,
   UserText,
   useLoad,
-  visible,
   workspace,
 } from "../parts";
 import { Charts } from "./experiment/Charts";
 import { byImportance, entry, KIND_TITLES, STATISTICS, splitList } from "./experiment/keys";
-import { charted, findRuns, pageOf, type TrackedRun, TrackedState, timesOf } from "./experiment/runs";
-import { between, flatten, isVariable, MOST_COMPARED, RunState } from "./run/cells";
+import { findRuns, runLink, runTimes, type TrackedRun, TrackedState, toChartedRuns } from "./experiment/runs";
+import { flatten, isVariable, MAX_COMPARED, RunState, secondsBetween } from "./run/cells";
 
 /** A run that does not exist has only its name, and one from a notebook has no job. */
 type Side = { name: string; tracked?: TrackedRun; job?: Schema<"RunDetails"> };
 type Row = { title: string; note?: string; values: (string | number | undefined)[]; format?: (value: number) => string };
 
-async function sidesOf(names: string[], signal: AbortSignal): Promise<Side[]> {
+async function fetchSides(names: string[], signal: AbortSignal): Promise<Side[]> {
   const runs = await findRuns(names, signal);
   const sideOf = async (name: string, tracked?: TrackedRun): Promise<Side> => {
     if (!tracked?.is_job || !tracked.job) return { name, tracked };
@@ -44,14 +44,14 @@ async function sidesOf(names: string[], signal: AbortSignal): Promise<Side[]> {
 
 export function Compare() {
   const names = splitList(param("runs"));
-  const fits = names.length > 1 && names.length <= MOST_COMPARED;
-  const sides = useLoad(fits ? names.join() : undefined, (signal) => sidesOf(names, signal), { live: 10 });
+  const fits = names.length > 1 && names.length <= MAX_COMPARED;
+  const sides = useLoad(fits ? names.join() : undefined, (signal) => fetchSides(names, signal), { live: 10 });
   if (!fits) {
     return (
       <Page title="Compare">
         <Card>
           <Empty
-            title={names.length > 1 ? `Compare takes up to ${MOST_COMPARED} runs` : "Select two or more runs"}
+            title={names.length > 1 ? `Compare takes up to ${MAX_COMPARED} runs` : "Select two or more runs"}
             commands={["tidegate run compare FIRST SECOND"]}
           >
             Select them in <a href={link("/runs", { tab: "metrics" })}>the list of runs</a> to see what you changed, and what that
@@ -77,7 +77,7 @@ export function Compare() {
                 For an array, this shows the element in brackets. The result and the cost are those of the whole array.
               </Notice>
             )}
-            {metricRows(all).length > 0 && <Charts runs={charted(all.map(({ tracked }) => tracked))} batch={2} />}
+            {metricRows(all).length > 0 && <Charts runs={toChartedRuns(all.map(({ tracked }) => tracked))} batch={2} />}
             <Card title="Differences" actions={switches}>
               <Differences sides={all} />
             </Card>
@@ -110,7 +110,7 @@ function settingRows(maps: (Record<string, string> | undefined)[]): Row[] {
     .filter(({ values }) => param("same") || new Set(values.filter((_, index) => maps[index])).size > 1);
 }
 
-function settingsOf({ job }: Side) {
+function listSettings({ job }: Side) {
   const { name: _name, display_name: _displayName, ...settings } = flatten(job?.job);
   return job && settings;
 }
@@ -124,8 +124,8 @@ function timeAndCostRows(sides: Side[]): Row[] {
   const mebibytes = (amount: number) => bytes(amount * 2 ** 20);
   const rows = [
     row("Result", undefined, ({ job }) => job?.result),
-    row("Queue time", duration, ({ job, tracked }) => job?.started_at && between(job.submitted_at, tracked?.started)),
-    row("Duration", duration, ({ tracked }) => tracked && between(timesOf(tracked).started_at, tracked.ended)),
+    row("Queue time", duration, ({ job, tracked }) => job?.started_at && secondsBetween(job.submitted_at, tracked?.started)),
+    row("Duration", duration, ({ tracked }) => tracked && secondsBetween(runTimes(tracked).started_at, tracked.ended)),
     row("CPU time", duration, ({ job }) => job?.attempts.at(-1)?.cpu_seconds),
     row("Peak memory", mebibytes, ({ job }) => job?.attempts.at(-1)?.max_rss_mib),
     row("Attempts", figure, ({ job }) => job?.attempts.length),
@@ -135,10 +135,10 @@ function timeAndCostRows(sides: Side[]): Row[] {
   return rows.filter(({ values }) => values.some((value) => value !== undefined));
 }
 
-function groupsOf(sides: Side[]): [title: string, rows: Row[]][] {
+function buildGroups(sides: Side[]): [title: string, rows: Row[]][] {
   const settings = [
     ...settingRows(sides.map(({ tracked }) => tracked?.params)).map((row) => ({ ...row, note: "parameter" })),
-    ...settingRows(sides.map(settingsOf)),
+    ...settingRows(sides.map(listSettings)),
   ];
   return [
     [param("same") ? "Settings" : "Settings that differ", settings],
@@ -176,13 +176,13 @@ function SideHeading({ side: { name, tracked, job }, paint, isBaseline }: { side
       <div class="stack">
         <strong>
           <Swatch paint={paint} />
-          {tracked ? <a href={pageOf(tracked)}>{visible(tracked.name || name)}</a> : visible(name)}
+          {tracked ? <a href={runLink(tracked)}>{escapeInvisible(tracked.name || name)}</a> : escapeInvisible(name)}
         </strong>
-        {job?.display_name && visible(job.name)}
+        {job?.display_name && escapeInvisible(job.name)}
         {tracked ? (
           <span class="row">
             {job && tracked.element == null ? <RunState run={job} /> : <TrackedState run={tracked} />}
-            {isBaseline ? <span class="tag">Baseline</span> : <a href={changed({ baseline: name })}>Set as baseline</a>}
+            {isBaseline ? <span class="tag">Baseline</span> : <a href={linkWithParams({ baseline: name })}>Set as baseline</a>}
           </span>
         ) : (
           "There is no such run"
@@ -208,7 +208,7 @@ function Differences({ sides }: { sides: Side[] }) {
             ))}
           </tr>
         </thead>
-        {groupsOf(sides).map(([title, rows]) => (
+        {buildGroups(sides).map(([title, rows]) => (
           <tbody key={title}>
             <tr>
               <th scope="rowgroup" colSpan={sides.length + 1}>
@@ -219,7 +219,7 @@ function Differences({ sides }: { sides: Side[] }) {
             {rows.map((row) => (
               <tr key={`${row.title} ${row.note}`}>
                 <th scope="row">
-                  {visible(row.title)} {row.note && <span class="tag">{row.note}</span>}
+                  {escapeInvisible(row.title)} {row.note && <span class="tag">{row.note}</span>}
                 </th>
                 {sides.map(({ name, tracked }, at) => (
                   <td key={name} class="text">

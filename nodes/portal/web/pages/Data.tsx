@@ -4,21 +4,23 @@ import {
   bytes,
   Card,
   Command,
-  changed,
   command,
   count,
   download,
   Empty,
+  escapeInvisible,
   Facts,
   go,
   inWorkspace,
   link,
+  linkWithParams,
   Notice,
   Page,
   type Paged,
   param,
   RunBadge,
   RunLink,
+  reportFailure,
   route,
   type Schema,
   Search,
@@ -28,9 +30,7 @@ import {
   Table,
   Tabs,
   Time,
-  tellFailure,
   useGet,
-  visible,
   workspace,
 } from "../parts";
 
@@ -43,10 +43,10 @@ const size = (version: Version) => {
   return typeof amount === "number" ? bytes(amount) : "";
 };
 const source = ({ definition }: Version) =>
-  visible(definition?.origin?.source ?? (definition?.path?.startsWith("tree:") ? "upload" : (definition?.path ?? "")));
+  escapeInvisible(definition?.origin?.source ?? (definition?.path?.startsWith("tree:") ? "upload" : (definition?.path ?? "")));
 const PLACE_KEYS = ["endpoint", "host", "server", "account_name", "bucket", "container_name", "file_share_name", "filesystem"];
 const place = ({ definition = {} }: Store) =>
-  visible([...PLACE_KEYS, "prefix", "path"].flatMap((key) => definition[key] ?? []).join(" / ")) || "the cluster's store";
+  escapeInvisible([...PLACE_KEYS, "prefix", "path"].flatMap((key) => definition[key] ?? []).join(" / ")) || "the cluster's store";
 
 export function Data() {
   const tab = param("tab") ?? "assets";
@@ -174,7 +174,7 @@ export function DataAsset({ name }: { name: string }) {
                 columns={[
                   {
                     title: "Version",
-                    cell: (row) => <a href={changed({ version: row.version, below: undefined })}>{row.version}</a>,
+                    cell: (row) => <a href={linkWithParams({ version: row.version, below: undefined })}>{row.version}</a>,
                   },
                   { title: "Size", kind: "number", cell: size },
                   { title: "Added", cell: (row) => <Time at={row.added_at} /> },
@@ -252,15 +252,15 @@ function OneVersion({ of, isOnly }: { of: Version; isOnly: boolean }) {
 function Files({ path }: { path: string }) {
   const below = param("below") ?? "";
   const listing = useGet<Schema<"DataListing">>("/data-files", { ...scope(), path, below }, { live: false });
-  const up = below && <a href={changed({ below: below.split("/").slice(0, -1).join("/") || undefined })}>Up</a>;
+  const up = below && <a href={linkWithParams({ below: below.split("/").slice(0, -1).join("/") || undefined })}>Up</a>;
   const entry = (row: Schema<"DataEntry">, isFile: boolean) => {
     const inner = isFile ? below : [below, row.path].filter(Boolean).join("/");
-    const fetchIt = () => download("/data-files/content", { ...scope(), path, below: inner }, row.path).catch(tellFailure);
+    const fetchIt = () => download("/data-files/content", { ...scope(), path, below: inner }, row.path).catch(reportFailure);
     return row.is_folder ? (
-      <a href={changed({ below: inner })}>{visible(row.path)}/</a>
+      <a href={linkWithParams({ below: inner })}>{escapeInvisible(row.path)}/</a>
     ) : (
       <button type="button" onClick={fetchIt}>
-        {visible(row.path)}
+        {escapeInvisible(row.path)}
       </button>
     );
   };

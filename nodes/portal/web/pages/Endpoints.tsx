@@ -7,8 +7,10 @@ import {
   command,
   count,
   Empty,
+  escapeInvisible,
   Facts,
   figure,
+  formatState,
   go,
   inWorkspace,
   link,
@@ -23,13 +25,11 @@ import {
   Sentence,
   Show,
   send,
-  shellWord,
-  stateWords,
+  shellQuote,
   Table,
   Time,
   type Tone,
   useGet,
-  visible,
   Warnings,
   workspace,
 } from "../parts";
@@ -53,17 +53,17 @@ const TONES: Record<string, Tone> = {
 const FRESH = { every: 2 };
 
 const State = ({ of, children }: { of: string; children?: string }) => (
-  <Badge tone={TONES[of] ?? "busy"}>{children ?? stateWords(of)}</Badge>
+  <Badge tone={TONES[of] ?? "busy"}>{children ?? formatState(of)}</Badge>
 );
-const ready = (deployments: Deployment[]) =>
+const countReady = (deployments: Deployment[]) =>
   deployments.flatMap(({ instances }) => instances).filter(({ state }) => state === "Ready").length;
-const warningsOf = (endpoint: Status) => [endpoint, ...endpoint.deployments].flatMap(({ warnings = [] }) => warnings);
+const collectWarnings = (endpoint: Status) => [endpoint, ...endpoint.deployments].flatMap(({ warnings = [] }) => warnings);
 
 export function Endpoints() {
   const list = useGet<Paged<Status>>("/endpoints:status", { workspace: workspace.value }, FRESH);
   return (
     <Page title="Endpoints" about={`Models that answer requests in the workspace ${workspace.value ?? "default"}`}>
-      <Warnings texts={list.data?.items.flatMap(warningsOf)} />
+      <Warnings texts={list.data?.items.flatMap(collectWarnings)} />
       <Show of={list}>
         {({ items }) => (
           <Card>
@@ -93,8 +93,8 @@ export function Endpoints() {
                       </div>
                     ),
                   },
-                  { title: "Ready instances", minor: true, cell: (endpoint) => String(ready(endpoint.deployments)) },
-                  { title: "Owner", minor: true, cell: (endpoint) => visible(endpoint.owner) },
+                  { title: "Ready instances", minor: true, cell: (endpoint) => String(countReady(endpoint.deployments)) },
+                  { title: "Owner", minor: true, cell: (endpoint) => escapeInvisible(endpoint.owner) },
                 ]}
               />
             )}
@@ -112,7 +112,7 @@ export function Endpoint({ name }: { name: string }) {
       <Show of={status}>
         {(endpoint) => (
           <>
-            <Warnings texts={warningsOf(endpoint)} />
+            <Warnings texts={collectWarnings(endpoint)} />
             {endpoint.deployments.map(
               ({ name, failure, state }) =>
                 failure && (
@@ -163,7 +163,7 @@ const MAX_INLINE_BODY = 1000;
 function Access({ endpoint }: { endpoint: Status }) {
   const example = useExampleBody(endpoint)?.replace(/\n\s*/g, " ");
   const isInline = !!example && example.length <= MAX_INLINE_BODY;
-  const body = isInline ? `--data-raw ${shellWord(example)}` : "--data @request.json";
+  const body = isInline ? `--data-raw ${shellQuote(example)}` : "--data @request.json";
   const create = command("endpoint", "key", endpoint.name, ...inWorkspace(endpoint.workspace));
   const keys = endpoint.keys.join(", ") || <Sentence text={`None; \`${create}\` creates one`} />;
   return (
@@ -216,7 +216,8 @@ function Deployments({ endpoint }: { endpoint: Status }) {
           {
             title: "Instances",
             minor: true,
-            cell: (deployment) => `${ready([deployment])} ready, of ${deployment.min_instances} to ${deployment.max_instances}`,
+            cell: (deployment) =>
+              `${countReady([deployment])} ready, of ${deployment.min_instances} to ${deployment.max_instances}`,
           },
           { title: "Requests", minor: true, cell: (deployment) => count(deployment.requests) },
           { title: "Errors", minor: true, cell: (deployment) => count(deployment.errors) },

@@ -3,6 +3,7 @@ import {
   Card,
   count,
   Empty,
+  escapeInvisible,
   link,
   Page,
   type Paged,
@@ -16,21 +17,20 @@ import {
   Table,
   Time,
   useGet,
-  visible,
   workspace,
 } from "../parts";
 import { Results } from "./experiment/Results";
 
 type ExperimentRow = Schema<"ExperimentView">;
 
-const pageOf = ({ name }: ExperimentRow) => link(route`/experiments/${name}`);
+const experimentLink = ({ name }: ExperimentRow) => link(route`/experiments/${name}`);
 
 /** Lists the experiments. MLflow's links have the parameter `id`, which redirects to that experiment. */
 export function Experiments() {
   const query = { workspace: workspace.value, id: param("id"), text: param("text"), cursor: param("cursor") };
   const experiments = useGet<Paged<ExperimentRow>>("/experiments", query, { live: 10 });
   const first = experiments.data?.items[0];
-  if (query.id && first) return <Redirect to={pageOf(first)} />;
+  if (query.id && first) return <Redirect to={experimentLink(first)} />;
   const allRuns = (
     <a class="button" href={link("/runs", { tab: "metrics" })}>
       View all runs
@@ -53,7 +53,11 @@ export function Experiments() {
                   rows={items}
                   rowKey={({ name }) => name}
                   columns={[
-                    { title: "Experiment", kind: "text", cell: (row) => <a href={pageOf(row)}>{visible(row.name)}</a> },
+                    {
+                      title: "Experiment",
+                      kind: "text",
+                      cell: (row) => <a href={experimentLink(row)}>{escapeInvisible(row.name)}</a>,
+                    },
                     { title: "Runs", kind: "number", cell: ({ runs }) => count(runs) },
                     { title: "Latest run", kind: "number", cell: (row) => <Time at={row.last_run_at} /> },
                   ]}

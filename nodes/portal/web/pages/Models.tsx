@@ -5,15 +5,16 @@ import {
   Action,
   Card,
   Command,
-  changed,
   command,
   Empty,
+  escapeInvisible,
   Facts,
   Field,
   figure,
   inWorkspace,
   isMap,
   link,
+  linkWithParams,
   ModelLink,
   Notice,
   Page,
@@ -29,13 +30,12 @@ import {
   Table,
   Tags,
   Time,
-  textOf,
+  toText,
   useGet,
-  visible,
   workspace,
 } from "../parts";
 import { Files } from "./files/Files";
-import { keyOf } from "./run/cells";
+import { runKey } from "./run/cells";
 import { Deploy } from "./serving/Deploy";
 
 type Version = Schema<"ModelView">;
@@ -100,12 +100,12 @@ export function Models() {
                 <Table
                   label="Models"
                   rows={rows.slice(0, MAX_ROWS)}
-                  rowKey={keyOf}
+                  rowKey={runKey}
                   columns={[
                     {
                       title: "Model",
                       kind: "name",
-                      cell: ({ name }) => <a href={link(route`/models/${name}`)}>{visible(name)}</a>,
+                      cell: ({ name }) => <a href={link(route`/models/${name}`)}>{escapeInvisible(name)}</a>,
                     },
                     { title: "Latest", cell: ({ version }) => version },
                     { title: "Aliases", kind: "text", cell: ({ name }) => aliases(versions.get(name) ?? []) },
@@ -133,15 +133,15 @@ export function Models() {
   );
 }
 
-const idOf = ({ name, version }: Version) => `${name}:${version}`;
-const pathOf = ({ name, version }: Version) => route`/models/${name}/versions/${version}`;
+const versionId = ({ name, version }: Version) => `${name}:${version}`;
+const versionPath = ({ name, version }: Version) => route`/models/${name}/versions/${version}`;
 
 export function Model({ name }: { name: string }) {
   const list = useVersions();
   const endpoints = useEndpoints();
   const scope = { workspace: workspace.value };
   const chosen = useGet<Version>(route`/models/${name}/versions/${param("version") ?? "latest"}`, scope, { live: 2 });
-  const servedBy = (model: Version) => endpointLinks(endpoints, (id) => id === idOf(model));
+  const servedBy = (model: Version) => endpointLinks(endpoints, (id) => id === versionId(model));
   const actions = chosen.data && (
     <>
       <SetAlias model={chosen.data} />
@@ -162,7 +162,9 @@ export function Model({ name }: { name: string }) {
                 columns={[
                   {
                     title: "Version",
-                    cell: ({ version }) => <a href={changed({ version, file: undefined })}>Version {visible(version)}</a>,
+                    cell: ({ version }) => (
+                      <a href={linkWithParams({ version, file: undefined })}>Version {escapeInvisible(version)}</a>
+                    ),
                   },
                   { title: "Aliases", cell: (model) => aliases([model]) },
                   { title: "Stage", minor: true, cell: ({ stage }) => stage },
@@ -177,10 +179,16 @@ export function Model({ name }: { name: string }) {
       {chosen.data && !chosen.data.lacks_files && (
         <Files
           roots={[
-            { key: "model", title: "Files", path: `${pathOf(chosen.data)}/files/`, query: scope, version: chosen.data.version },
+            {
+              key: "model",
+              title: "Files",
+              path: `${versionPath(chosen.data)}/files/`,
+              query: scope,
+              version: chosen.data.version,
+            },
           ]}
         >
-          <Command text={command("model", "download", idOf(chosen.data), ...inWorkspace(workspace.value))} />
+          <Command text={command("model", "download", versionId(chosen.data), ...inWorkspace(workspace.value))} />
         </Files>
       )}
     </Page>
@@ -194,8 +202,8 @@ function SetAlias({ model }: { model: Version }) {
       label="Set alias"
       title={`Point @${alias} at version ${model.version}`}
       workspace={model.workspace}
-      commands={[command("model", "set", idOf(model), "--alias", alias, ...inWorkspace(model.workspace))]}
-      run={() => send("POST", `${pathOf(model)}/set`, { aliases: [alias] }, { workspace: model.workspace })}
+      commands={[command("model", "set", versionId(model), "--alias", alias, ...inWorkspace(model.workspace))]}
+      run={() => send("POST", `${versionPath(model)}/set`, { aliases: [alias] }, { workspace: model.workspace })}
     >
       <Field label="Alias" required value={alias} onChange={setAlias} />
     </Action>
@@ -244,12 +252,12 @@ function About({ model, endpoints }: { model: Version; endpoints: ComponentChild
           ["Endpoints", endpoints],
           ["Metrics", tags(Object.fromEntries(metrics))],
           ["Parameters", tags(tracked?.params)],
-          ["Command", lineage?.command && <pre>{visible(lineage.command)}</pre>],
+          ["Command", lineage?.command && <pre>{escapeInvisible(lineage.command)}</pre>],
           ...Object.entries(lineage?.inputs ?? {}).map(([name, input]): [string, ComponentChildren] => [
             `Input ${name}`,
-            inputOf(name, input, lineage?.properties),
+            renderInput(name, input, lineage?.properties),
           ]),
-          ["Git commit", textOf(lineage?.properties?.["azureml.git.commit"] ?? "")],
+          ["Git commit", toText(lineage?.properties?.["azureml.git.commit"] ?? "")],
           ["Tags", tags(model.tags)],
         ]}
       />
@@ -258,12 +266,12 @@ function About({ model, endpoints }: { model: Version; endpoints: ComponentChild
 }
 
 /** An input of the run. The run's properties name the model or data asset that an address has come from. */
-function inputOf(name: string, input: unknown, properties: Record<string, unknown> = {}): ComponentChildren {
-  if (!isMap(input)) return textOf(input);
+function renderInput(name: string, input: unknown, properties: Record<string, unknown> = {}): ComponentChildren {
+  if (!isMap(input)) return toText(input);
   const model = properties[`tidegate.model.${name}`];
-  if (model) return <ModelLink id={textOf(model)} />;
-  const source = textOf(properties[`tidegate.data.${name}`] ?? input.path);
+  if (model) return <ModelLink id={toText(model)} />;
+  const source = toText(properties[`tidegate.data.${name}`] ?? input.path);
   const [, data, version] = /^([^:/]+):([^:/]+)$/.exec(source) ?? [];
   if (version?.startsWith("sha256-")) return "Stored files";
-  return data ? <a href={link(route`/data/${data}`, { version })}>{visible(source)}</a> : source;
+  return data ? <a href={link(route`/data/${data}`, { version })}>{escapeInvisible(source)}</a> : source;
 }

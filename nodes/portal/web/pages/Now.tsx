@@ -22,16 +22,16 @@ import {
   workspace,
 } from "../parts";
 import {
-  between,
-  keyOf,
+  buildSeries,
+  formatRunDuration,
   nameColumn,
   ON_NODES,
   Progress,
   type Readings,
   type RunCounts,
   type RunRow,
-  seriesOf,
-  took,
+  runKey,
+  secondsBetween,
 } from "./run/cells";
 
 /** A controller that is more log entries behind the leader gets a warning. */
@@ -154,12 +154,17 @@ function Activity() {
               <Table
                 label="Longest in the queue"
                 rows={items}
-                rowKey={keyOf}
+                rowKey={runKey}
                 columns={[
                   nameColumn,
                   { title: "Reason", kind: "text", cell: (run) => <Sentence text={run.wait_reason ?? ""} /> },
                   { title: "Pool", minor: true, cell: (run) => run.pool },
-                  { title: "Queued for", kind: "number", minor: true, cell: (run) => duration(between(run.submitted_at) ?? 0) },
+                  {
+                    title: "Queued for",
+                    kind: "number",
+                    minor: true,
+                    cell: (run) => duration(secondsBetween(run.submitted_at) ?? 0),
+                  },
                 ]}
               />
             )
@@ -177,11 +182,11 @@ function Activity() {
                   <Table
                     label="Running"
                     rows={items}
-                    rowKey={keyOf}
+                    rowKey={runKey}
                     columns={[
                       nameColumn,
                       { title: "Progress", kind: "text", cell: (run) => <Progress run={run} /> },
-                      { title: "Duration", kind: "number", cell: took },
+                      { title: "Duration", kind: "number", cell: formatRunDuration },
                     ]}
                   />
                 )
@@ -197,7 +202,7 @@ function Activity() {
                   <Table
                     label="Recent failures"
                     rows={items}
-                    rowKey={keyOf}
+                    rowKey={runKey}
                     columns={[
                       nameColumn,
                       { title: "Result", kind: "text", cell: (run) => run.result ?? <Progress run={run} /> },
@@ -217,7 +222,10 @@ function Activity() {
                   <Chart
                     label="Running and queued elements"
                     kind="area"
-                    series={[seriesOf(readings, "running", "Running", "busy"), seriesOf(readings, "queued", "Queued", "wait")]}
+                    series={[
+                      buildSeries(readings, "running", "Running", "busy"),
+                      buildSeries(readings, "queued", "Queued", "wait"),
+                    ]}
                   />
                 ) : (
                   <p class="muted">The first reading comes within a minute.</p>
@@ -231,7 +239,7 @@ function Activity() {
                 <Table
                   label="Pools"
                   rows={items.toSorted((a, b) => b.queued_elements - a.queued_elements).slice(0, 5)}
-                  rowKey={keyOf}
+                  rowKey={runKey}
                   columns={[
                     {
                       title: "Pool",

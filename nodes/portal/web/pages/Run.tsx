@@ -1,9 +1,10 @@
 // The page of a job: its head, actions and tabs.
 import { useRef } from "preact/hooks";
-import { later } from "../frame/later";
+import { lazyView } from "../frame/later";
 import {
   Action,
   command,
+  escapeInvisible,
   hasEnded,
   inWorkspace,
   link,
@@ -20,7 +21,6 @@ import {
   Tabs,
   Time,
   useGet,
-  visible,
   workspace,
 } from "../parts";
 import { flatten, RunState } from "./run/cells";
@@ -34,9 +34,9 @@ import { Register } from "./run/Register";
 
 type Details = Schema<"RunDetails">;
 
-const Metrics = later("Metrics");
-const MetricsOfChildren = later("MetricsOfChildren");
-const Tracked = later("Tracked");
+const Metrics = lazyView("Metrics");
+const MetricsOfChildren = lazyView("MetricsOfChildren");
+const Tracked = lazyView("Tracked");
 
 export function Run({ name }: { name: string }) {
   const run = useGet<Details>(route`/runs/${name}`, { workspace: workspace.value, element: param("element") }, { every: 10 });
@@ -85,7 +85,7 @@ function JobPage({ run }: { run: Details }) {
       about={
         <>
           {run.display_name && `${run.name} · `}Submitted <Time at={run.submitted_at} /> by {run.owner}
-          {run.description && ` · ${visible(run.description)}`}
+          {run.description && ` · ${escapeInvisible(run.description)}`}
         </>
       }
       actions={<Actions run={run} />}

@@ -1,16 +1,17 @@
 // The list of jobs, and the tab that has them together with tracked runs.
 import { useMemo, useState } from "preact/hooks";
-import { later } from "../frame/later";
+import { lazyView } from "../frame/later";
 import {
   Card,
   Chips,
   Choice,
-  changed,
   clock,
   Empty,
+  escapeInvisible,
   Failure,
   get,
   link,
+  linkWithParams,
   money,
   Page,
   type Paged,
@@ -29,17 +30,16 @@ import {
   Time,
   useGet,
   useLoad,
-  visible,
   withQuery,
   workspace,
 } from "../parts";
-import { keyOf, nameColumn, ON_NODES, Progress, type RunCounts, type RunRow, stateColumn, took } from "./run/cells";
+import { formatRunDuration, nameColumn, ON_NODES, Progress, type RunCounts, type RunRow, runKey, stateColumn } from "./run/cells";
 import { Selection } from "./run/Selection";
 
 const FILTERS = ["state", "text", "pool", "since", "mine", "children", "experiment", "owner", "team", "tag"];
 const GROUPS = { All: "", Queued: "Queued", Running: ON_NODES, Completed: "Completed", Failed: "Failed", Canceled: "Canceled" };
 
-const Results = later("Results");
+const Results = lazyView("Results");
 
 const byNames = (names: string): Query => ({ workspace: workspace.value, names, children: true, limit: 1000 });
 
@@ -48,43 +48,43 @@ function useSteadyRows(query: Query) {
   const [round, setRound] = useState(0);
   const key = withQuery("", { ...query, round });
   const first = useMemo(() => ({ page: undefined as Paged<RunRow> | undefined }), [key]);
-  const ask = async (signal: AbortSignal) => {
+  const fetcher = async (signal: AbortSignal) => {
     const fresh = await get<Paged<RunRow>>("/runs", query, signal);
     if (!first.page?.items.length) first.page = fresh;
-    const shown = new Set(first.page.items.map(keyOf));
-    const matching = new Set(fresh.items.map(keyOf));
-    const names = first.page.items.flatMap((run) => (matching.has(keyOf(run)) ? [] : [run.name])).join();
+    const shown = new Set(first.page.items.map(runKey));
+    const matching = new Set(fresh.items.map(runKey));
+    const names = first.page.items.flatMap((run) => (matching.has(runKey(run)) ? [] : [run.name])).join();
     const others = names ? (await get<Paged<RunRow>>("/runs", byNames(names), signal)).items : [];
-    const known = new Map([...others, ...fresh.items].map((run) => [keyOf(run), run]));
+    const known = new Map([...others, ...fresh.items].map((run) => [runKey(run), run]));
     const rows = [...shown].flatMap((name) => known.get(name) ?? []);
-    return { rows, next: first.page.next_cursor, added: fresh.items.filter((run) => !shown.has(keyOf(run))).length };
+    return { rows, next: first.page.next_cursor, added: fresh.items.filter((run) => !shown.has(runKey(run))).length };
   };
-  return [useLoad(key, ask, { every: 15 }), () => setRound(round + 1)] as const;
+  return [useLoad(key, fetcher, { every: 15 }), () => setRound(round + 1)] as const;
 }
 
 /** Fetches wait reasons and costs separately, because they are slow to compute when the queue is long. */
 function useDetails(rows: RunRow[]) {
   const query = { ...byNames(rows.map((run) => run.name).join()), details: true };
   const details = useGet<Paged<RunRow>>("/runs", query, { live: 5, every: 15 });
-  const known = new Map(details.data?.items.map((run) => [keyOf(run), run]));
+  const known = new Map(details.data?.items.map((run) => [runKey(run), run]));
   const detailed = rows.map((run) => {
-    const { steps, wait_reason, total_cost } = known.get(keyOf(run)) ?? {};
+    const { steps, wait_reason, total_cost } = known.get(runKey(run)) ?? {};
     return { ...run, steps, wait_reason, total_cost };
   });
   return [detailed, details] as const;
 }
 
 /** The tabs have different orders and filters, so only the experiment and the search carry over. */
-const addressOfTab = (tab: string) => link("/runs", { tab, experiment: param("experiment"), text: param("text") });
+const tabLink = (tab: string) => link("/runs", { tab, experiment: param("experiment"), text: param("text") });
 
 function RunTabs() {
   const isMetrics = param("tab") === "metrics";
   return (
     <nav class="tabs" aria-label="Parts of this page">
-      <a href={addressOfTab("jobs")} aria-current={isMetrics ? undefined : "true"}>
+      <a href={tabLink("jobs")} aria-current={isMetrics ? undefined : "true"}>
         Jobs
       </a>
-      <a href={addressOfTab("metrics")} aria-current={isMetrics ? "true" : undefined}>
+      <a href={tabLink("metrics")} aria-current={isMetrics ? "true" : undefined}>
         Metrics and parameters
       </a>
     </nav>
@@ -108,13 +108,12 @@ function NoJobs() {
   const mayRedirect = !param("tab") && !param("cursor") && FILTERS.every((name) => name === "experiment" || !param(name));
   const query = { workspace: workspace.value, experiment: param("experiment"), limit: 1 };
   const tracked = useGet<Paged<Schema<"TrackedRun">>>(mayRedirect ? "/tracked-runs" : undefined, query, { live: false });
-  if (tracked.data?.items.length) return <Redirect to={addressOfTab("metrics")} />;
+  if (tracked.data?.items.length) return <Redirect to={tabLink("metrics")} />;
   return (
     <Card>
       {FILTERS.some(param) || param("cursor") ? (
         <Empty title="No jobs match these filters">
-          <a href={link("/runs", { tab: "jobs" })}>Clear filters</a>, or <a href={addressOfTab("metrics")}>include MLflow runs</a>
-          .
+          <a href={link("/runs", { tab: "jobs" })}>Clear filters</a>, or <a href={tabLink("metrics")}>include MLflow runs</a>.
         </Empty>
       ) : (
         <Empty title="No jobs yet" commands={["tidegate submit -- python3 train.py"]}>
@@ -163,8 +162,8 @@ function JobFilters({ counts }: { counts?: RunCounts }) {
         <Switch name="mine" label="Mine" />
         <Switch name="children" label="Steps and trials" />
         {["experiment", "owner", "team", "tag"].filter(param).map((name) => (
-          <a key={name} class="button" href={changed({ [name]: undefined, cursor: undefined })} title="Remove this filter">
-            {name}: {visible(param(name) ?? "")} ×
+          <a key={name} class="button" href={linkWithParams({ [name]: undefined, cursor: undefined })} title="Remove this filter">
+            {name}: {escapeInvisible(param(name) ?? "")} ×
           </a>
         ))}
       </div>
@@ -178,7 +177,7 @@ function Jobs() {
   const counts = useGet<RunCounts>("/runs:counts", filter, { live: 2 }).data;
   const [selection, setSelection] = useState(new Set<string>());
   // In the order of selection: the first is the baseline of a comparison.
-  const selected = [...selection].flatMap((key) => list.data?.rows.find((run) => keyOf(run) === key) ?? []);
+  const selected = [...selection].flatMap((key) => list.data?.rows.find((run) => runKey(run) === key) ?? []);
   const added = list.data?.added ?? 0;
   // A screen reader hears the number at most every ten seconds.
   const announcement = useMemo(() => counts && plural(counts.total, "run"), [!counts, Math.floor(clock.value / 10_000)]);
@@ -242,7 +241,7 @@ function RunTable({ runs, selection }: { runs: RunRow[]; selection: { keys: Set<
       <Table
         label="Runs"
         rows={rows}
-        rowKey={keyOf}
+        rowKey={runKey}
         sorted="-submitted"
         selection={{ ...selection, name: (run) => run.name }}
         faded={(run) => !!states && !states.includes(run.state.toLowerCase())}
@@ -255,15 +254,15 @@ function RunTable({ runs, selection }: { runs: RunRow[]; selection: { keys: Set<
             kind: "name",
             minor: true,
             cell: (run) => (
-              <a class="quiet" href={changed({ experiment: run.experiment, cursor: undefined })}>
-                {visible(run.experiment)}
+              <a class="quiet" href={linkWithParams({ experiment: run.experiment, cursor: undefined })}>
+                {escapeInvisible(run.experiment)}
               </a>
             ),
           },
           { title: "Pool", minor: true, cell: (run) => run.pool },
           new Set(rows.map((run) => run.owner)).size > 1 && { title: "Owner", minor: true, cell: (run) => run.owner },
           { title: "Submitted", sort: "submitted", minor: true, cell: (run) => <Time at={run.submitted_at} /> },
-          { title: "Duration", sort: "took", kind: "number", minor: true, cell: took },
+          { title: "Duration", sort: "took", kind: "number", minor: true, cell: formatRunDuration },
           rows.some((run) => run.total_cost != null) && {
             title: "Cost",
             sort: "cost",

@@ -34,13 +34,13 @@ type Status = Schema<"ScheduleStatus">;
 // The page polls, because the cluster sends no event when a schedule gets stuck.
 const FRESH = { every: 10 };
 
-function warningsOf({ name, unusable, warnings = [] }: Status): string[] {
+function collectWarnings({ name, unusable, warnings = [] }: Status): string[] {
   return unusable ? [`Schedule ${name} cannot submit runs: ${unusable}`, ...warnings] : warnings;
 }
 
 function ScheduleBadge({ schedule }: { schedule: Status }) {
   if (schedule.paused) return <Badge tone="idle">Paused</Badge>;
-  if (warningsOf(schedule).length > 0) return <Badge tone="warn">Blocked</Badge>;
+  if (collectWarnings(schedule).length > 0) return <Badge tone="warn">Blocked</Badge>;
   return schedule.next_times.length > 0 ? <Badge tone="good">Active</Badge> : <Badge tone="idle">Ended</Badge>;
 }
 
@@ -60,7 +60,7 @@ export function Schedules() {
   const list = useGet<Paged<Status>>("/schedules:status", { workspace: workspace.value }, FRESH);
   return (
     <Page title="Schedules" about={`Recurring jobs in the workspace ${workspace.value ?? "default"}`}>
-      <Warnings texts={list.data?.items.flatMap(warningsOf)} />
+      <Warnings texts={list.data?.items.flatMap(collectWarnings)} />
       <Show of={list}>
         {({ items }) => (
           <Card>
@@ -110,7 +110,7 @@ export function Schedule({ name }: { name: string }) {
       <Show of={status}>
         {(schedule) => (
           <>
-            <Warnings texts={warningsOf(schedule)} />
+            <Warnings texts={collectWarnings(schedule)} />
             <RecentRuns times={schedule.last_times} />
             <Show of={stored}>
               {({ definition }) => (

@@ -27,13 +27,13 @@ import {
   Show,
   send,
   Table,
-  textOf,
+  toText,
   useGet,
   useLoad,
   Warnings,
   workspace,
 } from "../parts";
-import { changeOf, settingsOf } from "./run/changes";
+import { flattenSettings, formatChange } from "./run/changes";
 import { Advice, Runs } from "./run/Why";
 
 const COMMAND_FIELDS = {
@@ -86,7 +86,7 @@ export function Submit() {
 }
 
 /** The fields that a kind of job always shows, and the change that keeps it from reusing earlier results. */
-function layoutOf(job: Schema<"JobCopy">["job"]): { titles: Record<string, string>; rerun?: string } {
+function chooseLayout(job: Schema<"JobCopy">["job"]): { titles: Record<string, string>; rerun?: string } {
   if (job.command) return { titles: COMMAND_FIELDS };
   if (job.trial) return { titles: SWEEP_FIELDS, rerun: "is_deterministic=false" };
   // AutoML and parallel jobs have a task.
@@ -121,8 +121,8 @@ function useResubmission(original: string, request: Schema<"ResubmitRequest">) {
     try {
       const { name, known, warnings = [] } = await send<Schema<"SubmitAnswer">>("POST", path, request, scope);
       go(link(route`/runs/${name}`));
-      const said = known ? `${name} was submitted before; nothing was added` : `Submitted ${name}`;
-      outcome.value = { tone: "good", text: [said, ...warnings].join("\n") };
+      const message = known ? `${name} was submitted before; nothing was added` : `Submitted ${name}`;
+      outcome.value = { tone: "good", text: [message, ...warnings].join("\n") };
     } catch (thrown) {
       setRefused({ request: current, error: asError(thrown) });
       setBusy(false);
@@ -132,15 +132,15 @@ function useResubmission(original: string, request: Schema<"ResubmitRequest">) {
 }
 
 function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> }) {
-  const settings = useMemo(() => new Map(settingsOf(copy.job)), [copy]);
-  const { titles, rerun } = layoutOf(copy.job);
+  const settings = useMemo(() => new Map(flattenSettings(copy.job)), [copy]);
+  const { titles, rerun } = chooseLayout(copy.job);
   const [name, setName] = useState("");
   const [typed, setTyped] = useState<Record<string, string>>({});
   const [more, setMore] = useState("");
   const [forcesRerun, setForcesRerun] = useState(false);
-  const before = (key: string) => textOf(settings.get(key) ?? "");
+  const before = (key: string) => toText(settings.get(key) ?? "");
   const changes = [
-    ...Object.entries(typed).flatMap(([key, text]) => (text === before(key) ? [] : [changeOf(key, settings.get(key), text)])),
+    ...Object.entries(typed).flatMap(([key, text]) => (text === before(key) ? [] : [formatChange(key, settings.get(key), text)])),
     ...(rerun && forcesRerun ? [rerun] : []),
     ...more.split("\n").filter((line) => line.trim()),
   ];

@@ -3,6 +3,7 @@ import {
   type ApiError,
   address,
   Card,
+  escapeInvisible,
   Facts,
   Failure,
   get,
@@ -18,13 +19,12 @@ import {
   Time,
   UserText,
   useLoad,
-  visible,
   workspace,
 } from "../parts";
 import { Charts } from "./experiment/Charts";
-import { charted, findRuns, pageOf, quotedPattern, type TrackedRun, TrackedState, timesOf } from "./experiment/runs";
-import { took } from "./run/cells";
-import { Delete, EditTags, tagsOf } from "./run/Manage";
+import { findRuns, quotedPattern, runLink, runTimes, type TrackedRun, TrackedState, toChartedRuns } from "./experiment/runs";
+import { formatRunDuration } from "./run/cells";
+import { collectTags, Delete, EditTags } from "./run/Manage";
 import { Outputs } from "./run/Outputs";
 import { Register, useModelLinks } from "./run/Register";
 
@@ -42,7 +42,7 @@ export function Tracked({ name, notFound }: { name: string; notFound: ApiError }
   const [run, namesake] = found.data ?? [];
   if (namesake) return <Redirect to={link("/runs", { tab: "metrics", where: `name = ${quotedPattern(name)}` })} />;
   if (run?.id === name && !run.is_job) return <TrackedRunPage run={run} />;
-  if (run && run.job !== name) return <Redirect to={pageOf(run, Object.fromEntries(address.value.searchParams))} />;
+  if (run && run.job !== name) return <Redirect to={runLink(run, Object.fromEntries(address.value.searchParams))} />;
   return (
     <Page title={name} above={[["Runs", "/runs"]]}>
       <Show of={found}>
@@ -62,7 +62,7 @@ export function Tracked({ name, notFound }: { name: string; notFound: ApiError }
 function TrackedRunPage({ run }: { run: TrackedRun }) {
   const target = { name: run.id, workspace: workspace.value ?? "default", owner: run.user };
   const views = [
-    { key: "metrics", title: "Metrics", content: <Charts runs={charted([run])} /> },
+    { key: "metrics", title: "Metrics", content: <Charts runs={toChartedRuns([run])} /> },
     { key: "outputs", title: "Outputs", content: <Outputs run={target} /> },
     { key: "details", title: "Details", content: <Details run={run} /> },
   ];
@@ -72,11 +72,11 @@ function TrackedRunPage({ run }: { run: TrackedRun }) {
       title={run.name || run.id}
       above={[
         ["Experiments", "/experiments"],
-        [visible(run.experiment), route`/experiments/${run.experiment}`],
+        [escapeInvisible(run.experiment), route`/experiments/${run.experiment}`],
       ]}
       actions={
         <>
-          <EditTags run={target} tags={tagsOf(target, run)} />
+          <EditTags run={target} tags={collectTags(target, run)} />
           <Delete run={target} list={route`/experiments/${run.experiment}`} title={run.name || run.id} />
           <Register run={target} />
         </>
@@ -112,7 +112,7 @@ function Details({ run }: { run: TrackedRun }) {
               ["Registered as", models],
               ["Job", run.job && <RunLink name={run.job} element={run.element} />],
               ["Parent run", run.parent && <RunLink name={run.parent} />],
-              ["Duration", took(timesOf(run))],
+              ["Duration", formatRunDuration(runTimes(run))],
             ]}
           />
         </Card>

@@ -6,9 +6,9 @@ import { type ApiError, asError, type Schema } from "../frame/api";
 import { refresh } from "../frame/live";
 import { address } from "../frame/router";
 import { may, readOnly } from "../frame/session";
-import { visible } from "./format";
+import { Command } from "./badges";
+import { escapeInvisible } from "./format";
 import { Icon } from "./Icon";
-import { Command } from "./marks";
 import { Failure } from "./states";
 
 /** What the last action has to tell. It is shown until the address changes. */
@@ -17,7 +17,7 @@ address.subscribe(() => {
   outcome.value = undefined;
 });
 
-export function tellFailure(thrown: unknown) {
+export function reportFailure(thrown: unknown) {
   outcome.value = { text: asError(thrown).message, tone: "bad" };
 }
 
@@ -31,7 +31,7 @@ export function Dialog({ title, onClose, children }: { title: string; onClose: (
     <dialog ref={dialog} onClose={onClose} aria-label={title}>
       <div class="stack">
         <div class="dialog-head">
-          <h2>{visible(title)}</h2>
+          <h2>{escapeInvisible(title)}</h2>
           <button type="button" class="plain" aria-label="Close" onClick={() => dialog.current?.close()}>
             <Icon name="close" />
           </button>
@@ -105,13 +105,13 @@ export function Confirmation({ title, label, look, commands, run, disabled, onCl
     const dialog = (event.target as Element).closest("dialog");
     setState({ isBusy: true });
     try {
-      const said = await run();
-      outcome.value = { text: typeof said === "string" ? said : `Done: ${title}`, tone: "good" };
+      const message = await run();
+      outcome.value = { text: typeof message === "string" ? message : `Done: ${title}`, tone: "good" };
       dialog?.close();
     } catch (thrown) {
       // The user may have closed the dialog or left the page meanwhile.
       if (dialog?.isConnected) setState({ error: asError(thrown) });
-      else tellFailure(thrown);
+      else reportFailure(thrown);
     }
     refresh();
   };
@@ -126,7 +126,7 @@ export function Confirmation({ title, label, look, commands, run, disabled, onCl
         {state.error && <Failure error={state.error} />}
         <div class="row end">
           <button type="submit" class={look ?? "primary"} aria-busy={state.isBusy} disabled={disabled}>
-            {visible(label)}
+            {escapeInvisible(label)}
           </button>
         </div>
       </form>

@@ -1,13 +1,13 @@
 // Lines or stacked bars, as SVG. The same numbers are a table below, for those who do not see the picture.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { colour, Swatch } from "./badges";
 import { type Axis, clamp, DAY_MS, extent, horizontalAxis, type Interval, logAxis, valueAxis, xText } from "./chart/axis";
-import { nearest, type Point, pathThrough, type Series, stretches } from "./chart/series";
-import { figure, visible } from "./format";
-import { colour, Swatch } from "./marks";
+import { findNearest, formatPath, type Point, type Series, splitSegments } from "./chart/series";
+import { escapeInvisible, figure } from "./format";
 import { Table } from "./Table";
 
 export { extent, type Interval, logAxis, valueAxis } from "./chart/axis";
-export { type Point, type Series, smoothed } from "./chart/series";
+export { type Point, type Series, smoothPoints } from "./chart/series";
 
 type ChartProps = {
   label: string;
@@ -42,9 +42,9 @@ type Plot = {
 const TOP = 8;
 const DASHES = [undefined, "6 4", "1 4", "9 4 1 4"];
 /** The most series in a legend or a tooltip. */
-const MOST_NAMED = 12;
+const MAX_NAMED = 12;
 /** A drag of fewer pixels counts as a click. */
-const LEAST_DRAG = 6;
+const MIN_DRAG = 6;
 
 export function useWidth() {
   const ref = useRef<HTMLDivElement>(null);
@@ -62,7 +62,7 @@ const allX = (series: Series[]) => [...new Set(series.flatMap(({ points }) => po
 const valueAt = ({ points }: Series, x: number) => points.find((point) => point[0] === x)?.[1];
 const stackedAt = (series: Series[], x: number) => series.reduce((sum, one) => sum + (valueAt(one, x) ?? 0), 0);
 
-function plotOf(chart: ChartProps, outerWidth: number, outerHeight: number): Plot {
+function layOutPlot(chart: ChartProps, outerWidth: number, outerHeight: number): Plot {
   const { series, x: unit = "time", kind = "line" } = chart;
   const xs = allX(series);
   const valuesOf = ({ points, spread = [] }: Series) =>
@@ -96,7 +96,7 @@ export function Chart(props: ChartProps) {
   const [isTable, setTable] = useState(false);
   const [highlighted, highlight] = useState<string>();
   const series = props.series.map((one, index) => ({ ...one, paint: one.paint ?? index }));
-  const plot = plotOf(props, width, height);
+  const plot = layOutPlot(props, width, height);
   const isDimmed = (one: Series) => one.name !== highlighted && series.some(({ name }) => name === highlighted);
   // An inner SVG clips the series to the axes, with a margin for dots on the edge.
   const clip = { x: plot.left - 4, y: TOP - 4, width: plot.width + 8, height: plot.bottom - TOP + 8 };
@@ -108,7 +108,7 @@ export function Chart(props: ChartProps) {
             <Axes plot={plot} outerWidth={width} />
             <svg {...clip} viewBox={`${clip.x} ${clip.y} ${clip.width} ${clip.height}`} aria-hidden="true">
               {series.map((one) => !isDimmed(one) && drawSpread(plot, one))}
-              {drawMarks(plot, series)}
+              {drawMarkers(plot, series)}
               {kind === "bars"
                 ? series.map((one, index) => drawBars(plot, one, series.slice(0, index)))
                 : series.toReversed().map((one) => (
@@ -123,12 +123,12 @@ export function Chart(props: ChartProps) {
       <Pointer {...props} series={series} plot={plot} />
       <div class="legend">
         {series.length > 1 &&
-          series.slice(0, MOST_NAMED).map((one) => (
+          series.slice(0, MAX_NAMED).map((one) => (
             <span key={one.name} onPointerEnter={() => highlight(one.name)} onPointerLeave={() => highlight(undefined)}>
               <SeriesName series={one} />
             </span>
           ))}
-        {series.length > MOST_NAMED && <span>and {series.length - MOST_NAMED} more</span>}
+        {series.length > MAX_NAMED && <span>and {series.length - MAX_NAMED} more</span>}
         <button
           type="button"
           class="plain"
@@ -173,15 +173,15 @@ function Axes({ plot, outerWidth }: { plot: Plot; outerWidth: number }) {
 }
 
 function drawLine({ px, py }: Plot, { points, paint = 0, dash = 0 }: Series, isFilled: boolean) {
-  const parts = stretches(points.map(([x, y]): Point => [px(x), py(y)]));
-  const filled = (part: Point[]) => `${pathThrough(part)}V${py(0)}H${part[0]?.[0]}z`;
+  const parts = splitSegments(points.map(([x, y]): Point => [px(x), py(y)]));
+  const filled = (part: Point[]) => `${formatPath(part)}V${py(0)}H${part[0]?.[0]}z`;
   return (
     <g style={{ color: colour(paint) }}>
       {isFilled && <path class="area" d={parts.map(filled).join("")} />}
       <path
         class={parts.some((part) => part.length > 1) ? "line" : "line dot"}
         stroke-dasharray={DASHES[dash % DASHES.length]}
-        d={parts.map(pathThrough).join("")}
+        d={parts.map(formatPath).join("")}
       />
     </g>
   );
@@ -190,9 +190,9 @@ function drawLine({ px, py }: Plot, { points, paint = 0, dash = 0 }: Series, isF
 function drawSpread({ px, py, yAxis }: Plot, { spread, paint = 0 }: Series) {
   if (!spread) return null;
   const inside = (y: number) => py(clamp(y, yAxis.range));
-  const parts = stretches(spread.map(([x, low, high]): [number, number, number] => [px(x), inside(low), inside(high)]));
+  const parts = splitSegments(spread.map(([x, low, high]): [number, number, number] => [px(x), inside(low), inside(high)]));
   const outlines = parts.map((part) =>
-    pathThrough([...part.map(([x, low]): Point => [x, low]), ...part.map(([x, , high]): Point => [x, high]).reverse()]),
+    formatPath([...part.map(([x, low]): Point => [x, low]), ...part.map(([x, , high]): Point => [x, high]).reverse()]),
   );
   return <path class="band" style={{ color: colour(paint) }} d={outlines.join("")} />;
 }
@@ -203,19 +203,21 @@ function drawBars({ px, py, barWidth }: Plot, { points, paint = 0 }: Series, bel
   return <path d={points.map(bar).join("")} style={{ fill: colour(paint) }} />;
 }
 
-/** A mark's label is omitted if it would overlap the previous label. */
-function drawMarks(plot: Plot, series: Series[]) {
-  const marks = series.flatMap(({ marks = [], paint = 0 }) => marks.map(({ x, text }) => ({ left: plot.px(x), text, paint })));
+/** A marker's label is omitted if it would overlap the previous label. */
+function drawMarkers(plot: Plot, series: Series[]) {
+  const markers = series.flatMap(({ markers = [], paint = 0 }) =>
+    markers.map(({ x, text }) => ({ left: plot.px(x), text, paint })),
+  );
   const right = plot.left + plot.width;
   let freeFrom = 0;
-  return marks
+  return markers
     .filter(({ left }) => left >= plot.left && left <= right)
     .sort((a, b) => a.left - b.left)
     .map(({ left, text, paint }) => {
-      const room = text.length * 6 + 4;
-      const start = left + room > right ? left - room : left + 4;
+      const labelWidth = text.length * 6 + 4;
+      const start = left + labelWidth > right ? left - labelWidth : left + 4;
       const isLabelled = start >= freeFrom;
-      if (isLabelled) freeFrom = start + room;
+      if (isLabelled) freeFrom = start + labelWidth;
       return (
         <g key={`${paint} ${left}`}>
           <path class="cursor" style={{ stroke: colour(paint) }} d={`M${left} ${TOP}V${plot.bottom}`} />
@@ -237,7 +239,7 @@ export function SeriesName({ series: { name, paint = 0, dash }, value }: { serie
           <path d="M1 5h17" stroke-dasharray={DASHES[dash % DASHES.length]} />
         </svg>
       )}
-      <span class="clip">{visible(name)}</span> {value && <b>{value}</b>}
+      <span class="clip">{escapeInvisible(name)}</span> {value && <b>{value}</b>}
     </span>
   );
 }
@@ -256,7 +258,7 @@ function Pointer({ plot, ...chart }: ChartProps & { plot: Plot }) {
   };
   const draggedTo = (pixel: number) => {
     const start = dragStart.current ?? pixel;
-    return Math.abs(pixel - start) >= LEAST_DRAG ? extent([start, pixel]) : undefined;
+    return Math.abs(pixel - start) >= MIN_DRAG ? extent([start, pixel]) : undefined;
   };
   const press = (event: PointerEvent) => {
     const pixel = follow(event);
@@ -294,16 +296,16 @@ function Pointer({ plot, ...chart }: ChartProps & { plot: Plot }) {
 function Tooltip({ chart, plot, wantedX, pointerY }: { chart: ChartProps; plot: Plot; wantedX: number; pointerY: number }) {
   const { x: unit = "time", format = figure } = chart;
   const shown = chart.series.flatMap(({ points }) => points).filter(([x]) => x === clamp(x, plot.xAxis.range));
-  const x = nearest(shown, wantedX)?.[0];
+  const x = findNearest(shown, wantedX)?.[0];
   if (x === undefined) return null;
   // Lines may have different steps, so each gives its own nearest point, unless it has ended.
   const rows = chart.series.flatMap((series) => {
-    const point = nearest(series.points, x);
+    const point = findNearest(series.points, x);
     const reach = extent(series.points.map(([at]) => at));
     const isHere = chart.kind === "bars" ? point?.[0] === x : x === clamp(x, reach);
     return point && isHere ? [{ series, point, distance: Math.abs(plot.py(point[1]) - pointerY) }] : [];
   });
-  const closest = rows.toSorted((a, b) => a.distance - b.distance).slice(0, MOST_NAMED);
+  const closest = rows.toSorted((a, b) => a.distance - b.distance).slice(0, MAX_NAMED);
   const left = plot.px(x);
   const side = left > plot.left + plot.width / 2 ? { "--right": `calc(100% - ${left - 12}px)` } : { "--left": `${left + 12}px` };
   return (

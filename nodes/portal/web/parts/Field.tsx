@@ -1,7 +1,7 @@
 // The labelled controls of a form. Group them in `<div class="fields">`.
 import { useId } from "preact/hooks";
-import { visible } from "./format";
-import { Sentence } from "./marks";
+import { Sentence } from "./badges";
+import { escapeInvisible } from "./format";
 
 type FieldProps = {
   label: string;
@@ -53,7 +53,7 @@ export function Field({
       <select {...common}>
         {options.map(([key, text]) => (
           <option key={key} value={key}>
-            {visible(text)}
+            {escapeInvisible(text)}
           </option>
         ))}
       </select>
@@ -61,7 +61,7 @@ export function Field({
   };
   return (
     <div class={wide || rows ? "field whole" : "field"}>
-      <label for={id}>{visible(label)}</label>
+      <label for={id}>{escapeInvisible(label)}</label>
       {control()}
       {suggestions && (
         <datalist id={`${id}-list`}>

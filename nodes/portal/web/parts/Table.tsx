@@ -1,8 +1,8 @@
 // A table whose order is in the address, and whose rows can be selected.
 import type { ComponentChildren } from "preact";
 import { useRef } from "preact/hooks";
-import { changed, param } from "../frame/router";
-import { visible } from "./format";
+import { linkWithParams, param } from "../frame/router";
+import { escapeInvisible } from "./format";
 
 export type Column<Row> = {
   title: string;
@@ -84,7 +84,7 @@ export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, select
                 const content = column.cell(row);
                 return (
                   <td key={keyOf(column)} class={classes(column)}>
-                    {typeof content === "string" ? visible(content) : content}
+                    {typeof content === "string" ? escapeInvisible(content) : content}
                   </td>
                 );
               })}
@@ -103,12 +103,12 @@ function Heading<Row>({ column, order, class: classes }: { column: Column<Row>; 
   const text = (
     <>
       {note && <span class="note">{note} </span>}
-      {visible(title)}
+      {escapeInvisible(title)}
     </>
   );
   return (
     <th scope="col" class={classes} aria-sort={direction}>
-      {sort ? <a href={changed({ sort: descendsNext ? `-${sort}` : sort, cursor: undefined })}>{text}</a> : text}
+      {sort ? <a href={linkWithParams({ sort: descendsNext ? `-${sort}` : sort, cursor: undefined })}>{text}</a> : text}
     </th>
   );
 }

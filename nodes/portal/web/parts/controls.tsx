@@ -1,6 +1,6 @@
 // Controls whose value is a parameter of the address. Each leads back to the first page of a list.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { changed, param, setParams } from "../frame/router";
+import { linkWithParams, param, setParams } from "../frame/router";
 import { count } from "./format";
 
 type ControlProps = {
@@ -66,7 +66,7 @@ export function Chips({
       {options.map(([value, text, amount]) => (
         <a
           key={value}
-          href={changed({ [name]: value, cursor: undefined })}
+          href={linkWithParams({ [name]: value, cursor: undefined })}
           aria-current={value === (param(name) ?? "") ? "true" : undefined}
         >
           {text} {amount !== undefined && <small>{count(amount)}</small>}
@@ -96,12 +96,12 @@ export function Pager({ shown, total, next }: { shown: number; total?: number | 
     <div class="pager">
       <span class="muted">{total == null ? `${count(shown)} on this page` : `${count(shown)} of ${count(total)}`}</span>
       {param("cursor") && (
-        <a class="button" href={changed({ cursor: undefined })}>
+        <a class="button" href={linkWithParams({ cursor: undefined })}>
           First page
         </a>
       )}
       {next && (
-        <a class="button" href={changed({ cursor: next })} onClick={() => scrollTo(0, 0)}>
+        <a class="button" href={linkWithParams({ cursor: next })} onClick={() => scrollTo(0, 0)}>
           Next page
         </a>
       )}

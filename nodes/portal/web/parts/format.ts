@@ -13,7 +13,8 @@ export function figure(value: number): string {
 }
 
 /** Shows a parameter as it was written, except that a long fraction is rounded: cutting it off could hide its exponent. */
-export const parameterText = (text: string) => (/^-?\d+\.\d{9,}(e[-+]?\d+)?$/.test(text) ? figure(Number(text)) : visible(text));
+export const parameterText = (text: string) =>
+  /^-?\d+\.\d{9,}(e[-+]?\d+)?$/.test(text) ? figure(Number(text)) : escapeInvisible(text);
 
 export function duration(seconds: number): string {
   if (seconds > 0 && seconds < 0.1) return `${Math.ceil(seconds * 1000)} ms`;
@@ -38,18 +39,18 @@ export function money(dollars: number): string {
 }
 
 /** Shows control and direction characters as their codes, so that a text cannot pose as another. */
-export function visible(text: string): string {
+export function escapeInvisible(text: string): string {
   const code = (char: string) => `‹U+${char.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}›`;
   return text.replace(/(?![\t\n])[\p{Cc}\p{Bidi_Control}]/gu, code);
 }
 
-/** A command of `tidegate`, with its words quoted for a shell. Absent words are left out. */
-export function command(...words: (string | number | false | null | undefined)[]): string {
-  return ["tidegate", ...words.filter((word) => word || word === 0).map((word) => shellWord(String(word)))].join(" ");
+/** A command of `tidegate`, with its arguments quoted for a shell. Absent arguments are left out. */
+export function command(...args: (string | number | false | null | undefined)[]): string {
+  return ["tidegate", ...args.filter((arg) => arg || arg === 0).map((arg) => shellQuote(String(arg)))].join(" ");
 }
 
 /** Quotes a word for a shell, if it needs that. */
-export const shellWord = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+export const shellQuote = (arg: string) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`);
 
-/** The words that name a workspace in a command. */
+/** The arguments that name a workspace in a command. */
 export const inWorkspace = (name?: string) => (name && name !== "default" ? ["--workspace", name] : []);

@@ -1,9 +1,9 @@
 // The parts that arrange a page.
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { changed, link } from "../frame/router";
-import { visible } from "./format";
-import type { Tone } from "./marks";
+import { link, linkWithParams } from "../frame/router";
+import type { Tone } from "./badges";
+import { escapeInvisible } from "./format";
 
 type PageProps = {
   title: string;
@@ -19,7 +19,7 @@ type PageProps = {
 export function Page({ title, about, above, badge, actions, children }: PageProps) {
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => {
-    document.title = `${visible(title)} · Tidegate`;
+    document.title = `${escapeInvisible(title)} · Tidegate`;
   }, [title]);
   // Tells a screen reader that the page is another.
   useEffect(() => heading.current?.focus({ preventScroll: true }), []);
@@ -38,7 +38,7 @@ export function Page({ title, about, above, badge, actions, children }: PageProp
           )}
           <div class="row">
             <h1 ref={heading} tabIndex={-1}>
-              {visible(title)}
+              {escapeInvisible(title)}
             </h1>
             {badge}
           </div>
@@ -57,7 +57,7 @@ export function Card({ title, actions, children }: { title?: string; actions?: C
     <section class="card">
       {(title || actions) && (
         <div class="card-head">
-          {title && <h2>{visible(title)}</h2>}
+          {title && <h2>{escapeInvisible(title)}</h2>}
           {actions && <div class="row">{actions}</div>}
         </div>
       )}
@@ -88,8 +88,8 @@ export function Facts({ items }: { items: [string, ComponentChildren][] }) {
         .filter(([, value]) => value || value === 0)
         .map(([name, value]) => (
           <div key={name}>
-            <dt>{visible(name)}</dt>
-            <dd>{typeof value === "string" ? visible(value) : value}</dd>
+            <dt>{escapeInvisible(name)}</dt>
+            <dd>{typeof value === "string" ? escapeInvisible(value) : value}</dd>
           </div>
         ))}
     </dl>
@@ -101,7 +101,7 @@ export function Tabs({ tabs, current }: { tabs: [key: string, title: string][]; 
   return (
     <nav class="tabs" aria-label="Tabs">
       {tabs.map(([key, title]) => (
-        <a key={key} href={changed({ tab: key, cursor: undefined })} aria-current={key === current ? "true" : undefined}>
+        <a key={key} href={linkWithParams({ tab: key, cursor: undefined })} aria-current={key === current ? "true" : undefined}>
           {title}
         </a>
       ))}

@@ -4,8 +4,8 @@ import { useEffect } from "preact/hooks";
 import type { ApiError } from "../frame/api";
 import type { Loaded } from "../frame/load";
 import { go } from "../frame/router";
+import { Command, Sentence, type Tone } from "./badges";
 import { Icon } from "./Icon";
-import { Command, Sentence, type Tone } from "./marks";
 
 export function Show<Data>({ of, children }: { of: Loaded<Data>; children: (data: Data) => ComponentChildren }) {
   if (of.data !== undefined) return <>{children(of.data)}</>;

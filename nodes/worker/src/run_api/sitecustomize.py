@@ -9,7 +9,7 @@ Every Python of a run executes this file when it starts, even Python 2. It impor
 import os
 import sys
 
-usual_exit = sys.exit
+original_exit = sys.exit
 last_status = []
 main_frame = []
 
@@ -27,19 +27,19 @@ class MlflowWatcher:
             # Releases before 2.5 read the environment themselves.
             forget_run_id()
             return
-        usual = variable.get
+        original = variable.get
 
         def get():
             if sys._getframe(1).f_globals.get("__name__") == name:
                 is_first = "TIDEGATE_MLFLOW_RUN_ID" in os.environ
                 forget_run_id()
                 if logs_to_tidegate():
-                    if is_first and not usual() and sys._getframe(2).f_code.co_name == "_get_or_start_run":
-                        mark_implicit()
+                    if is_first and not original() and sys._getframe(2).f_code.co_name == "_get_or_start_run":
+                        tag_implicit_run()
                     name_rank()
                     watch_exit()
                     hide_links()
-            return usual()
+            return original()
 
         variable.get = get
 
@@ -54,14 +54,14 @@ def logs_to_tidegate():
     return os.environ.get("MLFLOW_TRACKING_URI") == os.environ.get("TIDEGATE_RUN_API")
 
 
-def mark_implicit():
+def tag_implicit_run():
     """Tags the run that MLflow is about to start by itself. The node lets it be the job's, also after another script."""
     registry = sys.modules["mlflow.tracking.context.registry"]
-    usual = registry.resolve_tags
+    original = registry.resolve_tags
 
     def once(*args, **more):
-        registry.resolve_tags = usual
-        return dict(usual(*args, **more), **{"tidegate.implicit": "true"})
+        registry.resolve_tags = original
+        return dict(original(*args, **more), **{"tidegate.implicit": "true"})
 
     registry.resolve_tags = once
 
@@ -79,9 +79,9 @@ def name_rank():
 def hide_links():
     """Clients of release 2 show them, whatever the variable says."""
     client = getattr(sys.modules.get("mlflow.tracking._tracking_service.client"), "TrackingServiceClient", None)
-    usual = getattr(client, "_log_url", None)
-    if usual and usual.__module__ != __name__:
-        client._log_url = lambda self, *args, **more: None if logs_to_tidegate() else usual(self, *args, **more)
+    original = getattr(client, "_log_url", None)
+    if original and original.__module__ != __name__:
+        client._log_url = lambda self, *args, **more: None if logs_to_tidegate() else original(self, *args, **more)
 
 
 def watch_exit():
@@ -92,20 +92,20 @@ def watch_exit():
     while frame:
         main_frame[:] = [frame]
         frame = frame.f_back
-    if sys.exit is usual_exit:
-        sys.exit = noted_exit
+    if sys.exit is original_exit:
+        sys.exit = record_exit
     # The last handler is called first: before that of MLflow, which says FINISHED even after a crash.
     atexit.unregister(fail_open_runs)
     atexit.register(fail_open_runs)
 
 
-def noted_exit(status=None):
+def record_exit(status=None):
     """Python does not tell handlers of the exit what its status is."""
     import threading
 
     if threading.current_thread() is threading.main_thread():
         last_status[:] = [status]
-    usual_exit(status)
+    original_exit(status)
 
 
 def is_status_unknown():

@@ -31,13 +31,13 @@ def do(group: Any, verb: str, *arguments: Any) -> Any:
     return getattr(group, verb if IS_OLD else f"begin_{verb}")(*AT, *arguments).result()
 
 
-def refused(words: str, call: Callable[..., Any], *arguments: Any) -> None:
-    said = "it was accepted"
+def refused(expected: str, call: Callable[..., Any], *arguments: Any) -> None:
+    message = "it was accepted"
     try:
         call(*arguments)
     except (ClientException, HttpResponseError) as error:
-        said = str(error)
-    assert words in said, said
+        message = str(error)
+    assert expected in message, message
 
 
 def until(check: Callable[[], Any]) -> Any:
@@ -69,9 +69,9 @@ def files(name: str, output: str, directory: str = ".") -> dict[str, str]:
 
 def own(path: str) -> str:
     token = {"Authorization": f"Bearer {os.environ['TOKEN']}"}
-    answer = requests.get(f"{URL}/api/v1/{path}?workspace={AT[1]}", headers=token)
-    answer.raise_for_status()
-    return answer.text
+    response = requests.get(f"{URL}/api/v1/{path}?workspace={AT[1]}", headers=token)
+    response.raise_for_status()
+    return response.text
 
 
 client = connect(os.environ["TOKEN"])

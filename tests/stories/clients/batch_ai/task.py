@@ -19,7 +19,7 @@ def address(text: str) -> tuple[str, int]:
     return host, int(port)
 
 
-def ask(server: str) -> str:
+def query(server: str) -> str:
     while True:
         try:
             return socket.create_connection(address(server)).recv(9).decode()
@@ -30,4 +30,4 @@ def ask(server: str) -> str:
 own = socket.create_server(address(config["cluster"]["ps" if role == "ps" else "worker"][index]))
 while role == "ps":
     own.accept()[0].send(str(index).encode())
-print(role, *map(ask, servers))
+print(role, *map(query, servers))

@@ -15,8 +15,8 @@ client = AuthenticatedClient(base_url=url, token=token, raise_on_unexpected_stat
 blobs = {path.name: path for path in Path("blobs").iterdir()}
 for digest in missing.sync(client=client, body=MissingBlobs(digests=list(blobs))).digests:
     with blobs[digest].open("rb") as content:
-        answer = put_blob.sync_detailed(digest, client=client, body=File(payload=content))
-        assert answer.status_code == 201, answer
+        response = put_blob.sync_detailed(digest, client=client, body=File(payload=content))
+        assert response.status_code == 201, response
 
 job = Job(
     command="python3 train.py ${{inputs.epochs}} ${{outputs.model}}",

@@ -14,4 +14,4 @@ with mlflow.start_run() as run:
     linear_model.LogisticRegression(max_iter=500).fit(*datasets.load_iris(return_X_y=True))
 version = mlflow.register_model(f"runs:/{run.info.run_id}/model", "iris").version
 mlflow.MlflowClient().set_registered_model_alias("iris", "champion", version)
-gate.tell("registered")
+gate.notify("registered")

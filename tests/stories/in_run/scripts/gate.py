@@ -7,12 +7,12 @@ from pathlib import Path
 FOLDER = Path(os.environ["GATE"])
 
 
-def tell(point):
+def notify(point):
     (FOLDER / f"{os.environ['TIDEGATE_RUN']}.{point}").touch()
 
 
 def begin():
     """The first attempt stops here until the test lets it go on."""
-    tell("begun")
+    notify("begun")
     while os.environ["TIDEGATE_ATTEMPT"] == "1" and not (FOLDER / "go").exists():
         time.sleep(0.05)

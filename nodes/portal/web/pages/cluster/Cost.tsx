@@ -5,6 +5,7 @@ import {
   Chips,
   count,
   Empty,
+  escapeInvisible,
   figure,
   get,
   Icon,
@@ -17,18 +18,17 @@ import {
   param,
   plural,
   RunLink,
+  reportFailure,
   type Schema,
   Show,
   Stat,
   save,
   Table,
   type Tone,
-  tellFailure,
   useGet,
-  visible,
   workspace,
 } from "../../parts";
-import { capital, PoolLink } from "./shared";
+import { capitalize, PoolLink } from "./shared";
 
 type Report = Schema<"CostReport">;
 
@@ -42,7 +42,7 @@ const PARTS: ["work" | "lost" | "boot" | "idle", string, Tone][] = [
 const PERIODS = { "": "This month", "last-month": "Last month", week: "This week", "last-week": "Last week", "30d": "30 days" };
 const GROUPS = ["team", "user", "provider", "experiment", "run"];
 
-const dayOf = (time: number) => new Date(time).toISOString().slice(0, 10);
+const formatDay = (time: number) => new Date(time).toISOString().slice(0, 10);
 
 /** The first and the last day. The ledger's days are in UTC, and its weeks begin on Monday. */
 function days(period = ""): [number, number] {
@@ -61,13 +61,13 @@ function days(period = ""): [number, number] {
 
 export function Cost() {
   const [first, last] = days(param("period"));
-  const query = { workspace: workspace.value, period: `${dayOf(first)}..${dayOf(last)}` };
+  const query = { workspace: workspace.value, period: `${formatDay(first)}..${formatDay(last)}` };
   const daily = useGet<Report>("/costs", { ...query, by: "day" }, { live: false });
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: false });
   return (
     <Page
       title="Cost"
-      about={`Rented VMs from ${dayOf(first)} to ${dayOf(last)} (UTC), without traffic and tax.`}
+      about={`Rented VMs from ${formatDay(first)} to ${formatDay(last)} (UTC), without traffic and tax.`}
       actions={<Chips name="period" label="Period" options={Object.entries(PERIODS)} />}
     >
       <Show of={daily}>
@@ -111,7 +111,7 @@ export function Cost() {
           )
         }
       </Show>
-      <Usage months={[...new Set([first, last].map((day) => dayOf(day).slice(0, 7)))]} />
+      <Usage months={[...new Set([first, last].map((day) => formatDay(day).slice(0, 7)))]} />
     </Page>
   );
 }
@@ -121,7 +121,7 @@ function Daily({ rows, first, last }: { rows: Report["items"]; first: number; la
   const series = PARTS.map(([key, name, paint]) => ({
     name,
     paint,
-    points: all.map((day): [number, number] => [day, rows.find((row) => row.name === dayOf(day))?.cost[key] ?? 0]),
+    points: all.map((day): [number, number] => [day, rows.find((row) => row.name === formatDay(day))?.cost[key] ?? 0]),
   }));
   return <Chart label="Cost by day" kind="bars" x="day" series={series} format={money} />;
 }
@@ -149,10 +149,10 @@ function Breakdown({ workspace, period }: { workspace?: string; period: string }
     return by === "provider" ? (
       name
     ) : (
-      <a href={link("/runs", { [by === "user" ? "owner" : by]: name, workspace })}>{visible(name)}</a>
+      <a href={link("/runs", { [by === "user" ? "owner" : by]: name, workspace })}>{escapeInvisible(name)}</a>
     );
   };
-  const download = () => get<Report>("/costs", { ...query, limit: 10_000 }).then((all) => saveCsv(by, all), tellFailure);
+  const download = () => get<Report>("/costs", { ...query, limit: 10_000 }).then((all) => saveCsv(by, all), reportFailure);
   return (
     <Card
       title={`By ${by}`}
@@ -161,7 +161,7 @@ function Breakdown({ workspace, period }: { workspace?: string; period: string }
           <Chips
             name="by"
             label="Rows"
-            options={[["", "Pool"], ...GROUPS.map((group): [string, string] => [group, capital(group)])]}
+            options={[["", "Pool"], ...GROUPS.map((group): [string, string] => [group, capitalize(group)])]}
           />
           <button type="button" onClick={download}>
             <Icon name="download" /> CSV
@@ -178,7 +178,7 @@ function Breakdown({ workspace, period }: { workspace?: string; period: string }
               rows={items}
               rowKey={(row) => `${row.workspace}/${row.name}`}
               columns={[
-                { title: capital(by), kind: "name", cell: name },
+                { title: capitalize(by), kind: "name", cell: name },
                 items.some((row) => row.workspace !== items[0]?.workspace) && {
                   title: "Workspace",
                   cell: (row) => row.workspace,

@@ -4,12 +4,13 @@ import {
   Card,
   Chart,
   Chips,
-  changed,
   command,
   count,
   duration,
   Empty,
+  escapeInvisible,
   link,
+  linkWithParams,
   Page,
   param,
   plural,
@@ -21,7 +22,6 @@ import {
   Time,
   type Tone,
   useGet,
-  visible,
   workspace,
 } from "../../parts";
 import { NodeLink, PoolLink, RunLinks, sum } from "./shared";
@@ -47,8 +47,8 @@ export function Interruptions() {
       title="Interruptions"
       about={
         <>
-          Evictions, preemptions and node failures{pool && ` in pool ${visible(pool)}`}.{" "}
-          {pool && <a href={changed({ pool: undefined })}>All pools</a>}
+          Evictions, preemptions and node failures{pool && ` in pool ${escapeInvisible(pool)}`}.{" "}
+          {pool && <a href={linkWithParams({ pool: undefined })}>All pools</a>}
         </>
       }
       actions={<Chips name="since" label="Time range" options={Object.entries(SPANS)} />}
@@ -110,7 +110,11 @@ function Sums({ report: { kinds, pools, hours, since } }: { report: Report }) {
             rows={pools}
             rowKey={(row) => `${row.name}/${row.kind}`}
             columns={[
-              { title: "Pool", kind: "name", cell: ({ name }) => <a href={changed({ pool: name })}>{visible(name)}</a> },
+              {
+                title: "Pool",
+                kind: "name",
+                cell: ({ name }) => <a href={linkWithParams({ pool: name })}>{escapeInvisible(name)}</a>,
+              },
               { title: "Type", cell: (row) => KINDS[row.kind][0] },
               { title: "Count", kind: "number", cell: (row) => count(row.count) },
               { title: "Lost", kind: "number", cell: (row) => duration(row.lost_seconds) },

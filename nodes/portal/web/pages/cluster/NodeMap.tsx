@@ -1,7 +1,7 @@
 // All nodes as squares on one canvas: the border is the state, the fill the load. The table beside it says the same.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import { colour, count, param, type Schema, Swatch, setParams, type Tone, useWidth, visible } from "../../parts";
-import { capital, NODE_TONES, sum } from "./shared";
+import { colour, count, escapeInvisible, param, type Schema, Swatch, setParams, type Tone, useWidth } from "../../parts";
+import { capitalize, NODE_TONES, sum } from "./shared";
 
 type Group = Schema<"NodeMapGroup">;
 type Square = { x: number; y: number; id: number; state: Schema<"NodeState">; load: number; group: Group };
@@ -51,7 +51,7 @@ function draw(canvas: HTMLCanvasElement, width: number, layout: ReturnType<typeo
   };
   setFill("var(--muted)");
   context.font = "500 12px Inter, sans-serif";
-  for (const [title, y] of titles) context.fillText(visible(title), 0, y);
+  for (const [title, y] of titles) context.fillText(escapeInvisible(title), 0, y);
   const size = step - Math.ceil(step / 8);
   const border = step > 12 ? 2 : 1;
   const inner = size - 2 * border;
@@ -124,7 +124,7 @@ export function NodeMap({ groups, marked }: { groups: Group[]; marked?: Set<numb
           .filter(([state]) => states.has(state))
           .map(([state, tone]) => (
             <span key={state}>
-              <Swatch paint={tone} /> {capital(state)}
+              <Swatch paint={tone} /> {capitalize(state)}
             </span>
           ))}
         <span>The fill is the part that runs have reserved.</span>

@@ -4,12 +4,12 @@ import {
   bytes,
   Card,
   Chips,
-  changed,
   count,
   duration,
   Empty,
   Facts,
   link,
+  linkWithParams,
   Meter,
   money,
   Notice,
@@ -30,13 +30,13 @@ import {
   workspace,
 } from "../../parts";
 import { NodeMap } from "./NodeMap";
-import { capital, Drain, Events, NODE_TONES, NodeBadge, NodeLink, PoolLink, RunLinks } from "./shared";
+import { capitalize, Drain, Events, NODE_TONES, NodeBadge, NodeLink, PoolLink, RunLinks } from "./shared";
 
 type Node = Schema<"NodeView">;
 type Groups = Paged<Schema<"NodeMapGroup">>;
 
 const SILENT = "Its agent is not responding. If that lasts about a minute, the node is given up and its runs are queued again.";
-const why = (node: Node) => node.reason ?? (node.state === "silent" ? SILENT : undefined);
+const explainState = (node: Node) => node.reason ?? (node.state === "silent" ? SILENT : undefined);
 
 export function Nodes() {
   return (
@@ -84,7 +84,7 @@ export function NodeList({ of, boot }: { of: Query; boot?: number | null }) {
           label="State"
           options={[
             ["", "All", amount()],
-            ...present.map((state): [string, string, number] => [state, capital(state), amount(state)]),
+            ...present.map((state): [string, string, number] => [state, capitalize(state), amount(state)]),
           ]}
         />
         <Search name="run" label="Filter by run" />
@@ -110,7 +110,7 @@ export function NodeList({ of, boot }: { of: Query; boot?: number | null }) {
           <Card>
             {items.length === 0 ? (
               <Empty title="No nodes match">
-                <a href={changed({ state: undefined, run: undefined, cursor: undefined })}>Clear filters</a>
+                <a href={linkWithParams({ state: undefined, run: undefined, cursor: undefined })}>Clear filters</a>
               </Empty>
             ) : (
               <NodeTable nodes={items} withPool={!of.pool} />
@@ -146,7 +146,7 @@ function NodeTable({ nodes, withPool }: { nodes: Node[]; withPool: boolean }) {
           cell: (node) => (
             <>
               <RunLinks names={node.runs} workspace={node.workspace} />
-              <Sentence text={why(node) ?? ""} />
+              <Sentence text={explainState(node) ?? ""} />
             </>
           ),
         },
@@ -192,13 +192,13 @@ export function NodePage({ name }: { name: string }) {
 
 function NodeFacts({ node }: { node: Node }) {
   const { usage, vcpu = 0, gpus = 0, memory_mib: memory = 0 } = node;
-  const reason = why(node);
+  const reason = explainState(node);
   const ago = (seconds: number) => <Time at={Date.now() - seconds * 1000} />;
   return (
     <>
       {reason && (
         <Notice tone={NODE_TONES[node.state]}>
-          <Sentence text={capital(reason)} />
+          <Sentence text={capitalize(reason)} />
         </Notice>
       )}
       <div class="columns">

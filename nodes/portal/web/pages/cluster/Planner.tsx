@@ -6,11 +6,12 @@ import {
   Chart,
   Choice,
   Command,
-  changed,
   command,
   duration,
+  escapeInvisible,
   Failure,
   inWorkspace,
+  linkWithParams,
   money,
   Notice,
   Page,
@@ -20,7 +21,6 @@ import {
   setParams,
   Table,
   useGet,
-  visible,
   workspace,
 } from "../../parts";
 
@@ -38,20 +38,20 @@ export function Planner() {
   const span = param("span") ?? "30d";
   const [text, setText] = useState(question ?? "");
   useEffect(() => setText(question ?? ""), [question]);
-  const answer = useGet<Schema<"PlanAnswer">>(
+  const result = useGet<Schema<"PlanAnswer">>(
     question && "/plan",
     { workspace: workspace.value, question, span },
     { live: false },
   );
-  const ask = (event: Event) => {
+  const submitQuestion = (event: Event) => {
     event.preventDefault();
-    if (text.trim() === question) answer.reload();
+    if (text.trim() === question) result.reload();
     else setParams({ question: text.trim() });
   };
   return (
     <Page title="Planner" about="Simulates this workspace's runs with other nodes and quotas. Nothing is changed.">
       <Card>
-        <form class="row ask" onSubmit={ask}>
+        <form class="row ask" onSubmit={submitQuestion}>
           <input
             aria-label="Question"
             placeholder="A question, such as: p90 wait < 1h, cost < 500/week"
@@ -73,15 +73,18 @@ export function Planner() {
           </button>
         </form>
       </Card>
-      {answer.error && <Failure error={answer.error} retry={answer.reload} />}
-      {question && !answer.data && !answer.error && (
+      {result.error && <Failure error={result.error} retry={result.reload} />}
+      {question && !result.data && !result.error && (
         <Card>
           <p class="muted">Simulating. With many runs this takes minutes; leaving the page stops it.</p>
           <div class="loading" role="status" aria-label="Simulating" />
         </Card>
       )}
-      {answer.data ? (
-        <Answer answer={answer.data} same={command("plan", "--from-cluster", span, question, ...inWorkspace(workspace.value))} />
+      {result.data ? (
+        <PlanResult
+          result={result.data}
+          same={command("plan", "--from-cluster", span, question, ...inWorkspace(workspace.value))}
+        />
       ) : (
         <Card title="Example questions">
           <Table
@@ -89,7 +92,7 @@ export function Planner() {
             rows={EXAMPLES}
             rowKey={([example]) => example}
             columns={[
-              { title: "Question", cell: ([example]) => <a href={changed({ question: example })}>{example}</a> },
+              { title: "Question", cell: ([example]) => <a href={linkWithParams({ question: example })}>{example}</a> },
               { title: "Answer", kind: "text", cell: ([, what]) => what },
             ]}
           />
@@ -99,8 +102,8 @@ export function Planner() {
   );
 }
 
-function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }) {
-  const { curve, curve_shows: wait } = answer;
+function PlanResult({ result, same }: { result: Schema<"PlanAnswer">; same: string }) {
+  const { curve, curve_shows: wait } = result;
   const points = curve.flatMap(({ cost_per_month: cost, wait_seconds }): [number, number][] =>
     cost == null ? [] : [[cost, wait_seconds]],
   );
@@ -108,14 +111,14 @@ function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }
     <>
       <Card title="Answer">
         <p class="answer" role="status">
-          <Sentence text={answer.sentence} />
+          <Sentence text={result.sentence} />
         </p>
-        {answer.caveats.map((text) => (
+        {result.caveats.map((text) => (
           <Notice key={text} tone="warn">
             <Sentence text={text} />
           </Notice>
         ))}
-        {answer.commands.map((text) => (
+        {result.commands.map((text) => (
           <Command key={text} text={text} />
         ))}
       </Card>
@@ -142,7 +145,7 @@ function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }
                   kind: "text",
                   cell: (point) => (
                     <>
-                      {visible(point.what)} {point.is_answer && <Badge tone="good">The answer</Badge>}
+                      {escapeInvisible(point.what)} {point.is_answer && <Badge tone="good">The answer</Badge>}
                     </>
                   ),
                 },
@@ -159,7 +162,7 @@ function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }
       )}
       <Card title="Figures and assumptions">
         <pre class="report" tabIndex={0}>
-          {visible(answer.report)}
+          {escapeInvisible(result.report)}
         </pre>
         <Command text={same} />
       </Card>

@@ -26,11 +26,11 @@ import {
   workspace,
 } from "../../parts";
 import { NodeList } from "./Nodes";
-import { capital, Drain, Events, PoolLink, sum, tierName } from "./shared";
+import { capitalize, Drain, Events, PoolLink, sum, tierName } from "./shared";
 
 type Pool = Schema<"PoolView">;
 
-const nodesOf = (pool: Pool) => sum(Object.values(pool.nodes), (amount) => amount);
+const countNodes = (pool: Pool) => sum(Object.values(pool.nodes), (amount) => amount);
 const hasMachines = (pool: Pool) => pool.provider === "static";
 const offers = (pool: Pool) =>
   [`${pool.vcpu} vCPU`, bytes(pool.memory_mib * 2 ** 20), pool.gpus > 0 && plural(pool.gpus, "GPU")].filter(Boolean).join(", ");
@@ -53,7 +53,7 @@ function Condition({ pool }: { pool: Pool }) {
 
 function Size({ pool }: { pool: Pool }) {
   const { running, idle, coming, unusable, leaving, drained = 0 } = pool.nodes;
-  const text = hasMachines(pool) ? count(nodesOf(pool)) : `${count(nodesOf(pool))} of ${count(pool.max_instances)}`;
+  const text = hasMachines(pool) ? count(countNodes(pool)) : `${count(countNodes(pool))} of ${count(pool.max_instances)}`;
   const paints: Tone[] = ["busy", "good", "wait", "bad", "idle"];
   return (
     <span class="amount">
@@ -98,7 +98,7 @@ export function Pools() {
                     cell: (pool) => (pool.queued_elements ? <a href={queue(pool)}>{count(pool.queued_elements)}</a> : "0"),
                   },
                   { title: "Node size", kind: "text", minor: true, cell: (pool) => (pool.vcpu ? offers(pool) : "") },
-                  { title: "Tier", minor: true, cell: (pool) => capital(tierName(pool.tier)) },
+                  { title: "Tier", minor: true, cell: (pool) => capitalize(tierName(pool.tier)) },
                   {
                     title: "Boot time",
                     kind: "number",
@@ -182,7 +182,7 @@ function Figures({ pool }: { pool: Pool }) {
   const bounds = hasMachines(pool) ? "machines that joined" : `${count(pool.min_instances)} to ${count(pool.max_instances)}`;
   return (
     <div class="stats">
-      <Stat label="Nodes" value={count(nodesOf(pool))} note={bounds} />
+      <Stat label="Nodes" value={count(countNodes(pool))} note={bounds} />
       <Stat
         label="Queued"
         value={count(pool.queued_elements)}
@@ -210,7 +210,7 @@ function History({ of }: { of: { pool: string; workspace: string } }) {
       <Show of={series}>
         {({ times, values }) => {
           const line = (key: string, paint: Tone) => ({
-            name: capital(key),
+            name: capitalize(key),
             paint,
             points: times.map((time, at): [number, number] => [time * 1000, values[key]?.[at] ?? Number.NaN]),
           });

@@ -1,11 +1,12 @@
 // What may my team have, who has it now, and who waits for it?
 import {
   Card,
-  changed,
   count,
   duration,
   Empty,
+  escapeInvisible,
   link,
+  linkWithParams,
   Meter,
   Notice,
   Page,
@@ -17,7 +18,6 @@ import {
   Switch,
   Table,
   useGet,
-  visible,
   workspace,
 } from "../../parts";
 import { PoolLink, RunLinks, sum, tierName } from "./shared";
@@ -25,10 +25,12 @@ import { PoolLink, RunLinks, sum, tierName } from "./shared";
 type Account = Schema<"QuotaView">;
 type Pool = Schema<"PoolHolders">;
 
-const ledgerOf = (account: Account) => `${account.family ?? "All families"}, ${tierName(account.tier)}, in ${account.region}`;
-const nameOf = ({ workspace, team }: Account) => (team ? `Team ${team}` : workspace ? `Workspace ${workspace}` : "Whole region");
-const keyOf = (account: Account) => [account.workspace, account.team].filter(Boolean).join("/");
-const isBelow = (account: Account, above: Account) => !keyOf(above) || keyOf(account).startsWith(`${keyOf(above)}/`);
+const formatLedger = (account: Account) => `${account.family ?? "All families"}, ${tierName(account.tier)}, in ${account.region}`;
+const formatAccount = ({ workspace, team }: Account) =>
+  team ? `Team ${team}` : workspace ? `Workspace ${workspace}` : "Whole region";
+const accountKey = (account: Account) => [account.workspace, account.team].filter(Boolean).join("/");
+const isBelow = (account: Account, above: Account) =>
+  !accountKey(above) || accountKey(account).startsWith(`${accountKey(above)}/`);
 
 const isChargedFor = (account: Account, pool: Pool) =>
   account.region === pool.region &&
@@ -51,7 +53,7 @@ export function Quota() {
               const matters = (account: Account) => param("unused") || account.used > 0 || account.allowance;
               // Without a limit of their own, all families together would only repeat each family.
               const isShown = (account: Account) => matters(account) && (account.family || account.allowance || param("unused"));
-              const ledgers = [...new Set(items.filter(isShown).map(ledgerOf))];
+              const ledgers = [...new Set(items.filter(isShown).map(formatLedger))];
               return (
                 <>
                   {!items.some((account) => account.allowance) && (
@@ -65,7 +67,7 @@ export function Quota() {
                     <Ledger
                       key={title}
                       title={title}
-                      accounts={items.filter((account) => ledgerOf(account) === title)}
+                      accounts={items.filter((account) => formatLedger(account) === title)}
                       pools={pools}
                     />
                   ))}
@@ -80,8 +82,8 @@ export function Quota() {
 }
 
 function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]; pools: Pool[] }) {
-  const rows = [...accounts].sort((a, b) => (`${keyOf(a)}/` < `${keyOf(b)}/` || !keyOf(a) ? -1 : 1));
-  const chosen = rows.find((account) => param("of") === keyOf(account));
+  const rows = [...accounts].sort((a, b) => (`${accountKey(a)}/` < `${accountKey(b)}/` || !accountKey(a) ? -1 : 1));
+  const chosen = rows.find((account) => param("of") === accountKey(account));
   const counted = pools.filter((pool) => (chosen ? [chosen] : rows).some((account) => isChargedFor(account, pool)));
   const queued = (account: Account) =>
     sum(
@@ -99,19 +101,19 @@ function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]
   return (
     <Card title={title}>
       {rows.map((account) => (
-        <Overdrawn key={keyOf(account)} account={account} />
+        <Overdrawn key={accountKey(account)} account={account} />
       ))}
       <Table
         label={`Quota of ${title}`}
         rows={rows}
-        rowKey={keyOf}
+        rowKey={accountKey}
         columns={[
           {
             title: "Account",
             kind: "name",
             cell: (account) => (
-              <a class={`level-${level(account)}`} href={changed({ of: keyOf(account) })}>
-                {visible(nameOf(account))}
+              <a class={`level-${level(account)}`} href={linkWithParams({ of: accountKey(account) })}>
+                {escapeInvisible(formatAccount(account))}
                 {account.team && account.workspace !== (workspace.value ?? "default") && ` of ${account.workspace}`}
               </a>
             ),
@@ -128,7 +130,9 @@ function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]
           { title: "Queued", kind: "number", cell: (account) => count(queued(account)) },
         ]}
       />
-      {counted.length > 0 && <Holders of={title} account={chosen?.workspace ? nameOf(chosen) : undefined} pools={counted} />}
+      {counted.length > 0 && (
+        <Holders of={title} account={chosen?.workspace ? formatAccount(chosen) : undefined} pools={counted} />
+      )}
     </Card>
   );
 }
@@ -144,7 +148,7 @@ function Overdrawn({ account }: { account: Account }) {
   const until = isSpent
     ? `has spent its budget. It gets no new node for ${duration(reset ?? 0)}.`
     : limit != null && used > limit && `is above its limit. It gets nothing new until its use falls below ${count(limit)} vCPU.`;
-  return until ? <Notice tone="warn">{visible(`${nameOf(account)} ${until}`)}</Notice> : null;
+  return until ? <Notice tone="warn">{escapeInvisible(`${formatAccount(account)} ${until}`)}</Notice> : null;
 }
 
 /** The bars of a table have one `scale`, which is 0 where nothing is limited. */
@@ -167,7 +171,7 @@ function Use({ account: { used, borrowed, limit, allowance }, scale }: { account
           { value: own ? borrowed : 0, paint: "warn" },
         ]}
         max={scale}
-        marks={[...new Set([own, limit ?? 0])].filter((mark) => mark > 0 && mark < scale)}
+        markers={[...new Set([own, limit ?? 0])].filter((marker) => marker > 0 && marker < scale)}
       />
     </span>
   );
@@ -193,7 +197,7 @@ function Holders({ of, account, pools }: { of: string; account?: string; pools: 
               kind: "name",
               cell: ({ user, pool }) =>
                 user ? (
-                  <a href={runs(pool, { owner: user, state: "Running" })}>{visible(user)}</a>
+                  <a href={runs(pool, { owner: user, state: "Running" })}>{escapeInvisible(user)}</a>
                 ) : (
                   <span class="muted">Idle or booting</span>
                 ),
@@ -227,7 +231,7 @@ function Waiting({ pool, all }: { pool: Pool; all: string }) {
   const names = runs.filter((run) => run.waits_for?.some((kind) => /quota|budget/.test(kind))).map((run) => run.name);
   return names.length === 0 ? null : (
     <p class="row">
-      <span class="muted">Queued for quota in {visible(pool.pool)}:</span>
+      <span class="muted">Queued for quota in {escapeInvisible(pool.pool)}:</span>
       <RunLinks names={names} total={0} workspace={pool.workspace} />
       <a href={all}>See the queue</a>
     </p>

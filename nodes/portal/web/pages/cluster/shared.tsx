@@ -5,6 +5,7 @@ import {
   Card,
   command,
   Empty,
+  escapeInvisible,
   inWorkspace,
   link,
   type Paged,
@@ -18,7 +19,6 @@ import {
   Time,
   type Tone,
   useGet,
-  visible,
 } from "../../parts";
 
 export const NODE_TONES: Record<Schema<"NodeState">, Tone> = {
@@ -33,22 +33,22 @@ export const NODE_TONES: Record<Schema<"NodeState">, Tone> = {
   leaving: "idle",
 };
 
-export const capital = (word: string) => word.charAt(0).toUpperCase() + word.slice(1);
+export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 export const tierName = (tier: string) => tier.replace("_", "-");
 export const sum = <Item,>(items: Item[], value: (item: Item) => number) => items.reduce((all, item) => all + value(item), 0);
 
 export function NodeBadge({ state }: { state: Schema<"NodeState"> }) {
-  return <Badge tone={NODE_TONES[state]}>{capital(state)}</Badge>;
+  return <Badge tone={NODE_TONES[state]}>{capitalize(state)}</Badge>;
 }
 
 type Named = { name: string; workspace?: string | null };
 
 export function PoolLink({ name, workspace }: Named) {
-  return <a href={link(route`/pools/${name}`, { workspace })}>{visible(name)}</a>;
+  return <a href={link(route`/pools/${name}`, { workspace })}>{escapeInvisible(name)}</a>;
 }
 
 export function NodeLink({ name }: Named) {
-  return <a href={link(route`/nodes/${name}`)}>{visible(name)}</a>;
+  return <a href={link(route`/nodes/${name}`)}>{escapeInvisible(name)}</a>;
 }
 
 /** Links to the first runs of a list. A name may end with `[ELEMENT]`, which is not shown: only the job knows its index. */
@@ -76,8 +76,8 @@ export function Drain({ kind, name, workspace, isDrained }: Named & { kind: "poo
   const where = workspace ?? undefined;
   return (
     <Action
-      label={capital(verb)}
-      title={`${capital(verb)} ${kind} ${name}`}
+      label={capitalize(verb)}
+      title={`${capitalize(verb)} ${kind} ${name}`}
       needs="operator"
       workspace={where}
       commands={[command(kind, verb, name, ...inWorkspace(where))]}
@@ -111,7 +111,7 @@ export function Events({ of }: { of: Query }) {
                   cell: ({ run, node }) =>
                     run ? <RunLink name={run} workspace={of.workspace} /> : <NodeLink name={node ?? ""} />,
                 },
-                { title: "Event", kind: "text", cell: (event) => capital(event.text) },
+                { title: "Event", kind: "text", cell: (event) => capitalize(event.text) },
               ]}
             />
           )

@@ -4,12 +4,13 @@ import {
   Card,
   Choice,
   type Column,
-  changed,
   count,
   Dialog,
   Empty,
+  escapeInvisible,
   figure,
   Icon,
+  linkWithParams,
   param,
   Search,
   SeriesName,
@@ -18,13 +19,12 @@ import {
   setParams,
   Table,
   useLoad,
-  visible,
 } from "../../parts";
-import { Curve, isByTime, linesOf, setZoom, smoothing, zoom } from "./Curve";
+import { buildLines, Curve, isByTime, setZoom, smoothing, zoom } from "./Curve";
 import { byImportance, entry, groupSplits, joinList, KIND_TITLES, STATISTICS, splitList } from "./keys";
-import { type ChartedRun, charted, findRuns, useKept, usePaints } from "./runs";
+import { type ChartedRun, findRuns, toChartedRuns, useKept, usePaints } from "./runs";
 
-const MOST_METRICS_IN_CHART = 8;
+const MAX_METRICS_IN_CHART = 8;
 
 type ChartsProps = {
   runs: ChartedRun[];
@@ -34,21 +34,21 @@ type ChartsProps = {
   batch?: number;
 };
 
-const metricsOf = (runs: ChartedRun[]) => byImportance(runs.flatMap(({ run }) => Object.keys(run.metrics)));
+const listMetrics = (runs: ChartedRun[]) => byImportance(runs.flatMap(({ run }) => Object.keys(run.metrics)));
 
 /** The charts of runs that are known only by name. */
 export function ChartsOf({ names, labels, ...rest }: { names: string[]; labels: string[] } & Omit<ChartsProps, "runs">) {
   const paints = usePaints(names);
-  const ask = async (signal: AbortSignal) => charted(await findRuns(names, signal), paints, labels);
-  const runs = useKept(useLoad(names.join(), ask, { live: 5 }));
+  const fetcher = async (signal: AbortSignal) => toChartedRuns(await findRuns(names, signal), paints, labels);
+  const runs = useKept(useLoad(names.join(), fetcher, { live: 5 }));
   return <Show of={runs}>{(found) => <Charts runs={found} {...rest} />}</Show>;
 }
 
 export function Charts({ runs, main, batch = 12 }: ChartsProps) {
   const [added, setAdded] = useState(0);
   const pinned = splitList(param("pinned"));
-  const most = pinned.length + batch + added;
-  const all = metricsOf(runs);
+  const maxShown = pinned.length + batch + added;
+  const all = listMetrics(runs);
   if (all.length === 0) {
     return (
       <Card>
@@ -73,13 +73,13 @@ export function Charts({ runs, main, batch = 12 }: ChartsProps) {
       </div>
       {matching.length === 0 && <p class="muted">No metric matches this search.</p>}
       <div class="charts">
-        {charts.slice(0, most).map((chart) => (
+        {charts.slice(0, maxShown).map((chart) => (
           <ChartCard key={chart} runs={runs} metrics={splitList(chart)} />
         ))}
       </div>
-      {charts.length > most && (
+      {charts.length > maxShown && (
         <button type="button" onClick={() => setAdded(added + 12)}>
-          Show more charts ({count(charts.length - most)})
+          Show more charts ({count(charts.length - maxShown)})
         </button>
       )}
       {runs.length === 1 && matching.length > 0 && (
@@ -95,7 +95,12 @@ export function Charts({ runs, main, batch = 12 }: ChartsProps) {
 function ChartCard({ runs, metrics }: { runs: ChartedRun[]; metrics: string[] }) {
   const title = metrics.join(", ");
   const expand = (
-    <a class="expand" href={changed({ chart: joinList(metrics) })} aria-label={`Expand ${title}`} title="Expand, or add a metric">
+    <a
+      class="expand"
+      href={linkWithParams({ chart: joinList(metrics) })}
+      aria-label={`Expand ${title}`}
+      title="Expand, or add a metric"
+    >
       <Icon name="expand" />
     </a>
   );
@@ -175,7 +180,7 @@ function ZoomForm() {
 
 function LargeView({ runs, metrics }: { runs: ChartedRun[]; metrics: string[] }) {
   const show = (chosen: string[]) => setParams({ chart: joinList(chosen) }, { replace: true });
-  const addable = metricsOf(runs).filter((metric) => !metrics.includes(metric));
+  const addable = listMetrics(runs).filter((metric) => !metrics.includes(metric));
   const chart = joinList(metrics);
   const pinned = splitList(param("pinned"));
   const toggled = pinned.includes(chart) ? pinned.filter((other) => other !== chart) : [...pinned, chart];
@@ -192,13 +197,13 @@ function LargeView({ runs, metrics }: { runs: ChartedRun[]; metrics: string[] })
         <select
           aria-label="Add a metric"
           value=""
-          disabled={addable.length === 0 || metrics.length >= MOST_METRICS_IN_CHART}
+          disabled={addable.length === 0 || metrics.length >= MAX_METRICS_IN_CHART}
           onChange={(event) => show([...metrics, event.currentTarget.value])}
         >
           <option value="">Add a metric</option>
           {addable.map((metric) => (
             <option key={metric} value={metric}>
-              {visible(metric)}
+              {escapeInvisible(metric)}
             </option>
           ))}
         </select>
@@ -210,7 +215,7 @@ function LargeView({ runs, metrics }: { runs: ChartedRun[]; metrics: string[] })
               aria-label={`Remove ${metric}`}
               onClick={() => show(metrics.filter((other) => other !== metric))}
             >
-              {visible(metric)} <Icon name="close" />
+              {escapeInvisible(metric)} <Icon name="close" />
             </button>
           ))}
         <button type="button" onClick={() => setParams({ pinned: joinList(toggled) }, { replace: true })}>
@@ -224,7 +229,7 @@ function LargeView({ runs, metrics }: { runs: ChartedRun[]; metrics: string[] })
 
 /** The values as they were logged, whatever the smoothing and zoom. */
 function Values({ runs, metrics, isLegend }: { runs: ChartedRun[]; metrics: string[]; isLegend?: boolean }) {
-  const lines = linesOf(runs, metrics);
+  const lines = buildLines(runs, metrics);
   const statistics = STATISTICS.map(
     (statistic): Column<(typeof lines)[number]> => ({
       title: KIND_TITLES[statistic],

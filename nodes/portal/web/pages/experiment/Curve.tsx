@@ -2,6 +2,7 @@
 import { useEffect } from "preact/hooks";
 import {
   Chart,
+  escapeInvisible,
   extent,
   figure,
   get,
@@ -15,9 +16,8 @@ import {
   type Series,
   Show,
   setParams,
-  smoothed,
+  smoothPoints,
   useLoad,
-  visible,
   workspace,
 } from "../../parts";
 import { entry } from "./keys";
@@ -45,7 +45,7 @@ export function setZoom(range?: Interval) {
 }
 
 /** Colours tell runs apart and dashes their metrics. A lone run uses colours for its metrics. */
-export function linesOf(runs: ChartedRun[], metrics: string[]): Line[] {
+export function buildLines(runs: ChartedRun[], metrics: string[]): Line[] {
   return runs.flatMap(({ run, label, paint }) =>
     metrics.flatMap((metric, index) => {
       const summary = entry(run.metrics, metric);
@@ -60,7 +60,7 @@ export function linesOf(runs: ChartedRun[], metrics: string[]): Line[] {
 type CurveProps = { runs: ChartedRun[]; metrics: string[]; isLarge?: boolean };
 
 export function Curve({ runs, metrics, isLarge }: CurveProps) {
-  const lines = linesOf(runs, metrics);
+  const lines = buildLines(runs, metrics);
   if (lines.length === 0) return <p class="muted">None of these runs has logged this metric.</p>;
   if (lines.every(({ summary }) => summary.count === 1)) return <Bars lines={lines} />;
   return <Lines runs={runs} lines={lines} metrics={metrics} isLarge={isLarge} />;
@@ -71,7 +71,7 @@ function useCurves(lines: Line[], metrics: string[], buckets: number) {
   const range = zoom();
   const query = { workspace: workspace.value, by_time: isByTime(), from: range?.[0], to: range?.[1], buckets };
   const version = JSON.stringify(lines.map(({ summary }) => summary));
-  const ask = async (signal: AbortSignal) => {
+  const fetcher = async (signal: AbortSignal) => {
     const curves = new Map<string, MetricCurve>();
     for (const key of metrics) {
       const runs = lines.flatMap(({ id, metric }) => (metric === key ? [id] : [])).join();
@@ -80,7 +80,7 @@ function useCurves(lines: Line[], metrics: string[], buckets: number) {
     }
     return { curves, version, range, byTime: query.by_time };
   };
-  const loaded = useLoad(JSON.stringify([query, lines.map(({ id, metric }) => [id, metric])]), ask, { live: false });
+  const loaded = useLoad(JSON.stringify([query, lines.map(({ id, metric }) => [id, metric])]), fetcher, { live: false });
   useEffect(() => {
     if (loaded.data && loaded.data.version !== version) loaded.reload();
   }, [loaded.data, version]);
@@ -88,23 +88,24 @@ function useCurves(lines: Line[], metrics: string[], buckets: number) {
 }
 
 /** A run that ended before the visible range must not stretch the vertical axis. */
-const reaches = ({ buckets }: MetricCurve, [low, high]: Interval) =>
+const overlaps = ({ buckets }: MetricCurve, [low, high]: Interval) =>
   buckets.some(({ x }) => x >= low) && buckets.some(({ x }) => x <= high);
 
 function withPoints(series: Series, { buckets, attempts }: MetricCurve, smoothingWidth: number): Series {
   const means = buckets.map(({ x, mean }): Point => [x, Number(mean)]);
   return {
     ...series,
-    points: smoothed(means, smoothingWidth),
+    points: smoothPoints(means, smoothingWidth),
     spread: buckets.map(({ x, mean, min, max }) => [x, min ?? Number(mean), max ?? Number(mean)]),
-    marks: attempts.map(({ x, attempt }) => ({ x, text: `Attempt ${attempt}` })),
+    markers: attempts.map(({ x, attempt }) => ({ x, text: `Attempt ${attempt}` })),
   };
 }
 
 /** The notes below a chart about points that are omitted or have no step. */
-function caveats(curves: MetricCurve[], runs: ChartedRun[]): string {
+function formatCaveats(curves: MetricCurve[], runs: ChartedRun[]): string {
   const diverged = runs.filter(({ run }) => curves.some((curve) => curve.run === run.id && curve.non_finite > 0));
-  const whose = runs.length > 1 && diverged.length > 0 ? ` of ${visible(diverged.map(({ label }) => label).join(", "))}` : "";
+  const whose =
+    runs.length > 1 && diverged.length > 0 ? ` of ${escapeInvisible(diverged.map(({ label }) => label).join(", "))}` : "";
   const nonFinite = curves.reduce((sum, curve) => sum + curve.non_finite, 0);
   const hasNonPositive = curves.some(({ buckets }) => buckets.some(({ mean, min }) => (min ?? Number(mean)) <= 0));
   const notes = [
@@ -126,7 +127,7 @@ function Lines({ runs, lines, metrics, isLarge }: CurveProps & { lines: Line[] }
           const smoothingWidth = (smoothing() / 100) ** 2 * WIDEST_SMOOTHING * (high - low);
           const series = lines.flatMap((line) => {
             const curve = curves.get(`${line.id} ${line.metric}`);
-            return curve && reaches(curve, [low, high]) ? [withPoints(line.series, curve, smoothingWidth)] : [];
+            return curve && overlaps(curve, [low, high]) ? [withPoints(line.series, curve, smoothingWidth)] : [];
           });
           return (
             <>
@@ -144,8 +145,8 @@ function Lines({ runs, lines, metrics, isLarge }: CurveProps & { lines: Line[] }
                 {series.length === 0 && !loaded.isBusy && "There are no points in this range. "}
                 {series.length === 1 &&
                   runs.length * metrics.length > 1 &&
-                  `Only ${visible(series[0]?.name ?? "")} has points here. `}
-                {caveats([...curves.values()], runs)}
+                  `Only ${escapeInvisible(series[0]?.name ?? "")} has points here. `}
+                {formatCaveats([...curves.values()], runs)}
               </small>
             </>
           );
@@ -164,7 +165,7 @@ function Bars({ lines }: { lines: Line[] }) {
         const value = Number(summary.last);
         return (
           <div key={`${id} ${metric}`} class={value < 0 ? "negative" : undefined}>
-            <span class="clip">{visible(name)}</span>
+            <span class="clip">{escapeInvisible(name)}</span>
             <Meter label={String(value)} parts={[{ value: Math.abs(value), paint }]} max={longest} />
             <b>{figure(value)}</b>
           </div>

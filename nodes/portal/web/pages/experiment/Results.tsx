@@ -3,11 +3,12 @@ import {
   Badge,
   Card,
   type Column,
-  changed,
   Empty,
+  escapeInvisible,
   figure,
   Icon,
   link,
+  linkWithParams,
   Notice,
   type Paged,
   Pager,
@@ -26,25 +27,34 @@ import {
   Time,
   useGet,
   useLoad,
-  visible,
   workspace,
 } from "../../parts";
-import { MOST_COMPARED, took } from "../run/cells";
+import { formatRunDuration, MAX_COMPARED } from "../run/cells";
 import { Charts } from "./Charts";
 import { ColumnPicker, Filter } from "./controls";
-import { defaultColumns, entry, joinList, KIND_TITLES, keyText, parseKey, type RunKey, splitList, usualStatistic } from "./keys";
+import {
+  defaultColumns,
+  defaultStatistic,
+  entry,
+  joinList,
+  KIND_TITLES,
+  keyText,
+  parseKey,
+  type RunKey,
+  splitList,
+} from "./keys";
 import {
   type ChartedRun,
-  charted,
   findRuns,
-  MOST_CHARTED,
-  pageOf,
+  MAX_CHARTED,
   quotedPattern,
-  referenceOf,
-  stateOf,
+  runLink,
+  runReference,
+  runState,
+  runTimes,
   type TrackedRun,
   TrackedState,
-  timesOf,
+  toChartedRuns,
   useKept,
   usePaints,
 } from "./runs";
@@ -65,7 +75,7 @@ function filterText(): string | undefined {
 }
 
 /** The chosen or default columns, which always include the sort column. */
-function columnsOf(keys?: Keys): RunKey[] {
+function chooseColumns(keys?: Keys): RunKey[] {
   const named = splitList(param("columns")).flatMap((text) => parseKey(text) ?? []);
   const columns = param("columns") || !keys ? named : defaultColumns(keys);
   const sorted = sortKey();
@@ -77,14 +87,14 @@ export function Results({ experiment }: { experiment?: string }) {
   const scope = { workspace: workspace.value, experiment };
   const filter = filterText();
   const order = param("sort")?.replace(/^-(.*)/s, "$1 DESC");
-  const query = { ...scope, filter, order_by: order, cursor: param("cursor"), limit: MOST_CHARTED };
+  const query = { ...scope, filter, order_by: order, cursor: param("cursor"), limit: MAX_CHARTED };
   const page = useKept(useGet<Paged<TrackedRun>>("/tracked-runs", query, { live: 5 }));
   // The default columns are those of all runs, so that filtering by a parameter does not remove its column.
   const allKeys = useGet<Keys>("/tracked-runs:keys", scope, { live: 10 });
   const filteredKeys = useGet<Keys>(filter ? "/tracked-runs:keys" : undefined, { ...scope, filter }, { live: 10 });
   const keys = filter ? filteredKeys.data : allKeys.data;
   const offered = keys?.total ? keys : allKeys.data;
-  const columns = columnsOf(allKeys.data);
+  const columns = chooseColumns(allKeys.data);
   return (
     <>
       <div class="row filters">
@@ -115,7 +125,7 @@ function NoRuns({ isFiltered }: { isFiltered: boolean }) {
     <Card>
       {isFiltered ? (
         <Empty title="No runs match these filters">
-          <a href={changed({ where: undefined, text: undefined, cursor: undefined })}>Clear filters</a>
+          <a href={linkWithParams({ where: undefined, text: undefined, cursor: undefined })}>Clear filters</a>
         </Empty>
       ) : (
         <Empty title="No runs yet">Jobs appear here, and so do runs that you log with MLflow.</Empty>
@@ -127,18 +137,18 @@ function NoRuns({ isFiltered }: { isFiltered: boolean }) {
 type PanesProps = { page: Paged<TrackedRun>; total?: number; columns: RunKey[]; isBusy: boolean; experiment?: string };
 
 function Panes({ page, total, columns, isBusy, experiment }: PanesProps) {
-  const selected = selection().slice(0, MOST_CHARTED);
+  const selected = selection().slice(0, MAX_CHARTED);
   // Runs stay selected when paging or filtering hides their rows, so those are fetched separately.
-  const offPage = selected.filter((reference) => !page.items.some((run) => referenceOf(run) === reference));
-  const ask = async (signal: AbortSignal) => {
+  const offPage = selected.filter((reference) => !page.items.some((run) => runReference(run) === reference));
+  const fetcher = async (signal: AbortSignal) => {
     const found = await findRuns(offPage, signal);
     return new Map(offPage.map((reference, index) => [reference, found[index]]));
   };
-  const others = useKept(useLoad(offPage.join(), ask, { live: offPage.length > 0 && 5 }));
-  const find = (reference: string) => page.items.find((run) => referenceOf(run) === reference) ?? others.data?.get(reference);
+  const others = useKept(useLoad(offPage.join(), fetcher, { live: offPage.length > 0 && 5 }));
+  const find = (reference: string) => page.items.find((run) => runReference(run) === reference) ?? others.data?.get(reference);
   const firstRows = page.items.filter((run) => Object.keys(run.metrics).length > 0).slice(0, CHARTED_BY_DEFAULT);
-  const paints = usePaints(selected.length > 0 ? selected : firstRows.map(referenceOf));
-  const runs = charted(selected.length > 0 ? selected.map(find) : firstRows, paints);
+  const paints = usePaints(selected.length > 0 ? selected : firstRows.map(runReference));
+  const runs = toChartedRuns(selected.length > 0 ? selected.map(find) : firstRows, paints);
   const gone = offPage.filter((reference) => others.data?.has(reference) && !find(reference));
   const hasCharts = !param("table");
   return (
@@ -151,8 +161,10 @@ function Panes({ page, total, columns, isBusy, experiment }: PanesProps) {
       </div>
       {hasCharts && (
         <section class="stack" aria-label="Charts">
-          {gone.length > 0 && <Notice tone="warn">These selected runs no longer exist: {visible(gone.join(", "))}</Notice>}
-          {selection().length > MOST_CHARTED && <Notice>The charts show the first {MOST_CHARTED} selected runs.</Notice>}
+          {gone.length > 0 && (
+            <Notice tone="warn">These selected runs no longer exist: {escapeInvisible(gone.join(", "))}</Notice>
+          )}
+          {selection().length > MAX_CHARTED && <Notice>The charts show the first {MAX_CHARTED} selected runs.</Notice>}
           <Show of={others}>{() => <Charts runs={runs} main={sortKey()?.name} batch={6} />}</Show>
         </section>
       )}
@@ -169,8 +181,8 @@ function SelectionActions() {
       <button type="button" class="plain" onClick={() => setParams({ runs: undefined })}>
         Clear
       </button>
-      {selected.length > MOST_COMPARED && <small>Compare takes up to {MOST_COMPARED} runs</small>}
-      {selected.length > 1 && selected.length <= MOST_COMPARED && (
+      {selected.length > MAX_COMPARED && <small>Compare takes up to {MAX_COMPARED} runs</small>}
+      {selected.length > 1 && selected.length <= MAX_COMPARED && (
         <a class="button primary" href={link("/compare", { runs: selected.join(), smooth: param("smooth"), log: param("log") })}>
           Compare
         </a>
@@ -197,13 +209,13 @@ function valueColumn(key: RunKey): Column<TrackedRun> {
       </>
     );
   };
-  return { ...heading, kind: "number", cell, descendingFirst: (kind === "last" ? usualStatistic(name) : kind) === "max" };
+  return { ...heading, kind: "number", cell, descendingFirst: (kind === "last" ? defaultStatistic(name) : kind) === "max" };
 }
 
 function LoggedText({ text }: { text?: string }) {
   if (text === undefined) return <span class="muted">–</span>;
   return (
-    <span class="clip logged" title={visible(text)}>
+    <span class="clip logged" title={escapeInvisible(text)}>
       {parameterText(text.slice(0, 100))}
     </span>
   );
@@ -214,15 +226,15 @@ type TableProps = { rows: TrackedRun[]; columns: RunKey[]; charted: ChartedRun[]
 function RunsTable({ rows, columns, charted, experiment }: TableProps) {
   const name = (run: TrackedRun) => {
     const paint = charted.find((line) => line.run.id === run.id)?.paint;
-    const tone = RUN_TONES[stateOf(run)];
+    const tone = RUN_TONES[runState(run)];
     return (
       <span class="run-name">
         {paint === undefined ? <i class="swatch" /> : <Swatch paint={paint} />}
-        <a class="clip" href={pageOf(run)} title={visible(run.name)}>
-          {visible(run.name || run.id)}
+        <a class="clip" href={runLink(run)} title={escapeInvisible(run.name)}>
+          {escapeInvisible(run.name || run.id)}
         </a>
         {/* The column of states is often scrolled out of view. */}
-        {stateOf(run) !== "Completed" && (
+        {runState(run) !== "Completed" && (
           <span data-tone={tone}>
             <Icon name={tone} />
           </span>
@@ -236,7 +248,7 @@ function RunsTable({ rows, columns, charted, experiment }: TableProps) {
     <Table
       label="Runs with their metrics and parameters"
       rows={rows}
-      rowKey={referenceOf}
+      rowKey={runReference}
       sorted="-start_time"
       selection={{ keys: new Set(selection()), set: select, name: (run) => run.name }}
       columns={[
@@ -247,16 +259,16 @@ function RunsTable({ rows, columns, charted, experiment }: TableProps) {
           title: "Experiment",
           kind: "name",
           sort: "experiment",
-          cell: (run) => <a href={link(route`/experiments/${run.experiment}`)}>{visible(run.experiment)}</a>,
+          cell: (run) => <a href={link(route`/experiments/${run.experiment}`)}>{escapeInvisible(run.experiment)}</a>,
         },
         new Set(rows.map((run) => run.user)).size > 1 && { title: "Owner", cell: (run) => run.user },
         {
           title: "Started",
           sort: "start_time",
           descendingFirst: true,
-          cell: (run) => stateOf(run) !== "Queued" && <Time at={run.started} />,
+          cell: (run) => runState(run) !== "Queued" && <Time at={run.started} />,
         },
-        { title: "Duration", sort: "duration", kind: "number", cell: (run) => took(timesOf(run)) },
+        { title: "Duration", sort: "duration", kind: "number", cell: (run) => formatRunDuration(runTimes(run)) },
       ]}
     />
   );

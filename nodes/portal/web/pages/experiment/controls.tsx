@@ -1,11 +1,11 @@
 // The filter and the choice of columns above a table of runs.
 import { useEffect, useState } from "preact/hooks";
-import { count, Dialog, param, type Schema, setParams, visible } from "../../parts";
+import { count, Dialog, escapeInvisible, param, type Schema, setParams } from "../../parts";
 import { byImportance, joinList, KIND_TITLES, keyText, type RunKey, STATISTICS } from "./keys";
 
 type Keys = Schema<"TrackedRunKeys">;
 
-const MOST_LISTED = 100;
+const MAX_LISTED = 100;
 const ATTRIBUTES = ["status", "name", "user_id", "duration"];
 
 /** A filter in the syntax of `tidegate list --where`. It is applied on submit, because a half-typed filter is invalid. */
@@ -28,7 +28,7 @@ export function Filter({ keys, isWrong }: { keys?: Keys; isWrong: boolean }) {
     ...ATTRIBUTES,
   ];
   const finished = /^.* (and|or) +/i.exec(text)?.[0] ?? "";
-  const suggestions = known.filter((key) => key.includes(text.slice(finished.length))).slice(0, MOST_LISTED);
+  const suggestions = known.filter((key) => key.includes(text.slice(finished.length))).slice(0, MAX_LISTED);
   return (
     <form class="where" onSubmit={submit}>
       <input
@@ -68,7 +68,7 @@ export function ColumnPicker({ keys, columns }: { keys: Keys; columns: RunKey[] 
         checked={chosen.includes(keyText(key))}
         onChange={() => toggle(keyText(key))}
       />
-      {visible(text)}
+      {escapeInvisible(text)}
     </label>
   );
   const group = (title: string, kind: "metrics" | "params" | "tags") => {
@@ -77,9 +77,9 @@ export function ColumnPicker({ keys, columns }: { keys: Keys; columns: RunKey[] 
     return (
       <section aria-label={title}>
         <h3>{title}</h3>
-        {matching.slice(0, MOST_LISTED).map(({ key: name, differs }) => (
+        {matching.slice(0, MAX_LISTED).map(({ key: name, differs }) => (
           <div key={name} class="row">
-            <span class="grow">{kind === "metrics" ? visible(name) : box({ kind, name }, name)}</span>
+            <span class="grow">{kind === "metrics" ? escapeInvisible(name) : box({ kind, name }, name)}</span>
             {kind === "metrics" ? (
               <span>{STATISTICS.map((statistic) => box({ kind: statistic, name }, KIND_TITLES[statistic]))}</span>
             ) : (
@@ -87,7 +87,7 @@ export function ColumnPicker({ keys, columns }: { keys: Keys; columns: RunKey[] 
             )}
           </div>
         ))}
-        {matching.length > MOST_LISTED && <small>Search to find the other {count(matching.length - MOST_LISTED)}.</small>}
+        {matching.length > MAX_LISTED && <small>Search to find the other {count(matching.length - MAX_LISTED)}.</small>}
       </section>
     );
   };

@@ -38,7 +38,7 @@ export const splitList = (text = "") =>
   [...new Set(text.split(","))].filter(Boolean).map((item) => item.replaceAll("~1", ",").replaceAll("~0", "~"));
 
 /** Guesses from a metric's name whether its lowest, highest or last value matters. The guess only sets defaults. */
-export function usualStatistic(metric: string): Statistic {
+export function defaultStatistic(metric: string): Statistic {
   if (hasWord(metric, "loss|logloss|error|mse|rmse|mae|perplexity|ppl|wer")) return "min";
   return hasWord(metric, "acc|accuracy|auc|auroc|f1|r2|bleu|iou|precision|recall|reward") ? "max" : "last";
 }
@@ -47,7 +47,7 @@ export function usualStatistic(metric: string): Statistic {
 export function byImportance(metrics: string[]): string[] {
   const rank = (metric: string) => {
     if (metric.startsWith("system/")) return 3;
-    if (usualStatistic(metric) === "last") return 2;
+    if (defaultStatistic(metric) === "last") return 2;
     return hasWord(metric, "val|valid|validation|eval|test") ? 0 : 1;
   };
   return [...new Set(metrics)].sort((a, b) => rank(a) - rank(b) || a.localeCompare(b, "en", { numeric: true }));
@@ -65,14 +65,14 @@ export function groupSplits(metrics: string[]): string[][] {
 
 /** The main metrics, and the parameters that differ or that only some runs have. */
 export function defaultColumns({ metrics, params }: Schema<"TrackedRunKeys">): RunKey[] {
-  const mostRuns = Math.max(...params.map(({ runs }) => runs));
+  const maxRuns = Math.max(...params.map(({ runs }) => runs));
   const differing = params.filter(({ differs }) => differs).sort((a, b) => b.runs - a.runs);
-  const partial = params.filter(({ differs, runs }) => !differs && runs < mostRuns);
-  const mostMeasured = Math.max(...metrics.map(({ runs }) => runs));
-  const widespread = metrics.filter(({ runs }) => runs * 10 >= mostMeasured);
+  const partial = params.filter(({ differs, runs }) => !differs && runs < maxRuns);
+  const maxMeasured = Math.max(...metrics.map(({ runs }) => runs));
+  const widespread = metrics.filter(({ runs }) => runs * 10 >= maxMeasured);
   const main = byImportance(widespread.map(({ key }) => key)).slice(0, DEFAULT_METRICS);
   return [
-    ...main.map((name) => ({ kind: usualStatistic(name), name })),
+    ...main.map((name) => ({ kind: defaultStatistic(name), name })),
     ...[...differing, ...partial].slice(0, DEFAULT_PARAMETERS).map(({ key }): RunKey => ({ kind: "params", name: key })),
   ];
 }

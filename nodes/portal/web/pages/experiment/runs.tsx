@@ -8,7 +8,7 @@ export type TrackedRun = Schema<"TrackedRun">;
 /** A run in a chart. Its label is unique within that chart. */
 export type ChartedRun = { run: TrackedRun; label: string; paint: number };
 
-export const MOST_CHARTED = 50;
+export const MAX_CHARTED = 50;
 
 const STATES: Record<string, Schema<"RunState">> = {
   SCHEDULED: "Queued",
@@ -18,24 +18,27 @@ const STATES: Record<string, Schema<"RunState">> = {
   KILLED: "Canceled",
 };
 
-export const stateOf = (run: TrackedRun) => run.state ?? STATES[run.status] ?? "Running";
+export const runState = (run: TrackedRun) => run.state ?? STATES[run.status] ?? "Running";
 
 export function TrackedState({ run }: { run: TrackedRun }) {
-  return <StateBadge state={stateOf(run)} held={run.held} stopped_early={run.stopped_early} />;
+  return <StateBadge state={runState(run)} held={run.held} stopped_early={run.stopped_early} />;
 }
 
 /** What addresses, the API and commands call a run: its job, or else its id. */
-export function referenceOf({ id, job, is_job, element }: TrackedRun): string {
+export function runReference({ id, job, is_job, element }: TrackedRun): string {
   if (!is_job || !job) return id;
   return element == null ? job : `${job}[${element}]`;
 }
 
-export function pageOf({ id, job, is_job, element }: TrackedRun, view: Record<string, string> = {}): string {
+export function runLink({ id, job, is_job, element }: TrackedRun, view: Record<string, string> = {}): string {
   return is_job && job ? link(route`/runs/${job}`, { ...view, element }) : link(route`/runs/${id}`, view);
 }
 
 /** The API reports a queued job's submission time as `started`, which must not count towards its duration. */
-export const timesOf = (run: TrackedRun) => ({ started_at: stateOf(run) === "Queued" ? null : run.started, ended_at: run.ended });
+export const runTimes = (run: TrackedRun) => ({
+  started_at: runState(run) === "Queued" ? null : run.started,
+  ended_at: run.ended,
+});
 
 /** Quotes a string for a filter. A backslash could escape the quote, so the wildcard `_` replaces it. */
 export const quotedPattern = (text: string) => `'${text.replaceAll("'", "''").replaceAll("\\", "_")}'`;
@@ -72,11 +75,11 @@ export function usePaints(references: string[]): number[] {
 }
 
 /** By default, runs are coloured by position and labelled by name. A shared name is followed by the job or the start of the id. */
-export function charted(runs: (TrackedRun | undefined)[], paints: number[] = [], labels: string[] = []): ChartedRun[] {
+export function toChartedRuns(runs: (TrackedRun | undefined)[], paints: number[] = [], labels: string[] = []): ChartedRun[] {
   return runs.flatMap((run, index) => {
     if (!run) return [];
     const isShared = runs.some((other) => other?.name === run.name && other.id !== run.id);
-    const name = isShared ? `${run.name} (${run.is_job ? referenceOf(run) : run.id.slice(0, 6)})` : run.name;
+    const name = isShared ? `${run.name} (${run.is_job ? runReference(run) : run.id.slice(0, 6)})` : run.name;
     return [{ run, paint: paints[index] ?? index, label: labels[index] ?? name }];
   });
 }

@@ -4,17 +4,17 @@ import { useState } from "preact/hooks";
 import {
   bytes,
   Card,
-  changed,
   count,
   Empty,
+  escapeInvisible,
   get,
   Icon,
+  linkWithParams,
   param,
   plural,
   type Query,
   Show,
   useLoad,
-  visible,
   withQuery,
 } from "../../parts";
 import { Preview } from "./Preview";
@@ -76,7 +76,7 @@ function Root({ root: { key, title, path, query, version } }: { root: FileRoot }
   return (
     <div>
       <div class="row spread">
-        <h2>{visible(title)}</h2>
+        <h2>{escapeInvisible(title)}</h2>
         {sizes && (
           <small>
             {plural(sizes.length, "file")}, {bytes(sizes.reduce((sum, size) => sum + size, 0))}
@@ -95,7 +95,7 @@ function Directory({ entries, prefix, root }: { entries: FileEntry[]; prefix: st
     .filter(({ path }) => !path.includes("/", prefix.length))
     .sort((a, b) => Number(b.kind === "dir") - Number(a.kind === "dir"));
   const item = ({ path, kind }: FileEntry) => {
-    const name = visible(path.slice(prefix.length));
+    const name = escapeInvisible(path.slice(prefix.length));
     const whole = `${root}/${path}`;
     if (kind === "dir") {
       const isOpen = toggled[whole] ?? (!prefix || !!param("file")?.startsWith(`${whole}/`));
@@ -113,11 +113,11 @@ function Directory({ entries, prefix, root }: { entries: FileEntry[]; prefix: st
     if (!kind.file)
       return (
         <span>
-          {name} → {visible(kind.symlink?.target ?? "")}
+          {name} → {escapeInvisible(kind.symlink?.target ?? "")}
         </span>
       );
     return (
-      <a href={changed({ file: whole })} aria-current={param("file") === whole ? "true" : undefined}>
+      <a href={linkWithParams({ file: whole })} aria-current={param("file") === whole ? "true" : undefined}>
         <Icon name="file" /> {name} <small>{bytes(kind.file.size)}</small>
       </a>
     );

@@ -5,19 +5,19 @@ import {
   Card,
   download,
   Empty,
+  escapeInvisible,
   Icon,
   plural,
   type Query,
   readBeginning,
+  reportFailure,
   request,
   Show,
   Table,
-  tellFailure,
   useLoad,
-  visible,
   withQuery,
 } from "../../parts";
-import { rowsOf } from "./tables";
+import { parseRows } from "./tables";
 
 const MAX_TEXT_BYTES = 2 ** 20;
 const MAX_PICTURE_BYTES = 20 * 2 ** 20;
@@ -43,12 +43,12 @@ type Content =
 /** `path` is that of the file in the API. It is fetched again when `version` changes. */
 export function Preview({ name, path, query, version }: { name: string; path: string; query: Query; version: string }) {
   const extension = name.split(".").at(-1)?.toLowerCase() ?? "";
-  const read = async (signal: AbortSignal) => contentOf(await request(path, query, { signal }), extension);
+  const read = async (signal: AbortSignal) => readContent(await request(path, query, { signal }), extension);
   const file = useLoad(`${withQuery(path, query)} ${version}`, read, { live: false });
   const url = file.data?.kind === "bitmap" ? file.data.url : "";
   useEffect(() => () => URL.revokeObjectURL(url), [url]);
   const save = (
-    <button type="button" onClick={() => download(path, query, name).catch(tellFailure)}>
+    <button type="button" onClick={() => download(path, query, name).catch(reportFailure)}>
       <Icon name="download" /> Download
     </button>
   );
@@ -63,7 +63,7 @@ export function Preview({ name, path, query, version }: { name: string; path: st
             <>
               {content.isCut && <small>This preview covers the first {bytes(MAX_TEXT_BYTES)} of the file.</small>}
               {/^html?$/.test(extension) && <small>HTML is shown as source. Download the file to open it as a page.</small>}
-              {content.rows ? <Rows rows={content.rows} /> : <pre>{visible(content.text.replaceAll("\r\n", "\n"))}</pre>}
+              {content.rows ? <Rows rows={content.rows} /> : <pre>{escapeInvisible(content.text.replaceAll("\r\n", "\n"))}</pre>}
             </>
           );
         }}
@@ -72,19 +72,19 @@ export function Preview({ name, path, query, version }: { name: string; path: st
   );
 }
 
-async function contentOf(response: Response, extension: string): Promise<Content> {
+async function readContent(response: Response, extension: string): Promise<Content> {
   const type = PICTURE_TYPES.get(extension);
   const { content, isCut } = await readBeginning(response, type ? MAX_PICTURE_BYTES : MAX_TEXT_BYTES);
   if (type && isCut) return { kind: "none", why: `The picture is larger than ${bytes(MAX_PICTURE_BYTES)}` };
-  if (type) return pictureOf(new Blob([content], { type }));
+  if (type) return readPicture(new Blob([content], { type }));
   const text = await content.text();
   if (text.includes("\0")) return { kind: "none", why: "No preview for binary files" };
-  const rows = rowsOf(extension, text);
+  const rows = parseRows(extension, text);
   return { kind: "text", text, isCut, rows: isCut ? rows?.slice(0, -1) : rows };
 }
 
 /** An SVG is drawn on a canvas. If its URL could be opened in a tab, its scripts would run under the portal's origin. */
-async function pictureOf(file: Blob): Promise<Content> {
+async function readPicture(file: Blob): Promise<Content> {
   const image = new Image();
   image.src = URL.createObjectURL(file);
   const isValid = await image.decode().then(
@@ -112,7 +112,7 @@ function Drawing({ image, name }: { image: HTMLImageElement; name: string }) {
 
 function Rows({ rows }: { rows: string[][] }) {
   const [head = [], ...body] = rows;
-  const width = body.reduce((most, row) => Math.max(most, row.length), head.length);
+  const width = body.reduce((widest, row) => Math.max(widest, row.length), head.length);
   const columns = Array.from({ length: Math.min(width, MAX_COLUMNS) }, (_, column) => ({
     title: head[column] || `Column ${column + 1}`,
     cell: (row: number) => body[row]?.[column],

@@ -1,8 +1,8 @@
 // Reads the files that are shown as tables.
-import { isJson, isMap, parseExact, textOf } from "../../frame/json";
+import { isJson, isMap, parseExact, toText } from "../../frame/json";
 
 /** The rows of a file, beginning with the header. `undefined` if the file is not a table. */
-export function rowsOf(extension: string, text: string): string[][] | undefined {
+export function parseRows(extension: string, text: string): string[][] | undefined {
   if (extension === "csv") return delimitedRows(text, ",");
   if (extension === "tsv") return delimitedRows(text, "\t");
   return extension === "json" && isJson(text) ? loggedRows(parseExact(text)) : undefined;
@@ -23,5 +23,5 @@ function delimitedRows(text: string, separator: string): string[][] {
 function loggedRows(table: unknown): string[][] | undefined {
   if (!isMap(table) || !Array.isArray(table.data)) return undefined;
   const rows: unknown[] = [table.columns, ...table.data];
-  return rows.every(Array.isArray) ? rows.map((row) => row.map((cell) => textOf(cell ?? ""))) : undefined;
+  return rows.every(Array.isArray) ? rows.map((row) => row.map((cell) => toText(cell ?? ""))) : undefined;
 }

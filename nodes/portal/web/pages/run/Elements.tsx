@@ -5,13 +5,14 @@ import {
   ApiError,
   Card,
   Chips,
-  changed,
   colour,
   command,
   count,
   Empty,
+  escapeInvisible,
   inWorkspace,
   link,
+  linkWithParams,
   type Paged,
   Pager,
   param,
@@ -27,22 +28,22 @@ import {
   setParams,
   Table,
   useGet,
-  visible,
 } from "../../parts";
-import { took } from "./cells";
-import { indicesOf } from "./indices";
+import { formatRunDuration } from "./cells";
+import { parseIndices } from "./indices";
 
 type Props = { run: Schema<"RunDetails"> };
 type Failures = Schema<"FailureGroup">;
 type Summary = Schema<"ElementSummary">;
 
-const logOf = (element: number) => changed({ tab: "logs", element, state: undefined, cursor: undefined, attempt: undefined });
+const logLink = (element: number) =>
+  linkWithParams({ tab: "logs", element, state: undefined, cursor: undefined, attempt: undefined });
 
 type FieldProps = Props & { label: string; element?: number; choose: (element: number) => void };
 
 /** A field for the index of an element. It begins with `element`, or empty. */
 export function ElementField({ run, label, element, choose }: FieldProps) {
-  const indices = indicesOf(run);
+  const indices = parseIndices(run);
   const value = element === undefined ? undefined : indices.value(element);
   const input = useRef<HTMLInputElement>(null);
   // Not `value`: each refresh of the page would undo what is being typed.
@@ -59,7 +60,7 @@ export function ElementField({ run, label, element, choose }: FieldProps) {
     <label class="row muted">
       {label}
       <input ref={input} type="number" onChange={change} />
-      {visible(value === undefined ? `of ${indices.text}` : `with the value ${value}`).slice(0, 80)}
+      {escapeInvisible(value === undefined ? `of ${indices.text}` : `with the value ${value}`).slice(0, 80)}
     </label>
   );
 }
@@ -73,7 +74,7 @@ export function Elements({ run }: Props) {
     { live: 2 },
   );
   const { queued, running, completed, failed, canceled } = run.elements;
-  const { index, value } = indicesOf(run);
+  const { index, value } = parseIndices(run);
   return (
     <>
       <Card title={plural(run.count, "element")}>
@@ -109,16 +110,16 @@ export function Elements({ run }: Props) {
                   rows={items}
                   rowKey={({ element }) => element}
                   columns={[
-                    { title: "Element", cell: ({ element }) => <a href={logOf(element)}>Element {index(element)}</a> },
+                    { title: "Element", cell: ({ element }) => <a href={logLink(element)}>Element {index(element)}</a> },
                     value(0) !== undefined && {
                       title: "Value",
                       kind: "name",
-                      cell: ({ element }) => visible(value(element) ?? ""),
+                      cell: ({ element }) => escapeInvisible(value(element) ?? ""),
                     },
                     { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
                     { title: "Result", kind: "text", cell: ({ result }) => result },
                     { title: "Node", minor: true, cell: ({ node }) => node && <a href={link(route`/nodes/${node}`)}>{node}</a> },
-                    { title: "Duration", kind: "number", minor: true, cell: took },
+                    { title: "Duration", kind: "number", minor: true, cell: formatRunDuration },
                   ]}
                 />
               )}
@@ -153,29 +154,29 @@ function Strip({ ranges, all }: { ranges: Summary["ranges"]; all: number }) {
 }
 
 function Causes({ run, summary }: Props & { summary: Summary }) {
-  const { index } = indicesOf(run);
+  const { index } = parseIndices(run);
   const retry = ({ elements }: Failures) => {
     const again = async () => {
-      const answer = await send<Schema<"TouchedRuns">>(
+      const response = await send<Schema<"TouchedRuns">>(
         "POST",
         route`/runs/${run.name}/elements:retry`,
         { elements },
         { workspace: run.workspace },
       );
-      if (answer.refused?.length)
+      if (response.refused?.length)
         throw new ApiError(
           409,
-          answer.refused
+          response.refused
             .slice(0, 20)
             .map(({ name, detail }) => `${name}: ${detail}`)
             .join("\n"),
         );
     };
-    const words = ["run", "retry", run.name, ...inWorkspace(run.workspace)];
+    const args = ["run", "retry", run.name, ...inWorkspace(run.workspace)];
     const line =
       elements.length === run.elements.failed + run.elements.canceled
-        ? command(...words)
-        : `for n in ${elements.map(index).join(" ")}; do ${command(...words, "--element")} $n; done`;
+        ? command(...args)
+        : `for n in ${elements.map(index).join(" ")}; do ${command(...args, "--element")} $n; done`;
     return (
       <Action
         label="Retry these"
@@ -194,7 +195,7 @@ function Causes({ run, summary }: Props & { summary: Summary }) {
   const elementLinks = ({ elements, count: all }: Failures) => (
     <span class="row tight">
       {elements.slice(0, 20).map((element) => (
-        <a key={element} class="tag" href={logOf(element)}>
+        <a key={element} class="tag" href={logLink(element)}>
           {index(element)}
         </a>
       ))}

@@ -1,5 +1,5 @@
 // Every key of a job. The values of variables are hidden until they are asked for.
-import { Card, Facts, param, Switch, visible } from "../../parts";
+import { Card, escapeInvisible, Facts, param, Switch } from "../../parts";
 import { flatten, isVariable } from "./cells";
 
 export function JobSettings({ title, job }: { title: string; job: unknown }) {
@@ -12,7 +12,7 @@ export function JobSettings({ title, job }: { title: string; job: unknown }) {
       <Facts
         items={settings.map(([key, value]) => [
           key,
-          <pre key={key}>{isVariable(key) && !param("values") ? "••••••" : visible(value)}</pre>,
+          <pre key={key}>{isVariable(key) && !param("values") ? "••••••" : escapeInvisible(value)}</pre>,
         ])}
       />
     </Card>

@@ -3,24 +3,24 @@ import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/ho
 import {
   bytes,
   Choice,
-  changed,
   count,
   download,
+  escapeInvisible,
   Failure,
   hasEnded,
   Icon,
+  linkWithParams,
   param,
   plural,
   readBeginning,
+  reportFailure,
   request,
   route,
   type Schema,
   Search,
   Switch,
-  tellFailure,
   useKeys,
   useWidth,
-  visible,
 } from "../../parts";
 import { LogReader } from "./log-reader";
 import type { Line } from "./log-text";
@@ -172,10 +172,10 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
         )}
         <Switch name="wrap" label="Wrap" />
         <span class="grow" />
-        <button type="button" onClick={() => openPlain(path, query).catch(tellFailure)}>
+        <button type="button" onClick={() => openPlain(path, query).catch(reportFailure)}>
           Plain text
         </button>
-        <button type="button" onClick={() => download(path, query, `${run.name}.log`).catch(tellFailure)}>
+        <button type="button" onClick={() => download(path, query, `${run.name}.log`).catch(reportFailure)}>
           <Icon name="download" /> Download
         </button>
       </div>
@@ -188,7 +188,7 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
               (needsAll.current ? (
                 "Search covers these; the download has all."
               ) : (
-                <a href={changed({ earlier: true })}>Load earlier lines</a>
+                <a href={linkWithParams({ earlier: true })}>Load earlier lines</a>
               ))}
           </span>
           <span>
@@ -223,10 +223,10 @@ export function Log({ run }: { run: Schema<"RunDetails"> }) {
                   class={line.stream}
                   data-current={index === hits[hit] || lineName(line) === param("line")}
                 >
-                  <a href={changed({ line: lineName(line) })} tabIndex={-1}>
+                  <a href={linkWithParams({ line: lineName(line) })} tabIndex={-1}>
                     {text.isWhole ? index + 1 : "#"}
                   </a>
-                  <span>{pieces(line, wanted)}</span>
+                  <span>{renderSpans(line, wanted)}</span>
                 </div>
               );
             })}
@@ -252,19 +252,19 @@ function whyEmpty(run: Schema<"RunDetails">): string {
 }
 
 /** Cuts a line wherever its colour changes, or a hit begins or ends. */
-function pieces({ text, styles = [] }: Line, wanted: string) {
+function renderSpans({ text, styles = [] }: Line, wanted: string) {
   const found: number[] = [];
   const lower = wanted && text.toLowerCase();
   for (let at = wanted ? lower.indexOf(wanted) : -1; at >= 0; at = lower.indexOf(wanted, at + wanted.length)) found.push(at);
   const cuts = [...new Set([0, ...styles.map(([at]) => at), ...found.flatMap((at) => [at, at + wanted.length])])].sort(
     (a, b) => a - b,
   );
-  if (cuts.length === 1 && styles.length === 0) return visible(text);
+  if (cuts.length === 1 && styles.length === 0) return escapeInvisible(text);
   return cuts.map((from, index) => {
     const Tag = found.some((at) => at <= from && from < at + wanted.length) ? "mark" : "span";
     return (
       <Tag key={from} class={styles.findLast(([at]) => at <= from)?.[1]}>
-        {visible(text.slice(from, cuts[index + 1]))}
+        {escapeInvisible(text.slice(from, cuts[index + 1]))}
       </Tag>
     );
   });

@@ -5,6 +5,7 @@ import {
   ActionButton,
   Confirmation,
   command,
+  escapeInvisible,
   Field,
   go,
   inWorkspace,
@@ -18,9 +19,8 @@ import {
   sendToMlflow,
   Tags,
   useGet,
-  visible,
 } from "../../parts";
-import { versionsFrom } from "./Register";
+import { filterVersionsByRun } from "./Register";
 import { type AnyRun, isJob } from "./run-files";
 
 type TagMap = Record<string, string | null>;
@@ -90,16 +90,18 @@ function AffectedModels({ run }: { run: AnyRun }) {
   const endpoints = useGet<Paged<Schema<"EndpointStatus">>>("/endpoints:status", scope, { live: false });
   const error = tracked.error ?? models.error ?? endpoints.error;
   if (error) return <Notice tone="warn">Cannot list the models of this run: {error.message}</Notice>;
-  const affected = versionsFrom(tracked.data?.items[0], models.data?.items ?? []).map(({ name, version }) => {
+  const affected = filterVersionsByRun(tracked.data?.items[0], models.data?.items ?? []).map(({ name, version }) => {
     const id = `${name}:${version}`;
     const serving = endpoints.data?.items.filter(({ deployments }) => deployments.some(({ model }) => model === id)) ?? [];
     return serving.length > 0 ? `${id} (served by ${serving.map((endpoint) => endpoint.name).join(", ")})` : id;
   });
-  return affected.length > 0 ? <Notice tone="warn">Registered from this run: {visible(affected.join(", "))}</Notice> : null;
+  return affected.length > 0 ? (
+    <Notice tone="warn">Registered from this run: {escapeInvisible(affected.join(", "))}</Notice>
+  ) : null;
 }
 
 /** The tags that users have set. A tracked run takes over those of its job when something is first logged to it. */
-export function tagsOf(run: AnyRun, tracked?: Schema<"TrackedRun">): TagMap {
+export function collectTags(run: AnyRun, tracked?: Schema<"TrackedRun">): TagMap {
   const logged = Object.entries(tracked?.tags ?? {});
   if (isJob(run) && logged.length === 0) return run.tags;
   return Object.fromEntries(logged.filter(([key]) => !key.startsWith("mlflow.") && key !== "tidegate.run"));
@@ -141,7 +143,7 @@ function TagsDialog({ run, tags, onClose }: { run: AnyRun; tags: TagMap; onClose
         .map(([name, text]) => (
           <div key={name} class="row spread">
             <Tags tags={{ [name]: text }} />
-            <button type="button" aria-label={`Remove ${visible(name)}`} onClick={() => setRemoved([...removed, name])}>
+            <button type="button" aria-label={`Remove ${escapeInvisible(name)}`} onClick={() => setRemoved([...removed, name])}>
               Remove
             </button>
           </div>

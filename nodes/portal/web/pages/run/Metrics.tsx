@@ -17,8 +17,8 @@ import {
   useGet,
 } from "../../parts";
 import { Charts, ChartsOf } from "../experiment/Charts";
-import { charted, MOST_CHARTED, type TrackedRun } from "../experiment/runs";
-import { type Readings, seriesOf, trackedName } from "./cells";
+import { MAX_CHARTED, type TrackedRun, toChartedRuns } from "../experiment/runs";
+import { buildSeries, type Readings, trackedName } from "./cells";
 
 const USES: [key: string, title: string, unit: string][] = [
   ["vcpu", "CPU", "vCPU"],
@@ -37,7 +37,7 @@ function UsageChart({ series, unit }: { series: Series; unit: string }) {
 
 /** The curves of the steps of a pipeline, or of the trials of a sweep. */
 export function MetricsOfChildren({ run }: { run: Schema<"RunDetails"> }) {
-  const query = { workspace: run.workspace, cursor: param("cursor"), limit: MOST_CHARTED };
+  const query = { workspace: run.workspace, cursor: param("cursor"), limit: MAX_CHARTED };
   const tree = useGet<Paged<Schema<"ChildView">>>(route`/runs/${run.name}/tree`, query, { live: 5 });
   const shortName = (name: string) => (name.startsWith(`${run.name}-`) ? name.slice(run.name.length + 1) : name);
   const labelOf = ({ name, parent, step, is_trial }: Schema<"ChildView">) => {
@@ -71,7 +71,7 @@ function Logged({ run }: { run: Schema<"RunDetails"> }) {
               This job has logged to several runs. <a href={all}>View all</a>
             </p>
           )}
-          <Charts runs={charted([logged])} />
+          <Charts runs={toChartedRuns([logged])} />
           {logged && Object.keys(logged.params).length > 0 && (
             <Card title="Parameters">
               <Facts items={Object.entries(logged.params)} />
@@ -102,7 +102,7 @@ export function Metrics({ run }: { run: Schema<"RunDetails"> }) {
             <div class="columns">
               {measured.map(([key, title, unit]) => (
                 <Card key={key} title={title}>
-                  <UsageChart series={seriesOf(readings, key, title, 2)} unit={unit} />
+                  <UsageChart series={buildSeries(readings, key, title, 2)} unit={unit} />
                 </Card>
               ))}
             </div>

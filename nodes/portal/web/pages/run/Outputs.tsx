@@ -1,16 +1,16 @@
 // The files of a run: its outputs, artifacts and logged models in one tree.
 import { Card, Choice, Command, command, Empty, hasEnded, inWorkspace, param, Show, useLoad } from "../../parts";
 import { Files } from "../files/Files";
-import { indicesOf } from "./indices";
-import { type AnyRun, chosenElement, directoriesOf, isJob } from "./run-files";
+import { parseIndices } from "./indices";
+import { type AnyRun, chosenElement, fetchDirectories, isJob } from "./run-files";
 
 export function Outputs({ run }: { run: AnyRun }) {
   const attempt = param("attempt");
   const job = isJob(run) ? run : undefined;
   const element = job && chosenElement(job);
-  const found = useLoad(`${run.name} ${element} ${attempt}`, (signal) => directoriesOf(run, attempt, signal), { live: 3 });
+  const found = useLoad(`${run.name} ${element} ${attempt}`, (signal) => fetchDirectories(run, attempt, signal), { live: 3 });
   const options = [
-    ...(job && element !== undefined ? ["--element", indicesOf(job).index(element)] : []),
+    ...(job && element !== undefined ? ["--element", parseIndices(job).index(element)] : []),
     ...(attempt ? ["--attempt", attempt] : []),
     ...inWorkspace(run.workspace),
   ];

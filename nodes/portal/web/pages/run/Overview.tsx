@@ -1,15 +1,16 @@
 // The first tab of a job: why it is queued, its timeline, attempts and details.
-import { later } from "../../frame/later";
+import { lazyView } from "../../frame/later";
 import {
   bytes,
   Card,
-  changed,
   count,
   duration,
+  escapeInvisible,
   Facts,
   failTransfer,
   hasEnded,
   link,
+  linkWithParams,
   Meter,
   ModelLink,
   money,
@@ -31,12 +32,11 @@ import {
   UserText,
   useGet,
   useLoad,
-  visible,
 } from "../../parts";
-import { between, flatten, Progress, took } from "./cells";
+import { flatten, formatRunDuration, Progress, secondsBetween } from "./cells";
 import { Goodput } from "./Goodput";
 import { LogText } from "./log-text";
-import { EditTags, Keep, tagsOf } from "./Manage";
+import { collectTags, EditTags, Keep } from "./Manage";
 import { useModelLinks } from "./Register";
 import { Stall } from "./Stall";
 import { Steps } from "./Steps";
@@ -44,7 +44,7 @@ import { Why } from "./Why";
 
 type Props = { run: Schema<"RunDetails"> };
 
-const Sweep = later("Sweep");
+const Sweep = lazyView("Sweep");
 
 export function Overview({ run }: Props) {
   const kind = flatten(run.job).type;
@@ -55,7 +55,7 @@ export function Overview({ run }: Props) {
         <Notice tone="bad">
           <strong>It failed: </strong>
           <Sentence text={run.result ?? `${count(run.elements.failed)} of ${plural(run.count, "element")}`} />{" "}
-          {run.count > 1 && <a href={changed({ tab: "elements" })}>See which elements</a>}
+          {run.count > 1 && <a href={linkWithParams({ tab: "elements" })}>See which elements</a>}
         </Notice>
       )}
       <Stall run={run} />
@@ -102,7 +102,7 @@ function Timeline({ run }: Props) {
         {({ items }) => {
           const parts = items.map(({ kind, from, to }) => {
             const [title, paint] = PHASES[kind] ?? [kind, "idle"];
-            return { title, paint, value: between(from, to) ?? 0 };
+            return { title, paint, value: secondsBetween(from, to) ?? 0 };
           });
           const sums = [...new Map(parts.map(({ title, paint }) => [title, paint]))].map(([title, paint]) => ({
             title,
@@ -145,19 +145,22 @@ function LastLines({ run }: Props) {
         .join("\n"),
     };
   };
-  const ask = async (signal: AbortSignal) => {
+  const fetcher = async (signal: AbortSignal) => {
     const streams = run.attempts.at(-1)?.state === "Failed" ? (["stderr", "stdout"] as const) : (["stdout", "stderr"] as const);
     const first = await read(streams[0], signal);
     return first.text ? first : read(streams[1], signal);
   };
-  const last = useLoad(`${run.state} ${run.attempts.length}`, ask, { live: false, every: hasEnded(run.state) ? undefined : 3 });
+  const last = useLoad(`${run.state} ${run.attempts.length}`, fetcher, {
+    live: false,
+    every: hasEnded(run.state) ? undefined : 3,
+  });
   return (
     <Card
       title={last.data?.text ? `Last lines of ${last.data.stream}` : "Last lines"}
-      actions={<a href={changed({ tab: "logs" })}>View full log</a>}
+      actions={<a href={linkWithParams({ tab: "logs" })}>View full log</a>}
     >
       <Show of={last}>
-        {({ text }) => (text ? <pre class="terminal">{visible(text)}</pre> : <p class="muted">No output.</p>)}
+        {({ text }) => (text ? <pre class="terminal">{escapeInvisible(text)}</pre> : <p class="muted">No output.</p>)}
       </Show>
     </Card>
   );
@@ -171,11 +174,11 @@ function Attempts({ run }: Props) {
         rows={run.attempts}
         rowKey={({ attempt }) => attempt}
         columns={[
-          { title: "Log", cell: ({ attempt }) => <a href={changed({ tab: "logs", attempt })}>Attempt {attempt}</a> },
+          { title: "Log", cell: ({ attempt }) => <a href={linkWithParams({ tab: "logs", attempt })}>Attempt {attempt}</a> },
           { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
           { title: "Node", minor: true, cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
           { title: "Result", kind: "text", cell: ({ result }) => result },
-          { title: "Duration", kind: "number", minor: true, cell: took },
+          { title: "Duration", kind: "number", minor: true, cell: formatRunDuration },
           {
             title: "Peak memory",
             kind: "number",
@@ -213,7 +216,7 @@ function Events({ run }: Props) {
 function withModelLinks(result: string) {
   return result
     .split(/(?<=\bmodel )(\S+:\d+)/)
-    .map((part, index) => (index % 2 ? <ModelLink key={part} id={part} /> : visible(part)));
+    .map((part, index) => (index % 2 ? <ModelLink key={part} id={part} /> : escapeInvisible(part)));
 }
 
 /** The API says "never" with the end of the year 9999. */
@@ -224,7 +227,7 @@ function About({ run }: Props) {
   const job = flatten(run.job);
   const tracked = useGet<Paged<Schema<"TrackedRun">>>("/tracked-runs", { workspace: run.workspace, runs: run.name }).data
     ?.items[0];
-  const tags = tagsOf(run, tracked);
+  const tags = collectTags(run, tracked);
   const models = useModelLinks(tracked, run.workspace);
   const endpoint = run.tags["tidegate.endpoint"];
   const sizes = [
@@ -232,7 +235,8 @@ function About({ run }: Props) {
     need.memory_mib && bytes(need.memory_mib * 2 ** 20),
     need.gpus && plural(need.gpus, "GPU"),
   ];
-  const listed = (key: string, value?: string | null) => value && <a href={link("/runs", { [key]: value })}>{visible(value)}</a>;
+  const listed = (key: string, value?: string | null) =>
+    value && <a href={link("/runs", { [key]: value })}>{escapeInvisible(value)}</a>;
   const runs = (names: string[]) =>
     names.length > 0 && (
       <span class="row tight">
@@ -256,8 +260,8 @@ function About({ run }: Props) {
           ["Progress", (run.count > 1 || run.children || (run.progress && !hasEnded(run.state))) && <Progress run={run} />],
           ["Result", run.result && withModelLinks(run.result)],
           ["Registered as", models],
-          ["Endpoint", endpoint && <a href={link(route`/endpoints/${endpoint}`)}>{visible(endpoint)}</a>],
-          ["Command", job.command && <pre>{visible(job.command)}</pre>],
+          ["Endpoint", endpoint && <a href={link(route`/endpoints/${endpoint}`)}>{escapeInvisible(endpoint)}</a>],
+          ["Command", job.command && <pre>{escapeInvisible(job.command)}</pre>],
           ["Experiment", listed("experiment", run.experiment)],
           ["Pool", run.pool && <a href={link(route`/pools/${run.pool}`)}>{run.pool}</a>],
           ["Team", listed("team", run.team)],
@@ -266,10 +270,10 @@ function About({ run }: Props) {
             run.pool && `${need.whole_node ? "a whole node" : sizes.filter(Boolean).join(", ")}${run.count > 1 ? ", each" : ""}`,
           ],
           ["Priority", `${run.priority} (${run.band})`],
-          ["Queued for", run.pool && run.started_at && duration(between(run.submitted_at, run.started_at) ?? 0)],
+          ["Queued for", run.pool && run.started_at && duration(secondsBetween(run.submitted_at, run.started_at) ?? 0)],
           [
             hasEnded(run.state) ? "Duration" : "Started",
-            hasEnded(run.state) ? took(run) : run.started_at && <Time at={run.started_at} />,
+            hasEnded(run.state) ? formatRunDuration(run) : run.started_at && <Time at={run.started_at} />,
           ],
           [
             "Cost",

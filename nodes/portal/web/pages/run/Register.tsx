@@ -21,7 +21,7 @@ import {
   useLoad,
 } from "../../parts";
 import type { FileEntry } from "../files/Files";
-import { type AnyRun, directoriesOf } from "./run-files";
+import { type AnyRun, fetchDirectories } from "./run-files";
 
 const MAX_CHOICES = 300;
 /** The number of digits at the end of a job's MLflow run id that encode the element. */
@@ -38,8 +38,8 @@ export function Register({ run }: { run: AnyRun }) {
 }
 
 /** The files and directories that can be registered. Likely models come first, then the file that is open in the preview. */
-async function choicesOf(run: AnyRun, signal: AbortSignal) {
-  const { directories } = await directoriesOf(run, undefined, signal);
+async function fetchChoices(run: AnyRun, signal: AbortSignal) {
+  const { directories } = await fetchDirectories(run, undefined, signal);
   const lists = directories.map(async (directory) => {
     const entries = await get<FileEntry[]>(directory.path, directory.query, signal);
     const paths = new Set(entries.map(({ path }) => path));
@@ -63,7 +63,7 @@ function RegisterDialog({ run, onClose }: { run: AnyRun; onClose: () => void }) 
   const scope = { workspace: run.workspace };
   const [name, setName] = useState("");
   const [key, setKey] = useState<string>();
-  const choices = useLoad(run.name, (signal) => choicesOf(run, signal), { live: false });
+  const choices = useLoad(run.name, (signal) => fetchChoices(run, signal), { live: false });
   const models = useGet<Paged<Schema<"AssetView">>>("/models", scope, { live: false }).data?.items.filter(({ latest }) => latest);
   const chosen = choices.data?.find((choice) => choice.key === key) ?? choices.data?.[0];
   const known = models?.find((model) => model.name === name);
@@ -86,9 +86,7 @@ function RegisterDialog({ run, onClose }: { run: AnyRun; onClose: () => void }) 
       disabled={!chosen}
       run={register}
       onClose={onClose}
-      commands={
-        chosen?.words ? [command("model", "register", name || "NAME", ...chosen.words, ...inWorkspace(run.workspace))] : []
-      }
+      commands={chosen?.args ? [command("model", "register", name || "NAME", ...chosen.args, ...inWorkspace(run.workspace))] : []}
     >
       <Field label="Model name" required value={name} onChange={setName} suggestions={models?.map((model) => model.name) ?? []} />
       {known && (
@@ -118,13 +116,13 @@ function RegisterDialog({ run, onClose }: { run: AnyRun; onClose: () => void }) 
 }
 
 /** The versions that come from a run or from its elements. Only ids are compared, since a name can be used again. */
-export function versionsFrom(tracked: Schema<"TrackedRun"> | undefined, versions: Schema<"AssetView">[]) {
+export function filterVersionsByRun(tracked: Schema<"TrackedRun"> | undefined, versions: Schema<"AssetView">[]) {
   return versions.filter(({ run_id }) => tracked && run_id?.startsWith(tracked.id.slice(0, -ELEMENT_DIGITS)));
 }
 
 export function useModelLinks(tracked: Schema<"TrackedRun"> | undefined, workspace: string) {
   const versions = useGet<Paged<Schema<"AssetView">>>("/models", { workspace }, { live: 10 }).data?.items ?? [];
-  const own = versionsFrom(tracked, versions);
+  const own = filterVersionsByRun(tracked, versions);
   return (
     own.length > 0 && (
       <span class="row">

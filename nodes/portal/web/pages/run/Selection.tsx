@@ -15,7 +15,7 @@ import {
   send,
   withQuery,
 } from "../../parts";
-import { keyOf, MOST_COMPARED, type RunRow } from "./cells";
+import { MAX_COMPARED, type RunRow, runKey } from "./cells";
 
 type Verb = "cancel" | "retry";
 type Refusal = { name: string; detail: string };
@@ -28,7 +28,7 @@ type SelectionProps = {
   select: (keys: Set<string>) => void;
 };
 
-const MOST_REFUSALS_SHOWN = 20;
+const MAX_REFUSALS_SHOWN = 20;
 
 function byWorkspace(runs: RunRow[]) {
   return [...new Set(runs.map((run) => run.workspace))].map((workspace) => ({
@@ -43,7 +43,7 @@ async function sendChange(verb: Verb, body: object, query: Query): Promise<Refus
 
 function failIfRefused(refusals: Refusal[]) {
   if (refusals.length === 0) return;
-  const lines = refusals.slice(0, MOST_REFUSALS_SHOWN).map(({ name, detail }) => `${name}: ${detail}`);
+  const lines = refusals.slice(0, MAX_REFUSALS_SHOWN).map(({ name, detail }) => `${name}: ${detail}`);
   throw new ApiError(409, `${plural(refusals.length, "run")} refused, and still selected:\n${lines.join("\n")}`);
 }
 
@@ -61,7 +61,7 @@ export function Selection({ runs, filter, matching = 0, select }: SelectionProps
     for (const { workspace, names } of byWorkspace(targets)) {
       for (const refusal of await sendChange(verb, { names }, { workspace })) refusals.push({ ...refusal, workspace });
     }
-    select(new Set(refusals.map(keyOf)));
+    select(new Set(refusals.map(runKey)));
     failIfRefused(refusals);
   };
   const action = (verb: Verb, targets: RunRow[], detail = "") => {
@@ -105,8 +105,8 @@ export function Selection({ runs, filter, matching = 0, select }: SelectionProps
 
 function CompareLink({ runs }: { runs: RunRow[] }) {
   const [first, second] = byWorkspace(runs);
-  if (!first || second || runs.length > MOST_COMPARED) {
-    return <span class="muted">Compare takes up to {MOST_COMPARED} runs of one workspace</span>;
+  if (!first || second || runs.length > MAX_COMPARED) {
+    return <span class="muted">Compare takes up to {MAX_COMPARED} runs of one workspace</span>;
   }
   return (
     <a class="button primary" href={link("/compare", { runs: first.names.join(), workspace: first.workspace })}>

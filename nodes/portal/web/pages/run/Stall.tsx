@@ -1,7 +1,7 @@
 // Reports a current or past stall of a run, and shows the stacks of its ranks on request.
 import { useState } from "preact/hooks";
-import { Card, duration, Notice, RunLink, route, type Schema, Sentence, Show, Time, useGet, visible } from "../../parts";
-import { between } from "./cells";
+import { Card, duration, escapeInvisible, Notice, RunLink, route, type Schema, Sentence, Show, Time, useGet } from "../../parts";
+import { secondsBetween } from "./cells";
 
 type Props = { run: Schema<"RunDetails"> };
 
@@ -19,7 +19,7 @@ export function Stall({ run }: Props) {
               <strong>Stalled: </strong>
               {stall.element != null && "an element of "}
               {stall.run === run.name ? "this run" : <RunLink name={stall.run} workspace={run.workspace} />} has made no progress
-              for {duration(between(stall.since) ?? 0)}.
+              for {duration(secondsBetween(stall.since) ?? 0)}.
             </span>
           ) : (
             <span>Attempt {past} stalled.</span>
@@ -53,7 +53,7 @@ function Stacks({ run, attempt }: Props & { attempt?: number }) {
             {groups.map(({ title, helper, threads, processes }) => (
               <details key={`${title} ${processes[0]?.pid}`} open={!helper}>
                 <summary>{title}</summary>
-                <pre class="terminal">{visible(lines(threads[0]))}</pre>
+                <pre class="terminal">{escapeInvisible(lines(threads[0]))}</pre>
               </details>
             ))}
           </div>

@@ -2,6 +2,7 @@
 import {
   Badge,
   Card,
+  escapeInvisible,
   link,
   money,
   type Paged,
@@ -13,9 +14,8 @@ import {
   Show,
   Table,
   useGet,
-  visible,
 } from "../../parts";
-import { StateBadge, took } from "./cells";
+import { formatRunDuration, StateBadge } from "./cells";
 
 type Step = Schema<"ChildView">;
 
@@ -25,10 +25,10 @@ const HEIGHT = 66;
 const GAP_X = 52;
 const GAP_Y = 18;
 
-const titleOf = (step: Step) => (step.is_trial ? `Trial ${step.step}` : (step.step ?? step.name ?? ""));
+const formatTitle = (step: Step) => (step.is_trial ? `Trial ${step.step}` : (step.step ?? step.name ?? ""));
 /** The duration covers all attempts, as it does on the other pages. */
-const durationOf = (step: Step) => took({ started_at: step.run_started_at, ended_at: step.run_ended_at });
-const stateOf = (step: Step) =>
+const formatStepDuration = (step: Step) => formatRunDuration({ started_at: step.run_started_at, ended_at: step.run_ended_at });
+const stepState = (step: Step) =>
   step.state ? <StateBadge {...step} state={step.state} /> : <Badge tone="idle">Not started</Badge>;
 
 export function Steps({ run }: { run: Schema<"RunDetails"> }) {
@@ -42,18 +42,18 @@ export function Steps({ run }: { run: Schema<"RunDetails"> }) {
             <Table
               label="Steps"
               rows={items}
-              rowKey={(step) => `${step.parent}/${titleOf(step)}`}
+              rowKey={(step) => `${step.parent}/${formatTitle(step)}`}
               columns={[
                 {
                   title: "Step",
                   kind: "name",
                   cell: (step) => (
                     <span style={{ paddingLeft: `${(step.depth - 1) * 16}px` }}>
-                      {step.name ? <RunLink name={step.name}>{titleOf(step)}</RunLink> : titleOf(step)}
+                      {step.name ? <RunLink name={step.name}>{formatTitle(step)}</RunLink> : formatTitle(step)}
                     </span>
                   ),
                 },
-                { title: "State", cell: stateOf },
+                { title: "State", cell: stepState },
                 { title: "Needs", kind: "text", minor: true, cell: (step) => step.needs?.join(", ") },
                 {
                   title: "Result",
@@ -69,7 +69,7 @@ export function Steps({ run }: { run: Schema<"RunDetails"> }) {
                     ),
                 },
                 { title: "Pool", minor: true, cell: (step) => step.pool },
-                { title: "Duration", kind: "number", cell: durationOf },
+                { title: "Duration", kind: "number", cell: formatStepDuration },
                 items.some((step) => step.cost) && {
                   title: "Cost",
                   kind: "number",
@@ -116,17 +116,17 @@ function layOut(steps: Step[]) {
       const shared = columns[from.column + 1]?.find((place) => !place.step && place.from[0] === from);
       return routeHere(shared ?? put(from.column + 1, [from]));
     };
-    known.set(titleOf(step), put(column, needs.map(routeHere), step));
+    known.set(formatTitle(step), put(column, needs.map(routeHere), step));
   }
-  const room = (place: Place) => (place.step ? HEIGHT : 0) + GAP_Y;
-  const heightOf = (places: Place[]) => places.reduce((sum, place) => sum + room(place), 0);
+  const rowHeight = (place: Place) => (place.step ? HEIGHT : 0) + GAP_Y;
+  const heightOf = (places: Place[]) => places.reduce((sum, place) => sum + rowHeight(place), 0);
   const height = Math.max(...columns.map(heightOf));
   for (const places of columns) {
     const meanSourceY = (place: Place) => place.from.reduce((sum, from) => sum + from.y, 0) / (place.from.length || 1);
     let y = (height - heightOf(places)) / 2;
     for (const place of places.sort((a, b) => meanSourceY(a) - meanSourceY(b))) {
-      place.y = y + room(place) / 2;
-      y += room(place);
+      place.y = y + rowHeight(place) / 2;
+      y += rowHeight(place);
     }
   }
   return { places: columns.flat(), height, width: columns.length * (WIDTH + GAP_X) - GAP_X };
@@ -155,14 +155,14 @@ function Graph({ steps }: { steps: Step[] }) {
           return (
             step && (
               <Tag
-                key={titleOf(step)}
+                key={formatTitle(step)}
                 class="step"
                 href={step.name ? link(route`/runs/${step.name}`) : undefined}
                 style={{ left: `${left(column)}px`, top: `${y - HEIGHT / 2}px`, width: `${WIDTH}px`, height: `${HEIGHT}px` }}
               >
-                <strong class="clip">{visible(titleOf(step))}</strong>
+                <strong class="clip">{escapeInvisible(formatTitle(step))}</strong>
                 <span class="row spread">
-                  {stateOf(step)} <small>{step.reused_from ? "reused" : durationOf(step)}</small>
+                  {stepState(step)} <small>{step.reused_from ? "reused" : formatStepDuration(step)}</small>
                 </span>
               </Tag>
             )

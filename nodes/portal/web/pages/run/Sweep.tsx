@@ -1,12 +1,13 @@
 // The trials of a sweep: the best one, their curves, parallel coordinates, and a table.
 import { useState } from "preact/hooks";
-import { parseExact, textOf, WrittenNumber } from "../../frame/json";
+import { parseExact, toText, WrittenNumber } from "../../frame/json";
 import {
   Card,
   Chart,
   Choice,
   count,
   Empty,
+  escapeInvisible,
   extent,
   failTransfer,
   figure,
@@ -29,17 +30,16 @@ import {
   useLoad,
   useWidth,
   valueAxis,
-  visible,
   withQuery,
 } from "../../parts";
 import { ChartsOf } from "../experiment/Charts";
-import { MOST_CHARTED } from "../experiment/runs";
-import { StateBadge, took } from "./cells";
+import { MAX_CHARTED } from "../experiment/runs";
+import { formatRunDuration, StateBadge } from "./cells";
 
 type Trial = Schema<"TrialView">;
 type Trials = Schema<"SweepView">;
 
-const valueText = (value: unknown) => parameterText(textOf(value));
+const valueText = (value: unknown) => parameterText(toText(value));
 
 /** Preserves the exact text of parameter values, so that a 64-bit seed is not rounded. */
 async function fetchTrials(path: string, signal: AbortSignal): Promise<Trials> {
@@ -77,7 +77,7 @@ function SweepResults({ sweep }: { sweep: Trials }) {
   // Sorted by number, so that the curves are not fetched again when the ranking changes.
   const drawn = items
     .filter((trial) => selection.size === 0 || selection.has(trial.name))
-    .slice(0, MOST_CHARTED)
+    .slice(0, MAX_CHARTED)
     .sort((a, b) => a.number - b.number);
   return (
     <>
@@ -87,8 +87,8 @@ function SweepResults({ sweep }: { sweep: Trials }) {
         </Notice>
       ))}
       <Totals sweep={sweep} />
-      {(selection.size || items.length) > MOST_CHARTED && (
-        <p class="muted">The curves are those of the first {MOST_CHARTED} trials in the table. Select others to see theirs.</p>
+      {(selection.size || items.length) > MAX_CHARTED && (
+        <p class="muted">The curves are those of the first {MAX_CHARTED} trials in the table. Select others to see theirs.</p>
       )}
       {drawn.length > 0 && (
         <ChartsOf
@@ -133,7 +133,7 @@ function Totals({ sweep }: { sweep: Trials }) {
     <div class="stats">
       {metric && (
         <Stat
-          label={`Best ${visible(metric)}`}
+          label={`Best ${escapeInvisible(metric)}`}
           value={best?.value == null ? "–" : figure(best.value)}
           note={best ? `trial ${best.number}` : "no value yet"}
           href={best ? link(route`/runs/${best.name}`) : undefined}
@@ -204,7 +204,7 @@ function TrialTable({ sweep, selection, setSelection }: TrialTableProps) {
               kind: "number" as const,
               cell: (trial: Trial) => valueText(trial.values[name]),
             })),
-            { title: "Duration", kind: "number", minor: true, cell: took },
+            { title: "Duration", kind: "number", minor: true, cell: formatRunDuration },
             {
               title: "Note",
               kind: "text",
@@ -230,7 +230,7 @@ function TrialTable({ sweep, selection, setSelection }: TrialTableProps) {
 }
 
 /** Places values between 0 and 1. Numbers that span more than two powers of ten get a logarithmic axis. */
-function axisOf(values: unknown[]) {
+function buildAxis(values: unknown[]) {
   const distinct = [...new Set(values.map(valueText))];
   if (!values.every((value) => typeof value === "number" || value instanceof WrittenNumber) || distinct.length === 1) {
     distinct.sort();
@@ -242,16 +242,16 @@ function axisOf(values: unknown[]) {
         .map((text) => ({ text, at: at(text) })),
     };
   }
-  const numberOf = (value: unknown) => Number(textOf(value));
+  const numberOf = (value: unknown) => Number(toText(value));
   const numbers = values.map(numberOf);
   const [low, high] = extent(numbers);
   const { place, ticks } = low > 0 && high / low > 100 ? logAxis(numbers) : valueAxis(numbers);
   // A few short values are probably the choices of the search space, which make better ticks than round numbers.
-  const areChoices = distinct.length <= 4 && values.every((value) => textOf(value).length <= 6);
-  const marks = areChoices ? distinct.map((text) => ({ value: Number(text), text })) : ticks;
+  const areChoices = distinct.length <= 4 && values.every((value) => toText(value).length <= 6);
+  const axisTicks = areChoices ? distinct.map((text) => ({ value: Number(text), text })) : ticks;
   return {
     place: (value: unknown) => place(numberOf(value)),
-    labels: marks.map(({ value, text }) => ({ text, at: place(value) })),
+    labels: axisTicks.map(({ value, text }) => ({ text, at: place(value) })),
   };
 }
 
@@ -262,7 +262,7 @@ function Parallel({ sweep, trials, selection }: { sweep: Trials; trials: Trial[]
     ...sweep.parameters.map((name) => ({ name, of: (trial: Trial) => trial.values[name] })),
     { name: sweep.metric ?? "", of: (trial: Trial): unknown => trial.value },
   ];
-  const axes = columns.map((column) => ({ ...column, ...axisOf(trials.map(column.of)) }));
+  const axes = columns.map((column) => ({ ...column, ...buildAxis(trials.map(column.of)) }));
   const width = Math.max(available, axes.length * 90);
   const x = (index: number) => 64 + (index * (width - 128)) / (axes.length - 1);
   const y = (at: number) => 245 - at * 210;
@@ -300,7 +300,7 @@ function Parallel({ sweep, trials, selection }: { sweep: Trials; trials: Trial[]
             <g key={name} transform={`translate(${x(index)})`}>
               <path class="axis" d={`M0 ${y(1)}V${y(0)}`} />
               <text class="name" y={14} text-anchor="middle">
-                {visible(name).slice(0, 18)}
+                {escapeInvisible(name).slice(0, 18)}
               </text>
               {labels.map(({ text, at }) => (
                 <text key={text} x={index ? 6 : -6} y={y(at) + 4} text-anchor={index ? "start" : "end"}>
@@ -316,7 +316,7 @@ function Parallel({ sweep, trials, selection }: { sweep: Trials; trials: Trial[]
           <RunLink name={described.name}>{`${described === sweep.best ? "Best: trial" : "Trial"} ${described.number}`}</RunLink>
           {axes.map(({ name, of }) => (
             <span key={name}>
-              {visible(name)} <b class="clip">{valueText(of(described))}</b>
+              {escapeInvisible(name)} <b class="clip">{valueText(of(described))}</b>
             </span>
           ))}
         </p>

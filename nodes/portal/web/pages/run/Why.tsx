@@ -15,13 +15,13 @@ import {
   Time,
   useLoad,
 } from "../../parts";
-import { type Run, remedyOf, remedyOfAll } from "./remedies";
+import { combineRemedies, findRemedy, type Run } from "./remedies";
 
 export function Why({ run }: { run: Schema<"RunDetails"> }) {
   // An explanation plays the cluster forward several times, so it is not asked for at every change.
-  const ask = (signal: AbortSignal) =>
+  const fetcher = (signal: AbortSignal) =>
     get<Schema<"Explanation">>(route`/runs/${run.name}/explain`, { workspace: run.workspace }, signal);
-  const why = useLoad(`${run.state} ${run.held} ${run.priority}`, ask, { live: false, every: 30 });
+  const why = useLoad(`${run.state} ${run.held} ${run.priority}`, fetcher, { live: false, every: 30 });
   const again = (
     <>
       {why.at && (
@@ -53,7 +53,7 @@ export function Why({ run }: { run: Schema<"RunDetails"> }) {
   );
 }
 
-const capital = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 
 export function Runs({ before, names }: { before: string; names?: string[] }) {
   if (!names?.length) return null;
@@ -73,7 +73,7 @@ export function Runs({ before, names }: { before: string; names?: string[] }) {
 /** Without `run`, it is the preview of one that has not been submitted, and nothing can be done from here. */
 export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; run?: Run; done?: () => void }) {
   const { estimate, position, reasons, suggestions = [] } = advice;
-  const applyButton = (remedy: ReturnType<typeof remedyOf>, commands?: string[]) =>
+  const applyButton = (remedy: ReturnType<typeof findRemedy>, commands?: string[]) =>
     remedy && (
       <Action
         {...remedy}
@@ -85,7 +85,7 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
     );
   // That nobody knows when is no headline: the reasons come first then.
   const isKnown = estimate?.p50_ms != null && (estimate.latest_ms != null || !estimate.depends_on?.length);
-  const sentence = <Sentence text={capital(estimate?.text ?? "")} />;
+  const sentence = <Sentence text={capitalize(estimate?.text ?? "")} />;
   const when = estimate && (
     <div class="verdict">
       {isKnown ? <strong>{sentence}</strong> : <p>{sentence}.</p>}
@@ -109,11 +109,11 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
               <li key={reason.text}>
                 <div class="row spread">
                   <span>
-                    <Sentence text={capital(reason.text)} />{" "}
+                    <Sentence text={capitalize(reason.text)} />{" "}
                     {details.reason === "quota" && <a href={link("/quota")}>See who uses it</a>}
                     {!!details.others && <a href={link("/runs", { pool: details.pool })}>See all runs of the pool</a>}
                   </span>
-                  {run && reason.action && applyButton(remedyOf(reason.action, run))}
+                  {run && reason.action && applyButton(findRemedy(reason.action, run))}
                 </div>
                 <Runs before="Runs:" names={details.runs ?? (details.run && details.run !== run?.name ? [details.run] : [])} />
               </li>
@@ -127,12 +127,12 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
         <div key={text} class="suggestion stack">
           <div class="row spread">
             <span>
-              <Sentence text={capital(text)} />
+              <Sentence text={capitalize(text)} />
               <span class="muted">
                 . It then starts {starts_in_ms < 1000 ? "at once" : `in about ${duration(starts_in_ms / 1000)}`}.
               </span>
             </span>
-            {run && !stops?.length && applyButton(remedyOfAll(changes, run, capital(text)), commands)}
+            {run && !stops?.length && applyButton(combineRemedies(changes, run, capitalize(text)), commands)}
           </div>
           <Runs before="It would preempt" names={stops} />
           <Runs before="It would delay" names={delays} />

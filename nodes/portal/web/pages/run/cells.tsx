@@ -5,6 +5,7 @@ import {
   clock,
   count,
   duration,
+  escapeInvisible,
   hasEnded,
   isMap,
   Meter,
@@ -13,8 +14,7 @@ import {
   RunLink,
   type Schema,
   type Series,
-  textOf,
-  visible,
+  toText,
   workspace,
 } from "../../parts";
 
@@ -24,20 +24,20 @@ export type Readings = Schema<"SeriesView">;
 
 export const ON_NODES = "Preparing,Starting,Running,Finalizing,NotResponding,CancelRequested";
 
-export const MOST_COMPARED = 20;
+export const MAX_COMPARED = 20;
 
-export const keyOf = (run: { workspace: string; name: string }) => `${run.workspace}/${run.name}`;
+export const runKey = (run: { workspace: string; name: string }) => `${run.workspace}/${run.name}`;
 
 /** Seconds between two times; up to now without the second. */
-export function between(from?: string | null, to?: string | null): number | undefined {
+export function secondsBetween(from?: string | null, to?: string | null): number | undefined {
   return from ? ((to ? Date.parse(to) : Math.max(clock.value, Date.now())) - Date.parse(from)) / 1000 : undefined;
 }
 
-export function took(run: { started_at?: string | null; ended_at?: string | null }): string {
-  return run.started_at ? duration(between(run.started_at, run.ended_at) ?? 0) : "";
+export function formatRunDuration(run: { started_at?: string | null; ended_at?: string | null }): string {
+  return run.started_at ? duration(secondsBetween(run.started_at, run.ended_at) ?? 0) : "";
 }
 
-export function seriesOf({ times, values }: Readings, key: string, name: string, paint?: Series["paint"]): Series {
+export function buildSeries({ times, values }: Readings, key: string, name: string, paint?: Series["paint"]): Series {
   const points = times.map((at, index): [number, number] => [at * 1000, values[key]?.[index] ?? Number.NaN]);
   const firstReading = points.findIndex(([, y]) => !Number.isNaN(y));
   return { name, paint, points: points.slice(Math.max(0, firstReading)) };
@@ -55,7 +55,7 @@ export const nameColumn: Column<RunRow> = {
         <RunLink name={run.name} workspace={run.workspace}>
           {run.display_name}
         </RunLink>
-        {notes.length > 0 && <small>{visible(notes.join(" "))}</small>}
+        {notes.length > 0 && <small>{escapeInvisible(notes.join(" "))}</small>}
       </>
     );
   },
@@ -84,8 +84,8 @@ export function Progress({ run }: { run: RunRow }) {
     Object.values(counts).reduce((sum, part) => sum + part, 0),
   );
   if (all > 1 || run.children) {
-    const word = (state: string) => (state === "canceled" && run.children ? "stopped or canceled" : state);
-    const label = Object.entries(counts).flatMap(([state, amount]) => (amount ? [`${count(amount)} ${word(state)}`] : []));
+    const stateLabel = (state: string) => (state === "canceled" && run.children ? "stopped or canceled" : state);
+    const label = Object.entries(counts).flatMap(([state, amount]) => (amount ? [`${count(amount)} ${stateLabel(state)}`] : []));
     const paints = { completed: "good", failed: "bad", canceled: "idle", running: "busy" } as const;
     const parts = Object.entries(paints).map(([state, paint]) => ({ value: counts[state as keyof typeof paints], paint }));
     return (
@@ -104,7 +104,7 @@ export function Progress({ run }: { run: RunRow }) {
     <span class="progress">
       <Meter label={percent} parts={[{ value: run.progress.done, paint: "busy" }]} max={1} />
       <span>
-        {percent} {visible(run.progress.message ?? "")}
+        {percent} {escapeInvisible(run.progress.message ?? "")}
       </span>
     </span>
   );
@@ -116,7 +116,7 @@ export const trackedName = (run: Schema<"RunDetails">) => (run.count > 1 && !run
 /** Nested maps as one map with keys such as `resources.gpus`. */
 export function flatten(value: unknown, prefix = ""): Record<string, string> {
   if (value === null || value === undefined) return {};
-  if (!isMap(value)) return { [prefix]: textOf(value) };
+  if (!isMap(value)) return { [prefix]: toText(value) };
   return Object.assign({}, ...Object.entries(value).map(([key, inner]) => flatten(inner, prefix ? `${prefix}.${key}` : key)));
 }
 

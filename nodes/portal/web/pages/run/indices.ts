@@ -8,7 +8,7 @@ export type Indices = {
   value: (element: number) => string | undefined;
 };
 
-export function indicesOf(run: { job: unknown; count: number }): Indices {
+export function parseIndices(run: { job: unknown; count: number }): Indices {
   const array = (run.job as { tidegate?: { array?: string | string[] } } | null)?.tidegate?.array;
   const text = typeof array === "string" ? array : `0-${run.count - 1}`;
   let all = 0;

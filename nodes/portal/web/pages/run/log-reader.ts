@@ -41,7 +41,7 @@ export class LogReader {
   }
 
   private async begin(signal: AbortSignal) {
-    await readEvents(await this.ask(false, signal), (event) => {
+    await readEvents(await this.requestLog(false, signal), (event) => {
       this.take(event);
       if (this.text.isFull) this.text.dropOldest();
     });
@@ -60,7 +60,7 @@ export class LogReader {
     const signal = AbortSignal.any([outer, pause.signal]);
     const unwatch = isVisible.subscribe((visible) => visible || pause.abort());
     try {
-      const response = await this.ask(follow, signal);
+      const response = await this.requestLog(follow, signal);
       this.state = "live";
       this.changed();
       await readEvents(response, (event) => {
@@ -85,7 +85,7 @@ export class LogReader {
     await read(false);
   }
 
-  private ask(follow: boolean, signal: AbortSignal) {
+  private requestLog(follow: boolean, signal: AbortSignal) {
     return request(
       this.path,
       { ...this.query, follow },
@@ -97,10 +97,10 @@ export class LogReader {
     const body: { text: string; offset: number; stream: Stream; fence: string; detail: string } = JSON.parse(data);
     if (id && kind !== "end") this.lastEventId = id;
     if (kind === "stdout" || kind === "stderr") this.text.add(kind, body.text, body.offset);
-    if (kind === "problem" && this.text.lines.at(-1)?.text !== body.detail) this.text.mark(body.detail);
+    if (kind === "problem" && this.text.lines.at(-1)?.text !== body.detail) this.text.addMarker(body.detail);
     if (kind === "attempt" && !this.attempts.includes(`${body.fence} ${body.stream}`)) {
       if (this.attempts.length > 0 && !this.attempts.some((known) => known.startsWith(`${body.fence} `)))
-        this.text.mark("The next attempt begins");
+        this.text.addMarker("The next attempt begins");
       this.attempts.push(`${body.fence} ${body.stream}`);
       this.text.restart(body.stream);
     }

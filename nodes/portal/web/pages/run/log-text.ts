@@ -17,7 +17,7 @@ const MAX_LINE_LENGTH = 4000;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: these are the escape sequences of terminals
 const ESCAPE = /\x1b\[([\d;:?]*)([A-Za-z])|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)/g;
 const encoder = new TextEncoder();
-const sizeOf = (text: string) => (/^[ -~]*$/.test(text) ? text.length : encoder.encode(text).length);
+const countBytes = (text: string) => (/^[ -~]*$/.test(text) ? text.length : encoder.encode(text).length);
 
 type Pen = { colour: string; isBold: boolean };
 
@@ -37,8 +37,8 @@ function paint(line: Line, raw: string, pen: Pen) {
   const classes = () => `${pen.colour}${pen.isBold ? " bold" : ""}`;
   const styles: Line["styles"] = [[0, classes()]];
   let removed = 0;
-  line.text = raw.replaceAll("\r", "").replace(ESCAPE, (whole, codes: string, letter: string, at: number) => {
-    if (letter === "m") {
+  line.text = raw.replaceAll("\r", "").replace(ESCAPE, (whole, codes: string, finalChar: string, at: number) => {
+    if (finalChar === "m") {
       applyCodes(pen, codes);
       styles.push([at - removed, classes()]);
     }
@@ -64,7 +64,7 @@ export class LogText {
   size = 0;
   private streams = { stdout: newStreamState(), stderr: newStreamState() };
 
-  mark(text: string) {
+  addMarker(text: string) {
     this.lines.push({ stream: "mark", offset: 0, text });
   }
 
@@ -77,15 +77,15 @@ export class LogText {
     const state = this.streams[stream];
     if (state.end === undefined && offset > 0) this.isWhole = false;
     if (state.end !== undefined && offset > state.end) {
-      this.mark(`${(offset - state.end).toLocaleString("en-US")} bytes of ${stream} are left out here`);
+      this.addMarker(`${(offset - state.end).toLocaleString("en-US")} bytes of ${stream} are left out here`);
       state.open = undefined;
       state.raw = "";
     }
     let at = offset;
-    for (const [piece] of text.matchAll(new RegExp(`[^\\n]{0,${MAX_LINE_LENGTH}}\\n|[^\\n]{1,${MAX_LINE_LENGTH}}`, "gu"))) {
-      const isEnded = piece.endsWith("\n");
+    for (const [chunk] of text.matchAll(new RegExp(`[^\\n]{0,${MAX_LINE_LENGTH}}\\n|[^\\n]{1,${MAX_LINE_LENGTH}}`, "gu"))) {
+      const isEnded = chunk.endsWith("\n");
       // A carriage return lets what follows replace the line, as a progress bar wants it.
-      const raw = (state.raw + (isEnded ? piece.slice(0, -1) : piece)).replace(/^.*\r(?=[^\r])/s, "");
+      const raw = (state.raw + (isEnded ? chunk.slice(0, -1) : chunk)).replace(/^.*\r(?=[^\r])/s, "");
       const line = state.open ?? { stream, offset: at, text: "" };
       if (!state.open) this.lines.push(line);
       const isClosed = isEnded || raw.length >= MAX_LINE_LENGTH;
@@ -94,7 +94,7 @@ export class LogText {
       this.size += line.text.length;
       state.open = isClosed ? undefined : line;
       state.raw = isClosed ? "" : raw;
-      at += sizeOf(isEnded ? piece.slice(0, -1) : piece) + Number(isEnded);
+      at += countBytes(isEnded ? chunk.slice(0, -1) : chunk) + Number(isEnded);
     }
     state.end = at;
   }

@@ -5,7 +5,7 @@ export type Run = { name: string; workspace: string; owner?: string };
 type Remedy = { title: string; commands: string[]; needs: Schema<"RoleName">; workspace: string; run: () => Promise<unknown> };
 
 /** For the `action` of a reason. */
-export function remedyOf(action: Record<string, unknown>, run: Run): Remedy | undefined {
+export function findRemedy(action: Record<string, unknown>, run: Run): Remedy | undefined {
   const { workspace } = run;
   const [verb = "", noun = ""] = String(action.kind).split("_");
   const name = String(action[noun]);
@@ -21,8 +21,8 @@ export function remedyOf(action: Record<string, unknown>, run: Run): Remedy | un
 }
 
 /** For the `changes` of a suggestion. */
-export function remedyOfAll(changes: Record<string, unknown>[], run: Run, title: string): Remedy | undefined {
-  const steps = changes.filter(({ change }) => change !== "wait").map((change) => stepOf(change, run));
+export function combineRemedies(changes: Record<string, unknown>[], run: Run, title: string): Remedy | undefined {
+  const steps = changes.filter(({ change }) => change !== "wait").map((change) => buildStep(change, run));
   if (steps.length === 0 || steps.includes(undefined)) return undefined;
   const needs = changes.every(({ change }) => change === "instead" || change === "wait") ? roleFor(run) : "operator";
   // A role in the workspace does not set quotas and limits.
@@ -33,7 +33,7 @@ export function remedyOfAll(changes: Record<string, unknown>[], run: Run, title:
   return { title, commands: [], needs, workspace: isOfCluster ? "" : run.workspace, run: all };
 }
 
-function stepOf({ change, ...to }: Record<string, unknown>, { name, workspace }: Run) {
+function buildStep({ change, ...to }: Record<string, unknown>, { name, workspace }: Run) {
   if (change === "quota") {
     return () => send("PUT", "/quotas", { ...(to.key as object), allowance: to.allowance });
   }

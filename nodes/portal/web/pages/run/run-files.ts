@@ -2,7 +2,7 @@
 import { get, type Paged, param, route, type Schema } from "../../parts";
 import { encodePath, type FileRoot } from "../files/Files";
 import { trackedName } from "./cells";
-import { indicesOf } from "./indices";
+import { parseIndices } from "./indices";
 
 /** A job, or an MLflow run without a job, whose `name` is its run id. */
 export type AnyRun = Schema<"RunDetails"> | { name: string; workspace: string; owner: string };
@@ -11,7 +11,7 @@ export const isJob = (run: AnyRun): run is Schema<"RunDetails"> => "attempts" in
 
 export type RunDirectory = FileRoot & {
   /** How to register a path as a model: its URI for the API, and the arguments of `model register` if that can name it. */
-  source: (path: string) => { address: string; words?: string[] };
+  source: (path: string) => { address: string; args?: string[] };
 };
 
 /** The element whose files are shown. Without one, a distributed run shows those of all its instances. */
@@ -19,20 +19,20 @@ export function chosenElement(run: Schema<"RunDetails">): number | undefined {
   return run.count > 1 && (!run.gang || param("element")) ? run.element : undefined;
 }
 
-export async function directoriesOf(run: AnyRun, attempt: string | undefined, signal: AbortSignal) {
+export async function fetchDirectories(run: AnyRun, attempt: string | undefined, signal: AbortSignal) {
   const [outputs, logged] = await Promise.all([
-    isJob(run) ? outputsOf(run, attempt, signal) : undefined,
-    artifactsOf(run, signal),
+    isJob(run) ? fetchOutputs(run, attempt, signal) : undefined,
+    fetchArtifacts(run, signal),
   ]);
   return { directories: [...(outputs?.directories ?? []), ...logged], list: outputs?.list };
 }
 
 /** The run as a command names it. */
 function typedName(run: AnyRun): string {
-  return isJob(run) && chosenElement(run) !== undefined ? `${run.name}[${indicesOf(run).index(run.element)}]` : run.name;
+  return isJob(run) && chosenElement(run) !== undefined ? `${run.name}[${parseIndices(run).index(run.element)}]` : run.name;
 }
 
-async function outputsOf(run: Schema<"RunDetails">, attempt: string | undefined, signal: AbortSignal) {
+async function fetchOutputs(run: Schema<"RunDetails">, attempt: string | undefined, signal: AbortSignal) {
   const query = { workspace: run.workspace, element: chosenElement(run), attempt };
   const list = await get<Schema<"OutputList">>(route`/runs/${run.name}/outputs`, query, signal);
   const directory = ({ name, tree }: Schema<"OutputView">): RunDirectory => ({
@@ -43,13 +43,13 @@ async function outputsOf(run: Schema<"RunDetails">, attempt: string | undefined,
     version: tree,
     source: (path) => ({
       address: `azureml://jobs/${typedName(run)}/outputs/${name}/paths/${path}`,
-      words: [path, "--run", typedName(run), ...(name === "default" && path ? [] : ["--output-name", name])],
+      args: [path, "--run", typedName(run), ...(name === "default" && path ? [] : ["--output-name", name])],
     }),
   });
   return { list, directories: list.items.filter(({ files }) => files > 0).map(directory) };
 }
 
-async function artifactsOf(run: AnyRun, signal: AbortSignal): Promise<RunDirectory[]> {
+async function fetchArtifacts(run: AnyRun, signal: AbortSignal): Promise<RunDirectory[]> {
   const tracked = isJob(run) ? trackedName(run) : run.name;
   const query = { workspace: run.workspace };
   const base = route`/tracked-runs/${tracked}/artifacts`;
@@ -67,7 +67,7 @@ async function artifactsOf(run: AnyRun, signal: AbortSignal): Promise<RunDirecto
       source: (path) => {
         if (modelId) return { address: `models:/${modelId}/${path}` };
         const inRun = [model, path].filter(Boolean).join("/");
-        return { address: `runs:/${tracked}/${inRun}`, words: inRun ? [inRun, "--run", typedName(run)] : undefined };
+        return { address: `runs:/${tracked}/${inRun}`, args: inRun ? [inRun, "--run", typedName(run)] : undefined };
       },
     };
   });

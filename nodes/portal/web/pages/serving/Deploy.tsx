@@ -42,7 +42,7 @@ const DEFAULTS = {
 };
 type Settings = typeof DEFAULTS;
 
-const definitionOf = (model: Version) => model.definition ?? {};
+const modelDefinition = (model: Version) => model.definition ?? {};
 const referenceTo = (model: Version) => `azureml:${model.name}:${model.version}`;
 
 /** The deployment that gets the most traffic. */
@@ -65,7 +65,7 @@ function DeployDialog({ model, onClose }: { model: Version; onClose: () => void 
   const scope = { workspace: model.workspace };
   const id = `${model.name}:${model.version}`;
   const [name, setName] = useState(model.name.replace(/\W/g, "-").slice(0, 64));
-  const [settings, setSettings] = useState({ ...DEFAULTS, server: serversOf(model)[0]?.[0] ?? "" });
+  const [settings, setSettings] = useState({ ...DEFAULTS, server: listServers(model)[0]?.[0] ?? "" });
   const endpoints = useGet<Paged<Endpoint>>("/endpoints:status", scope);
   const known = endpoints.data?.items.find((endpoint) => endpoint.name === name);
   const replaced = known && mainDeployment(known);
@@ -75,7 +75,7 @@ function DeployDialog({ model, onClose }: { model: Version; onClose: () => void 
     go(link(route`/endpoints/${name}`, scope));
     return `Deploying ${id} to ${name}`;
   };
-  const options = replaced ? ["--deployment", replaced.name] : optionsOf(settings);
+  const options = replaced ? ["--deployment", replaced.name] : formatOptions(settings);
   return (
     <Confirmation
       title={`Deploy ${id}`}
@@ -106,8 +106,8 @@ function DeployDialog({ model, onClose }: { model: Version; onClose: () => void 
 }
 
 /** The ways in which a model can be served, the likeliest first. */
-function serversOf(model: Version): [value: string, text: string][] {
-  const { type, lineage } = definitionOf(model);
+function listServers(model: Version): [value: string, text: string][] {
+  const { type, lineage } = modelDefinition(model);
   const servers: [string, string][] = [];
   if (type === "mlflow_model") servers.push(["mlflow", "The built-in MLflow server"]);
   if (lineage?.code) servers.push(["script-in-code", "A scoring script in the run's code"]);
@@ -127,7 +127,7 @@ function SettingsFields({
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", scope, { live: false }).data?.items ?? [];
   const registered = useGet<Paged<Schema<"AssetView">>>("/environments", scope, { live: false }).data?.items ?? [];
   const environments: [string, string][] = [
-    ["", definitionOf(model).type === "mlflow_model" ? "The model's own" : "The node's own software"],
+    ["", modelDefinition(model).type === "mlflow_model" ? "The model's own" : "The node's own software"],
   ];
   if (model.run) environments.push([RUN_ENVIRONMENT, `Same as run ${model.run}`]);
   for (const { name, version } of registered.filter(({ latest }) => latest))
@@ -138,7 +138,7 @@ function SettingsFields({
   });
   return (
     <>
-      <Field label="Serve with" options={serversOf(model)} {...bound("server")} />
+      <Field label="Serve with" options={listServers(model)} {...bound("server")} />
       {settings.server.startsWith("script") && <Field label="Script with init() and run()" required {...bound("script")} />}
       {settings.server === "command" && (
         <Field
@@ -163,7 +163,7 @@ function SettingsFields({
 }
 
 /** The equivalent options of `tidegate deploy`, or `undefined` if that command cannot name the script or environment. */
-function optionsOf({ server, line, environment, pool, cpus, memory, gpus, min, max }: Settings): string[] | undefined {
+function formatOptions({ server, line, environment, pool, cpus, memory, gpus, min, max }: Settings): string[] | undefined {
   if (server.startsWith("script") || environment === RUN_ENVIRONMENT) return undefined;
   const options = {
     instances: `${min}-${max}`,
@@ -178,7 +178,7 @@ function optionsOf({ server, line, environment, pool, cpus, memory, gpus, min, m
 }
 
 async function deploymentDefinition(model: Version, settings: Settings) {
-  const { path, lineage } = definitionOf(model);
+  const { path, lineage } = modelDefinition(model);
   // An invalid number is sent as a string, so that the server reports the error.
   const amount = (text: string) => (isJson(text) ? parseExact(text) : text || undefined);
   const keys: Record<string, unknown> = {
@@ -230,7 +230,7 @@ async function replaceModel(model: Version, deployment: string) {
   const code = earlier["code_configuration.code"];
   if (code && code === earlier["pinned.job.inputs.model.path"]) {
     definition.code_configuration = {
-      code: definitionOf(model).path,
+      code: modelDefinition(model).path,
       scoring_script: earlier["code_configuration.scoring_script"],
     };
   }

@@ -7,6 +7,7 @@ import {
   bytes,
   Card,
   duration,
+  escapeInvisible,
   Failure,
   Field,
   failTransfer,
@@ -17,17 +18,16 @@ import {
   type Schema,
   sessionKey,
   useGet,
-  visible,
 } from "../../parts";
 import { mainDeployment } from "./Deploy";
 
 const DEPLOYMENT_HEADER = "azureml-model-deployment";
-const MAX_ANSWER_BYTES = 2 ** 18;
+const MAX_RESPONSE_BYTES = 2 ** 18;
 
-type Answer = { status: number; deployment: string | null; seconds: number; text: string; isCut: boolean };
+type TestResult = { status: number; deployment: string | null; seconds: number; text: string; isCut: boolean };
 
-async function invoke(url: string, body: string, deployment: string, signal: AbortSignal): Promise<Answer> {
-  const began = performance.now();
+async function invoke(url: string, body: string, deployment: string, signal: AbortSignal): Promise<TestResult> {
+  const startTime = performance.now();
   const headers = {
     Authorization: `Bearer ${sessionKey.peek()}`,
     "Content-Type": isJson(body) ? "application/json" : "text/plain",
@@ -42,12 +42,12 @@ async function invoke(url: string, body: string, deployment: string, signal: Abo
     redirect: "manual",
     cache: "no-store",
   }).catch(failTransfer);
-  const { content, isCut } = await readBeginning(response, MAX_ANSWER_BYTES);
+  const { content, isCut } = await readBeginning(response, MAX_RESPONSE_BYTES);
   const text = response.type === "opaqueredirect" ? "The portal does not follow redirects." : await content.text();
   return {
     status: response.status,
     deployment: response.headers.get(DEPLOYMENT_HEADER),
-    seconds: (performance.now() - began) / 1000,
+    seconds: (performance.now() - startTime) / 1000,
     text,
     isCut,
   };
@@ -70,7 +70,7 @@ export function TestRequest({ endpoint }: { endpoint: Schema<"EndpointStatus"> }
   const [path, setPath] = useState("/score");
   const [deployment, setDeployment] = useState("");
   const [typed, setTyped] = useState<string>();
-  const [state, setState] = useState<{ isBusy?: boolean; answer?: Answer; error?: ApiError }>({});
+  const [state, setState] = useState<{ isBusy?: boolean; result?: TestResult; error?: ApiError }>({});
   const pending = useRef<AbortController>(undefined);
   useEffect(() => () => pending.current?.abort(), []);
   const example = useExampleBody(endpoint, deployment);
@@ -82,7 +82,7 @@ export function TestRequest({ endpoint }: { endpoint: Schema<"EndpointStatus"> }
     const { signal } = pending.current;
     setState({ isBusy: true });
     try {
-      setState({ answer: await invoke(route`/serve/${workspace}/${name}/` + path.replace(/^\//, ""), body, deployment, signal) });
+      setState({ result: await invoke(route`/serve/${workspace}/${name}/` + path.replace(/^\//, ""), body, deployment, signal) });
     } catch (thrown) {
       setState(signal.aborted ? {} : { error: asError(thrown) });
     }
@@ -124,22 +124,22 @@ export function TestRequest({ endpoint }: { endpoint: Schema<"EndpointStatus"> }
         </div>
       </form>
       {state.error && <Failure error={state.error} />}
-      {state.answer && <Reply {...state.answer} />}
+      {state.result && <Reply {...state.result} />}
     </Card>
   );
 }
 
-function Reply({ status, deployment, seconds, text, isCut }: Answer) {
+function Reply({ status, deployment, seconds, text, isCut }: TestResult) {
   return (
     <>
       <p class="row muted" role="status">
         <Badge tone={status >= 200 && status < 300 ? "good" : "bad"}>{status ? `HTTP ${status}` : "Redirect"}</Badge>
         in {duration(seconds)}
         {deployment && `, from deployment ${deployment}`}
-        {isCut && `; the first ${bytes(MAX_ANSWER_BYTES)} are shown`}
+        {isCut && `; the first ${bytes(MAX_RESPONSE_BYTES)} are shown`}
       </p>
       <pre class="terminal reply" tabIndex={0}>
-        {text.includes("\0") ? "The answer is binary." : visible(text)}
+        {text.includes("\0") ? "The answer is binary." : escapeInvisible(text)}
       </pre>
     </>
   );

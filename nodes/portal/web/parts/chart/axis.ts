@@ -31,7 +31,7 @@ function roundStep(rough: number): number {
   return power * ([1, 2, 5].find((factor) => factor * power >= rough) ?? 10);
 }
 
-function multiples([low, high]: Interval, step: number, offset = 0): number[] {
+function listMultiples([low, high]: Interval, step: number, offset = 0): number[] {
   const first = Math.ceil(roundOffFloatError((low - offset) / step));
   const last = Math.floor(roundOffFloatError((high - offset) / step));
   return Array.from({ length: last - first + 1 }, (_, index) => roundOffFloatError((first + index) * step + offset));
@@ -55,13 +55,13 @@ function linear(range: Interval, ticks: number[], format?: (value: number) => st
 
 /** An axis that holds all values, and begins and ends at a tick. */
 export function valueAxis(values: number[], format?: (value: number) => string): Axis {
-  const [least = 0, most = 1] = extent(values).map((value) => clamp(value, [-LARGEST, LARGEST]));
-  const isFlat = most - least <= Math.max(Math.abs(most) * 1e-9, 1 / LARGEST);
-  const margin = isFlat ? Math.abs(most) / 10 || 1 : 0;
-  const low = least === 0 ? 0 : least - margin;
-  const step = Math.max(roundStep((most + margin - low) / 6), values.every(Number.isInteger) ? 1 : 1 / LARGEST);
-  const range: Interval = [Math.floor(low / step) * step, Math.ceil((most + margin) / step) * step];
-  return linear(range, multiples(range, step), format);
+  const [min = 0, max = 1] = extent(values).map((value) => clamp(value, [-LARGEST, LARGEST]));
+  const isFlat = max - min <= Math.max(Math.abs(max) * 1e-9, 1 / LARGEST);
+  const margin = isFlat ? Math.abs(max) / 10 || 1 : 0;
+  const low = min === 0 ? 0 : min - margin;
+  const step = Math.max(roundStep((max + margin - low) / 6), values.every(Number.isInteger) ? 1 : 1 / LARGEST);
+  const range: Interval = [Math.floor(low / step) * step, Math.ceil((max + margin) / step) * step];
+  return linear(range, listMultiples(range, step), format);
 }
 
 /** A logarithmic axis for the positive values. Its ticks are powers of ten, or finer round numbers if the range is narrow. */
@@ -73,10 +73,10 @@ export function logAxis(values: number[], format?: (value: number) => string): A
   const high = exponents[1] + margin;
   const range: Interval = [10 ** low, 10 ** high];
   const factors = high - low < 2.5 ? [1, 2, 5] : [1];
-  const decades = multiples([Math.floor(low), high], Math.ceil((high - low) / 6));
+  const decades = listMultiples([Math.floor(low), high], Math.ceil((high - low) / 6));
   const candidates =
     high - low < 1
-      ? multiples(range, roundStep((range[1] - range[0]) / 7))
+      ? listMultiples(range, roundStep((range[1] - range[0]) / 7))
       : decades.flatMap((exponent) => factors.map((factor) => Number(`${factor}e${exponent}`)));
   const ticks = candidates.filter((value) => Math.log10(value) >= low && Math.log10(value) <= high);
   return {
@@ -111,18 +111,18 @@ export function xText(x: number, unit: string): string {
   return Number.isInteger(x) ? count(x) : figure(x);
 }
 
-function ticksAbout(range: Interval, unit: string, rough: number, isWhole: boolean): Axis {
-  if (unit === "elapsed") return linear(range, multiples([Math.max(0, range[0]), range[1]], clockStep(rough)), elapsedText);
-  if (unit === "day") return linear(range, multiples(range, Math.max(DAY_MS, clockStep(rough))), (ms) => dayText(ms, "UTC"));
-  if (unit !== "time") return linear(range, multiples(range, Math.max(roundStep(rough), isWhole ? 1 : 0)));
+function chooseTicks(range: Interval, unit: string, rough: number, isWhole: boolean): Axis {
+  if (unit === "elapsed") return linear(range, listMultiples([Math.max(0, range[0]), range[1]], clockStep(rough)), elapsedText);
+  if (unit === "day") return linear(range, listMultiples(range, Math.max(DAY_MS, clockStep(rough))), (ms) => dayText(ms, "UTC"));
+  if (unit !== "time") return linear(range, listMultiples(range, Math.max(roundStep(rough), isWhole ? 1 : 0)));
   const step = Math.max(1000, clockStep(rough));
   const text = (ms: number) => (step >= DAY_MS ? dayText(ms) : new Date(ms).toTimeString().slice(0, step < 60_000 ? 8 : 5));
-  return linear(range, multiples(range, step, new Date(range[0]).getTimezoneOffset() * 60_000), text);
+  return linear(range, listMultiples(range, step, new Date(range[0]).getTimezoneOffset() * 60_000), text);
 }
 
 /** Covers exactly `range`, with as many ticks as fit `width` pixels, but at least two. */
 export function horizontalAxis(range: Interval, unit: string, width: number, isWhole: boolean): Axis {
-  const withTicks = (most: number) => ticksAbout(range, unit, (range[1] - range[0]) / most, isWhole);
+  const withTicks = (max: number) => chooseTicks(range, unit, (range[1] - range[0]) / max, isWhole);
   const fits = ({ ticks }: Axis) => ticks.every(({ text }) => (text.length * 6.5 + 28) * ticks.length <= width);
   const choices = [10, 8, 6, 5, 4, 3, 2].map(withTicks).filter(({ ticks }) => ticks.length > 1);
   return choices.find(fits) ?? choices.at(-1) ?? withTicks(10);

@@ -1,5 +1,5 @@
 // The data of charts, and the SVG paths through it.
-import type { Paint } from "../marks";
+import type { Paint } from "../badges";
 
 export type Point = [x: number, y: number];
 
@@ -13,11 +13,11 @@ export type Series = {
   /** The values behind a smoothed or averaged line, drawn faintly. */
   spread?: [x: number, low: number, high: number][];
   /** Moments that get a labelled vertical line. */
-  marks?: { x: number; text: string }[];
+  markers?: { x: number; text: string }[];
 };
 
 /** A Gaussian average whose standard deviation is `width`, in units of x. Unlike a moving average of the past, it does not lag. */
-export function smoothed(points: Point[], width: number): Point[] {
+export function smoothPoints(points: Point[], width: number): Point[] {
   if (!(width > 0)) return points;
   const finite = points.filter(([, y]) => Number.isFinite(y));
   return points.map(([x, y]) => {
@@ -37,7 +37,7 @@ export function smoothed(points: Point[], width: number): Point[] {
 }
 
 /** Splits a line into continuous segments at each point that is not finite. */
-export function stretches<Pixel extends number[]>(pixels: Pixel[]): Pixel[][] {
+export function splitSegments<Pixel extends number[]>(pixels: Pixel[]): Pixel[][] {
   const all: Pixel[][] = [[]];
   for (const pixel of pixels) {
     if (pixel.every(Number.isFinite)) all.at(-1)?.push(pixel);
@@ -47,9 +47,9 @@ export function stretches<Pixel extends number[]>(pixels: Pixel[]): Pixel[][] {
 }
 
 /** The final `h0` makes a lone point visible. */
-export const pathThrough = (pixels: Point[]) => `M${pixels.map(([x, y]) => `${x.toFixed(1)} ${y.toFixed(1)}`).join("L")}h0`;
+export const formatPath = (pixels: Point[]) => `M${pixels.map(([x, y]) => `${x.toFixed(1)} ${y.toFixed(1)}`).join("L")}h0`;
 
-export function nearest(points: Point[], x: number): Point | undefined {
+export function findNearest(points: Point[], x: number): Point | undefined {
   if (points.length === 0) return undefined;
   return points.reduce((best, point) => (Math.abs(point[0] - x) < Math.abs(best[0] - x) ? point : best));
 }

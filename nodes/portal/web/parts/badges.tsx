@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import type { Schema } from "../frame/api";
 import { clock } from "../frame/live";
 import { link, type Query, route } from "../frame/router";
-import { duration, visible } from "./format";
+import { duration, escapeInvisible } from "./format";
 import { Icon } from "./Icon";
 
 export type Tone = "good" | "bad" | "warn" | "busy" | "wait" | "idle";
@@ -35,22 +35,22 @@ export const RUN_TONES: Record<Schema<"RunState">, Tone> = {
 export const hasEnded = (state?: string | null) => state === "Completed" || state === "Failed" || state === "Canceled";
 
 /** `NotResponding` becomes "Not responding". */
-export const stateWords = (state: string) => state.replace(/(?<=.)[A-Z]/, (letter) => ` ${letter.toLowerCase()}`);
+export const formatState = (state: string) => state.replace(/(?<=.)[A-Z]/, (char) => ` ${char.toLowerCase()}`);
 
 export function RunBadge({ state, held }: { state: Schema<"RunState">; held?: boolean }) {
-  return <Badge tone={RUN_TONES[state]}>{held && state === "Queued" ? "Held" : stateWords(state)}</Badge>;
+  return <Badge tone={RUN_TONES[state]}>{held && state === "Queued" ? "Held" : formatState(state)}</Badge>;
 }
 
 export function RunLink({ name, children, ...query }: { name: string; children?: string | null } & Query) {
-  return <a href={link(route`/runs/${name}`, query)}>{visible(children ?? name)}</a>;
+  return <a href={link(route`/runs/${name}`, query)}>{escapeInvisible(children ?? name)}</a>;
 }
 
 /** `id` is `NAME:VERSION`. */
 export function ModelLink({ id, workspace }: { id: string; workspace?: string }) {
   const [, name, version] = /^(.+):(\d+)$/.exec(id) ?? [];
   // A job may also have got its model by the address of a run's files.
-  if (!name) return <>{visible(id)}</>;
-  return <a href={link(route`/models/${name}`, { version, workspace })}>{visible(id)}</a>;
+  if (!name) return <>{escapeInvisible(id)}</>;
+  return <a href={link(route`/models/${name}`, { version, workspace })}>{escapeInvisible(id)}</a>;
 }
 
 export function Time({ at }: { at?: string | number | null }) {
@@ -69,7 +69,7 @@ export function Time({ at }: { at?: string | number | null }) {
 export function Sentence({ text }: { text: string }) {
   return (
     <span class="sentence">
-      {visible(text)
+      {escapeInvisible(text)
         .split(/`([^`]*)`/)
         .map((part, at) => (at % 2 ? <code key={part}>{part}</code> : part))}
     </span>
@@ -78,7 +78,7 @@ export function Sentence({ text }: { text: string }) {
 
 /** A user's text. It is a link if it is an address of the web. */
 export function UserText({ text }: { text: string }) {
-  if (!/^https?:\/\/[!-~]+$/.test(text)) return <>{visible(text)}</>;
+  if (!/^https?:\/\/[!-~]+$/.test(text)) return <>{escapeInvisible(text)}</>;
   return (
     <a href={text} target="_blank" rel="noreferrer">
       {text}
@@ -91,7 +91,7 @@ export function Tags({ tags }: { tags?: Record<string, string | null> }) {
     <span class="row tight">
       {Object.entries(tags ?? {}).map(([key, value]) => (
         <span key={key} class="tag">
-          {visible(value ? `${key}: ${value}` : key)}
+          {escapeInvisible(value ? `${key}: ${value}` : key)}
         </span>
       ))}
     </span>
@@ -99,18 +99,18 @@ export function Tags({ tags }: { tags?: Record<string, string | null> }) {
 }
 
 export function Command({ text }: { text: string }) {
-  const [said, say] = useState("");
+  const [message, setMessage] = useState("");
   const copy = () =>
     (navigator.clipboard?.writeText(text) ?? Promise.reject()).then(
-      () => say("Copied"),
-      () => say("The browser refused"),
+      () => setMessage("Copied"),
+      () => setMessage("The browser refused"),
     );
   return (
     <div class="command">
-      <code>{visible(text)}</code>
-      <button type="button" class="plain" onClick={copy} onBlur={() => say("")}>
+      <code>{escapeInvisible(text)}</code>
+      <button type="button" class="plain" onClick={copy} onBlur={() => setMessage("")}>
         <Icon name="copy" />
-        <span aria-live="polite">{said || "Copy"}</span>
+        <span aria-live="polite">{message || "Copy"}</span>
       </button>
     </div>
   );
@@ -131,10 +131,10 @@ type MeterProps = {
   parts: { value: number; paint: Paint }[];
   /** The sum of the parts if absent. */
   max?: number;
-  marks?: number[];
+  markers?: number[];
 };
 
-export function Meter({ label, parts, max, marks = [] }: MeterProps) {
+export function Meter({ label, parts, max, markers = [] }: MeterProps) {
   const whole = max ?? parts.reduce((sum, part) => sum + part.value, 0);
   const share = (value: number) => `${Math.min(100, (100 * value) / (whole || 1))}%`;
   return (
@@ -143,7 +143,7 @@ export function Meter({ label, parts, max, marks = [] }: MeterProps) {
         ({ value, paint }) =>
           value > 0 && <i key={`${paint} ${value}`} style={{ width: share(value), background: colour(paint) }} />,
       )}
-      {marks.map((value) => (
+      {markers.map((value) => (
         <b key={value} style={{ left: share(value) }} />
       ))}
     </span>
