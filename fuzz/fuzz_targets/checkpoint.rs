@@ -24,5 +24,5 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let found = resumable(&(0..).zip(records).collect(), 0).checkpoints;
     assert!(found.len() <= 2);
-    found.iter().for_each(|save| drop(save.directory()));
+    found.iter().for_each(|save| drop(save.directory_tree()));
 });

@@ -1,4 +1,4 @@
-//! Decodes any bytes, split into pieces of any size, as frames. The first byte sets the size of the pieces. Each
+//! Decodes any bytes, split into chunks of any size, as frames. The first byte sets the size of the chunks. Each
 //! decoded message must survive encoding and decoding.
 
 #![no_main]
@@ -14,20 +14,20 @@ use message::SampleMessage;
 const MAX: usize = 1 << 20;
 
 fuzz_target!(|bytes: &[u8]| {
-    let Some((&piece, bytes)) = bytes.split_first() else { return };
-    let whole = frames(bytes, usize::MAX);
-    let pieces = frames(bytes, usize::from(piece) + 1);
+    let Some((&chunk_size, bytes)) = bytes.split_first() else { return };
+    let whole = decode_frames(bytes, usize::MAX);
+    let chunked = decode_frames(bytes, usize::from(chunk_size) + 1);
     // Compares encoded bytes, because NaN is not equal to itself.
-    assert_eq!(whole, pieces, "splitting the bytes elsewhere must not change the result");
+    assert_eq!(whole, chunked, "splitting the bytes elsewhere must not change the result");
 });
 
-/// Decodes all frames of `bytes`, which arrive in pieces of `piece` bytes. Returns each message encoded again, and
+/// Decodes all frames of `bytes`, which arrive in chunks of `chunk_size` bytes. Returns each message encoded again, and
 /// whether decoding ended with an error.
-fn frames(bytes: &[u8], piece: usize) -> (Vec<Vec<u8>>, bool) {
+fn decode_frames(bytes: &[u8], chunk_size: usize) -> (Vec<Vec<u8>>, bool) {
     let mut decoder = Decoder::new(MAX);
     let mut frames = Vec::new();
-    for piece in bytes.chunks(piece) {
-        decoder.push(piece);
+    for chunk in bytes.chunks(chunk_size) {
+        decoder.push(chunk);
         loop {
             match decoder.next::<SampleMessage>() {
                 Ok(Some(message)) => {

@@ -11,7 +11,7 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|bytes: &[u8]| {
     let Some(end) = memchr::memchr(b'\n', bytes) else { return };
     let content_type = String::from_utf8_lossy(&bytes[..end]);
-    if let Some(boundary) = multipart::boundary_of(&content_type)
+    if let Some(boundary) = multipart::parse_boundary(&content_type)
         && let Some(model) = multipart::model_in_form(&bytes[end + 1..], boundary)
     {
         assert!(model.len() < bytes.len());

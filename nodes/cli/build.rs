@@ -10,7 +10,9 @@ const DIGITS: usize = 7;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let mut version = env!("CARGO_PKG_VERSION").to_owned();
-    if let Some(commit) = packed().or_else(checked_out).as_ref().and_then(|commit| commit.get(..DIGITS)) {
+    if let Some(commit) =
+        read_packaged_commit().or_else(read_git_commit).as_ref().and_then(|commit| commit.get(..DIGITS))
+    {
         println!("cargo::rustc-env=BUILD_COMMIT={commit}");
         version = format!("{version} ({commit})");
     }
@@ -18,12 +20,12 @@ fn main() {
 }
 
 /// The commit that `cargo package` has noted.
-fn packed() -> Option<String> {
+fn read_packaged_commit() -> Option<String> {
     let note = fs::read_to_string(".cargo_vcs_info.json").ok()?;
-    note.split('"').skip_while(|word| *word != "sha1").nth(2).map(str::to_owned)
+    note.split('"').skip_while(|token| *token != "sha1").nth(2).map(str::to_owned)
 }
 
-fn checked_out() -> Option<String> {
+fn read_git_commit() -> Option<String> {
     // Sources without git may lie in a folder of some other repository.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);

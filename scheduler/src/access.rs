@@ -21,7 +21,7 @@ use std::str::FromStr;
 pub const SERVER_USER: &str = "admin";
 
 /// Marks the name of a former user, as in `sam~412`. No user can have such a name, so it has no role and no token.
-pub(crate) const FORMER: char = '~';
+pub(crate) const REMOVED_USER_MARKER: char = '~';
 
 /// What a user may do. Each role includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -161,7 +161,7 @@ impl fmt::Display for UserAction {
         let settings = |set: &[(String, String)]| {
             set.iter().map(|(key, to)| [" --set ", key, "=", to].concat()).collect::<String>()
         };
-        let words = match self {
+        let text = match self {
             Self::Submit { set } => return write!(f, "{SUBMIT}{}", settings(set)),
             Self::SubmitLike { like, name, set } => {
                 format!("submit --like {like} --name {name}{}", settings(set))
@@ -198,13 +198,13 @@ impl fmt::Display for UserAction {
             Self::SetMaxRunning { workspace, max_running } => {
                 format!("workspace set {workspace} --max-running {max_running}")
             }
-            Self::SetQuota(quota) => quota_words(quota),
+            Self::SetQuota(quota) => format_quota(quota),
         };
-        write!(f, "tidegate {words}")
+        write!(f, "tidegate {text}")
     }
 }
 
-fn quota_words(NewQuota { region, family, tier, workspace, team, allowance }: &NewQuota) -> String {
+fn format_quota(NewQuota { region, family, tier, workspace, team, allowance }: &NewQuota) -> String {
     let plain = match workspace {
         None => Allowance::limited(allowance.nominal),
         Some(_) => Allowance::capped(allowance.borrowing_limit.unwrap_or(0)),
@@ -235,12 +235,12 @@ fn option(name: &str, value: Option<impl fmt::Display>) -> String {
 }
 
 /// Quotes a word for a shell, if necessary: some names of VM families have spaces.
-pub fn quoted(word: &str) -> Cow<'_, str> {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:=,".contains(letter);
-    if word.chars().all(is_plain) {
-        Cow::Borrowed(word)
+pub fn quoted(arg: &str) -> Cow<'_, str> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,".contains(c);
+    if arg.chars().all(is_plain) {
+        Cow::Borrowed(arg)
     } else {
-        Cow::Owned(format!("'{}'", word.replace('\'', r"'\''")))
+        Cow::Owned(format!("'{}'", arg.replace('\'', r"'\''")))
     }
 }
 

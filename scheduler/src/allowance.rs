@@ -80,7 +80,7 @@ impl Period {
                 (monday.saturating_sub(3), monday + 4)
             }
             Period::Month => {
-                let (year, month) = month_of(day);
+                let (year, month) = year_and_month(day);
                 let (next_year, next) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
                 (first_day(year, month), first_day(next_year, next))
             }
@@ -108,7 +108,7 @@ impl std::fmt::Display for Period {
 /// Year and month (from 1) of a day counted from 1970-01-01, in the proleptic Gregorian calendar.
 ///
 /// Years are counted from March: the leap day comes last, and one formula gives the lengths of all months.
-fn month_of(day: u64) -> (u64, u64) {
+fn year_and_month(day: u64) -> (u64, u64) {
     let from_0000_03_01 = day + 719_468;
     let era = from_0000_03_01 / 146_097;
     let of_era = from_0000_03_01 % 146_097;
@@ -156,13 +156,13 @@ mod tests {
     #[test]
     fn every_day_is_in_the_month_that_begins_before_it() {
         for day in 0..200_000 {
-            let (year, month) = month_of(day);
+            let (year, month) = year_and_month(day);
             let first = first_day(year, month);
             assert!(
                 first <= day && day - first < 31,
                 "day {day} is in {year}-{month}, which began on day {first}"
             );
-            assert_eq!(month_of(first), (year, month));
+            assert_eq!(year_and_month(first), (year, month));
         }
     }
 }

@@ -94,7 +94,7 @@ pub struct Core {
     pressure: Option<String>,
     disk_space: DiskSpaceReports,
     /// The driver's last survey, which may predate the current membership.
-    survey: FileSurvey,
+    file_scan: FileSurvey,
     /// This controller was removed, or met an entry that it cannot read. It ignores all input from then on.
     stopped: bool,
 }
@@ -142,7 +142,7 @@ impl Core {
             drain: DrainMode::No,
             pressure: None,
             disk_space: DiskSpaceReports::default(),
-            survey: FileSurvey::default(),
+            file_scan: FileSurvey::default(),
             stopped: false,
         };
         core.advance();
@@ -255,8 +255,8 @@ impl Core {
         match &self.leading {
             Some(leading) => leading.cluster.after(self.moment.elapsed.since(leading.elapsed)),
             None => {
-                let told = self.followed.as_ref().map(|leader| leader.now(self.moment.elapsed));
-                told.unwrap_or_default().max(self.state.now())
+                let leader_now = self.followed.as_ref().map(|leader| leader.now(self.moment.elapsed));
+                leader_now.unwrap_or_default().max(self.state.now())
             }
         }
     }
@@ -290,7 +290,7 @@ impl Core {
         self.pressure = pressure;
     }
 
-    pub(crate) fn persisted(&mut self, number: u64) {
+    pub(crate) fn on_persisted(&mut self, number: u64) {
         let released = self.consensus.persisted(number);
         self.handle_output(released);
     }
@@ -341,7 +341,7 @@ impl Core {
         self.follow_configuration();
         self.reads.confirm(output.reads);
         self.maybe_snapshot();
-        self.answer_reads();
+        self.serve_reads();
         applied
     }
 }

@@ -28,7 +28,7 @@ pub fn rounded_span(seconds: f64) -> String {
 }
 
 /// Milliseconds in one unit, for a sentence: `3 minutes`.
-pub(crate) fn span_in_words(millis: u64) -> String {
+pub(crate) fn format_span(millis: u64) -> String {
     let seconds = millis / 1000;
     let (name, unit) = match seconds {
         0 => return "a moment".to_owned(),
@@ -50,7 +50,7 @@ mod tests {
         let seconds = [0.0, 1.44, 59.7, 3900.0, 129_600.0, -61.0];
         assert_eq!(seconds.map(span), ["0.0s", "1.4s", "59s", "1h05m", "1d12h", "0.0s"]);
         assert_eq!(seconds.map(rounded_span), ["0s", "1.4s", "1m00s", "1h05m", "1d12h", "-1m01s"]);
-        let words = [999, 1440, 90_000, 3_900_000, 129_600_000].map(span_in_words);
-        assert_eq!(words, ["a moment", "1 second", "2 minutes", "65 minutes", "2 days"]);
+        let texts = [999, 1440, 90_000, 3_900_000, 129_600_000].map(format_span);
+        assert_eq!(texts, ["a moment", "1 second", "2 minutes", "65 minutes", "2 days"]);
     }
 }

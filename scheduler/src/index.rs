@@ -99,9 +99,9 @@ impl Index {
                 self.remove_from_queue(run, from, state);
                 self.refresh(IndexUpdate::Run(run), state);
             }
-            IndexUpdate::Settings(run, former) => {
+            IndexUpdate::Settings(run, previous) => {
                 // The same entry may have moved the run, so it can be in any queue.
-                self.queues.values_mut().for_each(|queue| queue.remove_by_demand(run, former));
+                self.queues.values_mut().for_each(|queue| queue.remove_by_demand(run, previous));
                 self.queues.retain(|_, queue| !queue.is_empty());
                 self.refresh(IndexUpdate::Run(run), state);
             }
@@ -202,7 +202,7 @@ impl Index {
     }
 
     /// Marks a pool for the next planning pass.
-    pub(crate) fn mark(&mut self, pool: PoolId) {
+    pub(crate) fn mark_dirty(&mut self, pool: PoolId) {
         self.dirty.insert(pool);
     }
 

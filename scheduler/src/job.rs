@@ -87,8 +87,8 @@ impl JobSettings {
     /// Lets the queue group runs by the machines that they can use. It is 0 if any will do.
     pub(crate) fn requirement_hash(&self) -> u64 {
         let of_labels = requirement_hash(&self.require);
-        let Some(least) = &self.least_machine else { return of_labels };
-        let parts = [of_labels, least.vcpu.into(), least.memory_mib, least.gpu_milli.into()];
+        let Some(min) = &self.least_machine else { return of_labels };
+        let parts = [of_labels, min.vcpu.into(), min.memory_mib, min.gpu_milli.into()];
         fnv1a(FNV_OFFSET, parts.map(u64::to_le_bytes).as_flattened()).max(1)
     }
 }

@@ -21,7 +21,7 @@ pub struct Limits {
     /// The maximum number of placements of one planning pass.
     pub placements_per_pass: usize,
     /// How long a run waits before it gets a reservation on nodes whose runs have no `expected_time`.
-    #[serde(default = "patience")]
+    #[serde(default = "default_reservation_delay")]
     pub patience: Millis,
     /// Entries after a snapshot until the next one is made.
     pub entries_per_snapshot: u64,
@@ -45,7 +45,7 @@ pub struct Limits {
     pub needs_surveys: bool,
 }
 
-fn patience() -> Millis {
+fn default_reservation_delay() -> Millis {
     Millis::seconds(3600)
 }
 
@@ -63,7 +63,7 @@ impl Default for Limits {
             commands_per_entry: 4096,
             bytes_per_entry: 1 << 20,
             placements_per_pass: 1024,
-            patience: patience(),
+            patience: default_reservation_delay(),
             entries_per_snapshot: 200_000,
             bytes_per_snapshot: 256 << 20,
             tail_bytes: 1 << 20,

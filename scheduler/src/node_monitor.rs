@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The leader's observations of nodes and attempts.
 #[derive(Debug, Default)]
 pub struct NodeMonitor {
-    heard: BTreeMap<NodeId, Millis>,
+    last_seen: BTreeMap<NodeId, Millis>,
     silent: BTreeSet<NodeId>,
     attempts: ObservedAttempts,
     /// Nodes that `expire` has already returned as lost or overdue.
@@ -42,21 +42,21 @@ pub struct NodeTimeouts {
 impl NodeMonitor {
     /// The monitor of a new leader, which treats every node as if it had just sent a heartbeat.
     pub fn begin(state: &State, now: Millis) -> NodeMonitor {
-        let heard = state.nodes().filter(|(_, node)| node.is_up()).map(|(id, _)| (id, now)).collect();
-        NodeMonitor { heard, ..NodeMonitor::default() }
+        let last_seen = state.nodes().filter(|(_, node)| node.is_up()).map(|(id, _)| (id, now)).collect();
+        NodeMonitor { last_seen, ..NodeMonitor::default() }
     }
 
     /// Records a message from a node. Returns whether the node had been silent.
     pub fn heard(&mut self, node: NodeId, now: Millis) -> bool {
-        self.heard.insert(node, now);
+        self.last_seen.insert(node, now);
         self.reported.remove(&node);
         self.silent.remove(&node)
     }
 
     /// Trusts all nodes for another lease, because this process was paused and could not receive their messages.
     pub fn trust_all(&mut self, now: Millis) {
-        for heard in self.heard.values_mut() {
-            *heard = now;
+        for last_seen in self.last_seen.values_mut() {
+            *last_seen = now;
         }
     }
 
@@ -82,7 +82,7 @@ impl NodeMonitor {
     }
 
     /// Records that a node has reported its stalls. Returns whether its previous report named any.
-    pub(crate) fn stalls_reported(&mut self, node: NodeId, has_stalls: bool) -> bool {
+    pub(crate) fn record_stall_report(&mut self, node: NodeId, has_stalls: bool) -> bool {
         self.stalls_known.insert(node);
         if has_stalls { !self.with_stalls.insert(node) } else { self.with_stalls.remove(&node) }
     }
@@ -119,18 +119,18 @@ impl NodeMonitor {
 
     /// When a node was last heard, on the leader's clock.
     pub fn last_heard(&self, node: NodeId) -> Option<Millis> {
-        self.heard.get(&node).copied()
+        self.last_seen.get(&node).copied()
     }
 
     /// Drops observations of attempts and nodes that no longer exist.
     pub fn forget_gone(&mut self, state: &State) {
         self.attempts.retain(|fence| state.attempt(fence).is_some());
-        self.heard.retain(|node, _| state.node(*node).is_some());
+        self.last_seen.retain(|node, _| state.node(*node).is_some());
         self.silent.retain(|node| state.node(*node).is_some());
         self.reported.retain(|node| state.node(*node).is_some());
         self.attached.retain(|node| state.node(*node).is_some());
-        self.stalls_known.retain(|node| self.heard.contains_key(node));
-        self.with_stalls.retain(|node| self.heard.contains_key(node));
+        self.stalls_known.retain(|node| self.last_seen.contains_key(node));
+        self.with_stalls.retain(|node| self.last_seen.contains_key(node));
     }
 
     /// Drops the observations of one attempt.
@@ -170,11 +170,11 @@ impl NodeMonitor {
             if !node.is_up() {
                 continue;
             }
-            let heard = *self.heard.entry(id).or_insert(now);
-            if heard.after(limits.lease) <= now && self.silent.insert(id) {
+            let last_seen = *self.last_seen.entry(id).or_insert(now);
+            if last_seen.after(limits.lease) <= now && self.silent.insert(id) {
                 expired.silent.push(id);
             }
-            if heard.after(limits.lost_after) <= now && self.reported.insert(id) {
+            if last_seen.after(limits.lost_after) <= now && self.reported.insert(id) {
                 expired.lost.push(id);
             }
         }

@@ -10,10 +10,10 @@
 //!   lists the VM. No answer is final: a VM that is listed again is deleted again.
 //! - A VM that is merely missing from a listing changes nothing. If it is gone, its node falls silent and is released.
 
-mod answers;
 mod calls;
 mod known_vm;
 mod reconciler;
+mod responses;
 mod zones;
 
 pub use calls::{CallFailure, CloudAnswer, CloudCall, FailureKind, ListedVm, Pacing, VmState};

@@ -90,7 +90,7 @@ pub struct RecentNeed {
 }
 
 impl RecentNeed {
-    fn highest(&mut self, now: Millis, need: u32, within: Millis) -> u32 {
+    fn update_peak(&mut self, now: Millis, need: u32, within: Millis) -> u32 {
         self.peaks.retain(|(at, earlier)| *earlier > need && now < at.after(within));
         self.peaks.push_back((now, need));
         self.peaks[0].1
@@ -107,7 +107,7 @@ impl DeploymentFacts {
     /// the facts again.
     pub fn decide(&self, now: Millis, recent: &mut RecentNeed) -> ScaleDecision {
         let build = self.build();
-        let wanted = self.wanted(now, recent);
+        let wanted = self.compute_wanted(now, recent);
         let mut live: Vec<(usize, &InstanceFacts)> = self
             .instances
             .iter()
@@ -119,8 +119,8 @@ impl DeploymentFacts {
         let (mut current, mut outdated): (Vec<_>, Vec<_>) =
             live.into_iter().partition(|(_, instance)| instance.build == build && !instance.must_move);
         let mut stop = current.split_off(current.len().min(wanted as usize));
-        let count = |all: &[(usize, &InstanceFacts)], least| {
-            all.iter().filter(|(_, instance)| instance.phase >= least).count()
+        let count = |all: &[(usize, &InstanceFacts)], min| {
+            all.iter().filter(|(_, instance)| instance.phase >= min).count()
         };
         let missing = wanted as usize - count(&current, InstancePhase::Ready);
         // An update keeps no instance beyond its idle time: it may hold the capacity for which its successor waits.
@@ -134,12 +134,12 @@ impl DeploymentFacts {
             missing
         };
         stop.extend(outdated.split_off(kept.min(count(&outdated, InstancePhase::Starting))));
-        let room = (wanted + self.rules.surge).saturating_sub(outdated.len() as u32).min(wanted);
-        let start = if self.is_backing_off() { 0 } else { room.saturating_sub(current.len() as u32) };
+        let headroom = (wanted + self.rules.surge).saturating_sub(outdated.len() as u32).min(wanted);
+        let start = if self.is_backing_off() { 0 } else { headroom.saturating_sub(current.len() as u32) };
         ScaleDecision { wanted, start, build, stop: stop.into_iter().map(|(at, _)| at).collect() }
     }
 
-    fn wanted(&self, now: Millis, recent: &mut RecentNeed) -> u32 {
+    fn compute_wanted(&self, now: Millis, recent: &mut RecentNeed) -> u32 {
         if self.must_end {
             return 0;
         }
@@ -147,7 +147,7 @@ impl DeploymentFacts {
         let live = || self.instances.iter().filter(|instance| instance.phase != InstancePhase::Stopping);
         if recent.peaks.is_empty() {
             recent.used_at = now;
-            recent.highest(now, live().count() as u32, idle);
+            recent.update_peak(now, live().count() as u32, idle);
         }
         let load = self.instances.iter().fold(0, |sum: u64, instance| sum.saturating_add(instance.load));
         let is_starting =
@@ -157,9 +157,9 @@ impl DeploymentFacts {
         }
         // A new build starts once even without requests, so that its faults show at once.
         let is_untried = self.proven != Some(self.latest) && !self.is_rejected;
-        let least = u64::from(self.is_woken || is_starting || is_untried);
-        let need = load.div_ceil(target_load.max(1)).max(least).min(max.into());
-        recent.highest(now, need as u32, idle).min(max).max(min)
+        let minimum = u64::from(self.is_woken || is_starting || is_untried);
+        let need = load.div_ceil(target_load.max(1)).max(minimum).min(max.into());
+        recent.update_peak(now, need as u32, idle).min(max).max(min)
     }
 
     /// Whether starts are backing off. The first failure causes no delay; after that the delay starts at one second and

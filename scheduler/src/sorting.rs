@@ -16,7 +16,7 @@ pub trait CompactSort<T> {
 
 impl<T> CompactSort<T> for [T] {
     fn compact_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
-        let swaps = sorting_swaps(self.len(), &mut |one, other| compare(&self[one], &self[other]));
+        let swaps = compute_swaps(self.len(), &mut |one, other| compare(&self[one], &self[other]));
         for (one, other) in swaps {
             self.swap(one, other);
         }
@@ -24,7 +24,7 @@ impl<T> CompactSort<T> for [T] {
 }
 
 /// Returns the swaps that sort a list. `compare` takes the indices of two items.
-fn sorting_swaps(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<(usize, usize)> {
+fn compute_swaps(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<(usize, usize)> {
     let mut sources: Vec<usize> = (0..length).collect();
     sources.sort_by(|one, other| compare(*one, *other));
     let mut swaps = Vec::new();

@@ -130,7 +130,7 @@ impl State {
     /// An empty cluster of these controllers, with the default workspace.
     pub fn founded(founders: &[u64]) -> State {
         let mut state = State { version: version::FIRST, ..State::default() };
-        state.workspace_or_new(DEFAULT_WORKSPACE);
+        state.ensure_workspace(DEFAULT_WORKSPACE);
         for id in founders {
             let card = ControllerCard::default();
             state
@@ -221,7 +221,7 @@ impl State {
         self.workspaces.get(&id)
     }
 
-    fn workspace_or_new(&mut self, name: &str) -> WorkspaceId {
+    fn ensure_workspace(&mut self, name: &str) -> WorkspaceId {
         if let Some(id) = self.workspace(name) {
             return id;
         }
@@ -346,12 +346,12 @@ impl State {
         let all: Vec<_> =
             of_pool.filter_map(|(id, node)| Some((node.size?, &self.machines.node(id)?.name))).collect();
         let mut largest = Vec::new();
-        for most in [
+        for max in [
             all.iter().max_by_key(|(size, _)| *size),
             all.iter().max_by_key(|(size, _)| (size.memory_mib, *size)),
             all.iter().max_by_key(|(size, _)| (size.gpu_milli, *size)),
         ] {
-            let Some((size, name)) = most else { continue };
+            let Some((size, name)) = max else { continue };
             let description = format!("{name} ({size})");
             if !largest.contains(&description) {
                 largest.push(description);
@@ -362,11 +362,13 @@ impl State {
 
     /// Whether a node has the labels and the capacity that a run requires.
     pub(crate) fn fulfils(&self, node: NodeId, run: RunId) -> bool {
-        let Some(JobSettings { require, least_machine, .. }) = self.settings(run) else { return true };
+        let Some(JobSettings { require, least_machine: min_machine, .. }) = self.settings(run) else {
+            return true;
+        };
         let capacity = || self.node(node).and_then(|node| Some(node.capacity(self.pool(node.pool)?)));
         let has_labels = require.is_empty()
             || self.machines.node(node).is_some_and(|machine| machine::fulfils(&machine.labels, require));
-        has_labels && least_machine.as_ref().is_none_or(|least| capacity().is_some_and(|all| all.fits(least)))
+        has_labels && min_machine.as_ref().is_none_or(|min| capacity().is_some_and(|all| all.fits(min)))
     }
 
     /// The users, and what each may do.

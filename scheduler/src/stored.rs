@@ -39,7 +39,7 @@ pub fn append<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
 }
 
 /// How many bytes a value takes in storage. A writer that only counts would double the code of every encoder.
-pub(crate) fn size<T: Serialize>(value: &T, scratch: &mut Vec<u8>) -> usize {
+pub(crate) fn encoded_size<T: Serialize>(value: &T, scratch: &mut Vec<u8>) -> usize {
     scratch.clear();
     append(value, scratch);
     scratch.len()

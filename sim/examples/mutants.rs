@@ -12,16 +12,16 @@ use tidegate_scheduler::mutants::Mutant;
 use tidegate_sim::{SimulationOptions, SimulationResult, SimulationVerdict, Sweep};
 
 fn main() -> ExitCode {
-    let mut words = std::env::args().skip(1);
-    let number = |word: Option<String>, usual| word.map_or(Ok(usual), |word| word.parse::<u64>());
-    let (seeds, first) = match (number(words.next(), 900), number(words.next(), 1)) {
+    let mut args = std::env::args().skip(1);
+    let number = |arg: Option<String>, default| arg.map_or(Ok(default), |arg| arg.parse::<u64>());
+    let (seeds, first) = match (number(args.next(), 900), number(args.next(), 1)) {
         (Ok(seeds), Ok(first)) => (seeds, first),
         _ => {
             eprintln!("usage: mutants [SEEDS] [FIRST] [NAME...]");
             return ExitCode::from(2);
         }
     };
-    let names: Vec<String> = words.collect();
+    let names: Vec<String> = args.collect();
     let known: Vec<String> = Mutant::ALL.iter().map(ToString::to_string).collect();
     if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
         eprintln!("there is no mutant `{unknown}`; choose from {}", known.join(", "));
@@ -32,12 +32,12 @@ fn main() -> ExitCode {
     println!("{:24} {:>6} {:>8}  shown as", "mutant", "seed", "seconds");
     let mut missed = Vec::new();
     for mutant in &mutants {
-        let began = Instant::now();
+        let started = Instant::now();
         let (seed, how) = hunt(*mutant, first, seeds).unwrap_or_else(|| {
             missed.push(mutant.to_string());
             ("-".to_owned(), "not found".to_owned())
         });
-        println!("{:24} {seed:>6} {:>8.1}  {how}", mutant.to_string(), began.elapsed().as_secs_f64());
+        println!("{:24} {seed:>6} {:>8.1}  {how}", mutant.to_string(), started.elapsed().as_secs_f64());
     }
     println!("{} of {} found", mutants.len() - missed.len(), mutants.len());
     if missed.is_empty() {
@@ -57,17 +57,17 @@ fn hunt(mutant: Mutant, first: u64, seeds: u64) -> Option<(String, String)> {
         while found.get().is_none()
             && let Some(simulated) = sweep.simulate_next()
         {
-            if let Some(how) = shown_as(&simulated) {
+            if let Some(how) = format_failure(&simulated) {
                 found.get_or_init(|| (simulated.seed.to_string(), how));
             }
         }
     };
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| (0..processors).for_each(|_| drop(scope.spawn(search))));
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| (0..cpus).for_each(|_| drop(scope.spawn(search))));
     found.into_inner()
 }
 
-fn shown_as(simulated: &SimulationResult) -> Option<String> {
+fn format_failure(simulated: &SimulationResult) -> Option<String> {
     match &simulated.verdict {
         SimulationVerdict::Kept => None,
         SimulationVerdict::Crashed { .. } => Some("crash".to_owned()),

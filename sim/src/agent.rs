@@ -82,7 +82,7 @@ pub struct SimulatedAgent {
     /// The highest term in which a controller has asked the agent to attach.
     term: u64,
     current: Option<u64>,
-    heard: Micros,
+    last_seen: Micros,
     attempts: BTreeMap<Fence, SimulatedAttempt>,
     /// The last report that a controller acknowledged.
     acknowledged: Option<Report>,
@@ -112,7 +112,7 @@ impl SimulatedAgent {
             incarnation,
             term: 0,
             current: None,
-            heard: now,
+            last_seen: now,
             attempts: BTreeMap::new(),
             acknowledged: None,
             left: false,
@@ -175,10 +175,10 @@ impl SimulatedAgent {
         if self.current != Some(link) {
             return vec![AgentAction::Ignored];
         }
-        self.heard = now;
+        self.last_seen = now;
         match message {
             ToWorker::Attach { .. } => Vec::new(),
-            ToWorker::Renewed { sent, lost_after } => self.renewed(now, sent, lost_after),
+            ToWorker::Renewed { sent, lost_after } => self.on_renewed(now, sent, lost_after),
             ToWorker::Valid { fences, .. } => {
                 self.valid = fences;
                 Vec::new()
@@ -216,7 +216,7 @@ impl SimulatedAgent {
         }
         self.term = term;
         self.current = Some(link);
-        self.heard = now;
+        self.last_seen = now;
         let stalls = self.report_stalls(now, true);
         let attempts =
             self.attempts.iter().map(|(fence, attempt)| (*fence, attempt.phase, wall(attempt.since)));
@@ -233,7 +233,7 @@ impl SimulatedAgent {
             .chain(saved)
             .chain(ends)
             .chain(stalls)
-            .chain(self.ask_for_lease(now))
+            .chain(self.lease_request(now))
             .map(|message| AgentAction::Send { link, message })
             .collect()
     }
@@ -246,7 +246,7 @@ impl SimulatedAgent {
     ) -> Vec<AgentAction> {
         let fence = assignment.fence;
         if self.attempts.contains_key(&fence) {
-            return self.say_phase(fence);
+            return self.report_phase(fence);
         }
         let script = script(&assignment);
         let waits = assignment.is_leased && !self.has_lease(now);
@@ -267,10 +267,10 @@ impl SimulatedAgent {
             report: None,
         };
         self.attempts.insert(fence, attempt);
-        let mut actions = self.say_phase(fence);
+        let mut actions = self.report_phase(fence);
         if waits {
-            let asked = self.current.zip(self.ask_for_lease(now));
-            actions.extend(asked.map(|(link, message)| AgentAction::Send { link, message }));
+            let request = self.current.zip(self.lease_request(now));
+            actions.extend(request.map(|(link, message)| AgentAction::Send { link, message }));
             return actions;
         }
         actions.push(AgentAction::Wake { at: due, fence });
@@ -318,7 +318,7 @@ impl SimulatedAgent {
         attempt.due = now.after(span);
         attempt.frozen = None;
         let at = attempt.due;
-        let mut actions = self.say_phase(fence);
+        let mut actions = self.report_phase(fence);
         actions.push(AgentAction::Wake { at, fence });
         actions
     }
@@ -329,11 +329,11 @@ impl SimulatedAgent {
         let end = if attempt.stopped { End::Stopped } else { attempt.script.end.clone() };
         let report = report(fence, end, attempt.started, now);
         attempt.report = Some(report.clone());
-        let say = link.map(|link| AgentAction::Send { link, message: FromWorker::Ended(Box::new(report)) });
-        say.into_iter().collect()
+        let send = link.map(|link| AgentAction::Send { link, message: FromWorker::Ended(Box::new(report)) });
+        send.into_iter().collect()
     }
 
-    fn say_phase(&self, fence: Fence) -> Vec<AgentAction> {
+    fn report_phase(&self, fence: Fence) -> Vec<AgentAction> {
         let (Some(link), Some(attempt)) = (self.current, self.attempts.get(&fence)) else {
             return Vec::new();
         };
@@ -350,10 +350,10 @@ impl SimulatedAgent {
         news.extend(self.report_stalls(now, false));
         match self.current {
             Some(link) => {
-                let messages = news.into_iter().chain([FromWorker::Heartbeat]).chain(self.ask_for_lease(now));
+                let messages = news.into_iter().chain([FromWorker::Heartbeat]).chain(self.lease_request(now));
                 messages.map(|message| AgentAction::Send { link, message }).collect()
             }
-            None if now.since(self.heard) >= LEASE => self.stop_on_disconnect(now),
+            None if now.since(self.last_seen) >= LEASE => self.stop_on_disconnect(now),
             None => Vec::new(),
         }
     }
@@ -401,7 +401,7 @@ impl SimulatedAgent {
     pub fn lose_link(&mut self, now: Micros, link: u64) {
         if self.current == Some(link) {
             self.current = None;
-            self.heard = now;
+            self.last_seen = now;
         }
     }
 
@@ -409,7 +409,7 @@ impl SimulatedAgent {
     pub fn restart_agent(&mut self, now: Micros) {
         self.term = 0;
         self.current = None;
-        self.heard = now;
+        self.last_seen = now;
         self.knows_lease = false;
     }
 

@@ -8,7 +8,7 @@ pub(crate) struct ClientRequest {
     pub(crate) client: u64,
     pub(crate) what: CallKind,
     pub(crate) attempt: u32,
-    pub(crate) answered: bool,
+    pub(crate) has_response: bool,
     /// The controller that the requested one replaces.
     pub(crate) replaces: Option<u64>,
 }
@@ -16,9 +16,9 @@ pub(crate) struct ClientRequest {
 impl ClientRequest {
     /// Describes a request that was never answered.
     pub(crate) fn describe(&self) -> String {
-        let mut words = format!("{:?}", self.what);
-        words.truncate(words.floor_char_boundary(200));
-        format!("client {} after {} attempts: {words}", self.client, self.attempt)
+        let mut text = format!("{:?}", self.what);
+        text.truncate(text.floor_char_boundary(200));
+        format!("client {} after {} attempts: {text}", self.client, self.attempt)
     }
 
     /// Whether the request may still change membership.
@@ -26,6 +26,6 @@ impl ClientRequest {
         let CallKind::Command { command, .. } = &self.what else { return false };
         let changes =
             matches!(**command, ClientCommand::AddController { .. } | ClientCommand::RemoveController { .. });
-        changes && !self.answered
+        changes && !self.has_response
     }
 }

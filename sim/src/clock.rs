@@ -26,18 +26,18 @@ impl HostClock {
 
     /// Reads both clocks.
     pub fn moment(&self, now: Micros) -> Moment {
-        let shown = self.shown(now);
+        let shown = self.read_at(now);
         let wall = (WALL_BEGINS + now.0).saturating_add_signed(self.wall_offset);
         Moment { elapsed: Millis(shown / 1000), wall: WallMicros(wall) }
     }
 
-    fn shown(&self, now: Micros) -> u64 {
+    fn read_at(&self, now: Micros) -> u64 {
         self.shown
             + (u128::from(now.since(self.since).0) * u128::from(self.rate) / u128::from(TRUE_RATE)) as u64
     }
 
     /// The first moment at which the monotonic clock shows `elapsed`.
-    pub fn when(&self, elapsed: Millis) -> Micros {
+    pub fn time_at(&self, elapsed: Millis) -> Micros {
         let missing = u128::from(elapsed.0.saturating_mul(1000).saturating_sub(self.shown));
         let span = (missing * u128::from(TRUE_RATE)).div_ceil(u128::from(self.rate.max(1)));
         self.since.after(Micros(u64::try_from(span).unwrap_or(u64::MAX)))
@@ -45,7 +45,7 @@ impl HostClock {
 
     /// Changes the rate from `now` on, in millionths.
     pub fn set_rate(&mut self, now: Micros, rate: u64) {
-        self.shown = self.shown(now);
+        self.shown = self.read_at(now);
         self.since = now;
         self.rate = rate;
     }
@@ -80,7 +80,7 @@ mod tests {
         for rate in [TRUE_RATE, 3 * TRUE_RATE / 2, TRUE_RATE / 3, TRUE_RATE + 37] {
             let clock = HostClock::start(Micros(123_457), rate);
             for elapsed in [0, 1, 50, 399, 10_007] {
-                let at = clock.when(Millis(elapsed));
+                let at = clock.time_at(Millis(elapsed));
                 assert!(clock.moment(at).elapsed >= Millis(elapsed));
                 assert!(elapsed == 0 || clock.moment(Micros(at.0 - 2)).elapsed < Millis(elapsed));
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 macro_rules! marks {
-    ($($(#[$doc:meta])* $name:ident = $words:literal, $required:literal;)*) => {
+    ($($(#[$doc:meta])* $name:ident = $description:literal, $required:literal;)*) => {
         /// Something that a sweep should have seen.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Mark {
@@ -15,8 +15,8 @@ macro_rules! marks {
             pub const ALL: &[Mark] = &[$(Mark::$name,)*];
 
             /// The description. It is also a JSON key of `tidegate sim fuzz`, so it must not change.
-            pub fn words(self) -> &'static str {
-                match self { $(Mark::$name => $words,)* }
+            pub fn description(self) -> &'static str {
+                match self { $(Mark::$name => $description,)* }
             }
 
             /// Whether a sweep in which this never happened fails.
@@ -148,7 +148,7 @@ impl Coverage {
     pub fn missing(&self) -> Vec<String> {
         let marks = Mark::ALL.iter().filter(|mark| mark.is_required() && self.count(**mark) == 0);
         let kinds = crate::faults::FaultKind::ALL.iter().filter(|kind| self.faults(kind.name()) == 0);
-        let marks = marks.map(|mark| mark.words().to_owned());
+        let marks = marks.map(|mark| mark.description().to_owned());
         marks.chain(kinds.map(|kind| format!("the fault {kind}"))).collect()
     }
 }
@@ -156,7 +156,7 @@ impl Coverage {
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for mark in Mark::ALL {
-            writeln!(f, "{:>9}  {}", self.count(*mark), mark.words())?;
+            writeln!(f, "{:>9}  {}", self.count(*mark), mark.description())?;
         }
         for kind in crate::faults::FaultKind::ALL {
             writeln!(f, "{:>9}  fault {kind}", self.faults(kind.name()))?;

@@ -140,7 +140,7 @@ impl Disk {
     }
 
     /// Ends the sync under way. Returns the number of its last write, and how long the next sync takes, if one begins.
-    pub fn synced(&mut self, random: &mut Random) -> (Option<u64>, Option<Micros>) {
+    pub fn finish_sync(&mut self, random: &mut Random) -> (Option<u64>, Option<Micros>) {
         let batch = std::mem::take(&mut self.batch);
         let number = batch.last().map(|persist| persist.number);
         batch.into_iter().for_each(|persist| self.apply_write(persist));

@@ -8,7 +8,7 @@ use tidegate_scheduler::message::{FromWorker, ToWorker};
 use tidegate_scheduler::{Input, Outcome, Refusal};
 
 /// The answer to a client's request.
-pub(crate) type CommandAnswer = Result<Outcome, Refusal>;
+pub(crate) type CommandResponse = Result<Outcome, Refusal>;
 
 /// An event of the event loop.
 #[derive(Debug)]
@@ -65,9 +65,9 @@ pub(crate) enum ToController {
     /// The provider must compare its orders with the cloud.
     Look { life: u32 },
     /// A request, from a client or passed on by another controller.
-    Ask { call: Box<Call> },
+    Request { call: Box<Call> },
     /// The leader's answer to a request that was passed on.
-    Answered { call: Box<Call>, answer: Box<CommandAnswer> },
+    Response { call: Box<Call>, response: Box<CommandResponse> },
 }
 
 /// A snapshot on its way from one controller to another.
@@ -123,7 +123,7 @@ pub(crate) enum RequestStep {
     /// The client sends the request, or repeats it.
     Try { attempt: u32 },
     /// An answer reaches the client.
-    Answer { attempt: u32, answer: Box<CommandAnswer>, by: u64 },
+    Response { attempt: u32, response: Box<CommandResponse>, by: u64 },
     /// The client has waited too long for an answer.
     TimeOut { attempt: u32 },
 }

@@ -88,7 +88,7 @@ pub(crate) fn apply(state: &mut State, commands: Vec<Command>) -> Changes {
 }
 
 /// Requests a node and lets it come up.
-pub(crate) fn node(state: &mut State, pool: PoolId) -> NodeId {
+pub(crate) fn add_node(state: &mut State, pool: PoolId) -> NodeId {
     let node = NodeId(state.nodes().map(|(id, _)| id.0).max().unwrap_or_default() + 1);
     apply(state, vec![Command::Plan(PlanCommand::RequestNode { pool })]);
     apply(state, vec![Command::Observed(Observation::NodeReady { node, incarnation: 1 })]);

@@ -36,7 +36,7 @@ pub fn schedule(seed: u64, gaps: &BTreeMap<FaultKind, Micros>, span: Micros) -> 
             }
             let longest = kind.max_span();
             let lasts = Micros::millis(random.scale(2..=longest.0 / 1000 + 100));
-            faults.push(ScheduledFault { number: 0, at, kind: *kind, span: lasts, dice: random.bits() });
+            faults.push(ScheduledFault { number: 0, at, kind: *kind, span: lasts, dice: random.next_u64() });
         }
     }
     faults.compact_sort_by_key(|fault| (fault.at, fault.kind));

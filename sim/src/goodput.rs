@@ -138,7 +138,7 @@ impl TrainingWorld {
             }
             self.submitted += 1;
             let training = SimulatedTraining::draw(&mut self.submissions);
-            self.cluster.ask(training.submission(self.submitted));
+            self.cluster.request(training.submission(self.submitted));
             self.trainings.insert(RunId(self.submitted), training);
         }
     }
@@ -173,7 +173,7 @@ impl TrainingWorld {
                 for (rank, (node, fence)) in self.attempts[&run].members.iter().enumerate() {
                     let kind = if rank == 0 { StallKind::NoProgress } else { StallKind::Silent };
                     let stall = StallReport { fence: *fence, kind, quiet: STALL_AFTER };
-                    self.cluster.hear(*node, FromWorker::Stalls(vec![stall]));
+                    self.cluster.receive(*node, FromWorker::Stalls(vec![stall]));
                 }
             }
             TrainingStep::OwnerLooks => {
@@ -196,7 +196,7 @@ impl TrainingWorld {
         self.count(run, &attempt, *end == End::Succeeded);
         for (node, fence) in attempt.members {
             let report = crate::agent::report(fence, end.clone(), Micros(1), Micros(1));
-            self.cluster.hear(node, FromWorker::Ended(Box::new(report)));
+            self.cluster.receive(node, FromWorker::Ended(Box::new(report)));
         }
     }
 

@@ -56,7 +56,7 @@ pub fn simulate_ledger(seed: u64) -> SimulationVerdict {
     SimulationVerdict::Kept
 }
 
-fn cloud_settings(random: &mut Random) -> CloudSettings {
+fn draw_cloud_settings(random: &mut Random) -> CloudSettings {
     CloudSettings {
         boot: Micros::seconds(random.between(2..=30)),
         delete: Micros::seconds(random.between(1..=5)),
@@ -87,9 +87,14 @@ fn set_up(limits: SpendingLimits, random: &mut Random) -> [RentalCommand; 2] {
         idle_time_before_scale_down: Millis::seconds(random.below(20)),
         ..PoolSettings::new("pool", size, 5)
     };
-    let terms = AccountTerms { location: "here".into(), limits: both[0], max_vms: 20 };
+    let account = AccountTerms { location: "here".into(), limits: both[0], max_vms: 20 };
     [
-        RentalCommand::SetAccount { account: ACCOUNT.into(), terms, cluster: "c".into(), key: vec![1] },
+        RentalCommand::SetAccount {
+            account: ACCOUNT.into(),
+            terms: account,
+            cluster: "c".into(),
+            key: vec![1],
+        },
         RentalCommand::ApplyPool {
             settings,
             terms: RentalTerms { limits: both[1], ..RentalTerms::default() },
@@ -107,9 +112,9 @@ impl LedgerWorld {
         };
         let mut controller = RentingController::new();
         for command in set_up(limits, &mut random) {
-            controller.ask(Micros(0), ClientCommand::Rental(Box::new(command)));
+            controller.request(Micros(0), ClientCommand::Rental(Box::new(command)));
         }
-        let cloud = Cloud::new(cloud_settings(&mut random), Random::stream(seed, "ledger's cloud"));
+        let cloud = Cloud::new(draw_cloud_settings(&mut random), Random::stream(seed, "ledger's cloud"));
         LedgerWorld {
             now: Micros(0),
             random,
@@ -131,7 +136,7 @@ impl LedgerWorld {
             0..30 => {
                 let submit = Submit::new(format!("r{}", self.now.0), Need::WholeNode, ContentId([0; 32]));
                 self.controller
-                    .ask(self.now, ClientCommand::Submit(Box::new(Submit { grace: GRACE, ..submit })));
+                    .request(self.now, ClientCommand::Submit(Box::new(Submit { grace: GRACE, ..submit })));
             }
             30..36 => {
                 let vms: Vec<u64> = self.cloud.existing_vms().map(|(id, _)| id).collect();
@@ -141,7 +146,7 @@ impl LedgerWorld {
             }
             36..38 => self.cloud.are_deletions_stuck = true,
             38..46 => self.cloud.are_deletions_stuck = false,
-            46..48 if self.clock_error == 0 => self.outage(),
+            46..48 if self.clock_error == 0 => self.simulate_outage(),
             48..52 if self.clock_error == 0 => {
                 let error = self.some_days() * if self.random.flip() { 1 } else { -1 };
                 self.set_clock_error(error);
@@ -165,7 +170,7 @@ impl LedgerWorld {
     }
 
     /// The controller is off for a while, and may return with a clock that is ahead.
-    fn outage(&mut self) {
+    fn simulate_outage(&mut self) {
         for _ in 0..self.random.scale(10..=3000) {
             self.pass_time();
             self.promises.excuse_unobserved(self.controller.state(), &self.cloud);
@@ -175,7 +180,7 @@ impl LedgerWorld {
             self.set_clock_error(error);
             self.promises.is_outage_false = true;
         }
-        self.promises.restarted(self.now, self.controller.state());
+        self.promises.record_restart(self.now, self.controller.state());
         self.controller.restart(self.now);
     }
 
@@ -194,7 +199,7 @@ impl LedgerWorld {
             }
         }
         for (node, message) in messages {
-            self.controller.hear(self.now, node, message);
+            self.controller.receive(self.now, node, message);
         }
     }
 }

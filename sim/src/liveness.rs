@@ -6,7 +6,7 @@ mod drained_nodes_are_released;
 mod membership_settles;
 mod possible_work_is_done;
 mod replicas_catch_up;
-mod requests_are_answered;
+mod requests_complete;
 mod runs_end;
 mod vms_match_nodes;
 
@@ -24,7 +24,7 @@ pub(crate) trait LivenessDemand {
     }
 
     /// Describes what is missing; the text begins with the demand's title.
-    fn missing(&mut self, world: &SimulatedWorld, healed: Micros) -> Option<String>;
+    fn find_missing(&mut self, world: &SimulatedWorld, healed: Micros) -> Option<String>;
 
     /// Why something may stay missing, if there is a reason outside the scheduler.
     fn justified(&self, _: &SimulatedWorld) -> Option<String> {
@@ -33,7 +33,7 @@ pub(crate) trait LivenessDemand {
 }
 
 /// The demands on a drained cluster.
-pub(crate) fn drained() -> Vec<Box<dyn LivenessDemand>> {
+pub(crate) fn drained_demands() -> Vec<Box<dyn LivenessDemand>> {
     vec![
         Box::new(a_leader_is_elected::ALeaderIsElected::default()),
         Box::new(drained_nodes_are_released::DrainedNodesAreReleased),
@@ -43,7 +43,7 @@ pub(crate) fn drained() -> Vec<Box<dyn LivenessDemand>> {
 pub(crate) fn all() -> Vec<Box<dyn LivenessDemand>> {
     vec![
         Box::new(a_leader_is_elected::ALeaderIsElected::default()),
-        Box::new(requests_are_answered::RequestsAreAnswered),
+        Box::new(requests_complete::RequestsComplete),
         Box::new(possible_work_is_done::PossibleWorkIsDone::default()),
         Box::new(runs_end::RunsEnd),
         Box::new(vms_match_nodes::VmsMatchNodes::default()),

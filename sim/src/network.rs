@@ -91,14 +91,14 @@ impl SimulatedNetwork {
             self.tally.overflowed += 1;
             return [None, None];
         }
-        let arrival = self.arrival(now, from, to);
+        let arrival = self.draw_arrival(now, from, to);
         let last = self.last.entry((from, to)).or_default();
         let at = if self.random.chance(self.quality.reorder) { arrival } else { arrival.max(*last) };
         self.tally.overtaken += u64::from(at < *last);
         *last = at.max(*last);
         let twice = self.random.chance(self.quality.duplicate);
         self.tally.doubled += u64::from(twice);
-        let again = twice.then(|| self.arrival(at, from, to));
+        let again = twice.then(|| self.draw_arrival(at, from, to));
         if self.quality.queue.is_some() {
             self.under_way.entry((from, to)).or_default().extend([Some(at), again].into_iter().flatten());
         }
@@ -106,10 +106,10 @@ impl SimulatedNetwork {
     }
 
     fn is_full(&mut self, now: Micros, from: SimulatedHost, to: SimulatedHost) -> bool {
-        let Some(most) = self.quality.queue else { return false };
+        let Some(max) = self.quality.queue else { return false };
         let Some(under_way) = self.under_way.get_mut(&(from, to)) else { return false };
         under_way.retain(|at| *at > now);
-        under_way.len() >= most
+        under_way.len() >= max
     }
 
     /// Returns when a message arrives on an ordered connection. The path must be open. `last` is the latest
@@ -121,7 +121,7 @@ impl SimulatedNetwork {
         to: SimulatedHost,
         last: &mut Micros,
     ) -> Micros {
-        *last = self.arrival(now, from, to).max(*last);
+        *last = self.draw_arrival(now, from, to).max(*last);
         *last
     }
 
@@ -132,7 +132,7 @@ impl SimulatedNetwork {
         block.is_none()
     }
 
-    fn arrival(&mut self, now: Micros, from: SimulatedHost, to: SimulatedHost) -> Micros {
+    fn draw_arrival(&mut self, now: Micros, from: SimulatedHost, to: SimulatedHost) -> Micros {
         let Quality { delay_min, delay_mean, .. } = self.quality;
         let mut delay = delay_min.0 + self.random.exponential(delay_mean.0);
         if let Some((times, number)) = self.slow.get(&(from, to)) {

@@ -26,21 +26,21 @@ pub(crate) const PACING: Pacing = Pacing {
 pub struct ProviderLoop {
     reconciler: Reconciler,
     /// Answers that are on their way.
-    answers: Vec<CloudAnswer>,
+    responses: Vec<CloudAnswer>,
     /// The VMs that this leader has created.
-    told: BTreeSet<u64>,
+    created: BTreeSet<u64>,
 }
 
 impl Default for ProviderLoop {
     fn default() -> ProviderLoop {
-        ProviderLoop { reconciler: Reconciler::new(PACING), answers: Vec::new(), told: BTreeSet::new() }
+        ProviderLoop { reconciler: Reconciler::new(PACING), responses: Vec::new(), created: BTreeSet::new() }
     }
 }
 
 impl ProviderLoop {
     /// Whether answers wait for the next step.
-    pub fn has_answers(&self) -> bool {
-        !self.answers.is_empty()
+    pub fn has_responses(&self) -> bool {
+        !self.responses.is_empty()
     }
 
     /// What the leader would tell operators.
@@ -57,8 +57,8 @@ impl ProviderLoop {
         cloud: &mut Cloud,
         problems: &mut Vec<String>,
     ) -> Vec<(NodeId, ProviderEvent)> {
-        for answer in std::mem::take(&mut self.answers) {
-            self.reconciler.answer(core.cluster_now(), answer);
+        for response in std::mem::take(&mut self.responses) {
+            self.reconciler.answer(core.cluster_now(), response);
         }
         // In every other pool, the reconciler gives up a booting node before the core does.
         let pool = |number: u32| RentingPool {
@@ -73,13 +73,13 @@ impl ProviderLoop {
             .collect();
         let step = self.reconciler.step(core.cluster_now(), core.state(), &pools);
         for call in step.calls {
-            let answer = self.call(now, call, committed, cloud, problems);
-            self.answers.push(answer);
+            let response = self.call(now, call, committed, cloud, problems);
+            self.responses.push(response);
         }
         for (node, _) in step.events.iter().filter(|(_, event)| *event == ProviderEvent::Gone) {
             let left = cloud
                 .existing_vms()
-                .filter(|(id, vm)| vm.node == *node && vm.has_joined && self.told.contains(id));
+                .filter(|(id, vm)| vm.node == *node && vm.has_joined && self.created.contains(id));
             problems.extend(left.map(|(id, _)| {
                 format!("S12 VMs are known: {node} counts as gone, but its VM {id} is billed")
             }));
@@ -99,7 +99,7 @@ impl ProviderLoop {
             CloudCall::List { .. } => CloudAnswer::Listed(cloud.list(now).map_err(failure)),
             CloudCall::Create { node, zone } => {
                 let result = cloud.create(now, node, &zone).map_err(failure);
-                self.told.extend(result.iter().filter_map(|vm| vm.id.parse::<u64>().ok()));
+                self.created.extend(result.iter().filter_map(|vm| vm.id.parse::<u64>().ok()));
                 CloudAnswer::Created { node, result }
             }
             CloudCall::Delete { vm } => {

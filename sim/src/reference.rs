@@ -4,7 +4,7 @@
 use crate::checkers::requests::Requests;
 use crate::checkers::{self, AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
-use crate::events::CommandAnswer;
+use crate::events::CommandResponse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_scheduler::command::{ClientCommand, Command, Entry, Observation};
 use tidegate_scheduler::consensus::{EntryKind, LogEntry};
@@ -23,7 +23,7 @@ pub(crate) struct ReferenceReplica {
     written: BTreeMap<(u64, u64), LogEntry>,
     events: BTreeMap<u64, Vec<Event>>,
     forks: VecDeque<State>,
-    answers: BTreeMap<RequestKey, Vec<(u64, CommandAnswer)>>,
+    responses: BTreeMap<RequestKey, Vec<(u64, CommandResponse)>>,
     /// Nodes that were silent when an entry was planned, by index and term.
     silent: BTreeMap<(u64, u64), BTreeSet<NodeId>>,
     settled: BTreeSet<Fence>,
@@ -41,7 +41,7 @@ impl ReferenceReplica {
             terms: BTreeMap::new(),
             written: BTreeMap::new(),
             events: BTreeMap::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             silent: BTreeMap::new(),
             settled: BTreeSet::new(),
             limits,
@@ -86,12 +86,12 @@ impl ReferenceReplica {
     }
 
     /// The answers to an idempotency key, each with its entry.
-    pub(crate) fn answers(&self, key: RequestKey) -> &[(u64, CommandAnswer)] {
-        self.answers.get(&key).map_or(&[], Vec::as_slice)
+    pub(crate) fn responses(&self, key: RequestKey) -> &[(u64, CommandResponse)] {
+        self.responses.get(&key).map_or(&[], Vec::as_slice)
     }
 
     /// Notes an entry that a controller wrote. Entries with the same index and term must be equal.
-    pub(crate) fn wrote(&mut self, entry: &LogEntry, problems: &mut Vec<String>) {
+    pub(crate) fn record_write(&mut self, entry: &LogEntry, problems: &mut Vec<String>) {
         match self.written.get(&(entry.index, entry.term)) {
             None => drop(self.written.insert((entry.index, entry.term), entry.clone())),
             Some(known) if known == entry => {}
@@ -103,7 +103,7 @@ impl ReferenceReplica {
     }
 
     /// Notes which nodes were silent when a leader planned an entry.
-    pub(crate) fn planned(&mut self, index: u64, term: u64, silent: &BTreeSet<NodeId>) {
+    pub(crate) fn record_plan(&mut self, index: u64, term: u64, silent: &BTreeSet<NodeId>) {
         self.silent.insert((index, term), silent.clone());
     }
 
@@ -147,7 +147,7 @@ impl ReferenceReplica {
             Command::Observed(Observation::Ended { report, .. }) => Some(report.fence),
             _ => None,
         }));
-        self.note_answers(index, &entry.commands, &changes, before, coverage, problems);
+        self.record_responses(index, &entry.commands, &changes, before, coverage, problems);
         self.record(index, term, &entry.commands, changes, before, coverage, problems);
     }
 
@@ -183,7 +183,7 @@ impl ReferenceReplica {
     }
 
     /// Checks that a key has one effect and one answer, however often it arrives.
-    fn note_answers(
+    fn record_responses(
         &mut self,
         index: u64,
         commands: &[Command],
@@ -192,24 +192,24 @@ impl ReferenceReplica {
         coverage: &mut Coverage,
         problems: &mut Vec<String>,
     ) {
-        for (position, answer) in &changes.replies {
+        for (position, response) in &changes.replies {
             let Some(Command::Client { key: Some(key), command }) = commands.get(*position) else { continue };
-            let known = self.answers.entry(*key).or_default();
+            let known = self.responses.entry(*key).or_default();
             if let Some((first, earlier)) = known.last() {
                 coverage.mark(Mark::SameKeyTwice);
-                if !is_same(command, known, answer, [before, &self.state]) {
+                if !is_same(command, known, response, [before, &self.state]) {
                     problems.push(format!(
                         "S16 clients: one key has two answers: {earlier:?} in entry {first}, and in entry {index} \
-                         {answer:?}; the command is {command:?}"
+                         {response:?}; the command is {command:?}"
                     ));
                 }
             }
-            known.push((index, answer.clone()));
+            known.push((index, response.clone()));
         }
     }
 
     /// Runs the checks that need everything to be at rest.
-    pub(crate) fn at_rest(&mut self, problems: &mut Vec<String>) {
+    pub(crate) fn check_at_rest(&mut self, problems: &mut Vec<String>) {
         for checker in &mut self.checkers {
             checker.at_rest(&self.state, problems);
         }
@@ -221,11 +221,11 @@ impl ReferenceReplica {
 /// entry.
 fn is_same(
     command: &ClientCommand,
-    known: &[(u64, CommandAnswer)],
-    later: &CommandAnswer,
+    known: &[(u64, CommandResponse)],
+    later: &CommandResponse,
     around: [&State; 2],
 ) -> bool {
-    let submitted = |answer: &CommandAnswer| match answer {
+    let submitted = |response: &CommandResponse| match response {
         Ok(Outcome::Submitted { run, .. }) => Some(*run),
         _ => None,
     };

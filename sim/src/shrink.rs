@@ -18,7 +18,7 @@ pub fn shrink(
         return None;
     }
     let mut shrinking = Shrinking { signature: first.verdict.signature(), best: first, budget, on_progress };
-    shrinking.kinds();
+    shrinking.shrink_kinds();
     let faults: Vec<u32> = shrinking.best.faults.iter().map(|(number, _)| *number).collect();
     shrinking.bisect(faults, |options| &mut options.skip_faults);
     let planned = shrinking.best.planned.clone();
@@ -49,7 +49,7 @@ impl Shrinking<'_> {
         true
     }
 
-    fn kinds(&mut self) {
+    fn shrink_kinds(&mut self) {
         let kinds: BTreeSet<_> = crate::faults::FaultKind::ALL.iter().copied().collect();
         for kind in kinds {
             if !self.best.drawn.contains(kind.name())

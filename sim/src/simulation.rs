@@ -101,13 +101,13 @@ fn judge(world: &mut SimulatedWorld, options: &SimulationOptions) -> SimulationV
     if world.problems.is_empty() {
         world.heal();
     }
-    let mut stuck = if world.problems.is_empty() { rest(world, liveness::all()) } else { Vec::new() };
+    let mut stuck = if world.problems.is_empty() { run_to_rest(world, liveness::all()) } else { Vec::new() };
     if world.problems.is_empty()
         && stuck.is_empty()
         && let Some(force) = world.swarm.drains
     {
         world.drain(force);
-        stuck = rest(world, liveness::drained());
+        stuck = run_to_rest(world, liveness::drained_demands());
     }
     if world.problems.is_empty() && stuck.is_empty() {
         world.compare_all();
@@ -134,7 +134,10 @@ fn too_short(world: &SimulatedWorld, options: &SimulationOptions) -> Option<Stri
 }
 
 /// Runs until all demands are met; returns what is overdue without a reason.
-fn rest(world: &mut SimulatedWorld, mut demands: Vec<Box<dyn liveness::LivenessDemand>>) -> Vec<String> {
+fn run_to_rest(
+    world: &mut SimulatedWorld,
+    mut demands: Vec<Box<dyn liveness::LivenessDemand>>,
+) -> Vec<String> {
     let healed = world.now();
     while world.now().since(healed) < REST {
         world.run_until(world.now().after(Micros::seconds(1)));
@@ -143,7 +146,7 @@ fn rest(world: &mut SimulatedWorld, mut demands: Vec<Box<dyn liveness::LivenessD
         }
         let mut all = true;
         for demand in &mut demands {
-            let Some(missing) = demand.missing(world, healed) else { continue };
+            let Some(missing) = demand.find_missing(world, healed) else { continue };
             all = false;
             if world.now().since(healed.max(demand.since())) <= demand.within() {
                 continue;

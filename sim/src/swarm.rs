@@ -60,17 +60,17 @@ impl Swarm {
                 gaps.insert(*kind, gap);
             }
         }
-        let quality = quality(&mut random, &on);
+        let quality = draw_quality(&mut random, &on);
         let speed = Speed {
             sync_min: Micros(random.scale(50..=2000)),
             sync_mean: Micros(random.scale(50..=5000)),
             bytes_per_second: random.scale(50_000..=200_000_000),
         };
-        let cloud = cloud(&mut random, &on);
+        let cloud = draw_cloud(&mut random, &on);
         let drift = random.scale(1..=50_000);
         let drift = if on.contains(&FaultKind::Drift) { drift } else { 0 };
         let mix = WorkloadMix::draw(&mut random);
-        let limits = limits(&mut random);
+        let limits = draw_limits(&mut random);
         let lifts_limits = random.flip();
         let drains = [None, None, Some(false), Some(true)][random.below(4) as usize];
         let kinds = on;
@@ -94,7 +94,7 @@ impl Swarm {
 
 impl Swarm {
     /// The limits of one controller. Limits that no replicated decision depends on differ between controllers.
-    pub fn limits_of(&self, id: u64) -> Limits {
+    pub fn draw_limits(&self, id: u64) -> Limits {
         let mut random = Random::stream(self.seed ^ id.rotate_left(40), "knobs");
         if random.flip() {
             return self.limits.clone();
@@ -112,9 +112,9 @@ impl Swarm {
     }
 }
 
-fn quality(random: &mut Random, on: &BTreeSet<FaultKind>) -> Quality {
-    let mut part = |kind, most| {
-        let share = random.between(1_000..=most) as u32;
+fn draw_quality(random: &mut Random, on: &BTreeSet<FaultKind>) -> Quality {
+    let mut part = |kind, max| {
+        let share = random.between(1_000..=max) as u32;
         if on.contains(&kind) { share } else { 0 }
     };
     let loss = part(FaultKind::Loss, 150_000);
@@ -132,14 +132,14 @@ fn quality(random: &mut Random, on: &BTreeSet<FaultKind>) -> Quality {
     }
 }
 
-fn cloud(random: &mut Random, on: &BTreeSet<FaultKind>) -> CloudSettings {
+fn draw_cloud(random: &mut Random, on: &BTreeSet<FaultKind>) -> CloudSettings {
     let boot = Micros::millis(random.scale(200..=60_000));
     let delete = Micros::millis(random.scale(100..=5_000));
     let list_lag = Micros::millis(random.scale(100..=5_000));
     let racks = random.below(4);
     let lists_gone = random.flip();
-    let mut part = |kind, most| {
-        let share = random.between(1_000..=most) as u32;
+    let mut part = |kind, max| {
+        let share = random.between(1_000..=max) as u32;
         if on.contains(&kind) { share } else { 0 }
     };
     CloudSettings {
@@ -160,9 +160,10 @@ fn cloud(random: &mut Random, on: &BTreeSet<FaultKind>) -> CloudSettings {
     }
 }
 
-fn limits(random: &mut Random) -> Limits {
+fn draw_limits(random: &mut Random) -> Limits {
     let defaults = Limits::default();
-    let mut often = |odds: u64, drawn: u64, usual: u64| if random.below(odds) > 0 { drawn } else { usual };
+    let mut often =
+        |odds: u64, drawn: u64, default: u64| if random.below(odds) > 0 { drawn } else { default };
     let lost_after = often(2, 10_000, defaults.lost_after.0);
     let boot_timeout = often(3, 120_000, defaults.boot_timeout.0);
     Limits {

@@ -100,7 +100,7 @@ impl TreeWorld {
         self.promises.check(&entry.commands[0], &changes, &self.state, &self.graphs);
     }
 
-    fn ask(&mut self, command: ClientCommand) {
+    fn request(&mut self, command: ClientCommand) {
         self.apply(Command::Client { key: None, command });
     }
 
@@ -113,13 +113,13 @@ impl TreeWorld {
         let which = RunSelector { workspace: workspace.clone(), run: run.clone(), element: None };
         match self.random.below(100) {
             draw @ 0..8 => {
-                let mut job = self.job(draw % 2 == 0);
+                let mut job = self.new_job(draw % 2 == 0);
                 job.settings.tree.parent = (draw >= 3).then_some(run);
-                self.ask(ClientCommand::SubmitJob(job));
+                self.request(ClientCommand::SubmitJob(job));
             }
-            8..12 => self.ask(ClientCommand::Cancel(which)),
-            12..22 => self.ask(ClientCommand::Retry(which)),
-            draw @ 22..26 => self.ask(ClientCommand::Hold { workspace, run, held: draw == 22 }),
+            8..12 => self.request(ClientCommand::Cancel(which)),
+            12..22 => self.request(ClientCommand::Retry(which)),
+            draw @ 22..26 => self.request(ClientCommand::Hold { workspace, run, held: draw == 22 }),
             26 => self.apply(Command::Plan(PlanCommand::Forget { runs: vec![id] })),
             27 => {
                 // A new leader starts from a snapshot. Some decisions of the former one still arrive.
@@ -132,7 +132,7 @@ impl TreeWorld {
                 let at = self.random.below(self.decided.len() as u64) as usize;
                 let is_repeated = self.random.below(4) == 0;
                 let command = if is_repeated { self.decided[at].clone() } else { self.decided.remove(at) };
-                self.ask(ClientCommand::Tree(Box::new(command)));
+                self.request(ClientCommand::Tree(Box::new(command)));
             }
             42..86 => self.start(id),
             _ => {
@@ -150,20 +150,24 @@ impl TreeWorld {
         let open: Vec<_> = open.map(|(id, run)| (id, run.name.to_string(), run.elements.is_held())).collect();
         for (id, run, is_held) in open {
             if is_held {
-                self.ask(ClientCommand::Hold { workspace: DEFAULT_WORKSPACE.to_owned(), run, held: false });
+                self.request(ClientCommand::Hold {
+                    workspace: DEFAULT_WORKSPACE.to_owned(),
+                    run,
+                    held: false,
+                });
             }
             self.start(id);
         }
         self.decide();
         std::mem::take(&mut self.decided)
             .into_iter()
-            .for_each(|command| self.ask(ClientCommand::Tree(Box::new(command))));
+            .for_each(|command| self.request(ClientCommand::Tree(Box::new(command))));
         let running: Vec<Fence> = self.state.attempts().map(|(fence, _)| fence).collect();
         running.into_iter().for_each(|fence| self.end(fence));
     }
 
     /// Each job has a new name, so only the core keeps a step from being submitted twice.
-    fn job(&mut self, has_steps: bool) -> Box<Job> {
+    fn new_job(&mut self, has_steps: bool) -> Box<Job> {
         self.names += 1;
         let mut job =
             Job::from(Submit::new(format!("n{}", self.names), Need::Part(ONE_VCPU), ContentId([0; 32])));
@@ -205,7 +209,7 @@ impl TreeWorld {
     /// A step is nested, reused, refused or a command.
     fn step(&mut self, parent: RunId, position: u32) {
         let draw = self.random.below(10);
-        let job = self.job(draw == 0 && self.state.trees().ancestors(parent).count() < 3);
+        let job = self.new_job(draw == 0 && self.state.trees().ancestors(parent).count() < 3);
         let result = match draw {
             1 => Some(RunResult::new(Ending::Completed, "")),
             2 => Some(RunResult::new(Ending::Failed, "")),

@@ -117,7 +117,7 @@ pub struct WorkloadMix {
 
 impl WorkloadMix {
     pub fn draw(random: &mut Random) -> WorkloadMix {
-        let mut sometimes = |most: u64| if random.flip() { random.between(0..=most) as u32 } else { 0 };
+        let mut sometimes = |max: u64| if random.flip() { random.between(0..=max) as u32 } else { 0 };
         let [again, storms, quotas] = [200_000, 20_000, 80_000].map(&mut sometimes);
         let [pool_changes, cancels, nonsense] = [80_000, 200_000, 80_000].map(&mut sometimes);
         let membership = sometimes(30_000);
@@ -129,7 +129,7 @@ impl WorkloadMix {
         let [saves, policies] = [1_000_000, 1_000_000].map(&mut sometimes);
         let [gpu_pools, low_priority_pools] = [8, 8].map(&mut sometimes).map(u64::from);
         // Drawn from a copy of the generator, so that the draws below do not shift.
-        let mut apart = Random::new(random.clone().bits());
+        let mut apart = Random::new(random.clone().next_u64());
         let serverless = if apart.flip() { apart.between(0..=1_000_000) as u32 } else { 0 };
         let controls = if apart.flip() { apart.between(20_000..=300_000) as u32 } else { 0 };
         let are_unlike = apart.below(3) == 0;
@@ -198,7 +198,7 @@ impl WorkloadMix {
             End::Succeeded
         };
         let saves = random.chance(self.saves).then(|| Micros::millis(random.scale(500..=20_000)));
-        let stall = draw::stalls::script(assignment, &mut random);
+        let stall = draw::stalls::draw_script(assignment, &mut random);
         let run = stall.map_or(run, |stall| run.after(stall.until));
         AttemptScript { prepare, run, finalize, end, saves, stall }
     }

@@ -179,7 +179,7 @@ impl SimulatedWorld {
             ClusterEvent::Restart { controller } => self.restart(controller),
             ClusterEvent::Resume { controller, life } => self.resume(controller, life),
             ClusterEvent::Stop { controller, life } => self.stop(controller, life),
-            ClusterEvent::Planned { at } => self.ask_planned(at),
+            ClusterEvent::Planned { at } => self.send_planned(at),
             ClusterEvent::Watch => self.watch(),
             ClusterEvent::Fault { at } => self.begin_fault(at),
             ClusterEvent::FaultEnds { at } => self.end_fault(at),
@@ -192,7 +192,7 @@ impl SimulatedWorld {
         let now = self.now();
         let leader = self.leader().map(|id| (id, self.controllers[&id].life));
         self.vm_checker.look(now, leader, self.reference.state(), &self.cloud, &mut self.coverage);
-        self.problems.extend(self.vm_checker.broken(now));
+        self.problems.extend(self.vm_checker.find_violations(now));
         if (now.0 / 1_000_000).is_multiple_of(15) {
             self.exchange_cards();
         }
@@ -229,8 +229,8 @@ impl SimulatedWorld {
             return None;
         };
         let silent = |node| self.silence.is_silent(leader, node, self.now(), &self.swarm.limits);
-        let patience = self.swarm.limits.patience;
-        let context = ScanContext { silent: &silent, now: core.cluster_now(), patience };
+        let reserve_after = self.swarm.limits.patience;
+        let context = ScanContext { silent: &silent, now: core.cluster_now(), timeout: reserve_after };
         scan.look(self.now(), self.reference.state(), &context)
     }
 

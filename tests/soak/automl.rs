@@ -4,7 +4,7 @@ use std::{env, path::Path};
 
 use anyhow::{Context, Result};
 use tidegate_tests::{
-    CommandResult, TestCluster, TestHome, python_tool, shared_folder, tidegate_binary, tool_in,
+    CommandResult, TestCluster, TestHome, find_shared_folder, python_tool, tidegate_binary, tool_in,
 };
 
 fn pytest(test: &str, home: &TestHome, server: Option<String>, selection: &str) -> Result<()> {
@@ -20,7 +20,7 @@ fn pytest(test: &str, home: &TestHome, server: Option<String>, selection: &str) 
         .env("PATH", format!("{}:{}", programs.display(), env::var("PATH")?))
         .env("MLFLOW_DISABLE_TELEMETRY", "true");
     pytest.envs(server.map(|url| ("TIDEGATE_SERVER", url)));
-    pytest.envs(shared_folder(test, "azureml").map(|folder| ("AZUREML_EXAMPLES", folder)));
+    pytest.envs(find_shared_folder(test, "azureml").map(|folder| ("AZUREML_EXAMPLES", folder)));
     println!("{}", CommandResult::run(&mut pytest)?.succeeded()?.stdout);
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::{env, fs, path::Path};
 
 use anyhow::{Context, Result, ensure};
 use tidegate_tests::{
-    CommandResult, Podman, TestCluster, TestHome, python_tool, shared_folder, tidegate_binary,
+    CommandResult, Podman, TestCluster, TestHome, find_shared_folder, python_tool, tidegate_binary,
 };
 
 const IMAGE: &str = "localhost/python:3";
@@ -79,7 +79,7 @@ containers = true
 #[test]
 fn public_azure_ml_jobs_find_their_images_packages_and_data() -> Result<()> {
     let test = "public_azure_ml_jobs_find_their_images_packages_and_data";
-    let Some(shared) = shared_folder(test, "azureml") else { return Ok(()) };
+    let Some(shared) = find_shared_folder(test, "azureml") else { return Ok(()) };
     let (Some(podman), Some(uv)) = (Podman::new(test)?, python_tool(test, "uv")?) else { return Ok(()) };
     podman.make_python_image(IMAGE, &uv.with_file_name("python"))?;
     let cluster = start(&podman, &uv)?;
@@ -131,7 +131,8 @@ fn public_azure_ml_jobs_find_their_images_packages_and_data() -> Result<()> {
 #[test]
 fn the_manual_counts_the_public_files_that_are_accepted_and_run() -> Result<()> {
     let test = "the_manual_counts_the_public_files_that_are_accepted_and_run";
-    let (Some(shared), Some(python)) = (shared_folder(test, "azureml"), python_tool(test, "python")?) else {
+    let (Some(shared), Some(python)) = (find_shared_folder(test, "azureml"), python_tool(test, "python")?)
+    else {
         return Ok(());
     };
     let home = TestHome::new()?;

@@ -28,7 +28,7 @@ fn a_container_of_azurite_has_all_modes() -> Result<()> {
     command.arg(format!("--blobPort={port}")).env("AZURITE_ACCOUNTS", format!("lab:{KEY}"));
     let _server = StoreServer::start(&mut command, port, tempfile::tempdir()?)?;
     let endpoint = format!("http://127.0.0.1:{port}/lab");
-    let rclone = |words: &[&str]| {
+    let rclone = |args: &[&str]| {
         let mut command = Command::new("rclone");
         command.args([
             "--config=",
@@ -38,7 +38,7 @@ fn a_container_of_azurite_has_all_modes() -> Result<()> {
             "--azureblob-endpoint",
             &endpoint,
         ]);
-        Ok::<_, anyhow::Error>(CommandResult::run(command.args(words))?.succeeded()?.stdout)
+        Ok::<_, anyhow::Error>(CommandResult::run(command.args(args))?.succeeded()?.stdout)
     };
     rclone(&["copy", &home.write("a", "first\n")?.display().to_string(), ":azureblob:box/set"])?;
     let config = home.write("server.toml", "[[datastores.allow]]\nhosts = ['127.0.0.1']")?;
@@ -61,11 +61,11 @@ fn a_container_of_azurite_has_all_modes() -> Result<()> {
         run(name, "blobs/paths/set", modes)?.succeeded()?;
         assert_eq!(rclone(&["cat", &format!(":azureblob:box/{name}")])?, "first\n");
     }
-    for (name, from, says) in
+    for (name, from, expected) in
         [("typo", "blobs/paths/sett", "nothing is there"), ("key", "wrong/paths/set", "refuses the key")]
     {
         let failed = run(name, from, ["ro_mount", "upload"])?.ended_with(1)?;
-        ensure!(failed.stderr.contains(says), "{failed}");
+        ensure!(failed.stderr.contains(expected), "{failed}");
     }
     Ok(())
 }
@@ -100,7 +100,7 @@ fn an_nfs_server_has_all_modes_and_its_death_holds_up_no_other_run() -> Result<(
     {
         guest.arg(format!("{name}={}", path.display()));
     }
-    let said = String::from_utf8_lossy(&guest.output()?.stdout).into_owned();
-    ensure!(said.lines().any(|line| line.trim() == "all is well"), "{said}");
+    let output = String::from_utf8_lossy(&guest.output()?.stdout).into_owned();
+    ensure!(output.lines().any(|line| line.trim() == "all is well"), "{output}");
     Ok(())
 }

@@ -113,26 +113,26 @@ impl SoakFault {
                 paused.resume()?;
             }
             SoakFault::CutOff(target) => {
-                during_cut(replicas, |hosts| hosts.cut_off(index_of(target)), wait_for_clients)?
+                run_during_cut(replicas, |hosts| hosts.cut_off(index_of(target)), wait_for_clients)?
             }
             SoakFault::ReceiveOnly(target) => {
                 let cut = |hosts: &NetworkHosts| {
                     hosts.cut_one_way(&[index_of(target)], &hosts.others(index_of(target)))
                 };
-                during_cut(replicas, cut, wait_for_clients)?;
+                run_during_cut(replicas, cut, wait_for_clients)?;
             }
             SoakFault::SendOnly(target) => {
                 let cut = |hosts: &NetworkHosts| {
                     hosts.cut_one_way(&hosts.others(index_of(target)), &[index_of(target)])
                 };
-                during_cut(replicas, cut, wait_for_clients)?;
+                run_during_cut(replicas, cut, wait_for_clients)?;
             }
             SoakFault::CutFromPeers(target) => {
                 let peers: Vec<usize> = (0..count).filter(|at| *at != index_of(target)).collect();
-                during_cut(replicas, |hosts| hosts.cut(&[index_of(target)], &peers), wait_for_clients)?;
+                run_during_cut(replicas, |hosts| hosts.cut(&[index_of(target)], &peers), wait_for_clients)?;
             }
             SoakFault::CutWorker(worker) => {
-                during_cut(replicas, |hosts| hosts.cut_off(count + worker), wait_for_clients)?
+                run_during_cut(replicas, |hosts| hosts.cut_off(count + worker), wait_for_clients)?
             }
             SoakFault::SlowNetwork { lost, late } => slow_network(replicas, lost, late, wait_for_clients)?,
             SoakFault::FullDisk(target) => {
@@ -190,7 +190,7 @@ fn hosts(replicas: &Replicas) -> Result<&NetworkHosts> {
     replicas.hosts().context("the controllers do not run in hosts")
 }
 
-fn during_cut(
+fn run_during_cut(
     replicas: &Replicas,
     cut: impl FnOnce(&NetworkHosts) -> Result<()>,
     wait_for_clients: impl FnOnce() -> Result<()>,

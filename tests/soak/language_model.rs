@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use tidegate_tests::{TestCluster, TestHome, has_programs, wait};
 
 /// For the downloads of PyTorch and the model, and for the training on a small machine.
-const PATIENCE: Duration = Duration::from_secs(1800);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 
 #[test]
 fn a_language_model_is_fine_tuned_on_nodes_that_are_taken_away() -> Result<()> {
@@ -31,12 +31,12 @@ fn a_language_model_is_fine_tuned_on_nodes_that_are_taken_away() -> Result<()> {
     let log = || Ok::<_, anyhow::Error>(cluster.tidegate(["run", "logs", "tune"])?.stdout);
     let has_ended =
         || Ok::<_, anyhow::Error>(["Completed", "Failed"].contains(&cluster.state("tune")?.as_str()));
-    wait::until_within(PATIENCE, "the first steps", || {
+    wait::until_within(TIMEOUT, "the first steps", || {
         Ok((log()?.contains("step 5:") || has_ended()?).then_some(()))
     })?;
     let drill = ["drill", "evict", "--pool", "cheap", "--rate", "100%/s", "--for", "20s", "--at-most", "1"];
     cluster.tidegate(drill)?.succeeded()?;
-    wait::until_within(PATIENCE, "the training to end", || Ok(has_ended()?.then_some(())))?;
+    wait::until_within(TIMEOUT, "the training to end", || Ok(has_ended()?.then_some(())))?;
 
     let last = cluster.tidegate(["run", "logs", "tune"])?.succeeded()?;
     println!("{}", last.stdout);

@@ -25,7 +25,7 @@ compute: large
 ";
 
 /// Runs a command of a client, and a fault while the command writes to `folder`.
-fn during(
+fn run_with_fault(
     replicas: &mut Replicas,
     arguments: &[&str],
     folder: &Path,
@@ -60,7 +60,7 @@ fn kill_and_restart(replicas: &mut Replicas, at: usize) -> Result<()> {
 
 #[test]
 fn large_data_arrives_by_the_first_command_while_controllers_fail_in_turn() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     for (at, mib) in [(0, DISK_MIB), (1, DISK_MIB), (2, SHORT_DISK_MIB)] {
         if !replicas.put_on_small_disk(at, STORY, mib)? {
             return replicas.finish();
@@ -78,7 +78,7 @@ fn large_data_arrives_by_the_first_command_while_controllers_fail_in_turn() -> R
 
     let blobs = replicas.data(0).join("store/blobs");
     let submit = ["submit", &job, "--name", "large"];
-    during(&mut replicas, &submit, &blobs, |replicas| kill_and_restart(replicas, 0))?;
+    run_with_fault(&mut replicas, &submit, &blobs, |replicas| kill_and_restart(replicas, 0))?;
 
     let state = |replicas: &Replicas| -> Result<Value> {
         replicas.caller(replicas.leader()?.at).get("/runs/large")?.json()
@@ -98,7 +98,7 @@ fn large_data_arrives_by_the_first_command_while_controllers_fail_in_turn() -> R
     let to = fetched.display().to_string();
     let leader = replicas.leader()?.at;
     let download = ["run", "download", "large", "--path", &to];
-    during(&mut replicas, &download, &fetched, |replicas| kill_and_restart(replicas, leader))?;
+    run_with_fault(&mut replicas, &download, &fetched, |replicas| kill_and_restart(replicas, leader))?;
     shell(
         &folder,
         "tr '\\000-\\377' '\\001-\\377\\000' < data.bin | cmp - \"$(find fetched -name first)\"

@@ -63,7 +63,7 @@ fn send_all(
     line: &str,
     body: impl Fn(usize) -> Vec<u8> + Sync,
 ) -> Result<()> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let body = &body;
     // A server that refuses may close the connection while the body is still sent.
     let send = |at| request(cluster, line, &body(at)).map_or(0, |response| response.status);
@@ -77,7 +77,7 @@ fn send_all(
         .succeeded()
         .with_context(|| format!("after {what}: {}", cluster.log_tail()))?;
     let kib = peak_kib(cluster)?;
-    println!("{what}: {statuses:?} in {:.1?}; peak {kib} KiB", begun.elapsed());
+    println!("{what}: {statuses:?} in {:.1?}; peak {kib} KiB", started.elapsed());
     ensure!(kib < MIB, "{what}: the server has used more than 1 GiB");
     ensure!(!statuses.contains(&500) && statuses.iter().any(|status| (200..500).contains(status)), "{what}");
     Ok(())

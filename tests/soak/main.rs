@@ -90,7 +90,7 @@ fn cluster() -> Result<Option<Replicas>> {
 /// Runs a number of faults, then checks the results.
 fn run_round(replicas: &mut Replicas, chance: &mut StdRng, round: usize) -> Result<()> {
     let tally = ExecutionTally::new(&replicas.home().path().join(format!("tally-{round}")))?;
-    let callers = replicas.callers().into_iter().map(|caller| caller.patience(Duration::from_secs(1)));
+    let callers = replicas.callers().into_iter().map(|caller| caller.timeout(Duration::from_secs(1)));
     let model = ClientModel::new(callers.collect(), tally, &format!("round{round}"))
         .body("sleep 0.1")
         .pause(Duration::from_millis(50))

@@ -45,11 +45,11 @@ fn ranks_of_open_mpi_5_exchange_messages_and_mpich_is_refused_with_advice() -> R
         "command": "true", "compute": format!("azureml:{POOL}"), "distribution": {"type": "mpi"},
         "resources": {"instance_count": 2}, "environment_variables": install(&lab, "mpich", "")?,
     });
-    let said = lab.client()?.run(&format!(
+    let output = lab.client()?.run(&format!(
         "echo '{job}' > /tmp/mpich.json
          ! tidegate submit /tmp/mpich.json --name mpich --wait && tidegate run logs mpich 2>&1"
     ))?;
-    ensure!(said.contains("/shared/mpich/bin/mpirun is not that of Open MPI"), "{said}");
+    ensure!(output.contains("/shared/mpich/bin/mpirun is not that of Open MPI"), "{output}");
     lab.finish();
     Ok(())
 }

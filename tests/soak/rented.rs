@@ -70,7 +70,7 @@ fn the_example_provider_boots_guests() -> Result<()> {
     if !tidegate_tests::has_programs(test, &["linux.uml", "pgrep"], "user-mode-linux and procps")? {
         return Ok(());
     }
-    let Some(machines) = TestMachines::installed(test, &["host"])? else { return Ok(()) };
+    let Some(machines) = TestMachines::start_installed(test, &["host"])? else { return Ok(()) };
     let host = machines.get("host")?;
     let repository = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let page = std::fs::read_to_string(repository.join("docs/reference/clouds.md"))?;
@@ -88,8 +88,8 @@ fn the_example_provider_boots_guests() -> Result<()> {
         || host.tidegate::<Value>("provider list"),
         |all| all["items"][0].is_object(),
     )?;
-    let said = host.run("tidegate provider check uml --vm small")?;
-    ensure!(said.contains("it joined and ran a command"), "{said}");
+    let output = host.run("tidegate provider check uml --vm small")?;
+    ensure!(output.contains("it joined and ran a command"), "{output}");
     ensure!(host.processes("linux.uml")?.is_empty() && host.run("ls /var/lib/uml")?.is_empty());
     host.run("tidegate down")?;
     server.wait()?;

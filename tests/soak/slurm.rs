@@ -51,13 +51,13 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
     for (system, machine, set_up) in
         [("Slurm", machines.get("w1")?, theirs), ("Tidegate", lab.client()?, ours)]
     {
-        let said = machine.output(&format!(
+        let output = machine.output(&format!(
             "{set_up}; . /shared/examples.sh {SCRIPTS}; find -name '*.log' -exec tail {{}} + >&2"
         ))?;
-        if said.stdout != fs::read(tests.join("stories/clients/distributed/slurm/printed.txt"))? {
+        if output.stdout != fs::read(tests.join("stories/clients/distributed/slurm/printed.txt"))? {
             wrong += &format!(
                 "{system} has printed:\n{}",
-                String::from_utf8_lossy(&[said.stdout, said.stderr].concat())
+                String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
             );
         }
     }

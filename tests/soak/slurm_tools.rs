@@ -14,7 +14,7 @@ const SET_UP: &str = r#"mkdir bin; PATH=$PWD/bin:$ACTIVATED:$PATH
     cp -r "$TESTS/soak/slurm" project; cd project"#;
 
 /// Executes lines in a shell that has activated the environment of this Python. The server has not.
-fn activated(python: &Path, lines: &str) -> Result<CommandResult> {
+fn run_in_venv(python: &Path, lines: &str) -> Result<CommandResult> {
     let cluster = TestCluster::up()?;
     let mut bash = cluster.home().command("bash".as_ref());
     bash.current_dir(cluster.home().path()).env("ACTIVATED", python.parent().context("a directory")?);
@@ -35,10 +35,10 @@ fn lightning_passes_three_time_limits() -> Result<()> {
           tidegate run wait $job >&2
           for attempt in 1 2 3 4; do tidegate logs $job --attempt $attempt | grep -E '^(begins|weights)'; done
         done"#;
-    let said = activated(&python, lines)?;
-    let (weights, of_jobs) = said.stdout.split_once('\n').context("a line")?;
+    let output = run_in_venv(&python, lines)?;
+    let (weights, of_jobs) = output.stdout.split_once('\n').context("a line")?;
     let starts = [0, 10, 20, 30].map(|step| format!("begins at step {step}\n")).concat();
-    ensure!(of_jobs == format!("{starts}{weights}\n").repeat(2), "{said}");
+    ensure!(of_jobs == format!("{starts}{weights}\n").repeat(2), "{output}");
     Ok(())
 }
 
@@ -49,10 +49,10 @@ fn submitit_and_hydra_run_jobs_and_arrays() -> Result<()> {
     };
     let lines = "python with_submitit.py
         python with_hydra.py --multirun hydra/launcher=submitit_slurm +number=5,6 >&2; cat square-*";
-    let said = activated(&python, lines)?;
+    let output = run_in_venv(&python, lines)?;
     ensure!(
-        said.stdout == "slurm tidegate\n[4, 9, 16]\nTrue\n2\n['PENDING', 'CANCELLED']\n0: 25\n1: 36\n",
-        "{said}"
+        output.stdout == "slurm tidegate\n[4, 9, 16]\nTrue\n2\n['PENDING', 'CANCELLED']\n0: 25\n1: 36\n",
+        "{output}"
     );
     Ok(())
 }
@@ -62,8 +62,8 @@ fn snakemake_runs_three_rules() -> Result<()> {
     let Some(python) = tool_in("slurm-tools", "snakemake_runs_three_rules", "python")? else { return Ok(()) };
     let lines = "snakemake --executor slurm --jobs 2 --slurm-init-seconds-before-status-checks 5 >&2
         cat summary.txt; sacct -nP -o State";
-    let said = activated(&python, lines)?;
-    ensure!(said.stdout == "tidegate 1 4 9\nCOMPLETED\nCOMPLETED\nCOMPLETED\n", "{said}");
+    let output = run_in_venv(&python, lines)?;
+    ensure!(output.stdout == "tidegate 1 4 9\nCOMPLETED\nCOMPLETED\nCOMPLETED\n", "{output}");
     Ok(())
 }
 
@@ -88,13 +88,13 @@ fn torchrun_starts_on_hosts_that_know_only_their_own_name() -> Result<()> {
     CommandResult::run(share.arg(env!("CARGO_MANIFEST_DIR")).current_dir(lab.machines().shared()))?
         .succeeded()?;
     lab.machines().get("w1")?.run("grep -q '^127.0.1.1.w1' /etc/hosts")?;
-    let said = lab.client()?.output(
+    let output = lab.client()?.output(
         "cd /shared/project; PATH=/shared:$PATH; tidegate logs -f $(tidegate sbatch --parsable -p lab -t 5 torchrun.sbatch)",
     )?;
-    let printed = String::from_utf8_lossy(&said.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     let under_slurm = include_str!("../stories/clients/distributed/slurm/printed.txt");
     let expected = under_slurm.split("torchrun.out\n").nth(1).and_then(|rest| rest.split("==").next());
-    ensure!(expected == Some(&printed), "{printed}{}", String::from_utf8_lossy(&said.stderr));
+    ensure!(expected == Some(&printed), "{printed}{}", String::from_utf8_lossy(&output.stderr));
     lab.finish();
     Ok(())
 }

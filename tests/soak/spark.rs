@@ -4,12 +4,12 @@ use std::{fs, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use tidegate_tests::{
-    CommandResult,
+    CommandResult, find_shared_folder,
     lab::{Lab, LabPlan, POOL},
-    shared_folder, tool_in, wait,
+    tool_in, wait,
 };
 
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Two workers whose Python has the packages. Each has room for one instance.
 fn lab(test: &str) -> Result<Option<Lab>> {
@@ -34,7 +34,7 @@ fn copy(lab: &Lab, from: &str, name: &str) -> Result<()> {
 }
 
 /// Waits until a run has completed, and returns its log.
-fn completed(lab: &Lab, run: &str) -> Result<String> {
+fn wait_for_log(lab: &Lab, run: &str) -> Result<String> {
     lab.client()?.run(&format!(
         "tidegate run wait {run} || {{ tidegate run show {run}; tidegate run logs {run}; false; }}"
     ))?;
@@ -57,8 +57,8 @@ fn a_word_count_is_the_same_after_a_worker_and_a_machine_are_lost() -> Result<()
     ))?;
     let wait_for_tasks = |attempt: u32, on_w2: usize| {
         let tasks =
-            |host| fs::read(shared.join(format!("writing/{host}-{attempt}"))).map_or(0, |marks| marks.len());
-        wait::until_every(Duration::from_secs(2), PATIENCE, "tasks write on both machines", || {
+            |host| fs::read(shared.join(format!("writing/{host}-{attempt}"))).map_or(0, |bytes| bytes.len());
+        wait::until_every(Duration::from_secs(2), TIMEOUT, "tasks write on both machines", || {
             let run: serde_json::Value = client.tidegate("run show count")?;
             ensure!(run["state"] != "Failed", "{}", client.run("tidegate run logs count 2>&1")?);
             Ok((tasks("w1") >= 2 && tasks("w2") >= on_w2).then_some(()))
@@ -74,7 +74,7 @@ fn a_word_count_is_the_same_after_a_worker_and_a_machine_are_lost() -> Result<()
     lost.iter().flatten().try_for_each(|process| process.kill())?;
     wait_for_tasks(2, 3)?;
     fs::write(shared.join("go"), "")?;
-    let log = completed(&lab, "count")?;
+    let log = wait_for_log(&lab, "count")?;
     ensure!(log.contains("the driver is done") && log.contains("Lost executor"), "{log}");
     let got = client.run(
         "tidegate data cp azureml://jobs/count/outputs/counts /tmp/counts >&2 && sort /tmp/counts/part-*",
@@ -103,15 +103,15 @@ fn strangers_are_refused(lab: &Lab) -> Result<()> {
         );
     }
     let master = lab.machines().get("w1")?.run("ps axww | grep -oE 'spark://[0-9.]+:[0-9]+' | head -n 1")?;
-    let said = lab.client()?.run(&format!(
+    let output = lab.client()?.run(&format!(
         "cd /tmp; SPARK_LOCAL_IP=127.0.0.1 PYTHONPATH=/shared/packages python3 -c \"import pyspark; \
          conf = pyspark.SparkConf().set('spark.authenticate', 'true').set('spark.authenticate.secret', 'other'); \
          pyspark.SparkContext('{}', 'stranger', conf=conf.set('spark.network.crypto.enabled', 'true'))\" 2>&1 || true",
         master.trim()
     ))?;
     ensure!(
-        said.contains("while bootstrapping client") && said.contains("All masters are unresponsive"),
-        "{said}"
+        output.contains("while bootstrapping client") && output.contains("All masters are unresponsive"),
+        "{output}"
     );
     Ok(())
 }
@@ -120,7 +120,7 @@ fn strangers_are_refused(lab: &Lab) -> Result<()> {
 #[test]
 fn a_pipeline_of_azure_ml_samples_and_counts_words() -> Result<()> {
     let test = "a_pipeline_of_azure_ml_samples_and_counts_words";
-    let Some(azureml) = shared_folder(test, "azureml") else { return Ok(()) };
+    let Some(azureml) = find_shared_folder(test, "azureml") else { return Ok(()) };
     let Some(lab) = lab(test)? else { return Ok(()) };
     copy(
         &lab,
@@ -145,7 +145,7 @@ fn a_pipeline_of_azure_ml_samples_and_counts_words() -> Result<()> {
         "cd /shared/job && mkdir data && seq 100000 > data/shakespeare.txt && \
          sed -i 's/instances: 4/instances: 2/' word_count/component.yml && tidegate submit pipeline.yml --name p --pool {POOL} --stream"
     ))?;
-    let log = completed(&lab, "p-count_word")?;
+    let log = wait_for_log(&lab, "p-count_word")?;
     ensure!(log.contains("1000 words on w1 w2\n"), "{log}");
     lab.finish();
     Ok(())
@@ -161,7 +161,7 @@ fn a_dask_cluster_covers_two_machines() -> Result<()> {
         "mkdir /tmp/job && cd /tmp/job && tidegate submit --name dask --pool {POOL} --set distribution.type=dask \
          --set resources.instance_count=2 --set resources.cpus=2 -- python3 -c '{program}'"
     ))?;
-    let log = completed(&lab, "dask")?;
+    let log = wait_for_log(&lab, "dask")?;
     ensure!(log.contains("tls 4950 w1 w1 w2 w2\n"), "{log}");
     lab.finish();
     Ok(())

@@ -9,13 +9,13 @@ use tidegate_tests::{
 #[test]
 fn the_units_limit_runs_without_root_and_outlive_restarts_and_a_power_cut() -> Result<()> {
     let test = "the_units_limit_runs_without_root_and_outlive_restarts_and_a_power_cut";
-    let Some(machines) = TestMachines::installed(test, &["vm", "laptop"])? else { return Ok(()) };
+    let Some(machines) = TestMachines::start_installed(test, &["vm", "laptop"])? else { return Ok(()) };
     let machine = machines.get("vm")?;
     let laptop = machines.get("laptop")?;
     machine.run("userdel --remove tidegate")?;
     let Some(guest) = machines.boot_systemd(test, "vm")? else { return Ok(()) };
-    let said = guest.run("tidegate controller install")?;
-    let line = |part: &str| said.lines().find(|line| line.contains(part)).context("a line is not printed");
+    let output = guest.run("tidegate controller install")?;
+    let line = |part: &str| output.lines().find(|line| line.contains(part)).context("a line is not printed");
     guest.run(line("worker join")?)?;
     laptop.run(line("| tidegate login")?)?;
     limits_hold(&guest, "first")?;
@@ -58,12 +58,12 @@ fn the_units_limit_runs_without_root_and_outlive_restarts_and_a_power_cut() -> R
 /// A run has the user and the limits that the unit promises, and ends when it takes too much memory.
 fn limits_hold(guest: &VirtualMachine<'_>, name: &str) -> Result<()> {
     let body = "echo $(id -un) $(ulimit -n) $(ulimit -l); exec dd if=/dev/zero of=/dev/null bs=150M count=1";
-    let said = guest.run(&format!(
+    let output = guest.run(&format!(
         "mkdir -p /root/job; cd /root/job
          tidegate submit --name {name} --cpus 1 --memory 50Mi --stream -- bash -c '{body}'
          tidegate run show {name}"
     ))?;
-    ensure!(said.contains("tidegate 524288 unlimited") && said.contains("out of memory"), "{said}");
+    ensure!(output.contains("tidegate 524288 unlimited") && output.contains("out of memory"), "{output}");
     Ok(())
 }
 

@@ -53,11 +53,11 @@ fn pytorch_trains_on_two_machines_with_and_without_torchrun() -> Result<()> {
         client.run(&format!("tidegate submit /tmp/{name}/job.json --name {name}"))?;
         let ended = client.output(&format!("tidegate run wait {name}"))?;
         let logs = format!("for at in 0 1; do tidegate run logs {name} --instance $at 2>&1; done");
-        let said = client.run(&logs)?;
-        ensure!(ended.status.success(), "{name}: {ended:?}: {said}");
+        let output = client.run(&logs)?;
+        ensure!(ended.status.success(), "{name}: {ended:?}: {output}");
         for rank in 0..4 {
             let expected = format!("rank {rank} of 4: y = 3.00 * x + 1.00");
-            ensure!(said.contains(&expected), "{name}: no `{expected}` in {said}");
+            ensure!(output.contains(&expected), "{name}: no `{expected}` in {output}");
         }
     }
     lab.finish();

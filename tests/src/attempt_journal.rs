@@ -25,7 +25,7 @@ pub struct JournaledAttempt {
     /// The host name of its machine.
     pub machine: String,
     /// Seconds since this machine has booted, by a clock that never jumps.
-    pub began: f64,
+    pub started_at: f64,
     /// When it reached its last line; `None` if it was stopped before, or still runs.
     pub ended: Option<f64>,
 }
@@ -110,17 +110,24 @@ impl ElementJournal {
         let mut numbers: BTreeMap<u32, usize> = BTreeMap::new();
         // The last line may still be being written.
         for line in text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
-            let words: Vec<&str> = line.split(' ').collect();
-            let [word, number, machine, time] = words[..] else { anyhow::bail!("unexpected line {line:?}") };
+            let fields: Vec<&str> = line.split(' ').collect();
+            let [keyword, number, machine, time] = fields[..] else {
+                anyhow::bail!("unexpected line {line:?}")
+            };
             let (attempt, time): (u32, f64) = (number.parse()?, time.parse()?);
-            match (word, journal.attempts.last_mut()) {
+            match (keyword, journal.attempts.last_mut()) {
                 ("overlap", _) => {
                     journal.wrong.push(format!("another attempt was alive when this one began: {line}"));
                 }
                 ("begin", _) => {
                     *numbers.entry(attempt).or_default() += 1;
                     let machine = machine.to_owned();
-                    journal.attempts.push(JournaledAttempt { attempt, machine, began: time, ended: None });
+                    journal.attempts.push(JournaledAttempt {
+                        attempt,
+                        machine,
+                        started_at: time,
+                        ended: None,
+                    });
                 }
                 ("end", Some(last)) if last.attempt == attempt && last.ended.is_none() => {
                     last.ended = Some(time);
@@ -171,7 +178,10 @@ mod tests {
         assert_eq!(journal.problems()?, Vec::<String>::new());
         let seen = journal.attempts("r", 0)?;
         assert!(seen[0].ended.is_some() && seen[1].ended.is_none(), "{seen:?}");
-        assert!(seen[0].began <= seen[1].began && seen[1].began <= seen[2].began, "{seen:?}");
+        assert!(
+            seen[0].started_at <= seen[1].started_at && seen[1].started_at <= seen[2].started_at,
+            "{seen:?}"
+        );
 
         assert!(attempt(&journal, 4, "true")?.wait()?.success());
         journal.release("all")?;

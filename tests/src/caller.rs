@@ -15,7 +15,7 @@ use crate::{
 pub struct TestCaller {
     address: SocketAddr,
     token: String,
-    patience: Duration,
+    timeout: Duration,
     namespace: Option<Arc<Namespace>>,
 }
 
@@ -28,7 +28,7 @@ impl TestCluster {
 
 impl TestCaller {
     pub fn new(address: SocketAddr, token: &str) -> TestCaller {
-        TestCaller { address, token: token.to_owned(), patience: http::PATIENCE, namespace: None }
+        TestCaller { address, token: token.to_owned(), timeout: http::TIMEOUT, namespace: None }
     }
 
     /// Connects from inside this host, for example to a server on the host's loopback.
@@ -38,8 +38,8 @@ impl TestCaller {
     }
 
     /// Sets the timeout for connecting and for each part of the response; 30 s by default.
-    pub fn patience(mut self, patience: Duration) -> TestCaller {
-        self.patience = patience;
+    pub fn timeout(mut self, timeout: Duration) -> TestCaller {
+        self.timeout = timeout;
         self
     }
 
@@ -57,7 +57,7 @@ impl TestCaller {
         let host = self.address.to_string();
         let bearer = format!("Bearer {}", self.token);
         let headers = [&[("Host", host.as_str()), ("Authorization", &bearer)], more].concat();
-        let connect = || http::connect(self.address, self.patience);
+        let connect = || http::connect(self.address, self.timeout);
         let stream =
             self.namespace.as_ref().map_or_else(&connect, |namespace| namespace.inside(connect)?)?;
         http::exchange(stream, line, &headers, body)
@@ -65,11 +65,11 @@ impl TestCaller {
 
     /// Gets a path below `/api/v1`; fails unless the status is 200.
     pub fn get(&self, path: &str) -> Result<ApiResponse> {
-        let answer = self.send(&format!("GET /api/v1{path}"), b"")?;
-        if answer.status != 200 {
-            bail!("GET {path}: {answer:?}");
+        let response = self.send(&format!("GET /api/v1{path}"), b"")?;
+        if response.status != 200 {
+            bail!("GET {path}: {response:?}");
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Posts JSON to a path below `/api/v1`; accepts any status.
@@ -88,9 +88,9 @@ impl TestCaller {
 
     /// Creates or changes a pool.
     pub fn apply_pool(&self, name: &str, pool: &Value) -> Result<()> {
-        let answer = self.send(&format!("PUT /api/v1/pools/{name}"), pool.to_string().as_bytes())?;
-        if !matches!(answer.status, 200 | 201) {
-            bail!("pool {name}: {answer:?}");
+        let response = self.send(&format!("PUT /api/v1/pools/{name}"), pool.to_string().as_bytes())?;
+        if !matches!(response.status, 200 | 201) {
+            bail!("pool {name}: {response:?}");
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ pub(crate) fn is_of(name: &str, folder_id: &str) -> bool {
 }
 
 /// All cgroups of these nodes, in all mounted hierarchies.
-pub(crate) fn of_nodes(folder_ids: &[&str]) -> Result<Vec<PathBuf>> {
+pub(crate) fn find_for_nodes(folder_ids: &[&str]) -> Result<Vec<PathBuf>> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").context("cannot read the list of mounts")?;
     let mut found = Vec::new();
     for mount in mounts.lines().filter_map(mount_point) {

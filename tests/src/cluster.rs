@@ -64,16 +64,16 @@ impl TestCluster {
     pub fn restart(&mut self) -> Result<()> {
         self.launch()?;
         wait::until(&format!("the server at {} to be ready", self.url()), || {
-            if let Some(status) = self.ended()? {
+            if let Some(status) = self.try_wait()? {
                 // The server will not come up, so the loop ends with this error instead of waiting for the deadline.
                 return Ok(Some(Err(anyhow::anyhow!("the server ended with {status}"))));
             }
             if !self.has_come_up() {
                 return Ok(None);
             }
-            let answer = self.request("GET /readyz", &[("Host", &self.address.to_string())], b"")?;
+            let response = self.request("GET /readyz", &[("Host", &self.address.to_string())], b"")?;
             // A server with HTTPS refuses this request, and is up.
-            let is_up = answer.status == 200 || answer.body.contains("problem:plain-http");
+            let is_up = response.status == 200 || response.body.contains("problem:plain-http");
             Ok(is_up.then_some(Ok(())))
         })
         .and_then(|ready| ready)
@@ -99,7 +99,7 @@ impl TestCluster {
             .stdout(stdout)
             .stderr(log);
         // With the machine's `uv`, nodes would download the packages that jobs name.
-        if !self.options.arguments.iter().any(|word| word.to_string_lossy().starts_with("--config")) {
+        if !self.options.arguments.iter().any(|arg| arg.to_string_lossy().starts_with("--config")) {
             command.arg("--config").arg(self.home.write(".without-uv.toml", "workers.uv = '/no/such/uv'\n")?);
         }
         let server = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
@@ -160,7 +160,7 @@ impl TestCluster {
 
     /// Sends an HTTP request such as `GET /healthz` with only these headers and the length of the body.
     pub fn request(&self, line: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<http::ApiResponse> {
-        http::request(self.address, line, headers, body, http::PATIENCE)
+        http::request(self.address, line, headers, body, http::TIMEOUT)
     }
 
     /// Like [`TestCluster::request`], for a request that is minutes of work on a small machine.
@@ -170,7 +170,7 @@ impl TestCluster {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> Result<http::ApiResponse> {
-        http::request(self.address, line, headers, body, 20 * http::PATIENCE)
+        http::request(self.address, line, headers, body, 20 * http::TIMEOUT)
     }
 
     /// Kills the server with SIGKILL. Its nodes keep running.
@@ -203,7 +203,7 @@ impl TestCluster {
 
     /// Waits until the server ends by itself.
     pub fn wait_for_end(&mut self) -> Result<ExitStatus> {
-        let status = wait::until_within(STOP, "the server's end", || self.ended());
+        let status = wait::until_within(STOP, "the server's end", || self.try_wait());
         let status = status.with_context(|| format!("its log:\n{}", self.log_tail()))?;
         self.server = None;
         Ok(status)
@@ -228,13 +228,13 @@ impl TestCluster {
     }
 
     fn processes(&self, role: NodeProcessRole) -> Result<Vec<NodeProcess>> {
-        let mut all = processes::of_nodes(&processes::node_folders(&self.data)?)?;
+        let mut all = processes::find_for_nodes(&processes::node_folders(&self.data)?)?;
         all.retain(|process| process.role == role);
         Ok(all)
     }
 
     /// The server's exit status if it has ended.
-    fn ended(&mut self) -> Result<Option<ExitStatus>> {
+    fn try_wait(&mut self) -> Result<Option<ExitStatus>> {
         Ok(self.server.as_mut().context("the server is not running")?.try_wait()?)
     }
 

@@ -24,7 +24,7 @@ impl ApiResponse {
 }
 
 /// The default timeout.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connects to a server and sends one request.
 pub(crate) fn request(
@@ -32,16 +32,16 @@ pub(crate) fn request(
     line: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<ApiResponse> {
-    exchange(connect(server, patience)?, line, headers, body)
+    exchange(connect(server, timeout)?, line, headers, body)
 }
 
 /// Connects to a server. The timeout applies to the connection, to sending, and to each part of the response.
-pub(crate) fn connect(server: SocketAddr, patience: Duration) -> Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&server, patience)?;
-    stream.set_read_timeout(Some(patience))?;
-    stream.set_write_timeout(Some(patience))?;
+pub(crate) fn connect(server: SocketAddr, timeout: Duration) -> Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&server, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     Ok(stream)
 }
 
@@ -60,17 +60,18 @@ pub(crate) fn exchange(
     text.push_str(&format!("Content-Length: {}\r\nConnection: close\r\n\r\n", body.len()));
     stream.write_all(text.as_bytes())?;
     stream.write_all(body)?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).context("the server's response is incomplete")?;
-    parse(&answer).with_context(|| format!("not an HTTP response: {:?}", String::from_utf8_lossy(&answer)))
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).context("the server's response is incomplete")?;
+    parse(&response)
+        .with_context(|| format!("not an HTTP response: {:?}", String::from_utf8_lossy(&response)))
 }
 
-fn parse(answer: &[u8]) -> Option<ApiResponse> {
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n")?;
-    let head = String::from_utf8(answer[..end].to_vec()).ok()?;
+fn parse(response: &[u8]) -> Option<ApiResponse> {
+    let end = response.windows(4).position(|four| four == b"\r\n\r\n")?;
+    let head = String::from_utf8(response[..end].to_vec()).ok()?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
     let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    let body = if chunked { unchunk(&answer[end + 4..])? } else { answer[end + 4..].to_vec() };
+    let body = if chunked { unchunk(&response[end + 4..])? } else { response[end + 4..].to_vec() };
     Some(ApiResponse { status, head, body: String::from_utf8_lossy(&body).into_owned() })
 }
 

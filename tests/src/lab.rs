@@ -68,7 +68,7 @@ impl Lab {
     pub fn start(test: &str, plan: LabPlan<'_>) -> Result<Option<Lab>> {
         let LabPlan { controllers, workers, spare, node, lost_after } = plan;
         let names = [controllers, workers, spare, &[CLIENT]].concat();
-        let Some(machines) = TestMachines::installed(test, &names)? else { return Ok(None) };
+        let Some(machines) = TestMachines::start_installed(test, &names)? else { return Ok(None) };
         let journal = AttemptJournal::new(&machines.shared().join("journal"), Path::new("/shared/journal"))?;
         let lab = Lab { machines, journal, lost_after, acknowledged: Mutex::default() };
         lab.set_up(controllers, workers, node)?;

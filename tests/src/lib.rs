@@ -72,5 +72,5 @@ pub use replicas::{CurrentLeader, Replicas, TermStart};
 pub use seed::chance;
 pub use stand_in_cloud::{StandInCloud, StandInReport, StandInVm};
 pub use tally::{ExecutionTally, Executions};
-pub use tidegate_skip::shared_folder;
+pub use tidegate_skip::find_shared_folder;
 pub use unix_user::UnixUser;

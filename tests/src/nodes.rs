@@ -23,7 +23,7 @@ pub(crate) fn clear(data: &Path) -> Result<()> {
 pub(crate) fn end(data: &Path) -> Result<Vec<(String, PathBuf)>> {
     let folders = processes::node_folders(data)?;
     wait::until("all processes of the nodes to end", || {
-        let left = processes::of_nodes(&folders)?;
+        let left = processes::find_for_nodes(&folders)?;
         // Sorted with agents and keepers first, because these would start others.
         left.iter().try_for_each(|process| process.signal(Signal::KILL))?;
         Ok(left.is_empty().then_some(()))
@@ -35,7 +35,7 @@ pub(crate) fn end(data: &Path) -> Result<Vec<(String, PathBuf)>> {
 /// Removes the cgroups of nodes with these folders. Their processes must have ended.
 pub(crate) fn remove_groups(folders: &[(String, PathBuf)]) -> Result<()> {
     let ids: Vec<&str> = folders.iter().map(|(id, _)| id.as_str()).collect();
-    let groups = cgroups::of_nodes(&ids)?;
+    let groups = cgroups::find_for_nodes(&ids)?;
     wait::until("the nodes' cgroups to be removed", || {
         groups.iter().try_for_each(|group| cgroups::remove(group))?;
         Ok(Some(()))

@@ -9,5 +9,5 @@ use crate::faults::requirements;
 /// Makes the conda channel `channel` with `greeter`, and the folder `wheels` with `greeting`, in this folder.
 pub fn make_packages(place: &Path) -> Result<()> {
     let script = include_str!("packages/make_packages.py");
-    requirements::succeed(Command::new("python3").arg("-").arg(place), script).map(drop)
+    requirements::run_checked(Command::new("python3").arg("-").arg(place), script).map(drop)
 }

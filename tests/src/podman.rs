@@ -88,7 +88,7 @@ impl Podman {
 
     /// Returns what podman prints.
     pub fn execute(&self, arguments: &[&str]) -> Result<String> {
-        requirements::succeed(Command::new("podman").args(arguments).envs(self.variables()), "")
+        requirements::run_checked(Command::new("podman").args(arguments).envs(self.variables()), "")
     }
 
     /// Makes an image with a shell and few programs, in which `/marker` has this text. Its entrypoint does nothing.
@@ -96,7 +96,7 @@ impl Podman {
         let context = self.folder.path().join("context");
         let programs = context.join("root/bin");
         fs::create_dir_all(&programs)?;
-        let busybox = requirements::succeed(Command::new("sh").args(["-c", "command -v busybox"]), "")?;
+        let busybox = requirements::run_checked(Command::new("sh").args(["-c", "command -v busybox"]), "")?;
         fs::copy(busybox.trim(), programs.join("busybox"))?;
         fs::set_permissions(programs.join("busybox"), fs::Permissions::from_mode(0o755))?;
         for program in PROGRAMS {
@@ -115,7 +115,7 @@ impl Podman {
     pub fn make_python_image(&self, name: &str, python: &Path) -> Result<()> {
         let mut copy = Command::new(python);
         copy.arg("-").arg(self.folder().join("context/root"));
-        requirements::succeed(&mut copy, include_str!("podman/python_root.py"))?;
+        requirements::run_checked(&mut copy, include_str!("podman/python_root.py"))?;
         self.make_image(name, "python")
     }
 

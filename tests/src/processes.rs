@@ -13,9 +13,9 @@ use rustix::process::Signal;
 use crate::handle::{self, ProcessHandle};
 
 /// Environment variable of a node's agent and keeper; its value is the id of the node's folder.
-const NODE_MARK: &str = "TIDEGATE_NODE_MARK";
+const NODE_MARKER: &str = "TIDEGATE_NODE_MARK";
 /// Environment variable of runs if there are no cgroups: the folder's id, `:`, and more.
-const RUN_MARK: &str = "TIDEGATE_RUN_MARK";
+const RUN_MARKER: &str = "TIDEGATE_RUN_MARK";
 
 /// The role of a process on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,7 +85,7 @@ fn folders_in(folder: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// All running processes of the nodes with these folders, sorted by role and process id.
-pub(crate) fn of_nodes(folders: &[(String, PathBuf)]) -> Result<Vec<NodeProcess>> {
+pub(crate) fn find_for_nodes(folders: &[(String, PathBuf)]) -> Result<Vec<NodeProcess>> {
     let mut found = BTreeSet::new();
     for pid in handle::all()? {
         found.extend(find_process(pid, folders));
@@ -106,11 +106,11 @@ fn find_process(pid: i32, folders: &[(String, PathBuf)]) -> Option<NodeProcess> 
         let of = |variable: &[u8]| Some(variable.strip_prefix(name.as_bytes())?.strip_prefix(b"=")?.to_vec());
         String::from_utf8(environment.split(|byte| *byte == 0).find_map(of)?).ok()
     };
-    let node = variable(NODE_MARK);
-    let run_of = variable(RUN_MARK);
+    let node = variable(NODE_MARKER);
+    let run_of = variable(RUN_MARKER);
     let (id, folder) = folders.iter().find(|(id, _)| {
         node.as_deref() == Some(id)
-            || run_of.as_deref().and_then(|mark| mark.split_once(':')).is_some_and(|(of, _)| of == id)
+            || run_of.as_deref().and_then(|marker| marker.split_once(':')).is_some_and(|(of, _)| of == id)
             || groups.split(['/', '\n']).any(|group| crate::cgroups::is_of(group, id))
     })?;
     let arguments = arguments(pid);

@@ -21,6 +21,9 @@ pub fn tool_in(environment: &str, test: &str, program: &str) -> Result<Option<Pa
     if environment.join("installed").is_file() && path.is_file() {
         return Ok(Some(path));
     }
-    tidegate_skip::skipped(test, &format!("{} is missing; `make test-clients` installs it", path.display()));
+    tidegate_skip::report_skipped(
+        test,
+        &format!("{} is missing; `make test-clients` installs it", path.display()),
+    );
     Ok(None)
 }

@@ -47,7 +47,7 @@ pub use leadership::{CurrentLeader, TermStart};
 /// Time limit for a controller to stop.
 const STOP: Duration = Duration::from_secs(30);
 /// Timeout of requests about the cluster. A controller without a leader first waits for one.
-const ANSWER: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The controllers of one cluster, numbered from 0 in the order of their creation. When dropped, it kills all their
 /// processes and those of their nodes, and removes their files. It first prints the last lines of the logs, unless the
@@ -67,12 +67,12 @@ pub struct Replicas {
 
 impl Replicas {
     /// Creates `count` controllers on loopback, with nodes on this machine, but does not start them.
-    pub fn found(count: usize) -> Result<Replicas> {
-        Replicas::found_by(tidegate_binary()?, count)
+    pub fn create(count: usize) -> Result<Replicas> {
+        Replicas::create_with(tidegate_binary()?, count)
     }
 
-    /// As [`Replicas::found`], with another program, for example of an earlier release.
-    pub fn found_by(program: PathBuf, count: usize) -> Result<Replicas> {
+    /// As [`Replicas::create`], with another program, for example of an earlier release.
+    pub fn create_with(program: PathBuf, count: usize) -> Result<Replicas> {
         Replicas::on(ReplicaNetwork::loopback(count)?, count, program)
     }
 
@@ -103,7 +103,7 @@ impl Replicas {
         init.args(["controller", "init", "--out"]).arg(&bundles);
         init.args((0..count).map(|at| replicas.network.listen(at).to_string()));
         run(&mut init)?;
-        replicas.token = token_of(&bundles.join("c1.token"))?;
+        replicas.token = read_token(&bundles.join("c1.token"))?;
         // The controllers of one machine share the nodes' folder, because the leader controls the nodes.
         DirBuilder::new().mode(0o700).create(replicas.nodes_data())?;
         for at in 0..count {
@@ -134,7 +134,7 @@ impl Replicas {
 
     /// Sets after how many seconds of silence the runs of a node are queued again. Only for controllers that were
     /// not started yet.
-    pub fn lost_after(&mut self, seconds: u64) -> Result<()> {
+    pub fn set_lost_after(&mut self, seconds: u64) -> Result<()> {
         for member in &self.members {
             let mut text = fs::read_to_string(&member.config)?;
             if !text.contains("[workers]") {
@@ -175,9 +175,9 @@ impl Replicas {
     /// Waits until a controller is ready: it belongs to its cluster and knows a leader. If it fails, the error
     /// shows its log.
     pub fn wait_until_ready(&mut self, at: usize) -> Result<()> {
-        let caller = self.caller(at).patience(ANSWER);
+        let caller = self.caller(at).timeout(REQUEST_TIMEOUT);
         wait::until(&format!("controller {at} to be ready"), || {
-            if let Some(status) = self.members[at].ended()? {
+            if let Some(status) = self.members[at].try_wait()? {
                 return Ok(Some(Err(anyhow::anyhow!("controller {at} ended with {status}"))));
             }
             Ok((caller.send("GET /readyz", b"")?.status == 200).then_some(Ok(())))
@@ -210,7 +210,7 @@ impl Replicas {
     /// Waits until a controller ends by itself.
     pub fn wait_for_end(&mut self, at: usize) -> Result<ExitStatus> {
         let status =
-            wait::until_within(STOP, &format!("controller {at} to end"), || self.members[at].ended());
+            wait::until_within(STOP, &format!("controller {at} to end"), || self.members[at].try_wait());
         let status = status.with_context(|| format!("its log:\n{}", self.log(at)))?;
         self.members[at].child = None;
         Ok(status)
@@ -223,7 +223,7 @@ impl Replicas {
 
     /// The processes of all nodes that have this role.
     pub fn processes(&self, role: NodeProcessRole) -> Result<Vec<NodeProcess>> {
-        let mut all = processes::of_nodes(&processes::node_folders(&self.nodes_data())?)?;
+        let mut all = processes::find_for_nodes(&processes::node_folders(&self.nodes_data())?)?;
         all.retain(|process| process.role == role);
         Ok(all)
     }
@@ -320,7 +320,7 @@ impl Drop for Replicas {
     }
 }
 
-fn token_of(file: &Path) -> Result<String> {
+fn read_token(file: &Path) -> Result<String> {
     let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     ensure!(!text.trim().is_empty(), "{} is empty", file.display());
     Ok(text.trim().to_owned())

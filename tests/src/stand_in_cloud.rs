@@ -123,9 +123,9 @@ impl StandInCloud {
 
     /// Sets faults, as `tests/clouds/hosts.py` lists them, or evicts a VM.
     pub fn set(&self, faults: Value) -> Result<StandInReport> {
-        let answer =
-            http::request(self.address, "POST /control", &[], faults.to_string().as_bytes(), http::PATIENCE)?;
-        Ok(serde_json::from_str(&answer.body)?)
+        let response =
+            http::request(self.address, "POST /control", &[], faults.to_string().as_bytes(), http::TIMEOUT)?;
+        Ok(serde_json::from_str(&response.body)?)
     }
 
     pub fn wait_until(&self, what: &str, wanted: impl Fn(&StandInReport) -> bool) -> Result<StandInReport> {

@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{faults::requirements::succeed, has_programs, reserve_port, wait};
+use crate::{faults::requirements::run_checked, has_programs, reserve_port, wait};
 
 /// A server process that is killed when this is dropped.
 pub struct StoreServer {
@@ -128,11 +128,11 @@ impl Seaweed {
     }
 
     pub fn rclone(&self, arguments: &[&str]) -> Result<String> {
-        succeed(self.command().args(arguments), "")
+        run_checked(self.command().args(arguments), "")
     }
 
     pub fn put(&self, path: &str, content: &str) -> Result<()> {
-        succeed(self.command().args(["rcat", &format!("s3:lab/{path}")]), content).map(drop)
+        run_checked(self.command().args(["rcat", &format!("s3:lab/{path}")]), content).map(drop)
     }
 
     pub fn get(&self, path: &str) -> Result<String> {
@@ -196,7 +196,7 @@ impl SftpServer {
 
     /// Returns the public key.
     pub fn new_key(file: &Path) -> Result<String> {
-        succeed(
+        run_checked(
             Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-C", "", "-f"]).arg(file),
             "",
         )?;

@@ -34,8 +34,8 @@ impl ExecutionTally {
 
     /// A command that writes a line before and after `body`. The body must not end the shell.
     pub fn counted(body: &str) -> String {
-        let line = |word: &str| {
-            format!(r#"echo "{word} $TIDEGATE_RUN ${{TIDEGATE_ARRAY_INDEX:-0}} $TIDEGATE_ATTEMPT" >> $f"#)
+        let line = |keyword: &str| {
+            format!(r#"echo "{keyword} $TIDEGATE_RUN ${{TIDEGATE_ARRAY_INDEX:-0}} $TIDEGATE_ATTEMPT" >> $f"#)
         };
         let file = "f=$TALLY/$TIDEGATE_RUN.${TIDEGATE_ARRAY_INDEX:-0}";
         format!("{file}\n{}\n{}\n{}\n", line("start"), body.trim(), line("end"))
@@ -67,14 +67,14 @@ impl ExecutionTally {
         };
         let mut found = Executions { started: Vec::new(), ended: Vec::new() };
         for line in text.lines() {
-            let words: Vec<&str> = line.split(' ').collect();
-            let [word, of, number, attempt] = words[..] else {
+            let fields: Vec<&str> = line.split(' ').collect();
+            let [keyword, of, number, attempt] = fields[..] else {
                 bail!("unexpected line in {run}.{element}: {line:?}")
             };
             if of != run || number.parse() != Ok(element) {
                 bail!("unexpected line in {run}.{element}: {line:?}");
             }
-            match word {
+            match keyword {
                 "start" => found.started.push(attempt.parse()?),
                 "end" => found.ended.push(attempt.parse()?),
                 _ => bail!("unexpected line in {run}.{element}: {line:?}"),

@@ -25,7 +25,7 @@ impl UnixUser {
         let user = UnixUser { name, limits };
         let mut add = Command::new("useradd");
         add.args(["--create-home", "--shell", "/bin/bash", "--groups", "users", &user.name]);
-        requirements::succeed(&mut add, "")?;
+        requirements::run_checked(&mut add, "")?;
         fs::write(&user.limits, format!("{} - nofile {files}\n", user.name))
             .context("cannot limit the files of a user")?;
         Ok(Some(user))

@@ -24,9 +24,9 @@ fn copy_folder(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-fn says(result: &CommandResult, parts: &[&str]) -> Result<()> {
-    let said = format!("{}{}", result.stdout, result.stderr);
-    ensure!(parts.iter().all(|part| said.contains(part)), "not all of {parts:?} in {result}");
+fn ensure_output(result: &CommandResult, parts: &[&str]) -> Result<()> {
+    let output = format!("{}{}", result.stdout, result.stderr);
+    ensure!(parts.iter().all(|part| output.contains(part)), "not all of {parts:?} in {result}");
     Ok(())
 }
 
@@ -103,7 +103,7 @@ impl Original {
             let backed_up = (|| {
                 let follower = self.replicas.caller(follower).address();
                 let before = wait::until_value("load", || Ok(so_far()), |names| names.len() >= 5)?;
-                says(
+                ensure_output(
                     &self.run(&format!("backup create nightly --server http://{follower}"))?.succeeded()?,
                     &["is a secret"],
                 )?;
@@ -132,7 +132,7 @@ impl Original {
         copy_folder(&self.path("nightly"), &self.path("broken"))?;
         let is_refused = |parts: &[&str]| {
             for line in ["backup inspect broken", "backup restore broken --data never"] {
-                says(&self.run(line)?.ended_with(2)?, parts)?;
+                ensure_output(&self.run(line)?.ended_with(2)?, parts)?;
             }
             ensure!(!self.path("never").exists(), "a refused backup makes no directory");
             Ok(())
@@ -147,7 +147,7 @@ impl Original {
         is_refused(&["damaged", "broken/manifest"])?;
         fs::remove_file(self.path("broken/manifest"))?;
         is_refused(&["no backup", "interrupted"])?;
-        says(&self.run("backup create job")?.ended_with(2)?, &["has other files"])
+        ensure_output(&self.run("backup create job")?.ended_with(2)?, &["has other files"])
     }
 
     fn refuses_another_cluster(&self) -> Result<()> {
@@ -155,12 +155,15 @@ impl Original {
         let nightly = self.path("nightly").display().to_string();
         let theirs =
             other.json(["status"])?["authority"]["fingerprint"].as_str().context("no CA")?.to_owned();
-        says(&other.tidegate(["backup", "create", &nightly])?.ended_with(2)?, &["another cluster", &theirs])?;
+        ensure_output(
+            &other.tidegate(["backup", "create", &nightly])?.ended_with(2)?,
+            &["another cluster", &theirs],
+        )?;
         for options in
             [format!("--data {}", other.data().display()), format!("--data never --fingerprint {theirs}")]
         {
             let refused = self.run(&format!("backup restore nightly {options}"))?.ended_with(2)?;
-            says(&refused, &["another cluster", &theirs])?;
+            ensure_output(&refused, &["another cluster", &theirs])?;
         }
         Ok(())
     }
@@ -177,8 +180,8 @@ impl Original {
             acknowledged.iter().all(|name| names.contains(name.as_str())),
             "{acknowledged:?} in {names:?}"
         );
-        says(&new.tidegate(["run", "logs", "trained"])?, &["emases"])?;
-        says(&new.tidegate(["run", "metrics", "trained", "--csv"])?, &["loss,0,1,0.25"])?;
+        ensure_output(&new.tidegate(["run", "logs", "trained"])?, &["emases"])?;
+        ensure_output(&new.tidegate(["run", "metrics", "trained", "--csv"])?, &["loss,0,1,0.25"])?;
         ensure!(
             new.caller()?.send("GET /get-artifact?run_id=trained&path=a", b"")?.json::<Value>()?
                 == json!([7])
@@ -192,32 +195,32 @@ impl Original {
         ensure!(new.stop()?.success());
         new.restart()?;
         ensure!(new.log().contains("next  no run starts in standby"), "{}", new.log());
-        says(&new.tidegate(["status"])?, &["--take-over"])?;
-        says(&new.tidegate(["run", "explain", "held"])?, &["--take-over"])?;
+        ensure_output(&new.tidegate(["status"])?, &["--take-over"])?;
+        ensure_output(&new.tidegate(["run", "explain", "held"])?, &["--take-over"])?;
         ensure!(new.state("held")? == "Queued" && new.agents()?.is_empty());
         new.tidegate(["backup", "restore", "--take-over"])?.succeeded()?;
         for name in names {
             ensure!(new.wait_for_end_of(name)? == "Completed", "{}", new.run(name)?);
         }
-        says(&new.tidegate(["run", "logs", "held"])?, &["emases"])
+        ensure_output(&new.tidegate(["run", "logs", "held"])?, &["emases"])
     }
 
     fn up_on_one_folder_names_the_way_out(&self, folder: &Path) -> Result<()> {
         let up = || self.replicas.home().command(&tidegate_tests::tidegate_binary().unwrap());
         let arguments = ["up", "--http", "127.0.0.1:0", "--data"];
         let mut waiting = up().args(arguments).arg(folder).spawn()?;
-        let has_begun = |pid: &String| pid.trim() == waiting.id().to_string();
-        wait::until_value("the start", || Ok(fs::read_to_string(folder.join("lock"))?), has_begun)?;
+        let has_started = |pid: &String| pid.trim() == waiting.id().to_string();
+        wait::until_value("the start", || Ok(fs::read_to_string(folder.join("lock"))?), has_started)?;
         rustix::process::kill_process(rustix::process::Pid::from_child(&waiting), Signal::TERM)?;
         ensure!(wait::until("the end", || Ok(waiting.try_wait()?))?.success());
         let refused = CommandResult::run(up().args(arguments).arg(folder))?.ended_with(2)?;
-        says(&refused, &[&format!("tidegate backup restore {} --data", folder.display())])
+        ensure_output(&refused, &[&format!("tidegate backup restore {} --data", folder.display())])
     }
 }
 
 #[test]
 fn a_backup_under_load_and_a_surviving_folder_have_all_that_was_acknowledged() -> Result<()> {
-    let mut original = Original { replicas: Replicas::found(3)? };
+    let mut original = Original { replicas: Replicas::create(3)? };
     original.replicas.start_all()?;
     // This one lacks the files of the first run when it is asked for the backup.
     let follower = (original.replicas.leader()?.at + 1) % 3;
@@ -231,7 +234,7 @@ fn a_backup_under_load_and_a_surviving_folder_have_all_that_was_acknowledged() -
 
     let leader = original.replicas.leader()?.at;
     let survivor = original.replicas.data(leader).to_owned();
-    says(
+    ensure_output(
         &original.run(&format!("backup restore {} --data never", survivor.display()))?.ended_with(2)?,
         &["in use"],
     )?;

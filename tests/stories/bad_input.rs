@@ -12,7 +12,7 @@ mod start;
 pub(crate) const POOL: &str = "{name: small, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}";
 
 /// Checks that the text contains all of these words.
-pub(crate) fn says(text: &str, all: &[&str]) {
-    let missing: Vec<_> = all.iter().filter(|words| !text.contains(**words)).collect();
+pub(crate) fn assert_contains(text: &str, all: &[&str]) {
+    let missing: Vec<_> = all.iter().filter(|part| !text.contains(**part)).collect();
     assert!(missing.is_empty(), "missing {missing:?} in:\n{text}");
 }

@@ -41,7 +41,7 @@ pub(crate) fn job(command: &str, more: &str) -> String {
 }
 
 /// Sends a request with the server's token.
-pub(crate) fn authorized(
+pub(crate) fn send_authorized(
     cluster: &TestCluster,
     line: &str,
     more: &[(&str, &str)],

@@ -21,7 +21,7 @@ fn restart_with(cluster: &mut Replicas, at: usize, edit: impl FnOnce(String) -> 
 
 #[test]
 fn a_controller_that_joined_has_the_configuration_of_the_cluster() -> Result<()> {
-    let mut cluster = Replicas::found(1)?;
+    let mut cluster = Replicas::create(1)?;
     cluster.configure(
         "workers.lost_after = 20\nretention.days = 90\nenvironments.py = { venv = '/nonexistent' }\n\
          sizes = [{ name = 'Big', family = 'own', vcpu = 64, memory_mib = 1024 }]\n",
@@ -37,9 +37,9 @@ fn a_controller_that_joined_has_the_configuration_of_the_cluster() -> Result<()>
     cluster.caller(joined).apply_pool("big", &json!({"size": "Big", "max_instances": 0}))?;
     assert_eq!(cluster.caller(joined).get("/config")?.json::<Value>()?["differences"], json!([]));
 
-    let said = cluster.tidegate(0, &["config", "set", "retention.days", "7"])?.succeeded()?.stdout;
+    let output = cluster.tidegate(0, &["config", "set", "retention.days", "7"])?.succeeded()?.stdout;
     let difference = "the file of c1 has retention.days = 90, but the cluster uses 7";
-    ensure!(said.contains("config set") && said.contains(difference), "{said}");
+    ensure!(output.contains("config set") && output.contains(difference), "{output}");
     assert_eq!(key(&cluster, 0, "retention.days")?, json!([7, "set", null]));
 
     // Of an edited file, only the edit counts.
@@ -86,7 +86,7 @@ fn a_change_reaches_a_node_that_exists_and_a_wrong_one_is_refused() -> Result<()
     cluster.tidegate(["config", "unset", "environments.mine"])?.succeeded()?;
     ensure!(!run(&cluster)?.contains(&venv));
 
-    for (key, value, words) in [
+    for (key, value, expected) in [
         ("workers.lost_after", "1", "from 3 to"),
         ("retention.days", "-1", "whole number"),
         ("retention.outputs_days", "91", "after 90 days"),
@@ -95,8 +95,8 @@ fn a_change_reaches_a_node_that_exists_and_a_wrong_one_is_refused() -> Result<()
         ("sizes.x", "{ vcpu = 2 }", "family"),
         ("webhooks.allow", "['*.example']", "stand in each controller's file"),
     ] {
-        let said = cluster.tidegate(["config", "set", key, value])?.ended_with(3)?.stderr;
-        ensure!(said.contains(words), "{key}: {said}");
+        let output = cluster.tidegate(["config", "set", key, value])?.ended_with(3)?.stderr;
+        ensure!(output.contains(expected), "{key}: {output}");
     }
 
     // The first client after a restart sees an edit.

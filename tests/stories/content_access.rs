@@ -24,8 +24,8 @@ fn outputs_are_read_through_their_workspace_also_after_a_restart() -> Result<()>
         for (token, status) in [(&bob, 404), (&ann, 200)] {
             let host = cluster.address().to_string();
             let bearer = format!("Bearer {token}");
-            let answer = cluster.request(&line, &[("Host", &host), ("Authorization", &bearer)], b"")?;
-            ensure!(answer.status == status, "{answer:?}");
+            let response = cluster.request(&line, &[("Host", &host), ("Authorization", &bearer)], b"")?;
+            ensure!(response.status == status, "{response:?}");
         }
     }
     cluster.tidegate(["--token", &ann, "run", "download", "r"])?.succeeded()?;

@@ -14,23 +14,23 @@ use tidegate_tests::{CommandResult, TestCluster};
 pub(crate) const OWN: &str = "azureml://datastores/workspaceblobstore/paths";
 
 /// Runs `tidegate` with the words of a line in the home folder.
-pub(crate) fn typed(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
+pub(crate) fn run_line(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
     CommandResult::run(cluster.command().current_dir(cluster.home().path()).args(line.split(' ')))
 }
 
-pub(crate) fn printed(cluster: &TestCluster, line: &str) -> Result<String> {
-    Ok(typed(cluster, line)?.succeeded()?.stdout)
+pub(crate) fn run_stdout(cluster: &TestCluster, line: &str) -> Result<String> {
+    Ok(run_line(cluster, line)?.succeeded()?.stdout)
 }
 
-fn refused(cluster: &TestCluster, line: &str, words: &str) -> Result<()> {
-    let said = typed(cluster, line)?;
-    assert!(said.stderr.contains(words), "{line}: {said}");
-    assert!(said.succeeded().is_err(), "{line}");
+fn assert_refused(cluster: &TestCluster, line: &str, expected: &str) -> Result<()> {
+    let output = run_line(cluster, line)?;
+    assert!(output.stderr.contains(expected), "{line}: {output}");
+    assert!(output.succeeded().is_err(), "{line}");
     Ok(())
 }
 
 /// Starts a server with this configuration, in which `FOLDER` stands for the returned directory.
-pub(crate) fn configured(config: &str) -> Result<(TestCluster, TempDir)> {
+pub(crate) fn start_with_config(config: &str) -> Result<(TestCluster, TempDir)> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("server.toml");
     fs::write(&file, config.replace("FOLDER", &folder.path().display().to_string()))?;
@@ -42,47 +42,47 @@ fn a_run_keeps_the_version_that_was_the_latest_at_its_submission() -> Result<()>
     let cluster = TestCluster::up()?;
     let home = cluster.home();
     home.write("job.yml", "command: cat ${{inputs.d}}/a\ninputs: {d: {path: 'azureml:set@latest'}}\n")?;
-    refused(&cluster, "submit job.yml", "no data set")?;
+    assert_refused(&cluster, "submit job.yml", "no data set")?;
     home.write("set/a", "one")?;
     assert_eq!(
-        [printed(&cluster, "data register set set")?, printed(&cluster, "data register set set")?],
+        [run_stdout(&cluster, "data register set set")?, run_stdout(&cluster, "data register set set")?],
         ["set:1\n"; 2]
     );
-    printed(&cluster, "submit job.yml --name first --hold")?;
+    run_stdout(&cluster, "submit job.yml --name first --hold")?;
     home.write("set/a", "two")?;
     home.write("set.yml", "{name: set, type: uri_folder, path: set}")?;
-    assert_eq!(printed(&cluster, "apply set.yml")?, "data set:2 created\n");
-    assert_eq!(printed(&cluster, "apply set.yml")?, "data set:2 unchanged\n");
-    printed(&cluster, "submit job.yml --name first --hold")?;
-    assert_eq!(printed(&cluster, "submit job.yml --name second --stream")?, "two");
+    assert_eq!(run_stdout(&cluster, "apply set.yml")?, "data set:2 created\n");
+    assert_eq!(run_stdout(&cluster, "apply set.yml")?, "data set:2 unchanged\n");
+    run_stdout(&cluster, "submit job.yml --name first --hold")?;
+    assert_eq!(run_stdout(&cluster, "submit job.yml --name second --stream")?, "two");
     assert_eq!(
-        printed(&cluster, "submit --like second --name other --input d=azureml:set:1 --stream")?,
+        run_stdout(&cluster, "submit --like second --name other --input d=azureml:set:1 --stream")?,
         "one"
     );
     home.write("set/b", "")?;
-    assert_eq!(printed(&cluster, "submit --like second --name local --input d=set --stream")?, "two");
-    assert!(printed(&cluster, "data show set:1")?.ends_with("# used by other, first\n"));
-    assert!(printed(&cluster, "data show set")?.ends_with("# used by second\n"));
-    assert!(printed(&cluster, "run show first")?.contains("d = set:1"));
-    printed(&cluster, "data delete set:1")?;
-    printed(&cluster, "run release first")?;
-    assert_eq!(printed(&cluster, "run logs first --follow")?, "one");
+    assert_eq!(run_stdout(&cluster, "submit --like second --name local --input d=set --stream")?, "two");
+    assert!(run_stdout(&cluster, "data show set:1")?.ends_with("# used by other, first\n"));
+    assert!(run_stdout(&cluster, "data show set")?.ends_with("# used by second\n"));
+    assert!(run_stdout(&cluster, "run show first")?.contains("d = set:1"));
+    run_stdout(&cluster, "data delete set:1")?;
+    run_stdout(&cluster, "run release first")?;
+    assert_eq!(run_stdout(&cluster, "run logs first --follow")?, "one");
 
-    printed(&cluster, "data register file set/a")?;
-    refused(
+    run_stdout(&cluster, "data register file set/a")?;
+    assert_refused(
         &cluster,
         "submit job.yml --input d=azureml:file:1 --set inputs.d.type=mltable",
         "this is a file",
     )?;
     assert_eq!(
-        printed(
+        run_stdout(
             &cluster,
             "submit job.yml --input d=azureml:file:1 --set command=cat<${{inputs.d}} --stream"
         )?,
         "two"
     );
-    refused(&cluster, "data register table set --type mltable", "no file `MLTable`")?;
-    refused(&cluster, "data register table set --type uri_file", "needs the type `uri_folder`")
+    assert_refused(&cluster, "data register table set --type mltable", "no file `MLTable`")?;
+    assert_refused(&cluster, "data register table set --type uri_file", "needs the type `uri_folder`")
 }
 
 #[test]
@@ -91,12 +91,12 @@ fn files_are_copied_into_the_own_datastore_and_out_of_it() -> Result<()> {
     let home = cluster.home();
     home.write("up/deep/a", "a")?;
     home.write("b", "b")?;
-    assert!(printed(&cluster, "datastore list")?.contains("workspaceblobstore"));
-    printed(&cluster, &format!("data cp up {OWN}/x"))?;
+    assert!(run_stdout(&cluster, "datastore list")?.contains("workspaceblobstore"));
+    run_stdout(&cluster, &format!("data cp up {OWN}/x"))?;
     std::thread::scope(|scope| {
         let cluster = &cluster;
         let copies = ["x/", "x/c", "x/d", "xy"]
-            .map(|to| scope.spawn(move || printed(cluster, &format!("data cp b {OWN}/{to}"))));
+            .map(|to| scope.spawn(move || run_stdout(cluster, &format!("data cp b {OWN}/{to}"))));
         copies.into_iter().try_for_each(|copy| copy.join().unwrap().map(drop))
     })?;
     let names = |path: &str| -> Result<Vec<Value>> {
@@ -104,19 +104,19 @@ fn files_are_copied_into_the_own_datastore_and_out_of_it() -> Result<()> {
         Ok(listing["items"].as_array().into_iter().flatten().map(|file| file["path"].clone()).collect())
     };
     assert_eq!(names("workspaceblobstore/x")?, ["b", "c", "d", "deep", "deep/a"]);
-    printed(&cluster, &format!("data register x {OWN}/x"))?;
-    refused(&cluster, &format!("data cp b {OWN}/x/deep"), "a file and a directory of one name")?;
-    refused(&cluster, &format!("data cp b {OWN}/x/../b"), "`..`")?;
-    refused(&cluster, "data ls workspaceblobstore/z", "has no file at `z`")?;
-    refused(&cluster, "datastore delete workspaceblobstore", "part of every workspace")?;
+    run_stdout(&cluster, &format!("data register x {OWN}/x"))?;
+    assert_refused(&cluster, &format!("data cp b {OWN}/x/deep"), "a file and a directory of one name")?;
+    assert_refused(&cluster, &format!("data cp b {OWN}/x/../b"), "`..`")?;
+    assert_refused(&cluster, "data ls workspaceblobstore/z", "has no file at `z`")?;
+    assert_refused(&cluster, "datastore delete workspaceblobstore", "part of every workspace")?;
     assert_eq!(cluster.json(["data", "ls", "workspaceblobstore", "--workspace", "other"])?["total"], 0);
-    printed(&cluster, "data rm workspaceblobstore/x")?;
+    run_stdout(&cluster, "data rm workspaceblobstore/x")?;
     assert_eq!(names("workspaceblobstore")?, ["xy"]);
-    printed(&cluster, "data cp azureml:x:1 down")?;
-    printed(&cluster, &format!("data cp {OWN}/xy down/renamed"))?;
+    run_stdout(&cluster, "data cp azureml:x:1 down")?;
+    run_stdout(&cluster, &format!("data cp {OWN}/xy down/renamed"))?;
     let read = |path| fs::read_to_string(home.path().join(path));
     assert_eq!([read("down/deep/a")?, read("down/renamed")?], ["a", "b"]);
-    refused(&cluster, &format!("data cp {OWN}/xy down/deep/a"), "exists already")
+    assert_refused(&cluster, &format!("data cp {OWN}/xy down/deep/a"), "exists already")
 }
 
 const RULES: &str = "[[datastores.allow]]\nworkspaces = ['default']\nhosts = ['127.0.0.1:1']\nfolders = ['FOLDER/files']\n\
@@ -125,7 +125,7 @@ const RULES: &str = "[[datastores.allow]]\nworkspaces = ['default']\nhosts = ['1
 /// The runs are held, so nothing is dialled.
 #[test]
 fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()> {
-    let (cluster, folder) = configured(RULES)?;
+    let (cluster, folder) = start_with_config(RULES)?;
     let home = cluster.home();
     let files = folder.path().join("files");
     let bucket = "{name: lab, type: s3, bucket: b, prefix: p, endpoint: 'http://127.0.0.1:1', \
@@ -139,8 +139,8 @@ fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()
         "{{name: j, command: 'true', compute: near, inputs: {{d: {{path: 's3://b/p/q'}}}}, tidegate: {{hold: true, {forged}}}}}"
     );
     home.write("all/job.yml", job)?;
-    printed(&cluster, "apply all")?;
-    assert!(printed(&cluster, "apply all")?.lines().all(|line| line.ends_with(" unchanged")));
+    run_stdout(&cluster, "apply all")?;
+    assert!(run_stdout(&cluster, "apply all")?.lines().all(|line| line.ends_with(" unchanged")));
     let data = cluster.run("j")?["job"]["tidegate"]["data"].take();
     assert_eq!(data["allowed"], json!({"hosts": ["127.0.0.1:1"], "folders": [files]}));
     let input = &data["inputs"]["d"];
@@ -150,7 +150,7 @@ fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()
         json!(["p/q", "datastore.lab.secret_access_key", ["m", "s"]])
     );
     for line in ["datastore show lab", "datastore list -o json", "run show j -o json", "audit"] {
-        assert!(!printed(&cluster, line)?.contains("sesame"), "{line}");
+        assert!(!run_stdout(&cluster, line)?.contains("sesame"), "{line}");
     }
     let plain =
         json!({"definition": {"type": "gcs", "bucket": "b", "credentials": {"service_account": "sesame"}}});
@@ -162,7 +162,7 @@ fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()
 
     home.write("job.yml", "{command: 'true', tidegate: {hold: true}}")?;
     home.write("other.yml", format!("{{name: other, type: folder, path: {}2}}", files.display()))?;
-    for (line, words) in [
+    for (line, expected) in [
         ("submit job.yml --input d=http://127.0.0.1:2/x", "`hosts = [\"127.0.0.1\"]`"),
         ("submit job.yml --input d=azureml://datastores/lap/paths/x", "did you mean `lab`?"),
         ("submit job.yml --input d=azureml://datastores/disk/paths/../server.toml", "`..`"),
@@ -171,42 +171,42 @@ fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()
         ("datastore apply all/lab.yml --workspace other", "workspace other may not use"),
         ("data rm lab/x", "deletes no file"),
     ] {
-        refused(&cluster, line, words)?;
+        assert_refused(&cluster, line, expected)?;
     }
-    let deleted = typed(&cluster, "secret delete datastore.lab.access_key_id")?.succeeded()?;
+    let deleted = run_line(&cluster, "secret delete datastore.lab.access_key_id")?.succeeded()?;
     assert!(deleted.stderr.contains("datastore lab cannot be used"), "{deleted}");
-    refused(&cluster, "submit job.yml --input d=s3://b/p/q", "tidegate secret set")
+    assert_refused(&cluster, "submit job.yml --input d=s3://b/p/q", "tidegate secret set")
 }
 
 #[test]
 fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Result<()> {
-    let (cluster, folder) = configured(RULES)?;
+    let (cluster, folder) = start_with_config(RULES)?;
     let home = cluster.home();
     let files = folder.path().join("files");
     let disk = "azureml://datastores/disk/paths";
     fs::create_dir(&files)?;
     home.write("disk.yml", format!("{{name: disk, type: folder, path: {}}}", files.display()))?;
     home.write("up/deep/a", "one")?;
-    printed(&cluster, "datastore apply disk.yml")?;
-    printed(&cluster, &format!("data cp up {disk}/set"))?;
-    assert_eq!(printed(&cluster, &format!("data cp {disk}/set/deep/a -"))?, "one");
+    run_stdout(&cluster, "datastore apply disk.yml")?;
+    run_stdout(&cluster, &format!("data cp up {disk}/set"))?;
+    assert_eq!(run_stdout(&cluster, &format!("data cp {disk}/set/deep/a -"))?, "one");
     let register = format!("data register set {disk}/set");
-    assert_eq!([printed(&cluster, &register)?, printed(&cluster, &register)?], ["set:1\n"; 2]);
+    assert_eq!([run_stdout(&cluster, &register)?, run_stdout(&cluster, &register)?], ["set:1\n"; 2]);
     fs::write(files.join("set/b"), "two")?;
-    assert_eq!(printed(&cluster, &register)?, "set:2\n");
-    refused(&cluster, &format!("{register}s"), "nothing is there")?;
+    assert_eq!(run_stdout(&cluster, &register)?, "set:2\n");
+    assert_refused(&cluster, &format!("{register}s"), "nothing is there")?;
     for (line, has_changed) in [("data cp azureml:set:1 old", true), ("data cp azureml:set:2 down", false)] {
-        assert_eq!(typed(&cluster, line)?.succeeded()?.stderr.contains("have changed since"), has_changed);
+        assert_eq!(run_line(&cluster, line)?.succeeded()?.stderr.contains("have changed since"), has_changed);
     }
     assert_eq!(fs::read_to_string(home.path().join("down/deep/a"))?, "one");
     std::os::unix::fs::symlink(folder.path(), files.join("out"))?;
-    refused(&cluster, &format!("data cp {disk}/out/server.toml -"), "is in no directory that")?;
-    let deleted = typed(&cluster, "data delete set:1 set:9 set:2 -o json")?.ended_with(3)?;
+    assert_refused(&cluster, &format!("data cp {disk}/out/server.toml -"), "is in no directory that")?;
+    let deleted = run_line(&cluster, "data delete set:1 set:9 set:2 -o json")?.ended_with(3)?;
     assert_eq!(serde_json::from_str::<Value>(&deleted.stdout)?, json!({"deleted": ["set:1", "set:2"]}));
     let step = json!({"command": "sleep 600", "inputs": {"d": {"path": format!("{disk}/set")}}});
     home.write("open.yml", json!({"jobs": {"a": step}}).to_string())?;
-    printed(&cluster, "submit open.yml --name open")?;
-    let deleted = typed(&cluster, "datastore delete disk")?.succeeded()?;
+    run_stdout(&cluster, "submit open.yml --name open")?;
+    let deleted = run_line(&cluster, "datastore delete disk")?.succeeded()?;
     assert!(deleted.stderr.contains("run open names datastore disk"), "{deleted}");
     assert!(files.join("set/b").exists());
     Ok(())
@@ -214,12 +214,12 @@ fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Resul
 
 #[test]
 fn steps_hand_an_output_on_through_a_datastore() -> Result<()> {
-    let (cluster, folder) = configured(RULES)?;
+    let (cluster, folder) = start_with_config(RULES)?;
     let home = cluster.home();
     let files = folder.path().join("files");
     fs::create_dir(&files)?;
     home.write("disk.yml", format!("{{name: disk, type: folder, path: {}}}", files.display()))?;
-    printed(&cluster, "datastore apply disk.yml")?;
+    run_stdout(&cluster, "datastore apply disk.yml")?;
     let pipeline = "jobs:
   a:
     command: echo made > ${{outputs.o}}/f
@@ -227,17 +227,20 @@ fn steps_hand_an_output_on_through_a_datastore() -> Result<()> {
   b: {command: 'cat ${{inputs.o}}/f', inputs: {o: '${{parent.jobs.a.outputs.o}}'}}
 ";
     home.write("p.yml", pipeline)?;
-    printed(&cluster, "submit p.yml --name p --wait")?;
-    assert_eq!([printed(&cluster, "run logs p-b")?, fs::read_to_string(files.join("p-a/f"))?], ["made\n"; 2]);
+    run_stdout(&cluster, "submit p.yml --name p --wait")?;
+    assert_eq!(
+        [run_stdout(&cluster, "run logs p-b")?, fs::read_to_string(files.join("p-a/f"))?],
+        ["made\n"; 2]
+    );
     let made = cluster.json(["data", "show", "made"])?["definition"].take();
     assert_eq!([&made["path"], &made["origin"]["run"]], ["azureml://datastores/disk/paths/p-a", "p-a"]);
     home.write("job.yml", "command: cat $AZURE_ML_INPUT_d/f")?;
     assert_eq!(
-        printed(&cluster, "submit job.yml --stream --input d=azureml://jobs/p-a/outputs/o")?,
+        run_stdout(&cluster, "submit job.yml --stream --input d=azureml://jobs/p-a/outputs/o")?,
         "made\n"
     );
     let again = "submit p.yml --dry-run --set jobs.a.outputs.o.path=azureml://datastores/disk/paths/p-a";
-    assert!(printed(&cluster, again)?.contains("it writes its output `o` to a datastore"));
+    assert!(run_stdout(&cluster, again)?.contains("it writes its output `o` to a datastore"));
     each_trial_has_its_own_folder(&cluster, &files)
 }
 
@@ -273,31 +276,31 @@ jobs:
     let disk = "azureml://datastores/disk/paths";
     cluster.home().write("s.yml", pipeline)?;
     let remote_model = format!("submit s.yml --set jobs.t.outputs.model.path={disk}/m");
-    refused(cluster, &remote_model, "remove `path` or `name`")?;
-    printed(cluster, "submit s.yml --name s --wait")?;
-    assert_eq!(printed(cluster, "run logs s-use")?, "1\n1\n1\n");
-    assert_eq!(printed(cluster, "data cp azureml://jobs/s/outputs/all/paths/f -")?, "1\n");
+    assert_refused(cluster, &remote_model, "remove `path` or `name`")?;
+    run_stdout(cluster, "submit s.yml --name s --wait")?;
+    assert_eq!(run_stdout(cluster, "run logs s-use")?, "1\n1\n1\n");
+    assert_eq!(run_stdout(cluster, "data cp azureml://jobs/s/outputs/all/paths/f -")?, "1\n");
     for line in ["run download s", "run download s-t", "run best s-t"] {
-        let said = typed(cluster, line)?.succeeded()?;
-        assert!(said.stderr.contains("tidegate data cp azureml://jobs/s"), "{said}");
+        let output = run_line(cluster, line)?.succeeded()?;
+        assert!(output.stderr.contains("tidegate data cp azureml://jobs/s"), "{output}");
     }
     let best = format!("{disk}/all/s-t-1");
     for path in ["azureml://jobs/s/outputs/all", best.as_str()] {
-        refused(cluster, &format!("model register direct {path}"), &format!("data cp {best}"))?;
+        assert_refused(cluster, &format!("model register direct {path}"), &format!("data cp {best}"))?;
     }
     for file in ["s-t-2/f", "fixed/s-t-2/f", "one/s-t-2/f.txt"] {
         assert_eq!(fs::read_to_string(files.join(file))?, "2\n");
     }
-    assert_eq!(printed(cluster, &format!("data cp {OWN}/own/s-t-1/f -"))?, "1\n");
+    assert_eq!(run_stdout(cluster, &format!("data cp {OWN}/own/s-t-1/f -"))?, "1\n");
     assert_eq!(cluster.json(["data", "show", "best"])?["definition"]["path"], format!("{disk}/s-t-1"));
     let lineage = cluster.json(["model", "show", "m"])?["definition"]["lineage"].take();
     assert_eq!([&lineage["run"], &lineage["inputs"]["k"]], [&json!("s-t-1"), &json!(1)]);
-    for (run, words) in [("s", "run s-t-3 below a step failed"), ("s-t", "paths/fixed/s-t-1")] {
+    for (run, expected) in [("s", "run s-t-3 below a step failed"), ("s-t", "paths/fixed/s-t-1")] {
         let result = cluster.json(["run", "show", run])?["result"].to_string();
-        assert!(result.contains(words), "{result}");
+        assert!(result.contains(expected), "{result}");
     }
     for run in ["s", "s-t", "s-t-3"] {
-        refused(cluster, &format!("run retry {run}"), "submit the file of s again")?;
+        assert_refused(cluster, &format!("run retry {run}"), "submit the file of s again")?;
     }
     Ok(())
 }

@@ -74,8 +74,8 @@ fn read(page: &str) -> Result<String> {
 fn run(page: &str) -> Result<()> {
     let text = read(page)?;
     if text.contains("\n<!-- on ") {
-        let Some(said) = on_machines::run(page, &text)? else { return Ok(()) };
-        return check_output(&text, &said)
+        let Some(output) = on_machines::run(page, &text)? else { return Ok(()) };
+        return check_output(&text, &output)
             .with_context(|| format!("{page} shows what its commands do not print"));
     }
     follow(&TestCluster::up()?, page, &text)
@@ -94,17 +94,17 @@ fn follow(cluster: &TestCluster, page: &str, text: &str) -> Result<()> {
     let program = tidegate_binary()?;
     let programs = program.parent().context("a program is in a directory")?;
     let path = format!("{}:{}", programs.display(), std::env::var("PATH")?);
-    let said = folder.join("said");
-    let file = File::create(&said)?;
+    let output_path = folder.join("said");
+    let file = File::create(&output_path)?;
     let mut bash = cluster.home().command("bash".as_ref());
     bash.current_dir(folder).env("HOME", folder).env("PATH", path).env("PAGE", page);
     let ended = bash.arg("page.sh").stdout(file.try_clone()?).stderr(file).status()?;
-    let said = fs::read_to_string(&said)?;
+    let output = fs::read_to_string(&output_path)?;
     if !ended.success() {
-        let last = said.rfind("\n+ ").unwrap_or_default();
-        bail!("a command of {page} fails:\n{}", said[last..].trim());
+        let last = output.rfind("\n+ ").unwrap_or_default();
+        bail!("a command of {page} fails:\n{}", output[last..].trim());
     }
-    check_output(text, &said).with_context(|| format!("{page} shows what its commands do not print"))
+    check_output(text, &output).with_context(|| format!("{page} shows what its commands do not print"))
 }
 
 #[test]
@@ -150,14 +150,14 @@ fn pages_with_commands(directory: &str) -> Result<Vec<String>> {
 }
 
 /// Compares the blocks of `output` with what the commands have said.
-fn check_output(page: &str, said: &str) -> Result<()> {
-    let mut printed = said.lines();
+fn check_output(page: &str, output: &str) -> Result<()> {
+    let mut printed = output.lines();
     let mut is_output = false;
     for (at, line) in page.lines().enumerate() {
         if line.starts_with("```") {
             is_output = line == "```output";
         } else if is_output && !printed.any(|printed| printed == line) {
-            bail!("line {}: {line}\nThe commands have printed:\n{said}", at + 1);
+            bail!("line {}: {line}\nThe commands have printed:\n{output}", at + 1);
         }
     }
     Ok(())

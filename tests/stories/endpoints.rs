@@ -8,7 +8,7 @@ mod rig;
 mod servers;
 
 use anyhow::Result;
-use rig::{EndpointCaller, deployment, served};
+use rig::{EndpointCaller, deploy, deployment};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read};
 use std::process::Command;
@@ -18,21 +18,21 @@ use tidegate_tests::{CommandResult, TestCluster, wait};
 fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()> {
     let cluster = TestCluster::up()?;
     let home = cluster.home();
-    let said = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
+    let run = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
     let script = "import os\ndef init(): pass\ndef run(text): return open(os.environ['AZUREML_MODEL_DIR'] + '/w.txt').read()";
     let register =
-        |text| said(&format!("model register m {} --alias best", home.write("w.txt", text)?.display()));
+        |text| run(&format!("model register m {} --alias best", home.write("w.txt", text)?.display()));
     register("one")?;
     cluster
         .tidegate(["submit", &cluster.job("command: 'false'")?, "--name", "own", "--wait"])?
         .ended_with(1)?;
     let deploy =
         format!("deploy m@best --idle-time 1s --script {}", home.write("src/score.py", script)?.display());
-    let curl = said(&deploy)?.stdout;
-    let ask = |line: &str| {
+    let curl = run(&deploy)?.stdout;
+    let request = |line: &str| {
         CommandResult::run(Command::new("bash").args(["-c", &format!("{} -s --noproxy '*'", line.trim())]))
     };
-    assert_eq!(ask(&curl)?.stdout.trim(), "\"one\"");
+    assert_eq!(request(&curl)?.stdout.trim(), "\"one\"");
 
     let shown = || Ok(cluster.json(["endpoint", "show", "m"])?["deployments"][0].take());
     let idle = wait::until_value("the instance to stop", shown, |status| {
@@ -40,23 +40,23 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     })?;
     assert_eq!((&idle["state"], &idle["model"]), (&json!("Idle"), &json!("m:1")));
     assert_eq!(cluster.state(idle["last_run"].as_str().unwrap_or_default())?, "Completed");
-    let wrong = ask(&curl.replace("tgk_", "tgk_0"))?.stdout;
+    let wrong = request(&curl.replace("tgk_", "tgk_0"))?.stdout;
     assert!(wrong.contains("the key is wrong") && shown()?["instances"] == json!([]), "{wrong}");
     // The alias moves, and a later instance still has the model that was deployed.
     register("two")?;
-    assert_eq!(ask(&curl)?.stdout.trim(), "\"one\"");
-    assert!(said("endpoint logs m")?.stderr.contains("the instance is ready"));
+    assert_eq!(request(&curl)?.stdout.trim(), "\"one\"");
+    assert!(run("endpoint logs m")?.stderr.contains("the instance is ready"));
 
     assert!(cluster.tidegate(["deploy", "m", "--script", "lost.py"])?.stderr.contains("no file lost.py"));
-    let again = said(&format!("{deploy} --in-place --wait"))?.stdout;
-    assert!(said("deployment show m.default")?.stdout.contains("traffic   100%"));
-    assert!(said("deployment show m.default -o yaml")?.stdout.contains("max_surge: 0"));
-    assert_eq!([ask(&curl)?.stdout.trim(), ask(&again)?.stdout.trim()], ["\"two\""; 2]);
+    let again = run(&format!("{deploy} --in-place --wait"))?.stdout;
+    assert!(run("deployment show m.default")?.stdout.contains("traffic   100%"));
+    assert!(run("deployment show m.default -o yaml")?.stdout.contains("max_surge: 0"));
+    assert_eq!([request(&curl)?.stdout.trim(), request(&again)?.stdout.trim()], ["\"two\""; 2]);
     let id = curl.split("tgk_").nth(1).and_then(|rest| rest.split('_').next()).unwrap_or_default();
-    said(&format!("endpoint revoke m {id}"))?;
-    assert!(ask(&curl)?.stdout.contains("revoked"));
-    assert_eq!(said("endpoint invoke m --data {}")?.stdout.trim(), "\"two\"");
-    assert_eq!(ask(&again.replace("/score", "/invocations"))?.stdout.trim(), "\"two\"");
+    run(&format!("endpoint revoke m {id}"))?;
+    assert!(request(&curl)?.stdout.contains("revoked"));
+    assert_eq!(run("endpoint invoke m --data {}")?.stdout.trim(), "\"two\"");
+    assert_eq!(request(&again.replace("/score", "/invocations"))?.stdout.trim(), "\"two\"");
     let metrics = cluster.caller()?.send("GET /metrics", b"")?.body;
     for line in [
         "deployment=\"default\",status=\"200\"} 6",
@@ -65,10 +65,10 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     ] {
         assert!(metrics.contains(line), "{line}: {metrics}");
     }
-    assert!(said("run explain last")?.stderr.contains("`tidegate logs own`"), "an instance is not `last`");
-    assert!(said("deployment list")?.stdout.contains("m:2"));
+    assert!(run("run explain last")?.stderr.contains("`tidegate logs own`"), "an instance is not `last`");
+    assert!(run("deployment list")?.stdout.contains("m:2"));
     assert_eq!(cluster.json(["deployment", "list"])?["items"][0]["endpoint"], "m");
-    assert!(said("model delete m@best")?.stderr.contains("endpoint m still has a deployment of it"));
+    assert!(run("model delete m@best")?.stderr.contains("endpoint m still has a deployment of it"));
     assert_eq!(cluster.json(["endpoint", "delete", "m", "-y"])?, json!({"deleted": ["m"]}));
     let left = || Ok(cluster.caller()?.get("/deployments")?.json::<Value>()?["items"].take());
     wait::until_value("all to be gone", left, |all| *all == json!([]))?;
@@ -80,11 +80,11 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
 fn faults_get_a_clear_answer_and_the_old_version_serves_on() -> Result<()> {
     let cluster = TestCluster::up()?;
     let limits = "request_settings: {request_timeout_ms: 60000}\ntidegate: {max_queue: 1, max_body: 1Ki}";
-    let caller = served(&cluster, limits)?;
+    let caller = deploy(&cluster, limits)?;
     let apply = |name, colour, more| {
         cluster.tidegate(["deployment", "apply", &deployment(cluster.home(), name, colour, more)?])
     };
-    let first = caller.ask(json!({}))?;
+    let first = caller.call(json!({}))?;
     assert_eq!((first.status, &first.deployment[..], &first.body["colour"]), (200, "blue", &json!("blue")));
     assert_eq!(first.body["authorization"], Value::Null, "the model must not see the key");
 
@@ -101,18 +101,18 @@ fn faults_get_a_clear_answer_and_the_old_version_serves_on() -> Result<()> {
     // Applying the endpoint and the working version again changes neither keys, traffic nor instances.
     cluster.tidegate(["endpoint", "apply", &cluster.job("{name: e, description: again}")?])?.succeeded()?;
     apply("blue", "blue", limits)?.succeeded()?;
-    assert_eq!(caller.ask(json!({}))?.body["pid"], first.body["pid"]);
+    assert_eq!(caller.call(json!({}))?.body["pid"], first.body["pid"]);
 
-    let large = caller.ask(json!("x".repeat(2000)))?;
+    let large = caller.call(json!("x".repeat(2000)))?;
     assert!(large.status == 413 && large.body.to_string().contains("1024 bytes"), "{large:?}");
     let gate = cluster.home().path().join("gate");
     let shown = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][0].take());
     std::thread::scope(|scope| {
-        let held = [(); 2].map(|()| scope.spawn(|| caller.ask(json!({"until": gate}))));
+        let held = [(); 2].map(|()| scope.spawn(|| caller.call(json!({"until": gate}))));
         let full = wait::until_value("one to wait", shown, |status| {
             status["waiting"] == 1 && status["instances"][0]["open_requests"] == 2
         });
-        let refused = full.and_then(|_| caller.ask(json!({})));
+        let refused = full.and_then(|_| caller.call(json!({})));
         std::fs::write(&gate, "")?;
         let refused = refused?;
         assert!(refused.status == 429 && refused.body.to_string().contains("full queue"), "{refused:?}");
@@ -123,22 +123,28 @@ fn faults_get_a_clear_answer_and_the_old_version_serves_on() -> Result<()> {
     })?;
 
     let reader = cluster.tidegate(["user", "create", "ann", "--role", "reader"])?.succeeded()?.stdout;
-    assert_eq!(EndpointCaller::new(cluster.address(), reader.trim()).ask(json!({}))?.status, 403);
+    assert_eq!(EndpointCaller::new(cluster.address(), reader.trim()).call(json!({}))?.status, 403);
     Ok(())
 }
 
 #[test]
 fn a_late_request_keeps_its_slot_and_is_not_repeated() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let caller = served(&cluster, "request_settings: {request_timeout_ms: 1000, max_queue_wait_ms: 200}")?;
+    let caller = deploy(&cluster, "request_settings: {request_timeout_ms: 1000, max_queue_wait_ms: 200}")?;
     let gate = cluster.home().path().join("gate");
     // On a busy machine even a free slot may take longer than the wait allows.
-    let late =
-        wait::until_value("a slot", || caller.ask(json!({"until": gate})), |answer| answer.status != 429)?;
-    assert_eq!([late.status, caller.ask(json!({}))?.status], [504, 429]);
+    let late = wait::until_value(
+        "a slot",
+        || caller.call(json!({"until": gate})),
+        |response| response.status != 429,
+    )?;
+    assert_eq!([late.status, caller.call(json!({}))?.status], [504, 429]);
     std::fs::write(&gate, "")?;
-    let next =
-        wait::until_value("the slot to be free", || caller.ask(json!({})), |answer| answer.status != 429)?;
+    let next = wait::until_value(
+        "the slot to be free",
+        || caller.call(json!({})),
+        |response| response.status != 429,
+    )?;
     assert_eq!(next.body["calls"], 2);
     Ok(())
 }
@@ -148,7 +154,7 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
     let cluster = TestCluster::up()?;
     let collect = "data_collector: {collections: {request: {enabled: true}, response: {enabled: true}}}\n\
         request_settings: {request_timeout_ms: 60000}\ntidegate: {collect_every: 1s}";
-    let caller = served(&cluster, collect)?;
+    let caller = deploy(&cluster, collect)?;
     let gate = cluster.home().path().join("gate");
     let mut lines = BufReader::new(caller.send(&json!({"stream": gate}))?.into_body().into_reader());
     let mut text = String::new();
@@ -172,7 +178,7 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
         );
     }
     cluster.tidegate(["endpoint", "traffic", "e", "--mirror", "green=100"])?.succeeded()?;
-    assert_eq!(caller.ask(json!({"row": 7}))?.body["colour"], "blue");
+    assert_eq!(caller.call(json!({"row": 7}))?.body["colour"], "blue");
     let copies = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][1]["requests"].take());
     wait::until_value("the copy to be answered", copies, |count| count == 1)?;
     let body = format!("@{}", cluster.home().write("body.json", "{}")?.display());
@@ -195,7 +201,7 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
 #[test]
 fn instances_follow_the_load() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let caller = served(
+    let caller = deploy(
         &cluster,
         "scale_settings: {min_instances: 1, max_instances: 2}\n\
         request_settings: {request_timeout_ms: 60000}\ntidegate: {idle_time: 1s}",
@@ -203,10 +209,10 @@ fn instances_follow_the_load() -> Result<()> {
     let gate = cluster.home().path().join("gate");
     let shown = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][0]["instances"].take());
     std::thread::scope(|scope| {
-        let held = scope.spawn(|| caller.ask(json!({"until": gate})));
+        let held = scope.spawn(|| caller.call(json!({"until": gate})));
         // It first waits for the busy instance, and is taken by the new one.
         let second = wait::until_value("a busy instance", shown, |all| all[0]["open_requests"] == 1)
-            .and_then(|_| caller.ask(json!({})));
+            .and_then(|_| caller.call(json!({})));
         std::fs::write(&gate, "")?;
         assert_ne!(second?.body["pid"], held.join().unwrap()?.body["pid"]);
         wait::until_value("one instance to stop", shown, |all| all.get(1).is_none()).map(drop)

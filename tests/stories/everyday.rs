@@ -56,13 +56,13 @@ fn submit_312_runs(cluster: &TestCluster) -> Result<()> {
         let name = |number| format!("check-{result}-{number}");
         runs.extend((0..count).map(|number| json!({"name": name(number), "job": job})));
     }
-    let answer = cluster.caller()?.post("/runs:batch", &json!({ "runs": runs }))?;
-    ensure!(answer.status == 200 && !answer.body.contains("\"problem\""), "{answer:?}");
+    let response = cluster.caller()?.post("/runs:batch", &json!({ "runs": runs }))?;
+    ensure!(response.status == 200 && !response.body.contains("\"problem\""), "{response:?}");
     Ok(())
 }
 
 /// The runs that `tidegate run list` lists with these options.
-fn listed(cluster: &TestCluster, options: &[&str]) -> Result<RunStates> {
+fn list_runs(cluster: &TestCluster, options: &[&str]) -> Result<RunStates> {
     let page = cluster.json([&["run", "list", "--limit", "1000"][..], options].concat())?;
     let runs = page["items"].as_array().with_context(|| format!("no list of runs: {page}"))?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -77,7 +77,7 @@ fn submit(cluster: &TestCluster, name: &str, command: &str, options: &[&str]) ->
 }
 
 /// How many elements of a run are on nodes.
-fn running(cluster: &TestCluster, name: &str) -> Result<Value> {
+fn count_running(cluster: &TestCluster, name: &str) -> Result<Value> {
     Ok(cluster.run(name)?["elements"]["running"].clone())
 }
 

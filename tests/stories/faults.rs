@@ -20,7 +20,7 @@ use tidegate_tests::{
 pub(crate) const CONTROLLERS: usize = 3;
 pub(crate) const NODES: usize = 5;
 /// The clients' timeout, after which they ask another controller.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of concurrent clients.
 pub(crate) const CLIENTS: usize = 3;
 
@@ -47,7 +47,7 @@ fn start(replicas: &mut Replicas) -> Result<ClientModel> {
     wait::until_value("all nodes to be ready", nodes, |nodes| *nodes == NODES as u64)?;
     check_separate_networks(replicas)?;
     let tally = ExecutionTally::new(&replicas.home().path().join("tally"))?;
-    let callers = replicas.callers().into_iter().map(|caller| caller.patience(PATIENCE));
+    let callers = replicas.callers().into_iter().map(|caller| caller.timeout(TIMEOUT));
     Ok(ClientModel::new(callers.collect(), tally, "it").body("sleep 0.1").pause(Duration::from_millis(50)))
 }
 

@@ -30,22 +30,22 @@ fn sh(cluster: &TestCluster, lines: &str) -> Result<CommandResult> {
 }
 
 /// What the lines print on standard output; they must succeed.
-fn printed(cluster: &TestCluster, lines: &str) -> Result<String> {
+fn run_stdout(cluster: &TestCluster, lines: &str) -> Result<String> {
     Ok(sh(cluster, lines)?.succeeded()?.stdout)
 }
 
-/// What a terminal gets from a line, if the user types `answer`.
-fn at_terminal(cluster: &TestCluster, line: &str, answer: &str) -> Result<String> {
+/// What a terminal gets from a line, if the user types `response`.
+fn at_terminal(cluster: &TestCluster, line: &str, response: &str) -> Result<String> {
     let mut python = shell(cluster, "python3")?;
     python.args(["-c", "import pty, sys; pty.spawn(['bash', '-c', sys.argv[1]])", line]);
     let mut python = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut keys = python.stdin.take().context("standard input is piped")?;
-    keys.write_all(answer.as_bytes())?;
+    keys.write_all(response.as_bytes())?;
     Ok(String::from_utf8(python.wait_with_output()?.stdout)?.replace("\r\n", "\n"))
 }
 
 #[track_caller]
-fn says(text: &str, parts: &[&str]) {
+fn assert_contains(text: &str, parts: &[&str]) {
     let missing: Vec<_> = parts.iter().filter(|part| !text.contains(**part)).collect();
     assert!(missing.is_empty(), "missing {missing:?} in:\n{text}");
 }

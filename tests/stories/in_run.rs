@@ -29,21 +29,21 @@ struct GatedRun {
 impl GatedRun {
     /// `more` has further keys of the job.
     fn start(cluster: &TestCluster, name: &str, more: Value) -> Result<Self> {
-        let told = cluster.home().path().join(format!("{name}.told"));
+        let path = cluster.home().path().join(format!("{name}.told"));
         let command = format!(
             "echo $TIDEGATE_RUN_API $MLFLOW_TRACKING_TOKEN $MLFLOW_RUN_ID $PWD > {}; until [ -e go ]; do sleep 0.05; done; sh go",
-            told.display()
+            path.display()
         );
         let mut job = more;
         job["command"] = command.into();
         cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--name", name])?.succeeded()?;
-        let told = wait::until_value(
+        let output = wait::until_value(
             "the run's start",
-            || Ok(fs::read_to_string(&told)?),
-            |told| told.ends_with('\n'),
+            || Ok(fs::read_to_string(&path)?),
+            |output| output.ends_with('\n'),
         )?;
-        let [url, token, id, work] = told.split_whitespace().collect::<Vec<_>>()[..] else {
-            panic!("{told}")
+        let [url, token, id, work] = output.split_whitespace().collect::<Vec<_>>()[..] else {
+            panic!("{output}")
         };
         let port = TestCaller::new(url.trim_start_matches("http://").parse()?, token);
         Ok(Self { port, token: token.to_owned(), id: id.to_owned(), work: work.into() })
@@ -57,9 +57,9 @@ impl GatedRun {
 
     fn post(&self, route: &str, body: Value) -> Result<(u16, Value)> {
         let kind = [("Content-Type", "application/json")];
-        let answer =
+        let response =
             self.port.send_with(&format!("POST {RUNS}/{route}"), &kind, body.to_string().as_bytes())?;
-        Ok((answer.status, answer.json()?))
+        Ok((response.status, response.json()?))
     }
 
     fn log(&self, run: &str, key: &str, value: f64, step: i64) -> Result<u16> {

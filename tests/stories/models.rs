@@ -11,17 +11,17 @@ const TRAIN: &str = "name: train\ncode: src\ninputs: {rate: 0.1}\noutputs: {best
 fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_with() -> Result<()> {
     let cluster = TestCluster::up()?;
     let run = |line: &str| cluster.tidegate(line.split(' '));
-    let said = |line: &str| Ok::<_, anyhow::Error>(run(line)?.succeeded()?.stdout);
+    let run_stdout = |line: &str| Ok::<_, anyhow::Error>(run(line)?.succeeded()?.stdout);
     cluster.home().write("src/train.py", "")?;
-    said(&format!("submit {} --wait", cluster.home().write("train.yml", TRAIN)?.display()))?;
+    run_stdout(&format!("submit {} --wait", cluster.home().write("train.yml", TRAIN)?.display()))?;
     for _ in 0..2 {
-        assert_eq!(said("model register m outputs/m --run train --alias champion")?, "m:1\n");
+        assert_eq!(run_stdout("model register m outputs/m --run train --alias champion")?, "m:1\n");
     }
-    assert_eq!(said("model register m w.pkl --run train --output-name best --stage staging")?, "m:2\n");
+    assert_eq!(run_stdout("model register m w.pkl --run train --output-name best --stage staging")?, "m:2\n");
     assert!(run("model delete m:1")?.ended_with(2)?.stderr.contains("has the alias champion"));
     let absent = run("model register m outputs/none --run train")?.ended_with(3)?;
     assert!(absent.stderr.contains("its outputs: default, best"), "{absent}");
-    said("run delete train")?;
+    run_stdout("run delete train")?;
     let shown = cluster.json(["model", "show", "m@champion"])?["definition"].take();
     let lineage = &shown["lineage"];
     assert_eq!(
@@ -35,15 +35,15 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
         "name: held\ncommand: ls ${{inputs.a}} && basename ${{inputs.b}} && cat ${{inputs.c}}\ntidegate: {hold: true}\ninputs:\n  \
          a: {path: 'models:/m@champion'}\n  b: {type: custom_model, path: 'azureml:m@latest'}\n  c: {path: 'azureml:m:2'}\n",
     )?;
-    said(&format!("submit {held}"))?;
+    run_stdout(&format!("submit {held}"))?;
     let local = cluster.home().write("local/w.onnx", "three\n")?;
-    assert_eq!(said(&format!("model register m {} --alias champion", local.display()))?, "m:3\n");
-    said("model delete m:1")?;
+    assert_eq!(run_stdout(&format!("model register m {} --alias champion", local.display()))?, "m:3\n");
+    run_stdout("model delete m:1")?;
     assert_eq!(cluster.json(["submit", &held])?["known"], true);
-    said("run release held")?;
+    run_stdout("run release held")?;
     assert_eq!(cluster.wait_for_end_of("held")?, "Completed");
-    assert_eq!(said("run logs held")?, "MLmodel\nw.pkl\ntwo\n");
-    assert!(said("run show held")?.contains("a = m:1, b = m:2, c = m:2"));
+    assert_eq!(run_stdout("run logs held")?, "MLmodel\nw.pkl\ntwo\n");
+    assert!(run_stdout("run show held")?.contains("a = m:1, b = m:2, c = m:2"));
 
     let submit = |path: &str| {
         let job = cluster.job(&format!(
@@ -52,13 +52,13 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
         cluster.tidegate(["submit", &job, "--stream"])
     };
     assert_eq!(submit("models:/m/Staging")?.succeeded()?.stdout, "two\n");
-    for (path, words) in [("azureml:m:1", "no model m:1"), ("models:/m@none", "no model m@none")] {
+    for (path, expected) in [("azureml:m:1", "no model m:1"), ("models:/m@none", "no model m@none")] {
         let refused = submit(path)?.ended_with(3)?;
-        assert!(refused.stderr.contains(words), "{refused}");
+        assert!(refused.stderr.contains(expected), "{refused}");
     }
     assert!(submit("azureml:m")?.stderr.contains("a version or an alias"));
-    said("model delete m@champion")?;
-    said(&format!("model register other {}", local.display()))?;
+    run_stdout("model delete m@champion")?;
+    run_stdout(&format!("model register other {}", local.display()))?;
     assert_eq!(cluster.json(["model", "list", "m"])?["items"].as_array().map(Vec::len), Some(1));
     let half = run(&format!("model register other {} --alias latest", local.display()))?;
     assert!(half.stderr.contains("other:1 is registered") && half.stderr.contains("error"), "{half}");
@@ -143,9 +143,9 @@ fn a_model_belongs_to_the_author_of_its_first_version() -> Result<()> {
         (&op, "POST model-versions/transition-stage", stage(true), 200),
     ] {
         let line = if line.contains(" /") { line.to_owned() } else { line.replace(' ', " /api/2.0/mlflow/") };
-        let answer =
+        let response =
             caller.send_with(&line, &[("Content-Type", "application/json")], body.to_string().as_bytes())?;
-        assert_eq!(answer.status, status, "{line} {body}: {}", answer.body);
+        assert_eq!(response.status, status, "{line} {body}: {}", response.body);
     }
     let model = bob.send("GET /api/2.0/mlflow/registered-models/get?name=m", b"")?.json::<Value>()?["registered_model"].take();
     assert_eq!([&model["user_id"], &model["latest_versions"][0]["user_id"]], ["ann", "bob"]);
@@ -178,7 +178,7 @@ fn an_element_of_an_array_is_registered_and_its_download_can_be_registered_again
 #[test]
 fn the_model_files_of_azure_are_applied() -> Result<()> {
     let Some(examples) =
-        tidegate_skip::shared_folder("the_model_files_of_azure_are_applied", "azureml/examples/cli")
+        tidegate_skip::find_shared_folder("the_model_files_of_azure_are_applied", "azureml/examples/cli")
     else {
         return Ok(());
     };
@@ -216,14 +216,14 @@ fn a_model_file_is_applied_once_and_its_tags_can_change() -> Result<()> {
         assert_eq!(report["items"][0]["result"], result, "{report}");
     }
     assert_eq!(cluster.json(["model", "show", "m:7"])?["tags"], json!({"a": "2"}));
-    for (wrong, words) in [
+    for (wrong, expected) in [
         ("version: x", "is a number"),
         ("stage: Live", "Staging, Production"),
         ("lineage: {run: theirs}", "only the server"),
         ("tag: {}", "unknown field `tag`"),
     ] {
         let refused = apply(wrong)?;
-        assert!(refused.stderr.contains(words), "{refused}");
+        assert!(refused.stderr.contains(expected), "{refused}");
     }
     Ok(())
 }

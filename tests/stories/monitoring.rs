@@ -17,7 +17,7 @@ const BROKEN_PROVIDER: &str =
 
 /// Waits until `doctor` has a line with both texts.
 fn wait_for_finding(cluster: &Replicas, at: usize, [check, text]: [&str; 2]) -> Result<()> {
-    let has = |said: &String| said.lines().any(|line| line.contains(check) && line.contains(text));
+    let has = |output: &String| output.lines().any(|line| line.contains(check) && line.contains(text));
     wait::until_value(text, || Ok(cluster.tidegate(at, &["doctor"])?.stdout), has).map(drop)
 }
 
@@ -32,7 +32,7 @@ fn silence_a_node(cluster: &Replicas) -> Result<Paused> {
 #[test]
 fn doctor_names_what_is_broken() -> Result<()> {
     let test = "doctor_names_what_is_broken";
-    let mut cluster = Replicas::found(3)?;
+    let mut cluster = Replicas::create(3)?;
     if !(cluster.give_clock(1, test, FakedClocks::Wall)? && cluster.put_on_small_disk(2, test, 400)?) {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tidegate_tests::{TestCluster, TestHome, shared_folder, tidegate_binary};
+use tidegate_tests::{TestCluster, TestHome, find_shared_folder, tidegate_binary};
 
 /// Starts a server on `format-N.tar.gz`: a data folder as the release with that format has written it.
 fn open_format(format: u32, home: &TestHome) -> Result<TestCluster> {
@@ -35,7 +35,7 @@ fn a_data_folder_of_release_0037fe1_can_be_used() -> Result<()> {
     let home = TestHome::new()?;
     let cluster = open_format(5, &home)?;
     for (run, state) in [("trained", "Completed"), ("array", "Completed"), ("failed", "Failed")] {
-        assert_eq!(listed_state(&cluster, run)?, state);
+        assert_eq!(fetch_listed_state(&cluster, run)?, state);
     }
     let log = cluster.tidegate(["run", "logs", "trained"])?.succeeded()?;
     assert_eq!(log.stdout, "trained\n");
@@ -53,7 +53,7 @@ fn a_data_folder_of_release_83587b1_can_be_used() -> Result<()> {
     let home = TestHome::new()?;
     let cluster = open_format(6, &home)?;
     for (run, state) in [("flowers", "Completed"), ("broken", "Failed"), ("held", "Queued")] {
-        assert_eq!(listed_state(&cluster, run)?, state);
+        assert_eq!(fetch_listed_state(&cluster, run)?, state);
     }
     let to = home.path().join("fetched").display().to_string();
     cluster.tidegate(["run", "download", "flowers", "--path", &to])?.succeeded()?;
@@ -90,7 +90,7 @@ fn a_data_folder_of_release_7a92da3_can_be_used() -> Result<()> {
     check_upgrade(cluster, "this-machine", "trained")
 }
 
-fn listed_state(cluster: &TestCluster, name: &str) -> Result<Value> {
+fn fetch_listed_state(cluster: &TestCluster, name: &str) -> Result<Value> {
     let runs = cluster.json(["run", "list"])?;
     let run = runs["items"].as_array().into_iter().flatten().find(|run| run["name"] == name);
     Ok(run.with_context(|| format!("{name} is not listed: {runs}"))?["state"].clone())
@@ -99,7 +99,7 @@ fn listed_state(cluster: &TestCluster, name: &str) -> Result<Value> {
 #[test]
 fn the_compatibility_checks_of_earlier_releases_pass() -> Result<()> {
     let test = "the_compatibility_checks_of_earlier_releases_pass";
-    let Some(check) = shared_folder(test, "releases/check") else { return Ok(()) };
+    let Some(check) = find_shared_folder(test, "releases/check") else { return Ok(()) };
     let root =
         Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the tests' directory has no parent")?;
     // The part `library` is left out because it compiles what scheduler/examples/embedded.rs contains, which `make

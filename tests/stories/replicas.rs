@@ -17,15 +17,15 @@ use tidegate_tests::{
 };
 
 /// The clients' timeout, after which they ask another controller.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts controllers with a pool of two nodes, and clients that submit to it.
 fn cluster(controllers: usize) -> Result<(Replicas, ClientModel)> {
-    cluster_of(Replicas::found(controllers)?)
+    start_cluster(Replicas::create(controllers)?)
 }
 
 /// As [`cluster`], for controllers that were not started yet.
-fn cluster_of(mut replicas: Replicas) -> Result<(Replicas, ClientModel)> {
+fn start_cluster(mut replicas: Replicas) -> Result<(Replicas, ClientModel)> {
     replicas.start_all()?;
     let model = clients(&replicas)?;
     Ok((replicas, model))
@@ -37,7 +37,7 @@ fn clients(replicas: &Replicas) -> Result<ClientModel> {
         json!({"type": "amlcompute", "size": "Standard_D4s_v3", "min_instances": 2, "max_instances": 2});
     replicas.caller(0).apply_pool("busy", &pool)?;
     let tally = ExecutionTally::new(&replicas.home().path().join("tally"))?;
-    let callers = replicas.callers().into_iter().map(|caller| caller.patience(PATIENCE));
+    let callers = replicas.callers().into_iter().map(|caller| caller.timeout(TIMEOUT));
     Ok(ClientModel::new(callers.collect(), tally, "it").body("sleep 0.1").pause(Duration::from_millis(50)))
 }
 

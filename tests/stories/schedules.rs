@@ -33,15 +33,15 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
         return Ok(());
     };
     let cluster = up_with(&clock)?;
-    let said = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
+    let run_ok = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
     let by = |token: &str, line: &str| {
         CommandResult::run(cluster.command().env("TIDEGATE_TOKEN", token.trim()).args(line.split(' ')))
     };
     let register =
-        |text| said(&format!("model register m {}", cluster.home().write("w.txt", text)?.display()));
+        |text| run_ok(&format!("model register m {}", cluster.home().write("w.txt", text)?.display()));
     let last = |count| times(count, || cluster.json(["schedule", "show", "s"]));
-    let ann = said("user create ann")?.stdout;
-    let bob = said("user create bob")?.stdout;
+    let ann = run_ok("user create ann")?.stdout;
+    let bob = run_ok("user create bob")?.stdout;
     register("one\n")?;
     cluster.home().write("p/src/code.txt", "code\n")?;
     cluster.home().write("p/job.yml", JOB)?;
@@ -62,29 +62,29 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     assert_eq!(last(2)?[0]["reason"], format!("skipped, since run {run} had not ended"));
     by(&ann, &format!("run release {run}"))?.succeeded()?;
     assert_eq!(cluster.wait_for_end_of(&run)?, "Completed");
-    assert_eq!(said(&format!("run logs {run}"))?.stdout, format!("code\ntwo\n{run}\n"));
+    assert_eq!(run_ok(&format!("run logs {run}"))?.stdout, format!("code\ntwo\n{run}\n"));
 
     // The times of a pause are neither submitted nor missed.
     by(&ann, "schedule pause s")?.succeeded()?;
     clock.set(5.0 * HOUR)?;
     by(&ann, "schedule resume s")?.succeeded()?;
-    assert!(said("user delete ann")?.stderr.contains("schedule s in workspace default"));
-    said("user create ann")?;
+    assert!(run_ok("user delete ann")?.stderr.contains("schedule s in workspace default"));
+    run_ok("user create ann")?;
     clock.set(6.0 * HOUR)?;
     let refused = last(3)?;
     assert_eq!((&refused[0]["missed"], &refused[2]["run"]), (&json!(0), &json!(run)));
-    assert!(said("schedule list")?.stdout.contains("its owner ann was deleted"));
+    assert!(run_ok("schedule list")?.stdout.contains("its owner ann was deleted"));
 
-    assert!(said(&apply)?.stderr.contains("belonged to ann"));
+    assert!(run_ok(&apply)?.stderr.contains("belonged to ann"));
     assert_eq!(
         cluster.caller()?.get("/schedules")?.json::<Value>()?["items"].as_array().map(Vec::len),
         Some(1)
     );
     clock.set(7.0 * HOUR)?;
     assert!(last(4)?[0]["run"].is_string());
-    said("schedule delete s")?;
+    run_ok("schedule delete s")?;
     assert_eq!(cluster.caller()?.list("/runs")?.len(), 2);
-    let audit = said("audit")?.stdout;
+    let audit = run_ok("audit")?.stdout;
     assert!(
         ["schedule.apply", "schedule.pause", "schedule.resume", "schedule.delete"]
             .iter()
@@ -96,7 +96,7 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
 
 #[test]
 fn a_schedule_fires_once_per_time_across_failovers_and_an_outage() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     for at in 0..3 {
         if !replicas.give_clock(at, "a_schedule_fires_once_per_time", FakedClocks::Wall)? {
             return replicas.finish();

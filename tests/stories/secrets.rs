@@ -101,8 +101,8 @@ fn is_found_nowhere(cluster: &TestCluster, secret: &UniqueSecret) -> Result<()> 
     ensure!(!secret.is_in(&log.to_string()), "{log}");
     let caller = cluster.caller()?;
     for route in ROUTES {
-        let answer = caller.get(route)?;
-        ensure!(!secret.is_in(&answer.body) && !secret.is_in(&answer.head), "{route}: {answer:?}");
+        let response = caller.get(route)?;
+        ensure!(!secret.is_in(&response.body) && !secret.is_in(&response.head), "{route}: {response:?}");
     }
     let events = caller.send_with("GET /api/v1/runs/sealed/logs", &[("Accept", "text/event-stream")], b"")?;
     ensure!(events.status == 200 && !secret.is_in(&events.body), "{events:?}");

@@ -19,11 +19,11 @@ fn submit(cluster: &TestCluster, name: &str, command: &str, mut job: Value) -> R
     cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--name", name])?.succeeded().map(drop)
 }
 
-fn stall_of(cluster: &TestCluster, name: &str) -> Result<Value> {
+fn fetch_stall(cluster: &TestCluster, name: &str) -> Result<Value> {
     Ok(cluster.run(name)?["stall"].take())
 }
 
-fn time_of(cluster: &TestCluster, name: &str) -> Result<Value> {
+fn fetch_time(cluster: &TestCluster, name: &str) -> Result<Value> {
     Ok(cluster.json(["run", "show", name])?["goodput"]["time"].take())
 }
 
@@ -47,7 +47,7 @@ fn a_stall_is_told_everywhere_outlasts_its_agent_and_ends_with_progress() -> Res
         job["resources"] = json!({"cpus": 1});
         submit(&cluster, name, command, job)?;
     }
-    wait::until_value("the stall", || stall_of(&cluster, "train"), Value::is_object)?;
+    wait::until_value("the stall", || fetch_stall(&cluster, "train"), Value::is_object)?;
     prints(&cluster, &["run", "list"], &["Running (stalled)", "`tidegate run stacks train`"])?;
     prints(&cluster, &["run", "show", "train"], &["run train has made no progress for", "it keeps running"])?;
     prints(&cluster, &["top"], &["(stalled "])?;
@@ -65,13 +65,13 @@ fn a_stall_is_told_everywhere_outlasts_its_agent_and_ends_with_progress() -> Res
     let usage = || Ok(cluster.run("train")?["attempts"][0]["usage"]["vcpu"].take());
     let saved = wait::until_value("the next agent", usage, Value::is_object)?;
     wait::until_value("a reading of its own", usage, |now| *now != saved)?;
-    assert!(stall_of(&cluster, "train")?.is_object());
+    assert!(fetch_stall(&cluster, "train")?.is_object());
 
     fs::write(go, "")?;
-    wait::until_value("the end of the stall", || stall_of(&cluster, "train"), Value::is_null)?;
-    assert!(time_of(&cluster, "train")?["stalled_seconds"].as_f64() >= Some(2.0));
+    wait::until_value("the end of the stall", || fetch_stall(&cluster, "train"), Value::is_null)?;
+    assert!(fetch_time(&cluster, "train")?["stalled_seconds"].as_f64() >= Some(2.0));
     for name in ["silent", "notebook", "preparing"] {
-        assert_eq!(time_of(&cluster, name)?["stalled_seconds"], 0.0, "{name}");
+        assert_eq!(fetch_time(&cluster, name)?["stalled_seconds"], 0.0, "{name}");
     }
     Ok(())
 }
@@ -85,7 +85,7 @@ fn an_array_shows_the_element_that_stalled_also_after_its_end() -> Result<()> {
     );
     let job = json!({"tidegate": {"array": ["ends", "hangs"], "on_stall": {"after": "2s"}}});
     submit(&cluster, "pair", &command, job)?;
-    wait::until_value("the stall", || stall_of(&cluster, "pair"), Value::is_object)?;
+    wait::until_value("the stall", || fetch_stall(&cluster, "pair"), Value::is_object)?;
     prints(&cluster, &["run", "show", "pair"], &["element 1 of run pair has made no", "no sooner than 10s"])?;
     assert_eq!(cluster.wait_for_end_of("pair")?, "Completed");
     prints(&cluster, &["run", "show", "pair"], &["run stacks pair --element 1 --attempt 1"])?;
@@ -136,7 +136,7 @@ fn the_work_after_the_checkpoint_is_lost_although_its_log_was_stored_later() -> 
         saved - at("/attempts/0/started_at")? + at("/attempts/1/ended_at")? - at("/attempts/1/started_at")?;
     let total = at("/ended_at")? - at("/submitted_at")?;
     let lost = at("/attempts/0/ended_at")? - saved;
-    let time = time_of(&cluster, "twice")?;
+    let time = fetch_time(&cluster, "twice")?;
     for (key, expected) in
         [("kept_seconds", kept), ("lost_seconds", lost), ("total_seconds", total), ("goodput", kept / total)]
     {

@@ -43,36 +43,40 @@ impl DataLab {
     }
 
     /// The run's state and log.
-    fn told(&self, name: &str) -> Result<String> {
+    fn describe_run(&self, name: &str) -> Result<String> {
         Ok(format!("{}\n{}", self.cluster.run(name)?, self.cluster.tidegate(["run", "logs", name])?))
     }
 
     /// Waits for the run's end, and checks it and what the run tells.
-    fn expect(&self, name: &str, end: &str, says: &[&str]) -> Result<String> {
+    fn expect(&self, name: &str, end: &str, expected: &[&str]) -> Result<String> {
         let ended = self.cluster.wait_for_end_of(name)?;
-        let told = self.told(name)?;
+        let output = self.describe_run(name)?;
         ensure!(
-            ended == end && says.iter().all(|part| told.contains(part)),
-            "{name} is {ended}; expected {says:?} in {told}"
+            ended == end && expected.iter().all(|part| output.contains(part)),
+            "{name} is {ended}; expected {expected:?} in {output}"
         );
-        Ok(told)
+        Ok(output)
     }
 
-    fn run(&self, name: &str, command: &str, more: &str, says: &[&str]) -> Result<String> {
+    fn run(&self, name: &str, command: &str, more: &str, expected: &[&str]) -> Result<String> {
         self.submit(name, command, more)?;
-        self.expect(name, "Completed", says)
+        self.expect(name, "Completed", expected)
     }
 
-    fn fails(&self, name: &str, more: &str, says: &[&str]) -> Result<String> {
+    fn fails(&self, name: &str, more: &str, expected: &[&str]) -> Result<String> {
         self.submit(name, "touch HOME/started", more)?;
-        let told = self.expect(name, "Failed", says)?;
+        let output = self.expect(name, "Failed", expected)?;
         ensure!(!self.home.path().join("started").exists(), "the command of {name} has started");
-        Ok(told)
+        Ok(output)
     }
 
-    fn wait_until_told(&self, name: &str, part: &str) -> Result<()> {
-        wait::until_value(&format!("{name} to tell `{part}`"), || self.told(name), |told| told.contains(part))
-            .map(drop)
+    fn wait_for_output(&self, name: &str, part: &str) -> Result<()> {
+        wait::until_value(
+            &format!("{name} to tell `{part}`"),
+            || self.describe_run(name),
+            |output| output.contains(part),
+        )
+        .map(drop)
     }
 
     /// Waits for a line that a command writes to a file of the lab.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tidegate_tests::{TestCluster, tidegate_binary};
 
 /// Runs `tidegate` with the words of a line, and returns what it has printed.
-fn said(cluster: &TestCluster, line: &str) -> Result<String> {
+fn run_stdout(cluster: &TestCluster, line: &str) -> Result<String> {
     Ok(cluster.tidegate(line.split(' '))?.succeeded()?.stdout)
 }
 
@@ -32,7 +32,7 @@ fn step(command: &str, needs: &[&str]) -> Value {
 
 fn submit(cluster: &TestCluster, name: &str, mut pipeline: Value) -> Result<()> {
     pipeline["type"] = "pipeline".into();
-    said(cluster, &format!("submit {} --name {name}", cluster.job(&pipeline.to_string())?)).map(drop)
+    run_stdout(cluster, &format!("submit {} --name {name}", cluster.job(&pipeline.to_string())?)).map(drop)
 }
 
 /// A server with one node that has room for four steps.
@@ -54,7 +54,7 @@ fn a_pipeline_fails_at_its_time_limit_and_stops_its_steps() -> Result<()> {
     assert_eq!(cluster.wait_for_end_of("p")?, "Failed");
     assert_eq!(cluster.state("p-slow")?, "Canceled");
     let result = cluster.run("p")?["result"].to_string();
-    let explained = said(&cluster, "run explain p")?;
+    let explained = run_stdout(&cluster, "run explain p")?;
     assert!(explained.contains("reached its time limit"), "{explained}");
     for part in ["reached its time limit of 1", "step slow had to be stopped; step last did not start"] {
         assert!(result.contains(part), "{result}");
@@ -66,7 +66,7 @@ fn a_pipeline_fails_at_its_time_limit_and_stops_its_steps() -> Result<()> {
 fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_model() -> Result<()> {
     let cluster = server()?;
     let mended = cluster.home().path().join("mended");
-    said(&cluster, "submit --name p-side --wait -- true")?;
+    run_stdout(&cluster, "submit --name p-side --wait -- true")?;
     let mut last = step("cp ${{inputs.train}}/by ${{outputs.o}}/trained", &["train"]);
     last["outputs"]["o"] = "${{parent.outputs.best}}".into();
     let train = step(&format!("test -e {}", mended.display()), &["prep"]);
@@ -80,7 +80,7 @@ fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_mo
     assert_eq!(cluster.state("p-side-2")?, "Completed", "another run has the usual name");
 
     std::fs::write(mended, "")?;
-    said(&cluster, "run retry p")?;
+    run_stdout(&cluster, "run retry p")?;
     assert_eq!(cluster.wait_for_end_of("p")?, "Completed");
     let attempts = |run| Ok::<_, anyhow::Error>(cluster.caller()?.attempts(run, 0)?.len());
     assert_eq!(
@@ -90,18 +90,18 @@ fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_mo
     let shown = cluster.run("p")?;
     assert_eq!(shown["result"], "all steps completed; registered as model m:1");
     assert_eq!(shown["tree"][1]["started_at"], cluster.run("p-train")?["attempts"][1]["started_at"]);
-    assert!(said(&cluster, "run show p")?.contains("Completed at attempt 2"), "{shown}");
+    assert!(run_stdout(&cluster, "run show p")?.contains("Completed at attempt 2"), "{shown}");
     let waited = cluster.tidegate(["run", "wait", "p"])?.stderr;
     assert!(
         waited.contains("step train Completed at attempt 2") && waited.contains("step prep Completed after"),
         "{waited}"
     );
     let folder = cluster.home().path().join("got");
-    said(&cluster, &format!("run download p --all --path {}", folder.display()))?;
+    run_stdout(&cluster, &format!("run download p --all --path {}", folder.display()))?;
     assert_eq!(std::fs::read_to_string(folder.join("named/best/trained"))?, "p-train\n");
     assert_eq!(std::fs::read_to_string(folder.join("steps/prep/named/o/by"))?, "p-prep\n");
     assert_eq!(cluster.json(["model", "show", "m:1"])?["definition"]["lineage"]["run"], "p-last");
-    assert_eq!(said(&cluster, "model register n --run p --output-name best")?, "n:1\n");
+    assert_eq!(run_stdout(&cluster, "model register n --run p --output-name best")?, "n:1\n");
     assert!(cluster.tidegate(["run", "delete", "p"])?.succeeded()?.stderr.contains("force_rerun"));
     assert!(!exists(&cluster, "p-prep")? && exists(&cluster, "p-side")?);
     Ok(())
@@ -144,22 +144,22 @@ fn a_step_that_is_refused_later_fails_its_pipeline_which_cancels_the_others() ->
         "p",
         json!({"jobs": jobs, "settings": {"continue_on_step_failure": false}, "tidegate": {"hold": true}}),
     )?;
-    said(&cluster, "pool delete other")?;
+    run_stdout(&cluster, "pool delete other")?;
     assert_eq!((cluster.state("p")?.as_str(), exists(&cluster, "p-first")?), ("Queued", false));
-    said(&cluster, "run cancel p")?;
+    run_stdout(&cluster, "run cancel p")?;
     assert_eq!(cluster.wait_for_end_of("p")?, "Canceled");
     assert!(cluster.tidegate(["run", "retry", "p"])?.succeeded()?.stderr.contains("is still held"));
     assert!(
-        said(&cluster, "run show p")?
+        run_stdout(&cluster, "run show p")?
             .lines()
             .any(|row| row.starts_with("first") && row.ends_with("run p is held"))
     );
-    said(&cluster, "run release p")?;
+    run_stdout(&cluster, "run release p")?;
     assert_eq!([cluster.wait_for_end_of("p")?, cluster.state("p-long")?], ["Failed", "Canceled"]);
     let why = cluster.run("p-late")?["result"].to_string();
     assert!(why.contains("could not be submitted: no pool named other"), "{why}");
     cluster.apply(pool)?;
-    said(&cluster, "run retry p")?;
+    run_stdout(&cluster, "run retry p")?;
     assert_eq!(cluster.wait_for_end_of("p")?, "Completed");
     Ok(())
 }
@@ -176,7 +176,7 @@ fn a_cancel_reaches_the_child_that_the_command_of_a_step_has_submitted() -> Resu
          t submit {child} --name gone --set $below && t run cancel gone && t submit {child} --name inner --set $below",
         tidegate_binary()?.display()
     );
-    said(&cluster, "submit --name other --hold -- true")?;
+    run_stdout(&cluster, "submit --name other --hold -- true")?;
     let driver = step(&command, &[]);
     let jobs = json!({"driver": driver, "next": step("true", &["driver"])});
     submit(&cluster, "p", json!({"jobs": jobs, "tidegate": {"priority": 80, "team": "nlp"}}))?;
@@ -185,12 +185,12 @@ fn a_cancel_reaches_the_child_that_the_command_of_a_step_has_submitted() -> Resu
         Ok((exists(&cluster, "p-driver")? && is_over(cluster.run("p-driver")?)).then_some(()))
     })?;
     assert!(exists(&cluster, "inner")?, "{:?}", cluster.tidegate(["run", "logs", "p-driver"])?);
-    assert_eq!(said(&cluster, "run logs p")?, "driver: up\ndriver: gone\ndriver: inner\nbrief: up\n");
-    assert_eq!(said(&cluster, "run list -q")?, "p\nother\n");
+    assert_eq!(run_stdout(&cluster, "run logs p")?, "driver: up\ndriver: gone\ndriver: inner\nbrief: up\n");
+    assert_eq!(run_stdout(&cluster, "run list -q")?, "p\nother\n");
     let inner = cluster.run("inner")?;
     assert_eq!([&inner["priority"], &inner["team"]], [&json!(80), &json!("nlp")]);
     assert_eq!([cluster.state("p")?, cluster.state("p-driver")?], ["Running", "Running"]);
-    said(&cluster, "run cancel p")?;
+    run_stdout(&cluster, "run cancel p")?;
     assert_eq!(
         [cluster.wait_for_end_of("p")?, cluster.state("p-driver")?, cluster.state("inner")?],
         ["Canceled"; 3]

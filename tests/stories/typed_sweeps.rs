@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tidegate_tests::{CommandResult, TestCluster, TestHome, shared_folder, tidegate_binary};
+use tidegate_tests::{CommandResult, TestCluster, TestHome, find_shared_folder, tidegate_binary};
 
 /// Its loss is lowest at step 1, and there at rate 0.2. Rate 0.4 diverges.
 const TRAIN: &str = r#"
@@ -14,7 +14,7 @@ mkdir -p outputs && echo "$@" > outputs/model.txt
 "#;
 
 /// Types a line in a folder with the program and a table. No word has a blank.
-fn typed(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
+fn run_line(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
     cluster.home().write("work/train.sh", TRAIN)?;
     let rows: String = (0..40).map(|row| format!("{row},5;{};{row},25\n", row % 2)).collect();
     cluster.home().write("work/rows.csv", format!("size;kind;price\n{rows}"))?;
@@ -27,14 +27,14 @@ fn typed(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
 fn a_typed_sweep_finds_its_best_trial_and_fetches_the_model() -> Result<()> {
     let cluster = TestCluster::up()?;
     let line = "sweep -n s --cpus 1 --minimize loss -- sh train.sh {rate=0.1..0.4..0.1} --norm={a,007} {rate} {\"a\":1,\"b\":2}";
-    let ran = typed(&cluster, line)?.succeeded()?;
+    let ran = run_line(&cluster, line)?.succeeded()?;
     let rows: Vec<Vec<&str>> = ran.stdout.lines().map(|row| row.split_whitespace().collect()).collect();
     assert_eq!(rows[0][..6], ["TRIAL", "STATE", "loss", "STEP", "rate", "norm"], "{ran}");
     assert_eq!(rows[1][1..5], ["Completed", "0.1", "1", "0.2"], "{ran}");
     assert_eq!(rows[8][1..5], ["Completed", "-", "-", "0.4"], "NaN comes last: {ran}");
     ensure!(ran.stdout.contains("8 of 8 trials ended; best loss 0.1"), "{ran}");
 
-    let best = typed(&cluster, "run best last --path best")?.succeeded()?;
+    let best = run_line(&cluster, "run best last --path best")?.succeeded()?;
     ensure!(best.stdout.contains("loss   0.1 at step 1\nlast   9 at step 2\nrate   0.2\n"), "{best}");
     ensure!(best.stderr.contains("ended with loss 9, so"), "{best}");
     let values = cluster.json(["run", "best", "s", "--no-download"])?["values"].clone();
@@ -43,7 +43,7 @@ fn a_typed_sweep_finds_its_best_trial_and_fetches_the_model() -> Result<()> {
         model,
         format!("0.2 --norm={} 0.2 {{\"a\":1,\"b\":2}}\n", values["norm"].as_str().unwrap_or("?"))
     );
-    ensure!(typed(&cluster, "run show s")?.succeeded()?.stdout.contains("8 of 8 trials ended"));
+    ensure!(run_line(&cluster, "run show s")?.succeeded()?.stdout.contains("8 of 8 trials ended"));
     assert_eq!(cluster.json(["run", "trials", "s"])?["items"].as_array().map(Vec::len), Some(8));
     Ok(())
 }
@@ -55,7 +55,7 @@ fn typed_bounds_are_values_and_a_terminal_shows_the_table_live() -> Result<()> {
     let wait = format!("until [ -e {} ]; do sleep 0.05; done; tidegate metric loss=$1", gate.display());
     cluster.home().write("work/wait.sh", wait)?;
     let line = "sweep --detach -n s --cpus 1 --minimize loss --trials 3 -- sh wait.sh {log:1e-5..1e-1} --layers {2..4}";
-    let submitted = typed(&cluster, line)?.succeeded()?;
+    let submitted = run_line(&cluster, line)?.succeeded()?;
     assert_eq!(submitted.stderr.matches(" scale").count(), 1, "the range is printed once: {submitted}");
     // The trials end only once the terminal has shown one of them running.
     let watch = "import os, pty, sys\n\
@@ -76,7 +76,8 @@ fn typed_bounds_are_values_and_a_terminal_shows_the_table_live() -> Result<()> {
 
 #[test]
 fn spec_converts_automl_as_the_azure_ml_client_does() -> Result<()> {
-    let Some(shared) = shared_folder("spec_converts_automl_as_the_azure_ml_client_does", "azureml") else {
+    let Some(shared) = find_shared_folder("spec_converts_automl_as_the_azure_ml_client_does", "azureml")
+    else {
         return Ok(());
     };
     let home = TestHome::new()?;
@@ -118,7 +119,7 @@ fn automl_prints_the_report_of_a_trial_once() -> Result<()> {
         "automl --target kind --trials 2 --environment own --env PYTHONPATH={} rows.csv",
         path.display()
     );
-    let ran = typed(&cluster, &line)?;
+    let ran = run_line(&cluster, &line)?;
     ensure!(ran.stderr.matches(report).count() == 1 && !ran.stderr.contains("step 1"), "{ran}");
     Ok(())
 }
@@ -132,7 +133,7 @@ fn errors_of_sweep_and_automl_say_what_to_do() -> Result<()> {
     cluster.home().write("work/old/flaml.py", "raise ImportError('no FLAML')")?;
     cluster.home().write("work/latin.csv", b"gr\xf6\xdfe;y\n1;2\n")?;
     cluster.home().write("work/empty.csv", "x,y\n")?;
-    for (line, code, said) in [
+    for (line, code, expected) in [
         ("sweep --trials 3 -- sh train.sh {log:1e-5,1e-1}", 2, "two dots"),
         ("sweep --dry-run -- sh train.sh {0..1..0.3}", 0, "4 numbers from 0.0 to 0.9"),
         ("sweep --dry-run -- sh train.sh {1,2} {p=0.1}", 0, "{p=0.1} stays as it is"),
@@ -169,8 +170,8 @@ fn errors_of_sweep_and_automl_say_what_to_do() -> Result<()> {
         ("submit table.yml --set training_data.path=. --set primary_metric=accuracy", 2, "r2_score"),
     ] {
         let old = format!("PYTHONPATH={}", cluster.home().path().join("work/old").display());
-        let ran = typed(&cluster, &line.replace("PYTHONPATH=old", &old))?.ended_with(code)?;
-        ensure!(ran.stdout.contains(said) || ran.stderr.contains(said), "{ran}");
+        let ran = run_line(&cluster, &line.replace("PYTHONPATH=old", &old))?.ended_with(code)?;
+        ensure!(ran.stdout.contains(expected) || ran.stderr.contains(expected), "{ran}");
     }
     Ok(())
 }
@@ -182,11 +183,11 @@ fn a_trial_that_has_diverged_is_named_and_loses_by_its_last_value() -> Result<()
         tidegate metric loss=$1 --step 1 && tidegate metric loss=$2 --step 2"#;
     cluster.home().write("work/layers.sh", script)?;
     let sweep = |options: &str| {
-        typed(&cluster, &format!("sweep {options} --minimize loss -- sh layers.sh {{[64,32],(8,4)}}"))?
+        run_line(&cluster, &format!("sweep {options} --minimize loss -- sh layers.sh {{[64,32],(8,4)}}"))?
             .succeeded()
     };
-    for said in [sweep("-n s")?, typed(&cluster, "run best s")?, typed(&cluster, "run download s")?] {
-        ensure!(said.stderr.contains("s-1 has diverged: its last loss is NaN"), "{said}");
+    for output in [sweep("-n s")?, run_line(&cluster, "run best s")?, run_line(&cluster, "run download s")?] {
+        ensure!(output.stderr.contains("s-1 has diverged: its last loss is NaN"), "{output}");
     }
     // With a policy the leader reads whole curves, in which the first trial has passed the target.
     let ran = sweep("-n t --score last --stop median --good-enough 0.15 --max-concurrent 1")?;

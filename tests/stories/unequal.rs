@@ -13,7 +13,7 @@ fn submit(cluster: &TestCluster, name: &str, resources: &str, command: &str) -> 
 }
 
 /// The nodes of a run's attempts, the oldest first.
-fn nodes_of(cluster: &TestCluster, run: &str) -> Result<Vec<Value>> {
+fn fetch_nodes(cluster: &TestCluster, run: &str) -> Result<Vec<Value>> {
     Ok(cluster.caller()?.attempts(run, 0)?.iter().map(|attempt| attempt["node"].clone()).collect())
 }
 
@@ -115,7 +115,7 @@ fn at_the_deadline_of_a_drain_a_run_saves_its_work_and_goes_on_elsewhere() -> Re
     cluster.tidegate(["node", "drain", "small", "--deadline", "400d"])?.ended_with(3)?;
     cluster.tidegate(["node", "drain", "small", "--deadline", "1s"])?.succeeded()?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
-    assert_eq!(nodes_of(&cluster, "train")?, ["n1", "n2"]);
+    assert_eq!(fetch_nodes(&cluster, "train")?, ["n1", "n2"]);
     assert!(log(&cluster)?.contains(r#""why":"leaving""#), "the checkpoint has the notice");
     Ok(())
 }
@@ -153,7 +153,7 @@ fn a_failed_health_check_sets_its_machine_aside_and_harms_no_run() -> Result<()>
 
     submit(&cluster, "train", "cpus: 1", "true")?.succeeded()?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
-    assert_eq!(nodes_of(&cluster, "train")?, ["n1", "n2"]);
+    assert_eq!(fetch_nodes(&cluster, "train")?, ["n1", "n2"]);
     for (machine, why) in
         [("small", "before a run: /data is not mounted"), ("large", "after a run: it took more than 3 s")]
     {
@@ -168,6 +168,6 @@ fn a_failed_health_check_sets_its_machine_aside_and_harms_no_run() -> Result<()>
     fs::remove_file(broken)?;
     fs::remove_file(cluster.home().path().join("n2-after"))?;
     assert_eq!(cluster.wait_for_end_of("next")?, "Completed");
-    assert_eq!(nodes_of(&cluster, "next")?, ["n1"]);
+    assert_eq!(fetch_nodes(&cluster, "next")?, ["n1"]);
     Ok(())
 }

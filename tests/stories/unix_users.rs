@@ -46,7 +46,7 @@ impl UnixPerson {
 }
 
 /// Makes each directory above the node's searchable, after checking that a failed run advises this.
-fn open_as_told(cluster: &TestCluster, person: &UnixPerson) -> Result<()> {
+fn open_as_advised(cluster: &TestCluster, person: &UnixPerson) -> Result<()> {
     for (at, closed) in [cluster.home().path(), cluster.data()].into_iter().enumerate() {
         let name = format!("closed-{at}");
         person.submit(cluster, &name, "true", "")?.succeeded()?;
@@ -67,7 +67,7 @@ fn two_people_share_a_node_as_their_own_unix_users() -> Result<()> {
     cluster.apply(POOL)?;
     let ann = UnixPerson::join(&cluster, ann)?;
     let ben = UnixPerson::join(&cluster, ben)?;
-    open_as_told(&cluster, &ann)?;
+    open_as_advised(&cluster, &ann)?;
 
     for (name, person) in [("login-ann", &ann), ("login-ben", &ben)] {
         let expected = person.unix.login(LOGIN)?;
@@ -119,7 +119,7 @@ fn two_people_share_a_node_as_their_own_unix_users() -> Result<()> {
     let to = cluster.home().path().join("fetched").display().to_string();
     ann.tidegate(&cluster, &["run", "download", "private", "--path", &to])?.succeeded()?;
     assert_eq!(fs::read_to_string(format!("{to}/outputs/model"))?, "weights\n");
-    is_told_to_stop(&cluster, &ben)?;
+    is_notified_to_stop(&cluster, &ben)?;
     each_rank_runs_as_the_user(&cluster, &ben)?;
     wait::until("the directories of all runs to be deleted", || {
         Ok((fs::read_dir(node.join("runs"))?.next().is_none()).then_some(()))
@@ -168,7 +168,7 @@ fn private_process(cluster: &TestCluster, folder: &std::path::Path) -> Result<i3
 }
 
 /// A run that is cancelled can read why it must stop.
-fn is_told_to_stop(cluster: &TestCluster, person: &UnixPerson) -> Result<()> {
+fn is_notified_to_stop(cluster: &TestCluster, person: &UnixPerson) -> Result<()> {
     let command = "trap 'cat $TIDEGATE_NOTICE_FILE; exit' TERM; echo begun\nwhile true; do sleep 0.05; done";
     person.submit(cluster, "stopped", command, "")?.succeeded()?;
     let log = || Ok(cluster.tidegate(["run", "logs", "stopped"])?.stdout);

@@ -110,7 +110,7 @@ fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
 
 #[test]
 fn every_controller_shows_each_instance_of_a_distributed_run() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     let caller = replicas.caller(0);
     caller

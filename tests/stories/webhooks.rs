@@ -25,15 +25,16 @@ struct ReceivedMessage {
 struct WebhookReceiver {
     address: SocketAddr,
     /// The status of the next answers, perhaps with a header.
-    answer: Arc<Mutex<String>>,
+    status: Arc<Mutex<String>>,
     received: Arc<Mutex<Vec<ReceivedMessage>>>,
 }
 
 impl WebhookReceiver {
     fn start() -> Result<WebhookReceiver> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let answer = Arc::new(Mutex::new("200 OK".to_owned()));
-        let receiver = WebhookReceiver { address: listener.local_addr()?, answer, received: Arc::default() };
+        let response = Arc::new(Mutex::new("200 OK".to_owned()));
+        let receiver =
+            WebhookReceiver { address: listener.local_addr()?, status: response, received: Arc::default() };
         let serving = receiver.clone();
         // A sender that is killed breaks its request off.
         std::thread::spawn(move || {
@@ -52,15 +53,16 @@ impl WebhookReceiver {
         let mut body = vec![0; headers.get("content-length").context("a length")?.parse()?];
         reader.read_exact(&mut body)?;
         let path = head[0].split(' ').nth(1).context("a path")?.to_owned();
-        let answer = if path == "/moved" { "200 OK".to_owned() } else { self.answer.lock().unwrap().clone() };
+        let response =
+            if path == "/moved" { "200 OK".to_owned() } else { self.status.lock().unwrap().clone() };
         let body = String::from_utf8(body)?;
-        let was_accepted = answer.starts_with('2');
+        let was_accepted = response.starts_with('2');
         self.received.lock().unwrap().push(ReceivedMessage { path, headers, body, was_accepted });
-        Ok(write!(stream, "HTTP/1.1 {answer}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")?)
+        Ok(write!(stream, "HTTP/1.1 {response}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")?)
     }
 
-    fn answer(&self, answer: &str) {
-        answer.clone_into(&mut self.answer.lock().unwrap());
+    fn set_response(&self, response: &str) {
+        response.clone_into(&mut self.status.lock().unwrap());
     }
 
     fn all(&self) -> Vec<ReceivedMessage> {
@@ -125,8 +127,8 @@ fn webhooks_are_told_what_happens_in_their_workspace() -> Result<()> {
         format!("type: webhook\nname: {name}\nformat: {name}\nurl: ${{{{secrets.url}}}}/{name}\n")
     };
     let early = home.write("early.yml", SIGNED)?.display().to_string();
-    let said = cluster.tidegate(["webhook", "apply", &early, "--workspace", "early"])?.succeeded()?.stderr;
-    ensure!(said.contains("cannot work yet: the workspace has no secret"), "{said}");
+    let output = cluster.tidegate(["webhook", "apply", &early, "--workspace", "early"])?.succeeded()?.stderr;
+    ensure!(output.contains("cannot work yet: the workspace has no secret"), "{output}");
     for workspace in ["default", "other"] {
         receiver.store_secrets(&cluster.caller()?, workspace)?;
     }
@@ -134,13 +136,13 @@ fn webhooks_are_told_what_happens_in_their_workspace() -> Result<()> {
     for yaml in [SIGNED.to_owned(), chat("slack") + "events: [run.failed, pool]\n", chat("teams")] {
         apply("default", &yaml)?.succeeded()?;
     }
-    for (yaml, words) in [
+    for (yaml, expected) in [
         (SIGNED.replace("${{secrets.key}}", KEY), "tidegate secret set"),
         (chat("slack").replace("${{secrets.url}}", "https://chat.example"), "lets anyone post"),
         (chat("slack") + "events: [run.ended]\n", "run.completed"),
     ] {
-        let said = apply("default", &yaml)?.ended_with(3)?.stderr;
-        ensure!(said.contains(words) && !said.contains(KEY), "{said}");
+        let output = apply("default", &yaml)?.ended_with(3)?.stderr;
+        ensure!(output.contains(expected) && !output.contains(KEY), "{output}");
     }
 
     cluster
@@ -187,16 +189,19 @@ fn slack_mentions_are_escaped(cluster: &TestCluster, receiver: &WebhookReceiver)
 fn try_redirects(cluster: &TestCluster, receiver: &WebhookReceiver) -> Result<()> {
     let unlisted = WebhookReceiver::start()?;
     let send_test = || cluster.tidegate(["webhook", "test", "ci", "--workspace", "other"]);
-    receiver.answer("307 Moved\r\nLocation: /moved");
+    receiver.set_response("307 Moved\r\nLocation: /moved");
     send_test()?.succeeded()?;
     verify(&receiver.wait_for(true, "/moved", "workspace other: this is a test")?)?;
-    receiver.answer(&format!("307 Moved\r\nLocation: http://{}/", unlisted.address));
+    receiver.set_response(&format!("307 Moved\r\nLocation: http://{}/", unlisted.address));
     let refusal = "after a redirect, its host is not in the list";
-    let mut said = send_test()?.ended_with(1)?.stdout + &cluster.tidegate(["doctor"])?.stdout;
-    said += &cluster.tidegate(["webhook", "status", "--workspace", "other"])?.succeeded()?.stdout;
-    ensure!(said.matches(refusal).count() >= 3 && unlisted.all().is_empty(), "{said}");
-    said += &(cluster.tidegate(["webhook", "show", "ci"])?.succeeded()?.stdout + &cluster.log());
-    ensure!([PATH, KEY, &receiver.address.to_string()].iter().all(|secret| !said.contains(secret)), "{said}");
+    let mut output = send_test()?.ended_with(1)?.stdout + &cluster.tidegate(["doctor"])?.stdout;
+    output += &cluster.tidegate(["webhook", "status", "--workspace", "other"])?.succeeded()?.stdout;
+    ensure!(output.matches(refusal).count() >= 3 && unlisted.all().is_empty(), "{output}");
+    output += &(cluster.tidegate(["webhook", "show", "ci"])?.succeeded()?.stdout + &cluster.log());
+    ensure!(
+        [PATH, KEY, &receiver.address.to_string()].iter().all(|secret| !output.contains(secret)),
+        "{output}"
+    );
     cluster.tidegate(["webhook", "delete", "ci"])?.succeeded()?;
     cluster.tidegate(["webhook", "status", "ci"])?.ended_with(3).map(drop)
 }
@@ -204,10 +209,10 @@ fn try_redirects(cluster: &TestCluster, receiver: &WebhookReceiver) -> Result<()
 #[test]
 fn a_message_is_sent_again_with_its_id_after_failures_and_a_killed_leader() -> Result<()> {
     let receiver = WebhookReceiver::start()?;
-    let mut cluster = Replicas::found(3)?;
+    let mut cluster = Replicas::create(3)?;
     cluster.configure("webhooks.allow = ['127.0.0.0/8']\n")?;
     cluster.start_all()?;
-    receiver.answer("503 Unavailable");
+    receiver.set_response("503 Unavailable");
     receiver.store_secrets(&cluster.caller(0), "default")?;
     let file = cluster.home().write("hook.yml", SIGNED.to_owned() + "events: [run]\n")?;
     cluster.tidegate(0, &["webhook", "apply", &file.display().to_string()])?.succeeded()?;
@@ -225,7 +230,7 @@ fn a_message_is_sent_again_with_its_id_after_failures_and_a_killed_leader() -> R
 
     let leader = cluster.leader()?;
     cluster.kill(leader.at)?;
-    receiver.answer("200 OK");
+    receiver.set_response("200 OK");
     let again = receiver.wait_for(true, "/ci", "run.canceled")?;
     assert_eq!((&again.headers["webhook-id"], &again.body), (&first.headers["webhook-id"], &first.body));
     verify(&again)?;

@@ -5,16 +5,16 @@ use crate::{refuse, tree};
 const PREFIX: &str = "AssetKind::";
 
 /// The numbers of the lines that compare with a kind, match on it, list it, or give it a second name that would hide these.
-fn lines_that_ask(code: &str) -> Vec<usize> {
-    let is_in_name = |letter: char| letter.is_alphanumeric() || letter == '_';
+fn find_kind_checks(code: &str) -> Vec<usize> {
+    let is_in_name = |c: char| c.is_alphanumeric() || c == '_';
     let mut lines = Vec::new();
     for (at, _) in code.match_indices(PREFIX) {
         let rest = &code[at + PREFIX.len()..];
-        let (name, after) = rest.split_at(rest.find(|letter| !is_in_name(letter)).unwrap_or(rest.len()));
+        let (name, after) = rest.split_at(rest.find(|c| !is_in_name(c)).unwrap_or(rest.len()));
         if name == "ALL" || !name.starts_with(char::is_uppercase) {
             continue;
         }
-        let before = code[..at].trim_end_matches(|letter| is_in_name(letter) || ":&".contains(letter));
+        let before = code[..at].trim_end_matches(|c| is_in_name(c) || ":&".contains(c));
         let before = before.trim_end_matches("Some(").trim_end();
         let after = after.trim_start_matches(".name").trim_start_matches(".plural").trim_start();
         let innermost_call = before.rsplit_once('(').filter(|(_, arguments)| !arguments.contains(')'));
@@ -41,10 +41,10 @@ fn questions_about_a_kind_are_told_from_its_uses() {
         "[AssetKind::MODEL, AssetKind::DATA].contains(&kind)",
         "const KIND: AssetKind = AssetKind::MODEL;",
     ] {
-        assert_eq!(lines_that_ask(question), [question.lines().count()], "{question}");
+        assert_eq!(find_kind_checks(question), [question.lines().count()], "{question}");
     }
     for usage in ["AssetKey::new(workspace, AssetKind::MODEL, name)", "kinds == AssetKind::ALL"] {
-        assert!(lines_that_ask(usage).is_empty(), "{usage}");
+        assert!(find_kind_checks(usage).is_empty(), "{usage}");
     }
 }
 
@@ -55,7 +55,7 @@ fn no_code_asks_which_kind_of_asset_it_has() {
         tree::files(".rs").iter().filter(|file| file.is_production() && !file.path.ends_with("tests.rs"))
     {
         let product = file.text.split("\nmod tests {").next().unwrap_or_default();
-        offenders.extend(lines_that_ask(product).iter().map(|line| format!("{}:{line}", file.path)));
+        offenders.extend(find_kind_checks(product).iter().map(|line| format!("{}:{line}", file.path)));
     }
     refuse(
         "no code compares, matches, lists or renames kinds of asset",

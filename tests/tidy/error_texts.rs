@@ -30,8 +30,8 @@ fn searches_an_error(line: &str) -> bool {
         while let Some(rest) = CONVERSIONS.split(' ').find_map(|call| code.strip_suffix(call)) {
             code = rest;
         }
-        let last_word = code.rsplit(|letter: char| !letter.is_alphanumeric() && letter != '_').next();
-        NAMES.split(' ').any(|name| Some(name) == last_word)
+        let last_token = code.rsplit(|c: char| !c.is_alphanumeric() && c != '_').next();
+        NAMES.split(' ').any(|name| Some(name) == last_token)
     };
     let mut searches = SEARCHES.split(' ').flat_map(|method| line.match_indices(method));
     searches.any(|(at, _)| ends_with_name(&line[..at])) || line.contains(" in str(error)")

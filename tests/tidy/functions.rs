@@ -21,14 +21,14 @@ fn indent(line: &str) -> usize {
 
 /// The name of the function that starts in this line, if one does.
 fn name(line: &str) -> Option<&str> {
-    let words = ["pub", "pub(crate)", "pub(super)", "const", "async", "unsafe", "extern", "\"C\""];
+    let keywords = ["pub", "pub(crate)", "pub(super)", "const", "async", "unsafe", "extern", "\"C\""];
     let mut rest = line.trim_start();
     loop {
         if let Some(name) = rest.strip_prefix("fn ") {
             return name.split(['(', '<']).next();
         }
-        let (word, after) = rest.split_once(' ')?;
-        let known = words.contains(&word) || word.starts_with("pub(in");
+        let (token, after) = rest.split_once(' ')?;
+        let known = keywords.contains(&token) || token.starts_with("pub(in");
         rest = known.then_some(after)?;
     }
 }

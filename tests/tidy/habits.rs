@@ -9,8 +9,8 @@ fn has_text_as_error(line: &str) -> bool {
     line.match_indices("Result<").any(|(at, found)| {
         let rest = &line[at + found.len()..];
         let mut depth = 0;
-        for (at, letter) in rest.char_indices() {
-            match letter {
+        for (at, c) in rest.char_indices() {
+            match c {
                 '<' | '(' => depth += 1,
                 '>' | ')' if depth == 0 => break,
                 '>' | ')' => depth -= 1,
@@ -48,9 +48,11 @@ fn errors_have_types() {
 #[test]
 fn a_crate_whose_tests_pause_time_asks_for_that_feature() {
     let manifests = tree::files("/Cargo.toml");
-    let marks = [concat!("start_", "paused"), concat!("time::", "pause("), concat!("time::", "advance(")];
+    let markers = [concat!("start_", "paused"), concat!("time::", "pause("), concat!("time::", "advance(")];
     let mut offenders = Vec::new();
-    for file in tree::files(".rs").iter().filter(|file| marks.iter().any(|mark| file.text.contains(mark))) {
+    for file in
+        tree::files(".rs").iter().filter(|file| markers.iter().any(|marker| file.text.contains(marker)))
+    {
         let above = manifests
             .iter()
             .filter(|manifest| file.path.starts_with(manifest.path.trim_end_matches("Cargo.toml")));

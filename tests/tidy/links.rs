@@ -16,8 +16,8 @@ fn targets(file: &File) -> Vec<&str> {
 
 /// The anchor that GitHub and mdBook give a heading.
 fn anchor(heading: &str) -> String {
-    let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-    words.chars().filter(|letter| letter.is_alphanumeric() || "-_".contains(*letter)).collect()
+    let slug = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    slug.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
 }
 
 /// Whether a link in the document at `from` leads to a file, and to a heading if it names one.
@@ -48,8 +48,8 @@ fn pages_that_the_source_names_exist() {
     let from = tree::root().join("README.md");
     let mut offenders = Vec::new();
     for file in tree::all() {
-        let words = file.text.split(|letter: char| !letter.is_alphanumeric() && !"/.#-_".contains(letter));
-        let paths = words.map(|word| word.trim_matches(['.', '/']));
+        let tokens = file.text.split(|c: char| !c.is_alphanumeric() && !"/.#-_".contains(c));
+        let paths = tokens.map(|token| token.trim_matches(['.', '/']));
         for page in paths.filter(|path| path.starts_with("docs/") && path.contains(".md")) {
             if !leads_somewhere(&from, page) {
                 offenders.push(format!("{}: {page}", file.path));

@@ -19,8 +19,8 @@ fn every_crate_can_be_packed() {
 
 /// The file that a line includes, relative to the folder of its own file.
 fn included(line: &str) -> Option<&str> {
-    let marks = ["include_str!(\"", "include_bytes!(\"", "#[path = \""];
-    let (_, rest) = marks.iter().find_map(|mark| line.split_once(*mark))?;
+    let prefixes = ["include_str!(\"", "include_bytes!(\"", "#[path = \""];
+    let (_, rest) = prefixes.iter().find_map(|prefix| line.split_once(*prefix))?;
     rest.split('"').next()
 }
 

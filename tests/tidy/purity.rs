@@ -4,7 +4,7 @@
 use crate::{refuse, tree};
 
 /// Text that must not occur in code, unit tests included, and the reason.
-const WORDS: [(&str, &str); 22] = [
+const FORBIDDEN: [(&str, &str); 22] = [
     ("Instant::now", "pass the time as an argument"),
     ("SystemTime", "pass the time as an argument"),
     ("thread_rng", "seed the generator from the log index"),
@@ -38,9 +38,9 @@ fn the_core_is_pure() {
         seen += 1;
         for (line, text) in file.code() {
             // Only builds with mutants use it: each thread chooses the bug that is switched on.
-            let allowed = |word: &str| word == "thread_local!" && file.path.ends_with("src/mutants.rs");
-            let found = WORDS.iter().filter(|(word, _)| text.contains(word) && !allowed(word));
-            offenders.extend(found.map(|(word, why)| format!("{}:{line}: {word}: {why}", file.path)));
+            let allowed = |pattern: &str| pattern == "thread_local!" && file.path.ends_with("src/mutants.rs");
+            let found = FORBIDDEN.iter().filter(|(pattern, _)| text.contains(pattern) && !allowed(pattern));
+            offenders.extend(found.map(|(pattern, why)| format!("{}:{line}: {pattern}: {why}", file.path)));
         }
     }
     assert!(seen > 20, "only {seen} files found in scheduler/src");

@@ -4,10 +4,10 @@ use crate::{refuse, tree};
 
 /// Whether a line of code reports a skip, or decides about one. The marks are split so that this file passes the check.
 fn skips_by_itself(line: &str) -> bool {
-    let marks =
+    let markers =
         [concat!("\"skip", "ped:"), concat!("\"TIDEGATE_", "FAULTS\""), concat!("\"TIDEGATE_", "SHARED\"")];
     let prints = line.contains("println!(") && line.to_lowercase().contains(concat!("\"sk", "ip"));
-    prints || marks.iter().any(|mark| line.contains(mark))
+    prints || markers.iter().any(|marker| line.contains(marker))
 }
 
 #[test]

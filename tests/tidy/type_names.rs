@@ -19,10 +19,10 @@ const SHARED: [&[&str]; 5] = [
 
 /// The name of the type that a line defines.
 fn defined(line: &str) -> Option<&str> {
-    let mut words = line.split_whitespace().skip_while(|word| word.starts_with("pub"));
-    let kind = words.next()?;
-    let name = words.next()?;
-    let name = name.split(|letter: char| !letter.is_alphanumeric()).next()?;
+    let mut tokens = line.split_whitespace().skip_while(|token| token.starts_with("pub"));
+    let kind = tokens.next()?;
+    let name = tokens.next()?;
+    let name = name.split(|c: char| !c.is_alphanumeric()).next()?;
     (["struct", "enum", "trait"].contains(&kind) && name.starts_with(char::is_uppercase)).then_some(name)
 }
 

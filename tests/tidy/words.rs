@@ -21,7 +21,7 @@ fn modules_have_specific_names() {
 
 #[test]
 fn nothing_is_left_unfinished() {
-    let marks = [
+    let markers = [
         concat!("todo", "!"),
         concat!("unimplemented", "!"),
         concat!("TO", "DO"),
@@ -33,8 +33,8 @@ fn nothing_is_left_unfinished() {
     let mut offenders = Vec::new();
     for file in tree::all().iter().filter(|file| !file.path.ends_with(".lock")) {
         for (at, line) in file.text.lines().enumerate() {
-            let found = marks.iter().filter(|mark| line.contains(*mark));
-            offenders.extend(found.map(|mark| format!("{}:{}: {mark}", file.path, at + 1)));
+            let found = markers.iter().filter(|marker| line.contains(*marker));
+            offenders.extend(found.map(|marker| format!("{}:{}: {marker}", file.path, at + 1)));
         }
     }
     refuse(
@@ -72,10 +72,10 @@ fn no_file_names_a_machine_or_a_registry() {
 
 #[test]
 fn ignored_tests_are_started_by_other_tests() {
-    let mark = concat!("#[ign", "ore = ");
+    let marker = concat!("#[ign", "ore = ");
     let mut offenders = Vec::new();
     for file in tree::files(".rs") {
-        let left_out = file.code().filter(|(_, line)| line.trim_start().starts_with(mark));
+        let left_out = file.code().filter(|(_, line)| line.trim_start().starts_with(marker));
         let others = left_out.filter(|(_, line)| !line.contains("start"));
         offenders.extend(others.map(|(line, text)| format!("{}:{line}: {}", file.path, text.trim())));
     }
@@ -99,7 +99,7 @@ const PERSONAL: [&str; 8] = [
 ];
 
 /// The first personal word in a line. Words in capitals are skipped, since they are parts of names.
-fn personal_word(line: &str) -> Option<&str> {
+fn find_personal_word(line: &str) -> Option<&str> {
     let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
     words.find(|word| {
         let rest_is_lower = word.chars().skip(1).all(char::is_lowercase);
@@ -115,7 +115,8 @@ fn texts_name_things_instead_of_using_personal_words() {
     let mut offenders = Vec::new();
     for file in tree::all().iter().filter(|file| !quoted(&file.path)) {
         for (at, line) in file.text.lines().enumerate() {
-            offenders.extend(personal_word(line).map(|word| format!("{}:{}: {word}", file.path, at + 1)));
+            offenders
+                .extend(find_personal_word(line).map(|word| format!("{}:{}: {word}", file.path, at + 1)));
         }
     }
     refuse(
@@ -160,9 +161,9 @@ fn doc_comments_have_more_than_two_words() {
 
 #[test]
 fn personal_words_and_short_docs_are_found() {
-    assert_eq!(personal_word(concat!("Ask h", "im.")), Some(concat!("h", "im")));
+    assert_eq!(find_personal_word(concat!("Ask h", "im.")), Some(concat!("h", "im")));
     assert_eq!(
-        personal_word("the size HE, or Standard_HE8"),
+        find_personal_word("the size HE, or Standard_HE8"),
         None,
         "the name of a VM size is no personal word"
     );

@@ -20,7 +20,7 @@ use tidegate_tests::{
 /// The machine version of the last commit in `RELEASES`.
 const RELEASED_VERSION: u64 = 3;
 /// The clients' timeout, after which they ask another controller.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// Submissions that take longer than this are counted.
 const LONG: Duration = Duration::from_millis(500);
 /// Number of submissions that are acknowledged between two steps.
@@ -29,7 +29,7 @@ const BETWEEN: usize = 20;
 const LONG_RUNS: usize = 4;
 const LASTS: &str = "while [ ! -e $TALLY/release ]; do sleep 0.1; done";
 
-fn released() -> Result<PathBuf> {
+fn released_binary() -> Result<PathBuf> {
     let path = env::var_os("TIDEGATE_RELEASED")
         .context("TIDEGATE_RELEASED is not set: run `make upgrade-test`, which builds the last release and sets it to the program's path")?;
     Ok(PathBuf::from(path).canonicalize()?)
@@ -42,13 +42,13 @@ fn machine_version(replicas: &Replicas) -> Result<u64> {
 
 /// Restarts a controller with another program; returns how long that took.
 fn exchange(replicas: &mut Replicas, at: usize, program: PathBuf) -> Result<Duration> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let status = replicas.stop(at)?;
     ensure!(status.success(), "controller {at} ended with {status}:\n{}", replicas.log(at));
     replicas.install(program);
     replicas.start(at)?;
     replicas.wait_for_all()?;
-    Ok(begun.elapsed())
+    Ok(started.elapsed())
 }
 
 fn apply_pools(replicas: &Replicas) -> Result<()> {
@@ -63,14 +63,14 @@ fn apply_pools(replicas: &Replicas) -> Result<()> {
 
 #[test]
 fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
-    let old = released()?;
+    let old = released_binary()?;
     let new = tidegate_binary()?;
-    let mut replicas = Replicas::found_by(old.clone(), 3)?;
+    let mut replicas = Replicas::create_with(old.clone(), 3)?;
     replicas.start_all()?;
     apply_pools(&replicas)?;
     let tally = ExecutionTally::new(&replicas.home().path().join("tally"))?;
     let clients = |prefix: &str| {
-        let callers = replicas.callers().into_iter().map(|caller| caller.patience(PATIENCE));
+        let callers = replicas.callers().into_iter().map(|caller| caller.timeout(TIMEOUT));
         ClientModel::new(callers.collect(), tally.clone(), prefix)
     };
     let lasting = clients("lasts").pool("lasting").body(LASTS);
@@ -123,8 +123,8 @@ fn the_next_leader_knows_new_runs(replicas: &mut Replicas) -> Result<()> {
         "job": {"command": "true", "environment": "azureml:any", "compute": "azureml:busy",
                 "tidegate": {"keep_until": "2099-12-31"}},
     });
-    let answer = replicas.caller(0).post("/runs", &job)?;
-    ensure!(answer.status == 201, "{answer:?}");
+    let response = replicas.caller(0).post("/runs", &job)?;
+    ensure!(response.status == 201, "{response:?}");
     let leader = replicas.leader()?;
     replicas.kill(leader.at)?;
     let next = replicas.wait_for_lead_after(leader.term)?;
@@ -141,8 +141,8 @@ fn the_next_leader_knows_new_runs(replicas: &mut Replicas) -> Result<()> {
 
 fn a_new_follower_forwards_to_an_old_leader(replicas: &Replicas) -> Result<()> {
     let job = json!({"type": "pipeline", "jobs": {"step": {"command": "true", "compute": "busy"}}});
-    let answer = replicas.caller(0).post("/runs", &json!({"name": "early", "job": job}))?;
-    ensure!(answer.status == 201, "{answer:?}");
+    let response = replicas.caller(0).post("/runs", &json!({"name": "early", "job": job}))?;
+    ensure!(response.status == 201, "{response:?}");
     let file = replicas.home().write("environment.yml", "{name: known, image: python}")?;
     replicas.tidegate(0, &["environment", "apply", &file.display().to_string()])?.succeeded()?;
     Ok(())
@@ -150,11 +150,11 @@ fn a_new_follower_forwards_to_an_old_leader(replicas: &Replicas) -> Result<()> {
 
 fn a_new_follower_refuses_what_an_old_leader_cannot_read(replicas: &Replicas) -> Result<()> {
     let job = json!({"command": "false", "compute": "busy"});
-    let answer = replicas.caller(0).post("/runs", &json!({"name": "failing", "job": job}))?;
-    ensure!(answer.status == 201, "{answer:?}");
+    let response = replicas.caller(0).post("/runs", &json!({"name": "failing", "job": job}))?;
+    ensure!(response.status == 201, "{response:?}");
     replicas.tidegate(0, &["run", "wait", "failing"])?.ended_with(1)?;
-    let answer = replicas.caller(0).post("/runs/failing/retry?checkpoint=none", &json!({}))?;
-    ensure!(answer.status == 409 && answer.body.contains("not-upgraded"), "{answer:?}");
+    let response = replicas.caller(0).post("/runs/failing/retry?checkpoint=none", &json!({}))?;
+    ensure!(response.status == 409 && response.body.contains("not-upgraded"), "{response:?}");
     Ok(())
 }
 

@@ -54,7 +54,7 @@ impl BulkSend {
     /// # Errors
     ///
     /// The message is too large, the peer has abandoned the stream, or the link has closed.
-    pub async fn message<T: Serialize + ?Sized>(&mut self, message: &T) -> Result<(), BulkError> {
+    pub async fn send_message<T: Serialize + ?Sized>(&mut self, message: &T) -> Result<(), BulkError> {
         let frame = frame::encode(message, self.max_frame)?;
         self.stream.write_chunk(frame.into()).await.map_err(BulkError::write)
     }
@@ -64,7 +64,7 @@ impl BulkSend {
     /// # Errors
     ///
     /// The peer has abandoned the stream, or the link has closed.
-    pub async fn body(&mut self, len: u64) -> Result<BodyWriter<'_>, BulkError> {
+    pub async fn start_body(&mut self, len: u64) -> Result<BodyWriter<'_>, BulkError> {
         self.stream.write_all(&len.to_be_bytes()).await.map_err(BulkError::write)?;
         Ok(BodyWriter::new(&mut self.stream, len))
     }
@@ -73,10 +73,10 @@ impl BulkSend {
     ///
     /// # Errors
     ///
-    /// `source` fails or has fewer than `len` bytes; the stream is then abandoned. Otherwise as [`BulkSend::body`].
+    /// `source` fails or has fewer than `len` bytes; the stream is then abandoned. Otherwise as [`BulkSend::start_body`].
     pub async fn copy_body(&mut self, source: impl AsyncRead, len: u64) -> Result<(), BulkError> {
         let mut source = std::pin::pin!(source.take(len));
-        let mut writer = self.body(len).await?;
+        let mut writer = self.start_body(len).await?;
         let mut buffer = buffer_for(len);
         let mut left = len;
         while left > 0 {
@@ -91,7 +91,7 @@ impl BulkSend {
         Ok(())
     }
 
-    /// Ends the stream. Data may still be on its way afterwards; see [`BulkSend::delivered`].
+    /// Ends the stream. Data may still be on its way afterwards; see [`BulkSend::wait_delivered`].
     ///
     /// # Errors
     ///
@@ -107,7 +107,7 @@ impl BulkSend {
     /// # Errors
     ///
     /// As [`BulkSend::finish`].
-    pub async fn delivered(&mut self) -> Result<(), BulkError> {
+    pub async fn wait_delivered(&mut self) -> Result<(), BulkError> {
         if !self.finished {
             self.finish()?;
         }
@@ -123,7 +123,7 @@ impl BulkSend {
 impl BulkSend {
     /// Waits until the peer has abandoned the stream, the link has closed, or all data of a finished
     /// stream has arrived.
-    pub fn left(&self) -> impl Future<Output = ()> + Send + 'static {
+    pub fn stopped(&self) -> impl Future<Output = ()> + Send + 'static {
         let stopped = self.stream.stopped();
         // The reason does not matter here: the next write returns it.
         async move { drop(stopped.await) }
@@ -162,7 +162,7 @@ impl BulkRecv {
     /// # Errors
     ///
     /// The body is too long, the peer has finished or abandoned the stream, or the link has closed.
-    pub async fn body(&mut self, limit: u64) -> Result<BodyReader<'_>, BulkError> {
+    pub async fn start_body(&mut self, limit: u64) -> Result<BodyReader<'_>, BulkError> {
         let mut len = [0; 8];
         self.stream.read_exact(&mut len).await.map_err(BulkError::read)?;
         let len = u64::from_be_bytes(len);
@@ -176,10 +176,10 @@ impl BulkRecv {
     ///
     /// # Errors
     ///
-    /// `sink` fails, or the peer abandons the stream; otherwise as [`BulkRecv::body`].
+    /// `sink` fails, or the peer abandons the stream; otherwise as [`BulkRecv::start_body`].
     pub async fn copy_body(&mut self, sink: impl AsyncWrite, limit: u64) -> Result<u64, BulkError> {
         let mut sink = std::pin::pin!(sink);
-        let mut reader = self.body(limit).await?;
+        let mut reader = self.start_body(limit).await?;
         let len = reader.len();
         let mut buffer = buffer_for(len);
         while !reader.is_empty() {
@@ -199,7 +199,7 @@ fn buffer_for(len: u64) -> Vec<u8> {
 async fn read_body(stream: &mut RecvStream, max: usize) -> Result<Vec<u8>, BulkError> {
     let mut header = [0; HEADER_BYTES];
     stream.read_exact(&mut header).await.map_err(BulkError::read)?;
-    let len = frame::body_len(header, max)?;
+    let len = frame::parse_body_len(header, max)?;
     let mut body = Vec::new();
     while body.len() < len {
         let have = body.len();

@@ -90,7 +90,7 @@ impl Endpoint {
         let trust = Trust::new(authorities);
         let shared = Arc::new(HandshakeSettings { trust, config, hello, transport });
         let socket = socket::bind(address, shared.config.socket_buffer)?;
-        let server = shared.server(&tls)?;
+        let server = shared.server_config(&tls)?;
         let quic = quinn::Endpoint::new(
             quic::endpoint(identity, &shared.config),
             server,
@@ -146,7 +146,7 @@ impl Endpoint {
         let shared = self.0.shared.clone();
         let dialing = self.0.runtime.spawn(async move {
             let deadline = shared.config.handshake_timeout;
-            let client = quic::client(client, &shared.transport)
+            let client = quic::build_client_config(client, &shared.transport)
                 .map_err(|error| ConnectError::Address { address, reason: error.to_string() })?;
             let mut connecting =
                 quic.connect_with(client, address, SERVER_NAME).map_err(|error| match error {
@@ -155,13 +155,13 @@ impl Endpoint {
                 })?;
             tokio::time::timeout(silence, connecting.handshake_data())
                 .await
-                .map_err(|_| ConnectError::NoAnswer { address, after: silence })?
+                .map_err(|_| ConnectError::NoResponse { address, after: silence })?
                 .map_err(|error| refused(address, error.into(), silence))?;
             let connection = match tokio::time::timeout(deadline, connecting).await {
                 Ok(Ok(connection)) => connection,
                 Ok(Err(error)) => return Err(refused(address, error.into(), deadline)),
                 Err(_) => {
-                    return Err(ConnectError::NoAnswer { address, after: deadline });
+                    return Err(ConnectError::NoResponse { address, after: deadline });
                 }
             };
             let peer = shared
@@ -205,7 +205,7 @@ impl Endpoint {
 
     fn use_tls(&self, identity: &Identity, authorities: &[CaCert]) -> Result<(), TlsError> {
         let tls = TlsConfigs::new(identity, authorities, &self.0.shared.config.accept)?;
-        let server = self.0.shared.server(&tls)?;
+        let server = self.0.shared.server_config(&tls)?;
         *self.0.tls.write().unwrap_or_else(PoisonError::into_inner) = tls;
         self.0.quic.set_server_config(server);
         Ok(())
@@ -221,17 +221,17 @@ impl Endpoint {
 
 impl HandshakeSettings {
     /// The QUIC server configuration, or `None` if no role is accepted.
-    fn server(&self, tls: &TlsConfigs) -> Result<Option<quinn::ServerConfig>, TlsError> {
+    fn server_config(&self, tls: &TlsConfigs) -> Result<Option<quinn::ServerConfig>, TlsError> {
         if self.config.accept.is_empty() {
             return Ok(None);
         }
-        quic::server(tls.server(), &self.transport, &self.config).map(Some)
+        quic::build_server_config(tls.server(), &self.transport, &self.config).map(Some)
     }
 }
 
 fn refused(address: SocketAddr, reason: CloseReason, after: Duration) -> ConnectError {
     match reason {
-        CloseReason::TimedOut => ConnectError::NoAnswer { address, after },
+        CloseReason::TimedOut => ConnectError::NoResponse { address, after },
         reason => ConnectError::Refused { address, reason },
     }
 }

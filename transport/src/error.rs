@@ -113,17 +113,17 @@ pub enum WebError {
 
 impl WebError {
     /// Tells why a handshake has failed: rustls wraps its own errors.
-    pub(crate) fn of_handshake(error: io::Error) -> Self {
+    pub(crate) fn from_handshake(error: io::Error) -> Self {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         match inner.cloned() {
             None => Self::Io(error),
             Some(rustls::Error::InvalidMessage(_)) => Self::NotTls,
-            Some(rustls::Error::InvalidCertificate(error)) => Self::of_certificate(error),
+            Some(rustls::Error::InvalidCertificate(error)) => Self::from_certificate(error),
             Some(other) => Self::Tls(other),
         }
     }
 
-    fn of_certificate(error: rustls::CertificateError) -> Self {
+    fn from_certificate(error: rustls::CertificateError) -> Self {
         use rustls::CertificateError::{ExpiredContext, NotValidYetContext, Other, UnknownIssuer};
         let between = |from: u64, to: u64| Duration::from_secs(to.saturating_sub(from));
         match error {
@@ -259,7 +259,7 @@ pub enum ConnectError {
     #[error(
         "{address} did not answer within {after:?}: check that a server runs there and that the network allows UDP"
     )]
-    NoAnswer { address: SocketAddr, after: Duration },
+    NoResponse { address: SocketAddr, after: Duration },
     /// One side refused the other's certificate, or the connection broke.
     #[error("{address}: {reason}")]
     Refused { address: SocketAddr, reason: CloseReason },

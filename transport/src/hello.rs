@@ -77,7 +77,7 @@ pub(crate) async fn exchange(
         send.finish().map_err(|_| HelloError::Ended)?;
         let mut header = [0; frame::HEADER_BYTES];
         recv.read_exact(&mut header).await.map_err(HelloError::read)?;
-        let mut body = vec![0; frame::body_len(header, MAX_HELLO_BYTES)?];
+        let mut body = vec![0; frame::parse_body_len(header, MAX_HELLO_BYTES)?];
         recv.read_exact(&mut body).await.map_err(HelloError::read)?;
         let theirs: Hello = frame::decode(&body)?;
         let version = ours.agree(&theirs)?;

@@ -82,8 +82,7 @@ fn parse(text: &str) -> Option<(RuleHosts, Option<u16>)> {
         None => (text, None),
     };
     let is_label = |label: &str| {
-        !label.is_empty()
-            && label.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
+        !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
     };
     let is_name = name.strip_prefix("*.").unwrap_or(name).split('.').all(is_label);
     is_name.then(|| (RuleHosts::Name(name.trim_start_matches('*').to_ascii_lowercase()), port))

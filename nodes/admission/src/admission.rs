@@ -35,14 +35,14 @@ impl Admission {
 }
 
 /// Runs work that computes or waits for a disk on another thread.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, AdmissionError> + Send + 'static,
 ) -> Result<T, AdmissionError> {
     on_thread(&budgets::THREADS, erase(work)).await?.restore()
 }
 
 /// The same for work that waits for another host, and so must not use up the few threads that compute.
-pub(crate) async fn waiting<T: Send + 'static>(
+pub(crate) async fn run_transfer<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, AdmissionError> {
     Ok(on_thread(&budgets::TRANSFERS, erase(work)).await?.restore())

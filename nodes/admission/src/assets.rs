@@ -53,12 +53,12 @@ impl Admission {
                 self.check_content(user, reference).await?;
             }
         }
-        let blobs = checked.references.iter().map(kept_blob).collect();
+        let blobs = checked.references.iter().map(to_kept_blob).collect();
         Ok(AssetChange::Put { version: wanted.version, definition: checked.text, blobs })
     }
 }
 
-fn kept_blob(reference: &ContentReference) -> KeptBlob {
+fn to_kept_blob(reference: &ContentReference) -> KeptBlob {
     let content = reference.digest.into();
     if reference.tree { KeptBlob::Folder(content) } else { KeptBlob::File(content) }
 }

@@ -2,7 +2,7 @@
 //! user has a role. All other content looks as if it were not stored. The token of a run reaches only the content of the
 //! run's workspace.
 
-use crate::admission::{Admission, blocking};
+use crate::admission::{Admission, run_blocking};
 use crate::assets::environment::check_environment;
 use crate::error::AdmissionError;
 use crate::reference::{ContentReference, content_of_job};
@@ -33,7 +33,11 @@ impl Admission {
     }
 
     /// Those of the digests that the user may not read. The answer does not depend on whether they are stored.
-    pub async fn foreign(&self, user: &str, digests: &[Digest]) -> Result<HashSet<Digest>, AdmissionError> {
+    pub async fn find_unreadable(
+        &self,
+        user: &str,
+        digests: &[Digest],
+    ) -> Result<HashSet<Digest>, AdmissionError> {
         let of_run = run_workspace();
         // An owner of the cluster can get the token of any user.
         let reads_all =
@@ -41,7 +45,9 @@ impl Admission {
         if digests.is_empty() || reads_all {
             return Ok(HashSet::new());
         }
-        let Some(mut workspaces) = self.workspaces_of(user).await? else { return Ok(HashSet::new()) };
+        let Some(mut workspaces) = self.list_readable_workspaces(user).await? else {
+            return Ok(HashSet::new());
+        };
         let mut uploaders = Vec::new();
         match of_run {
             Some(workspace) => workspaces = vec![workspace],
@@ -52,7 +58,7 @@ impl Admission {
         let history = self.controller.history().clone();
         let readable = workspaces.clone();
         let mut wanted = digests.iter().copied().collect();
-        let wanted = blocking(move || {
+        let wanted = run_blocking(move || {
             history.take_known_content(&readable, &mut wanted);
             Ok(wanted)
         });
@@ -67,7 +73,7 @@ impl Admission {
     }
 
     /// The workspaces that the user may read. `None` while controllers that write no receipts may be in the cluster.
-    async fn workspaces_of(&self, user: &str) -> Result<Option<Vec<String>>, Stopping> {
+    async fn list_readable_workspaces(&self, user: &str) -> Result<Option<Vec<String>>, Stopping> {
         let roles = self.controller.users().roles(user);
         self.controller
             .read(move |core| {
@@ -102,7 +108,7 @@ impl Admission {
         });
         let mut named: Vec<(String, HeldContent)> = code_times.await?;
         let history = self.controller.complete_history().await?;
-        blocking(move || {
+        run_blocking(move || {
             for (key, asset) in assets.iter().filter(|(key, _)| workspaces.contains(&key.workspace)) {
                 let contents =
                     asset.versions().iter().flat_map(|version| content_of_version(key.kind, version));

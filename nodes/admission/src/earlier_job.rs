@@ -1,7 +1,7 @@
 //! The job of the run that has a request's name already. A request that is sent again means the models, the data and the
 //! environment that it meant then.
 
-use crate::admission::{Admission, blocking};
+use crate::admission::{Admission, run_blocking};
 use crate::error::AdmissionError;
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::CommandJob;
@@ -22,7 +22,7 @@ impl EarlierJob {
     ) -> Result<Option<&CommandJob>, AdmissionError> {
         let Some(run) = run else { return Ok(None) };
         if self.run != Some(run) {
-            let body = Box::pin(stored_body(admission, run)).await?;
+            let body = Box::pin(load_body(admission, run)).await?;
             self.job = CommandJob::from_json_bytes(&body).ok().map(Box::new);
             self.run = Some(run);
         }
@@ -31,7 +31,7 @@ impl EarlierJob {
 }
 
 /// Empty if the run was deleted meanwhile.
-pub(crate) async fn stored_body(admission: &Admission, run: RunId) -> Result<Vec<u8>, AdmissionError> {
+pub(crate) async fn load_body(admission: &Admission, run: RunId) -> Result<Vec<u8>, AdmissionError> {
     let history = admission.controller.complete_history().await?;
-    Ok(blocking(move || Ok(history.body(run)?)).await?.unwrap_or_default())
+    Ok(run_blocking(move || Ok(history.load_body(run)?)).await?.unwrap_or_default())
 }

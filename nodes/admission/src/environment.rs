@@ -3,11 +3,11 @@
 
 use crate::admission::Admission;
 use crate::earlier_job::EarlierJob;
+use crate::environment_support::{self, PoolPreparation};
 use crate::error::AdmissionError;
 use crate::image_digest::{ImageDigests, keep_digest};
-use crate::provided::{self, PoolPreparation};
+use crate::once_cache::OnceCache;
 use crate::request::CommandRequest;
-use crate::shared_answers::SharedAnswers;
 use crate::submissions::SubmitPurpose;
 use serde_json::{Value, json};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
@@ -25,7 +25,7 @@ pub(crate) struct KnownEnvironment {
 
 /// Caches [`KnownEnvironment`] by workspace, pool, and the name and version of the environment.
 pub(crate) type KnownEnvironments =
-    SharedAnswers<(String, Option<String>, Option<(String, String)>), KnownEnvironment>;
+    OnceCache<(String, Option<String>, Option<(String, String)>), KnownEnvironment>;
 
 impl KnownEnvironment {
     async fn of(
@@ -52,7 +52,7 @@ impl KnownEnvironment {
 }
 
 /// The run that has a job's name already.
-async fn submitted_run(
+async fn find_submitted_run(
     admission: &Admission,
     workspace: &str,
     name: &str,
@@ -94,7 +94,7 @@ pub(crate) async fn complete_environment(
             job.set_environment(&definition).map_err(AdmissionError::in_job)?;
             if is_latest
                 && let Some(earlier) =
-                    earlier.of(admission, submitted_run(admission, workspace, name).await?).await?
+                    earlier.of(admission, find_submitted_run(admission, workspace, name).await?).await?
                 && name_of(&earlier.environment) == name_of(&job.environment)
             {
                 job.environment = earlier.environment.clone();
@@ -107,13 +107,13 @@ pub(crate) async fn complete_environment(
     if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(settings.conda())) {
         return Ok(None);
     }
-    let usable = provided::check(&job.environment, workspace, containers, purpose);
+    let usable = environment_support::check(&job.environment, workspace, containers, purpose);
     let has_image = job.environment.definition().is_some_and(|definition| definition.image.is_some());
     if usable.is_ok() && !has_image {
         return Ok(None);
     }
     // A repeated submission is not refused, and keeps the image that the first one got.
-    let submitted = submitted_run(admission, workspace, name).await?;
+    let submitted = find_submitted_run(admission, workspace, name).await?;
     if submitted.is_some() {
         if let Some(earlier) = earlier.of(admission, submitted).await? {
             keep_digest(&mut job.environment, &earlier.environment);
@@ -134,7 +134,7 @@ fn name_of(environment: &EnvironmentRef) -> Option<&str> {
 
 impl Admission {
     /// The image of an admitted job, if nodes will use it and its digest is not known.
-    pub async fn unpinned_image(
+    pub async fn find_unpinned_image(
         &self,
         workspace: &str,
         job: &CommandJob,

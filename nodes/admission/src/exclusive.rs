@@ -15,31 +15,31 @@ pub(crate) async fn reserve_whole_nodes(
     submit: &mut Submit,
     settings: &mut JobSettings,
 ) -> Result<Option<String>, Stopping> {
-    let asked = submit.need.on(&Resources::default());
+    let requested = submit.need.on(&Resources::default());
     if let Some(serverless) = &submit.scheduling.serverless {
-        if serverless.sizes.iter().all(|size| size.capacity.fits(&asked)) {
+        if serverless.sizes.iter().all(|size| size.capacity.fits(&requested)) {
             submit.need = Need::WholeNode;
         }
         return Ok(None);
     }
     let Some((pool, version)) = find_pool(controller, submit).await? else { return Ok(None) };
     // Scripts name the CPUs and the memory of the nodes for which they were written, and mean all that a node has.
-    let only_gpus = Resources { gpu_milli: asked.gpu_milli, ..Resources::default() };
-    let Some(least) = [asked, only_gpus].into_iter().find(|least| pool.can_hold(&Need::Part(*least))) else {
+    let only_gpus = Resources { gpu_milli: requested.gpu_milli, ..Resources::default() };
+    let Some(min) = [requested, only_gpus].into_iter().find(|min| pool.can_hold(&Need::Part(*min))) else {
         return Ok(None);
     };
     let name = &pool.settings.name;
     let is_gang = submit.scheduling.gang.is_some();
-    let has_gpus = least.gpu_milli > 0;
-    let picks_machines = pool.is_unequal() && least != Resources::default();
+    let has_gpus = min.gpu_milli > 0;
+    let picks_machines = pool.is_unequal() && min != Resources::default();
     if picks_machines && version < version::LEAST_MACHINES {
-        submit.need = Need::Part(least);
+        submit.need = Need::Part(min);
         return Ok(Some(
             "until all controllers are upgraded, the run reserves only the amounts that it names".to_owned(),
         ));
     }
     if pool.is_this_machine() && is_gang && has_gpus {
-        submit.need = Need::Part(least);
+        submit.need = Need::Part(min);
         return Ok(Some(format!("pool {name} is one machine, so the nodes of the run share it")));
     }
     // A need for a whole node means only a share of the server's machine, and fits any pool to which the run may move.
@@ -48,10 +48,10 @@ pub(crate) async fn reserve_whole_nodes(
         || submit.scheduling.deadline.is_some();
     let names_amounts = pool.is_this_machine() && !is_gang || may_move && has_gpus && !picks_machines;
     submit.need = if names_amounts { Need::Part(*pool.capacity()) } else { Need::WholeNode };
-    settings.least_machine = picks_machines.then(|| Box::new(least));
-    Ok((least != asked).then(|| {
+    settings.least_machine = picks_machines.then(|| Box::new(min));
+    Ok((min != requested).then(|| {
         format!(
-            "no node of pool {name} has {asked}, so the run gets whole nodes with fewer CPUs or less memory"
+            "no node of pool {name} has {requested}, so the run gets whole nodes with fewer CPUs or less memory"
         )
     }))
 }

@@ -73,7 +73,7 @@ async fn rents_model(
     let Some(account) = admission.controller.accounts().get(name).cloned() else { return Ok(false) };
     let refusal = |why| AdmissionError::new(AdmissionFault::NoRentedSize(why), "job.compute");
     let catalogue = admission.controller.catalogue();
-    let offers = on_thread(move || account.offers(&catalogue)).await;
+    let offers = on_thread(move || account.list_offers(&catalogue)).await;
     let offers = offers
         .map_err(|failure| refusal(format!("provider {name} cannot tell the pool's GPU model: {failure}")))?;
     let Some(offer) = offers.iter().find(|offer| offer.size.name == size) else { return Ok(false) };

@@ -11,9 +11,7 @@ pub(crate) fn gpu_warning(job: &CommandJob) -> Option<String> {
         return None;
     }
     let mut set = job.command.split(VARIABLE).skip(1).filter_map(|rest| rest.strip_prefix('='));
-    if set.any(|value| {
-        value.trim_start_matches(['"', '\'']).starts_with(|letter: char| letter.is_ascii_digit())
-    }) {
+    if set.any(|value| value.trim_start_matches(['"', '\'']).starts_with(|c: char| c.is_ascii_digit())) {
         return Some(format!(
             "the command sets {VARIABLE} to GPUs of the machine, which other runs may have; remove it, or set it with --env or in \
              `environment_variables`, where the numbers count within the run's own GPUs"

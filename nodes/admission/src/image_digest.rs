@@ -1,8 +1,8 @@
 //! Adds the digest to the tag of a job's image, so that all nodes and attempts of the run have the same image.
 
-use crate::admission::{Admission, waiting};
+use crate::admission::{Admission, run_transfer};
 use crate::error::{AdmissionError, UnusableImage};
-use crate::registry::{TagAnswer, TagQuestion};
+use crate::registry::{TagQuestion, TagResponse};
 use std::collections::BTreeMap;
 use tidegate_spec::{EnvironmentRef, ImageName};
 use tokio::sync::Mutex;
@@ -12,12 +12,12 @@ const KEY: &str = "job.environment.image";
 /// What registries have answered during one request, by workspace and image. All runs of a batch share one question.
 #[derive(Default)]
 pub(crate) struct ImageDigests {
-    answers: Mutex<BTreeMap<(String, ImageName), RegistryLookup>>,
+    cache: Mutex<BTreeMap<(String, ImageName), RegistryLookup>>,
 }
 
 #[derive(Clone)]
 struct RegistryLookup {
-    answer: TagAnswer,
+    response: TagResponse,
     /// The workspace has a login for the registry.
     has_login: bool,
 }
@@ -39,20 +39,20 @@ impl ImageDigests {
         }
         let registry = &image.registry;
         let secret = image.login_secret();
-        let RegistryLookup { answer, has_login } = self.ask(admission, workspace, &image).await?;
-        let why = match answer {
-            TagAnswer::Digest(digest) => {
+        let RegistryLookup { response, has_login } = self.lookup(admission, workspace, &image).await?;
+        let why = match response {
+            TagResponse::Digest(digest) => {
                 *written = format!("{written}@{digest}");
                 return Ok(None);
             }
-            TagAnswer::Absent => return Err(no_image(UnusableImage::Absent { image })),
-            TagAnswer::Refused if has_login => {
+            TagResponse::Absent => return Err(no_image(UnusableImage::Absent { image })),
+            TagResponse::Refused if has_login => {
                 return Err(no_image(UnusableImage::LoginRefused { image, secret }));
             }
-            TagAnswer::Refused => {
+            TagResponse::Refused => {
                 format!("the image does not exist, or needs USER:PASSWORD in `tidegate secret set {secret}`")
             }
-            TagAnswer::Unknown(why) => why.to_string(),
+            TagResponse::Unknown(why) => why.to_string(),
         };
         Ok(Some(format!(
             "the registry {registry} does not name the digest of {image} ({why}), so each node uses what it finds under this tag"
@@ -60,23 +60,23 @@ impl ImageDigests {
     }
 
     /// The lock is held during the request, so that the other runs of a batch wait for its answer instead of asking too.
-    async fn ask(
+    async fn lookup(
         &self,
         admission: &Admission,
         workspace: String,
         image: &ImageName,
     ) -> Result<RegistryLookup, AdmissionError> {
-        let mut answers = self.answers.lock().await;
+        let mut cache = self.cache.lock().await;
         let key = (workspace, image.clone());
-        if let Some(known) = answers.get(&key) {
+        if let Some(known) = cache.get(&key) {
             return Ok(known.clone());
         }
-        let login = admission.controller.secret(&key.0, &image.login_secret()).await?;
+        let login = admission.controller.read_secret(&key.0, &image.login_secret()).await?;
         let has_login = login.is_some();
         let question =
-            TagQuestion { image: image.clone(), login, may_ask_outside: admission.config.outside.allowed };
-        let answer = waiting(move || question.ask()).await?;
-        Ok(answers.entry(key).or_insert(RegistryLookup { answer, has_login }).clone())
+            TagQuestion { image: image.clone(), login, allow_other_hosts: admission.config.outside.allowed };
+        let response = run_transfer(move || question.send()).await?;
+        Ok(cache.entry(key).or_insert(RegistryLookup { response, has_login }).clone())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::error::{AdmissionError, AdmissionFault, TreeFault};
 use crate::passwords::check_job_passwords;
-use crate::reference::{ContentReference, references};
+use crate::reference::{ContentReference, list_references};
 use crate::request::CommandRequest;
 use std::collections::BTreeSet;
 use tidegate_os::env_vars::{TIDEGATE_ARRAY_COUNT, TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE};
@@ -13,7 +13,7 @@ use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::{Gang, Serverless};
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::time::Millis;
-use tidegate_spec::{CommandJob, DataPath, Literal, Tier, unsupported};
+use tidegate_spec::{CommandJob, DataPath, Literal, Tier, find_unsupported};
 use tidegate_store::Digest;
 
 /// Time between SIGTERM and SIGKILL if the job does not set `grace_period`.
@@ -39,7 +39,7 @@ pub(crate) fn convert(
     choices: impl FnOnce(&CommandJob, Tier, &Need) -> Result<Serverless, AdmissionError>,
 ) -> Result<CheckedSubmission, AdmissionError> {
     let mut job = request.job;
-    let errors = unsupported(&job);
+    let errors = find_unsupported(&job);
     if !errors.is_empty() {
         return Err(AdmissionFault::Spec { prefix: "job.", errors }.into());
     }
@@ -47,7 +47,7 @@ pub(crate) fn convert(
     {
         return Err(AdmissionError::new(TreeFault::CodeIsFile(address.clone()), "job.code"));
     }
-    let references = references(&job);
+    let references = list_references(&job);
     let mut settings = job.tidegate.for_core();
     settings.locality = crate::locality::keys(&job);
     // The core keeps the parent, and agents of earlier releases would refuse it.
@@ -58,7 +58,7 @@ pub(crate) fn convert(
     settings.attempts.code_times = code_times.map(|blob: Digest| blob.into());
     leave_out_of_body(&mut job);
     let elements = job.element_count(request.count).map_err(AdmissionError::in_job)?;
-    mark_array_of_one(&mut job, elements);
+    set_single_array_vars(&mut job, elements);
     job.experiment_name = request.experiment.or(job.experiment_name.take());
     let experiment = job.experiment_name.clone().unwrap_or_else(|| DEFAULT_EXPERIMENT.to_owned());
     let body = serde_json::to_vec(&job).map_err(AdmissionError::internal)?;
@@ -79,7 +79,7 @@ pub(crate) fn convert(
         count: count(elements, job.instance_count())?,
         need,
         priority: job.priority(),
-        scheduling: scheduling(&job, serverless),
+        scheduling: build_scheduling(&job, serverless),
         retries: u16::try_from(job.tidegate.retries).unwrap_or(u16::MAX),
         on_disconnect: match job.tidegate.on_disconnect {
             Some(tidegate_spec::OnDisconnect::Stop) => OnDisconnect::Stop,
@@ -106,7 +106,7 @@ fn states_priority(job: &CommandJob) -> bool {
 
 /// Agents know an array by its number of elements, so the job itself gives an array of one its variables. That also works with
 /// agents of earlier releases. The same job loses them when it is submitted again with more elements.
-fn mark_array_of_one(job: &mut CommandJob, elements: Option<u32>) {
+fn set_single_array_vars(job: &mut CommandJob, elements: Option<u32>) {
     let variables = [(TIDEGATE_ARRAY_INDEX, 0), (TIDEGATE_ARRAY_VALUE, 0), (TIDEGATE_ARRAY_COUNT, 1)];
     let is_one = elements == Some(1) && job.tidegate.array.is_none() && job.instance_count() == 1;
     for (name, value) in variables.map(|(name, value)| (name, Literal::Int(value))) {
@@ -142,7 +142,7 @@ fn need(job: &CommandJob) -> Need {
     })
 }
 
-fn scheduling(job: &CommandJob, serverless: Option<Serverless>) -> Scheduling {
+fn build_scheduling(job: &CommandJob, serverless: Option<Serverless>) -> Scheduling {
     let settings = &job.tidegate;
     let on = |on| match on {
         tidegate_spec::DependsOn::Completed => DependsOn::Completed,

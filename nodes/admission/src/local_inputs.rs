@@ -1,7 +1,7 @@
 //! Gives runs the local content that stands in for inputs from outside addresses. The table `mirrors` of the server's
 //! configuration says which files and folders these are.
 
-use crate::admission::{Admission, blocking};
+use crate::admission::{Admission, run_blocking};
 use crate::error::{AdmissionError, AdmissionFault, LocalCopyError};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ pub(crate) async fn fill(
         let store = uploader.map(|_| blobs.local().clone());
         let wanted = input.clone();
         let limits = LocalCopyLimits { file: config.file_limit, folder: config.folder_limit };
-        let stored = blocking(move || put(store.as_ref(), &wanted, limits)).await;
+        let stored = run_blocking(move || put(store.as_ref(), &wanted, limits)).await;
         let stored = stored.map_err(|error| error.at(format!("job.inputs.{}.path", input.name)))?;
         if let Some(user) = uploader {
             blobs.spread(&stored.digests).await?;

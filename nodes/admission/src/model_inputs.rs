@@ -40,7 +40,7 @@ pub(crate) async fn pin(
     let key = |name: &str| AssetKey::new(&request.workspace, AssetKind::MODEL, name);
     let files_of = |pinned: &str| {
         let (name, version) = pinned.split_once(':')?;
-        model::stored(assets.find(&key(name))?.version(version)?).ok()?.path
+        model::parse_definition(assets.find(&key(name))?.version(version)?).ok()?.path
     };
     // The copy of a run has its properties, but may have other inputs.
     job.properties.retain(|property, pinned| {
@@ -51,22 +51,23 @@ pub(crate) async fn pin(
     for (name, data) in job.data_inputs() {
         let Some(wanted) = data.model() else { continue };
         let known = assets.find(&key(&wanted.name));
-        let version =
-            if let Some((input, version)) = earlier.and_then(|earlier| pinned_in(earlier, &name, &wanted)) {
-                job.inputs.insert(name.clone(), input.clone());
-                version.to_owned()
-            } else if known.is_some() || data.is_registered_model() {
-                fill(job, &name, &key(&wanted.name), known, &wanted.choice)?
-            } else {
-                continue;
-            };
+        let version = if let Some((input, version)) =
+            earlier.and_then(|earlier| find_pinned(earlier, &name, &wanted))
+        {
+            job.inputs.insert(name.clone(), input.clone());
+            version.to_owned()
+        } else if known.is_some() || data.is_registered_model() {
+            fill(job, &name, &key(&wanted.name), known, &wanted.choice)?
+        } else {
+            continue;
+        };
         job.set_property(&format!("{MODEL_PROPERTY}{name}"), &format!("{}:{version}", wanted.name));
     }
     Ok(())
 }
 
 /// The input and its version in an earlier job, if `wanted` can have meant that version.
-fn pinned_in<'a>(
+fn find_pinned<'a>(
     earlier: &'a CommandJob,
     input: &str,
     wanted: &ModelReference,
@@ -97,7 +98,7 @@ fn fill(
         let key = AssetKey { name: format!("{}{which}", key.name), ..key.clone() };
         return Err(AdmissionError::new(Refusal::unknown_asset(&key, None), at));
     };
-    let definition = model::stored(version)?;
+    let definition = model::parse_definition(version)?;
     let Some(path) = definition.path else {
         let source = definition.lineage.unwrap_or_default().source;
         let why = format!(

@@ -2,9 +2,9 @@
 
 mod summary;
 
-use crate::admission::blocking;
+use crate::admission::run_blocking;
 use crate::data::job_paths::REMOTE_MODEL;
-use crate::earlier_job::stored_body;
+use crate::earlier_job::load_body;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::job::{self, CheckedSubmission};
 use crate::request::CommandRequest;
@@ -52,13 +52,13 @@ impl Submissions<'_> {
         let (plan, warnings) = match state.find_run(&submit.workspace, &submit.name).map(|(run, _)| run) {
             // A request that is sent again means the components and environments that it meant then.
             Some(run) => {
-                let earlier = stored_body(self.admission, run).await?;
+                let earlier = load_body(self.admission, run).await?;
                 let body = serde_json::from_slice::<PipelineBody>(&earlier).ok();
                 let Some(body) = body.filter(|body| body.submitted.as_ref() == Some(&submitted)) else {
                     return Err(Refusal::NameConflict { name: submit.name, run }.into());
                 };
                 submit.body = earlier;
-                (self.stored_plan(&body).await?, Vec::new())
+                (self.load_plan(&body).await?, Vec::new())
             }
             None => {
                 let written = document.json.to_string().into_bytes();
@@ -68,7 +68,7 @@ impl Submissions<'_> {
                     let text = serde_json::to_vec(&plan).map_err(AdmissionError::internal)?;
                     Ok((plan, Digest::of(&text), text))
                 };
-                let (plan, digest, text) = blocking(encode).await?;
+                let (plan, digest, text) = run_blocking(encode).await?;
                 // Clients expect seconds, where the document may have `6h`.
                 shown.extend(plan.timeout.map(|seconds| ("limits".to_owned(), json!({"timeout": seconds}))));
                 let body = PipelineBody {
@@ -95,7 +95,7 @@ impl Submissions<'_> {
         Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings, plan: Some(Box::new(plan)) })
     }
 
-    async fn stored_plan(&self, body: &PipelineBody) -> Result<PipelinePlan, AdmissionError> {
+    async fn load_plan(&self, body: &PipelineBody) -> Result<PipelinePlan, AdmissionError> {
         let digest = body.plan.parse::<Digest>().map_err(AdmissionError::internal)?;
         let text = self.admission.controller.blobs().get(digest).await?;
         serde_json::from_slice(&text.unwrap_or_default()).map_err(AdmissionError::internal)
@@ -123,7 +123,7 @@ impl Submissions<'_> {
             };
             document.compile_until(&mut find, is_cancelled).map_err(AdmissionError::in_job)
         };
-        let mut compiled = blocking(compile).await?;
+        let mut compiled = run_blocking(compile).await?;
         let mut warnings: Vec<String> = compiled.warnings.iter().map(ToString::to_string).collect();
         let mut tried = BTreeSet::new();
         for position in 0..compiled.plan.steps.len() {
@@ -131,7 +131,7 @@ impl Submissions<'_> {
             tokio::task::yield_now().await;
             check_names(&compiled, position, parent, &state)?;
             check_score(&compiled.plan.steps[position], state.version())?;
-            warnings.extend(taken_versions(&compiled.plan.steps[position], parent, &state));
+            warnings.extend(warn_taken_versions(&compiled.plan.steps[position], parent, &state));
             // No run has the parent's name yet, so nothing is taken from an earlier submission.
             let request = CommandRequest {
                 experiment: Some(parent.experiment.clone()),
@@ -201,7 +201,7 @@ fn name_remote_outputs(step: &mut PlannedStep, parent: &str) {
 }
 
 /// Warns of output versions that exist already. That is no error yet, because a reused step brings the same files again.
-fn taken_versions(step: &PlannedStep, parent: &Submit, state: &State) -> Vec<String> {
+fn warn_taken_versions(step: &PlannedStep, parent: &Submit, state: &State) -> Vec<String> {
     let taken = step.models.iter().filter_map(|model| {
         let known = state.assets().find(&AssetKey::new(&parent.workspace, model.asset_kind(), &model.name))?;
         let version = &known.version(model.version.as_ref()?)?.version;

@@ -34,12 +34,12 @@ pub fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
         Ok(plan) => plan.steps.into_iter().map(|step| step.job).collect(),
         Err(_) => Vec::from_iter(CommandJob::from_json_bytes(body).ok()),
     };
-    jobs.iter().flat_map(references).flatten().map(|reference| reference.content()).collect()
+    jobs.iter().flat_map(list_references).flatten().map(|reference| reference.content()).collect()
 }
 
 /// The content that a command job, a pipeline or a component names. Keys begin with `prefix`. Addresses outside of the store are
 /// left to the admission of each run.
-pub fn references_of_any(json: &Value, prefix: &str) -> Result<Vec<ContentReference>, AdmissionError> {
+pub fn collect_references(json: &Value, prefix: &str) -> Result<Vec<ContentReference>, AdmissionError> {
     let mut all = Vec::new();
     for part in PipelineDocument::from_json(json.clone()).parts() {
         let below = if part.key.is_empty() { prefix.to_owned() } else { format!("{prefix}.{}", part.key) };
@@ -50,7 +50,7 @@ pub fn references_of_any(json: &Value, prefix: &str) -> Result<Vec<ContentRefere
             ));
         }
         let moved = |key: &str| key.replacen("job", &below, 1);
-        for found in references(&part.job) {
+        for found in list_references(&part.job) {
             match found {
                 Ok(reference) => all.push(ContentReference { key: moved(&reference.key), ..reference }),
                 Err(error)
@@ -66,7 +66,7 @@ pub fn references_of_any(json: &Value, prefix: &str) -> Result<Vec<ContentRefere
 }
 
 /// Each path of a job, as a reference or as the reason why it is none.
-pub(crate) fn references(job: &CommandJob) -> Vec<Result<ContentReference, AdmissionError>> {
+pub(crate) fn list_references(job: &CommandJob) -> Vec<Result<ContentReference, AdmissionError>> {
     let code = job.code.iter().map(|code| ("job.code".to_owned(), code));
     let is_address =
         |path: &DataPath| matches!(path, DataPath::Uri(uri) if DataAddress::parse(uri).is_some());
@@ -79,10 +79,10 @@ pub(crate) fn references(job: &CommandJob) -> Vec<Result<ContentReference, Admis
     let environment = environment_contents(job, "job.environment");
     let checkpoints = job.tidegate.checkpoints.iter().filter(|address| !address.is_empty());
     let checkpoint =
-        |address: &String| reference("job.tidegate.checkpoints".to_owned(), &DataPath::parse(address));
+        |address: &String| parse_reference("job.tidegate.checkpoints".to_owned(), &DataPath::parse(address));
     code.chain(inputs)
-        .map(|(key, path)| reference(key, path))
-        .chain(environment.iter().map(|(key, path)| reference(key.clone(), path)))
+        .map(|(key, path)| parse_reference(key, path))
+        .chain(environment.iter().map(|(key, path)| parse_reference(key.clone(), path)))
         .chain(checkpoints.map(checkpoint))
         .collect()
 }
@@ -100,7 +100,7 @@ pub(crate) fn environment_contents(job: &CommandJob, prefix: &str) -> Vec<(Strin
 }
 
 /// The content at a path, which must be a content address.
-pub fn reference(key: String, path: &DataPath) -> Result<ContentReference, AdmissionError> {
+pub fn parse_reference(key: String, path: &DataPath) -> Result<ContentReference, AdmissionError> {
     let error = match path {
         DataPath::Blob(address) => {
             match address.split_once(':').map(|(kind, digest)| (kind, Digest::from_str(digest))) {

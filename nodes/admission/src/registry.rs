@@ -23,7 +23,7 @@ const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vn
                          application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json";
 
 #[derive(Debug, Clone)]
-pub(crate) enum TagAnswer {
+pub(crate) enum TagResponse {
     Digest(String),
     Absent,
     /// The registry wants a login, or another one. Many say so also of images that do not exist.
@@ -52,7 +52,7 @@ pub(crate) enum RegistryError {
     #[error("the issuer of its tokens answers with status {0}")]
     IssuerStatus(u16),
     #[error("the issuer of its tokens answers in an unknown form")]
-    IssuerAnswer,
+    IssuerResponse,
 }
 
 /// One question to a registry.
@@ -61,21 +61,21 @@ pub(crate) struct TagQuestion {
     /// `USER:PASSWORD` of the workspace.
     pub(crate) login: Option<SecretText>,
     /// Whether the registry may name another host, for its tokens or in a redirect.
-    pub(crate) may_ask_outside: bool,
+    pub(crate) allow_other_hosts: bool,
 }
 
 impl TagQuestion {
     /// Blocks until the registry has answered.
-    pub(crate) fn ask(&self) -> TagAnswer {
-        let answer = match self.ask_by("https") {
+    pub(crate) fn send(&self) -> TagResponse {
+        let result = match self.send_with_scheme("https") {
             // A login is sent without encryption only within this machine.
-            Err(RegistryError::Request(_)) if self.image.is_on_loopback() => self.ask_by("http"),
-            answer => answer,
+            Err(RegistryError::Request(_)) if self.image.is_on_loopback() => self.send_with_scheme("http"),
+            result => result,
         };
-        answer.unwrap_or_else(|error| TagAnswer::Unknown(error.into()))
+        result.unwrap_or_else(|error| TagResponse::Unknown(error.into()))
     }
 
-    fn ask_by(&self, scheme: &str) -> Result<TagAnswer, RegistryError> {
+    fn send_with_scheme(&self, scheme: &str) -> Result<TagResponse, RegistryError> {
         let ImageName { registry, repository, tag, .. } = &self.image;
         let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
         let manifest = format!("{scheme}://{host}/v2/{repository}/manifests/{tag}");
@@ -84,16 +84,16 @@ impl TagQuestion {
         let digest = header(&response, "Docker-Content-Digest");
         match response.status().as_u16() {
             200 if digest.replacen(':', "-", 1).parse::<Digest>().is_ok() => {
-                return Ok(TagAnswer::Digest(digest.to_owned()));
+                return Ok(TagResponse::Digest(digest.to_owned()));
             }
             // The header is optional. `HEAD` comes first, since Docker Hub counts each `GET` as a pull.
             200 | 405 => response = self.follow(&Method::GET, &manifest)?,
             _ => {}
         }
         match response.status().as_u16() {
-            200 => digest_of(&mut response).map(TagAnswer::Digest),
-            404 => Ok(TagAnswer::Absent),
-            401 | 403 => Ok(TagAnswer::Refused),
+            200 => read_digest(&mut response).map(TagResponse::Digest),
+            404 => Ok(TagResponse::Absent),
+            401 | 403 => Ok(TagResponse::Refused),
             status => Err(RegistryError::Status(status)),
         }
     }
@@ -117,7 +117,7 @@ impl TagQuestion {
             if response.status() == 401 {
                 let challenge = header(&response, "WWW-Authenticate");
                 let authorization = match parameter(challenge, "realm").filter(|_| is_bearer(challenge)) {
-                    Some(realm) => self.token(&agent, &address, realm, challenge, login)?,
+                    Some(realm) => self.fetch_token(&agent, &address, realm, challenge, login)?,
                     None => login,
                 };
                 if authorization.is_some() {
@@ -126,7 +126,7 @@ impl TagQuestion {
             }
             match response.status().as_u16() {
                 301..=303 | 307 | 308 => {
-                    address = self.redirected(&address, header(&response, "Location"))?
+                    address = self.resolve_redirect(&address, header(&response, "Location"))?
                 }
                 // That says nothing about the login, which was not sent.
                 status @ (401 | 403) if !is_own => return Err(RegistryError::Status(status)),
@@ -136,28 +136,28 @@ impl TagQuestion {
         Err(RegistryError::Redirect)
     }
 
-    fn redirected(&self, from: &Uri, location: &str) -> Result<Uri, RegistryError> {
+    fn resolve_redirect(&self, from: &Uri, location: &str) -> Result<Uri, RegistryError> {
         let to: Uri = location.parse().map_err(|_| RegistryError::Redirect)?;
         let mut parts = to.into_parts();
         if parts.authority.is_none() {
             parts.scheme = from.scheme().cloned();
             parts.authority = from.authority().cloned();
         }
-        Uri::from_parts(parts).ok().filter(|to| self.may_ask(from, to)).ok_or(RegistryError::Redirect)
+        Uri::from_parts(parts).ok().filter(|to| self.can_follow(from, to)).ok_or(RegistryError::Redirect)
     }
 
     /// Whether to follow a redirect or a token realm: never from TLS to plain HTTP, and to another host only if that is allowed.
-    fn may_ask(&self, from: &Uri, to: &Uri) -> bool {
+    fn can_follow(&self, from: &Uri, to: &Uri) -> bool {
         let is_encrypted = to.scheme_str() == Some("https");
         if to.host() == from.host() {
             is_encrypted || to.scheme() == from.scheme()
         } else {
-            is_encrypted && self.may_ask_outside
+            is_encrypted && self.allow_other_hosts
         }
     }
 
     /// The authorization with a token of the registry's issuer. `None` if the issuer refuses.
-    fn token(
+    fn fetch_token(
         &self,
         agent: &Agent,
         manifest: &Uri,
@@ -166,7 +166,7 @@ impl TagQuestion {
         login: Option<String>,
     ) -> Result<Option<String>, RegistryError> {
         let issuer: Uri = realm.parse().map_err(|_| RegistryError::IssuerAddress)?;
-        if !self.may_ask(manifest, &issuer) {
+        if !self.can_follow(manifest, &issuer) {
             return Err(RegistryError::IssuerForbidden);
         }
         // After a redirect the repository may have another name.
@@ -185,7 +185,7 @@ impl TagQuestion {
             status => return Err(RegistryError::IssuerStatus(status)),
         }
         let body = response.body_mut().with_config().limit(MAX_TOKEN_BYTES).read_json::<serde_json::Value>();
-        let body = body.map_err(|_| RegistryError::IssuerAnswer)?;
+        let body = body.map_err(|_| RegistryError::IssuerResponse)?;
         let token = body["token"].as_str().or_else(|| body["access_token"].as_str());
         Ok(token.map(|token| format!("Bearer {token}")))
     }
@@ -209,7 +209,7 @@ impl TagQuestion {
 }
 
 /// The digest of a manifest is that of its bytes.
-fn digest_of(response: &mut Response<Body>) -> Result<String, RegistryError> {
+fn read_digest(response: &mut Response<Body>) -> Result<String, RegistryError> {
     let bytes = response.body_mut().with_config().limit(MAX_MANIFEST_BYTES).read_to_vec()?;
     match serde_json::from_slice::<serde_json::Value>(&bytes) {
         Ok(manifest) if manifest["schemaVersion"] == 2 => Ok(format!("sha256:{}", Digest::of(&bytes).hex())),

@@ -44,27 +44,28 @@ fn registry(issuer: &'static str) -> String {
     format!("127.0.0.1:{port}")
 }
 
-fn ask(registry: &str, tag: &str, login: Option<&str>) -> TagAnswer {
+fn query_tag(registry: &str, tag: &str, login: Option<&str>) -> TagResponse {
     let image = ImageName::parse(&format!("{registry}/team/x:{tag}"));
-    TagQuestion { image, login: login.map(|login| SecretText(login.to_owned())), may_ask_outside: true }.ask()
+    TagQuestion { image, login: login.map(|login| SecretText(login.to_owned())), allow_other_hosts: true }
+        .send()
 }
 
 #[test]
 fn a_login_is_exchanged_for_a_token() {
     let registry = registry("127.0.0.1");
     assert!(
-        matches!(ask(&registry, "1", Some("ada:secret\n")), TagAnswer::Digest(digest) if digest == DIGEST)
+        matches!(query_tag(&registry, "1", Some("ada:secret\n")), TagResponse::Digest(digest) if digest == DIGEST)
     );
-    assert!(matches!(ask(&registry, "2", Some("ada:secret")), TagAnswer::Absent));
-    assert!(matches!(ask(&registry, "1", Some("ada:wrong")), TagAnswer::Refused));
-    assert!(matches!(ask(&registry, "1", None), TagAnswer::Refused));
+    assert!(matches!(query_tag(&registry, "2", Some("ada:secret")), TagResponse::Absent));
+    assert!(matches!(query_tag(&registry, "1", Some("ada:wrong")), TagResponse::Refused));
+    assert!(matches!(query_tag(&registry, "1", None), TagResponse::Refused));
 }
 
 #[test]
 fn a_login_is_not_sent_to_another_host_without_encryption() {
-    let answer = ask(&registry("localhost"), "1", Some("ada:secret"));
+    let response = query_tag(&registry("localhost"), "1", Some("ada:secret"));
     assert!(
-        matches!(&answer, TagAnswer::Unknown(why) if matches!(**why, RegistryError::IssuerForbidden)),
-        "{answer:?}"
+        matches!(&response, TagResponse::Unknown(why) if matches!(**why, RegistryError::IssuerForbidden)),
+        "{response:?}"
     );
 }

@@ -41,7 +41,7 @@ impl RentedSizes {
         for (name, account) in open {
             let extras = account.extras(&RentedSettings::default());
             let catalogue = controller.catalogue();
-            match on_thread(move || account.offers(&catalogue)).await {
+            match on_thread(move || account.list_offers(&catalogue)).await {
                 // Otherwise the core would make a pool of local nodes.
                 Ok(_) if sizes.state.rentals().account(&name).is_none() => {
                     sizes.failures.push(format!("provider {name} is not set up yet; try again"));
@@ -58,7 +58,7 @@ impl RentedSizes {
     pub(crate) fn by_account(&self, job: &CommandJob, tier: Tier, capacity: &Resources) -> Vec<Serverless> {
         let of_account = |(name, extras, offers): &(String, u64, Vec<SizeOffer>)| {
             let usable = offers.iter().filter(|offer| offer.has_default_image && is_wanted(offer, job));
-            let mut sizes: Vec<VmSize> = usable.map(|offer| offer.priced(tier, *extras)).collect();
+            let mut sizes: Vec<VmSize> = usable.map(|offer| offer.to_priced_size(tier, *extras)).collect();
             sizes.retain(|size| self.is_allowed(name, tier, size));
             if job.instance_type().is_none() {
                 sizes = suitable_sizes(sizes.iter(), capacity);
@@ -87,11 +87,11 @@ impl RentedSizes {
         let region = account.to_owned();
         let pool = PoolSettings { workspace, region, tier, ..PoolSettings::new("", size.clone(), 0) };
         (price > 0 || !limits.any())
-            && limits.hourly.is_none_or(|most| price <= most)
+            && limits.hourly.is_none_or(|max| price <= max)
             && self.state.quota().could_ever(&pool.account(), size.capacity.vcpu.into())
     }
 
-    pub(crate) fn why_none(&self, job: &CommandJob, capacity: &Resources) -> String {
+    pub(crate) fn explain_no_match(&self, job: &CommandJob, capacity: &Resources) -> String {
         let offers = self.accounts.iter().flat_map(|(.., offers)| offers);
         let wanted: Vec<&SizeOffer> = offers.clone().filter(|offer| is_wanted(offer, job)).collect();
         if let Some(model) = job.tidegate.require.get(GPU_LABEL)

@@ -75,7 +75,7 @@ impl JobRequest {
         }
         check_passwords(&keys, "job")?;
         let document = PipelineDocument::from_json(keys);
-        let head = document.head().map_err(AdmissionError::in_job)?;
+        let head = document.read_head().map_err(AdmissionError::in_job)?;
         Ok(JobRequest::Pipeline { head: CommandRequest { count: None, ..run_of(head) }, document })
     }
 }

@@ -14,7 +14,7 @@ use tidegate_spec::{CommandJob, DEFAULT_SIZE};
 const KEY: &str = "job.resources.instance_type";
 
 /// The VM size that the job names, or all suitable ones if it names none. Also returns those of further accounts.
-pub(crate) fn choices(
+pub(crate) fn choose_sizes(
     controller: &Controller,
     rented: Option<&RentedSizes>,
     job: &CommandJob,
@@ -27,7 +27,7 @@ pub(crate) fn choices(
         let capacity = required_capacity(need, find(DEFAULT_SIZE)?);
         let none = |why| AdmissionError::new(AdmissionFault::NoRentedSize(why), KEY);
         let mut accounts = rented.by_account(job, tier.into(), &capacity).into_iter();
-        let cheapest = accounts.next().ok_or_else(|| none(rented.why_none(job, &capacity)))?;
+        let cheapest = accounts.next().ok_or_else(|| none(rented.explain_no_match(job, &capacity)))?;
         return Ok((cheapest, accounts.collect()));
     }
     if !controller.settings().allows_local_nodes() {
@@ -87,14 +87,14 @@ mod tests {
     use super::*;
     use tidegate_provider::Catalogue;
 
-    fn offered(vcpu: u32, memory_mib: u64, gpu_milli: u32) -> Vec<VmSize> {
+    fn list_offered(vcpu: u32, memory_mib: u64, gpu_milli: u32) -> Vec<VmSize> {
         let catalogue = Catalogue::builtin();
         suitable_sizes(catalogue.general_purpose_sizes(), &Resources { vcpu, memory_mib, gpu_milli })
     }
 
     #[test]
     fn the_cheapest_size_of_each_family_comes_first() {
-        let sizes = offered(4, 14_336, 0);
+        let sizes = list_offered(4, 14_336, 0);
         assert_eq!(sizes.len(), agreed::SIZES);
         let families: BTreeSet<&str> = sizes.iter().map(|size| size.family.as_str()).collect();
         assert_eq!(families.len(), sizes.len(), "each size is of another family");
@@ -109,9 +109,9 @@ mod tests {
 
     #[test]
     fn a_part_of_a_gpu_needs_a_size_with_a_whole_one() {
-        let sizes = offered(1, 1024, 500);
+        let sizes = list_offered(1, 1024, 500);
         assert!(sizes.iter().all(|size| size.capacity.gpu_milli >= 1000));
-        assert!(offered(10_000, 1, 0).is_empty());
+        assert!(list_offered(10_000, 1, 0).is_empty());
     }
 
     #[test]

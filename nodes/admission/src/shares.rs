@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a request waits for its share before it is refused.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long one search or other computation of a request that only reads may take.
 pub(crate) const LONGEST_READ: Duration = Duration::from_mins(1);
 
@@ -104,9 +104,9 @@ impl SharedBudget {
         }
     }
 
-    /// Takes an amount for the user of the current request. Waits for at most [`PATIENCE`].
+    /// Takes an amount for the user of the current request. Waits for at most [`WAIT_TIMEOUT`].
     pub async fn take(&'static self, amount: usize) -> Result<TakenShare, ShareRefusal> {
-        self.take_for(ShareHolder::current(), amount, PATIENCE).await
+        self.take_for(ShareHolder::current(), amount, WAIT_TIMEOUT).await
     }
 
     /// Takes an amount in the middle of a request. A change may be half made by then, so it waits for its turn without a limit.
@@ -128,9 +128,9 @@ impl SharedBudget {
         &'static self,
         holder: ShareHolder,
         amount: usize,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<TakenShare, ShareRefusal> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         let resource = self.resource;
         let of_share = timeout_at(deadline, self.wait_for_share(&holder, amount)).await;
         let of_share = of_share.map_err(|_| ShareRefusal::OverShare { holder, resource })?;
@@ -141,7 +141,7 @@ impl SharedBudget {
 
     async fn wait_for_share(&self, holder: &ShareHolder, amount: usize) -> OwnedSemaphorePermit {
         let amount = u32::try_from(amount).unwrap_or(u32::MAX).min(self.share);
-        self.share_of(holder).acquire_many_owned(amount).await.expect("the semaphore is never closed")
+        self.get_share(holder).acquire_many_owned(amount).await.expect("the semaphore is never closed")
     }
 
     async fn wait_for_total(&'static self, of_share: OwnedSemaphorePermit) -> TakenShare {
@@ -149,7 +149,7 @@ impl SharedBudget {
         TakenShare { of_share, of_total: of_total.expect("the semaphore is never closed") }
     }
 
-    fn share_of(&self, holder: &ShareHolder) -> Arc<Semaphore> {
+    fn get_share(&self, holder: &ShareHolder) -> Arc<Semaphore> {
         let mut shares = locked(&self.shares);
         if let Some(share) = shares.get(holder).and_then(Weak::upgrade) {
             return share;

@@ -1,6 +1,6 @@
 //! Checks that content is stored completely, and reads folder trees within a budget of memory.
 
-use crate::admission::{Admission, blocking};
+use crate::admission::{Admission, run_blocking};
 use crate::error::{AdmissionError, AdmissionFault, TreeFault};
 use crate::reference::ContentReference;
 use crate::shares::{TakenShare, budgets};
@@ -37,7 +37,7 @@ impl Admission {
             Ok(Some((tree, memory)))
         };
         if length < LARGE_BYTES {
-            return blocking(read).await;
+            return run_blocking(read).await;
         }
         let thread = LARGE_TREES.as_ref().map_err(AdmissionError::internal)?;
         thread.spawn_blocking(read).await.map_err(AdmissionError::internal)?
@@ -67,7 +67,7 @@ impl Admission {
     }
 
     async fn check_readable(&self, user: &str, digests: &[Digest]) -> Result<(), AdmissionError> {
-        let foreign = self.foreign(user, digests).await?;
+        let foreign = self.find_unreadable(user, digests).await?;
         foreign.into_iter().min().map_or(Ok(()), |digest| Err(AdmissionFault::MissingBlob(digest).into()))
     }
 
@@ -77,8 +77,8 @@ impl Admission {
     async fn hold(&self, digests: Vec<Digest>, tree: Option<&FolderTree>) -> Result<(), AdmissionError> {
         let blobs = self.controller.blobs();
         let local = blobs.local().clone();
-        let asked = digests.clone();
-        for digest in blocking(move || Ok(local.hold(&asked)?)).await? {
+        let requested = digests.clone();
+        for digest in run_blocking(move || Ok(local.hold(&requested)?)).await? {
             if !blobs.hold(vec![digest]).await?.is_empty() {
                 let damaged = blobs.local().quarantined(&digest).and_then(|_| tree?.path_of(digest));
                 return Err(match damaged {

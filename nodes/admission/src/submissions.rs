@@ -10,11 +10,11 @@ use crate::gpu_model::meet_gpu_model;
 use crate::gpu_numbers::gpu_warning;
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
+use crate::once_cache::OnceCache;
 use crate::passwords::password_warning;
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::request::{CommandRequest, JobRequest};
-use crate::shared_answers::SharedAnswers;
 use crate::shares::{TakenShare, budgets};
 use crate::this_machine::{MachineChoices, choose_this_machine};
 use crate::{local_inputs, model_inputs, programs, serverless};
@@ -69,13 +69,13 @@ pub struct Submissions<'a> {
     pub(crate) user: &'a str,
     pub(crate) purpose: SubmitPurpose,
     images: ImageDigests,
-    contents: SharedAnswers<HeldContent, ()>,
+    contents: OnceCache<HeldContent, ()>,
     environments: KnownEnvironments,
     machine_choices: MachineChoices,
     pool_mounts: job_paths::KnownPoolMounts,
     /// Whether each workspace has reached its storage limit.
-    full_storage: SharedAnswers<String, bool>,
-    machine_version: SharedAnswers<(), u32>,
+    full_storage: OnceCache<String, bool>,
+    machine_version: OnceCache<(), u32>,
     /// The slot of a pipeline's dry run, whose caller goes on to work with the plan.
     expansion: Mutex<Option<TakenShare>>,
 }
@@ -87,12 +87,12 @@ impl<'a> Submissions<'a> {
             user,
             purpose,
             images: ImageDigests::default(),
-            contents: SharedAnswers::default(),
-            environments: SharedAnswers::default(),
-            machine_choices: SharedAnswers::default(),
-            pool_mounts: SharedAnswers::default(),
-            full_storage: SharedAnswers::default(),
-            machine_version: SharedAnswers::default(),
+            contents: OnceCache::default(),
+            environments: OnceCache::default(),
+            machine_choices: OnceCache::default(),
+            pool_mounts: OnceCache::default(),
+            full_storage: OnceCache::default(),
+            machine_version: OnceCache::default(),
             expansion: Mutex::default(),
         }
     }
@@ -109,18 +109,18 @@ impl<'a> Submissions<'a> {
 
     /// Whether a workspace had reached its storage limit when this request first asked.
     pub async fn is_storage_full(&self, workspace: &str) -> Result<bool, AdmissionError> {
-        let ask = || {
+        let fetch = || {
             let workspace = workspace.to_owned();
             self.admission.controller.read(move |core| {
                 core.state().storage_limit(&workspace).is_some_and(|limit| limit.is_reached())
             })
         };
-        Ok(self.full_storage.get(workspace.to_owned(), ask).await?)
+        Ok(self.full_storage.get(workspace.to_owned(), fetch).await?)
     }
 
-    async fn machine_version(&self) -> Result<u32, AdmissionError> {
-        let ask = || self.admission.controller.read(|core| core.state().version());
-        Ok(self.machine_version.get((), ask).await?)
+    async fn load_machine_version(&self) -> Result<u32, AdmissionError> {
+        let fetch = || self.admission.controller.read(|core| core.state().version());
+        Ok(self.machine_version.get((), fetch).await?)
     }
 
     /// Checks a job, and pins what it refers to.
@@ -212,7 +212,7 @@ impl<'a> Submissions<'a> {
         };
         let mut other_accounts = Vec::new();
         let choices = |job: &_, tier, need: &_| {
-            let (cheapest, others) = serverless::choices(controller, rented.as_ref(), job, tier, need)?;
+            let (cheapest, others) = serverless::choose_sizes(controller, rented.as_ref(), job, tier, need)?;
             other_accounts = others;
             Ok(cheapest)
         };
@@ -232,7 +232,7 @@ impl<'a> Submissions<'a> {
         if !settings.require.is_empty() {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
         }
-        if let Some(data) = job_paths::pool_data(admission, &self.pool_mounts, &submit).await? {
+        if let Some(data) = job_paths::resolve_pool_data(admission, &self.pool_mounts, &submit).await? {
             Box::pin(job_paths::add_pool_mounts(admission, data, &mut submit, &mut pinned)).await?;
         }
         // Imitated nodes have the GPUs and the mounts of the machine's pool.
@@ -243,7 +243,7 @@ impl<'a> Submissions<'a> {
         for reference in &references {
             warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
         }
-        if !settings.locality.is_empty() && self.machine_version().await? < version::LOCALITY {
+        if !settings.locality.is_empty() && self.load_machine_version().await? < version::LOCALITY {
             settings.locality.clear();
         }
         if !settings.attempts.is_empty() {
@@ -257,7 +257,7 @@ impl<'a> Submissions<'a> {
         &self,
         settings: &mut AttemptSettings,
     ) -> Result<Option<String>, AdmissionError> {
-        if self.machine_version().await? < version::ATTEMPT_SETTINGS {
+        if self.load_machine_version().await? < version::ATTEMPT_SETTINGS {
             *settings = AttemptSettings::default();
             let warning =
                 "until all controllers are upgraded, code has no file times and `keep_files` has no effect";

@@ -1,7 +1,7 @@
 //! Fits runs to the machine of `tidegate up`. On a new server it is the pool `default`. Older data directories have imitated nodes
 //! there, and the machine in a pool of its own.
 
-use crate::shared_answers::SharedAnswers;
+use crate::once_cache::OnceCache;
 use tidegate_controller::{Controller, Stopping};
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::policy::Serverless;
@@ -15,14 +15,14 @@ const COMMON_VCPU: [u32; 8] = [2, 4, 8, 16, 32, 48, 64, 96];
 /// Where a run goes that names no VM size or tier, and no pool but `default`.
 #[derive(Clone)]
 pub(crate) enum MachineChoice {
-    AsAsked,
+    AsRequested,
     Pool(String),
     Share(Resources),
     Imitated(Serverless),
 }
 
 /// Caches [`MachineChoice`] by workspace, pool, requested resources and size of the gang.
-pub(crate) type MachineChoices = SharedAnswers<(String, Option<String>, Need, u64), MachineChoice>;
+pub(crate) type MachineChoices = OnceCache<(String, Option<String>, Need, u64), MachineChoice>;
 
 /// Gives a run its pool, or its share of the machine. Returns imitated nodes for a run that the machine's one node cannot hold.
 pub(crate) async fn choose_this_machine(
@@ -43,13 +43,13 @@ pub(crate) async fn choose_this_machine(
         let state = core.state();
         match state.workspace(&workspace).and_then(|id| state.default_pool(id)) {
             Some((_, pool)) if pool.has_alias(THIS_MACHINE) => in_one_pool(pool, need, members),
-            _ if names_pool => MachineChoice::AsAsked,
-            _ => of_two_pools(state, &workspace, need, members)
-                .map_or(MachineChoice::AsAsked, MachineChoice::Pool),
+            _ if names_pool => MachineChoice::AsRequested,
+            _ => choose_machine_pool(state, &workspace, need, members)
+                .map_or(MachineChoice::AsRequested, MachineChoice::Pool),
         }
     };
     match known.get(question, || controller.read(choose)).await? {
-        MachineChoice::AsAsked => {}
+        MachineChoice::AsRequested => {}
         MachineChoice::Pool(pool) => submit.pool = Some(pool),
         MachineChoice::Share(share) => submit.need = Need::Part(share),
         MachineChoice::Imitated(nodes) => {
@@ -63,16 +63,16 @@ fn in_one_pool(machine: &Pool, need: Need, members: u64) -> MachineChoice {
     let settings = &machine.settings;
     // A run that may move to another pool must ask there for what its job says.
     if !settings.policy.fallbacks.is_empty() {
-        return MachineChoice::AsAsked;
+        return MachineChoice::AsRequested;
     }
     if need == Need::WholeNode && members == 1 {
         return MachineChoice::Share(plain_share(machine.capacity()));
     }
-    let size = imitated_size(&settings.size);
+    let size = imitate_size(&settings.size);
     let at_once = machine.capacity().times(&need.on(machine.capacity()));
     let is_held = at_once.saturating_mul(settings.max_instances.max(1).into()) >= members;
     if is_held || !size.capacity.fits(&need.on(&size.capacity)) {
-        return MachineChoice::AsAsked;
+        return MachineChoice::AsRequested;
     }
     let region = settings.region.clone();
     let provider = settings.provider.clone();
@@ -80,7 +80,7 @@ fn in_one_pool(machine: &Pool, need: Need, members: u64) -> MachineChoice {
 }
 
 /// The machine without its GPUs. It offers no less than the common VM size with as many cores, on which earlier releases ran jobs.
-fn imitated_size(machine: &VmSize) -> VmSize {
+fn imitate_size(machine: &VmSize) -> VmSize {
     let Resources { vcpu, memory_mib, .. } = machine.capacity;
     let common = COMMON_VCPU.into_iter().rfind(|common| *common <= vcpu).unwrap_or(COMMON_VCPU[0]);
     let capacity = Resources {
@@ -92,7 +92,7 @@ fn imitated_size(machine: &VmSize) -> VmSize {
 }
 
 /// The pool `this-machine`, if there is one, for a run that names `cpus`, `memory` or `gpus`.
-fn of_two_pools(state: &State, workspace: &str, need: Need, members: u64) -> Option<String> {
+fn choose_machine_pool(state: &State, workspace: &str, need: Need, members: u64) -> Option<String> {
     match need {
         Need::Part(part) => {
             is_for_this_machine(state, workspace, &part, members).then(|| THIS_MACHINE.to_owned())

@@ -14,13 +14,13 @@ pub(crate) struct Job;
 
 impl PartialSchema for Job {
     fn schema() -> RefOr<Schema> {
-        object(JOB_KEYS, &mut Vec::new()).examples([example()]).into()
+        build_object(JOB_KEYS, &mut Vec::new()).examples([example()]).into()
     }
 }
 
 impl ToSchema for Job {
     fn schemas(named: &mut NamedSchemas) {
-        object(JOB_KEYS, named);
+        build_object(JOB_KEYS, named);
     }
 }
 
@@ -38,12 +38,13 @@ fn example() -> Value {
     })
 }
 
-fn object(map: &KeyMap, named: &mut NamedSchemas) -> ObjectBuilder {
+fn build_object(map: &KeyMap, named: &mut NamedSchemas) -> ObjectBuilder {
     let mut object = ObjectBuilder::new().description(Some(map.description));
     let of_other_kinds =
         map.other_kinds.iter().flat_map(|other| other.keys()).filter(|key| map.get(key.name).is_none());
     for key in map.keys().chain(of_other_kinds).filter(|key| key.is_listed) {
-        object = object.property(key.name, described(schema(&key.shape, named), description(key)));
+        object =
+            object.property(key.name, with_description(build_schema(&key.shape, named), description(key)));
         // Other kinds of jobs do without the keys that a command job needs.
         if key.is_required && map.other_kinds.is_empty() {
             object = object.required(key.name);
@@ -52,7 +53,7 @@ fn object(map: &KeyMap, named: &mut NamedSchemas) -> ObjectBuilder {
     object
 }
 
-fn schema(shape: &KeyShape, named: &mut NamedSchemas) -> RefOr<Schema> {
+fn build_schema(shape: &KeyShape, named: &mut NamedSchemas) -> RefOr<Schema> {
     let of_type = |kind: Type| ObjectBuilder::new().schema_type(kind);
     let number = |kind, format| of_type(kind).format(Some(SchemaFormat::KnownFormat(format)));
     match *shape {
@@ -62,40 +63,40 @@ fn schema(shape: &KeyShape, named: &mut NamedSchemas) -> RefOr<Schema> {
         }
         KeyShape::Boolean => of_type(Type::Boolean).into(),
         KeyShape::Number => number(Type::Number, KnownFormat::Double).into(),
-        KeyShape::Integer { least, most } => {
-            let maximum = (most < u32::MAX).then_some(most);
-            number(Type::Integer, KnownFormat::Int32).minimum(Some(least)).maximum(maximum).into()
+        KeyShape::Integer { min, max } => {
+            let maximum = (max < u32::MAX).then_some(max);
+            number(Type::Integer, KnownFormat::Int32).minimum(Some(min)).maximum(maximum).into()
         }
         KeyShape::Seconds => number(Type::Integer, KnownFormat::Int64).minimum(Some(0)).into(),
-        KeyShape::Words(words) => of_type(Type::String).enum_values(Some(words())).into(),
+        KeyShape::Keywords(keywords) => of_type(Type::String).enum_values(Some(keywords())).into(),
         KeyShape::Object => of_type(Type::Object).into(),
         KeyShape::Keys(map) => match map.schema {
-            Some(name) => reference(name, object(map, named).into(), named),
+            Some(name) => register_schema(name, build_object(map, named).into(), named),
             None => of_type(Type::Object).into(),
         },
         KeyShape::MapOf(item) => of_type(Type::Object)
             .property_names(Some(Schema::Object(of_type(Type::String).build())))
-            .additional_properties(Some(schema(item, named)))
+            .additional_properties(Some(build_schema(item, named)))
             .into(),
-        KeyShape::ListOf(item) => ArrayBuilder::new().items(schema(item, named)).into(),
+        KeyShape::ListOf(item) => ArrayBuilder::new().items(build_schema(item, named)).into(),
         KeyShape::OneOf(shapes) => {
             let mut one_of = OneOf::new();
-            one_of.items = shapes.iter().map(|shape| schema(shape, named)).collect();
+            one_of.items = shapes.iter().map(|shape| build_schema(shape, named)).collect();
             RefOr::T(Schema::OneOf(one_of))
         }
         KeyShape::Named { schema: name, description, shape } => {
-            reference(name, described(schema(shape, named), description.to_owned()), named)
+            register_schema(name, with_description(build_schema(shape, named), description.to_owned()), named)
         }
-        KeyShape::Called(_, shape) => schema(shape, named),
+        KeyShape::Called(_, shape) => build_schema(shape, named),
     }
 }
 
-fn reference(name: &str, schema: RefOr<Schema>, named: &mut NamedSchemas) -> RefOr<Schema> {
+fn register_schema(name: &str, schema: RefOr<Schema>, named: &mut NamedSchemas) -> RefOr<Schema> {
     named.push((name.to_owned(), schema));
     RefOr::Ref(Ref::from_schema_name(name))
 }
 
-fn described(mut schema: RefOr<Schema>, text: String) -> RefOr<Schema> {
+fn with_description(mut schema: RefOr<Schema>, text: String) -> RefOr<Schema> {
     match &mut schema {
         RefOr::Ref(reference) => reference.description = text,
         RefOr::T(Schema::Object(object)) => object.description = Some(text),
@@ -123,10 +124,10 @@ fn without_links(markdown: &str) -> String {
     let mut plain = String::new();
     let mut rest = markdown;
     while let Some((start, end)) = rest.split_once("](")
-        && let Some((before, words)) = start.rsplit_once('[')
+        && let Some((before, keywords)) = start.rsplit_once('[')
         && let Some((_, after)) = end.split_once(')')
     {
-        plain.extend([before, words]);
+        plain.extend([before, keywords]);
         rest = after;
     }
     plain + rest

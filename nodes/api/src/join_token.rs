@@ -77,10 +77,7 @@ mod tests {
         let servers = vec!["https://10.0.0.1:8770".to_owned(), "https://ctl:8770".to_owned()];
         let token = JoinTokenText { servers, authority: [200; 32], secret: [7; 32] };
         let text = token.encode().unwrap();
-        assert!(
-            text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter)),
-            "{text}"
-        );
+        assert!(text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)), "{text}");
         assert!(text.len() < 200, "{text}");
         assert!(JoinTokenText::decode(&format!(" {text}\n")).unwrap() == token);
         for wrong in ["", "tdg1.", "s3cret", &text[..text.len() - 4], &format!("{text}!")] {

@@ -100,8 +100,8 @@ impl PoolView {
             "fallbacks": self.fallbacks,
         });
         tidegate.extend(shares.as_object().cloned().unwrap_or_default());
-        let least = (self.min_run_time > 0.0).then(|| json!(format!("{}s", self.min_run_time.ceil())));
-        tidegate.extend(least.map(|least| ("min_run_time".to_owned(), least)));
+        let min = (self.min_run_time > 0.0).then(|| json!(format!("{}s", self.min_run_time.ceil())));
+        tidegate.extend(min.map(|min| ("min_run_time".to_owned(), min)));
         tidegate.extend(self.team.as_ref().map(|team| ("team".to_owned(), json!(team))));
         if self.provider == "static" {
             // The server keeps what a node offers.

@@ -46,10 +46,10 @@ pub struct Finding {
 const KIND: &str = "urn:tidegate:problem:";
 
 impl Problem {
-    /// A problem whose `type` ends with `word`.
-    pub fn new(status: u16, word: &str, title: &str, detail: impl Into<String>) -> Problem {
+    /// A problem whose `type` ends with `code`.
+    pub fn new(status: u16, code: &str, title: &str, detail: impl Into<String>) -> Problem {
         Problem {
-            kind: format!("{KIND}{word}").into(),
+            kind: format!("{KIND}{code}").into(),
             title: title.into(),
             status,
             detail: detail.into(),

@@ -18,7 +18,7 @@ const NOUNS: [&str; 64] = [
     "shoal", "shore", "spray", "starfish", "tern", "tide", "wave", "wharf",
 ];
 
-const LETTERS: &[u8; 31] = b"0123456789abcdfghjkmnpqrstvwxyz";
+const ALPHABET: &[u8; 31] = b"0123456789abcdfghjkmnpqrstvwxyz";
 
 /// A random name such as `brisk_pelican_0f3k9tq2vx`, with 61 bits of entropy. The only vowel of the suffix is `a`, so
 /// it hardly ever spells a word.
@@ -33,8 +33,8 @@ pub fn name_from_seed(seed: &[u8; 32]) -> String {
     let adjective = ADJECTIVES[first % ADJECTIVES.len()];
     let noun = NOUNS[second % NOUNS.len()];
     // Two bytes per letter make all letters almost equally likely.
-    let letters = seed[2..22].chunks_exact(2).map(|two| usize::from(two[0]) << 8 | usize::from(two[1]));
-    let suffix: String = letters.map(|number| char::from(LETTERS[number % LETTERS.len()])).collect();
+    let indices = seed[2..22].chunks_exact(2).map(|two| usize::from(two[0]) << 8 | usize::from(two[1]));
+    let suffix: String = indices.map(|number| char::from(ALPHABET[number % ALPHABET.len()])).collect();
     format!("{adjective}_{noun}_{suffix}")
 }
 

@@ -15,8 +15,8 @@ pub enum UnknownWord {
 ///
 /// # Errors
 /// There is no such tier.
-pub fn read_tier(word: Option<&str>) -> Result<Tier, UnknownWord> {
-    match word.map(|word| word.to_ascii_lowercase().replace(['-', ' '], "_")).as_deref() {
+pub fn read_tier(name: Option<&str>) -> Result<Tier, UnknownWord> {
+    match name.map(|name| name.to_ascii_lowercase().replace(['-', ' '], "_")).as_deref() {
         None | Some("dedicated") => Ok(Tier::Dedicated),
         Some("low_priority" | "lowpriority") => Ok(Tier::LowPriority),
         Some(other) => Err(UnknownWord::Tier(other.to_owned())),
@@ -34,12 +34,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tiers_and_regions_are_read_in_every_usual_spelling() {
-        for word in [None, Some("dedicated"), Some("Dedicated")] {
-            assert_eq!(read_tier(word), Ok(Tier::Dedicated));
+    fn tiers_and_regions_are_read_in_every_common_spelling() {
+        for name in [None, Some("dedicated"), Some("Dedicated")] {
+            assert_eq!(read_tier(name), Ok(Tier::Dedicated));
         }
-        for word in ["low_priority", "LowPriority", "low-priority"] {
-            assert_eq!(read_tier(Some(word)), Ok(Tier::LowPriority));
+        for name in ["low_priority", "LowPriority", "low-priority"] {
+            assert_eq!(read_tier(Some(name)), Ok(Tier::LowPriority));
         }
         assert!(read_tier(Some("spot")).unwrap_err().to_string().contains("low_priority"));
         assert_eq!(read_region(Some("East US")), "eastus");

@@ -1,6 +1,6 @@
 //! Type of the status route.
 
-pub(crate) mod past;
+pub(crate) mod history;
 
 use crate::controller::ControllerView;
 use crate::pool::NodeCounts;

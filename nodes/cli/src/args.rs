@@ -6,7 +6,7 @@ pub(crate) mod tips;
 
 pub(crate) use other_tools::run_states;
 #[cfg(test)]
-pub(crate) use reading::completed;
+pub(crate) use reading::expand_args;
 pub(crate) use reading::{TypedLine, command_position, program, read, short_forms};
 
 use crate::commands::access::{audit, azureml, context, login, secret, token, ui, usage, user, workspace};
@@ -232,8 +232,8 @@ impl Cli {
             CliCommand::Progress(progress) => progress.run(format),
             CliCommand::Metric(metric) => return metric.run(format),
             CliCommand::Tensorboard(board) => board.run(format, &global),
-            CliCommand::Completions(completions) => completions.run(format, &mut help::documented()),
-            CliCommand::Man(man) => man.run(format, &help::documented()),
+            CliCommand::Completions(completions) => completions.run(format, &mut help::build_documented()),
+            CliCommand::Man(man) => man.run(format, &help::build_documented()),
             CliCommand::Help(help) => help.run(),
             CliCommand::Keeper(keeper) => keeper.run(),
             CliCommand::SshConfig(config) => config.run(format, &global),

@@ -6,16 +6,20 @@ use tidegate_api::NodeView;
 use tidegate_client::{Client, ClientError};
 use tidegate_spec::ArrayIndices;
 
-pub(crate) fn indices_of(client: &Client, name: &str) -> Result<ArrayIndices, ClientError> {
+pub(crate) fn fetch_indices(client: &Client, name: &str) -> Result<ArrayIndices, ClientError> {
     Ok(ArrayIndices::of_job(&client.run(name, None)?.job))
 }
 
 /// The number of the element that `--element` names.
-pub(crate) fn element_at(client: &Client, name: &str, index: Option<u32>) -> Result<Option<u32>, CliError> {
+pub(crate) fn resolve_element(
+    client: &Client,
+    name: &str,
+    index: Option<u32>,
+) -> Result<Option<u32>, CliError> {
     let Some(index) = index else { return Ok(None) };
     let unknown =
         |all: &str| CliError::Usage(format!("run {name} has no element {index}: its indices are {all}"));
-    indices_of(client, name)?.element(index).map(Some).map_err(unknown)
+    fetch_indices(client, name)?.find_element(index).map(Some).map_err(unknown)
 }
 
 /// Turns each `NAME[ELEMENT]` among the runs of these nodes into `NAME[INDEX]`.
@@ -41,7 +45,7 @@ pub(crate) fn name_by_indices(client: &Client, nodes: &mut [NodeView]) -> Result
 
 /// `None` if the server does not show the run, for example because it has just been deleted.
 fn readable_indices(client: &Client, name: &str) -> Result<Option<ArrayIndices>, ClientError> {
-    match indices_of(client, name) {
+    match fetch_indices(client, name) {
         Err(ClientError::Refused(_)) => Ok(None),
         found => found.map(Some),
     }

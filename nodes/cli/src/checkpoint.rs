@@ -35,7 +35,7 @@ pub(crate) fn begin_from(
     if run.summary.steps.is_some() {
         return Err(none(&run));
     }
-    job.tidegate.checkpoints = addresses(client, &run, job, count)?;
+    job.tidegate.checkpoints = fetch_addresses(client, &run, job, count)?;
     if job.tidegate.checkpoint_store.is_none() {
         job.tidegate.checkpoint_store = store_of(&run).map(str::to_owned);
     }
@@ -49,7 +49,7 @@ pub(crate) fn store_of(run: &RunDetails) -> Option<&str> {
 
 /// The value of `tidegate.checkpoints` with which a new run begins where this one has stopped. `job` and `count` are those
 /// of the new run.
-fn addresses(
+fn fetch_addresses(
     client: &Client,
     run: &RunDetails,
     job: &CommandJob,

@@ -19,7 +19,7 @@ mod process_end;
 mod supervisor;
 
 use self::cluster_file::ClusterFile;
-use self::supervisor::{Supervisor, ask};
+use self::supervisor::{Supervisor, call_blocking};
 use crate::error::CliError;
 use crate::other_servers;
 use crate::output::{OutputFormat, note};
@@ -159,7 +159,7 @@ async fn serve(
         return Ok(());
     }
     drain::drain(supervisor, signal, stop, signals).await?;
-    let status = ask(supervisor.client(), |client| client.status()).await;
+    let status = call_blocking(supervisor.client(), |client| client.status()).await;
     // Commands about runs that are left must not reach another server.
     if status.is_ok_and(|status| status.open_runs == 0) {
         other_servers::hand_over(servers).await;
@@ -170,12 +170,12 @@ async fn serve(
 /// Waits for a leader, and for a limited time for the other controllers. Returns the text about the default pool.
 async fn wait_until_up(supervisor: &Supervisor) -> Result<String, CliError> {
     loop {
-        match ask(supervisor.client(), |client| client.pools()).await {
+        match call_blocking(supervisor.client(), |client| client.pools()).await {
             Ok(_) => break,
             Err(failure) if failure.is_transient() => {}
             Err(failure) => return Err(failure),
         }
-        if let Some(last_lines) = supervisor.failing_starts(MAX_QUICK_EXITS) {
+        if let Some(last_lines) = supervisor.describe_failing_starts(MAX_QUICK_EXITS) {
             return Err(anyhow!("the controllers end right after they start:\n{last_lines}").into());
         }
         tokio::time::sleep(POLL_PAUSE).await;
@@ -184,8 +184,9 @@ async fn wait_until_up(supervisor: &Supervisor) -> Result<String, CliError> {
     let since = Instant::now();
     let count = supervisor.active_slots().len();
     while since.elapsed() < ALL_UP_TIMEOUT {
-        let ready =
-            ask(supervisor.client(), move |client| Ok((0..count).filter(|at| client.is_ready(*at)).count()));
+        let ready = call_blocking(supervisor.client(), move |client| {
+            Ok((0..count).filter(|at| client.is_ready(*at)).count())
+        });
         if ready.await? == count {
             break;
         }

@@ -17,5 +17,5 @@ pub(crate) fn print_csv(
     let line = |row: Vec<String>| row.into_iter().map(cell).collect::<Vec<_>>().join(",") + "\n";
     let text: String = rows.into_iter().map(line).collect();
     let text = if io::stdout().is_terminal() { printable::lines(&text) } else { text.as_str().into() };
-    output::bytes(text.as_bytes(), &mut io::stdout().lock())
+    output::write_bytes(text.as_bytes(), &mut io::stdout().lock())
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Accepts `90s`, `45m`, `2h`, `1d`, combinations such as `1h30m`, Slurm's `01:30:00` and `2-00:00:00`, and a bare number of seconds.
-pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn parse_duration_arg(text: &str) -> Result<Duration, &'static str> {
     let seconds =
         tidegate_spec::parse_duration(text).or_else(|| whole_clock_time(text)).map(Duration::from_secs);
     seconds.ok_or("give a duration such as 90s, 45m, 1h30m or 2d")
@@ -28,10 +28,10 @@ mod tests {
         for (text, seconds) in
             [("0s", 0), ("90", 90), ("45m", 2700), ("1h30m", 5400), ("2d", 172_800), ("1-00:01:00", 86_460)]
         {
-            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
+            assert_eq!(parse_duration_arg(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
         for text in ["", "soon", "1,5h", "-1s", "12:00", "2027-03"] {
-            assert!(duration(text).is_err_and(|error| error.contains("such as 90s")), "{text}");
+            assert!(parse_duration_arg(text).is_err_and(|error| error.contains("such as 90s")), "{text}");
         }
     }
 }

@@ -161,16 +161,16 @@ fn snippet(error: &SpecError) -> String {
     if error.labels().is_none() {
         return error.help().map(|help| format!("\n  {help}")).unwrap_or_default();
     }
-    let plain = rendered(error, GraphicalTheme::unicode_nocolor());
+    let plain = render_error(error, GraphicalTheme::unicode_nocolor());
     let colour = std::io::stderr().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
     match printable::lines(&plain) {
-        Cow::Borrowed(_) if colour => rendered(error, GraphicalTheme::unicode()),
+        Cow::Borrowed(_) if colour => render_error(error, GraphicalTheme::unicode()),
         // In colour, control characters of the file could not be told from those of the theme.
         text => text.into_owned(),
     }
 }
 
-fn rendered(error: &SpecError, theme: GraphicalTheme) -> String {
+fn render_error(error: &SpecError, theme: GraphicalTheme) -> String {
     let mut text = String::new();
     match GraphicalReportHandler::new_themed(theme).with_width(100).render_report(&mut text, error) {
         // The first lines repeat the message.

@@ -6,7 +6,7 @@ mod streams;
 mod terminal;
 
 use self::conversation::Conversation;
-use self::streams::{reader, writer};
+use self::streams::{reader, spawn_writer};
 use crate::error::CliError;
 use std::io::{Read, Write};
 use tidegate_api::{ExecStart, ExecTerminal};
@@ -30,7 +30,7 @@ pub(crate) struct CommandStreams {
     pub(crate) stdout: Box<dyn Write + Send>,
     pub(crate) stderr: Box<dyn Write + Send>,
     /// Whether the user is told why the command was ended.
-    pub(crate) tells_end: bool,
+    pub(crate) reports_end: bool,
 }
 
 /// What signals to this process do.
@@ -40,7 +40,7 @@ pub(crate) enum LocalSignals {
     ForCommand,
     /// Ctrl-Z does not stop this process: it belongs to another program, whose connection must stay.
     KeepConnection,
-    Usual,
+    Default,
 }
 
 /// Starts a command inside a run, and returns its exit code.
@@ -54,12 +54,12 @@ pub(crate) fn exec(
     // Finds a server that answers, and tells if there is no such run.
     client.run_json(run.name)?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(anyhow::Error::from)?;
-    let CommandStreams { input, stdout, stderr, tells_end } = streams;
-    let (stdout, out) = writer(stdout);
-    let (stderr, err) = writer(stderr);
+    let CommandStreams { input, stdout, stderr, reports_end } = streams;
+    let (stdout, out) = spawn_writer(stdout);
+    let (stderr, err) = spawn_writer(stderr);
     let ended = runtime.block_on(async {
         let (from, to) = client.open_exec(run.name, run.element).await?;
-        let conversation = Conversation::new(run.name, stdout, stderr, tells_end);
+        let conversation = Conversation::new(run.name, stdout, stderr, reports_end);
         conversation.run(from, to, start, reader(input), signals).await
     });
     // Its threads may be waiting for input.

@@ -38,7 +38,7 @@ pub(crate) struct SameFailures {
 }
 
 /// Requests the failed elements of a run, and groups them: the most common cause first.
-pub(crate) fn failures_of(client: &Client, name: &str) -> Result<Vec<SameFailures>, CliError> {
+pub(crate) fn fetch_failures(client: &Client, name: &str) -> Result<Vec<SameFailures>, CliError> {
     let mut failed: Vec<ElementView> = Vec::new();
     let mut cursor = None;
     loop {
@@ -46,12 +46,12 @@ pub(crate) fn failures_of(client: &Client, name: &str) -> Result<Vec<SameFailure
         failed.extend(page.items);
         cursor = page.next_cursor.filter(|_| failed.len() < MAX_ELEMENTS);
         if cursor.is_none() {
-            return Ok(grouped(failed));
+            return Ok(group_failures(failed));
         }
     }
 }
 
-fn grouped(failed: Vec<ElementView>) -> Vec<SameFailures> {
+fn group_failures(failed: Vec<ElementView>) -> Vec<SameFailures> {
     let mut groups: BTreeMap<String, Vec<u32>> = BTreeMap::new();
     for element in failed {
         let result = element.result.unwrap_or_else(|| "failed".to_owned());
@@ -72,7 +72,7 @@ impl SameFailures {
     }
 
     /// The first elements of the group, such as `3, 7, 9 and 4 more`.
-    fn listed(&self) -> String {
+    fn format_elements(&self) -> String {
         let first: Vec<String> = self.elements.iter().take(MAX_LISTED).map(u32::to_string).collect();
         match self.elements.len().saturating_sub(MAX_LISTED) {
             0 => first.join(", "),
@@ -93,7 +93,7 @@ impl SameFailures {
             "{} failed with: {} ({}); see `{}`",
             count(self.elements.len(), noun),
             self.result,
-            self.listed(),
+            self.format_elements(),
             self.logs_command(name, part, workspace_option)
         )
     }
@@ -106,7 +106,9 @@ pub(crate) fn failure_table(
     part: &str,
     workspace_option: &str,
 ) -> String {
-    let row = |group: &SameFailures| [group.elements.len().to_string(), group.listed(), group.result.clone()];
+    let row = |group: &SameFailures| {
+        [group.elements.len().to_string(), group.format_elements(), group.result.clone()]
+    };
     let groups_table = table(["FAILED", "WHICH", "RESULT"], groups.iter().map(row));
     let command = groups.first().map(|group| group.logs_command(name, part, workspace_option));
     format!("{groups_table}\nfor the log of one: `{}`", command.unwrap_or_default())
@@ -129,7 +131,7 @@ mod tests {
         };
         let mut all = vec![failed(1, "out of memory")];
         all.extend((2..9).map(|element| failed(element, "exit code 3")));
-        let groups = grouped(all);
+        let groups = group_failures(all);
         insta::assert_snapshot!(failure_table(&groups, "many", "element", ""), @r"
         FAILED  WHICH                     RESULT
         7       2, 3, 4, 5, 6 and 2 more  exit code 3

@@ -5,7 +5,7 @@ mod table_report;
 pub(crate) mod trials;
 
 use crate::error::CliError;
-use crate::failures::{SameFailures, failures_of, part_name};
+use crate::failures::{SameFailures, fetch_failures, part_name};
 use crate::log::failure::note_cause;
 use crate::output::note;
 use std::time::Duration;
@@ -95,7 +95,7 @@ pub(crate) fn conclude(client: &Client, status: &RunStatus, quotes_log: bool) ->
         let line = |group: &SameFailures| {
             group.by_index(run).sentence(&status.name, part_name(run), &client.workspace_option())
         };
-        failures_of(client, &status.name)
+        fetch_failures(client, &status.name)
             .unwrap_or_default()
             .iter()
             .take(MAX_CAUSES)

@@ -83,7 +83,7 @@ impl GlobalOptions {
         let client = Client::choose(ClusterChoice { server, context, token }, note)?
             .in_workspace(self.workspace.clone());
         Ok(match self.output {
-            OutputFormat::Table => client.escaping(|answer| printable::answer(answer, "")),
+            OutputFormat::Table => client.escaping(|value| printable::escape_response(value, "")),
             OutputFormat::Json | OutputFormat::Yaml => client,
         })
     }

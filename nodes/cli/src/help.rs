@@ -37,7 +37,7 @@ pub(crate) struct HelpArgs {
 
 impl HelpArgs {
     pub(crate) fn run(&self) -> Result<(), CliError> {
-        let program = documented();
+        let program = build_documented();
         let line = TypedLine::read(&program, &self.words);
         if line.command.has_subcommands() && !line.rest.is_empty() {
             let typed = self.words.join(" ");
@@ -55,7 +55,7 @@ pub(crate) enum HelpDetail {
 }
 
 /// The program as the help, the man pages and the completions show it: with examples, and with the short forms.
-pub(crate) fn documented() -> Command {
+pub(crate) fn build_documented() -> Command {
     let program = pages::attach(args::program(), "tidegate");
     let short_forms: Vec<Command> =
         args::short_forms(&program).map(|(_, verb)| verb.clone().hide(!is_grouped(verb))).collect();
@@ -64,7 +64,7 @@ pub(crate) fn documented() -> Command {
     program
 }
 
-/// A command of [`documented`] as it is typed, such as `tidegate run logs`.
+/// A command of [`build_documented`] as it is typed, such as `tidegate run logs`.
 pub(crate) fn full_name(command: &Command) -> &str {
     command.get_bin_name().unwrap_or(command.get_name())
 }
@@ -119,12 +119,12 @@ fn about(command: &Command) -> String {
 }
 
 /// Words separated by commas, in indented lines that fit a terminal of 80 columns.
-fn filled(label: &str, words: &[String]) -> String {
+fn wrap_list(label: &str, items: &[String]) -> String {
     let mut lines = vec![format!(" {label}")];
-    for word in words.join(", ").split(' ') {
+    for token in items.join(", ").split(' ') {
         match lines.last_mut() {
-            Some(line) if line.len() + word.len() < 80 => *line += &format!(" {word}"),
-            _ => lines.push(format!(" {} {word}", " ".repeat(label.len()))),
+            Some(line) if line.len() + token.len() < 80 => *line += &format!(" {token}"),
+            _ => lines.push(format!(" {} {token}", " ".repeat(label.len()))),
         }
     }
     lines.join("\n") + "\n"
@@ -148,12 +148,12 @@ fn command_list(program: &Command, detail: HelpDetail) -> String {
     for (heading, commands) in groups(program) {
         let names = commands.iter().map(|command| command.get_name().to_owned());
         let names: Vec<String> = names.filter(|name| !is_among(FIRST, name)).collect();
-        list += &filled(&format!(" {:9}", format!("{heading}:")), &names);
+        list += &wrap_list(&format!(" {:9}", format!("{heading}:")), &names);
     }
     list + "\n"
 }
 
-/// The help of a command of [`documented`].
+/// The help of a command of [`build_documented`].
 pub(crate) fn text(command: &Command, detail: HelpDetail) -> StyledStr {
     let header = command.get_styles().get_header();
     let common = pages::common_options(command).filter(|_| detail == HelpDetail::Brief);
@@ -177,15 +177,15 @@ pub(crate) fn text(command: &Command, detail: HelpDetail) -> StyledStr {
         let names: Vec<String> =
             others.iter().filter_map(|arg| Some(format!("--{}", arg.get_long()?))).collect();
         let heading = if is_program(command) { "Global options" } else { "More options" };
-        text += &format!("\n{header}{heading}:{header:#}\n{}", filled("", &names));
+        text += &format!("\n{header}{heading}:{header:#}\n{}", wrap_list("", &names));
     }
     let (examples, notes) = pages::examples_and_notes(command);
-    let most = if detail == HelpDetail::Brief { BRIEF_EXAMPLES } else { usize::MAX };
+    let max = if detail == HelpDetail::Brief { BRIEF_EXAMPLES } else { usize::MAX };
     if !examples.is_empty() {
         text += &format!("\n{header}Examples:{header:#}\n");
-        text.extend(examples.iter().take(most).map(|example| format!("  {example}\n")));
+        text.extend(examples.iter().take(max).map(|example| format!("  {example}\n")));
     }
-    let has_more = !others.is_empty() || !notes.is_empty() || examples.len() > most;
+    let has_more = !others.is_empty() || !notes.is_empty() || examples.len() > max;
     match detail {
         HelpDetail::Brief if is_program(command) => {
             text += "\nUse `tidegate help` for all commands, and `tidegate help COMMAND` for details.\n";
@@ -207,7 +207,7 @@ pub(crate) fn help_command(command: &Command) -> String {
 pub(crate) fn print(help: &StyledStr) -> Result<(), CliError> {
     let is_styled = io::stdout().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
     let text = if is_styled { help.ansi().to_string() } else { help.to_string() };
-    match output::line(text.trim_end()) {
+    match output::print_line(text.trim_end()) {
         // `--help | head` is no failure.
         Err(CliError::OutputClosed) => Ok(()),
         printed => printed,
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn each_help_fits_a_screen_and_has_an_example() {
-        for command in with_descendants(&documented()) {
+        for command in with_descendants(&build_documented()) {
             let help = in_80_columns(command, HelpDetail::Brief);
             assert!(
                 help.lines().count() <= 40 && help.lines().all(|line| line.chars().count() <= 80),
@@ -247,32 +247,35 @@ mod tests {
     }
 
     /// Splits a simple command as a shell does, up to a comment or a redirection.
-    fn shell_words(line: &str) -> Vec<String> {
+    fn split_shell_words(line: &str) -> Vec<String> {
         let mut is_quoted = false;
-        let words = line.split(|letter| {
-            is_quoted ^= letter == '\'';
-            letter == ' ' && !is_quoted
+        let tokens = line.split(|c| {
+            is_quoted ^= c == '\'';
+            c == ' ' && !is_quoted
         });
-        let words = words.filter(|word| !word.is_empty()).take_while(|word| !["#", "<", ">"].contains(word));
-        words.map(|word| word.replace('\'', "")).collect()
+        let tokens =
+            tokens.filter(|token| !token.is_empty()).take_while(|token| !["#", "<", ">"].contains(token));
+        tokens.map(|token| token.replace('\'', "")).collect()
     }
 
     #[test]
     fn each_example_is_accepted() {
         let mut parser = args::program();
-        for command in with_descendants(&documented()) {
+        for command in with_descendants(&build_documented()) {
             let (examples, _) = pages::examples_and_notes(command);
             for example in examples.iter().filter(|example| example.starts_with("tidegate ")) {
-                let words =
-                    args::completed(&parser, shell_words(example).into_iter().map(Into::into).collect());
-                parser.try_get_matches_from_mut(words).unwrap_or_else(|error| panic!("{example}: {error}"));
+                let tokens = args::expand_args(
+                    &parser,
+                    split_shell_words(example).into_iter().map(Into::into).collect(),
+                );
+                parser.try_get_matches_from_mut(tokens).unwrap_or_else(|error| panic!("{example}: {error}"));
             }
         }
     }
 
     #[test]
     fn the_full_help_describes_what_the_brief_one_only_names() {
-        let program = documented();
+        let program = build_documented();
         let submit = program.find_subcommand("submit").unwrap();
         let [brief, full] = [HelpDetail::Brief, HelpDetail::Full].map(|detail| in_80_columns(submit, detail));
         assert!(brief.contains("--retries,") && brief.contains("`tidegate help submit`"), "{brief}");

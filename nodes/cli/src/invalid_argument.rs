@@ -7,8 +7,8 @@ pub(crate) enum InvalidArgument {
     /// The value has another form than this one.
     #[error("give {0}")]
     Expected(&'static str),
-    #[error("`{word}` is not {expected}")]
-    Word { word: String, expected: &'static str },
+    #[error("`{keyword}` is not {expected}")]
+    Keyword { keyword: String, expected: &'static str },
     #[error("the name of the run is missing")]
     NoRun,
 }

@@ -27,17 +27,17 @@ pub(crate) struct LogTarget<'a> {
 }
 
 /// The log that has the output of a rank.
-pub(crate) fn of_rank<'a>(
+pub(crate) fn resolve_rank_log<'a>(
     client: &Client,
     target: LogTarget<'a>,
     rank: u32,
 ) -> Result<LogTarget<'a>, CliError> {
-    let (instance, processes) = instance_of_rank(client, target.name, rank)?;
+    let (instance, processes) = find_rank_instance(client, target.name, rank)?;
     Ok(LogTarget { element: Some(instance), rank: (processes > 1).then_some(rank), ..target })
 }
 
 /// The instance with a rank, and how many processes each instance has.
-pub(crate) fn instance_of_rank(client: &Client, name: &str, rank: u32) -> Result<(u32, u32), CliError> {
+pub(crate) fn find_rank_instance(client: &Client, name: &str, rank: u32) -> Result<(u32, u32), CliError> {
     let run = client.run(name, None)?;
     let processes = processes_per_instance(&run);
     let instances = if run.gang.is_some() { run.summary.count } else { 1 };

@@ -26,7 +26,7 @@ pub(crate) fn register(context: &Context) {
 /// Lets commands use the server that was started before this one, if it still runs. Called when this one stops.
 pub(crate) async fn hand_over(servers: Vec<String>) {
     // If this fails, commands ask this server as before, and say that it does not answer.
-    drop(tokio::task::spawn_blocking(move || Contexts::of_user()?.withdraw(&servers, answers)).await);
+    drop(tokio::task::spawn_blocking(move || Contexts::of_user()?.withdraw(&servers, is_reachable)).await);
 }
 
 /// Names another server in the error of a command whose server does not answer, if exactly one other runs.
@@ -41,16 +41,16 @@ pub(crate) fn suggest(failure: CliError, global: &GlobalOptions) -> CliError {
 }
 
 fn only_other(global: &GlobalOptions) -> Option<String> {
-    let asked = global.client().ok()?;
+    let current = global.client().ok()?;
     let contexts = Contexts::of_user().ok()?.all().ok()?;
-    let is_other = |context: &Context| !context.has_any_of(asked.servers()) && answers(context);
+    let is_other = |context: &Context| !context.has_any_of(current.servers()) && is_reachable(context);
     let mut others = contexts.into_iter().filter(is_other);
     let other = others.next()?;
     // Last, because it waits for each server that is off.
-    (others.next().is_none() && !asked.is_any_ready()).then(|| other.servers.join(","))
+    (others.next().is_none() && !current.is_any_ready()).then(|| other.servers.join(","))
 }
 
-fn answers(context: &Context) -> bool {
+fn is_reachable(context: &Context) -> bool {
     // Commands must not move to a cluster on other machines by themselves.
     let Some(data) = &context.data else { return false };
     // Another program can have taken the address of a server that has ended, but not its data folder.

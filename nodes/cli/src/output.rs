@@ -30,7 +30,7 @@ impl OutputFormat {
             OutputFormat::Json => serde_json::to_string_pretty(value).map_err(anyhow::Error::from)?,
             OutputFormat::Yaml => serde_saphyr::to_string(value).map_err(anyhow::Error::from)?,
         };
-        line(text.trim_end())
+        print_line(text.trim_end())
     }
 
     /// Goes on after a refused name, and prints for programs what was deleted. The first error gives the exit code.
@@ -91,14 +91,14 @@ pub(crate) fn try_deleting<'a, T, D>(
 }
 
 /// Prints text and a line break on standard output; nothing if the text is empty.
-pub(crate) fn line(text: &str) -> Result<(), CliError> {
+pub(crate) fn print_line(text: &str) -> Result<(), CliError> {
     if text.is_empty() {
         return Ok(());
     }
-    bytes(format!("{text}\n").as_bytes(), &mut io::stdout().lock())
+    write_bytes(format!("{text}\n").as_bytes(), &mut io::stdout().lock())
 }
 
-pub(crate) fn bytes(bytes: &[u8], to: &mut impl Write) -> Result<(), CliError> {
+pub(crate) fn write_bytes(bytes: &[u8], to: &mut impl Write) -> Result<(), CliError> {
     match to.write_all(bytes).and_then(|()| to.flush()) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(CliError::OutputClosed),

@@ -24,26 +24,26 @@ const ONE_LINE_FIELDS: [&str; 15] = [
 
 /// Prepares an answer of the server for people, so that no name or reason in it begins a line of its own. Jobs and
 /// definitions stay as they are, because they may be sent again.
-pub(crate) fn answer(value: &mut Value, field: &str) {
+pub(crate) fn escape_response(value: &mut Value, field: &str) {
     match value {
         _ if matches!(field, "job" | "definition") => {}
         Value::String(text) if ONE_LINE_FIELDS.contains(&field) => *text = one_line(text).into_owned(),
         // A failure quotes the last lines of a program.
         Value::String(text) if field == "result" => *text = text.replace('\n', "\n  | "),
-        Value::Array(items) => items.iter_mut().for_each(|item| answer(item, field)),
-        Value::Object(fields) => fields.iter_mut().for_each(|(field, value)| answer(value, field)),
+        Value::Array(items) => items.iter_mut().for_each(|item| escape_response(item, field)),
+        Value::Object(fields) => fields.iter_mut().for_each(|(field, value)| escape_response(value, field)),
         _ => {}
     }
 }
 
 /// Text in one line, with codes such as `\n` and `\u{1b}` for control characters.
 pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
-    escaped(text, is_control)
+    escape(text, is_control)
 }
 
 /// Text that keeps its line breaks and tabs.
 pub(crate) fn lines(text: &str) -> Cow<'_, str> {
-    escaped(text, |c| !matches!(c, '\n' | '\t') && is_control(c))
+    escape(text, |c| !matches!(c, '\n' | '\t') && is_control(c))
 }
 
 /// Control characters, and those that break a line or reverse the direction of the text after them.
@@ -51,7 +51,7 @@ fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-fn escaped(text: &str, is_unsafe: fn(char) -> bool) -> Cow<'_, str> {
+fn escape(text: &str, is_unsafe: fn(char) -> bool) -> Cow<'_, str> {
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }
@@ -74,7 +74,7 @@ mod tests {
     fn no_name_or_reason_of_an_answer_begins_a_line() {
         let with = |line: &str, result: &str| serde_json::json!({"notes": [line], "reasons": [{"text": line}], "result": result, "job": {"command": "a\nb"}});
         let mut value = with("a\nb", "a\nb");
-        answer(&mut value, "");
+        escape_response(&mut value, "");
         assert_eq!(value, with("a\\nb", "a\n  | b"));
     }
 

@@ -8,10 +8,10 @@ use std::io::{self, IsTerminal, Read, Write};
 const MAX_READ_BYTES: u64 = 1 << 20;
 
 /// Asks for a secret, which the terminal does not show, or reads standard input. See [`read_secret`].
-pub(crate) fn secret(name: &str) -> Result<String, CliError> {
+pub(crate) fn prompt_secret(name: &str) -> Result<String, CliError> {
     if io::stdin().is_terminal() {
-        let asked = rpassword::prompt_password(format!("{name}: "));
-        return Ok(asked.context("cannot read the answer from the terminal")?);
+        let entered = rpassword::prompt_password(format!("{name}: "));
+        return Ok(entered.context("cannot read the answer from the terminal")?);
     }
     Ok(read_secret(io::stdin().lock()).context("cannot read it from standard input")?)
 }
@@ -44,7 +44,7 @@ pub(crate) fn confirm(question: &str) -> anyhow::Result<Option<bool>> {
     let mut stderr = io::stderr();
     // A failed write is harmless: nobody answers yes to a question that was not shown.
     drop(write!(stderr, "{question} [y/N] ").and_then(|()| stderr.flush()));
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(Some(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")))
+    let mut reply = String::new();
+    io::stdin().read_line(&mut reply)?;
+    Ok(Some(matches!(reply.trim().to_ascii_lowercase().as_str(), "y" | "yes")))
 }

@@ -5,7 +5,7 @@ mod clustered;
 mod standalone;
 mod stopping;
 
-pub(crate) use announce::{RetentionPeriods, login as announce_login, up as announce_up};
+pub(crate) use announce::{RetentionPeriods, announce_up, login as announce_login};
 pub(crate) use clustered::{REMOVED, run_controller};
 pub(crate) use standalone::run_standalone;
 pub(crate) use stopping::{OnSigterm, StopOptions, stop_runs};

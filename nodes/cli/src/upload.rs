@@ -71,16 +71,16 @@ pub(crate) fn send_files(upload: &Upload, client: &Client) -> Result<(), CliErro
 /// Like [`send_files`], but returns how many bytes the server lacked.
 pub(crate) fn send_and_count(upload: &Upload, client: &Client) -> Result<u64, CliError> {
     let bar = OnceCell::new();
-    let lacked = Cell::new(0);
+    let missing = Cell::new(0);
     let sent = upload.send(client, &|event| {
         if let UploadEvent::Begun(bytes) = &event {
-            lacked.set(*bytes);
+            missing.set(*bytes);
         }
         report(event, &bar);
     });
     bar.get().into_iter().for_each(ProgressBar::finish_and_clear);
     sent?;
-    Ok(lacked.get())
+    Ok(missing.get())
 }
 
 /// Puts the content of the environment's files into a job that is not submitted.
@@ -109,11 +109,11 @@ fn note_code_size(files: usize, bytes: u64) {
 
 /// Warns if the command names a path that the user's rules leave out. Folders for results are made by the run.
 fn warn_about_named(ignored: &[IgnoredPath], command: &str) {
-    let words = || command.split(|letter: char| letter.is_whitespace() || "'\"=".contains(letter));
+    let tokens = || command.split(|c: char| c.is_whitespace() || "'\"=".contains(c));
     let is_named =
-        |path: &str| words().any(|word| Path::new(word.trim_start_matches("./")).starts_with(path));
+        |path: &str| tokens().any(|token| Path::new(token.trim_start_matches("./")).starts_with(path));
     let by_user =
-        ignored.iter().filter(|out| !out.usual && !["outputs/", "logs/"].contains(&out.path.as_str()));
+        ignored.iter().filter(|out| !out.is_default && !["outputs/", "logs/"].contains(&out.path.as_str()));
     for out in by_user.filter(|out| is_named(&out.path)).take(MAX_NAMED) {
         note(format_args!(
             "warning: the command names {}, which is not uploaded ({})",
@@ -127,7 +127,7 @@ fn warn_about_named(ignored: &[IgnoredPath], command: &str) {
 fn note_default_ignores(ignored: &[IgnoredPath]) {
     let mut credentials = Vec::new();
     let mut others = Vec::new();
-    for out in ignored.iter().filter(|out| out.usual && !Path::new(&out.path).ends_with(".git")) {
+    for out in ignored.iter().filter(|out| out.is_default && !Path::new(&out.path).ends_with(".git")) {
         match out.rule.as_str() {
             // Nobody is advised to upload the keys of a cluster.
             DATA_FOLDER => note(format_args!("not uploaded: {}, {DATA_FOLDER}", one_line(&out.path))),
@@ -188,10 +188,10 @@ pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) -> Result
         if ignored.len() > MAX_LISTED {
             note(format_args!("not uploaded: {} more files", ignored.len() - MAX_LISTED));
         }
-        let most = ScanOptions::CODE.max_bytes;
-        if sizes.iter().sum::<u64>() > most {
+        let max = ScanOptions::CODE.max_bytes;
+        if sizes.iter().sum::<u64>() > max {
             let advice = "list large files in .gitignore or .amlignore, and give data as an input";
-            return Err(CliError::Usage(format!("code may have {}; {advice}", size(most))));
+            return Err(CliError::Usage(format!("code may have {}; {advice}", size(max))));
         }
     }
     Ok(())

@@ -11,7 +11,7 @@ pub(crate) fn memory(mib: f64) -> String {
 }
 
 /// Memory in use and all memory, such as `3.2/40 GiB` or `700 MiB/40 GiB`.
-pub(crate) fn memory_of(mib: Option<f64>, total: Option<u64>) -> String {
+pub(crate) fn format_memory(mib: Option<f64>, total: Option<u64>) -> String {
     match (mib, total.filter(|total| *total > 0)) {
         (Some(mib), Some(total @ ..1024)) => format!("{mib:.0}/{total} MiB"),
         (Some(mib), Some(total)) => {
@@ -35,7 +35,7 @@ pub(crate) fn gpu_cells(gpus: impl Iterator<Item = (Option<f64>, Option<f64>, Op
         gpus.iter().map(|gpu| gpu.0.map_or_else(|| UNKNOWN.to_owned(), percent)).collect();
     let used = gpus.iter().filter_map(|gpu| gpu.1).reduce(|sum, mib| sum + mib);
     let total = gpus.iter().filter_map(|gpu| gpu.2).reduce(u64::saturating_add);
-    [if loads.is_empty() { UNKNOWN.to_owned() } else { loads.join(" ") }, memory_of(used, total)]
+    [if loads.is_empty() { UNKNOWN.to_owned() } else { loads.join(" ") }, format_memory(used, total)]
 }
 
 /// The cells `CPU`, `MEMORY`, `GPU LOAD` and `GPU MEMORY` of a node.
@@ -45,7 +45,7 @@ pub(crate) fn node_cells(usage: Option<&NodeUseView>) -> [String; 4] {
     let gpus =
         usage.gpus.iter().map(|gpu| (float(gpu.load_percent), float(gpu.memory_mib), gpu.total_memory_mib));
     let [load, gpu_memory] = gpu_cells(gpus);
-    let memory = memory_of(Some(usage.memory_mib as f64), Some(usage.total_memory_mib));
+    let memory = format_memory(Some(usage.memory_mib as f64), Some(usage.total_memory_mib));
     [format!("{:.1}/{}", usage.vcpu, usage.total_vcpu), memory, load, gpu_memory]
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn node_lines(usage: &NodeUseView) -> String {
     let [cpu, memory, ..] = node_cells(Some(usage));
     let gpus = usage.gpus.iter().map(|gpu| {
         let load = gpu.load_percent.map_or_else(|| UNKNOWN.to_owned(), |load| percent(load as f64));
-        let memory = memory_of(gpu.memory_mib.map(|mib| mib as f64), gpu.total_memory_mib);
+        let memory = format_memory(gpu.memory_mib.map(|mib| mib as f64), gpu.total_memory_mib);
         format!("GPU {}: load {load}, memory {memory}", gpu.index)
     });
     let lines = [format!("{cpu} vCPU and {memory} of its machine")].into_iter().chain(gpus);

@@ -11,12 +11,12 @@ const MAX_WAITING_CHUNKS: usize = 4;
 
 /// Reads a body on a thread of its own. An empty chunk marks the end. The thread ends with the body, or when the
 /// receiver is dropped.
-pub(crate) fn read_in_background(mut answer: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> {
+pub(crate) fn read_in_background(mut reader: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> {
     let (to, chunks) = sync_channel(MAX_WAITING_CHUNKS);
     std::thread::spawn(move || {
         loop {
             let mut chunk = vec![0; CHUNK_BYTES];
-            let read = match answer.read(&mut chunk) {
+            let read = match reader.read(&mut chunk) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 read => read,
             };

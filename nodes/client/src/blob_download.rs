@@ -107,7 +107,7 @@ pub struct BlobDownload<'a> {
     verify: Option<&'static str>,
     /// Position in the blob: bytes received or skipped.
     offset: u64,
-    piece: Cursor<Vec<u8>>,
+    chunk: Cursor<Vec<u8>>,
     /// The body that is being received, and the index of its server.
     connection: Option<(Receiver<io::Result<Vec<u8>>>, usize)>,
     last_received: Instant,
@@ -129,13 +129,13 @@ impl<'a> BlobDownload<'a> {
         verify: Option<&'static str>,
     ) -> Result<BlobDownload<'a>, ClientError> {
         let path = format!("/blobs/{digest}");
-        let piece = Cursor::default();
+        let chunk = Cursor::default();
         let mut blob = BlobDownload {
             client,
             path,
             verify,
             offset,
-            piece,
+            chunk,
             connection: None,
             last_received: Instant::now(),
             ended: false,
@@ -150,8 +150,8 @@ impl<'a> BlobDownload<'a> {
         let mut first_failure = true;
         loop {
             match self.client.get_from(&self.path, self.offset, self.verify) {
-                Ok((answer, server)) => {
-                    self.connection = Some((read_in_background(answer), server));
+                Ok((response, server)) => {
+                    self.connection = Some((read_in_background(response), server));
                     return Ok(());
                 }
                 Err(failure)
@@ -169,9 +169,9 @@ impl<'a> BlobDownload<'a> {
     }
 
     /// The server's check is not enough: it breaks off a damaged blob, but the download then resumes after the damaged bytes.
-    fn check_piece(&mut self) -> io::Result<()> {
+    fn check_chunk(&mut self) -> io::Result<()> {
         let Some((expected, actual)) = &mut self.check else { return Ok(()) };
-        actual.update(self.piece.get_ref());
+        actual.update(self.chunk.get_ref());
         if self.ended && actual.clone().finish() != *expected {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -182,18 +182,18 @@ impl<'a> BlobDownload<'a> {
     }
 
     /// The next chunk; empty at the end of the blob.
-    fn next_piece(&mut self) -> io::Result<Vec<u8>> {
+    fn next_chunk(&mut self) -> io::Result<Vec<u8>> {
         loop {
-            let Some((pieces, server)) = &self.connection else {
+            let Some((chunks, server)) = &self.connection else {
                 self.connect().map_err(io::Error::other)?;
                 continue;
             };
             let server = *server;
-            let broken = match pieces.recv_timeout(SILENCE_LIMIT) {
-                Ok(Ok(piece)) => {
-                    self.offset += piece.len() as u64;
+            let broken = match chunks.recv_timeout(SILENCE_LIMIT) {
+                Ok(Ok(chunk)) => {
+                    self.offset += chunk.len() as u64;
                     self.last_received = Instant::now();
-                    return Ok(piece);
+                    return Ok(chunk);
                 }
                 Ok(Err(error)) => error,
                 Err(RecvTimeoutError::Timeout)
@@ -215,12 +215,12 @@ impl<'a> BlobDownload<'a> {
 
 impl Read for BlobDownload<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if !self.ended && self.piece.position() == self.piece.get_ref().len() as u64 {
-            self.piece = Cursor::new(self.next_piece()?);
-            self.ended = self.piece.get_ref().is_empty();
-            self.check_piece()?;
+        if !self.ended && self.chunk.position() == self.chunk.get_ref().len() as u64 {
+            self.chunk = Cursor::new(self.next_chunk()?);
+            self.ended = self.chunk.get_ref().is_empty();
+            self.check_chunk()?;
         }
-        self.piece.read(into)
+        self.chunk.read(into)
     }
 }
 
@@ -233,14 +233,14 @@ mod tests {
     use std::thread::JoinHandle;
 
     /// A controller that sends one answer and exits. Returns its URL and the request it received.
-    fn controller(answer: &'static str) -> (String, JoinHandle<String>) {
+    fn controller(response: &'static str) -> (String, JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let request = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             let head = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<String> = head.take_while(|line| !line.is_empty()).collect();
-            stream.write_all(answer.as_bytes()).unwrap();
+            stream.write_all(response.as_bytes()).unwrap();
             head.join("\n").to_lowercase()
         });
         (url, request)

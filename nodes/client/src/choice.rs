@@ -45,7 +45,7 @@ impl Client {
                 Err(error) => notify(format!("cannot save the new authority of {label}: {error}")),
             }
         };
-        client.trusting_and_learning(ServerTrust::Fingerprint(known), Arc::new(learn))
+        client.with_trust_and_learning(ServerTrust::Fingerprint(known), Arc::new(learn))
     }
 }
 
@@ -59,7 +59,7 @@ struct ChosenCluster {
 /// Uses the named context, otherwise the servers from the options, otherwise the current context.
 fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
     let is_variable = |name: &str, value: &str| env::var(name).is_ok_and(|set| set == value);
-    let (server, context) = by_precedence(choice.server, choice.context, is_variable)?;
+    let (server, context) = apply_precedence(choice.server, choice.context, is_variable)?;
     // Without a home folder there are no contexts.
     let contexts = Contexts::of_user().ok();
     if let Some(name) = context {
@@ -70,7 +70,7 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
             choice.token.map(str::to_owned).filter(|token| !is_variable(env_vars::TIDEGATE_TOKEN, token));
         let token = typed.or_else(|| Some(context.token.clone()));
         return Ok(ChosenCluster {
-            servers: remembering(Servers::new(context.servers.clone())?, Some(&context), true)?,
+            servers: attach_known_servers(Servers::new(context.servers.clone())?, Some(&context), true)?,
             token,
             context: Some(context),
         });
@@ -81,7 +81,7 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
             let is_needed = choice.token.is_none() || servers.has_https();
             let known = contexts.as_ref().filter(|_| is_needed);
             let context = known.map(|contexts| contexts.find_known(servers.all())).transpose()?.flatten();
-            (remembering(servers, context.as_ref(), false)?, context)
+            (attach_known_servers(servers, context.as_ref(), false)?, context)
         }
         (None, contexts) => {
             let current = contexts.as_ref().map(Contexts::current).transpose()?.flatten();
@@ -100,7 +100,7 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
             }
             let servers = current.as_ref().map(|current| current.servers.clone());
             let servers = Servers::new(servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]))?;
-            (remembering(servers, current.as_ref(), true)?, current)
+            (attach_known_servers(servers, current.as_ref(), true)?, current)
         }
     };
     let token =
@@ -110,17 +110,17 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
 
 /// Lets the servers of a login use what earlier commands have learned. Other controllers are used only if the user has not
 /// named servers for this command, and if the cluster's CA proves them.
-fn remembering(
+fn attach_known_servers(
     servers: Servers,
     context: Option<&Context>,
     may_learn: bool,
 ) -> Result<Servers, ContextError> {
     let Some(login) = context.filter(|context| context.data.is_none()) else { return Ok(servers) };
-    Ok(servers.remembering(Contexts::of_user()?.known_file(login)?, may_learn && login.fingerprint.is_some()))
+    Ok(servers.with_memory(Contexts::of_user()?.known_file(login)?, may_learn && login.fingerprint.is_some()))
 }
 
 /// `--server` and `--context` each name a cluster. A typed option overrides the environment variable of the other.
-fn by_precedence<'a>(
+fn apply_precedence<'a>(
     server: Option<&'a str>,
     context: Option<&'a str>,
     is_variable: impl Fn(&str, &str) -> bool,
@@ -141,11 +141,11 @@ mod tests {
     fn an_option_is_stronger_than_the_variable_of_the_other() {
         let choose = |variables: &[&str]| {
             let is_variable = |name: &str, _: &str| variables.contains(&name);
-            by_precedence(Some("http://h:1"), Some("lab"), is_variable).ok()
+            apply_precedence(Some("http://h:1"), Some("lab"), is_variable).ok()
         };
         assert_eq!(choose(&["TIDEGATE_SERVER"]), Some((None, Some("lab"))));
         assert_eq!(choose(&["TIDEGATE_CONTEXT"]), Some((Some("http://h:1"), None)));
         assert_eq!([choose(&[]), choose(&["TIDEGATE_SERVER", "TIDEGATE_CONTEXT"])], [None, None]);
-        assert_eq!(by_precedence(None, Some("lab"), |_, _| true).unwrap(), (None, Some("lab")));
+        assert_eq!(apply_precedence(None, Some("lab"), |_, _| true).unwrap(), (None, Some("lab")));
     }
 }

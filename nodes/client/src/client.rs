@@ -15,7 +15,7 @@ use tidegate_transport::tls::web::WebTrust;
 use ureq::http::{Method, Response, StatusCode};
 use ureq::{Body, BodyReader};
 
-const ANSWER_MAX_BYTES: u64 = 256 << 20;
+const RESPONSE_MAX_BYTES: u64 = 256 << 20;
 /// Extra time for the answer to a blob upload, since several disks write the blob first.
 const BLOB_STORE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -131,8 +131,8 @@ impl Client {
         query: &[(&str, String)],
         server_wait: Duration,
     ) -> Result<T, ClientError> {
-        self.sender.send(&ApiRequest { server_wait, ..self.request(Method::GET, path, query) }, |answer| {
-            self.json(answer)
+        self.sender.send(&ApiRequest { server_wait, ..self.request(Method::GET, path, query) }, |response| {
+            self.json(response)
         })
     }
 
@@ -143,8 +143,9 @@ impl Client {
         query: &[(&str, String)],
     ) -> Result<(BodyReader<'static>, usize), ClientError> {
         let request = self.request(Method::GET, path, query);
-        self.sender
-            .send(&request, |answer| Ok((answer.into_body().into_reader(), self.sender.servers.current().0)))
+        self.sender.send(&request, |response| {
+            Ok((response.into_body().into_reader(), self.sender.servers.current().0))
+        })
     }
 
     /// Returns a blob from byte `skip` on, and the index of the server that sends it.
@@ -155,9 +156,9 @@ impl Client {
         verify: Option<&'static str>,
     ) -> Result<(BodyReader<'static>, usize), ClientError> {
         let request = ApiRequest { skip, verify, ..self.request(Method::GET, path, &[]) };
-        self.sender.send(&request, |answer| {
-            let is_rest = answer.status() == StatusCode::PARTIAL_CONTENT;
-            let mut body = answer.into_body().into_reader();
+        self.sender.send(&request, |response| {
+            let is_rest = response.status() == StatusCode::PARTIAL_CONTENT;
+            let mut body = response.into_body().into_reader();
             if !is_rest {
                 io::copy(&mut body.by_ref().take(skip), &mut io::sink())?;
             }
@@ -173,8 +174,8 @@ impl Client {
     /// Whether the server with this index is ready. If not, the next requests go to another one.
     pub fn is_ready(&self, at: usize) -> bool {
         let url = format!("{}/readyz", self.sender.servers.all()[at]);
-        let answer = self.sender.agent.get(url).config().timeout_global(Some(READY_TIMEOUT)).build().call();
-        let ready = answer.is_ok_and(|answer| answer.status().is_success());
+        let response = self.sender.agent.get(url).config().timeout_global(Some(READY_TIMEOUT)).build().call();
+        let ready = response.is_ok_and(|response| response.status().is_success());
         if !ready {
             self.sender.servers.switch_from(at);
         }
@@ -196,9 +197,10 @@ impl Client {
         query: &[(&str, String)],
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        self.sender.send(&self.request(Method::POST, path, query).with(RequestBody::json(body)?), |answer| {
-            self.json(answer)
-        })
+        self.sender
+            .send(&self.request(Method::POST, path, query).with(RequestBody::json(body)?), |response| {
+                self.json(response)
+            })
     }
 
     /// Like `post`, with a given idempotency key: a request that is repeated with its key is executed once.
@@ -209,7 +211,7 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
         let request = ApiRequest { key: Some(key.to_owned()), ..self.request(Method::POST, path, &[]) };
-        self.sender.send(&request.with(RequestBody::json(body)?), |answer| self.json(answer))
+        self.sender.send(&request.with(RequestBody::json(body)?), |response| self.json(response))
     }
 
     /// Sends a POST request and ignores the body of the answer.
@@ -234,8 +236,8 @@ impl Client {
         query: &[(&str, String)],
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        self.sender.send(&self.request(Method::PUT, path, query).with(RequestBody::json(body)?), |answer| {
-            self.json(answer)
+        self.sender.send(&self.request(Method::PUT, path, query).with(RequestBody::json(body)?), |response| {
+            self.json(response)
         })
     }
 
@@ -256,11 +258,11 @@ impl Client {
         server_wait: Duration,
     ) -> Result<T, ClientError> {
         let request = ApiRequest { server_wait, ..self.request(Method::POST, path, &[]) };
-        self.sender.send(&request.with(RequestBody::json(body)?), |answer| self.json(answer))
+        self.sender.send(&request.with(RequestBody::json(body)?), |response| self.json(response))
     }
 
     /// Sends a PUT request and ignores the body of the answer.
-    pub(crate) fn put_without_answer(&self, path: &str, body: &impl Serialize) -> Result<(), ClientError> {
+    pub(crate) fn put_discarding_body(&self, path: &str, body: &impl Serialize) -> Result<(), ClientError> {
         let body = RequestBody::json(body)?;
         self.sender.send(&self.request(Method::PUT, path, &[]).with(body), |_| Ok(()))
     }
@@ -284,7 +286,7 @@ impl Client {
         open: impl Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a,
     ) -> Result<T, ClientError> {
         let request = ApiRequest { server_wait: BLOB_STORE_TIMEOUT, ..self.request(Method::POST, path, &[]) };
-        self.sender.send(&request.with(RequestBody::bytes(length, open)), |answer| self.json(answer))
+        self.sender.send(&request.with(RequestBody::bytes(length, open)), |response| self.json(response))
     }
 
     pub fn delete(&self, path: &str, query: &[(&str, String)]) -> Result<(), ClientError> {
@@ -306,13 +308,13 @@ impl Client {
         request
     }
 
-    fn json<T: DeserializeOwned>(&self, answer: Response<Body>) -> Result<T, ureq::Error> {
-        Ok(serde_json::from_slice(&self.escaped_body(answer)?)?)
+    fn json<T: DeserializeOwned>(&self, response: Response<Body>) -> Result<T, ureq::Error> {
+        Ok(serde_json::from_slice(&self.read_escaped_body(response)?)?)
     }
 
     /// Returns bytes and not a `Value`, from which each type of answer would need a second reader.
-    fn escaped_body(&self, answer: Response<Body>) -> Result<Vec<u8>, ureq::Error> {
-        let bytes = answer.into_body().into_with_config().limit(ANSWER_MAX_BYTES).read_to_vec()?;
+    fn read_escaped_body(&self, response: Response<Body>) -> Result<Vec<u8>, ureq::Error> {
+        let bytes = response.into_body().into_with_config().limit(RESPONSE_MAX_BYTES).read_to_vec()?;
         // JSON has no line break in a text without a backslash.
         let Some(escape) = self.escape.filter(|_| bytes.contains(&b'\\')) else {
             return Ok(bytes);

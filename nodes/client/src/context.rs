@@ -203,7 +203,7 @@ impl Contexts {
     pub fn withdraw(
         &self,
         servers: &[String],
-        answers: impl Fn(&Context) -> bool,
+        is_reachable: impl Fn(&Context) -> bool,
     ) -> Result<(), ContextError> {
         let is_current =
             || self.current().map(|current| current.is_some_and(|context| context.servers == servers));
@@ -211,7 +211,7 @@ impl Contexts {
             return Ok(());
         }
         let mut others = self.all()?.into_iter().filter(|context| !context.has_any_of(servers));
-        let other = others.find(answers).and_then(|other| other.servers.into_iter().next());
+        let other = others.find(is_reachable).and_then(|other| other.servers.into_iter().next());
         // Another server can have started meanwhile.
         match other {
             Some(other) if is_current()? => write(&self.0.join(CURRENT), file_name(&other).as_bytes()),
@@ -325,9 +325,9 @@ mod tests {
             let written = SystemTime::now() - std::time::Duration::from_secs(60 * age);
             file.unwrap().set_modified(written).unwrap();
         }
-        let withdraw = |server: &str, answers: &[&str]| {
-            let answer = |context: &Context| answers.contains(&context.servers[0].as_str());
-            contexts.withdraw(&[server.to_owned()], answer).unwrap();
+        let withdraw = |server: &str, reachable: &[&str]| {
+            let is_reachable = |context: &Context| reachable.contains(&context.servers[0].as_str());
+            contexts.withdraw(&[server.to_owned()], is_reachable).unwrap();
             contexts.current().unwrap().unwrap().servers
         };
         assert_eq!(withdraw(recent, &[old, recent, stopped]), [stopped], "only its own entry");

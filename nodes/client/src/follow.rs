@@ -31,7 +31,7 @@ impl Client {
                 Ok(status) if status.state.is_over() => return Ok(status),
                 Ok(status) => {
                     unreachable_since = None;
-                    unreported(status.notes, &mut reported).into_iter().for_each(&mut on_note);
+                    take_unreported(status.notes, &mut reported).into_iter().for_each(&mut on_note);
                 }
                 Err(failure) if !failure.is_transient() => return Err(failure),
                 Err(failure) => {
@@ -85,8 +85,8 @@ impl Client {
 }
 
 /// The notes that have not been reported yet. A changed number, such as that of free bytes, does not make a note new.
-fn unreported(notes: Vec<String>, reported: &mut Vec<String>) -> Vec<String> {
-    let wording = |note: &String| note.replace(|letter: char| letter.is_ascii_digit(), "");
+fn take_unreported(notes: Vec<String>, reported: &mut Vec<String>) -> Vec<String> {
+    let wording = |note: &String| note.replace(|c: char| c.is_ascii_digit(), "");
     let new: Vec<String> = notes.into_iter().filter(|note| !reported.contains(&wording(note))).collect();
     reported.extend(new.iter().map(wording));
     new
@@ -100,10 +100,10 @@ mod tests {
     fn each_note_is_reported_once() {
         let mut reported = Vec::new();
         let full = || vec!["the disk is full".to_owned()];
-        assert_eq!(unreported(full(), &mut reported), full());
-        assert!(unreported(full(), &mut reported).is_empty());
+        assert_eq!(take_unreported(full(), &mut reported), full());
+        assert!(take_unreported(full(), &mut reported).is_empty());
         assert_eq!(
-            unreported(vec!["the disk is full".to_owned(), "and another".to_owned()], &mut reported),
+            take_unreported(vec!["the disk is full".to_owned(), "and another".to_owned()], &mut reported),
             ["and another"]
         );
     }
@@ -112,9 +112,9 @@ mod tests {
     fn a_note_is_not_repeated_when_its_numbers_change() {
         let mut reported = Vec::new();
         assert_eq!(
-            unreported(vec!["4096 bytes are free".to_owned()], &mut reported),
+            take_unreported(vec!["4096 bytes are free".to_owned()], &mut reported),
             ["4096 bytes are free"]
         );
-        assert!(unreported(vec!["0 bytes are free".to_owned()], &mut reported).is_empty());
+        assert!(take_unreported(vec!["0 bytes are free".to_owned()], &mut reported).is_empty());
     }
 }

@@ -27,7 +27,7 @@ pub(crate) struct KeepaliveTransport {
     stream: TcpStream,
     buffers: LazyBuffers,
     /// Bytes that were sent since the server has last sent any.
-    unanswered: usize,
+    unacknowledged: usize,
 }
 
 impl Connector for KeepaliveConnector {
@@ -56,7 +56,7 @@ impl Connector for KeepaliveConnector {
         keep_alive(&stream)?;
         let buffers =
             LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
-        Ok(Some(KeepaliveTransport { stream, buffers, unanswered: 0 }))
+        Ok(Some(KeepaliveTransport { stream, buffers, unacknowledged: 0 }))
     }
 }
 
@@ -80,8 +80,8 @@ impl Transport for KeepaliveTransport {
 
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
         let timeout = timeout.for_write();
-        self.unanswered += amount;
-        if self.unanswered > UPLOAD_BYTES {
+        self.unacknowledged += amount;
+        if self.unacknowledged > UPLOAD_BYTES {
             sockopt::set_tcp_user_timeout(&self.stream, UPLOAD_DEAD_MS).map_err(io::Error::from)?;
         }
         self.stream.set_write_timeout(timeout.not_zero().map(|limit| *limit))?;
@@ -98,7 +98,7 @@ impl Transport for KeepaliveTransport {
             }
         };
         self.buffers.input_appended(amount);
-        if std::mem::take(&mut self.unanswered) > UPLOAD_BYTES {
+        if std::mem::take(&mut self.unacknowledged) > UPLOAD_BYTES {
             sockopt::set_tcp_user_timeout(&self.stream, DEAD_MS).map_err(io::Error::from)?;
         }
         Ok(amount > 0)

@@ -137,15 +137,15 @@ impl<'a> RunLogReader<'a> {
             },
         ]);
         let (log, server) = self.client.get_stream(&format!("/runs/{}/logs", segment(self.run)), &query)?;
-        let pieces = read_in_background(log);
+        let chunks = read_in_background(log);
         let cause = loop {
-            match pieces.recv_timeout(SILENCE_LIMIT) {
-                Ok(Ok(piece)) if piece.is_empty() => return Ok(Ok(())),
-                Ok(Ok(piece)) => {
+            match chunks.recv_timeout(SILENCE_LIMIT) {
+                Ok(Ok(chunk)) if chunk.is_empty() => return Ok(Ok(())),
+                Ok(Ok(chunk)) => {
                     let offset = self.offset;
-                    self.offset = offset + piece.len() as u64;
+                    self.offset = offset + chunk.len() as u64;
                     self.empty_connections = 0;
-                    if let Err(error) = sink(offset, piece) {
+                    if let Err(error) = sink(offset, chunk) {
                         return Ok(Err(error));
                     }
                 }

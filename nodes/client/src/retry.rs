@@ -9,7 +9,7 @@ pub(crate) const REFUSED_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this time the user is told that the request is being retried.
 const NOTIFY_AFTER: Duration = Duration::from_secs(2);
 /// How long one of several servers may take to begin its answer. Doubles with each round of servers.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An upload may stall this many times longer than an answer may take, since the disk of the server may be slow.
 const UPLOAD_FACTOR: u32 = 3;
 /// The pause after the first round of servers; it doubles with each further round.
@@ -71,13 +71,13 @@ impl RetryState {
 
     /// How long the current server may take to begin its answer, on top of an intended wait. There is no limit if it
     /// is the only server. The limit grows with each failed round, since the answer itself may take long.
-    pub(crate) fn answer_timeout(&self) -> Option<Duration> {
-        (self.servers > 1).then(|| ANSWER_TIMEOUT * 2_u32.saturating_pow(self.rounds().min(6)))
+    pub(crate) fn response_timeout(&self) -> Option<Duration> {
+        (self.servers > 1).then(|| RESPONSE_TIMEOUT * 2_u32.saturating_pow(self.rounds().min(6)))
     }
 
     /// How long the current server may go without taking more of the body.
     pub(crate) fn upload_timeout(&self) -> Option<Duration> {
-        self.answer_timeout().map(|timeout| timeout * UPLOAD_FACTOR)
+        self.response_timeout().map(|timeout| timeout * UPLOAD_FACTOR)
     }
 
     /// Records that a server has taken `bytes` of the body, the last of them at `last`. A long upload that gets
@@ -99,13 +99,13 @@ impl RetryState {
     }
 
     /// Decides what to do after a failure; `refused` tells that the server did not accept a connection.
-    pub(crate) fn after_failure(&mut self, refused: bool) -> RetryStep {
+    pub(crate) fn on_failure(&mut self, refused: bool) -> RetryStep {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
-        self.after_failure_at(since.elapsed(), refused)
+        self.on_failure_at(since.elapsed(), refused)
     }
 
-    /// As [`after_failure`](Self::after_failure), this long after the first failure.
-    fn after_failure_at(&mut self, elapsed: Duration, refused: bool) -> RetryStep {
+    /// As [`on_failure`](Self::on_failure), this long after the first failure.
+    fn on_failure_at(&mut self, elapsed: Duration, refused: bool) -> RetryStep {
         self.failures += 1;
         self.failures_since_progress += 1;
         self.refusals = if refused { self.refusals + 1 } else { 0 };
@@ -139,12 +139,12 @@ mod tests {
     #[test]
     fn a_pause_follows_each_round_of_servers() {
         let mut retry = RetryState::new(3, RETRY_TIMEOUT, false);
-        let pauses: Vec<RetryStep> = (0..7).map(|_| retry.after_failure_at(ms(100), false)).collect();
-        let ask = |pause| RetryStep::TryNext { pause: ms(pause), notify: false };
-        assert_eq!(pauses, [0, 0, 50, 0, 0, 100, 0].map(ask));
+        let pauses: Vec<RetryStep> = (0..7).map(|_| retry.on_failure_at(ms(100), false)).collect();
+        let try_next = |pause| RetryStep::TryNext { pause: ms(pause), notify: false };
+        assert_eq!(pauses, [0, 0, 50, 0, 0, 100, 0].map(try_next));
         for _ in 0..100 {
             assert!(
-                matches!(retry.after_failure_at(ms(100), false), RetryStep::TryNext { pause, .. } if pause <= PAUSE_MAX)
+                matches!(retry.on_failure_at(ms(100), false), RetryStep::TryNext { pause, .. } if pause <= PAUSE_MAX)
             );
         }
     }
@@ -153,19 +153,19 @@ mod tests {
     fn the_user_is_notified_once_and_retries_end() {
         let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
         let notified = |retry: &mut RetryState, at| {
-            matches!(retry.after_failure_at(ms(at), false), RetryStep::TryNext { notify: true, .. })
+            matches!(retry.on_failure_at(ms(at), false), RetryStep::TryNext { notify: true, .. })
         };
         assert!(!notified(&mut retry, 1_900));
         assert!(notified(&mut retry, 2_000));
         assert!(!notified(&mut retry, 29_000));
-        assert_eq!(retry.after_failure_at(RETRY_TIMEOUT, false), RetryStep::GiveUp);
+        assert_eq!(retry.on_failure_at(RETRY_TIMEOUT, false), RetryStep::GiveUp);
     }
 
     #[test]
     fn refused_connections_are_reported_at_once_and_end_the_request_soon() {
         let steps = |were_running| {
             let mut retry = RetryState::new(2, RETRY_TIMEOUT, were_running);
-            let mut at = |at| match retry.after_failure_at(at, true) {
+            let mut at = |at| match retry.on_failure_at(at, true) {
                 RetryStep::TryNext { notify: true, .. } => "notify",
                 RetryStep::TryNext { .. } => "try",
                 RetryStep::GiveUp => "end",
@@ -177,7 +177,7 @@ mod tests {
         // A server that answers during an election is waited for.
         let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
         for refused in [true, false].repeat(3) {
-            let step = retry.after_failure_at(REFUSED_TIMEOUT, refused);
+            let step = retry.on_failure_at(REFUSED_TIMEOUT, refused);
             assert!(matches!(step, RetryStep::TryNext { .. }) && !retry.all_refuse());
         }
     }
@@ -185,44 +185,44 @@ mod tests {
     #[test]
     fn without_retries_every_server_is_asked_once() {
         let mut retry = RetryState::new(3, Duration::ZERO, false);
-        assert!(matches!(retry.after_failure_at(ms(1), false), RetryStep::TryNext { .. }));
-        assert!(matches!(retry.after_failure_at(ms(2), false), RetryStep::TryNext { .. }));
-        assert_eq!(retry.after_failure_at(ms(3), false), RetryStep::GiveUp);
+        assert!(matches!(retry.on_failure_at(ms(1), false), RetryStep::TryNext { .. }));
+        assert!(matches!(retry.on_failure_at(ms(2), false), RetryStep::TryNext { .. }));
+        assert_eq!(retry.on_failure_at(ms(3), false), RetryStep::GiveUp);
     }
 
     #[test]
     fn all_servers_are_asked_even_after_the_timeout() {
         let mut retry = RetryState::new(3, RETRY_TIMEOUT, false);
         for _ in 0..2 {
-            let step = retry.after_failure_at(2 * RETRY_TIMEOUT, false);
+            let step = retry.on_failure_at(2 * RETRY_TIMEOUT, false);
             assert!(matches!(step, RetryStep::TryNext { notify: false, .. }), "the next server may answer");
         }
-        assert_eq!(retry.after_failure_at(2 * RETRY_TIMEOUT, false), RetryStep::GiveUp);
+        assert_eq!(retry.on_failure_at(2 * RETRY_TIMEOUT, false), RetryStep::GiveUp);
     }
 
     #[test]
     fn the_timeout_counts_from_the_last_progress() {
         let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
-        let begun = retry.since;
-        retry.record_upload(100, begun + ms(100));
-        assert_eq!(retry.since, begun, "a short upload does not extend the timeout");
-        retry.record_upload(5_000, begun + 4 * RETRY_TIMEOUT);
-        assert_eq!(retry.since, begun + 4 * RETRY_TIMEOUT);
-        assert!(matches!(retry.after_failure_at(RETRY_TIMEOUT, false), RetryStep::TryNext { .. }));
-        retry.record_upload(5_000, begun + 8 * RETRY_TIMEOUT);
-        assert_eq!(retry.since, begun + 4 * RETRY_TIMEOUT, "no more bytes than before is no progress");
-        assert_eq!(retry.after_failure_at(4 * RETRY_TIMEOUT, false), RetryStep::GiveUp);
+        let started_at = retry.since;
+        retry.record_upload(100, started_at + ms(100));
+        assert_eq!(retry.since, started_at, "a short upload does not extend the timeout");
+        retry.record_upload(5_000, started_at + 4 * RETRY_TIMEOUT);
+        assert_eq!(retry.since, started_at + 4 * RETRY_TIMEOUT);
+        assert!(matches!(retry.on_failure_at(RETRY_TIMEOUT, false), RetryStep::TryNext { .. }));
+        retry.record_upload(5_000, started_at + 8 * RETRY_TIMEOUT);
+        assert_eq!(retry.since, started_at + 4 * RETRY_TIMEOUT, "no more bytes than before is no progress");
+        assert_eq!(retry.on_failure_at(4 * RETRY_TIMEOUT, false), RetryStep::GiveUp);
     }
 
     #[test]
     fn the_answer_timeout_grows_with_each_round() {
-        assert_eq!(RetryState::new(1, RETRY_TIMEOUT, false).answer_timeout(), None);
+        assert_eq!(RetryState::new(1, RETRY_TIMEOUT, false).response_timeout(), None);
         assert_eq!(RetryState::new(1, RETRY_TIMEOUT, false).upload_timeout(), None);
         let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
         let mut limits = Vec::new();
         for _ in 0..5 {
-            limits.push(retry.answer_timeout().unwrap().as_secs());
-            retry.after_failure_at(ms(1), false);
+            limits.push(retry.response_timeout().unwrap().as_secs());
+            retry.on_failure_at(ms(1), false);
         }
         assert_eq!(limits, [5, 5, 10, 10, 20]);
     }

@@ -29,7 +29,7 @@ pub fn log_from_run(
     let config =
         Agent::config_builder().http_status_as_error(false).proxy(None).timeout_global(Some(RESTART_TIMEOUT));
     let agent = config.build().new_agent();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut waiting = Some(waiting);
     loop {
         let request = agent
@@ -37,7 +37,7 @@ pub fn log_from_run(
             .header("authorization", format!("Bearer {token}"));
         let sent = request
             .send_json(batch)
-            .and_then(|mut answer| Ok((answer.status(), answer.body_mut().read_json::<Value>()?)));
+            .and_then(|mut response| Ok((response.status(), response.body_mut().read_json::<Value>()?)));
         match sent {
             Ok((status, _)) if status.is_success() => return Ok(()),
             Ok((status, error)) => {
@@ -45,7 +45,7 @@ pub fn log_from_run(
                 let problem = Problem::new(status.as_u16(), "not-logged", "Nothing was logged", detail);
                 return Err(RunPortError::Refused(Box::new(problem)));
             }
-            Err(source) if begun.elapsed() >= RESTART_TIMEOUT => {
+            Err(source) if started_at.elapsed() >= RESTART_TIMEOUT => {
                 return Err(RunPortError::Unreachable { url: url.to_owned(), source });
             }
             Err(_) => {

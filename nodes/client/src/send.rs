@@ -27,7 +27,7 @@ const PROXY_FAILURES: [StatusCode; 3] =
     [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 
 /// Reads an answer. It keeps the result to itself, so that retries are compiled once and not for each type of answer.
-type TakeAnswer<'a> = dyn FnMut(Response<Body>) -> Result<(), ureq::Error> + 'a;
+type ResponseHandler<'a> = dyn FnMut(Response<Body>) -> Result<(), ureq::Error> + 'a;
 
 /// The HTTP library with our settings and TLS.
 pub(crate) fn agent(trust: WebTrust, learn: LearnAuthority) -> Agent {
@@ -86,8 +86,8 @@ impl RequestSender {
         take: impl Fn(Response<Body>) -> Result<T, ureq::Error>,
     ) -> Result<T, ClientError> {
         let mut taken = None;
-        self.send_with_retries(request, &mut |answer| {
-            taken = Some(take(answer)?);
+        self.send_with_retries(request, &mut |response| {
+            taken = Some(take(response)?);
             Ok(())
         })?;
         Ok(taken.expect("a request succeeds only when its answer has been read"))
@@ -96,7 +96,7 @@ impl RequestSender {
     fn send_with_retries(
         &self,
         request: &ApiRequest<'_>,
-        take: &mut TakeAnswer<'_>,
+        take: &mut ResponseHandler<'_>,
     ) -> Result<(), ClientError> {
         let mut retry =
             RetryState::new(self.servers.all().len(), self.retry_timeout, self.servers.were_running());
@@ -147,11 +147,11 @@ impl RequestSender {
                 | ServerFailure::Full(failure) => failure,
             };
             self.servers.switch_from(at);
-            let step = retry.after_failure(refused);
+            let step = retry.on_failure(refused);
             if is_full && step == RetryStep::GiveUp {
                 return Err(failure);
             }
-            let reason = self.no_answer(&retry, busy.clone(), failure);
+            let reason = self.explain_no_response(&retry, busy.clone(), failure);
             let RetryStep::TryNext { pause, notify } = step else {
                 let advice = if retry.all_refuse() { self.advice() } else { ConnectAdvice::None };
                 return Err(ClientError::Unreachable { reason, advice });
@@ -168,7 +168,7 @@ impl RequestSender {
         request: &ApiRequest<'_>,
         server: &str,
         retry: &mut RetryState,
-        take: &mut TakeAnswer<'_>,
+        take: &mut ResponseHandler<'_>,
     ) -> Result<(), ServerFailure> {
         let mut head = request.head(server, self.token.as_deref());
         if self.servers.wants_others() {
@@ -177,22 +177,22 @@ impl RequestSender {
         if let Some(restored) = self.servers.restored() {
             head = head.header(RESTORED_HEADER, restored);
         }
-        let timeout = retry.answer_timeout().map(|timeout| timeout + request.server_wait);
-        let answer = match &request.body {
+        let timeout = retry.response_timeout().map(|timeout| timeout + request.server_wait);
+        let response = match &request.body {
             None => self.run(head, (), timeout, None),
             Some(body) => {
                 let mut source = body.open().map_err(ServerFailure::Final)?;
                 let head = source.announce(head);
                 let write_timeout = retry.upload_timeout();
-                let answer = self.run(head, SendBody::from_reader(&mut source), timeout, write_timeout);
+                let response = self.run(head, SendBody::from_reader(&mut source), timeout, write_timeout);
                 retry.record_upload(source.bytes_read, source.last);
                 if let Some(failure) = source.failure() {
                     return Err(ServerFailure::Final(failure));
                 }
-                answer
+                response
             }
         };
-        let answer = answer.map_err(|error| {
+        let response = response.map_err(|error| {
             let closed = [ErrorKind::BrokenPipe, ErrorKind::ConnectionReset, ErrorKind::UnexpectedEof];
             let is_closed = matches!(&error, ureq::Error::Io(error) if closed.contains(&error.kind()));
             match self.unreachable(server, error) {
@@ -200,15 +200,15 @@ impl RequestSender {
                 other => other,
             }
         })?;
-        if !answer.status().is_success() {
-            return Err(self.refusal(server, answer));
+        if !response.status().is_success() {
+            return Err(self.refusal(server, response));
         }
-        let said = |name| answer.headers().get(name).and_then(|value| value.to_str().ok());
-        let restored = said(RESTORED_HEADER).and_then(|number| number.parse().ok()).unwrap_or_default();
-        if let Err(error) = self.servers.record_answer(server, said(CONTROLLERS_HEADER), restored) {
+        let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
+        let restored = header(RESTORED_HEADER).and_then(|number| number.parse().ok()).unwrap_or_default();
+        if let Err(error) = self.servers.record_response(server, header(CONTROLLERS_HEADER), restored) {
             (self.notify)(format!("warning: the controllers' addresses are not saved: {error}"));
         }
-        take(answer).map_err(|error| match error {
+        take(response).map_err(|error| match error {
             ureq::Error::Json(cause) if !cause.is_io() => {
                 ServerFailure::Final(ConnectFailure::Incompatible { server: server.to_owned(), cause }.into())
             }
@@ -228,12 +228,16 @@ impl RequestSender {
     }
 
     /// Classifies an answer with an error status.
-    fn refusal(&self, server: &str, answer: Response<Body>) -> ServerFailure {
-        let status = answer.status();
+    fn refusal(&self, server: &str, response: Response<Body>) -> ServerFailure {
+        let status = response.status();
         let is_temporary = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS].contains(&status);
-        let can_retry = is_temporary && answer.headers().contains_key(header::RETRY_AFTER);
-        let body =
-            answer.into_body().into_with_config().limit(PROBLEM_MAX_BYTES).read_to_vec().unwrap_or_default();
+        let can_retry = is_temporary && response.headers().contains_key(header::RETRY_AFTER);
+        let body = response
+            .into_body()
+            .into_with_config()
+            .limit(PROBLEM_MAX_BYTES)
+            .read_to_vec()
+            .unwrap_or_default();
         match serde_json::from_slice::<Problem>(&body) {
             Ok(problem) if problem.status == 401 => ServerFailure::Final(self.unauthorized(server, problem)),
             Ok(problem) if status == StatusCode::INSUFFICIENT_STORAGE && self.has_several() => {
@@ -301,7 +305,12 @@ impl RequestSender {
     }
 
     /// Why none of the servers has answered so far.
-    fn no_answer(&self, retry: &RetryState, busy: Option<Box<Problem>>, last: ClientError) -> ConnectFailure {
+    fn explain_no_response(
+        &self,
+        retry: &RetryState,
+        busy: Option<Box<Problem>>,
+        last: ClientError,
+    ) -> ConnectFailure {
         let servers = self.servers.list();
         match busy {
             _ if retry.all_refuse() => ConnectFailure::AllRefuse { servers },

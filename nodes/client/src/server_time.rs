@@ -10,8 +10,8 @@ impl Client {
     /// The clock of the server that is in use; `None` if it does not answer.
     pub fn server_time(&self) -> Option<SystemTime> {
         let url = format!("{}/healthz", self.sender.servers.current().1);
-        let answer = self.sender.agent.get(url).config().timeout_global(Some(READY_TIMEOUT)).build().call();
-        parse(answer.ok()?.headers().get("date")?.to_str().ok()?)
+        let response = self.sender.agent.get(url).config().timeout_global(Some(READY_TIMEOUT)).build().call();
+        parse(response.ok()?.headers().get("date")?.to_str().ok()?)
     }
 }
 

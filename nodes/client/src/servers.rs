@@ -45,7 +45,7 @@ impl Servers {
 
     /// Begins with the server that has answered last, as the file says. If it `learns`, it also uses the cluster's other
     /// controllers.
-    pub(crate) fn remembering(mut self, path: PathBuf, learns: bool) -> Servers {
+    pub(crate) fn with_memory(mut self, path: PathBuf, learns: bool) -> Servers {
         let known = KnownServers::load(&path);
         let named = learns.then_some(self.all.len());
         if learns {
@@ -68,7 +68,7 @@ impl Servers {
     }
 
     /// Records that `server` has answered, with its restore and the other controllers if it has named them.
-    pub(crate) fn record_answer(
+    pub(crate) fn record_response(
         &self,
         server: &str,
         others: Option<&str>,
@@ -82,7 +82,7 @@ impl Servers {
             ..known.clone()
         };
         if let Some((others, named)) = others.zip(memory.named) {
-            let urls = others.split(',').chain([server]).filter_map(|url| normalized(url).ok());
+            let urls = others.split(',').chain([server]).filter_map(|url| normalize_url(url).ok());
             // The token must not be sent without TLS.
             let urls = urls.filter(|url| url.starts_with("https://") && !self.all[..named].contains(url));
             now.learned = urls.take(MAX_LEARNED).collect();
@@ -100,7 +100,7 @@ impl Servers {
     pub fn parse(text: &str) -> Result<Servers, ClientError> {
         let mut all: Vec<String> = Vec::new();
         for part in text.split(',') {
-            let server = normalized(part)?;
+            let server = normalize_url(part)?;
             if !all.contains(&server) {
                 all.push(server);
             }
@@ -151,7 +151,7 @@ pub(crate) fn joined(first: &[String], more: &[String]) -> Vec<String> {
 }
 
 /// Adds `http://` if needed and refuses everything after the port.
-fn normalized(server: &str) -> Result<String, ClientError> {
+fn normalize_url(server: &str) -> Result<String, ClientError> {
     let server = server.trim().trim_end_matches('/');
     let with_scheme = if server.contains("://") { server.to_owned() } else { format!("http://{server}") };
 
@@ -191,12 +191,12 @@ mod tests {
     #[test]
     fn the_next_command_knows_the_other_controllers_and_begins_with_the_one_that_answered() {
         let folder = tempfile::tempdir().unwrap();
-        let next = || Servers::parse("https://a:1").unwrap().remembering(folder.path().join("known"), true);
+        let next = || Servers::parse("https://a:1").unwrap().with_memory(folder.path().join("known"), true);
         let first = next();
-        first.record_answer("https://a:1", Some("https://b:1,http://plain:1,https://c:1"), 0).unwrap();
+        first.record_response("https://a:1", Some("https://b:1,http://plain:1,https://c:1"), 0).unwrap();
         assert_eq!(first.list(), "https://a:1, https://b:1, https://c:1");
         assert!(!first.wants_others() && next().wants_others());
-        next().record_answer("https://c:1", Some("https://a:1"), 0).unwrap();
+        next().record_response("https://c:1", Some("https://a:1"), 0).unwrap();
         assert_eq!(next().list(), "https://a:1, https://c:1", "b was removed");
         assert_eq!(next().current().1, "https://c:1");
     }
@@ -204,13 +204,13 @@ mod tests {
     #[test]
     fn servers_take_turns_and_two_threads_switch_once() {
         let servers = Servers::parse("a:1,b:2,c:3").unwrap();
-        let mut asked = Vec::new();
+        let mut tried = Vec::new();
         for _ in 0..4 {
             let (at, server) = servers.current();
-            asked.push(server.to_owned());
+            tried.push(server.to_owned());
             servers.switch_from(at);
             servers.switch_from(at);
         }
-        assert_eq!(asked, ["http://a:1", "http://b:2", "http://c:3", "http://a:1"]);
+        assert_eq!(tried, ["http://a:1", "http://b:2", "http://c:3", "http://a:1"]);
     }
 }

@@ -14,10 +14,10 @@ use tokio::io::copy_bidirectional;
 /// How a test server treats each request.
 #[derive(Clone, Copy)]
 enum ServerBehaviour {
-    Answer(&'static str),
+    Respond(&'static str),
     Busy,
     Full,
-    NoRoom,
+    NoSpace,
     WithoutDetails,
     /// Answers with this status and a web page.
     WebPage(&'static str),
@@ -35,7 +35,7 @@ const BUSY: &str =
     r#"{"type":"urn:tidegate:problem:not-leader","title":"t","status":503,"detail":"an election"}"#;
 const FULL: &str =
     r#"{"type":"urn:tidegate:problem:unavailable","title":"t","status":503,"detail":"the disk is full"}"#;
-const NO_ROOM: &str =
+const NO_SPACE: &str =
     r#"{"type":"urn:tidegate:problem:disk-full","title":"t","status":507,"detail":"no space left"}"#;
 
 /// Starts a server that records its requests until the test ends.
@@ -75,28 +75,28 @@ fn serve(mut stream: &TcpStream, behaviour: ServerBehaviour) -> ReceivedRequest 
     let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
     let mut body = vec![0; length];
     reader.read_exact(&mut body).unwrap();
-    let answer = |status: &str, more: &str, body: &str| {
+    let respond = |status: &str, more: &str, body: &str| {
         format!(
             "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n{more}\r\n{body}",
             body.len()
         )
     };
-    let answer = match behaviour {
-        ServerBehaviour::Answer(text) => answer("200 OK", "", text),
-        ServerBehaviour::Busy => answer("503 Service Unavailable", "retry-after: 1\r\n", BUSY),
-        ServerBehaviour::Full => answer("503 Service Unavailable", "retry-after: 1\r\n", FULL),
-        ServerBehaviour::NoRoom => answer("507 Insufficient Storage", "", NO_ROOM),
+    let response = match behaviour {
+        ServerBehaviour::Respond(text) => respond("200 OK", "", text),
+        ServerBehaviour::Busy => respond("503 Service Unavailable", "retry-after: 1\r\n", BUSY),
+        ServerBehaviour::Full => respond("503 Service Unavailable", "retry-after: 1\r\n", FULL),
+        ServerBehaviour::NoSpace => respond("507 Insufficient Storage", "", NO_SPACE),
         ServerBehaviour::WithoutDetails if lines[0].contains("details") => {
-            answer("400 Bad Request", "", r#"{"type":"t","title":"t","status":400,"detail":"d"}"#)
+            respond("400 Bad Request", "", r#"{"type":"t","title":"t","status":400,"detail":"d"}"#)
         }
-        ServerBehaviour::WithoutDetails => answer("200 OK", "", r#"{"items":[]}"#),
-        ServerBehaviour::WebPage(status) => answer(status, "", "<html></html>"),
+        ServerBehaviour::WithoutDetails => respond("200 OK", "", r#"{"items":[]}"#),
+        ServerBehaviour::WebPage(status) => respond(status, "", "<html></html>"),
         ServerBehaviour::BreakOff => {
             "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 100\r\n\r\n{\"a\"".to_owned()
         }
         ServerBehaviour::Hang => String::new(),
     };
-    stream.write_all(answer.as_bytes()).unwrap();
+    stream.write_all(response.as_bytes()).unwrap();
     ReceivedRequest { line: lines[0].clone(), headers, body: String::from_utf8(body).unwrap() }
 }
 
@@ -143,10 +143,10 @@ fn client(servers: &[&str]) -> Client {
 fn a_change_is_sent_to_the_next_server_with_the_same_key() {
     let (busy, at_busy) = server(ServerBehaviour::Busy);
     let (broken, at_broken) = server(ServerBehaviour::BreakOff);
-    let (good, at_good) = server(ServerBehaviour::Answer("7"));
+    let (good, at_good) = server(ServerBehaviour::Respond("7"));
     let client = client(&[&nowhere(), &busy, &broken, &good]);
-    let answer: u32 = client.post("/x", &[], &"body").unwrap();
-    assert_eq!(answer, 7);
+    let response: u32 = client.post("/x", &[], &"body").unwrap();
+    assert_eq!(response, 7);
     let received = [at_busy, at_broken, at_good].map(|at| at.recv().unwrap());
     for one in &received {
         assert_eq!((one.line.as_str(), one.body.as_str()), ("POST /api/v1/x HTTP/1.1", "\"body\""));
@@ -164,7 +164,7 @@ fn the_only_server_is_asked_once_more_if_it_closes_without_an_answer() {
     let client = client(&[&format!("http://{}", listener.local_addr().unwrap())]);
     let serving = std::thread::spawn(move || {
         let closes = ServerBehaviour::Hang;
-        [closes, ServerBehaviour::Answer("7"), closes, closes].map(|behaviour| {
+        [closes, ServerBehaviour::Respond("7"), closes, closes].map(|behaviour| {
             serve(&listener.accept().unwrap().0, behaviour).headers["idempotency-key"].clone()
         })
     });
@@ -176,7 +176,7 @@ fn the_only_server_is_asked_once_more_if_it_closes_without_an_answer() {
 
 #[test]
 fn a_proxy_whose_controller_is_down_is_replaced_by_the_next_server() {
-    let (good, _at_good) = server(ServerBehaviour::Answer("7"));
+    let (good, _at_good) = server(ServerBehaviour::Respond("7"));
     for status in ["502 Bad Gateway", "503 Service Unavailable", "504 Gateway Timeout"] {
         let (proxy, _at_proxy) = server(ServerBehaviour::WebPage(status));
         assert_eq!(client(&[&proxy, &good]).get::<u32>("/x", &[]).unwrap(), 7);
@@ -191,7 +191,7 @@ fn a_proxy_whose_controller_is_down_is_replaced_by_the_next_server() {
 #[test]
 fn a_hanging_server_is_replaced_by_the_next() {
     let (hangs, _at_hangs) = server(ServerBehaviour::Hang);
-    let (good, _at_good) = server(ServerBehaviour::Answer("[1]"));
+    let (good, _at_good) = server(ServerBehaviour::Respond("[1]"));
     let got: Vec<u32> = client(&[&hangs, &good]).get("/x", &[]).unwrap();
     assert_eq!(got, [1]);
 }
@@ -199,7 +199,7 @@ fn a_hanging_server_is_replaced_by_the_next() {
 #[test]
 fn an_upload_is_repeated_from_its_first_byte() {
     let (busy, at_busy) = server(ServerBehaviour::Busy);
-    let (good, at_good) = server(ServerBehaviour::Answer(""));
+    let (good, at_good) = server(ServerBehaviour::Respond(""));
     let open = || Ok(OpenedBody { bytes: Box::new(Cursor::new("content")), offset: None });
     client(&[&busy, &good]).put_bytes("/blobs/d", 7, open).unwrap();
     assert_eq!([at_busy, at_good].map(|at| at.recv().unwrap().body), ["content", "content"]);
@@ -234,7 +234,7 @@ fn retries_end_and_final_errors_are_returned_at_once() {
         matches!(failure, ClientError::Refused(_)) && failure.to_string().contains("the disk is full"),
         "{failure}"
     );
-    let (good, _at_good) = server(ServerBehaviour::Answer("7"));
+    let (good, _at_good) = server(ServerBehaviour::Respond("7"));
     assert_eq!(client(&[&full, &good]).post::<u32>("/x", &[], &1).unwrap(), 7);
 }
 
@@ -257,8 +257,8 @@ fn servers_that_do_not_run_end_a_command_soon() {
 
 #[test]
 fn an_upload_moves_on_from_a_full_disk() {
-    let (full, _at_full) = server(ServerBehaviour::NoRoom);
-    let (good, _at_good) = server(ServerBehaviour::Answer(""));
+    let (full, _at_full) = server(ServerBehaviour::NoSpace);
+    let (good, _at_good) = server(ServerBehaviour::Respond(""));
     let open = || Ok(OpenedBody { bytes: Box::new(Cursor::new("content")), offset: None });
     client(&[&full, &good]).put_bytes("/blobs/d", 7, open).unwrap();
     let failure = client(&[&full, &full]).without_retries().put_bytes("/blobs/d", 7, open).unwrap_err();
@@ -277,7 +277,7 @@ fn an_earlier_release_lists_runs_without_details() {
 
 #[test]
 fn an_answer_of_another_program_is_reported() {
-    let (stranger, _came) = server(ServerBehaviour::Answer("<html>"));
+    let (stranger, _came) = server(ServerBehaviour::Respond("<html>"));
     let failure = client(&[&stranger]).get::<u32>("/x", &[]).unwrap_err();
     assert!(
         matches!(failure, ClientError::Unreachable { .. })
@@ -295,10 +295,10 @@ fn servers_with_https_are_used_like_others() {
         client(&servers).trusting(ServerTrust::Fingerprint(ca.fingerprint().0)).unwrap()
     };
     let (hangs, _at_hangs) = server(ServerBehaviour::Hang);
-    let (good, _at_good) = server(ServerBehaviour::Answer("[1]"));
+    let (good, _at_good) = server(ServerBehaviour::Respond("[1]"));
     assert_eq!(trusting(&[&hangs, &good]).get::<Vec<u32>>("/x", &[]).unwrap(), [1], "a time-out applies");
     let (busy, at_busy) = server(ServerBehaviour::Busy);
-    let (good, at_good) = server(ServerBehaviour::Answer(""));
+    let (good, at_good) = server(ServerBehaviour::Respond(""));
     let content = "content ".repeat(100_000);
     let open = || Ok(OpenedBody { bytes: Box::new(Cursor::new(&content)), offset: None });
     trusting(&[&busy, &good]).put_bytes("/blobs/d", content.len() as u64, open).unwrap();
@@ -308,7 +308,7 @@ fn servers_with_https_are_used_like_others() {
 #[test]
 fn a_server_of_another_cluster_ends_the_request_at_once() {
     let [ours, other] = [(); 2].map(|()| ClusterCa::create("c1").unwrap());
-    let (good, received) = server(ServerBehaviour::Answer("7"));
+    let (good, received) = server(ServerBehaviour::Respond("7"));
     let [one, two] = [(); 2].map(|()| with_https(&good, &other));
     let since = Instant::now();
     let trust = || ServerTrust::Ca(ours.cert().pem().to_owned());

@@ -6,7 +6,7 @@ use crate::send::{CONNECT_TIMEOUT, agent};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use tidegate_transport::error::WebError;
-use tidegate_transport::tls::web::{LearnAuthority, WebClient, WebTrust, presented_authority};
+use tidegate_transport::tls::web::{LearnAuthority, WebClient, WebTrust, fetch_authority};
 use tidegate_transport::tls::{CaCert, Fingerprint};
 use ureq::http::Uri;
 use ureq::http::uri::InvalidUri;
@@ -22,11 +22,11 @@ pub enum ServerTrust {
 impl Client {
     /// The same client, which accepts only the HTTPS servers of this cluster.
     pub fn trusting(self, trust: ServerTrust) -> Result<Client, ClientError> {
-        self.trusting_and_learning(trust, Arc::new(|_| {}))
+        self.with_trust_and_learning(trust, Arc::new(|_| {}))
     }
 
     /// As [`Client::trusting`]. While the cluster's CA is renewed, `learn` gets the new one.
-    pub(crate) fn trusting_and_learning(
+    pub(crate) fn with_trust_and_learning(
         mut self,
         trust: ServerTrust,
         learn: LearnAuthority,
@@ -70,7 +70,7 @@ pub fn untrusted_ca(server: &str) -> Result<Option<[u8; 32]>, ClientError> {
         Err(_) => {}
     }
     let stream = connect().map_err(|error| ClientError::unreachable(server, error))?;
-    presented_authority(host, stream)
+    fetch_authority(host, stream)
         .map(|found| Some(found.0))
         .map_err(|error| ClientError::untrusted(server, error))
 }

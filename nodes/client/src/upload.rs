@@ -19,7 +19,7 @@ use tidegate_spec::{
 };
 use tidegate_store::{
     CodeRules, Digest, FileTimes, FolderTree, IgnoreRules, IgnoredPath, ScanOptions, TreeEntry, TreeKind,
-    digest_of, scan_folder_by,
+    hash_reader, scan_folder_by,
 };
 
 /// Size limit for one input folder, in case a path such as `/` was given by mistake.
@@ -93,7 +93,7 @@ pub fn gather_files_as(
             }
             found => found?,
         };
-        let is_data = data_of(job, &local.role).is_some_and(|data| is_data_file(data.kind));
+        let is_data = find_data_mut(job, &local.role).is_some_and(|data| is_data_file(data.kind));
         let is_code = local.role == LocalPathRole::Code;
         let rules = CodeRules { as_git: as_git && is_code, command: &job.command };
         let gathered = upload.gather(&local, found, is_data, rules, report)?;
@@ -107,7 +107,7 @@ pub fn gather_files_as(
         if role != LocalPathRole::Build {
             earlier.set_uploaded(&role, content_only.as_ref().unwrap_or(&address))?;
         }
-        if let Some(data) = data_of(job, &role).filter(|_| content_only.is_some()) {
+        if let Some(data) = find_data_mut(job, &role).filter(|_| content_only.is_some()) {
             // Without this kind the folder would be meant, not the file in it.
             data.kind = Some(DataKind::UriFile);
         }
@@ -145,7 +145,7 @@ fn move_long_texts(job: &mut CommandJob) -> Vec<(Digest, Vec<u8>)> {
     environment.long_texts().map(by_address).collect()
 }
 
-fn data_of<'a>(job: &'a mut CommandJob, role: &LocalPathRole) -> Option<&'a mut DataInput> {
+fn find_data_mut<'a>(job: &'a mut CommandJob, role: &LocalPathRole) -> Option<&'a mut DataInput> {
     let LocalPathRole::Input(name) = role else { return None };
     match job.inputs.get_mut(name) {
         Some(JobInput::Data(data)) => Some(data),
@@ -207,28 +207,30 @@ impl Upload {
         let path = &local.path;
         Ok(match (&local.role, found) {
             (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::Folder) => {
-                self.folder(local, &ScanOptions::CODE, rules, report)?.into()
+                self.add_folder(local, &ScanOptions::CODE, rules, report)?.into()
             }
             (LocalPathRole::Input(_), LocalPathKind::Folder) => {
                 let options =
                     ScanOptions { ignore: IgnoreRules::Credentials, ..ScanOptions::input(INPUT_MAX_BYTES) };
-                self.folder(local, &options, rules, report)?.into()
+                self.add_folder(local, &options, rules, report)?.into()
             }
             // A single code file is uploaded as a folder with that file.
             (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::File) => {
                 let mode = std::fs::metadata(path).map_err(UploadError::read(path))?.permissions().mode();
-                self.folder_of_file(path, mode & 0o100 != 0)?.0.into()
+                self.add_file_as_folder(path, mode & 0o100 != 0)?.0.into()
             }
             // Keep the file name: programs may need its extension.
             (LocalPathRole::Input(_), LocalPathKind::File) if is_data && name(path).is_some() => {
-                let (address, digest) = self.folder_of_file(path, false)?;
+                let (address, digest) = self.add_file_as_folder(path, false)?;
                 Address { address, content_only: Some(format!("blob:{digest}")) }
             }
-            (LocalPathRole::Input(_), LocalPathKind::File) => format!("blob:{}", self.file(path)?.0).into(),
+            (LocalPathRole::Input(_), LocalPathKind::File) => {
+                format!("blob:{}", self.add_file(path)?.0).into()
+            }
         })
     }
 
-    fn folder(
+    fn add_folder(
         &mut self,
         LocalPath { path, role, .. }: &LocalPath,
         options: &ScanOptions,
@@ -249,15 +251,15 @@ impl Upload {
         for (name, digest, length) in scanned.tree.files() {
             self.contents.entry(digest).or_insert_with(|| (length, UploadSource::File(path.join(name))));
         }
-        Ok(self.tree(&scanned.tree))
+        Ok(self.add_tree(&scanned.tree))
     }
 
     /// Adds a folder that contains only this file. Returns its address and the digest of the file.
-    fn folder_of_file(&mut self, path: &Path, executable: bool) -> Result<(String, Digest), UploadError> {
+    fn add_file_as_folder(&mut self, path: &Path, executable: bool) -> Result<(String, Digest), UploadError> {
         let name = name(path).ok_or_else(|| UploadError::Name(path.to_owned()))?;
-        let (digest, size) = self.file(path)?;
+        let (digest, size) = self.add_file(path)?;
         let entry = TreeEntry { path: name.to_owned(), kind: TreeKind::File { digest, size, executable } };
-        Ok((self.tree(&FolderTree::new(vec![entry])?), digest))
+        Ok((self.add_tree(&FolderTree::new(vec![entry])?), digest))
     }
 
     /// Adds the modification times of the tree at `address`, which was made from `path`. Returns their own address.
@@ -280,16 +282,16 @@ impl Upload {
         Ok(Some(format!("blob:{digest}")))
     }
 
-    fn tree(&mut self, tree: &FolderTree) -> String {
+    fn add_tree(&mut self, tree: &FolderTree) -> String {
         let bytes = tree.encode();
         let digest = Digest::of(&bytes);
         self.contents.insert(digest, (bytes.len() as u64, UploadSource::Bytes(bytes)));
         format!("tree:{digest}")
     }
 
-    fn file(&mut self, path: &Path) -> Result<(Digest, u64), UploadError> {
+    fn add_file(&mut self, path: &Path) -> Result<(Digest, u64), UploadError> {
         let (digest, length) =
-            File::open(path).and_then(|mut file| digest_of(&mut file)).map_err(UploadError::read(path))?;
+            File::open(path).and_then(|mut file| hash_reader(&mut file)).map_err(UploadError::read(path))?;
         self.contents.insert(digest, (length, UploadSource::File(path.to_owned())));
         Ok((digest, length))
     }
@@ -299,9 +301,9 @@ impl Upload {
         let digests: Vec<&Digest> = self.contents.keys().collect();
         let mut missing = Vec::new();
         for part in digests.chunks(DIGESTS_PER_REQUEST) {
-            let asked = MissingBlobs { digests: part.iter().map(|digest| digest.to_string()).collect() };
-            let answer: MissingBlobs = client.post("/blobs:missing", &[], &asked)?;
-            missing.extend(answer.digests);
+            let request = MissingBlobs { digests: part.iter().map(|digest| digest.to_string()).collect() };
+            let response: MissingBlobs = client.post("/blobs:missing", &[], &request)?;
+            missing.extend(response.digests);
         }
         let known: BTreeMap<String, &Digest> =
             digests.into_iter().map(|digest| (digest.to_string(), digest)).collect();

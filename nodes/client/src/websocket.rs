@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use ureq::http::{Method, Uri};
 
 /// A controller without a leader waits for one before it answers.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const HEAD_MAX_BYTES: usize = 64 << 10;
 const MESSAGE_MAX_BYTES: usize = 1 << 20;
 
@@ -78,28 +78,28 @@ impl Client {
                 value.to_str().map_err(|error| ClientError::unreachable(server, error))?
             ));
         }
-        let answered = async {
+        let handshake = async {
             stream.write_all(format!("{text}\r\n").as_bytes()).await?;
-            read_answer(&mut stream).await
+            read_response(&mut stream).await
         };
-        let answer = timeout(ANSWER_TIMEOUT, answered).await;
-        let answer = answer
+        let response = timeout(RESPONSE_TIMEOUT, handshake).await;
+        let response = response
             .unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
             .map_err(|error| ClientError::unreachable(server, error))?;
-        if answer.status != 101 {
-            return Err(match serde_json::from_slice::<Problem>(&answer.rest) {
+        if response.status != 101 {
+            return Err(match serde_json::from_slice::<Problem>(&response.rest) {
                 Ok(problem) => problem.into(),
                 Err(_) => {
-                    ClientError::unreachable(server, format!("it answers {} to a WebSocket", answer.status))
+                    ClientError::unreachable(server, format!("it answers {} to a WebSocket", response.status))
                 }
             });
         }
-        if answer.header("sec-websocket-accept") != std::str::from_utf8(&hash_key(key.as_bytes())).ok() {
+        if response.header("sec-websocket-accept") != std::str::from_utf8(&hash_key(key.as_bytes())).ok() {
             return Err(ClientError::unreachable(server, "it is not a WebSocket server"));
         }
         let codec = Codec::new().client_mode().max_size(MESSAGE_MAX_BYTES);
         let (from, to) = split(stream);
-        let reader = ClientSocketReader { from, codec: codec.clone(), bytes: answer.rest[..].into() };
+        let reader = ClientSocketReader { from, codec: codec.clone(), bytes: response.rest[..].into() };
         Ok((reader, SocketWriter { to, codec }))
     }
 }
@@ -121,21 +121,21 @@ async fn connect(
     })
 }
 
-struct UpgradeAnswer {
+struct UpgradeResponse {
     status: u16,
     head: String,
     /// The body, or the first bytes of the WebSocket.
     rest: Vec<u8>,
 }
 
-impl UpgradeAnswer {
+impl UpgradeResponse {
     fn header(&self, name: &str) -> Option<&str> {
         let pairs = self.head.lines().filter_map(|line| line.split_once(':'));
         pairs.filter(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim()).next()
     }
 }
 
-async fn read_answer(stream: &mut Box<dyn Duplex>) -> io::Result<UpgradeAnswer> {
+async fn read_response(stream: &mut Box<dyn Duplex>) -> io::Result<UpgradeResponse> {
     let mut bytes = Vec::new();
     let end = loop {
         if let Some(end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") {
@@ -151,13 +151,13 @@ async fn read_answer(stream: &mut Box<dyn Duplex>) -> io::Result<UpgradeAnswer> 
     let rest = bytes.split_off(end + 4);
     let head = String::from_utf8_lossy(&bytes).into_owned();
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or_default();
-    let mut answer = UpgradeAnswer { status, head, rest };
+    let mut response = UpgradeResponse { status, head, rest };
     if status != 101 {
-        let length = answer.header("content-length").and_then(|length| length.parse::<usize>().ok());
+        let length = response.header("content-length").and_then(|length| length.parse::<usize>().ok());
         let length = length.unwrap_or_default().min(MESSAGE_MAX_BYTES);
-        while answer.rest.len() < length && stream.read_buf(&mut answer.rest).await? > 0 {}
+        while response.rest.len() < length && stream.read_buf(&mut response.rest).await? > 0 {}
     }
-    Ok(answer)
+    Ok(response)
 }
 
 impl ClientSocketReader {

@@ -7,7 +7,7 @@ use crate::credentials::Expiring;
 use crate::ec2::Ec2;
 use crate::images::ImageDriver;
 use crate::kubernetes::Kubernetes;
-use crate::offers::{SizeOffer, price_from_file};
+use crate::offers::{SizeOffer, load_prices};
 use crate::settings::{AccountSettings, CloudKind, micros};
 use crate::user_data::BootOrder;
 use std::collections::BTreeMap;
@@ -127,7 +127,7 @@ impl CloudAccount {
 
     /// The sizes by name, with their prices: those that the cloud lists, and those of the configuration. The cloud is asked
     /// only the first time, and when the configuration has changed.
-    pub fn offers(&self, catalogue: &Catalogue) -> CloudResult<Vec<SizeOffer>> {
+    pub fn list_offers(&self, catalogue: &Catalogue) -> CloudResult<Vec<SizeOffer>> {
         let mut known = self.offers.get(|| self.fetch_offers(catalogue))?;
         if known.configured != self.configured(catalogue) {
             known = self.fetch_offers(catalogue)?;
@@ -135,7 +135,7 @@ impl CloudAccount {
         }
         let FetchedOffers { mut all, configured } = known;
         if let Some(file) = &self.settings.prices {
-            price_from_file(&mut all, file)?;
+            load_prices(&mut all, file)?;
         }
         for offer in all.iter_mut().filter(|offer| offer.size.hourly_price_micros == 0) {
             let own = configured.iter().find(|own| own.size.name.eq_ignore_ascii_case(&offer.size.name));

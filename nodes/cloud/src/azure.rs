@@ -100,7 +100,7 @@ impl Azure {
     }
 
     /// A `VirtualMachine`. Azure makes its network card and address in the same call, and gives its disk the VM's tags.
-    fn body(&self, order: &VmOrder) -> CloudResult<Value> {
+    fn build_body(&self, order: &VmOrder) -> CloudResult<Value> {
         let settings = &self.api.settings;
         let name = order.name();
         let tags = order.all_tags();
@@ -153,7 +153,7 @@ impl Azure {
                 vm["properties"][key] = value;
             }
         }
-        let mut vm = settings.customised(vm)?;
+        let mut vm = settings.customise(vm)?;
         // The cards that the account has added must be found too, should they outlast the VM.
         let cards = vm["properties"]["networkProfile"]["networkInterfaceConfigurations"].as_array_mut();
         for card in cards.into_iter().flatten().filter(|card| card.is_object()) {
@@ -163,7 +163,7 @@ impl Azure {
     }
 
     fn probe_sizes(&self) -> Option<CheckFinding> {
-        let cause = match sizes::skus(&self.api) {
+        let cause = match sizes::fetch_skus(&self.api) {
             Ok(skus) if !skus.is_empty() => return None,
             Ok(_) => "the subscription lists no sizes".to_owned(),
             Err(failure) => format!("the sizes of the subscription cannot be read ({failure})"),
@@ -234,7 +234,7 @@ impl RentingCloud for Azure {
             "PUT",
             &self.api.in_group(&format!("{VMS}/{name}")),
             COMPUTE,
-            &self.body(order)?.to_string(),
+            &self.build_body(order)?.to_string(),
         )?;
         match self.api.await_operation(&accepted) {
             Ok(()) => Ok(ListedVm { zone: order.zone.clone(), ..listed(&name, order.node, VmState::Live) }),
@@ -258,7 +258,11 @@ impl RentingCloud for Azure {
             leftover.map_or((format!("{VMS}/{id}"), COMPUTE), |(_, version, _)| (id.to_owned(), version));
         let response = self.api.send("DELETE", &self.api.url(&self.api.in_group(&path), version), "")?;
         // Azure answers 204 for what does not exist.
-        if matches!(response.status, 204 | 404) { Ok(true) } else { api::checked(response).map(|_| false) }
+        if matches!(response.status, 204 | 404) {
+            Ok(true)
+        } else {
+            api::check_response(response).map(|_| false)
+        }
     }
 
     fn boot_log(&self, id: &str) -> CloudResult<String> {
@@ -272,7 +276,7 @@ impl RentingCloud for Azure {
     }
 
     fn price(&self, sizes: &mut [SizeOffer]) -> CloudResult<()> {
-        catalogue::price(&self.api, sizes)
+        catalogue::fetch_prices(&self.api, sizes)
     }
 
     fn configured_size(&self, size: &VmSize) -> Option<SizeOffer> {
@@ -284,11 +288,11 @@ impl RentingCloud for Azure {
     }
 
     fn image(&self, named: &str, driver: ImageDriver) -> CloudResult<CloudImage> {
-        catalogue::image(&self.api, named, driver)
+        catalogue::resolve_image(&self.api, named, driver)
     }
 
     fn dry_run(&self, order: &VmOrder) -> CloudResult<CloudDryRun> {
-        let mut vm = self.body(order)?;
+        let mut vm = self.build_body(order)?;
         vm["type"] = VMS.into();
         vm["apiVersion"] = COMPUTE.into();
         vm["name"] = order.name().into();
@@ -296,7 +300,7 @@ impl RentingCloud for Azure {
     }
 
     fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
-        catalogue::limits(&self.api)
+        catalogue::fetch_limits(&self.api)
     }
 
     fn probe(&self, _: &VmOrder) -> Vec<CheckFinding> {

@@ -3,13 +3,13 @@
 //! The user data shares the console with the kernel and systemd, which fill its end when the VM powers off.
 
 /// The user data begins its own lines with this, and so does a provider that adds what the cloud knows.
-pub(crate) const MARK: &str = "tidegate: ";
+pub(crate) const PREFIX: &str = "tidegate: ";
 const STEP_BEGINS: &str = "tidegate: starting ";
 const STEP_FAILED: &str = " failed with exit code ";
 const MAX_LINES: usize = 12;
 /// With these limits an excerpt fits into the reason of a failure.
-const MAX_LETTERS: usize = 800;
-const MAX_LINE_LETTERS: usize = 300;
+const MAX_CHARS: usize = 800;
+const MAX_LINE_CHARS: usize = 300;
 
 /// A console without colours and carriage returns.
 pub(crate) fn plain(console: &str) -> String {
@@ -28,31 +28,31 @@ pub fn boot_log_excerpt(console: &str) -> String {
         let output = of_cloud_init(line);
         let text = output.unwrap_or(line).trim();
         let is_foreign = output.is_none() && (has_prefixes || is_unit_status(line));
-        let is_marked = text.starts_with(MARK);
+        let is_marked = text.starts_with(PREFIX);
         if is_marked || is_kernel_failure(line) || !(has_failed || is_foreign || text.is_empty()) {
             relevant.push(text);
         }
-        has_failed |= text.contains(MARK) && text.contains(STEP_FAILED);
+        has_failed |= text.contains(PREFIX) && text.contains(STEP_FAILED);
     }
     if relevant.is_empty() {
         relevant.extend(lines.iter().map(|line| line.trim()).filter(|line| !line.is_empty()));
     }
     // A step that hangs is named by nothing but its first line.
-    let title = step.map(|_| relevant.remove(0)).filter(|_| !has_failed).map(shortened);
-    let mut letters = title.as_ref().map_or(0, String::len);
+    let title = step.map(|_| relevant.remove(0)).filter(|_| !has_failed).map(truncate_line);
+    let mut length = title.as_ref().map_or(0, String::len);
     let fits = |line: &String| {
-        letters += line.chars().count();
-        letters <= MAX_LETTERS
+        length += line.chars().count();
+        length <= MAX_CHARS
     };
     let mut shown: Vec<String> =
-        relevant.into_iter().rev().take(MAX_LINES).map(shortened).take_while(fits).collect();
+        relevant.into_iter().rev().take(MAX_LINES).map(truncate_line).take_while(fits).collect();
     shown.extend(title);
     shown.reverse();
     shown.join("\n")
 }
 
-fn shortened(line: &str) -> String {
-    match line.char_indices().nth(MAX_LINE_LETTERS) {
+fn truncate_line(line: &str) -> String {
+    match line.char_indices().nth(MAX_LINE_CHARS) {
         Some((end, _)) => format!("{}...", &line[..end]),
         None => line.to_owned(),
     }
@@ -76,7 +76,7 @@ fn is_kernel_failure(line: &str) -> bool {
 fn without_escapes(line: &str) -> String {
     let mut parts = line.split("\u{1b}[");
     let first = parts.next();
-    let rest = parts.filter_map(|part| Some(part.split_once(|letter: char| letter.is_ascii_alphabetic())?.1));
+    let rest = parts.filter_map(|part| Some(part.split_once(|c: char| c.is_ascii_alphabetic())?.1));
     first.into_iter().chain(rest).collect()
 }
 
@@ -89,11 +89,12 @@ mod tests {
         let excerpt = |console: &str| boot_log_excerpt(&plain(console));
         let units = "[\u{1b}[0;32m  OK  \u{1b}[0m] Stopped cron.service.\r\n".repeat(99);
         for prefix in ["", "[   12.345678] cloud-init[567]: "] {
-            let begun =
+            let console =
                 format!("booting\n{prefix}tidegate: starting setup\r\n{prefix}E: no rclon\r\n{units}");
-            assert_eq!(excerpt(&begun), "tidegate: starting setup\nE: no rclon");
+            assert_eq!(excerpt(&console), "tidegate: starting setup\nE: no rclon");
             let failed = "tidegate: setup failed with exit code 100";
-            let ended = format!("{begun}{prefix}{failed}\n{units}reboot: Power down\ntidegate: EC2 says why");
+            let ended =
+                format!("{console}{prefix}{failed}\n{units}reboot: Power down\ntidegate: EC2 says why");
             assert_eq!(excerpt(&ended), format!("E: no rclon\n{failed}\ntidegate: EC2 says why"));
         }
         assert_eq!(excerpt(&format!("no root disk\n{units}")), "no root disk");
@@ -104,6 +105,6 @@ mod tests {
     fn long_output_does_not_push_out_the_step() {
         let output = format!("{}\n", "é".repeat(5000)).repeat(20);
         let excerpt = boot_log_excerpt(&format!("tidegate: starting setup\n{output}"));
-        assert!(excerpt.starts_with("tidegate: starting setup\né") && excerpt.chars().count() < MAX_LETTERS);
+        assert!(excerpt.starts_with("tidegate: starting setup\né") && excerpt.chars().count() < MAX_CHARS);
     }
 }

@@ -42,7 +42,7 @@ impl CheckFinding {
 
 impl CloudAccount {
     /// The URLs at which VMs reach the controllers. `listed` are those that the cluster lists.
-    pub fn servers(&self, listed: Vec<String>) -> CloudResult<Vec<String>> {
+    pub fn resolve_servers(&self, listed: Vec<String>) -> CloudResult<Vec<String>> {
         let settings = &self.settings;
         let is_here = settings.kind == CloudKind::Command
             || settings.kind == CloudKind::Kubernetes && !settings.servers.is_empty()
@@ -92,18 +92,18 @@ impl CloudAccount {
         let reach = |urls: Vec<String>| {
             format!("VMs must reach {} by TCP, and the port for agents by UDP", urls.join(", "))
         };
-        found.push(CheckFinding::of("controllers", self.servers(servers).map(reach)));
+        found.push(CheckFinding::of("controllers", self.resolve_servers(servers).map(reach)));
         let has_pods = self.settings.kind == CloudKind::Kubernetes;
-        if !self.settings.terms().limits.any() && !has_pods {
+        if !self.settings.to_scheduler_settings().limits.any() && !has_pods {
             found.push(CheckFinding::warning(
                 "budget",
                 "no limit in money; set `max_hourly_cost` or `max_monthly_cost`".into(),
             ));
         }
-        if self.settings.terms().max_vms == 0 {
+        if self.settings.to_scheduler_settings().max_vms == 0 {
             found.push(CheckFinding::warning("budget", "`max_vms` is 0, so no VM is rented".into()));
         }
-        let offers = self.refresh_offers(catalogue).and_then(|()| self.offers(catalogue));
+        let offers = self.refresh_offers(catalogue).and_then(|()| self.list_offers(catalogue));
         let priced =
             |all: &[SizeOffer]| all.iter().filter(|offer| offer.size.hourly_price_micros > 0).count();
         found.push(CheckFinding::of(
@@ -130,20 +130,20 @@ impl CloudAccount {
                 limit.tier == pool.tier
                     && limit.family.as_ref().is_none_or(|family| *family == pool.size.family)
             };
-            let least = limits.iter().filter(binds).min_by_key(|limit| limit.vcpu)?;
+            let lowest = limits.iter().filter(binds).min_by_key(|limit| limit.vcpu)?;
             let vcpu = u64::from(pool.size.capacity.vcpu);
-            let family = least.family.as_deref().unwrap_or("all families");
+            let family = lowest.family.as_deref().unwrap_or("all families");
             let text = format!(
                 "pool {} can have {} of its {} VMs: each has {vcpu} vCPU, and the {} quota of {family} is {}; ask the cloud for more",
                 pool.name,
-                least.vcpu / vcpu,
+                lowest.vcpu / vcpu,
                 pool.max_instances,
                 pool.tier,
-                least.vcpu
+                lowest.vcpu
             );
-            let verdict = if least.vcpu < vcpu { CheckVerdict::Failed } else { CheckVerdict::Warning };
+            let verdict = if lowest.vcpu < vcpu { CheckVerdict::Failed } else { CheckVerdict::Warning };
             let wanted = if pool.name.starts_with("serverless-") { 1 } else { u64::from(pool.max_instances) };
-            (least.vcpu < vcpu * wanted).then_some(CheckFinding { subject: "quota", verdict, text })
+            (lowest.vcpu < vcpu * wanted).then_some(CheckFinding { subject: "quota", verdict, text })
         };
         let mut found: Vec<CheckFinding> = pools.iter().filter_map(too_small).collect();
         if found.is_empty() {
@@ -174,11 +174,11 @@ impl CloudAccount {
             let pool = PoolSettings::new("check", offer.size.clone(), 1);
             found.extend(self.cloud.probe(&self.trial_order(owner, &pool, &RentedSettings::default())));
             if pools.is_empty() {
-                found.extend(titled("default", self.check_pool(owner, &pool, "")));
+                found.extend(with_title("default", self.check_pool(owner, &pool, "")));
             }
         }
         for (pool, image) in pools {
-            found.extend(titled(&format!("pool {}", pool.name), self.check_pool(owner, pool, image)));
+            found.extend(with_title(&format!("pool {}", pool.name), self.check_pool(owner, pool, image)));
         }
         found
     }
@@ -197,7 +197,7 @@ impl CloudAccount {
             Ok(own) => own,
             Err(error) => return vec![CheckFinding::of("settings", Err(refused(error.to_string())))],
         };
-        let image = match self.image_for_pool(image, &pool.size, &own) {
+        let image = match self.find_pool_image(image, &pool.size, &own) {
             Ok(image) => image,
             Err(failure) => return vec![CheckFinding::of("image", Err(failure))],
         };
@@ -239,7 +239,7 @@ impl CloudAccount {
     }
 }
 
-fn titled(title: &str, mut found: Vec<CheckFinding>) -> Vec<CheckFinding> {
+fn with_title(title: &str, mut found: Vec<CheckFinding>) -> Vec<CheckFinding> {
     for finding in &mut found {
         finding.text = format!("{title}: {}", finding.text);
     }

@@ -62,7 +62,7 @@ struct CommandSize {
 
 impl CommandCloud {
     /// One field of the answer to an action. `None` if the program says that it does not have the action.
-    fn ask<T: DeserializeOwned>(&self, action: &str, input: &Value, field: &str) -> CloudResult<Option<T>> {
+    fn call<T: DeserializeOwned>(&self, action: &str, input: &Value, field: &str) -> CloudResult<Option<T>> {
         let call = format!("`{} {action}`", self.0.program.join(" "));
         let mut command = Command::new(&self.0.program[0]);
         let output =
@@ -73,8 +73,8 @@ impl CommandCloud {
             }
             _ => uncertain(format!("{call}: {error}")),
         })?;
-        let mut answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        if let Some(error) = answer["error"].as_str() {
+        let mut response: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        if let Some(error) = response["error"].as_str() {
             let kind = match error {
                 "unsupported" => return Ok(None),
                 "stock_out" => FailureKind::StockOut,
@@ -85,12 +85,12 @@ impl CommandCloud {
             };
             return Err(CallFailure {
                 kind,
-                message: answer["message"].as_str().unwrap_or(error).to_owned(),
+                message: response["message"].as_str().unwrap_or(error).to_owned(),
             });
         }
-        let said = String::from_utf8_lossy(&output.stderr);
-        let last = said.trim().lines().last().unwrap_or_default();
-        match answer.get_mut(field).filter(|_| output.status.success()) {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let last = stderr.trim().lines().last().unwrap_or_default();
+        match response.get_mut(field).filter(|_| output.status.success()) {
             Some(value) => serde_json::from_value(value.take())
                 .map_err(|error| uncertain(format!("{call}: `{field}`: {error}"))),
             None => Err(uncertain(format!(
@@ -101,7 +101,7 @@ impl CommandCloud {
     }
 
     fn require<T: DeserializeOwned>(&self, action: &str, input: &Value, field: &str) -> CloudResult<T> {
-        self.ask(action, input, field)?
+        self.call(action, input, field)?
             .ok_or_else(|| refused(format!("{} must answer `{action}` with `{field}`", self.0.program[0])))
     }
 }
@@ -138,7 +138,7 @@ impl RentingCloud for CommandCloud {
     fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
         let mut input = json!(order);
         input["name"] = order.name().into();
-        let id: String = self.require("create", &self.0.customised(input)?, "id")?;
+        let id: String = self.require("create", &self.0.customise(input)?, "id")?;
         Ok(ListedVm { zone: order.zone.clone(), ..listed(&id, order.node, VmState::Live) })
     }
 
@@ -147,7 +147,7 @@ impl RentingCloud for CommandCloud {
     }
 
     fn boot_log(&self, id: &str) -> CloudResult<String> {
-        self.ask("log", &json!({"id": id}), "log")?
+        self.call("log", &json!({"id": id}), "log")?
             .ok_or_else(|| refused("the provider's program has no action `log`"))
     }
 
@@ -175,7 +175,7 @@ impl RentingCloud for CommandCloud {
     }
 
     fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
-        Ok(self.ask("quota", &json!({}), "limits")?.unwrap_or_default())
+        Ok(self.call("quota", &json!({}), "limits")?.unwrap_or_default())
     }
 
     fn probe(&self, _: &VmOrder) -> Vec<CheckFinding> {

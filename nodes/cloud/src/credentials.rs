@@ -71,18 +71,18 @@ pub(crate) fn check_private(path: &Path) -> CloudResult<()> {
     Ok(())
 }
 
-pub(crate) fn from_command(words: &[String]) -> CloudResult<Value> {
+pub(crate) fn from_command(args: &[String]) -> CloudResult<Value> {
     let (program, arguments) =
-        words.split_first().ok_or_else(|| refused("`credentials.command` names no program"))?;
-    printed_by(Command::new(program).args(arguments))
+        args.split_first().ok_or_else(|| refused("`credentials.command` names no program"))?;
+    run_for_json(Command::new(program).args(arguments))
 }
 
-pub(crate) fn printed_by(command: &mut Command) -> CloudResult<Value> {
-    let answer = command::ask(command, COMMAND_TIMEOUT);
+pub(crate) fn run_for_json(command: &mut Command) -> CloudResult<Value> {
+    let output = command::run_with_timeout(command, COMMAND_TIMEOUT);
     let program = command.get_program().display();
-    let answer =
-        answer.map_err(|error| refused(format!("cannot get credentials from {program}: {error}")))?;
-    let printed = answer.text.filter(|_| answer.succeeded).and_then(|text| serde_json::from_str(&text).ok());
+    let output =
+        output.map_err(|error| refused(format!("cannot get credentials from {program}: {error}")))?;
+    let printed = output.text.filter(|_| output.succeeded).and_then(|text| serde_json::from_str(&text).ok());
     printed.ok_or_else(|| {
         refused(format!("{program} failed or printed no JSON; run it as the controller's user to see why"))
     })
@@ -91,7 +91,7 @@ pub(crate) fn printed_by(command: &mut Command) -> CloudResult<Value> {
 /// The keys of a profile of the AWS command line, in the form of `credential_process`.
 pub(crate) fn from_profile(name: &str) -> CloudResult<Value> {
     let home = PathBuf::from(env::var_os(env_vars::HOME).unwrap_or_default()).join(".aws");
-    let file = |variable, usual| env::var_os(variable).map_or_else(|| home.join(usual), PathBuf::from);
+    let file = |variable, default| env::var_os(variable).map_or_else(|| home.join(default), PathBuf::from);
     let files = [
         file(env_vars::AWS_CONFIG_FILE, "config"),
         file(env_vars::AWS_SHARED_CREDENTIALS_FILE, "credentials"),

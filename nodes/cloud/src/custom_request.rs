@@ -5,7 +5,7 @@ use crate::settings::{AccountSettings, CloudKind};
 use serde_json::{Map, Value};
 
 /// The fields by which Tidegate finds, counts, boots and ends its VMs.
-fn reserved(kind: CloudKind) -> &'static [&'static str] {
+fn reserved_fields(kind: CloudKind) -> &'static [&'static str] {
     match kind {
         CloudKind::Ec2 => &[
             "Action",
@@ -43,7 +43,7 @@ fn reserved(kind: CloudKind) -> &'static [&'static str] {
 const EC2_LISTS: [&str; 3] = ["BlockDeviceMapping", "NetworkInterface", "LicenseSpecification"];
 
 /// Each value with its path, as EC2's query protocol has them: `NetworkInterface.1.InterfaceType`.
-pub(crate) fn flattened(request: &Map<String, Value>) -> Vec<(String, String)> {
+pub(crate) fn flatten(request: &Map<String, Value>) -> Vec<(String, String)> {
     fn walk(path: String, value: &Value, all: &mut Vec<(String, String)>) {
         match value {
             Value::Object(fields) => {
@@ -94,19 +94,19 @@ fn merge(own: &mut Value, custom: &Value, path: &str) -> CloudResult<()> {
 
 impl AccountSettings {
     /// A request in JSON, with the account's own fields.
-    pub(crate) fn customised(&self, mut request: Value) -> CloudResult<Value> {
+    pub(crate) fn customise(&self, mut request: Value) -> CloudResult<Value> {
         merge(&mut request, &Value::Object(self.request.clone()), "request")?;
         Ok(request)
     }
 
     /// Says why a field of `request` cannot be set.
     pub(crate) fn wrong_request(&self) -> Option<String> {
-        flattened(&self.request).into_iter().find_map(|(path, _)| {
+        flatten(&self.request).into_iter().find_map(|(path, _)| {
             let lower = path.to_lowercase() + ".";
             let is_below = |field: &str| lower.starts_with(&(field.to_lowercase() + "."));
             let rule = if lower.split('.').any(|key| key == "tags" || key.starts_with("tagspecification")) {
                 "use `tags` of the account, which keeps the tags by which Tidegate finds its VMs".to_owned()
-            } else if reserved(self.kind).iter().copied().any(is_below) {
+            } else if reserved_fields(self.kind).iter().copied().any(is_below) {
                 "Tidegate needs its own value there to keep track of its VMs".to_owned()
             } else {
                 let list = EC2_LISTS

@@ -3,12 +3,12 @@
 mod api;
 mod catalogue;
 
-use crate::boot_log::MARK;
+use crate::boot_log::PREFIX;
 use crate::check::CheckFinding;
 use crate::cloud::{
     CloudDryRun, CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain,
 };
-use crate::custom_request::flattened;
+use crate::custom_request::flatten;
 use crate::glibc;
 use crate::images::{CloudImage, ImageDriver, no_default};
 use crate::offers::SizeOffer;
@@ -49,13 +49,13 @@ pub(crate) struct Ec2 {
     root_devices: std::sync::Mutex<std::collections::BTreeMap<String, String>>,
 }
 
-fn tagged(item: &XmlNode, id: &str, state: VmState) -> Option<TaggedVm> {
+fn parse_tagged_vm(item: &XmlNode, id: &str, state: VmState) -> Option<TaggedVm> {
     let tag =
         |key: &str| item.items("tagSet").find(|tag| tag.text("key") == key).map(|tag| tag.text("value"));
     TaggedVm::of(item.text(id), state, tag)
 }
 
-fn placed(instance: &XmlNode, vm: ListedVm) -> ListedVm {
+fn with_placement(instance: &XmlNode, vm: ListedVm) -> ListedVm {
     let zone = instance.text("placement/availabilityZone");
     let address = instance.text("privateIpAddress");
     ListedVm { zone: zone.to_owned(), address: address.to_owned(), ..vm }
@@ -67,7 +67,7 @@ fn read_image(image: &XmlNode) -> CloudImage {
     CloudImage {
         id: image.text("imageId").to_owned(),
         driver: drivers.into_iter().find(|(part, _)| name.contains(part)).map(|(_, driver)| driver),
-        glibc: glibc::of_image(name),
+        glibc: glibc::infer_image_version(name),
     }
 }
 
@@ -84,7 +84,7 @@ impl Ec2 {
             .ok_or_else(|| refused(format!("region {} has no image {id}", self.api.settings.region())))
     }
 
-    fn root_device(&self, image: &str) -> CloudResult<String> {
+    fn find_root_device(&self, image: &str) -> CloudResult<String> {
         let mut known = self.root_devices.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if !known.contains_key(image) {
             known.insert(image.to_owned(), self.describe_image(image)?.text("rootDeviceName").to_owned());
@@ -105,7 +105,7 @@ impl Ec2 {
             // By default a VM that powers off is only stopped, and its disk is billed.
             ("InstanceInitiatedShutdownBehavior", "terminate"),
             ("MetadataOptions.HttpTokens", "required"),
-            ("BlockDeviceMapping.1.DeviceName", &self.root_device(&order.image)?),
+            ("BlockDeviceMapping.1.DeviceName", &self.find_root_device(&order.image)?),
             ("BlockDeviceMapping.1.Ebs.VolumeSize", &order.disk_gb.to_string()),
             ("BlockDeviceMapping.1.Ebs.VolumeType", "gp3"),
             ("BlockDeviceMapping.1.Ebs.Encrypted", "true"),
@@ -141,13 +141,13 @@ impl Ec2 {
                 all.push((format!("TagSpecification.{kind}.Tag.{n}.Value"), value));
             }
         }
-        let custom = flattened(&settings.request);
+        let custom = flatten(&settings.request);
         all.retain(|(name, _)| !custom.iter().any(|(replaced, _)| replaced == name));
         all.extend(custom);
         Ok(all)
     }
 
-    fn console(&self, id: &str) -> CloudResult<String> {
+    fn fetch_console(&self, id: &str) -> CloudResult<String> {
         // Only newer sizes know `Latest`; without it the output is minutes old.
         let read =
             |latest| self.api.ec2("GetConsoleOutput", &parameters(&[("InstanceId", id), ("Latest", latest)]));
@@ -160,7 +160,7 @@ impl Ec2 {
     }
 
     /// Why EC2 has ended an instance, unless the instance has powered itself off.
-    fn state_reason(&self, id: &str) -> CloudResult<Option<String>> {
+    fn fetch_state_reason(&self, id: &str) -> CloudResult<Option<String>> {
         let all = self.api.all("DescribeInstances", parameters(&[("InstanceId.1", id)]), "reservationSet")?;
         let mut instances = all.iter().flat_map(|reservation| reservation.items("instancesSet"));
         let ended = instances.find(|instance| {
@@ -194,8 +194,8 @@ impl RentingCloud for Ec2 {
                     "stopped" => VmState::Stopped,
                     _ => VmState::Live,
                 };
-                if let Some(TaggedVm { owner, vm }) = tagged(instance, "instanceId", state) {
-                    found.push(TaggedVm { owner, vm: placed(instance, vm) });
+                if let Some(TaggedVm { owner, vm }) = parse_tagged_vm(instance, "instanceId", state) {
+                    found.push(TaggedVm { owner, vm: with_placement(instance, vm) });
                 }
             }
         }
@@ -208,16 +208,17 @@ impl RentingCloud for Ec2 {
         ];
         for (action, set, id) in kinds {
             let unused = self.api.all(action, filters(&[ours, ("status", "available")]), set)?;
-            found.extend(unused.iter().filter_map(|item| tagged(item, id, VmState::Leftover)));
+            found.extend(unused.iter().filter_map(|item| parse_tagged_vm(item, id, VmState::Leftover)));
         }
         Ok(found)
     }
 
     fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
-        let answer = self.api.ec2("RunInstances", &self.request(order)?)?;
-        let instance = answer.items("instancesSet").find(|instance| !instance.text("instanceId").is_empty());
+        let response = self.api.ec2("RunInstances", &self.request(order)?)?;
+        let instance =
+            response.items("instancesSet").find(|instance| !instance.text("instanceId").is_empty());
         let instance = instance.ok_or_else(|| uncertain("the answer to RunInstances names no instance"))?;
-        Ok(placed(instance, listed(instance.text("instanceId"), order.node, VmState::Live)))
+        Ok(with_placement(instance, listed(instance.text("instanceId"), order.node, VmState::Live)))
     }
 
     fn delete(&self, id: &str) -> CloudResult<bool> {
@@ -226,26 +227,26 @@ impl RentingCloud for Ec2 {
             Some("eni") => ("DeleteNetworkInterface", "NetworkInterfaceId"),
             _ => ("TerminateInstances", "InstanceId.1"),
         };
-        let answer =
+        let response =
             self.api.ec2_accepting(action, &parameters(&[(key, id)]), |code| code.ends_with(".NotFound"))?;
-        Ok(answer.items("instancesSet").all(|item| item.text("currentState/name") == "terminated"))
+        Ok(response.items("instancesSet").all(|item| item.text("currentState/name") == "terminated"))
     }
 
     fn boot_log(&self, id: &str) -> CloudResult<String> {
         // EC2 ends a VM before its first line if it cannot decrypt its disk, for example.
-        match (self.console(id), self.state_reason(id)) {
-            (Ok(console), Ok(Some(reason))) => Ok(format!("{console}\n{MARK}EC2 says: {reason}\n")),
-            (Err(failure), Ok(Some(reason))) => Ok(format!("{failure}\n{MARK}EC2 says: {reason}\n")),
+        match (self.fetch_console(id), self.fetch_state_reason(id)) {
+            (Ok(console), Ok(Some(reason))) => Ok(format!("{console}\n{PREFIX}EC2 says: {reason}\n")),
+            (Err(failure), Ok(Some(reason))) => Ok(format!("{failure}\n{PREFIX}EC2 says: {reason}\n")),
             (console, _) => console,
         }
     }
 
     fn sizes(&self) -> CloudResult<Vec<SizeOffer>> {
-        catalogue::sizes(&self.api)
+        catalogue::fetch_sizes(&self.api)
     }
 
     fn price(&self, sizes: &mut [SizeOffer]) -> CloudResult<()> {
-        catalogue::price(&self.api, sizes)
+        catalogue::fetch_prices(&self.api, sizes)
     }
 
     fn configured_size(&self, size: &VmSize) -> Option<SizeOffer> {
@@ -281,7 +282,7 @@ impl RentingCloud for Ec2 {
     }
 
     fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
-        catalogue::limits(&self.api)
+        catalogue::fetch_limits(&self.api)
     }
 
     fn dry_run(&self, order: &VmOrder) -> CloudResult<CloudDryRun> {

@@ -29,9 +29,9 @@ const SHT_GNU_VERNEED: u64 = 0x6fff_fffe;
 const MAX_STRING_BYTES: u64 = 16 << 20;
 
 /// The glibc of an image, if its name tells the distribution.
-pub(crate) fn of_image(name: &str) -> Option<u32> {
+pub(crate) fn infer_image_version(name: &str) -> Option<u32> {
     let name = name.to_lowercase();
-    let is_digit = |letter: char| letter.is_ascii_digit();
+    let is_digit = |c: char| c.is_ascii_digit();
     // Names also have dates, in which any digits can occur.
     let is_named = |release: &&str| {
         name.match_indices(*release).any(|(at, _)| {
@@ -45,7 +45,7 @@ pub(crate) fn of_image(name: &str) -> Option<u32> {
 }
 
 /// The newest version that a program asks of glibc. `None` if it is linked statically, or is no readable ELF file.
-pub(crate) fn of_program(path: &Path) -> Option<u32> {
+pub(crate) fn read_required_version(path: &Path) -> Option<u32> {
     let file = File::open(path).ok()?;
     let bytes = |at: u64, count: u64| {
         let mut bytes = vec![0; count.min(MAX_STRING_BYTES) as usize];
@@ -79,14 +79,17 @@ mod tests {
             ("Deep Learning AMI (Amazon Linux 2023) 20260101", Some(34)),
             ("our-ubuntu-2022.04.01", None),
         ] {
-            assert_eq!(of_image(name), glibc, "{name}");
+            assert_eq!(infer_image_version(name), glibc, "{name}");
         }
     }
 
     #[test]
     #[cfg(target_env = "gnu")]
     fn a_program_tells_the_glibc_that_it_needs() {
-        assert!(of_program(&std::env::current_exe().unwrap()).is_some_and(|glibc| (17..99).contains(&glibc)));
-        assert_eq!(of_program(&Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml")), None);
+        assert!(
+            read_required_version(&std::env::current_exe().unwrap())
+                .is_some_and(|glibc| (17..99).contains(&glibc))
+        );
+        assert_eq!(read_required_version(&Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml")), None);
     }
 }

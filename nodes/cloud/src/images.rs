@@ -48,10 +48,10 @@ pub(crate) fn no_default<T>() -> CloudResult<T> {
 impl CloudAccount {
     /// The id of the named image, or of the default one if the name is empty, with a fixed version.
     pub fn image(&self, named: &str, size: &VmSize, pool: &RentedSettings) -> CloudResult<String> {
-        self.image_for_pool(named, size, pool).map(|image| image.id)
+        self.find_pool_image(named, size, pool).map(|image| image.id)
     }
 
-    pub(crate) fn image_for_pool(
+    pub(crate) fn find_pool_image(
         &self,
         named: &str,
         size: &VmSize,
@@ -85,7 +85,7 @@ impl CloudAccount {
     /// Finds an image, and refuses it if the controller's program would not start there.
     pub(crate) fn runnable_image(&self, named: &str, driver: ImageDriver) -> CloudResult<CloudImage> {
         let image = self.cloud.image(named, driver)?;
-        match image.glibc.zip(glibc::of_program(&self.program)) {
+        match image.glibc.zip(glibc::read_required_version(&self.program)) {
             Some((has, needs)) if has < needs => Err(refused(format!(
                 "image {} has glibc 2.{has}, but VMs run the controller's program, which needs 2.{needs}; name a newer \
                  image, or run the controllers with the program of `make portable`",

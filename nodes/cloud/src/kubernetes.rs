@@ -41,7 +41,7 @@ impl Kubernetes {
 
     /// The Secret comes first, so no Pod lacks it if the leader ends in between.
     fn submit(&self, name: &str, order: &VmOrder) -> CloudResult<()> {
-        let pod = pod::manifest(&self.settings, order)?;
+        let pod = pod::build_manifest(&self.settings, order)?;
         self.api.create("secrets", &pod::secret(order), false)?;
         let created = self.api.create("pods", &pod, false);
         if created.as_ref().is_err_and(|failure| failure.kind != FailureKind::Uncertain) {
@@ -52,7 +52,7 @@ impl Kubernetes {
 
     /// Waits until a machine has taken the Pod. Otherwise the Pod is deleted, and that is a stock-out.
     fn await_machine(&self, name: &str) -> CloudResult<()> {
-        let began = Instant::now();
+        let started = Instant::now();
         let limit = self.settings.schedule_timeout.unwrap_or(30);
         let longest_pause = Duration::from_millis(self.settings.pacing().list_busy.0);
         loop {
@@ -60,13 +60,13 @@ impl Kubernetes {
             if pod.as_ref().is_some_and(pod::is_scheduled) {
                 return Ok(());
             }
-            if pod.is_none() || began.elapsed().as_secs() >= limit {
+            if pod.is_none() || started.elapsed().as_secs() >= limit {
                 self.delete(name)?;
-                let why = pod.as_ref().map_or("it was deleted meanwhile", pod::why_unscheduled);
+                let why = pod.as_ref().map_or("it was deleted meanwhile", pod::unscheduled_reason);
                 let message = format!("no machine took its Pod within {limit} s (`schedule_timeout`): {why}");
                 return Err(CallFailure { kind: FailureKind::StockOut, message });
             }
-            std::thread::sleep(began.elapsed().max(Duration::from_millis(100)).min(longest_pause));
+            std::thread::sleep(started.elapsed().max(Duration::from_millis(100)).min(longest_pause));
         }
     }
 
@@ -141,7 +141,7 @@ impl RentingCloud for Kubernetes {
     }
 
     fn dry_run(&self, order: &VmOrder) -> CloudResult<CloudDryRun> {
-        self.api.create("pods", &pod::manifest(&self.settings, order)?, true)?;
+        self.api.create("pods", &pod::build_manifest(&self.settings, order)?, true)?;
         Ok(CloudDryRun::Passed)
     }
 
@@ -152,7 +152,7 @@ impl RentingCloud for Kubernetes {
         let amounts =
             for_all.flat_map(|quota| ["cpu", "requests.cpu", "limits.cpu"].map(|key| &quota["hard"][key]));
         let amounts: Vec<u64> =
-            amounts.filter_map(Value::as_str).map(whole_cpus).collect::<Result<_, _>>()?;
+            amounts.filter_map(Value::as_str).map(parse_whole_cpus).collect::<Result<_, _>>()?;
         let of_tiers =
             |vcpu| [Tier::Dedicated, Tier::LowPriority].map(|tier| CloudLimit { family: None, tier, vcpu });
         Ok(amounts.into_iter().min().into_iter().flat_map(of_tiers).collect())
@@ -160,7 +160,7 @@ impl RentingCloud for Kubernetes {
 
     fn probe(&self, order: &VmOrder) -> Vec<CheckFinding> {
         let try_size = |size: &String| {
-            let pod = pod::manifest(&self.settings, &VmOrder { size: size.clone(), ..order.clone() });
+            let pod = pod::build_manifest(&self.settings, &VmOrder { size: size.clone(), ..order.clone() });
             match pod.and_then(|pod| self.api.create("pods", &pod, true)) {
                 Err(full) if full.kind == FailureKind::Quota => {
                     CheckFinding::warning("quota", format!("size {size}: {full}"))
@@ -208,7 +208,7 @@ fn all_pages(
 }
 
 /// Rounds down a quantity as the server writes it: `8`, `2500m`, `1k`.
-fn whole_cpus(quantity: &str) -> CloudResult<u64> {
+fn parse_whole_cpus(quantity: &str) -> CloudResult<u64> {
     let mut units = [("m", 1.0), ("", 1e3), ("k", 1e6), ("M", 1e9)].into_iter();
     let milli =
         units.find_map(|(unit, milli)| Some(quantity.strip_suffix(unit)?.parse::<f64>().ok()? * milli));

@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};
 
 /// The time that is left if a notice file names none.
-const USUAL_NOTICE: Duration = Duration::from_secs(30);
+const DEFAULT_NOTICE: Duration = Duration::from_secs(30);
 /// How much of a notice file is read.
 const NOTICE_BYTES: u64 = 64;
 
@@ -32,7 +32,7 @@ pub enum NoticeSource {
 
 impl NoticeSource {
     /// A function that asks once, and returns how long the VM stays if it has notice.
-    pub fn asker(self) -> impl FnMut() -> CloudResult<Option<Duration>> {
+    pub fn into_poller(self) -> impl FnMut() -> CloudResult<Option<Duration>> {
         // Azure may take two minutes for its first answer.
         let timeout_s = if matches!(self, NoticeSource::Azure { .. }) { 130 } else { 2 };
         let http = CloudHttp::new(Duration::from_secs(timeout_s));
@@ -50,7 +50,7 @@ impl NoticeSource {
                     Err(error) => return Err(refused(format!("cannot read {file}: {error}"))),
                 },
                 NoticeSource::File { file } => {
-                    return time_left(file)
+                    return read_time_left(file)
                         .map_err(|error| refused(format!("cannot read {}: {error}", file.display())));
                 }
                 NoticeSource::Azure { url } => {
@@ -82,7 +82,7 @@ impl NoticeSource {
 }
 
 /// Reads a notice file. Whatever it contains, it is a notice, since a missed one would cost the runs their checkpoints.
-fn time_left(path: &Path) -> io::Result<Option<Duration>> {
+fn read_time_left(path: &Path) -> io::Result<Option<Duration>> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened?,
@@ -91,7 +91,9 @@ fn time_left(path: &Path) -> io::Result<Option<Duration>> {
     let mut bytes = Vec::new();
     file.take(NOTICE_BYTES).read_to_end(&mut bytes)?;
     let seconds = String::from_utf8_lossy(&bytes).trim().parse::<u32>();
-    Ok(Some(seconds.map_or(USUAL_NOTICE, |seconds| Duration::from_secs(seconds.into())).saturating_sub(age)))
+    Ok(Some(
+        seconds.map_or(DEFAULT_NOTICE, |seconds| Duration::from_secs(seconds.into())).saturating_sub(age),
+    ))
 }
 
 /// When the first event begins that ends the runs of this VM. A `Freeze` of some seconds does not.

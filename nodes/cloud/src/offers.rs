@@ -44,14 +44,13 @@ impl SizeOffer {
     /// for an A100.
     pub fn has_gpu_model(&self, wanted: &str) -> bool {
         let model = self.gpu_model.as_deref().unwrap_or_default().to_lowercase();
-        let is_whole = |(at, found): (usize, &str)| {
-            !model[at + found.len()..].starts_with(|letter: char| letter.is_ascii_digit())
-        };
+        let is_whole =
+            |(at, found): (usize, &str)| !model[at + found.len()..].starts_with(|c: char| c.is_ascii_digit());
         model.match_indices(wanted.to_lowercase().as_str()).any(is_whole)
     }
 
     /// The size with the price of a tier and of the extras. A price that is unknown stays 0.
-    pub fn priced(&self, tier: Tier, extras: u64) -> VmSize {
+    pub fn to_priced_size(&self, tier: Tier, extras: u64) -> VmSize {
         let price =
             if tier == Tier::Dedicated { self.size.hourly_price_micros } else { self.low_priority_price };
         let family = self.low_priority_family.as_ref().filter(|_| tier == Tier::LowPriority);
@@ -76,7 +75,7 @@ pub(crate) fn set_price(sizes: &mut [SizeOffer], name: &str, tier: Tier, dollars
 }
 
 /// Takes all prices from a file with the columns `size,dedicated,low_priority`.
-pub(crate) fn price_from_file(sizes: &mut [SizeOffer], path: &Path) -> CloudResult<()> {
+pub(crate) fn load_prices(sizes: &mut [SizeOffer], path: &Path) -> CloudResult<()> {
     let file = read_small(path)?;
     for offer in &mut *sizes {
         offer.size.hourly_price_micros = 0;
@@ -127,19 +126,20 @@ mod tests {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(file.path(), text).unwrap();
             let mut sizes = [SizeOffer { low_priority_price: 7, ..SizeOffer::of(size.clone()) }];
-            price_from_file(&mut sizes, file.path()).map_err(|error| error.message)?;
+            load_prices(&mut sizes, file.path()).map_err(|error| error.message)?;
             Ok::<_, String>(
-                [Tier::Dedicated, Tier::LowPriority].map(|tier| sizes[0].priced(tier, 1).hourly_price_micros),
+                [Tier::Dedicated, Tier::LowPriority]
+                    .map(|tier| sizes[0].to_priced_size(tier, 1).hourly_price_micros),
             )
         };
         assert_eq!(
             read("\u{feff}size,dedicated,low_priority\r\n\"m5.large\", 0.096,\r\n\r\n"),
             Ok([96_001, 0])
         );
-        for (text, said) in
+        for (text, expected) in
             [("\nm5.large,$1", ":2: `$1` is no price"), ("m5.larg,1", "no size"), ("m5.large;1", "columns")]
         {
-            assert!(read(text).unwrap_err().contains(said), "{text}");
+            assert!(read(text).unwrap_err().contains(expected), "{text}");
         }
     }
 }

@@ -185,7 +185,7 @@ impl AccountSettings {
     }
 
     /// What the scheduler needs to know.
-    pub fn terms(&self) -> AccountTerms {
+    pub fn to_scheduler_settings(&self) -> AccountTerms {
         let place = [
             Some(self.kind()),
             self.region.as_deref(),
@@ -206,15 +206,19 @@ impl AccountSettings {
     }
 
     pub fn pacing(&self) -> Pacing {
-        let usual = Pacing::every(Millis((self.poll.unwrap_or(5.0) * 1000.0) as u64));
+        let default = Pacing::every(Millis((self.poll.unwrap_or(5.0) * 1000.0) as u64));
         // Kubernetes shows a Pod as soon as it has created it.
-        if self.kind == CloudKind::Kubernetes { Pacing { settle: usual.list_busy, ..usual } } else { usual }
+        if self.kind == CloudKind::Kubernetes {
+            Pacing { settle: default.list_busy, ..default }
+        } else {
+            default
+        }
     }
 
     /// Makes paths absolute. `folder` is that of the file.
     pub fn resolve(&mut self, folder: &Path) {
-        let program = |words: &mut Vec<String>| {
-            if let Some(first) = words.first_mut().filter(|first| first.contains('/')) {
+        let program = |args: &mut Vec<String>| {
+            if let Some(first) = args.first_mut().filter(|first| first.contains('/')) {
                 *first = folder.join(&*first).display().to_string();
             }
         };
@@ -223,7 +227,7 @@ impl AccountSettings {
         self.template = self.template.take().map(|path| folder.join(path));
         match &mut self.credentials {
             Some(Credentials::Keys(path) | Credentials::Kubeconfig(path)) => *path = folder.join(&*path),
-            Some(Credentials::Command(words)) => program(words),
+            Some(Credentials::Command(args)) => program(args),
             Some(Credentials::Profile(_) | Credentials::Machine | Credentials::ServiceAccount) | None => {}
         }
     }
@@ -337,9 +341,9 @@ impl AccountSettings {
     }
 
     /// The address of one of the cloud's other services. An account whose endpoint is a stand-in on loopback asks no other host.
-    pub(crate) fn service(&self, given: Option<&String>, usual: &str) -> String {
+    pub(crate) fn service(&self, given: Option<&String>, default: &str) -> String {
         let stand_in = self.endpoint.as_ref().filter(|url| is_loopback(url));
-        given.or(stand_in).map_or(usual, |url| url.trim_end_matches('/')).to_owned()
+        given.or(stand_in).map_or(default, |url| url.trim_end_matches('/')).to_owned()
     }
 }
 
@@ -362,7 +366,7 @@ mod tests {
         check("aws", ec2).unwrap();
         let pods = "kind = 'kubernetes'\nnamespace = 'n'\ntemplate = 't'\ncredentials = 'service_account'\nsizes.s = {cpus = 1, memory = '1Gi'}\n";
         check("pods", pods).unwrap();
-        for (name, text, said) in [
+        for (name, text, expected) in [
             (
                 "aws",
                 "kind = 'ec2'\nregion = 'us-east-1'".to_owned(),
@@ -386,7 +390,7 @@ mod tests {
             ("A W S", ec2.to_owned(), "lower-case"),
         ] {
             let error = check(name, &text).unwrap_err().to_string();
-            assert!(error.contains(said) && error.starts_with("[providers."), "{error}");
+            assert!(error.contains(expected) && error.starts_with("[providers."), "{error}");
         }
     }
 }

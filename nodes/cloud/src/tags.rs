@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 
 /// EC2 and Azure allow 50, of which Tidegate needs up to four.
 const MAX_TAGS: usize = 46;
-const MAX_KEY_LETTERS: usize = 128;
-const MAX_VALUE_LETTERS: usize = 256;
+const MAX_KEY_CHARS: usize = 128;
+const MAX_VALUE_CHARS: usize = 256;
 
 /// Whether Kubernetes accepts a text as the value of a label, or as its name after the prefix.
 pub(crate) fn is_label(text: &str) -> bool {
-    let is_punctuation = |letter| "-_.".contains(letter);
+    let is_punctuation = |c| "-_.".contains(c);
     text.len() <= 63
         && text.trim_matches(is_punctuation) == text
-        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || is_punctuation(letter))
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || is_punctuation(c))
 }
 
 /// Whether a key is `NAME` or `DOMAIN/NAME`. The domain as a whole may be longer than a name.
@@ -47,10 +47,10 @@ impl AccountSettings {
             let lower = key.to_lowercase();
             let rule = if lower.trim().starts_with("tidegate-") {
                 "Tidegate finds its VMs by the tags that begin with `tidegate-`"
-            } else if !(1..=MAX_KEY_LETTERS).contains(&key.chars().count())
-                || value.chars().count() > MAX_VALUE_LETTERS
+            } else if !(1..=MAX_KEY_CHARS).contains(&key.chars().count())
+                || value.chars().count() > MAX_VALUE_CHARS
             {
-                &format!("a key has 1 to {MAX_KEY_LETTERS} characters, and a value up to {MAX_VALUE_LETTERS}")
+                &format!("a key has 1 to {MAX_KEY_CHARS} characters, and a value up to {MAX_VALUE_CHARS}")
             } else if self.tag(key).is_some_and(|fixed| fixed != value) {
                 "the account gives it another value"
             } else if self.kind == CloudKind::Ec2 && lower.starts_with("aws:") {
@@ -62,7 +62,7 @@ impl AccountSettings {
             } else {
                 continue;
             };
-            return Err(refused(format!("the tag `{key:.MAX_KEY_LETTERS$}` cannot be set: {rule}")));
+            return Err(refused(format!("the tag `{key:.MAX_KEY_CHARS$}` cannot be set: {rule}")));
         }
         Ok(())
     }

@@ -37,8 +37,8 @@ pub struct BootOrder<'a> {
     pub pool: &'a RentedSettings,
 }
 
-fn words(all: &[String]) -> String {
-    all.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+fn quote_args(all: &[String]) -> String {
+    all.iter().map(|arg| quoted(arg)).collect::<Vec<_>>().join(" ")
 }
 
 impl CloudAccount {
@@ -76,7 +76,7 @@ impl CloudAccount {
         ];
         let values: String =
             values.iter().map(|(name, value)| format!("{name}={}\n", quoted(value))).collect();
-        format!("#!/bin/sh\n{values}power_off() {{ {}; }}\n{SCRIPT}", words(&vm.power_off))
+        format!("#!/bin/sh\n{values}power_off() {{ {}; }}\n{SCRIPT}", quote_args(&vm.power_off))
     }
 }
 

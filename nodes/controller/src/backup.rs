@@ -7,7 +7,7 @@ pub(crate) mod restore;
 use crate::controller::{Controller, IncompleteHistory};
 use crate::core_handle::Stopping;
 use crate::messages::PinHistory;
-use crate::transfer_error::{BlobError, TransferError, blocking};
+use crate::transfer_error::{BlobError, TransferError, run_blocking};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use thiserror::Error;
@@ -59,7 +59,7 @@ impl Controller {
         }
         let subject = subject(&state, &ca);
         let (state, history) =
-            blocking(move || pinned.copy().map(|history| (state.encode(), history))).await?;
+            run_blocking(move || pinned.copy().map(|history| (state.encode(), history))).await?;
 
         let lost = self.fetch_all_blobs().await?;
         let store = self.blobs().local().clone();
@@ -69,7 +69,7 @@ impl Controller {
             store.for_each(|blob| blobs.push(blob))?;
             Ok::<_, StoreError>((store, blobs))
         };
-        let (store, blobs) = blocking(list).await?;
+        let (store, blobs) = run_blocking(list).await?;
         let keys = ClusterKeys { ca: ca.certificates(), ca_key: ca.key_pem(), token };
         let keys = rmp_serde::to_vec(&keys).map_err(TransferError::from)?;
         Ok(BackupSource { subject, keys, state, history, store, blobs, lost, kept })
@@ -82,7 +82,7 @@ impl Controller {
         for _ in 0..MAX_NESTING {
             let history = self.history().clone();
             let mut has_fetched = false;
-            for digest in blocking(move || history.missing_blobs()).await? {
+            for digest in run_blocking(move || history.find_missing_blobs()).await? {
                 if !lost.contains(&digest) && self.blobs().fetch(digest).await? {
                     has_fetched = true;
                 } else {
@@ -101,7 +101,7 @@ impl Controller {
 const MAX_NESTING: usize = 8;
 
 fn subject(state: &State, ca: &ClusterCa) -> BackupSubject {
-    let authorities = [Some(ca.cert()), ca.former()].into_iter().flatten().map(CaCert::fingerprint);
+    let authorities = [Some(ca.cert()), ca.previous()].into_iter().flatten().map(CaCert::fingerprint);
     let ended_runs = state.runs().count_ended() as u64;
     BackupSubject {
         cluster: ca.cert().cluster().to_owned(),

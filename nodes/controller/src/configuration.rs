@@ -1,12 +1,12 @@
 //! The configuration that this controller works with: the cluster's, or its own file's until the cluster has one.
 
 mod keys;
-mod own_file;
+mod startup_file;
 mod view;
 
 pub use keys::InvalidConfig;
-pub use own_file::OwnFile;
-pub(crate) use own_file::adopt;
+pub use startup_file::OwnFile;
+pub(crate) use startup_file::adopt;
 pub use view::config_view;
 
 use crate::controller::Controller;
@@ -139,7 +139,7 @@ impl LiveSettings {
     }
 
     /// Gives an agent the keys that concern it. Only the leader does, so no agent gets an older value after a newer one.
-    pub(crate) fn tell_node(&self, node: NodeId, state: &State, links: &NodeLinks) {
+    pub(crate) fn notify_node(&self, node: NodeId, state: &State, links: &NodeLinks) {
         let link = links.link(node).filter(|link| link.protocol() >= CONFIGURE_PROTOCOL);
         let Some((link, of)) = link.zip(state.node(node)).filter(|_| state.configuration().is_shared())
         else {

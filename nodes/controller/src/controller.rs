@@ -99,7 +99,7 @@ impl Controller {
     }
 
     /// Waits until this controller knows a leader. If it leads itself, it waits until it can answer.
-    pub(crate) async fn settled(&self) -> Result<(), Stopping> {
+    pub(crate) async fn wait_until_settled(&self) -> Result<(), Stopping> {
         let settled = |now: &Leadership| now.leading || now.leader.is_some_and(|leader| leader != now.own);
         self.leadership().wait_for(settled).await.map(drop).map_err(|_| Stopping)
     }
@@ -149,7 +149,7 @@ impl Controller {
         replaces: Option<ControllerId>,
     ) -> Result<JoinBundle, InviteError> {
         let command = ClientCommand::AddController { voter, replaces }.requested_by(requester);
-        let added = self.ask_leader(key, command).await?;
+        let added = self.execute_on_leader(key, command).await?;
         self.bundle_for(added).await
     }
 
@@ -159,7 +159,7 @@ impl Controller {
         key: RequestKey,
         token: ContentId,
     ) -> Result<JoinBundle, InviteError> {
-        let added = self.ask_leader(Some(key), ClientCommand::JoinController { token }).await?;
+        let added = self.execute_on_leader(Some(key), ClientCommand::JoinController { token }).await?;
         self.bundle_for(added).await
     }
 
@@ -211,9 +211,9 @@ impl Controller {
         self.0.handles.forwarder.set_handler(handler);
     }
 
-    /// Executes a client's command if this controller leads; see [`Controller::ask_leader`]. When this returns `Ok`, the change is
+    /// Executes a client's command if this controller leads; see [`Controller::execute_on_leader`]. When this returns `Ok`, the change is
     /// durable on a majority of the controllers. A command that is repeated with the same key changes nothing a second time.
-    pub async fn ask(&self, key: Option<RequestKey>, command: ClientCommand) -> Result<Outcome, Refusal> {
+    pub async fn execute(&self, key: Option<RequestKey>, command: ClientCommand) -> Result<Outcome, Refusal> {
         let reply = self.0.handles.core.request(|reply| CoreMessage::Command { key, command, reply }).await;
         reply.unwrap_or_else(|stopping| Err(Refusal::Unavailable(stopping.to_string())))
     }
@@ -341,10 +341,10 @@ impl Controller {
 }
 
 /// How long a new node of such a pool takes until it is ready, as its provider states it.
-pub fn usual_boot_time(pool: &PoolSettings) -> Option<Millis> {
+pub fn typical_boot_time(pool: &PoolSettings) -> Option<Millis> {
     // Empty settings usually mean local nodes, but serverless pools of rented VMs have none either.
     let is_rented =
         pool.provider.is_empty() && pool.name.starts_with(&format!("{SERVERLESS}{}-", pool.region));
     let settings = LocalSettings::parse(&pool.provider).ok().filter(|_| !is_rented)?;
-    Some(Millis(u64::try_from(settings.usual_boot_time().as_millis()).unwrap_or(u64::MAX)))
+    Some(Millis(u64::try_from(settings.typical_boot_time().as_millis()).unwrap_or(u64::MAX)))
 }

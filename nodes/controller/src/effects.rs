@@ -9,7 +9,7 @@ use crate::messages::{CompactLog, CopyHistory, RecordEvent, SendToNode, WriteLog
 use crate::pending_replies::PendingReplies;
 use crate::replicate::controller_addresses::ControllerAddresses;
 use crate::replicate::snapshots;
-use crate::trust::ca_renewal::ask_to_renew;
+use crate::trust::ca_renewal::request_renewal;
 use actix::Addr;
 use std::sync::Arc;
 use tidegate_scheduler::event::{Event, What};
@@ -87,7 +87,7 @@ impl Effects {
                     link.do_send(SendToNode(message));
                 }
             }
-            Effect::Provision { node } | Effect::Release { node } => self.pools.mark(state, node),
+            Effect::Provision { node } | Effect::Release { node } => self.pools.mark_changed(state, node),
             Effect::Reply { token, result } => self.replies.reply(token, result),
             Effect::Record(event) => {
                 if let What::Node { node, .. } = &event.what {
@@ -117,8 +117,8 @@ impl Effects {
             differs
         });
         if let Some(renewal) = agreed.renewal().filter(|_| self.pools.leads()) {
-            renewal.nodes_behind().for_each(|node| self.pools.mark(state, node));
-            ask_to_renew(&handles.authority, state, &handles.node_links, renewal.nodes_behind());
+            renewal.nodes_behind().for_each(|node| self.pools.mark_changed(state, node));
+            request_renewal(&handles.authority, state, &handles.node_links, renewal.nodes_behind());
         }
     }
 

@@ -55,26 +55,26 @@ impl LeaderWatch {
         tokio::select! {
             biased;
             reply = pending => Some(reply),
-            () = moved(self.leadership.clone(), Some(from)) => None,
+            () = wait_for_change(self.leadership.clone(), Some(from)) => None,
         }
     }
 }
 
 impl Controller {
     /// Waits until this controller sees a change of leadership.
-    pub async fn leadership_moved(&self) {
+    pub async fn wait_for_leader_change(&self) {
         let leadership = self.leadership();
         let from = leadership.borrow().leader;
-        moved(leadership, from).await;
+        wait_for_change(leadership, from).await;
     }
 
     /// Waits until `from` is no longer the leader.
     pub async fn leadership_moved_from(&self, from: ControllerId) {
-        moved(self.leadership(), Some(from)).await;
+        wait_for_change(self.leadership(), Some(from)).await;
     }
 }
 
-async fn moved(mut leadership: watch::Receiver<Leadership>, from: Option<ControllerId>) {
+async fn wait_for_change(mut leadership: watch::Receiver<Leadership>, from: Option<ControllerId>) {
     let moved = |now: &Leadership| match now.leader {
         Some(leader) => Some(leader) != from || (leader == now.own && !now.leading),
         None => from == Some(now.own),
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn leadership_moves_when_another_controller_leads_or_this_one_stops_leading() {
         let has_moved = |from: u64, now: Leadership| {
-            moved(leader_watch(now).1.leadership, Some(ControllerId(from))).now_or_never().is_some()
+            wait_for_change(leader_watch(now).1.leadership, Some(ControllerId(from))).now_or_never().is_some()
         };
         assert!(!has_moved(2, leadership(Some(2), false)));
         assert!(!has_moved(2, leadership(None, false)), "it may be the next one too");
@@ -114,21 +114,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn waiting_for_a_leader_ends_in_time() {
         let (_sender, mut leader_watch) = leader_watch(leadership(None, false));
-        let began = Instant::now();
+        let started = Instant::now();
         leader_watch.current();
         while leader_watch.wait().await {
             leader_watch.current();
         }
-        assert_eq!(began.elapsed(), LEADER_TIMEOUT);
+        assert_eq!(started.elapsed(), LEADER_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_new_leader_is_tried_at_once_and_a_long_answer_restarts_the_time_out() {
         let (sender, mut leader_watch) = leader_watch(leadership(None, false));
         sender.send_replace(leadership(Some(2), false));
-        let began = Instant::now();
+        let started = Instant::now();
         assert!(leader_watch.wait().await);
-        assert_eq!(began.elapsed(), Duration::ZERO);
+        assert_eq!(started.elapsed(), Duration::ZERO);
         assert_eq!(leader_watch.current().leader, Some(ControllerId(2)));
         tokio::time::advance(LEADER_TIMEOUT * 3).await;
         assert!(leader_watch.wait().await);

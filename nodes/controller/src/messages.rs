@@ -32,7 +32,7 @@ pub(crate) enum CoreMessage {
     /// Asks for a reply once the state holds all that was committed before this message.
     AwaitReadable(oneshot::Sender<()>),
     /// The leader has told what only it knows. Asks for a reply once the state holds what the leader's state held.
-    LeaderSaid { view: Box<LeaderView>, readable: oneshot::Sender<()> },
+    LeaderReported { view: Box<LeaderView>, readable: oneshot::Sender<()> },
     /// Asks for the duration of the longest step since the last such message.
     LongestStep(oneshot::Sender<Duration>),
     /// A node has connected. Its new link replaces an earlier one.

@@ -11,7 +11,7 @@ use tidegate_store::Digest;
 /// Reads the program once in this process, and blocks meanwhile.
 ///
 /// The thread that computes the digest also keeps it: on a busy machine a client gives up before the answer, and asks again.
-pub fn program_digest(path: &Path) -> io::Result<Digest> {
+pub fn compute_program_digest(path: &Path) -> io::Result<Digest> {
     static KNOWN: Mutex<BTreeMap<PathBuf, Digest>> = Mutex::new(BTreeMap::new());
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     if !known.contains_key(path) {
@@ -23,11 +23,11 @@ pub fn program_digest(path: &Path) -> io::Result<Digest> {
 /// ring has assembly also for processors without SHA instructions.
 fn hash(mut file: File) -> io::Result<Digest> {
     let mut context = Context::new(&SHA256);
-    let mut piece = vec![0; 1 << 20];
+    let mut chunk = vec![0; 1 << 20];
     loop {
-        match file.read(&mut piece) {
+        match file.read(&mut chunk) {
             Ok(0) => break,
-            Ok(count) => context.update(&piece[..count]),
+            Ok(count) => context.update(&chunk[..count]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
@@ -43,10 +43,10 @@ mod tests {
     fn a_program_is_read_once() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("program");
-        assert!(program_digest(&path).is_err());
+        assert!(compute_program_digest(&path).is_err());
         std::fs::write(&path, "code").unwrap();
-        assert_eq!(program_digest(&path).unwrap(), Digest::of(b"code"));
+        assert_eq!(compute_program_digest(&path).unwrap(), Digest::of(b"code"));
         std::fs::remove_file(&path).unwrap();
-        assert_eq!(program_digest(&path).unwrap(), Digest::of(b"code"));
+        assert_eq!(compute_program_digest(&path).unwrap(), Digest::of(b"code"));
     }
 }

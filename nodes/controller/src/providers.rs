@@ -69,7 +69,7 @@ impl Providers {
     }
 
     /// The pools that have folders from an earlier run of this controller.
-    pub(crate) fn left_behind(&self) -> BTreeSet<PoolId> {
+    pub(crate) fn find_leftover_pools(&self) -> BTreeSet<PoolId> {
         let entries = std::fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let number = |name: OsString| name.to_str()?.strip_prefix('p')?.parse().ok().map(PoolId);
         entries.filter_map(|entry| number(entry.file_name())).collect()

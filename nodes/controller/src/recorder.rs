@@ -47,11 +47,11 @@ impl Recorder {
         let written = self.write(&Recorded::Did(did));
         self.stop_on_error(written);
         if self.steps.is_multiple_of(STATE_EVERY) {
-            self.state(core);
+            self.record_state(core);
         }
     }
 
-    fn state(&mut self, core: &Core) {
+    fn record_state(&mut self, core: &Core) {
         let applied = core.state().applied();
         let hash = core.state().hash();
         let written = self.write(&Recorded::State { applied, hash }).and_then(|()| self.out.flush());
@@ -60,7 +60,7 @@ impl Recorder {
 
     /// Ends the record.
     pub(crate) fn end(mut self, core: &Core) {
-        self.state(core);
+        self.record_state(core);
     }
 
     fn write(&mut self, line: &Recorded) -> io::Result<()> {

@@ -25,10 +25,10 @@ const TICK: Duration = Duration::from_millis(250);
 
 /// Does blocking work on a thread for which nothing waits when the controller stops: a call to a cloud can take minutes.
 pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    erased_on_thread(erase(work)).await.restore()
+    run_erased_on_thread(erase(work)).await.restore()
 }
 
-async fn erased_on_thread(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> ErasedResult {
+async fn run_erased_on_thread(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> ErasedResult {
     let (done, result) = oneshot::channel();
     // The receiver is gone if the controller has stopped.
     std::thread::spawn(move || drop(done.send(work())));
@@ -65,7 +65,7 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
     let account = controller.accounts().get(name);
     let mut reconciler =
         Reconciler::new(account.map_or(Pacing::every(Millis::NEVER), |account| account.settings.pacing()));
-    let (answers, mut answered) = mpsc::unbounded_channel();
+    let (response_tx, mut response_rx) = mpsc::unbounded_channel();
     let mut first = None;
     loop {
         // A single controller without nodes has no timer, but VMs and leftovers can outlast their nodes.
@@ -74,8 +74,8 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
             (core.is_leading() && core.term() == term).then(|| (core.state().fork(), core.cluster_now()))
         };
         let (state, now) = controller.read(look).await.ok()??;
-        for answer in first.take().into_iter().chain(std::iter::from_fn(|| answered.try_recv().ok())) {
-            reconciler.answer(now, answer);
+        for response in first.take().into_iter().chain(std::iter::from_fn(|| response_rx.try_recv().ok())) {
+            reconciler.answer(now, response);
         }
         let known = state.rentals().account(name);
         if state.is_standby() {
@@ -87,23 +87,23 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
                 register(controller, name, account, &state).await;
                 None
             }
-            (Some(account), Some(known)) if known.terms.location == account.settings.terms().location => {
+            (Some(account), Some(known)) if known.terms.location == account.settings.to_scheduler_settings().location => {
                 let step = reconciler.step(now, &state, &pools(&state, name, account));
                 for (node, event) in step.events {
                     controller.0.handles.core.input(Input::Provider { node, event });
                 }
                 for call in step.calls {
-                    let answer = call_cloud(controller.clone(), account.clone(), name, &state, call);
-                    let answers = answers.clone();
+                    let response = call_cloud(controller.clone(), account.clone(), name, &state, call);
+                    let response_tx = response_tx.clone();
                     // The receiver is gone if the term has ended.
-                    actix_rt::spawn(async move { drop(answers.send(answer.await)) });
+                    actix_rt::spawn(async move { drop(response_tx.send(response.await)) });
                 }
                 reconciler.problem()
             }
             (Some(account), Some(known)) => Some(format!(
                 "it has VMs in {}, but the leader's file now says {}, so no VM is created or deleted; change the file back until they are gone",
                 known.terms.location,
-                account.settings.terms().location
+                account.settings.to_scheduler_settings().location
             )),
             (_, known) => known.map(|known| {
                 format!("the leader's file has no [providers.{name}] for {}, so no VM is created or deleted there; put that table back", known.terms.location)
@@ -118,23 +118,23 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
             send(controller, RentalCommand::SetProblem { account: name.to_owned(), problem }).await;
         }
         drop(state);
-        first = tokio::time::timeout(TICK, answered.recv()).await.ok().flatten();
+        first = tokio::time::timeout(TICK, response_rx.recv()).await.ok().flatten();
     }
 }
 
 /// The terms of the file. A cap waits until all controllers are upgraded, so that VMs are managed meanwhile.
-fn storable_terms(account: &CloudAccount, state: &State) -> AccountTerms {
-    let mut terms = account.settings.terms();
-    terms.limits.is_cap &= state.version() >= version::SPENDING_CAPS;
-    terms
+fn storable_settings(account: &CloudAccount, state: &State) -> AccountTerms {
+    let mut settings = account.settings.to_scheduler_settings();
+    settings.limits.is_cap &= state.version() >= version::SPENDING_CAPS;
+    settings
 }
 
 /// Whether the stored terms need an update from the file. The location cannot change while VMs exist.
 fn is_outdated(account: &CloudAccount, state: &State, name: &str) -> bool {
     state.rentals().account(name).is_some_and(|known| {
-        let terms = storable_terms(account, state);
-        let location = if known.meter.vms > 0 { &known.terms.location } else { &terms.location }.clone();
-        known.terms != AccountTerms { location, ..terms }
+        let settings = storable_settings(account, state);
+        let location = if known.meter.vms > 0 { &known.terms.location } else { &settings.location }.clone();
+        known.terms != AccountTerms { location, ..settings }
     })
 }
 
@@ -142,14 +142,14 @@ async fn register(controller: &Controller, name: &str, account: &CloudAccount, s
     if state.version() < version::RENTALS {
         return;
     }
-    match controller.sealing_key().await {
+    match controller.load_sealing_key().await {
         Ok((_, key)) => {
             let cluster = format!("{:012x}", rand::random::<u64>() >> 16);
             send(
                 controller,
                 RentalCommand::SetAccount {
                     account: name.to_owned(),
-                    terms: storable_terms(account, state),
+                    terms: storable_settings(account, state),
                     cluster,
                     key,
                 },
@@ -162,9 +162,9 @@ async fn register(controller: &Controller, name: &str, account: &CloudAccount, s
 
 /// Only logs a refusal: callers repeat the command until the state reflects it.
 async fn send(controller: &Controller, command: RentalCommand) {
-    let answer = controller.ask(None, ClientCommand::Rental(Box::new(command))).await;
+    let response = controller.execute(None, ClientCommand::Rental(Box::new(command))).await;
     // Of several accounts that are set up at once, one makes the key.
-    if let Some(refusal) = answer.err().filter(|refusal| *refusal != Refusal::OtherSecretsKey) {
+    if let Some(refusal) = response.err().filter(|refusal| *refusal != Refusal::OtherSecretsKey) {
         tracing::warn!(%refusal, "a change of a provider was refused");
     }
 }

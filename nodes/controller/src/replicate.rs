@@ -10,6 +10,6 @@ mod leader_requests;
 pub(crate) mod leader_view;
 mod majority_cache;
 pub(crate) mod peer_requests;
+pub(crate) mod scan;
 mod shortage;
 pub(crate) mod snapshots;
-pub(crate) mod survey;

@@ -34,7 +34,7 @@ use crate::recorder::Recorder;
 use crate::replicate::blobs::ReplicatedBlobs;
 use crate::replicate::controller_addresses::ControllerAddresses;
 use crate::replicate::forward::Forwarder;
-use crate::replicate::survey;
+use crate::replicate::scan;
 use crate::start::durable_state::DurableState;
 use crate::start::error::StartError;
 use crate::stop_signals::{FatalSignal, RemovalSignal};
@@ -186,20 +186,20 @@ fn start_core(
 
 /// What this controller tells the others about itself.
 fn member_info(address: String, config: &ControllerConfig, authority: &ClusterCa) -> ControllerCard {
-    let authority = authority.former().is_some().then(|| id_of(authority));
+    let authority = authority.previous().is_some().then(|| id_of(authority));
     ControllerCard { address, http: config.http.clone(), supports: version::NEWEST, authority }
 }
 
 /// Starts a controller. Must be called in an actix system.
 pub async fn start(config: ControllerConfig) -> Result<RunningController, StartError> {
     let folder = DataFolder::open(&config.data)?;
-    let member = durable_state::membership(&folder, &config)?;
+    let member = durable_state::load_membership(&folder, &config)?;
     let mut durable = durable_state::load(&folder, &config.log, &member)?;
     let blobs = BlobStore::open(folder.store().join("blobs"), StoreOptions::default())?;
     let seeds = membership::read_peers(folder.path())?;
     let alone = seeds.iter().all(|(id, _)| *id == member.id);
     let history = durable_state::open_history(&folder, &blobs, durable.restored.point.index, alone)?;
-    copied_folder::go_on_if_copied(&folder, &member, &mut durable, &history)?;
+    copied_folder::skip_ids_if_copied(&folder, &member, &mut durable, &history)?;
     let DurableState { log, snapshots, state, restored, notices } = durable;
     let threads = Threads::new();
     let network = network::open(&folder, &config, &member, &threads.net).await?;
@@ -292,7 +292,7 @@ fn start_tasks(
         CertificateKeeper { folder: tls, certificate, endpoint: endpoint.clone(), handles: handles.clone() };
     // Surveys compare large sets, which must not delay the messages of Raft: they run on the thread of history.
     let handles = keeper.handles.clone();
-    threads.history.spawn_fn(move || drop(actix_rt::spawn(survey::run(handles))));
+    threads.history.spawn_fn(move || drop(actix_rt::spawn(scan::run(handles))));
     threads.net.spawn(connections::accept(keeper.endpoint.clone(), keeper.handles.clone()));
     threads.net.spawn(log_copies::settle(keeper.handles.clone()));
     threads.net.spawn(keeper.run());
@@ -311,7 +311,7 @@ async fn wait_if_alone(controller: &Controller, fatal: &FatalSignal, alone: bool
         return Ok(());
     }
     let ready = async {
-        controller.settled().await.map_err(|stopping| StartError::Failed(stopping.to_string()))?;
+        controller.wait_until_settled().await.map_err(|stopping| StartError::Failed(stopping.to_string()))?;
         // Otherwise the first request could be refused as too new. A full disk must not keep the server from starting.
         controller.wait_for_newest_version().await;
         Ok(())
@@ -320,6 +320,6 @@ async fn wait_if_alone(controller: &Controller, fatal: &FatalSignal, alone: bool
         ready = ready => ready,
         // Others have joined since it founded the cluster.
         () = tokio::time::sleep(Duration::from_secs(2)), if !alone => Ok(()),
-        reason = fatal.happened() => Err(StartError::Failed(reason)),
+        reason = fatal.wait() => Err(StartError::Failed(reason)),
     }
 }

@@ -33,7 +33,7 @@ impl RemovalSignal {
     }
 
     /// Waits until the controller is removed.
-    pub async fn happened(&self) {
+    pub async fn wait(&self) {
         // `self` holds a sender, so the channel cannot close while this waits.
         drop(self.0.subscribe().wait_for(|removed| *removed).await);
     }
@@ -61,7 +61,7 @@ impl FatalSignal {
     }
 
     /// Waits for an error, and returns its reason.
-    pub async fn happened(&self) -> String {
+    pub async fn wait(&self) -> String {
         let mut reported = self.0.subscribe();
         match reported.wait_for(Option::is_some).await {
             Ok(reason) => reason.clone().unwrap_or_default(),

@@ -105,7 +105,7 @@ impl Controller {
         }
         let number = rand::random();
         let batch = history.begin_batch(number, requests.iter().map(|(request, _)| request.as_slice()));
-        let logged = self.ask_leader_with(None, ClientCommand::Track(batch)).await;
+        let logged = self.execute_on_leader_with(None, ClientCommand::Track(batch)).await;
         // If history could not be written, there are no verdicts.
         let _settled = self.settle_history().await;
         history.take_verdicts(number).ok_or_else(|| logged.err().unwrap_or(Refusal::Uncertain).into())

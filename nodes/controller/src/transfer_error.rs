@@ -103,7 +103,7 @@ impl TransferError {
 }
 
 /// Does work that blocks on a thread of its own.
-pub(crate) async fn blocking<T: Send + 'static, E: Into<TransferError> + Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static, E: Into<TransferError> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, TransferError> {
     actix_rt::task::spawn_blocking(erase(work)).await?.restore::<Result<T, E>>().map_err(Into::into)

@@ -50,7 +50,7 @@ async fn lead(controller: Controller) -> Option<()> {
         let Some((state, now, troubles)) = controller.read(look).await.ok()? else { continue };
         for (key, queue) in state.webhooks().queues() {
             if queue.waiting() > 0 && !tasks.contains_key(key) {
-                let definition = definition(&state, key);
+                let definition = load_definition(&state, key);
                 let is_wanted = |message: &WebhookMessage| {
                     definition.as_ref().map_or(true, |definition| definition.wants(&message.event.kind))
                 };
@@ -74,7 +74,7 @@ async fn lead(controller: Controller) -> Option<()> {
     }
 }
 
-fn definition(state: &State, key: &AssetKey) -> Result<WebhookDefinition, DeliveryError> {
+fn load_definition(state: &State, key: &AssetKey) -> Result<WebhookDefinition, DeliveryError> {
     let latest = state.assets().find(key).and_then(|asset| asset.version(LATEST));
     serde_json::from_slice(latest.map_or(&[][..], |latest| &latest.definition))
         .map_err(DeliveryError::Definition)
@@ -85,12 +85,12 @@ async fn report(controller: &Controller, command: WebhookCommand) {
     let command = ClientCommand::Webhook(Box::new(command));
     let is_leading = controller.leadership().borrow().leading;
     // The leader needs no idempotency key, which the state would keep for a day.
-    let answer = if is_leading {
-        controller.ask(None, command).await
+    let response = if is_leading {
+        controller.execute(None, command).await
     } else {
-        controller.ask_leader(None, command).await
+        controller.execute_on_leader(None, command).await
     };
-    if let Err(refusal) = answer {
+    if let Err(refusal) = response {
         tracing::debug!(%refusal, "a report about webhooks was not stored");
     }
 }
@@ -106,7 +106,7 @@ async fn deliver(
     let (sent, failure) = match due.first().map(|(number, _)| *number) {
         None if done.is_empty() => return None,
         None => (Vec::new(), None),
-        Some(first) => match target(controller, &webhook.workspace, definition).await {
+        Some(first) => match resolve_target(controller, &webhook.workspace, definition).await {
             Ok(target) => on_thread(move || send(&target, &due)).await,
             Err(error) => (Vec::new(), Some((first, error))),
         },
@@ -123,7 +123,7 @@ async fn deliver(
 }
 
 fn send(target: &WebhookTarget, due: &[(u64, WebhookMessage)]) -> (Vec<u64>, Option<(u64, DeliveryError)>) {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut sent = Vec::new();
     for (number, message) in due {
         // With the time, because a cluster that is restored from a backup uses numbers again.
@@ -131,14 +131,14 @@ fn send(target: &WebhookTarget, due: &[(u64, WebhookMessage)]) -> (Vec<u64>, Opt
             Ok(()) => sent.push(*number),
             Err(error) => return (sent, Some((*number, error))),
         }
-        if began.elapsed() > REPORT_AFTER {
+        if started.elapsed() > REPORT_AFTER {
             break;
         }
     }
     (sent, None)
 }
 
-async fn target(
+async fn resolve_target(
     controller: &Controller,
     workspace: &str,
     definition: Result<WebhookDefinition, DeliveryError>,
@@ -161,7 +161,7 @@ async fn fill(controller: &Controller, workspace: &str, text: &str) -> Result<St
             Ok(filled) => return Ok(filled),
             Err(missing) => missing.name,
         };
-        let value = controller.secret(workspace, &name).await?;
+        let value = controller.read_secret(workspace, &name).await?;
         values.insert(name.clone(), value.ok_or(DeliveryError::NoSecret(name))?.0);
     }
 }
@@ -172,7 +172,7 @@ impl Controller {
         let state = self.read(|core| core.state().fork()).await?;
         let no_host = DeliveryError::Host { refusal: HostRefusal::NotListed, redirected: false };
         let no_host = self.0.handles.settings.file.webhook_hosts.is_empty().then_some(no_host);
-        let target = target(self, &webhook.workspace, definition(&state, webhook)).await;
+        let target = resolve_target(self, &webhook.workspace, load_definition(&state, webhook)).await;
         Ok(target.err().or(no_host).map(|error| error.to_string()))
     }
 
@@ -181,7 +181,7 @@ impl Controller {
         let state = self.read(|core| core.state().fork()).await?;
         state.assets().find(&webhook).ok_or_else(|| Refusal::unknown_asset(&webhook, None))?;
         let event = Arc::new(WebhookEvent::new("webhook.test", &[("webhook", &webhook.name)]));
-        let definition = definition(&state, &webhook);
+        let definition = load_definition(&state, &webhook);
         let due = vec![(0, WebhookMessage { happened: crate::wall(), event })];
         Ok(deliver(self, webhook, definition, due, Vec::new()).await)
     }

@@ -39,7 +39,7 @@ pub(super) fn open(
         ..Config::default()
     };
     let files = Arc::new(LogFiles::new(reserve, options.ahead_bytes));
-    guarded(path, "open", || Engine::open_with_file_system(config, files))
+    call_guarded(path, "open", || Engine::open_with_file_system(config, files))
 }
 
 /// The engine locks its folder too, and does not wait for the lock. A child process that is just being started can
@@ -61,7 +61,7 @@ fn wait_for_lock(folder: &Path) -> Result<(), LogError> {
 }
 
 /// Calls the engine, and returns a panic as an error. The engine panics when a sync fails.
-pub(super) fn guarded<T>(
+pub(super) fn call_guarded<T>(
     folder: &Path,
     action: &'static str,
     call: impl FnOnce() -> raft_engine::Result<T>,

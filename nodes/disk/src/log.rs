@@ -73,7 +73,7 @@ impl DurableLog {
         let engine = engine::open(&path, &options, reserve.clone())?;
         let (first_index, last_index) = findings
             .summary
-            .bounds()
+            .compute_bounds()
             .map_err(|found| LogError::Incomplete { folder: path.clone(), detail: found.to_string() })?;
         let mut log = Self {
             engine,
@@ -130,7 +130,7 @@ impl DurableLog {
     ///
     /// # Errors
     /// [`LogError::Compacted`] or [`LogError::NotReached`] when the log does not hold the whole range.
-    pub fn entries(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<LogEntry>, LogError> {
+    pub fn read_entries(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<LogEntry>, LogError> {
         if to <= from {
             return Ok(Vec::new());
         }
@@ -159,11 +159,11 @@ impl DurableLog {
     ///
     /// # Errors
     /// [`LogError::Compacted`] or [`LogError::NotReached`] for all other entries that the log does not hold.
-    pub fn term(&self, index: u64) -> Result<u64, LogError> {
+    pub fn read_term(&self, index: u64) -> Result<u64, LogError> {
         if index + 1 == self.first_index() {
             return Ok(self.beginning.term_before);
         }
-        let entry = self.entries(index, index + 1, 0)?;
+        let entry = self.read_entries(index, index + 1, 0)?;
         entry.first().map(|entry| entry.term).ok_or(LogError::NotReached { index, last: self.last })
     }
 
@@ -198,7 +198,7 @@ impl DurableLog {
             let detail = format!("it cannot be compacted to {index}: entries after {known} can still change");
             return Err(LogError::OutOfOrder { detail });
         }
-        let beginning = Beginning { first: index + 1, term_before: self.term(index)? };
+        let beginning = Beginning { first: index + 1, term_before: self.read_term(index)? };
         self.write_beginning(beginning, index + 1, self.last, self.hard_state)
     }
 
@@ -254,7 +254,7 @@ impl DurableLog {
         if oldest == newest {
             return Ok(());
         }
-        let dropped = self.guarded("compact", || {
+        let dropped = self.call_guarded("compact", || {
             self.engine.purge_manager().must_purge_all_stale();
             Ok(())
         });
@@ -278,7 +278,7 @@ impl DurableLog {
         if let Some(reason) = &self.broken {
             return Err(LogError::Broken { folder: self.folder.clone(), reason: reason.clone() });
         }
-        let written = self.guarded("write", || self.engine.write(&mut batch, true)).and_then(|_| {
+        let written = self.call_guarded("write", || self.engine.write(&mut batch, true)).and_then(|_| {
             let (_, newest) = self.engine.file_span(LogQueue::Append);
             self.newest_file.set(newest).map_err(LogError::io("note the newest file in", &self.folder))
         });
@@ -297,12 +297,12 @@ impl DurableLog {
         }
     }
 
-    fn guarded<T>(
+    fn call_guarded<T>(
         &self,
         action: &'static str,
         call: impl FnOnce() -> raft_engine::Result<T>,
     ) -> Result<T, LogError> {
-        engine::guarded(&self.folder, action, call)
+        engine::call_guarded(&self.folder, action, call)
     }
 
     fn engine_error(&self, action: &'static str) -> impl Fn(raft_engine::Error) -> LogError {

@@ -79,7 +79,7 @@ impl LogSummary {
 
     /// The first index that the log can hold, and the last that it holds (one less if the log is empty). The error says
     /// which entries are missing.
-    pub(super) fn bounds(&self) -> Result<(u64, u64), Contradiction> {
+    pub(super) fn compute_bounds(&self) -> Result<(u64, u64), Contradiction> {
         let first = self.beginning.first;
         let last = match self.span {
             Some((start, _)) if start > first => {

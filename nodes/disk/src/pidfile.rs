@@ -60,7 +60,7 @@ fn take(path: &Path) -> Result<File, LockError> {
         if errno != Errno::WOULDBLOCK {
             return Err(LockError::Io(errno.into()));
         }
-        let holder = holder(&mut file);
+        let holder = read_holder(&mut file);
         if is_held_by_running_process(holder) || Instant::now() >= give_up {
             return Err(LockError::Held(holder));
         }
@@ -77,7 +77,7 @@ fn is_held_by_running_process(holder: Option<u32>) -> bool {
 }
 
 /// The id of the process that has the lock. `None` if it has not written its id yet.
-fn holder(file: &mut File) -> Option<u32> {
+fn read_holder(file: &mut File) -> Option<u32> {
     let mut text = String::new();
     file.rewind().ok()?;
     file.take(32).read_to_string(&mut text).ok()?;

@@ -61,9 +61,9 @@ pub(super) fn parse(bytes: &[u8], sequence: u64) -> Option<Record<'_>> {
     if !fits {
         return None;
     }
-    let items = checked(&bytes[footer..len], sequence as u32)?;
+    let items = verify_checksum(&bytes[footer..len], sequence as u32)?;
     if footer > RECORD_HEADER {
-        checked(&bytes[RECORD_HEADER..footer], 0)?;
+        verify_checksum(&bytes[RECORD_HEADER..footer], 0)?;
     }
     Some(Record { len, items })
 }
@@ -84,13 +84,13 @@ impl<'a> Record<'a> {
             if varint(&mut rest)? != group {
                 return None;
             }
-            items.push(item(&mut rest)?);
+            items.push(parse_item(&mut rest)?);
         }
         rest.is_empty().then_some(items)
     }
 }
 
-fn item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
+fn parse_item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
     match byte(rest)? {
         1 => {
             let count = varint(rest)?;
@@ -106,8 +106,8 @@ fn item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
             _ => None,
         },
         3 => match byte(rest)? {
-            1 => Some(Item::Put { key: length_prefixed(rest)?, value: length_prefixed(rest)? }),
-            2 => Some(Item::Delete { key: length_prefixed(rest)? }),
+            1 => Some(Item::Put { key: read_length_prefixed(rest)?, value: read_length_prefixed(rest)? }),
+            2 => Some(Item::Delete { key: read_length_prefixed(rest)? }),
             _ => None,
         },
         _ => None,
@@ -115,7 +115,7 @@ fn item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
 }
 
 /// The content of `block` without the checksum at its end. `None` if the checksum does not match.
-fn checked(block: &[u8], signature: u32) -> Option<&[u8]> {
+fn verify_checksum(block: &[u8], signature: u32) -> Option<&[u8]> {
     let (content, checksum) = block.split_at_checked(block.len().checked_sub(CHECKSUM)?)?;
     let expected = u32::from_le_bytes(checksum.try_into().ok()?) ^ signature;
     (!content.is_empty() && crc32fast::hash(content) == expected).then_some(content)
@@ -143,7 +143,7 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
-fn length_prefixed<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn read_length_prefixed<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = usize::try_from(varint(rest)?).ok()?;
     let (content, tail) = rest.split_at_checked(len)?;
     *rest = tail;

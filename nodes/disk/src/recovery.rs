@@ -62,8 +62,8 @@ pub(super) struct LogFindings {
 /// Checks all files in `folder`, and changes none.
 pub(super) fn inspect(folder: &Path) -> Result<LogFindings, LogError> {
     let mut findings = LogFindings::default();
-    let rewritten = numbered_files(folder, ".rewrite")?;
-    let appended = numbered_files(folder, ".raftlog")?;
+    let rewritten = list_numbered_files(folder, ".rewrite")?;
+    let appended = list_numbered_files(folder, ".raftlog")?;
     let newest_seen = newest_file::read(folder)?;
     if appended.last().map_or(0, |(number, _)| *number) < newest_seen {
         return Err(LogError::MissingFile { file: folder.join(file_name(newest_seen, ".raftlog")) });
@@ -83,13 +83,13 @@ pub(super) fn inspect(folder: &Path) -> Result<LogFindings, LogError> {
         .find(|path| !findings.cuts.contains(&Cut::Remove(path.clone())));
     findings
         .summary
-        .bounds()
+        .compute_bounds()
         .map_err(|found| LogError::Incomplete { folder: folder.into(), detail: found.to_string() })?;
     Ok(findings)
 }
 
 /// The files of one queue with their numbers, in ascending order. A gap in the numbers is an error.
-fn numbered_files(folder: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, LogError> {
+fn list_numbered_files(folder: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, LogError> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).map_err(LogError::io("list", folder))? {
         let entry = entry.map_err(LogError::io("list", folder))?;

@@ -39,7 +39,7 @@ impl DurableLog {
         // the process ended after it had stored the snapshot and before it had changed the log.
         let log_fits_snapshot = point.index == 0
             || point.index + 1 < self.first_index()
-            || self.term(point.index).is_ok_and(|term| term == point.term);
+            || self.read_term(point.index).is_ok_and(|term| term == point.term);
         if !log_fits_snapshot {
             let known = self.hard_state();
             let term = known.term.max(point.term);
@@ -51,7 +51,7 @@ impl DurableLog {
         let mut entries = Vec::new();
         let mut from = point.index + 1;
         while from <= self.last_index() {
-            let read = self.entries(from, self.last_index() + 1, MAX_READ)?;
+            let read = self.read_entries(from, self.last_index() + 1, MAX_READ)?;
             from += read.len() as u64;
             entries.extend(read);
         }

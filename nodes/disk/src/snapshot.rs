@@ -125,7 +125,7 @@ impl SnapshotStore {
     /// When the folder or a file cannot be read.
     pub fn load_latest(&self) -> Result<LatestSnapshot, SnapshotError> {
         let mut latest = LatestSnapshot::default();
-        for path in self.newest_first(SUFFIX)? {
+        for path in self.list_newest_first(SUFFIX)? {
             let bytes = fs::read(&path).map_err(io_error("read", &path))?;
             match read(bytes) {
                 Ok(found) => {
@@ -144,7 +144,7 @@ impl SnapshotStore {
     /// # Errors
     /// When the folder cannot be read.
     pub fn compactable_index(&self) -> Result<Option<u64>, SnapshotError> {
-        let newest = self.newest_first(SUFFIX)?;
+        let newest = self.list_newest_first(SUFFIX)?;
         Ok(newest
             .get(MAX_SNAPSHOTS - 1)
             .and_then(|path| path.file_name()?.to_str()?.split('-').next()?.parse().ok()))
@@ -152,18 +152,18 @@ impl SnapshotStore {
 
     /// Removes the files that newer snapshots have made useless. Drafts stay, because another thread may be saving one.
     fn prune(&self) -> Result<(), SnapshotError> {
-        let kept = self.newest_first(SUFFIX)?;
+        let kept = self.list_newest_first(SUFFIX)?;
         for old in kept.iter().skip(MAX_SNAPSHOTS) {
             fs::remove_file(old).map_err(io_error("remove", old))?;
         }
         // A partly received snapshot is useful only while it is newer than all stored ones.
-        for part in self.newest_first(".part")? {
+        for part in self.list_newest_first(".part")? {
             if kept.first().is_some_and(|newest| part.file_name() < newest.file_name()) {
                 fs::remove_file(&part).map_err(io_error("remove", &part))?;
             }
         }
         // A damaged snapshot is kept for inspection until there are two newer valid ones.
-        for refused in self.newest_first(REFUSED_SUFFIX)? {
+        for refused in self.list_newest_first(REFUSED_SUFFIX)? {
             let superseded =
                 kept.len() >= MAX_SNAPSHOTS && kept.iter().take(MAX_SNAPSHOTS).all(|whole| *whole > refused);
             if superseded {
@@ -174,12 +174,12 @@ impl SnapshotStore {
     }
 
     fn remove_drafts(&self) -> Result<(), SnapshotError> {
-        let drafts = self.newest_first(DRAFT_SUFFIX)?;
+        let drafts = self.list_newest_first(DRAFT_SUFFIX)?;
         drafts.iter().try_for_each(|draft| fs::remove_file(draft).map_err(io_error("remove", draft)))
     }
 
     /// File names begin with the padded index, so they sort by index.
-    fn newest_first(&self, suffix: &str) -> Result<Vec<PathBuf>, SnapshotError> {
+    fn list_newest_first(&self, suffix: &str) -> Result<Vec<PathBuf>, SnapshotError> {
         let mut paths = Vec::new();
         for entry in fs::read_dir(&self.folder).map_err(io_error("list", &self.folder))? {
             let path = entry.map_err(io_error("list", &self.folder))?.path();

@@ -59,7 +59,8 @@ fn fill(log: &mut DurableLog, range: std::ops::RangeInclusive<u64>, term: u64) {
 }
 
 fn all(log: &DurableLog) -> Vec<LogEntry> {
-    log.entries(log.first_index(), log.last_index() + 1, usize::MAX).expect("the log returns the entries")
+    log.read_entries(log.first_index(), log.last_index() + 1, usize::MAX)
+        .expect("the log returns the entries")
 }
 
 /// The content of all files in the log's folder, by path.

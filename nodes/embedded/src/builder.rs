@@ -48,7 +48,7 @@ impl SchedulerBuilder {
         R: Serialize,
         F: Future<Output = Result<R, BoxError>> + Send + 'static,
     {
-        self.functions.push((name.into(), function::of_async(function)));
+        self.functions.push((name.into(), function::wrap_async(function)));
         self
     }
 
@@ -59,7 +59,7 @@ impl SchedulerBuilder {
         name: impl Into<String>,
         function: impl Fn(A, CallContext) -> Result<R, BoxError> + Send + Sync + 'static,
     ) -> SchedulerBuilder {
-        self.functions.push((name.into(), function::of_blocking(function)));
+        self.functions.push((name.into(), function::wrap_blocking(function)));
         self
     }
 
@@ -120,13 +120,13 @@ impl SchedulerBuilder {
             }
         }
         if self.pools.is_empty() {
-            let processors = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
-            self = self.limit(processors);
+            let cpus = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
+            self = self.limit(cpus);
         }
         let (sender, jobs) = mpsc::unbounded_channel();
         let inbox = DriverInbox(sender);
         let functions = Arc::new(functions);
-        let mut parts = self.parts(&inbox).await?;
+        let mut parts = self.build_parts(&inbox).await?;
         let closers = std::mem::take(&mut parts.closers);
         let mut driver = EmbeddedDriver::new(parts, self.limits(), functions.clone(), inbox.clone())?;
         let mut commands = Vec::new();
@@ -149,11 +149,11 @@ impl SchedulerBuilder {
             }
             status.send_replace(DriverStatus::Ended(ended));
         });
-        Scheduler::started(inbox, functions, watched, runtime).await
+        Scheduler::wait_until_started(inbox, functions, watched, runtime).await
     }
 
     #[allow(unused_variables, reason = "only a directory and a network use the inbox")]
-    async fn parts(&self, inbox: &DriverInbox) -> Result<DriverParts, SchedulerError> {
+    async fn build_parts(&self, inbox: &DriverInbox) -> Result<DriverParts, SchedulerError> {
         let alone = Member { id: 1, founders: vec![1] };
         #[cfg(feature = "peers")]
         if let Some(peers) = &self.peers {

@@ -48,7 +48,7 @@ pub(crate) struct DriverParts {
     /// How long a silent replica keeps its calls; for ever if there is only one.
     pub(crate) lost_after: Millis,
     /// The latest incarnation of this replica that has shut down without a majority.
-    pub(crate) former: Option<Incarnation>,
+    pub(crate) previous: Option<Incarnation>,
     /// They run after the driver's end, the last one first, and end when the folder or the port is free.
     pub(crate) closers: Vec<BoxFuture<()>>,
 }
@@ -63,7 +63,7 @@ impl DriverParts {
             folder: None,
             links: None,
             lost_after: Millis::NEVER,
-            former: None,
+            previous: None,
             closers: Vec::new(),
         }
     }
@@ -83,7 +83,7 @@ pub(crate) struct EmbeddedDriver {
     inbox: DriverInbox,
     folder: Option<std::sync::mpsc::Sender<FolderJob>>,
     links: Option<Box<dyn ReplicaLinks>>,
-    began: Instant,
+    started: Instant,
     now: Millis,
     next_tick: Millis,
     /// The last applied entry that the driver has acted on.
@@ -91,7 +91,7 @@ pub(crate) struct EmbeddedDriver {
     /// The last machine version that was passed on to storage.
     stored_version: u32,
     process: Incarnation,
-    former: Option<Incarnation>,
+    previous: Option<Incarnation>,
     lost_after: Millis,
     lease_until: Millis,
     next_alive: Millis,
@@ -111,7 +111,7 @@ impl EmbeddedDriver {
         functions: Arc<FunctionTable>,
         inbox: DriverInbox,
     ) -> Result<EmbeddedDriver, SchedulerError> {
-        let DriverParts { member, loaded, ledger, restored, folder, links, lost_after, former, closers: _ } =
+        let DriverParts { member, loaded, ledger, restored, folder, links, lost_after, previous, closers: _ } =
             parts;
         let start = Moment { elapsed: Millis(0), wall: wall() };
         let mut core =
@@ -134,13 +134,13 @@ impl EmbeddedDriver {
             inbox,
             folder,
             links,
-            began: Instant::now(),
+            started: Instant::now(),
             now: Millis(0),
             next_tick: Millis(0),
             followed_index: 0,
             stored_version: 0,
             process: Incarnation { replica: member.id, nonce: random() },
-            former,
+            previous,
             lost_after,
             lease_until: Millis(0),
             next_alive: Millis(0),
@@ -169,7 +169,7 @@ impl EmbeddedDriver {
                 return ended.and(self.delete_unremembered_nodes().await);
             }
             if self.is_set_up() || self.links.is_some() {
-                status.send_replace(DriverStatus::Running(self.health()));
+                status.send_replace(DriverStatus::Running(self.check_health()));
             }
             let wake = self.core.next_wakeup().unwrap_or(Millis::NEVER).min(self.next_tick);
             tokio::select! {
@@ -182,7 +182,7 @@ impl EmbeddedDriver {
 
     /// A replica whose lease has ended becomes a new incarnation before it acts on anything. The leader may have given up the old one.
     fn read_clock(&mut self) {
-        self.now = millis(self.began.elapsed());
+        self.now = millis(self.started.elapsed());
         if self.lease_until <= self.now {
             tracing::warn!(
                 "no leader has renewed this replica's lease: its functions are stopped, and start again"
@@ -225,9 +225,9 @@ impl EmbeddedDriver {
         } else if self.next_alive <= self.now {
             self.next_alive = self.now.after(Millis(self.lost_after.0 / 10).min(Millis(500)));
             let process = self.process;
-            let former = self.former;
+            let previous = self.previous;
             let waits = self.requests.waits_of_calls();
-            self.tell_leader(ReplicaMessage::Alive { process, sent: self.now, former, waits });
+            self.send_to_leader(ReplicaMessage::Alive { process, sent: self.now, former: previous, waits });
             self.adopt_parked_work();
         }
     }
@@ -246,7 +246,7 @@ impl EmbeddedDriver {
             self.store(FolderJob::ShutDown(self.process));
             self.ended.get_or_insert(Ok(()));
         } else if (is_due || until == Millis::NEVER) && self.calls.is_reported() {
-            self.tell_leader(ReplicaMessage::Leave(self.process));
+            self.send_to_leader(ReplicaMessage::Leave(self.process));
         }
         self.closing = Some(until.min(self.now.after(FAREWELL)));
     }
@@ -274,7 +274,7 @@ impl EmbeddedDriver {
             || self.links.as_ref().is_some_and(|links| links.reaches(replica))
     }
 
-    fn health(&self) -> Result<(), SchedulerError> {
+    fn check_health(&self) -> Result<(), SchedulerError> {
         self.leader().ok_or_else(|| self.no_majority())?;
         let full = self.core.pressure().map(|reason| Refusal::Unavailable(reason.to_owned()));
         full.map_or(Ok(()), |full| Err(SchedulerError::Refused(full)))
@@ -328,7 +328,7 @@ impl EmbeddedDriver {
                 self.nodes.tasks.clear();
             }
             Effect::Record(event) => self.record(&event),
-            Effect::Reply { token, result } => self.answer(token, result),
+            Effect::Reply { token, result } => self.respond(token, result),
             Effect::Readable { token } => self.inbox.run(move |driver| driver.readable(token)),
             Effect::Provision { node } => self.provision(node),
             Effect::Release { node } => self.release(node),
@@ -362,7 +362,7 @@ impl EmbeddedDriver {
         }
         self.readers.record(&event.what, &self.ledger);
         match event.what {
-            What::RunEnded { run, .. } => self.answer_waiters(run),
+            What::RunEnded { run, .. } => self.notify_waiters(run),
             What::Node { node, change: NodeChange::Cordoned { .. }, .. } => {
                 self.inbox.run(move |driver| driver.keep_in_use(node));
             }

@@ -45,7 +45,7 @@ pub enum SchedulerError {
     #[error("work {id} has {count} results; call `wait_all`")]
     SeveralResults { id: WorkId, count: usize },
     /// The scheduler refuses the request, and has changed nothing.
-    #[error("{}", crate::wording::of_refusal(.0))]
+    #[error("{}", crate::wording::describe_refusal(.0))]
     Refused(Refusal),
     /// Limit or quota have become too low for the work; or the pool has no node, and its source has failed three times in a row.
     #[error("work {id} is still queued, but pool {pool} gets no node: {reason}; wait again, or cancel it")]

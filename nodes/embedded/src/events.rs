@@ -54,7 +54,7 @@ impl WorkEvent {
                 WorkEvent::Started { id: id(slot.run)?, index: slot.element, attempt: *attempt, node: *node }
             }
             What::Requeued { slot, reason, report, .. } => {
-                let reason = wording::of_requeue(reason, report.as_deref());
+                let reason = wording::describe_requeue(reason, report.as_deref());
                 WorkEvent::Requeued { id: id(slot.run)?, index: slot.element, reason }
             }
             What::RunEnded { run, ending } => WorkEvent::Ended { id: id(*run)?, ending: *ending },

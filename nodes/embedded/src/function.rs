@@ -2,7 +2,7 @@
 
 use crate::BoxFuture;
 use crate::error::{BoxError, SchedulerError, error_text, panic_text};
-use crate::wording::of_mismatch;
+use crate::wording::describe_mismatch;
 use crate::work::{WorkBody, WorkId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -84,13 +84,13 @@ pub(crate) enum PreparedCall {
 
 pub(crate) type Prepare = Box<dyn Fn(&[u8]) -> Result<PreparedCall, BoxError> + Send + Sync>;
 
-fn argument<A: DeserializeOwned>(bytes: &[u8]) -> Result<A, BoxError> {
+fn decode_argument<A: DeserializeOwned>(bytes: &[u8]) -> Result<A, BoxError> {
     let wanted = std::any::type_name::<A>();
     rmp_serde::from_slice(bytes)
-        .map_err(|error| format!("it is no `{wanted}`: {}", of_mismatch(&error)).into())
+        .map_err(|error| format!("it is no `{wanted}`: {}", describe_mismatch(&error)).into())
 }
 
-pub(crate) fn of_async<A, R, F>(function: impl Fn(A, CallContext) -> F + Send + Sync + 'static) -> Prepare
+pub(crate) fn wrap_async<A, R, F>(function: impl Fn(A, CallContext) -> F + Send + Sync + 'static) -> Prepare
 where
     A: DeserializeOwned + Send + 'static,
     R: Serialize,
@@ -99,20 +99,20 @@ where
     let function = Arc::new(function);
     Box::new(move |bytes| {
         let function = function.clone();
-        let argument = argument::<A>(bytes)?;
+        let argument = decode_argument::<A>(bytes)?;
         Ok(PreparedCall::Async(Box::new(move |context| {
             Box::pin(async move { CallReturn::of(function(argument, context).await) })
         })))
     })
 }
 
-pub(crate) fn of_blocking<A: DeserializeOwned + Send + 'static, R: Serialize>(
+pub(crate) fn wrap_blocking<A: DeserializeOwned + Send + 'static, R: Serialize>(
     function: impl Fn(A, CallContext) -> Result<R, BoxError> + Send + Sync + 'static,
 ) -> Prepare {
     let function = Arc::new(function);
     Box::new(move |bytes| {
         let function = function.clone();
-        let argument = argument::<A>(bytes)?;
+        let argument = decode_argument::<A>(bytes)?;
         Ok(PreparedCall::Blocking(Box::new(move |context| CallReturn::of(function(argument, context)))))
     })
 }

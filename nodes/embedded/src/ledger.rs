@@ -95,7 +95,7 @@ pub(crate) fn given_back(fence: Fence, cause: GiveBackCause, reason: String) -> 
 }
 
 /// The reason, if the attempt was given back as unreadable.
-pub(crate) fn why_unreadable(report: &Report) -> Option<&String> {
+pub(crate) fn unreadable_reason(report: &Report) -> Option<&String> {
     let End::GivenBack { reason } = &report.end else { return None };
     matches!(stored::read(&report.artifacts), Ok(GiveBackCause::Unreadable)).then_some(reason)
 }
@@ -125,7 +125,7 @@ impl WorkRecord {
     }
 
     /// The result of each element, once all have ended.
-    pub(crate) fn results(&self) -> Option<Vec<ElementResult>> {
+    pub(crate) fn collect_results(&self) -> Option<Vec<ElementResult>> {
         if !self.has_ended {
             return None;
         }
@@ -195,11 +195,11 @@ impl WorkLedger {
                 self.works.insert(*run, work);
             }
             What::Started { slot, fence, .. } => self.assign(*slot, *fence),
-            What::Ended { slot, ending, report, .. } => self.end(*slot, result_of(*ending, report)),
+            What::Ended { slot, ending, report, .. } => self.end(*slot, to_element_result(*ending, report)),
             What::Abandoned { slot, reason } => self.end(*slot, Err(WorkFailure::Lost(reason.clone()))),
             What::Requeued { slot, report, .. } => {
                 self.unassign(*slot);
-                if let Some(reason) = report.as_deref().and_then(why_unreadable) {
+                if let Some(reason) = report.as_deref().and_then(unreadable_reason) {
                     self.parked.insert(slot.run, reason.clone());
                 }
             }
@@ -208,7 +208,7 @@ impl WorkLedger {
                 let open: Vec<Slot> = self.callers.range(range).map(|(slot, _)| *slot).collect();
                 open.into_iter().for_each(|slot| self.unassign(slot));
             }
-            What::Retried { run, element } => self.retried(*run, *element),
+            What::Retried { run, element } => self.record_retry(*run, *element),
             What::PrerequisiteNotMet { run, after } => {
                 let unmet = self.work(*after).map(|work| work.id.clone());
                 self.change(*run, |work| work.unmet = unmet);
@@ -237,7 +237,7 @@ impl WorkLedger {
         Ok(())
     }
 
-    fn retried(&mut self, run: RunId, element: Option<u32>) {
+    fn record_retry(&mut self, run: RunId, element: Option<u32>) {
         let Some(work) = self.works.get_mut(&run) else { return };
         work.has_ended = false;
         work.unmet = None;
@@ -318,13 +318,13 @@ impl WorkLedger {
     }
 }
 
-fn result_of(ending: Ending, report: &Report) -> ElementResult {
-    let said = || report.notes.concat();
+fn to_element_result(ending: Ending, report: &Report) -> ElementResult {
+    let notes = || report.notes.concat();
     Err(match &report.end {
         End::Succeeded => return Ok(report.artifacts.clone().into()),
         _ if ending == Ending::Canceled => WorkFailure::Canceled,
-        End::Exited { code: PANICKED } => WorkFailure::Panicked(said()),
-        End::Exited { .. } | End::Signaled { .. } => WorkFailure::Error(said()),
+        End::Exited { code: PANICKED } => WorkFailure::Panicked(notes()),
+        End::Exited { .. } | End::Signaled { .. } => WorkFailure::Error(notes()),
         End::CannotStart { reason } => WorkFailure::Error(reason.clone()),
         End::TimedOut => WorkFailure::TimedOut,
         End::System { reason } | End::GivenBack { reason } => WorkFailure::Lost(reason.clone()),

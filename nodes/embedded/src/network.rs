@@ -145,7 +145,7 @@ impl ReplicaSet {
         let address =
             resolve(own.clone()).await.map_err(|error| format!("cannot listen on {own}: {error}"))?;
         // Replicas that disagree about their count would disagree about majorities, so they get different CAs.
-        let authority = ClusterCa::of_secret(&format!("embedded-{count}"), &self.secret)?;
+        let authority = ClusterCa::from_secret(&format!("embedded-{count}"), &self.secret)?;
         let identity = authority.issue(PeerRole::Controller, &self.number.to_string(), Duration::MAX)?;
         let accept = vec![PeerRole::Controller];
         let config = Config { accept, protocol_min: PROTOCOL, protocol_max: PROTOCOL, ..Config::default() };
@@ -350,7 +350,7 @@ impl ReplicaMesh {
             driver.step(Input::SnapshotArrived { message, loaded: Box::new(loaded) });
             driver.offered = None;
         });
-        stream.send.message(&()).await?;
+        stream.send.send_message(&()).await?;
         Ok(stream.send.finish()?)
     }
 }

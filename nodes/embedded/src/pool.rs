@@ -50,20 +50,20 @@ pub(crate) trait AnySource: Send + Sync {
 
 impl<S: NodeSource> AnySource for S {
     fn create_any(self: Arc<Self>, node: WantedNode) -> BoxFuture<Result<String, BoxError>> {
-        guarded(async move { self.create(&node).await })
+        catch_panics(async move { self.create(&node).await })
     }
 
     fn delete_any(self: Arc<Self>, node: WantedNode) -> BoxFuture<Result<(), BoxError>> {
-        guarded(async move { self.delete(&node).await })
+        catch_panics(async move { self.delete(&node).await })
     }
 
     fn lost_any(self: Arc<Self>, node: WantedNode) -> BoxFuture<String> {
-        let lost = guarded(async move { Ok(self.lost(&node).await) });
+        let lost = catch_panics(async move { Ok(self.lost(&node).await) });
         Box::pin(async { lost.await.unwrap_or_else(|error| error_text(&error)) })
     }
 }
 
-fn guarded<T>(
+fn catch_panics<T>(
     call: impl Future<Output = Result<T, BoxError>> + Send + 'static,
 ) -> BoxFuture<Result<T, BoxError>> {
     let mut call = Box::pin(call);

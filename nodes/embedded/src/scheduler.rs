@@ -81,7 +81,7 @@ pub(crate) fn quota_key(team: Option<&str>) -> QuotaKey {
 }
 
 /// What work does for which the core knows no reason to wait.
-fn doing(run: &Run) -> &'static str {
+fn describe_activity(run: &Run) -> &'static str {
     match run.elements.ending() {
         Some(Ending::Completed) => "it has completed",
         Some(Ending::Failed) => "it has failed; `wait` returns the error",
@@ -109,7 +109,7 @@ fn decode<R: DeserializeOwned>(
     rmp_serde::from_slice(bytes).map_err(|error| SchedulerError::ResultType {
         id: id.clone(),
         wanted: std::any::type_name::<R>(),
-        reason: wording::of_mismatch(&error),
+        reason: wording::describe_mismatch(&error),
     })
 }
 
@@ -127,7 +127,7 @@ impl Scheduler {
         builder
     }
 
-    pub(crate) async fn started(
+    pub(crate) async fn wait_until_started(
         inbox: DriverInbox,
         functions: Arc<FunctionTable>,
         mut status: watch::Receiver<DriverStatus>,
@@ -150,7 +150,7 @@ impl Scheduler {
 
     /// Waits for the result of the work, whichever process has submitted it. Dropping the future does not cancel the work.
     pub async fn wait<R: DeserializeOwned>(&self, id: &WorkId) -> Result<R, SchedulerError> {
-        match self.results(id).await?.as_slice() {
+        match self.wait_for_results(id).await?.as_slice() {
             [only] => decode(id, None, only),
             all => Err(SchedulerError::SeveralResults { id: id.clone(), count: all.len() }),
         }
@@ -162,7 +162,7 @@ impl Scheduler {
         id: &WorkId,
     ) -> Result<Vec<Result<R, SchedulerError>>, SchedulerError> {
         Ok(self
-            .results(id)
+            .wait_for_results(id)
             .await?
             .iter()
             .zip(0..)
@@ -170,10 +170,10 @@ impl Scheduler {
             .collect())
     }
 
-    async fn results(&self, id: &WorkId) -> Result<Vec<ElementResult>, SchedulerError> {
+    async fn wait_for_results(&self, id: &WorkId) -> Result<Vec<ElementResult>, SchedulerError> {
         let id = id.clone();
         let task = tokio::task::try_id();
-        self.ask(move |driver, responder| driver.wait(id, task, responder)).await
+        self.call_driver(move |driver, responder| driver.wait(id, task, responder)).await
     }
 
     /// Cancels the work, and returns whether it was still open. It has ended when its functions have: `wait` tells when.
@@ -203,7 +203,7 @@ impl Scheduler {
     /// Cancels the work, waits for its end, and removes it with its result. Its key is then free for other work.
     pub async fn forget(&self, id: &WorkId) -> Result<(), SchedulerError> {
         self.cancel(id).await?;
-        self.results(id).await?;
+        self.wait_for_results(id).await?;
         let command = ClientCommand::DeleteRun { workspace: DEFAULT_WORKSPACE.into(), run: id.0.clone() };
         self.change_work(id, command).await.map(drop)
     }
@@ -239,15 +239,17 @@ impl Scheduler {
             });
             let held = driver.ledger.parked.get(&run).cloned().or(paused);
             let never = driver.never_starts(run).map(|reason| format!("it cannot start: {reason}"));
-            let doing = doing(driver.core.state().run(run).ok_or(SchedulerError::UnknownWork(id))?);
+            let doing =
+                describe_activity(driver.core.state().run(run).ok_or(SchedulerError::UnknownWork(id))?);
             Ok((run, Fork::of(&driver.core), held.or(never), doing))
         };
         let (run, fork, known, doing) = self.read(look).await?;
-        let reasons = self.aside(move || forecast::reasons(&mut IndexedFork::around(fork, run), run)).await?;
+        let reasons =
+            self.run_blocking(move || forecast::reasons(&mut IndexedFork::around(fork, run), run)).await?;
         let sentences = match known {
             _ if reasons.is_empty() => vec![doing.to_owned()],
             Some(known) => vec![known],
-            None => reasons.iter().map(wording::of_blocker).collect(),
+            None => reasons.iter().map(wording::describe_blocker).collect(),
         };
         Ok(WorkExplanation { sentences, reasons })
     }
@@ -256,11 +258,11 @@ impl Scheduler {
     pub async fn forecast(&self, id: &WorkId) -> Result<Advice, SchedulerError> {
         let id = id.clone();
         let (run, fork) = self.read(move |driver| Ok((driver.find(&id)?, Fork::of(&driver.core)))).await?;
-        self.aside(move || forecast::explain(fork, run)).await
+        self.run_blocking(move || forecast::explain(fork, run)).await
     }
 
     /// Computes on another thread what would delay the driver.
-    async fn aside<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, SchedulerError> {
@@ -314,7 +316,7 @@ impl Scheduler {
 
     /// Any command of the core, such as `DeletePool` or `EvictNode`. It is carried out once.
     pub async fn command(&self, command: ClientCommand) -> Result<Outcome, SchedulerError> {
-        self.ask(|driver, responder| driver.command(command, responder)).await
+        self.call_driver(|driver, responder| driver.submit_command(command, responder)).await
     }
 
     /// A cheap copy of the core's state, with all pools, nodes, quota and work.
@@ -348,14 +350,14 @@ impl Scheduler {
         self.stopped().await
     }
 
-    async fn ask<T: Send + 'static>(
+    async fn call_driver<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut EmbeddedDriver, Responder<T>) + Send + 'static,
     ) -> Result<T, SchedulerError> {
-        let (responder, answer) = oneshot::channel();
+        let (responder, receiver) = oneshot::channel();
         self.0.inbox.run(|driver| job(driver, responder));
-        match answer.await {
-            Ok(answer) => answer,
+        match receiver.await {
+            Ok(result) => result,
             Err(_) => self.stopped().await.and(Err(SchedulerError::ShutDown)),
         }
     }
@@ -365,7 +367,7 @@ impl Scheduler {
         &self,
         look: impl FnOnce(&EmbeddedDriver) -> Result<T, SchedulerError> + Send + 'static,
     ) -> Result<T, SchedulerError> {
-        self.ask(|driver, responder| {
+        self.call_driver(|driver, responder| {
             driver.read(Box::new(|driver| drop(responder.send(driver.and_then(|driver| look(driver))))));
         })
         .await

@@ -53,7 +53,7 @@ pub(crate) async fn open(
     member: Member,
     inbox: DriverInbox,
 ) -> Result<OpenFolder, SchedulerError> {
-    let (opened, answer) = oneshot::channel();
+    let (opened, receiver) = oneshot::channel();
     let (ended, closed) = oneshot::channel::<()>();
     let writer = move || {
         // It is dropped last, when the folder is free.
@@ -70,7 +70,7 @@ pub(crate) async fn open(
         }
     };
     thread::Builder::new().name("tidegate-folder".into()).spawn(writer).map_err(SchedulerError::storage)?;
-    let mut found = answer
+    let mut found = receiver
         .await
         .map_err(|_| SchedulerError::storage("the thread that reads the directory has ended"))??;
     found.parts.closers.push(Box::pin(async { drop(closed.await) }));
@@ -84,7 +84,8 @@ fn load(path: &Path, member: Member) -> Result<(DataFolder, DurableLog, OpenFold
     let (log, mut parts) = resume(log, &snapshots, member)
         .map_err(|error| SchedulerError::storage(format!("directory {}: {error}", path.display())))?;
     // Without it some calls lose one of their tries, and nothing else.
-    parts.former = fs::read(folder.store().join(SHUT_DOWN)).ok().and_then(|bytes| stored::read(&bytes).ok());
+    parts.previous =
+        fs::read(folder.store().join(SHUT_DOWN)).ok().and_then(|bytes| stored::read(&bytes).ok());
     Ok((folder, log, OpenFolder { parts, identity, snapshots }))
 }
 

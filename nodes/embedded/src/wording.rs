@@ -10,7 +10,7 @@ use tidegate_scheduler::refusal::{BrokenRule, LackingResources, Refusal};
 
 /// Describes a broken rule in this crate's terms. For an invalid name or an exceeded limit, it gives only the subject.
 fn describe_rule(rule: BrokenRule) -> String {
-    let words = match rule {
+    let text = match rule {
         BrokenRule::NoElements => "it has 0 calls; ask for 1 or more",
         BrokenRule::GangAboveConcurrency => {
             "all its calls start at once, so `max_concurrent` must not be below their number; raise it or leave it out"
@@ -33,15 +33,15 @@ fn describe_rule(rule: BrokenRule) -> String {
         BrokenRule::TooManyPrerequisites => "the number of pieces of work that it depends on",
         BrokenRule::NoVcpu | BrokenRule::TooManyGpus => return format!("a node {}", rule.text()),
     };
-    words.to_owned()
+    text.to_owned()
 }
 
 /// The same refusal, with this crate's words for its rule.
-fn reworded(refusal: &Refusal) -> Refusal {
+fn reword(refusal: &Refusal) -> Refusal {
     let mut own = refusal.clone();
     match (&mut own, refusal.rule().map(describe_rule)) {
-        (Refusal::BadRun { reason, .. } | Refusal::BadPool { reason, .. }, Some(words)) => *reason = words,
-        (Refusal::TooMuch { what, .. } | Refusal::BadName { what, .. }, Some(words)) => *what = words.into(),
+        (Refusal::BadRun { reason, .. } | Refusal::BadPool { reason, .. }, Some(text)) => *reason = text,
+        (Refusal::TooMuch { what, .. } | Refusal::BadName { what, .. }, Some(text)) => *what = text.into(),
         _ => {}
     }
     own
@@ -56,8 +56,8 @@ fn owner(key: &str) -> String {
     QuotaKey::team_in(key).map_or("all pools".into(), |team| format!("team {team}"))
 }
 
-pub(crate) fn of_refusal(refusal: &Refusal) -> String {
-    match &reworded(refusal) {
+pub(crate) fn describe_refusal(refusal: &Refusal) -> String {
+    match &reword(refusal) {
         Refusal::UnknownPool(pool) => format!("there is no pool {pool}; add one with `pool` or `apply_pool`"),
         Refusal::NoPool => "there is no pool; add one with `pool` or `apply_pool`".into(),
         Refusal::PoolDeleting(_) => "the pool is being deleted, or is gone".into(),
@@ -89,7 +89,7 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> String {
     }
 }
 
-pub(crate) fn of_blocker(blocker: &Blocker) -> String {
+pub(crate) fn describe_blocker(blocker: &Blocker) -> String {
     let bare = || without_hint(&blocker.to_string(), blocker.hint().map(|hint| hint.text));
     match blocker {
         Blocker::Held { .. } => "it is held; `release` lets it start".into(),
@@ -120,14 +120,14 @@ pub(crate) fn of_blocker(blocker: &Blocker) -> String {
                 runs.join(", ")
             )
         }
-        Blocker::Gang { pool, members, need, room, .. } => {
+        Blocker::Gang { pool, members, need, room: capacity, .. } => {
             format!(
-                "its {members} calls must start together, each on {need}; pool {pool} has room for {room}"
+                "its {members} calls must start together, each on {need}; pool {pool} has room for {capacity}"
             )
         }
-        Blocker::Domain { pool, members, room, .. } => {
+        Blocker::Domain { pool, members, room: capacity, .. } => {
             format!(
-                "its {members} calls must run in one domain; none of pool {pool} has room for more than {room}"
+                "its {members} calls must run in one domain; none of pool {pool} has room for more than {capacity}"
             )
         }
         Blocker::PoolMax { pool, max_instances, .. } => {
@@ -146,7 +146,7 @@ pub(crate) fn of_blocker(blocker: &Blocker) -> String {
 }
 
 /// Why an attempt has ended without a result. `reason` is the core's sentence.
-pub(crate) fn of_requeue(reason: &str, report: Option<&Report>) -> String {
+pub(crate) fn describe_requeue(reason: &str, report: Option<&Report>) -> String {
     match report.map(|report| (&report.end, report.notes.last())) {
         Some((End::System { reason } | End::GivenBack { reason }, _) | (_, Some(reason))) => reason.clone(),
         Some((End::TimedOut, _)) => WorkFailure::TimedOut.to_string(),
@@ -158,7 +158,7 @@ pub(crate) fn of_requeue(reason: &str, report: Option<&Report>) -> String {
 }
 
 /// Why bytes are no value of some type. MessagePack's own text names a marker.
-pub(crate) fn of_mismatch(error: &rmp_serde::decode::Error) -> String {
+pub(crate) fn describe_mismatch(error: &rmp_serde::decode::Error) -> String {
     match error {
         rmp_serde::decode::Error::TypeMismatch(_) => "a value has another type".into(),
         other => other.to_string(),
@@ -187,7 +187,7 @@ mod tests {
             }
         };
         assert!(reason.contains("entitled call"), "{reason}");
-        for (work, words) in [
+        for (work, expected) in [
             (work().key("a/b"), "usable key"),
             (work().vcpu(2), "the work needs 2 vCPU"),
             (work().array(0), "0 calls"),
@@ -196,12 +196,14 @@ mod tests {
             ((0..10_000).fold(work(), |work, _| work.after(&low)), "pieces of work"),
             (work().key("the run needs elements"), "`the run needs elements`"),
         ] {
-            let said = scheduler.submit(work).await.unwrap_err().to_string();
-            assert!(said.contains(words), "{said}");
+            let message = scheduler.submit(work).await.unwrap_err().to_string();
+            assert!(message.contains(expected), "{message}");
         }
-        for (pool, words) in [(pool().vcpu(0), "a node has no vCPU"), (pool().vcpu(2), "size of its nodes")] {
-            let said = scheduler.apply_pool(pool).await.unwrap_err().to_string();
-            assert!(said.contains(words), "{said}");
+        for (pool, expected) in
+            [(pool().vcpu(0), "a node has no vCPU"), (pool().vcpu(2), "size of its nodes")]
+        {
+            let message = scheduler.apply_pool(pool).await.unwrap_err().to_string();
+            assert!(message.contains(expected), "{message}");
         }
         assert_eq!(
             [Some("ads"), None].map(|team| owner(&quota_key(team).to_string())),

@@ -93,14 +93,14 @@ impl App {
     }
 
     /// Sends a change to the leader. With the same `key` a change is made only once, however often it is sent.
-    pub(crate) async fn ask(
+    pub(crate) async fn execute(
         &self,
         caller: &Caller,
         key: IdempotencyKey,
         command: ClientCommand,
     ) -> Result<Outcome, ApiError> {
         let command = command.requested_by(caller.requester());
-        self.controller.ask_leader(Some(key.request()), command).await.map_err(ApiError::from)
+        self.controller.execute_on_leader(Some(key.request()), command).await.map_err(ApiError::from)
     }
 
     /// The outcome of an earlier request with this key. A handler whose commands depend on the state asks for it first,
@@ -118,7 +118,11 @@ impl App {
     /// Refuses an upload or a new tracked run in a workspace that has reached its storage limit. Requests from inside a run
     /// are exempt. Without a workspace, this checks `default` if the user contributes there, and otherwise every workspace to
     /// which the user contributes.
-    pub(crate) async fn check_room(&self, caller: &Caller, workspace: Option<&str>) -> Result<(), ApiError> {
+    pub(crate) async fn check_storage_limit(
+        &self,
+        caller: &Caller,
+        workspace: Option<&str>,
+    ) -> Result<(), ApiError> {
         if caller.attempt().is_some() {
             return Ok(());
         }
@@ -129,7 +133,7 @@ impl App {
             None => roles.workspaces.keys().map(String::as_str).filter(contributes).collect(),
         };
         for workspace in concerned {
-            storage::check_room(self, workspace, None).await?;
+            storage::check_capacity(self, workspace, None).await?;
         }
         Ok(())
     }
@@ -138,12 +142,12 @@ impl App {
     pub(crate) async fn authorise(&self, caller: &Caller, act: Act) -> Result<(), ApiError> {
         let command = ClientCommand::Act(act).requested_by(caller.requester());
         // Without a key: the same act again is another entry of the log.
-        self.controller.ask_leader(None, command).await.map(drop).map_err(ApiError::from)
+        self.controller.execute_on_leader(None, command).await.map(drop).map_err(ApiError::from)
     }
 }
 
 /// Runs blocking work on a thread of the user's share, so that the server threads stay free.
-pub(crate) async fn blocking<T, E>(
+pub(crate) async fn run_blocking<T, E>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, ApiError>
 where

@@ -16,24 +16,24 @@ const TIME_PER_BYTE: Duration = Duration::from_millis(1);
 const LINGER_TIME: Duration = Duration::from_secs(5);
 
 /// The same body, which ends with an error if the client is too slow.
-pub(crate) fn paced(body: Payload) -> Payload {
+pub(crate) fn enforce_pace(body: Payload) -> Payload {
     if matches!(body, Payload::None) {
         return body;
     }
-    let pieces = stream::unfold(Some((body, IDLE_TIMEOUT)), |state| async move {
-        let (mut body, patience) = state?;
+    let chunks = stream::unfold(Some((body, IDLE_TIMEOUT)), |state| async move {
+        let (mut body, time_left) = state?;
         let since = Instant::now();
-        let Ok(piece) = timeout(patience, body.next()).await else {
+        let Ok(chunk) = timeout(time_left, body.next()).await else {
             abandon(body);
             let text = "the client sends less than 1,000 bytes a second";
             return Some((Err(PayloadError::Io(io::Error::new(ErrorKind::TimedOut, text))), None));
         };
-        let piece = piece?;
-        let bytes = piece.as_ref().map_or(0, |piece| u32::try_from(piece.len()).unwrap_or(u32::MAX));
-        let left = patience.saturating_sub(since.elapsed()) + TIME_PER_BYTE * bytes;
-        Some((piece, Some((body, left.min(IDLE_TIMEOUT)))))
+        let chunk = chunk?;
+        let bytes = chunk.as_ref().map_or(0, |chunk| u32::try_from(chunk.len()).unwrap_or(u32::MAX));
+        let left = time_left.saturating_sub(since.elapsed()) + TIME_PER_BYTE * bytes;
+        Some((chunk, Some((body, left.min(IDLE_TIMEOUT)))))
     });
-    Payload::Stream { payload: Box::pin(pieces) }
+    Payload::Stream { payload: Box::pin(chunks) }
 }
 
 /// Leaves the rest of a body unread. If the payload were dropped before the response, the server would read a chunked body
@@ -53,22 +53,23 @@ mod tests {
     use actix_web::web::Bytes;
 
     /// A body of which so many bytes arrive each second, without end.
-    fn dripping(bytes: usize) -> Payload {
-        let pieces = stream::unfold((), move |()| async move {
+    fn slow_body(bytes: usize) -> Payload {
+        let chunks = stream::unfold((), move |()| async move {
             sleep(Duration::from_secs(1)).await;
             Some((Ok(Bytes::from(vec![7; bytes])), ()))
         });
-        Payload::Stream { payload: Box::pin(pieces) }
+        Payload::Stream { payload: Box::pin(chunks) }
     }
 
     #[actix_web::test]
     async fn a_byte_a_second_is_too_slow_and_a_slow_line_is_not() {
         tokio::time::pause();
-        let begun = Instant::now();
-        let last = paced(dripping(1)).skip_while(|piece| std::future::ready(piece.is_ok())).next().await;
+        let started = Instant::now();
+        let last =
+            enforce_pace(slow_body(1)).skip_while(|chunk| std::future::ready(chunk.is_ok())).next().await;
         assert!(matches!(last, Some(Err(PayloadError::Io(error))) if error.kind() == ErrorKind::TimedOut));
-        assert!(begun.elapsed() < IDLE_TIMEOUT + Duration::from_secs(2), "{:?}", begun.elapsed());
-        let steady: Vec<_> = paced(dripping(1000)).take(500).collect().await;
+        assert!(started.elapsed() < IDLE_TIMEOUT + Duration::from_secs(2), "{:?}", started.elapsed());
+        let steady: Vec<_> = enforce_pace(slow_body(1000)).take(500).collect().await;
         assert!(steady.len() == 500 && steady.iter().all(Result::is_ok));
     }
 }

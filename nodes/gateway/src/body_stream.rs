@@ -37,13 +37,13 @@ where
     let too_long = || too_large(format!("{what} has at most {limit} bytes"));
     match declared_length(request.headers()).map(|length| length as u64) {
         Some(length) if length > limit => return Err(too_long()),
-        Some(length) => app.controller.blobs().check_room_for(length)?,
+        Some(length) => app.controller.blobs().check_space_for(length)?,
         None => {}
     }
     let _thread = budgets::TRANSFERS.take(1).await?;
-    let (pieces, arriving) = mpsc::channel(WAITING_CHUNKS);
-    let storing = store(RequestBodyReader { arriving, piece: Bytes::new() });
-    let (stored, fed) = futures_util::join!(storing, feed(body, limit, pieces));
+    let (chunks, arriving) = mpsc::channel(WAITING_CHUNKS);
+    let storing = store(RequestBodyReader { arriving, chunk: Bytes::new() });
+    let (stored, fed) = futures_util::join!(storing, feed(body, limit, chunks));
     match (stored, fed) {
         // To the store such a body only looks damaged.
         (Err(_), Err(TooLong)) => Err(too_long()),
@@ -54,29 +54,29 @@ where
 /// A request body as a blocking reader for another thread.
 pub(crate) struct RequestBodyReader {
     arriving: mpsc::Receiver<io::Result<Bytes>>,
-    piece: Bytes,
+    chunk: Bytes,
 }
 
 impl RequestBodyReader {
     /// Waits for the first bytes, which stay in the reader.
     pub(crate) async fn peek(&mut self) -> Result<&[u8], ApiError> {
-        if let Some(piece) = self.arriving.recv().await {
-            self.piece = piece.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
+        if let Some(chunk) = self.arriving.recv().await {
+            self.chunk = chunk.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
         }
-        Ok(&self.piece)
+        Ok(&self.chunk)
     }
 }
 
 impl Read for RequestBodyReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
+        while self.chunk.is_empty() {
             match self.arriving.blocking_recv() {
-                Some(piece) => self.piece = piece?,
+                Some(chunk) => self.chunk = chunk?,
                 None => return Ok(0),
             }
         }
-        let count = into.len().min(self.piece.len());
-        into[..count].copy_from_slice(&self.piece.split_to(count));
+        let count = into.len().min(self.chunk.len());
+        into[..count].copy_from_slice(&self.chunk.split_to(count));
         Ok(count)
     }
 }
@@ -88,21 +88,21 @@ struct TooLong;
 async fn feed(
     mut body: web::Payload,
     limit: u64,
-    pieces: mpsc::Sender<io::Result<Bytes>>,
+    chunks: mpsc::Sender<io::Result<Bytes>>,
 ) -> Result<(), TooLong> {
     let mut left = limit;
-    while let Some(piece) = body.next().await {
-        let length = piece.as_ref().map_or(0, |piece| piece.len() as u64);
+    while let Some(chunk) = body.next().await {
+        let length = chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
         let Some(rest) = left.checked_sub(length) else {
             let error = io::Error::other(format!("it has more than {limit} bytes"));
-            drop(pieces.send(Err(error)).await);
+            drop(chunks.send(Err(error)).await);
             return Err(TooLong);
         };
         left = rest;
-        let failed = piece.is_err();
-        let piece = piece.map_err(|error| io::Error::other(error.to_string()));
+        let failed = chunk.is_err();
+        let chunk = chunk.map_err(|error| io::Error::other(error.to_string()));
         // The reader may have stopped reading. Its result gives the reason.
-        if pieces.send(piece).await.is_err() || failed {
+        if chunks.send(chunk).await.is_err() || failed {
             break;
         }
     }
@@ -115,16 +115,16 @@ pub(crate) fn body_of<T>(mut receiver: mpsc::Receiver<T>) -> impl Stream<Item = 
 }
 
 /// Streams a blob from `offset` on, and returns the number of remaining bytes. `None` if the blob is not stored.
-pub(crate) async fn blob_body(
+pub(crate) async fn stream_blob(
     app: &App,
     digest: Digest,
     offset: u64,
 ) -> Result<Option<(u64, impl Stream<Item = io::Result<Bytes>> + use<>)>, ApiError> {
-    app.controller.blobs().open_blob(digest).await?.map(|reader| rest_of(reader, offset)).transpose()
+    app.controller.blobs().open_blob(digest).await?.map(|reader| stream_from(reader, offset)).transpose()
 }
 
 /// The same for an open blob. Its digest is verified only if it is read from its first byte.
-pub(crate) fn rest_of(
+pub(crate) fn stream_from(
     mut reader: BlobReader,
     offset: u64,
 ) -> Result<(u64, impl Stream<Item = io::Result<Bytes>> + use<>), ApiError> {
@@ -140,15 +140,15 @@ pub(crate) fn file_body(file: File) -> impl Stream<Item = io::Result<Bytes>> {
 type BoxedReader = Box<dyn Read + Send>;
 
 fn read_ahead(mut reader: BoxedReader) -> impl Stream<Item = io::Result<Bytes>> {
-    let (pieces, arriving) = mpsc::channel(READ_AHEAD);
+    let (chunks, arriving) = mpsc::channel(READ_AHEAD);
     // A task waits for the client, so that a slow one holds no thread. It ends with the content, or when the client disconnects.
     tokio::spawn(async move {
-        while pieces.reserve().await.is_ok() {
-            let sender = pieces.clone();
-            match tokio::task::spawn_blocking(move || send_pieces(reader, &sender)).await {
+        while chunks.reserve().await.is_ok() {
+            let sender = chunks.clone();
+            match tokio::task::spawn_blocking(move || send_chunks(reader, &sender)).await {
                 Ok(Some(rest)) => reader = rest,
                 Ok(None) => return,
-                Err(error) => return drop(pieces.send(Err(io::Error::other(error))).await),
+                Err(error) => return drop(chunks.send(Err(io::Error::other(error))).await),
             }
         }
     });
@@ -156,18 +156,18 @@ fn read_ahead(mut reader: BoxedReader) -> impl Stream<Item = io::Result<Bytes>> 
 }
 
 /// Sends as many pieces as the channel has room for. Returns the reader unless it has ended.
-fn send_pieces(mut reader: BoxedReader, pieces: &mpsc::Sender<io::Result<Bytes>>) -> Option<BoxedReader> {
-    while let Ok(room) = pieces.try_reserve() {
-        let mut piece = vec![0; CHUNK];
-        match reader.read(&mut piece) {
+fn send_chunks(mut reader: BoxedReader, chunks: &mpsc::Sender<io::Result<Bytes>>) -> Option<BoxedReader> {
+    while let Ok(permit) = chunks.try_reserve() {
+        let mut chunk = vec![0; CHUNK];
+        match reader.read(&mut chunk) {
             Ok(0) => return None,
             Ok(count) => {
-                piece.truncate(count);
-                room.send(Ok(piece.into()));
+                chunk.truncate(count);
+                permit.send(Ok(chunk.into()));
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {
-                room.send(Err(error));
+                permit.send(Err(error));
                 return None;
             }
         }

@@ -15,7 +15,7 @@ use tidegate_transport::bulk::{BulkRecv, BulkSend, BulkStream};
 use tidegate_transport::error::BulkError;
 use tidegate_wire::bulk::BlobData;
 use tidegate_wire::enter::{
-    EnterCommand, EnterOrder, FromCommand, INPUT_WINDOW, PIECE_BYTES, Terminal, TerminalSize, ToCommand,
+    CHUNK_BYTES, EnterCommand, EnterOrder, FromCommand, INPUT_WINDOW, Terminal, TerminalSize, ToCommand,
 };
 use tokio::time::{sleep, timeout};
 
@@ -57,7 +57,7 @@ pub(crate) async fn serve(
                 refused = pass_input(&mut client, &mut send, &to_client) => refused,
                 // The client is gone.
                 () = pinging => None,
-                lost = right_lost(&app, &entry) => Some(lost.0.detail),
+                lost = wait_for_revocation(&app, &entry) => Some(lost.0.detail),
             }
         }
     };
@@ -70,7 +70,7 @@ pub(crate) async fn serve(
 }
 
 /// Waits until the user could not enter the run any more, and returns why.
-async fn right_lost(app: &App, entry: &AttemptEntry) -> ApiError {
+async fn wait_for_revocation(app: &App, entry: &AttemptEntry) -> ApiError {
     loop {
         sleep(RECHECK_INTERVAL).await;
         let user = entry.caller.user().to_owned();
@@ -132,9 +132,9 @@ async fn start(app: &App, entry: &AttemptEntry, client: &mut SocketReader) -> Re
 
 /// The program as the audit log names it. Internal helpers appear as the command that the user typed, such as `cp`.
 fn program(start: &ExecStart) -> &str {
-    let mut words = start.command.iter().map(String::as_str);
-    match (start.tidegate, words.next()) {
-        (true, Some("inside")) => match words.next() {
+    let mut args = start.command.iter().map(String::as_str);
+    match (start.tidegate, args.next()) {
+        (true, Some("inside")) => match args.next() {
             Some("pack" | "unpack") => "cp",
             other => other.unwrap_or("inside"),
         },
@@ -168,9 +168,9 @@ async fn pass_input(
         let sent = match message {
             ClientMessage::Binary(bytes) => send_input(to_node, &bytes).await,
             ClientMessage::Text(text) => match serde_json::from_slice(&text) {
-                Ok(ExecRequest::Resize(new)) => to_node.message(&ToCommand::Resize(size(new))).await,
-                Ok(ExecRequest::Signal(name)) => to_node.message(&ToCommand::Signal(name)).await,
-                Ok(ExecRequest::EndOfInput {}) => to_node.message(&ToCommand::EndOfInput).await,
+                Ok(ExecRequest::Resize(new)) => to_node.send_message(&ToCommand::Resize(size(new))).await,
+                Ok(ExecRequest::Signal(name)) => to_node.send_message(&ToCommand::Signal(name)).await,
+                Ok(ExecRequest::EndOfInput {}) => to_node.send_message(&ToCommand::EndOfInput).await,
                 Ok(ExecRequest::Start(_)) => return Some("`start` can be sent only once".to_owned()),
                 Err(error) => return Some(format!("a message cannot be read: {error}")),
             },
@@ -189,8 +189,8 @@ async fn pass_input(
 }
 
 async fn send_input(to_node: &mut BulkSend, bytes: &[u8]) -> Result<(), BulkError> {
-    for piece in bytes.chunks(PIECE_BYTES) {
-        to_node.message(&ToCommand::Input(BlobData(piece.to_vec()))).await?;
+    for chunk in bytes.chunks(CHUNK_BYTES) {
+        to_node.send_message(&ToCommand::Input(BlobData(chunk.to_vec()))).await?;
     }
     Ok(())
 }

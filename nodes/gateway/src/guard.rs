@@ -13,7 +13,7 @@ pub(crate) mod run_token;
 mod session;
 mod token;
 
-pub(crate) use credential::{CallerCredential, owner_of_attempt};
+pub(crate) use credential::{CallerCredential, find_attempt_owner};
 pub(crate) use permit::{Permit, RECHECK_INTERVAL};
 pub(crate) use rights::{RouteNeed, check as check_right, other_workspace, own_workspace};
 pub(crate) use session::{SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
@@ -77,27 +77,31 @@ impl Guard {
         users: &Users,
     ) -> Result<TokenHolder, ApiError> {
         let holder = match self.sessions.of(authorization)? {
-            None => self.token.holder(token::presented(authorization)?, users)?,
-            Some(session) => self.holder_of(&session, users)?,
+            None => self.token.find_holder(token::parse_authorization(authorization)?, users)?,
+            Some(session) => self.find_holder(&session, users)?,
         };
         if holder.principal != SERVER_USER {
-            self.access_log.used(principal::user_of(&holder.principal), holder.digest, holder.last_used);
+            self.access_log.record_use(
+                principal::user_of(&holder.principal),
+                holder.digest,
+                holder.last_used,
+            );
         }
         Ok(holder)
     }
 
     /// The holder of the token that a grant comes from, while that token is valid.
-    pub(crate) fn holder_of(&self, grant: &SessionGrant, users: &Users) -> Result<TokenHolder, ApiError> {
-        let holder = self.token.holder(grant.token, users).ok();
+    pub(crate) fn find_holder(&self, grant: &SessionGrant, users: &Users) -> Result<TokenHolder, ApiError> {
+        let holder = self.token.find_holder(grant.token, users).ok();
         holder.filter(|holder| holder.principal == grant.user).ok_or_else(session::ended)
     }
 
     /// The digest of the token behind a request that was admitted, perhaps by another controller.
-    pub(crate) fn token_of(&self, headers: &HeaderMap) -> Result<Digest, ApiError> {
+    pub(crate) fn extract_token(&self, headers: &HeaderMap) -> Result<Digest, ApiError> {
         let authorization = single_value(headers, header::AUTHORIZATION)?;
         self.sessions
             .of(authorization)?
-            .map_or_else(|| token::presented(authorization), |session| Ok(session.token))
+            .map_or_else(|| token::parse_authorization(authorization), |session| Ok(session.token))
     }
 
     /// An expired grant that is bound to the token of this request. [`SessionGrant::lasting`] gives it a lifetime.
@@ -109,7 +113,7 @@ impl Guard {
     ) -> Result<SessionGrant, ApiError> {
         // The controller that has forwarded a request may have another server token.
         let token =
-            if caller.user() == SERVER_USER { self.token.id().into() } else { self.token_of(headers)? };
+            if caller.user() == SERVER_USER { self.token.id().into() } else { self.extract_token(headers)? };
         Ok(SessionGrant { user: caller.user().to_owned(), token, expires: WallMicros(0), read_only })
     }
 

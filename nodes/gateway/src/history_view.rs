@@ -1,10 +1,10 @@
 //! Reads runs and attempts from run history, on threads that may block.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::problem::{ApiError, internal};
 use tidegate_api::format_wall;
 pub(crate) use tidegate_reconcile::runs::history::{
-    HistoryAttempt, attempts, exit_code, run, silent_attempt,
+    HistoryAttempt, exit_code, load_attempts, run, silent_attempt,
 };
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::forecast::money;
@@ -19,7 +19,7 @@ const MAX_EVENTS: u32 = 1000;
 const FIRST_FAILURE: &str = " failed first, ";
 /// A note that matters for a whole run contains one of these (see the agent's notes): its results are incomplete, its data asset
 /// has changed, or it says what failed first.
-const RUN_NOTE_WORDS: [&str; 4] = ["kept", "incomplete", "changed since this version", FIRST_FAILURE];
+const RUN_NOTE_KEYWORDS: [&str; 4] = ["kept", "incomplete", "changed since this version", FIRST_FAILURE];
 /// For an array run, missing results are reported for this many elements at most.
 const MAX_ELEMENTS: u32 = 10;
 
@@ -29,17 +29,18 @@ pub(crate) async fn query<T: Send + 'static>(
     read: impl FnOnce(&RunHistory) -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let history = app.controller.complete_history().await?;
-    blocking(move || read(&history)).await
+    run_blocking(move || read(&history)).await
 }
 
 /// The indices by which people know the elements of a run.
-pub(crate) fn indices_of(history: &RunHistory, run: RunId) -> Result<ArrayIndices, ApiError> {
-    let job = history.body(run)?.map(|body| serde_json::from_slice(&body)).transpose().map_err(internal)?;
+pub(crate) fn load_indices(history: &RunHistory, run: RunId) -> Result<ArrayIndices, ApiError> {
+    let job =
+        history.load_body(run)?.map(|body| serde_json::from_slice(&body)).transpose().map_err(internal)?;
     Ok(ArrayIndices::of_job(&job.unwrap_or_default()))
 }
 
-fn index_of(history: &RunHistory, slot: Slot) -> Result<u32, ApiError> {
-    Ok(indices_of(history, slot.run)?.index(slot.element))
+fn load_index(history: &RunHistory, slot: Slot) -> Result<u32, ApiError> {
+    Ok(load_indices(history, slot.run)?.index(slot.element))
 }
 
 /// Notes on what happened to a run while it was queued, oldest first.
@@ -47,7 +48,7 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
     query(app, move |history| {
         let mut lines = Vec::new();
         let mut idle_nodes = IdleGangNodes::default();
-        for event in history.events(EventFilter::Run(run), None, MAX_EVENTS)?.items {
+        for event in history.list_events(EventFilter::Run(run), None, MAX_EVENTS)?.items {
             let at = format_wall(event.wall);
             match event.what {
                 What::Promoted { band, .. } => {
@@ -69,7 +70,7 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
                     let subject = if slot.element == 0 && !is_array {
                         "the run".to_owned()
                     } else {
-                        format!("element {}", index_of(history, slot)?)
+                        format!("element {}", load_index(history, slot)?)
                     };
                     lines.push(format!("{subject} was stopped for run {name} and queued again ({at})"));
                 }
@@ -115,7 +116,7 @@ impl IdleGangNodes {
 
 /// Notes on logs and outputs that could not be kept, and on the first failure of a distributed run. For an array run, those
 /// of the first elements that have such notes.
-pub(crate) async fn missing_result_notes(
+pub(crate) async fn load_missing_result_notes(
     app: &App,
     run: RunId,
     count: u32,
@@ -123,18 +124,20 @@ pub(crate) async fn missing_result_notes(
 ) -> Result<Vec<String>, ApiError> {
     query(app, move |history| {
         let mut lines = Vec::new();
-        for attempt in history.accepted_attempts_with_words(run, &RUN_NOTE_WORDS, MAX_ELEMENTS)? {
+        for attempt in history.search_accepted_attempts(run, &RUN_NOTE_KEYWORDS, MAX_ELEMENTS)? {
             if Some(attempt.slot.element) == except_element {
                 continue;
             }
             let notes = attempt.report.map(|report| report.notes).unwrap_or_default();
-            for note in notes.into_iter().filter(|note| RUN_NOTE_WORDS.iter().any(|word| note.contains(word)))
+            for note in notes
+                .into_iter()
+                .filter(|note| RUN_NOTE_KEYWORDS.iter().any(|keyword| note.contains(keyword)))
             {
                 let of_all = count == 1 || note.contains(FIRST_FAILURE);
                 let line = if of_all {
                     note
                 } else {
-                    format!("element {}: {note}", index_of(history, attempt.slot)?)
+                    format!("element {}: {note}", load_index(history, attempt.slot)?)
                 };
                 if !lines.contains(&line) {
                     lines.push(line);

@@ -74,7 +74,7 @@ impl IdempotencyKey {
 
     /// The same key, made different for each user; `user` is empty for requests without one. Controllers of earlier releases
     /// do not do so, and a request that is repeated at one of them must have the same key.
-    fn of_user(self, user: &str, state: &State) -> IdempotencyKey {
+    fn scope_to_user(self, user: &str, state: &State) -> IdempotencyKey {
         if state.version() < version::KEYS_OF_USERS {
             return self;
         }
@@ -153,7 +153,10 @@ impl FromRequest for IdempotencyKey {
             match user.unwrap_or_default() {
                 // The keys of `admin` are not mixed with the user's name, so they stay the same across an upgrade.
                 user if user == SERVER_USER => Ok(key),
-                user => controller.read(move |core| key.of_user(&user, core.state())).await.map_err(stopping),
+                user => controller
+                    .read(move |core| key.scope_to_user(&user, core.state()))
+                    .await
+                    .map_err(stopping),
             }
         })
     }
@@ -180,9 +183,9 @@ mod tests {
             ensure(&Method::DELETE, headers).unwrap();
         }
         assert!(read(&one).unwrap().is_some() && read(&one).unwrap() != read(&two).unwrap());
-        let mut asked = headers(&[]);
-        ensure(&Method::GET, &mut asked).unwrap();
-        assert_eq!(read(&asked).unwrap(), None);
+        let mut request_headers = headers(&[]);
+        ensure(&Method::GET, &mut request_headers).unwrap();
+        assert_eq!(read(&request_headers).unwrap(), None);
     }
 
     #[test]

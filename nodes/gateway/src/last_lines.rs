@@ -71,8 +71,8 @@ mod tests {
     fn last(log: &[u8], lines: usize, end: usize) -> &[u8] {
         let mut search = LastLines::new(lines, end as u64);
         loop {
-            for piece in log[search.from() as usize..].chunks(1000) {
-                if !search.add(piece) {
+            for chunk in log[search.from() as usize..].chunks(1000) {
+                if !search.add(chunk) {
                     break;
                 }
             }

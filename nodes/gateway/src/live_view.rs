@@ -2,12 +2,12 @@
 
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
+use crate::over_reservation;
 use crate::problem::ApiError;
-use crate::unused;
 use crate::vocabulary::{self, gpus};
 use tidegate_api::{AfterView, BlockageSubject, ElementCounts, NeedView, RunState, RunStatus};
 pub(crate) use tidegate_reconcile::runs::history::accepted;
-pub(crate) use tidegate_reconcile::runs::live::{LiveRun, element, run, running_since};
+pub(crate) use tidegate_reconcile::runs::live::{LiveRun, check_element, run, running_since};
 use tidegate_reconcile::runs::outputs::clash_notes;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::DependsOn;
@@ -33,15 +33,15 @@ pub(crate) fn children(core: &Core, run: RunId) -> Option<ElementCounts> {
 }
 
 /// The dependencies of a run that the core still knows. Lists omit them, because there can be many.
-pub(crate) async fn dependencies(app: &App, run: RunId) -> Result<Vec<AfterView>, ApiError> {
+pub(crate) async fn load_dependencies(app: &App, run: RunId) -> Result<Vec<AfterView>, ApiError> {
     app.read(move |core| {
         let view = |(id, on): &(RunId, DependsOn)| {
             let (name, ending) = core.state().prerequisite(*id)?;
             let ended = ending.map(vocabulary::ending_state);
             Some(AfterView { run: name.to_owned(), on: vocabulary::depends_on(*on), ended })
         };
-        let terms = core.state().run(run).and_then(|run| run.terms.as_ref());
-        terms.iter().flat_map(|terms| &terms.after).filter_map(view).collect()
+        let settings = core.state().run(run).and_then(|run| run.terms.as_ref());
+        settings.iter().flat_map(|settings| &settings.after).filter_map(view).collect()
     })
     .await
 }
@@ -62,7 +62,7 @@ pub(crate) enum ElementPosition {
     Over,
 }
 
-pub(crate) async fn position(app: &App, slot: Slot) -> Result<ElementPosition, ApiError> {
+pub(crate) async fn load_position(app: &App, slot: Slot) -> Result<ElementPosition, ApiError> {
     app.read(move |core| match core.state().element(slot) {
         Some(ElementState::Waiting(_)) => ElementPosition::Waiting,
         Some(ElementState::Placed(fence)) => match core.state().attempt(fence) {
@@ -88,7 +88,7 @@ pub(crate) struct Interruptions {
     pub(crate) saved: Option<Millis>,
 }
 
-pub(crate) async fn interruptions(app: &App, slot: Slot) -> Result<Interruptions, ApiError> {
+pub(crate) async fn load_interruptions(app: &App, slot: Slot) -> Result<Interruptions, ApiError> {
     app.read(move |core| {
         let (tries, saved) = match core.state().element(slot) {
             Some(ElementState::Waiting(tries)) => (tries, None),
@@ -107,7 +107,7 @@ pub(crate) async fn interruptions(app: &App, slot: Slot) -> Result<Interruptions
 }
 
 /// Status of a run; includes its result once the run has ended.
-pub(crate) async fn status(
+pub(crate) async fn load_status(
     app: &App,
     workspace: String,
     name: String,
@@ -124,9 +124,9 @@ pub(crate) async fn status(
         notes: Vec::new(),
     };
     if run.state.is_over() {
-        status.notes = history_view::missing_result_notes(app, run.id, run.count, None).await?;
+        status.notes = history_view::load_missing_result_notes(app, run.id, run.count, None).await?;
         status.notes.extend(clash_notes(app, &run).await?);
-        status.notes.extend(unused::notes(app, &run).await?);
+        status.notes.extend(over_reservation::build_notes(app, &run).await?);
     } else {
         status.notes.extend(storage_note(app, run.state));
         if run.elements.queued + run.elements.running == 0 && !status.is_pipeline {
@@ -134,7 +134,7 @@ pub(crate) async fn status(
         }
     }
     if run.state.is_over() && run.count == 1 {
-        let attempts = history_view::attempts(app, Slot { run: run.id, element: 0 }).await?;
+        let attempts = history_view::load_attempts(app, Slot { run: run.id, element: 0 }).await?;
         // A pipeline that was retried and then cancelled has only its earlier result.
         let is_outdated = |last: &&HistoryAttempt| status.is_pipeline && last.state() != run.state;
         if let Some(last) = attempts.last().filter(|last| !is_outdated(last)) {

@@ -2,7 +2,7 @@
 //! afterwards, and on to the next attempt.
 
 use crate::app::App;
-use crate::body_stream::blob_body;
+use crate::body_stream::stream_blob;
 use crate::history_view::{self, HistoryAttempt};
 use crate::last_lines::LastLines;
 use crate::live_view::{self, ElementPosition};
@@ -13,7 +13,7 @@ use actix_web::web::{self, Bytes};
 use futures_util::{Stream, StreamExt};
 use std::io;
 use std::time::Duration;
-use tidegate_controller::{LogPiece, LogUnavailable};
+use tidegate_controller::{LogChunk, LogUnavailable};
 use tidegate_scheduler::ids::{Fence, NodeId, Slot};
 use tidegate_wire::artifacts::StoredLog;
 use tidegate_wire::bulk::LogStream;
@@ -125,7 +125,7 @@ impl RunLogTail {
                 Ok(()) | Err(TailStop::ClientLeft) => return,
                 Err(TailStop::Failed(problem)) => LogOutput::Failed(problem),
             },
-            () = controller.leadership_moved() => LogOutput::Moved,
+            () = controller.wait_for_leader_change() => LogOutput::Moved,
         };
         // The client may have disconnected.
         drop(to.send(last).await);
@@ -141,7 +141,7 @@ impl RunLogTail {
 
     /// Continues from the element's current position. Returns `false` at the end of the log.
     async fn step(&mut self) -> Result<bool, TailStop> {
-        match live_view::position(&self.app, self.slot).await? {
+        match live_view::load_position(&self.app, self.slot).await? {
             ElementPosition::Placed { fence, node, .. } => {
                 self.send_ended(Some(fence)).await?;
                 self.send_live(node, fence).await
@@ -171,7 +171,7 @@ impl RunLogTail {
         if reading.is_some() && reading == current || reading.is_none() && !self.all_attempts {
             return Ok(());
         }
-        let attempts = history_view::attempts(&self.app, self.slot).await?;
+        let attempts = history_view::load_attempts(&self.app, self.slot).await?;
         let first = reading.map_or(Some(0), |fence| attempts.iter().position(|past| past.fence == fence));
         let ended = attempts.iter().skip(first.unwrap_or(attempts.len()));
         for attempt in ended.take_while(|past| Some(past.fence) != current) {
@@ -195,12 +195,12 @@ impl RunLogTail {
         let ended = match opened {
             Err(error) => Err(error),
             Ok(mut tail) => loop {
-                let piece = tokio::select! {
-                    piece = tail.next() => piece,
+                let chunk = tokio::select! {
+                    chunk = tail.next() => chunk,
                     () = self.to.closed() => return Err(TailStop::ClientLeft),
                 };
-                match piece {
-                    Some(Ok(LogPiece::Data(mut bytes))) => {
+                match chunk {
+                    Some(Ok(LogChunk::Data(mut bytes))) => {
                         let rest = self.before.map_or(u64::MAX, |before| before.saturating_sub(offset));
                         bytes.truncate(usize::try_from(rest).unwrap_or(usize::MAX));
                         if bytes.is_empty() {
@@ -212,7 +212,7 @@ impl RunLogTail {
                         self.tries = 0;
                         self.send_bytes(at, bytes.into()).await?;
                     }
-                    Some(Ok(LogPiece::End { complete, .. })) => break Ok(complete),
+                    Some(Ok(LogChunk::End { complete, .. })) => break Ok(complete),
                     Some(Err(error)) => break Err(error),
                     None => break Ok(false),
                 }
@@ -251,7 +251,7 @@ impl RunLogTail {
 
     async fn wait(&mut self) -> Result<bool, TailStop> {
         tokio::select! {
-            running = self.watcher.changed() => Ok(running),
+            running = self.watcher.wait_for_change() => Ok(running),
             () = self.to.closed() => Err(TailStop::ClientLeft),
         }
     }
@@ -261,7 +261,7 @@ impl RunLogTail {
         if self.sent.is_some() || self.all_attempts {
             return self.send_ended(None).await;
         }
-        let attempts = history_view::attempts(&self.app, self.slot).await?;
+        let attempts = history_view::load_attempts(&self.app, self.slot).await?;
         match attempts.iter().rev().find(|attempt| attempt.artifacts.is_some()) {
             Some(last) => self.send_stored(last).await,
             None => Ok(()),
@@ -281,26 +281,26 @@ impl RunLogTail {
         if from >= end {
             return Ok(());
         }
-        let mut body = std::pin::pin!(self.stored_log(&log, from).await?);
+        let mut body = std::pin::pin!(self.stream_stored_log(&log, from).await?);
         while from < end
-            && let Some(piece) = body.next().await
+            && let Some(chunk) = body.next().await
         {
-            let mut piece = piece.map_err(crate::problem::internal)?;
-            piece.truncate(usize::try_from(end - from).unwrap_or(usize::MAX));
+            let mut chunk = chunk.map_err(crate::problem::internal)?;
+            chunk.truncate(usize::try_from(end - from).unwrap_or(usize::MAX));
             let at = (attempt.fence, live_offset(&log, from));
-            from += piece.len() as u64;
-            self.send_bytes(at, piece).await?;
+            from += chunk.len() as u64;
+            self.send_bytes(at, chunk).await?;
         }
         self.sent = Some((attempt.fence, log.written));
         Ok(())
     }
 
-    async fn stored_log(
+    async fn stream_stored_log(
         &self,
         log: &StoredLog,
         from: u64,
     ) -> Result<impl Stream<Item = io::Result<Bytes>> + use<>, ApiError> {
-        let found = blob_body(&self.app, log.digest, from).await?;
+        let found = stream_blob(&self.app, log.digest, from).await?;
         let missing = || format!("blob {} with a run's log is not stored", log.digest);
         found.map(|(_, body)| body).ok_or_else(|| crate::problem::internal(missing()))
     }
@@ -314,9 +314,9 @@ impl RunLogTail {
     async fn find_stored_lines(&self, log: &StoredLog, lines: usize) -> Result<u64, TailStop> {
         let mut search = LastLines::new(lines, self.stored_end(log));
         loop {
-            let mut body = std::pin::pin!(self.stored_log(log, search.from()).await?);
-            while let Some(piece) = body.next().await {
-                if !search.add(&piece.map_err(crate::problem::internal)?) {
+            let mut body = std::pin::pin!(self.stream_stored_log(log, search.from()).await?);
+            while let Some(chunk) = body.next().await {
+                if !search.add(&chunk.map_err(crate::problem::internal)?) {
                     break;
                 }
             }
@@ -332,21 +332,21 @@ impl RunLogTail {
         // Beyond the end there is nothing to read, and the answer has the log's length.
         let mut log = controller.read_log(node, fence, self.stream, u64::MAX, false).await?;
         let mut length = match log.next().await.transpose()? {
-            Some(LogPiece::End { len, .. }) => len,
+            Some(LogChunk::End { len, .. }) => len,
             _ => u64::MAX,
         };
         if length == u64::MAX {
             // An agent of an earlier release does not know it.
             length = 0;
             let mut log = controller.read_log(node, fence, self.stream, 0, false).await?;
-            while let Some(LogPiece::Data(bytes)) = log.next().await.transpose()? {
+            while let Some(LogChunk::Data(bytes)) = log.next().await.transpose()? {
                 length += bytes.len() as u64;
             }
         }
         let mut search = LastLines::new(lines, self.before.map_or(length, |before| before.min(length)));
         loop {
             let mut log = controller.read_log(node, fence, self.stream, search.from(), false).await?;
-            while let Some(LogPiece::Data(bytes)) = log.next().await.transpose()? {
+            while let Some(LogChunk::Data(bytes)) = log.next().await.transpose()? {
                 if !search.add(&bytes) {
                     break;
                 }

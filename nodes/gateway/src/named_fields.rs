@@ -110,8 +110,8 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NamedFields<V> {
     }
 
     /// The enums of request bodies are plain words, so they have nothing inside to wrap.
-    fn visit_enum<A: EnumAccess<'de>>(self, word: A) -> Result<V::Value, A::Error> {
-        self.0.visit_enum(word)
+    fn visit_enum<A: EnumAccess<'de>>(self, data: A) -> Result<V::Value, A::Error> {
+        self.0.visit_enum(data)
     }
 }
 

@@ -57,8 +57,8 @@ pub(crate) fn rewrite(
 pub(crate) struct ApiError(pub(crate) Box<Problem>);
 
 impl ApiError {
-    pub(crate) fn new(status: u16, word: &str, title: &str, detail: impl Into<String>) -> ApiError {
-        ApiError(Problem::new(status, word, title, hide_passwords(&detail.into())).into())
+    pub(crate) fn new(status: u16, code: &str, title: &str, detail: impl Into<String>) -> ApiError {
+        ApiError(Problem::new(status, code, title, hide_passwords(&detail.into())).into())
     }
 
     /// Adds the dotted path of the wrong key in the request's body.
@@ -69,7 +69,7 @@ impl ApiError {
 
     /// Adds advice. Clients that know no `hint` find it at the end of `detail`.
     #[must_use]
-    pub(crate) fn hinted(mut self, hint: Hint) -> ApiError {
+    pub(crate) fn with_hint(mut self, hint: Hint) -> ApiError {
         self.0.detail = format!("{}; {}", self.detail, hide_passwords(&hint.text));
         self.with_hint_fields(Some(hint))
     }
@@ -154,15 +154,17 @@ pub(crate) fn bad_json(error: JsonPayloadError, request: &HttpRequest) -> ApiErr
 
 /// 503: no controller can answer now. Nothing was changed.
 pub(crate) fn no_leader(detail: impl fmt::Display) -> ApiError {
-    ApiError::new(503, "no-leader", "No controller can answer now", detail.to_string()).hinted(Hint::plain(
-        "a majority of the controllers may be down; `tidegate status` names those that are missing",
-    ))
+    ApiError::new(503, "no-leader", "No controller can answer now", detail.to_string()).with_hint(
+        Hint::plain(
+            "a majority of the controllers may be down; `tidegate status` names those that are missing",
+        ),
+    )
 }
 
 /// 503: too many requests are in progress. Nothing was changed.
 pub(crate) fn crowded(detail: impl fmt::Display) -> ApiError {
     ApiError::new(503, "crowded", "Too many requests are under way", detail.to_string())
-        .hinted(Hint::plain("use another controller, or try again when some of them have ended"))
+        .with_hint(Hint::plain("use another controller, or try again when some of them have ended"))
 }
 
 /// 503: the controller is starting. Nothing was changed.
@@ -173,7 +175,7 @@ pub(crate) fn starting() -> ApiError {
         "The controller is starting",
         "this controller is still loading its stored state",
     )
-    .hinted(Hint::plain("try again later, or use another controller"))
+    .with_hint(Hint::plain("try again later, or use another controller"))
 }
 
 /// 503: the controller is stopping. Nothing was changed.
@@ -218,13 +220,13 @@ pub(crate) fn is_elsewhere(problem: &Problem) -> bool {
 pub(crate) fn internal(detail: impl fmt::Display) -> ApiError {
     tracing::error!(%detail, "a request failed");
     ApiError::new(500, "internal", "The server failed", detail.to_string())
-        .hinted(Hint::plain("see the server's log for details"))
+        .with_hint(Hint::plain("see the server's log for details"))
 }
 
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> ApiError {
         use Refusal::*;
-        let (status, word, title) = match &refusal {
+        let (status, code, title) = match &refusal {
             NotLeader => (503, NOT_LEADER, "This controller does not lead"),
             Uncertain => (503, UNCERTAIN, NOT_KNOWN),
             KeyReused => (422, "key-reused", "The idempotency key was used for another request"),
@@ -279,18 +281,18 @@ impl From<Refusal> for ApiError {
             OtherTeam { .. } => (403, "other-team", "The user is not in the team"),
             TokenInUse => (409, "token-in-use", "The token is taken"),
             BadUnixUser(_) => (400, "bad-name", "The name is not usable"),
-            NotTheOwner { what, .. } => (403, ownership_word(what), "It belongs to another user"),
+            NotTheOwner { what, .. } => (403, ownership_code(what), "It belongs to another user"),
             LastOwner(_) => (409, "last-owner", "The cluster needs an owner"),
             AuthorityRenewing => (409, "authority-renewing", "The authority is being renewed"),
             AuthorityNotStored(_) => (409, "authority-not-stored", "A controller lacks the new authority"),
             OtherSecretsKey => (409, "secrets-busy", "Another request stores the first secret"),
         };
-        ApiError::new(status, word, title, refusal.to_string()).with_hint_fields(refusal.hint())
+        ApiError::new(status, code, title, refusal.to_string()).with_hint_fields(refusal.hint())
     }
 }
 
 /// Clients of release 0.2.0 expect `not-allowed` where that release found the owner in a definition.
-fn ownership_word(what: &OwnedThing) -> &'static str {
+fn ownership_code(what: &OwnedThing) -> &'static str {
     let OwnedThing::Asset { kind, .. } = what else { return "not-yours" };
     let owned = if let Ownership::PartOf(whole) = kind.ownership { whole } else { kind };
     match owned.properties().owner_in_version_3 {
@@ -423,7 +425,7 @@ impl From<ShareRefusal> for ApiError {
 impl From<AdmissionError> for ApiError {
     fn from(AdmissionError { cause, key }: AdmissionError) -> ApiError {
         let detail = cause.to_string();
-        let wrong = |word, title| ApiError::new(422, word, title, &detail);
+        let wrong = |code, title| ApiError::new(422, code, title, &detail);
         let problem = match *cause {
             AdmissionFault::Refused(refusal) => refusal.into(),
             AdmissionFault::Spec { prefix, errors } => bad_spec(prefix, &errors),
@@ -512,13 +514,13 @@ pub(crate) fn bad_spec(prefix: &str, errors: &[SpecError]) -> ApiError {
     let findings: Vec<Finding> =
         errors.iter().map(|error| Finding { key: key(error), detail: error.to_string() }).collect();
     let unsupported = errors.iter().all(SpecError::is_unsupported);
-    let (word, title) = if unsupported {
+    let (code, title) = if unsupported {
         ("unsupported", "The specification asks for what is not supported yet")
     } else {
         ("bad-specification", "The specification is wrong")
     };
     let detail = findings.first().map(|finding| finding.detail.clone()).unwrap_or_default();
-    let mut problem = Problem::new(422, word, title, detail);
+    let mut problem = Problem::new(422, code, title, detail);
     problem.key = findings.first().and_then(|finding| finding.key.clone());
     problem.findings = findings;
     ApiError(problem.into())
@@ -549,7 +551,7 @@ mod tests {
         let job = serde_json::json!({"command": "x", "environment": "azureml:e", "services": {"s": {"type": "jupyter_lab", "properties": {"a": "b"}}},
             "compute": "local"});
         let job = tidegate_spec::CommandJob::from_json(&job).unwrap();
-        let problem = bad_spec("job.", &tidegate_spec::unsupported(&job));
+        let problem = bad_spec("job.", &tidegate_spec::find_unsupported(&job));
         assert_eq!(problem.word(), "unsupported");
         assert_eq!(problem.key.as_deref(), Some("job.compute"));
         assert_eq!(problem.findings.len(), 2);

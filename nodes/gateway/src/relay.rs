@@ -23,7 +23,7 @@ pub(crate) use local_routes::LocalRoutes;
 pub(crate) use request_head::RequestHead;
 
 use crate::app::App;
-use crate::body_pace::{abandon, paced};
+use crate::body_pace::{abandon, enforce_pace};
 use crate::caller::Caller;
 use crate::guard::{CallerCredential, Permit, RouteNeed};
 use crate::idempotency_key;
@@ -55,7 +55,7 @@ const LOCAL_PATHS: [&str; 13] = [
 
 /// Answers a client's request.
 pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
-    routes::answer_to(request.path(), relay_untranslated(request.clone(), body, app).await)
+    routes::adapt_response(request.path(), relay_untranslated(request.clone(), body, app).await)
 }
 
 async fn relay_untranslated(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
@@ -63,12 +63,12 @@ async fn relay_untranslated(request: HttpRequest, body: web::Payload, app: web::
         return internal("the gateway was started without its routes").error_response();
     };
     let credential = CallerCredential::bearer(request.headers());
-    guarded(&app, &local, RequestHead::of(&request), credential, body.into_inner()).await
+    handle_guarded(&app, &local, RequestHead::of(&request), credential, body.into_inner()).await
 }
 
 /// Answers a request of a client or a run. The right is watched here and not with the routes, because only this controller knows
 /// its own first token.
-async fn guarded(
+async fn handle_guarded(
     app: &web::Data<App>,
     routes: &LocalRoutes,
     mut request: RequestHead,
@@ -84,15 +84,15 @@ async fn guarded(
         }
     };
     // The client of a command inside a run may send nothing for long.
-    let body = if routes::runs::exec::is_exec(request.path()) { body } else { paced(body) };
-    let answer = async |body| {
+    let body = if routes::runs::exec::is_exec(request.path()) { body } else { enforce_pace(body) };
+    let respond = async |body| {
         if LOCAL_PATHS.contains(&request.path()) {
-            return routes.answer(&request, body).await;
+            return routes.respond(&request, body).await;
         }
         RelayedRequest { app, routes, request: &request, permit: &permit }.run(body).await
     };
     let user = request.caller.as_ref().map(Caller::user);
-    permit.pass(user, &request.headers, body, route.is_none_or(table::Route::only_reads), answer).await
+    permit.pass(user, &request.headers, body, route.is_none_or(table::Route::only_reads), respond).await
 }
 
 fn permit_for(
@@ -106,7 +106,7 @@ fn permit_for(
     }
     idempotency_key::ensure(&request.method, &mut request.headers)?;
     let need = route.map_or(RouteNeed::Open, |route| request.need(route));
-    let (workspace, _) = request.workspace(need, &app.controller.users())?;
+    let (workspace, _) = request.resolve_workspace(need, &app.controller.users())?;
     Ok(Permit::new(app.clone(), credential, need, workspace))
 }
 
@@ -122,10 +122,10 @@ impl RelayedRequest<'_> {
         let mut leader_watch = LeaderWatch::new(&self.app.controller);
         loop {
             leader_watch.current();
-            let problem = match self.answer(body).await {
-                ControllerReply::Answer(response) => return response,
-                ControllerReply::AskOthers(problem) => return self.ask_other_controllers(problem).await,
-                ControllerReply::AskNextLeader(problem) => problem,
+            let problem = match self.respond(body).await {
+                ControllerReply::Response(response) => return response,
+                ControllerReply::TryOthers(problem) => return self.try_other_controllers(problem).await,
+                ControllerReply::TryNextLeader(problem) => problem,
             };
             // The commands of a change were sent to each leader already, and its body can be read only once.
             if self.is_change() || !leader_watch.wait().await {
@@ -139,7 +139,7 @@ impl RelayedRequest<'_> {
         idempotency_key::is_change(&self.request.method)
     }
 
-    async fn answer(&self, body: Payload) -> ControllerReply {
+    async fn respond(&self, body: Payload) -> ControllerReply {
         let controller = &self.app.controller;
         if self.is_change() && controller.leadership().borrow().leading {
             return self.routes.reply(self.request, body).await;
@@ -148,14 +148,14 @@ impl RelayedRequest<'_> {
             // The guard has seen the token before this controller knew all changes.
             Ok(()) => match self.permit.check_token().await {
                 Ok(_) => self.routes.reply(self.request, body).await,
-                Err(problem) => ControllerReply::Answer(problem.error_response()),
+                Err(problem) => ControllerReply::Response(problem.error_response()),
             },
             Err(NotCaughtUp::OnlyLeader(leader)) => {
-                let reply = forward::ask(self.app, leader, self.request, body, false);
+                let reply = forward::send_request(self.app, leader, self.request, body, false);
                 tokio::select! {
                     biased;
                     reply = reply => reply,
-                    () = controller.leadership_moved_from(leader) => ControllerReply::AskNextLeader(problem::uncertain(
+                    () = controller.leadership_moved_from(leader) => ControllerReply::TryNextLeader(problem::uncertain(
                         format_args!("controller {leader} lost leadership before it answered"),
                     )),
                 }
@@ -163,24 +163,26 @@ impl RelayedRequest<'_> {
             Err(NotCaughtUp::NoLeader) => {
                 abandon(body);
                 // It has waited for one already.
-                ControllerReply::Answer(self.give_up(&no_leader("no leader confirmed the latest log entry")))
+                ControllerReply::Response(
+                    self.give_up(&no_leader("no leader confirmed the latest log entry")),
+                )
             }
             Err(NotCaughtUp::Stopping(stopping)) => {
-                ControllerReply::Answer(problem::stopping(stopping).error_response())
+                ControllerReply::Response(problem::stopping(stopping).error_response())
             }
         }
     }
 
     /// Asks the other controllers, which may have what this one lacks; the leader first.
-    async fn ask_other_controllers(&self, problem: ApiError) -> HttpResponse {
+    async fn try_other_controllers(&self, problem: ApiError) -> HttpResponse {
         let now = *self.app.controller.leadership().borrow();
         let known = self.app.read(|core| core.state().controllers().map(|(id, _)| id).collect::<Vec<_>>());
         let mut others = known.await.unwrap_or_default();
         others.retain(|id| *id != now.own);
         others.sort_by_key(|id| (Some(*id) != now.leader, *id));
         for id in others {
-            let asked = forward::ask(self.app, id, self.request, Payload::None, true);
-            if let Ok(ControllerReply::Answer(response)) = timeout(LEADER_TIMEOUT, asked).await {
+            let attempt = forward::send_request(self.app, id, self.request, Payload::None, true);
+            if let Ok(ControllerReply::Response(response)) = timeout(LEADER_TIMEOUT, attempt).await {
                 return response;
             }
         }

@@ -9,7 +9,7 @@ use futures_util::{Stream, StreamExt, stream};
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::time::Duration;
-use tidegate_admission::shares::{PATIENCE, ShareHolder, SharedBudget, TakenShare, budgets};
+use tidegate_admission::shares::{ShareHolder, SharedBudget, TakenShare, WAIT_TIMEOUT, budgets};
 use tidegate_store::MAX_TREE_BYTES;
 
 /// A body up to this size needs no budget while it arrives: the buffers of its connection are as large.
@@ -19,11 +19,11 @@ pub(crate) const PARSED_BYTES: usize = 128;
 /// The highest compression ratio of gzip and zip.
 const COMPRESSION: usize = 1024;
 /// An answer of this size counts until it is sent.
-const LONG_ANSWER: u64 = 1 << 20;
+const LARGE_RESPONSE_BYTES: u64 = 1 << 20;
 /// The HTTP server copies each piece of an answer into the buffer of its connection.
-const ANSWER_PIECE: usize = 128 << 10;
+const RESPONSE_CHUNK: usize = 128 << 10;
 /// An answer has its memory already, so it cannot wait long for its share.
-const ANSWER_PATIENCE: Duration = Duration::from_millis(100);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Bytes that count against a budget until their last clone is dropped.
 struct CountedBytes {
@@ -37,7 +37,7 @@ impl AsRef<[u8]> for CountedBytes {
     }
 }
 
-fn counted(bytes: Bytes, mut share: TakenShare) -> Bytes {
+fn attach_share(bytes: Bytes, mut share: TakenShare) -> Bytes {
     share.shrink_to(bytes.len());
     Bytes::from_owner(CountedBytes { bytes, _share: share })
 }
@@ -48,8 +48,8 @@ pub(crate) async fn for_unpacking(first: &[u8], headers: &HeaderMap) -> ApiResul
     let is_plain_tar =
         first.get(257..262) == Some(b"ustar") && !matches!(first, [b'P', b'K', ..] | [0x1f, 0x8b, ..]);
     let length = declared_length(headers).unwrap_or(usize::MAX);
-    let most = length.saturating_mul(if is_plain_tar { 2 } else { COMPRESSION });
-    Ok(budgets::ARCHIVES.take(most.min(2 * MAX_TREE_BYTES)).await?)
+    let max_bytes = length.saturating_mul(if is_plain_tar { 2 } else { COMPRESSION });
+    Ok(budgets::ARCHIVES.take(max_bytes.min(2 * MAX_TREE_BYTES)).await?)
 }
 
 /// Reads a body of at most `limit` bytes, which count against the holder's share for as long as they exist.
@@ -61,49 +61,51 @@ pub(crate) async fn receive<E: Display>(
     limit: usize,
     too_long: &dyn Fn() -> ApiError,
 ) -> ApiResult<Bytes> {
-    let most = declared_length(headers).unwrap_or(limit);
-    if most > limit {
+    let max_bytes = declared_length(headers).unwrap_or(limit);
+    if max_bytes > limit {
         return Err(too_long());
     }
     let mut bytes = Vec::new();
     let mut taken = None;
-    while let Some(piece) = body.next().await {
-        let piece = piece.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
-        let length = bytes.len() + piece.len();
-        if length > most {
+    while let Some(chunk) = body.next().await {
+        let chunk = chunk.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
+        let length = bytes.len() + chunk.len();
+        if length > max_bytes {
             return Err(too_long());
         }
         if length > SMALL_BODY && taken.is_none() {
-            taken = Some(budget.take_for(holder.clone(), most, PATIENCE).await?);
-            bytes.reserve_exact(most - bytes.len());
+            taken = Some(budget.take_for(holder.clone(), max_bytes, WAIT_TIMEOUT).await?);
+            bytes.reserve_exact(max_bytes - bytes.len());
         }
-        bytes.extend_from_slice(&piece);
+        bytes.extend_from_slice(&chunk);
     }
     let Some(share) = taken else { return Ok(bytes.into()) };
     bytes.shrink_to_fit();
-    Ok(counted(bytes.into(), share))
+    Ok(attach_share(bytes.into(), share))
 }
 
 /// The body of a request that the router has received already, in one piece.
-pub(crate) async fn received<E: Display>(
+pub(crate) async fn take_received_body<E: Display>(
     mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
 ) -> ApiResult<Bytes> {
     Ok(body.next().await.transpose().map_err(internal)?.unwrap_or_default())
 }
 
 /// The same response, which counts against the holder's share until the client has read it.
-pub(crate) async fn count_answer(holder: ShareHolder, response: HttpResponse) -> ApiResult {
-    let BodySize::Sized(length @ LONG_ANSWER..) = response.body().size() else { return Ok(response) };
+pub(crate) async fn count_response(holder: ShareHolder, response: HttpResponse) -> ApiResult {
+    let BodySize::Sized(length @ LARGE_RESPONSE_BYTES..) = response.body().size() else {
+        return Ok(response);
+    };
     let (head, body) = response.into_parts();
     let bytes = match body.try_into_bytes() {
         Ok(bytes) => bytes,
         Err(stream) => return Ok(head.set_body(stream)),
     };
-    let share = budgets::ANSWERS.take_for(holder, bytes.len(), ANSWER_PATIENCE).await?;
-    let mut rest = counted(bytes, share);
-    let pieces =
-        std::iter::from_fn(move || (!rest.is_empty()).then(|| rest.split_to(rest.len().min(ANSWER_PIECE))));
-    let body = SizedStream::new(length, stream::iter(pieces.map(Ok::<_, Infallible>)));
+    let share = budgets::RESPONSES.take_for(holder, bytes.len(), RESPONSE_TIMEOUT).await?;
+    let mut rest = attach_share(bytes, share);
+    let chunks =
+        std::iter::from_fn(move || (!rest.is_empty()).then(|| rest.split_to(rest.len().min(RESPONSE_CHUNK))));
+    let body = SizedStream::new(length, stream::iter(chunks.map(Ok::<_, Infallible>)));
     Ok(head.set_body(body).map_into_boxed_body())
 }
 
@@ -140,10 +142,11 @@ mod tests {
     #[actix_web::test]
     async fn a_long_answer_counts_until_it_is_read() {
         tokio::time::pause();
-        let answer = |bytes| count_answer(ShareHolder::Anonymous, HttpResponse::Ok().body(vec![0_u8; bytes]));
-        let unread = answer(MIB + 1).await.unwrap();
-        assert_eq!(answer(128 * MIB).await.unwrap_err().status, 429);
+        let respond =
+            |bytes| count_response(ShareHolder::Anonymous, HttpResponse::Ok().body(vec![0_u8; bytes]));
+        let unread = respond(MIB + 1).await.unwrap();
+        assert_eq!(respond(128 * MIB).await.unwrap_err().status, 429);
         assert_eq!(actix_web::body::to_bytes(unread.into_body()).await.unwrap().len(), MIB + 1);
-        assert!(answer(128 * MIB).await.is_ok());
+        assert!(respond(128 * MIB).await.is_ok());
     }
 }

@@ -9,9 +9,9 @@ pub(crate) mod azureml;
 mod batch_ai;
 pub(crate) mod cluster;
 mod content;
+pub(crate) mod history;
 pub(crate) mod mlflow;
 pub(crate) mod parameters;
-pub(crate) mod past;
 pub(crate) mod pools;
 pub(crate) mod portal;
 pub(crate) mod runs;
@@ -53,21 +53,21 @@ fn by_role() -> Vec<Route> {
         Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
         User => [health::openapi, users::whoami, users::make_token],
         User => [user_tokens::list, user_tokens::create, user_tokens::revoke],
-        Open => [portal::sessions::redeem, sign_in::methods, sign_in::begin, sign_in::finish],
-        User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::ticket, sign_in::end],
+        Open => [portal::sessions::redeem, sign_in::list_methods, sign_in::begin, sign_in::finish],
+        User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::create_ticket, sign_in::end],
         InWorkspace(Reader) => [
-            runs::element_summary::summary, past::timeline::timeline, past::series::of_run, portal::plan::ask,
-            runs::stacks::stacks, past::goodput::of_run,
+            runs::element_summary::get_summary, history::timeline::get_timeline, history::series::get_run_series, portal::plan::run_plan,
+            runs::stacks::get_stacks, history::goodput::get_run_goodput,
         ],
         InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements],
         InWorkspaces(Reader) => [
-            runs::many::counts, past::changes::follow, past::events::list, past::interruptions::report,
-            past::series::of_pools, pools::overview::map, pools::overview::holders, storage::list,
-            past::goodput::report,
+            runs::many::count_runs, history::changes::follow, history::events::list, history::interruptions::report,
+            history::series::get_pool_series, pools::overview::map, pools::overview::list_holders, storage::list,
+            history::goodput::report,
         ],
         Anywhere(Reader) => [
             status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
-            blobs::get, blobs::head, nodes::show, providers::sizes,
+            blobs::get, blobs::head, nodes::show, providers::list_sizes,
         ],
         Anywhere(Contributor) => [
             submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put, blobs::upload,
@@ -78,13 +78,13 @@ fn by_role() -> Vec<Route> {
         Anywhere(Owner) => [users::create, users::set_role, users::delete],
         InWorkspace(Reader) => [
             show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
-            outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
-            tracked::curves::list, tracked::experiments::list, tracked::experiments::keys,
-            schedules::statuses, schedules::status,
+            outputs::file, pools::show, secrets::list, webhooks::get_status, tracked::list, tracked::get_metrics,
+            tracked::curves::list, tracked::experiments::list, tracked::experiments::list_keys,
+            schedules::list_statuses, schedules::get_status,
             endpoints::status::list, endpoints::status::show, endpoints::series::show, endpoints::example::show,
-            tree::tree, runs::trials::list,
+            tree::get_tree, runs::trials::list,
             runs::artifacts::list, runs::artifacts::show_file, runs::resubmit::show_job, models::show_file,
-            assets::data::lineage, assets::data::files::list, assets::data::files::content,
+            assets::data::get_lineage, assets::data::files::list, assets::data::files::get_content,
         ],
         InWorkspace(Contributor) => [
             runs::lend::lend, runs::resubmit::resubmit, runs::resubmit::dry_run,
@@ -101,7 +101,7 @@ fn by_role() -> Vec<Route> {
         InWorkspace(Operator) => [
             pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,
         ],
-        InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::top, costs::report],
+        InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::list_top, costs::report],
         InWorkspaces(Operator) => [audit::list, tokens::list],
         InCluster(Reader) => [providers::list, vitals::vitals, metrics::metrics, configuration::show],
         InCluster(Operator) => [
@@ -117,7 +117,7 @@ fn by_role() -> Vec<Route> {
 }
 
 /// The response to a request for this path: an error gets the form that the path's clients read.
-pub(crate) fn answer_to(path: &str, response: HttpResponse) -> HttpResponse {
+pub(crate) fn adapt_response(path: &str, response: HttpResponse) -> HttpResponse {
     if mlflow::is_path(path) {
         mlflow::error::in_mlflow_form(response)
     } else if arm::is_path(path) {

@@ -33,23 +33,23 @@ impl RunWatcher {
     }
 
     /// Waits until the run may have changed. Returns `false` when the controller stops.
-    pub(crate) async fn changed(&mut self) -> bool {
-        let notified = timeout(MAX_INTERVAL, self.notified()).await.unwrap_or(true);
+    pub(crate) async fn wait_for_change(&mut self) -> bool {
+        let notified = timeout(MAX_INTERVAL, self.wait_for_event()).await.unwrap_or(true);
         sleep_until(self.last + MIN_INTERVAL).await;
         self.last = Instant::now();
         notified
     }
 
-    /// Like [`RunWatcher::changed`], but only for the end of the run: a large array changes all the time.
-    pub(crate) async fn ended(&mut self) -> bool {
+    /// Like [`RunWatcher::wait_for_change`], but only for the end of the run: a large array changes all the time.
+    pub(crate) async fn wait_for_end(&mut self) -> bool {
         let controller = self.controller.clone();
         tokio::select! {
-            notified = timeout(MAX_INTERVAL, self.notified_of_end()) => notified.unwrap_or(true),
+            notified = timeout(MAX_INTERVAL, self.wait_for_end_event()) => notified.unwrap_or(true),
             never = controller.follow_phases() => match never {},
         }
     }
 
-    async fn notified_of_end(&mut self) -> bool {
+    async fn wait_for_end_event(&mut self) -> bool {
         let is_end = |what: &What| matches!(what, What::RunEnded { .. } | What::Forgotten { .. });
         let mut skipped = 0;
         loop {
@@ -64,7 +64,7 @@ impl RunWatcher {
         }
     }
 
-    async fn notified(&mut self) -> bool {
+    async fn wait_for_event(&mut self) -> bool {
         let mut following = std::pin::pin!(self.controller.follow_phases());
         loop {
             tokio::select! {
@@ -83,11 +83,11 @@ impl RunWatcher {
 }
 
 fn concerns(what: &What, wanted: RunId) -> bool {
-    run_of(what) == Some(wanted) || matches!(what, What::Forgotten { runs } if runs.contains(&wanted))
+    event_run(what) == Some(wanted) || matches!(what, What::Forgotten { runs } if runs.contains(&wanted))
 }
 
 /// The one run that an event is about.
-pub(crate) fn run_of(what: &What) -> Option<RunId> {
+pub(crate) fn event_run(what: &What) -> Option<RunId> {
     match what {
         What::Submitted { run, .. }
         | What::Canceled { run, .. }

@@ -70,7 +70,7 @@ impl GatewaySocket {
     ///
     /// # Errors
     /// The certificate for HTTPS cannot be used, or the operating system refuses another thread or handle.
-    pub fn answer_while_starting(&mut self) -> io::Result<()> {
+    pub fn respond_while_starting(&mut self) -> io::Result<()> {
         let tls = match (self.is_secure(), &self.https.authority) {
             (false, _) => None,
             (true, None) => return Ok(()),
@@ -220,7 +220,7 @@ async fn guard_request<B: MessageBody + 'static>(
         && let Some(app) = request.app_data::<web::Data<App>>().cloned()
     {
         let body = request.take_payload();
-        let response = proxy::answer(app, request.request(), body).instrument(span).await;
+        let response = proxy::handle_request(app, request.request(), body).instrument(span).await;
         return Ok(request.into_response(response).map_into_right_body());
     }
     let verdict = match request.app_data::<web::Data<App>>().cloned() {
@@ -237,7 +237,7 @@ async fn guard_request<B: MessageBody + 'static>(
         }
         Err(problem) => {
             abandon(request.take_payload());
-            let response = routes::answer_to(request.path(), span.in_scope(|| problem.error_response()));
+            let response = routes::adapt_response(request.path(), span.in_scope(|| problem.error_response()));
             request.into_response(response).map_into_right_body()
         }
     };

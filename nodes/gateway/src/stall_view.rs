@@ -33,7 +33,7 @@ fn stopped_after(rule: Option<StallRule>) -> Option<String> {
 
 /// The element of the last attempt that has stalled and ended. `attempt` limits the search to one attempt number.
 /// Blocks on the history database.
-pub(crate) fn last_stalled_element(
+pub(crate) fn find_last_stalled(
     history: &RunHistory,
     run: RunId,
     attempt: Option<u32>,

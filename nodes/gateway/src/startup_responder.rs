@@ -27,7 +27,7 @@ impl StartupResponder {
     pub(crate) fn open(listener: TcpListener, tls: Option<WebAcceptor>) -> io::Result<StartupResponder> {
         let (sender, receiver) = mpsc::channel();
         let serve = async move {
-            let app = || App::new().default_service(web::route().to(answer));
+            let app = || App::new().default_service(web::route().to(handle_request));
             let server = match tls {
                 Some(acceptor) => https::serve(listener, acceptor, CONNECTIONS, app)?,
                 None => HttpServer::new(app)
@@ -64,7 +64,7 @@ impl Drop for StartupResponder {
     }
 }
 
-async fn answer(request: HttpRequest) -> HttpResponse {
+async fn handle_request(request: HttpRequest) -> HttpResponse {
     match request.path() {
         "/healthz" => crate::routes::cluster::health::healthy(),
         _ if crate::routes::portal::files::is_page(&request) => HttpResponse::ServiceUnavailable()

@@ -27,7 +27,7 @@ pub(crate) fn accept(
     let body_out = BodyStream::new(body_of(waiting).map(Ok::<Bytes, Infallible>)).boxed();
     let response = accepted.message_body(body_out).map_err(internal)?;
     let codec = Codec::new().max_size(MAX_BYTES);
-    let reader = SocketReader { body, codec, bytes: BytesMut::new(), begun: None };
+    let reader = SocketReader { body, codec, bytes: BytesMut::new(), partial: None };
     Ok((response.into(), reader, SocketSender(sender)))
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct SocketReader {
     codec: Codec,
     bytes: BytesMut,
     /// The first parts of a message that comes in several, and whether it is text.
-    begun: Option<(bool, Vec<u8>)>,
+    partial: Option<(bool, Vec<u8>)>,
 }
 
 impl SocketReader {
@@ -71,17 +71,17 @@ impl SocketReader {
     fn add(&mut self, part: Item) -> Option<Option<ClientMessage>> {
         let (bytes, is_last) = match part {
             Item::FirstText(bytes) => {
-                self.begun = Some((true, Vec::new()));
+                self.partial = Some((true, Vec::new()));
                 (bytes, false)
             }
             Item::FirstBinary(bytes) => {
-                self.begun = Some((false, Vec::new()));
+                self.partial = Some((false, Vec::new()));
                 (bytes, false)
             }
             Item::Continue(bytes) => (bytes, false),
             Item::Last(bytes) => (bytes, true),
         };
-        let (is_text, mut whole) = self.begun.take()?;
+        let (is_text, mut whole) = self.partial.take()?;
         if whole.len() + bytes.len() > MAX_BYTES {
             return None;
         }
@@ -90,7 +90,7 @@ impl SocketReader {
             (true, true) => Some(ClientMessage::Text(whole)),
             (true, false) => Some(ClientMessage::Binary(whole)),
             (false, _) => {
-                self.begun = Some((is_text, whole));
+                self.partial = Some((is_text, whole));
                 None
             }
         })

@@ -62,7 +62,7 @@ pub(super) fn accept(keeper: &Arc<KeeperState>, listener: &UnixListener, number:
         if let Err(error) = serve(&keeper, &agent, number) {
             tracing::warn!(%error, "the connection to an agent failed and is closed");
         }
-        keeper.link.disconnected(&agent);
+        keeper.link.disconnect(&agent);
         keeper.wake_main_thread();
     };
     thread::Builder::new().name("agent".to_owned()).spawn(serve)?;

@@ -79,11 +79,11 @@ pub(super) fn detect(name: &str, wanted: bool) -> (CgroupRoot, Confinement) {
 /// Moves this process, which has one thread, into the cgroups of a run's command. If the run has none of its own, the command
 /// is in those of the keeper, and nothing changes.
 pub fn join_command(command: i32, keeper: i32) -> io::Result<()> {
-    own_folders(command, keeper)?.iter().try_for_each(|folder| set(&folder.join("cgroup.procs"), 0))
+    find_own_folders(command, keeper)?.iter().try_for_each(|folder| set(&folder.join("cgroup.procs"), 0))
 }
 
 /// The cgroups of a run's command that are not the keeper's.
-pub(super) fn own_folders(command: i32, keeper: i32) -> io::Result<Vec<PathBuf>> {
+pub(super) fn find_own_folders(command: i32, keeper: i32) -> io::Result<Vec<PathBuf>> {
     let theirs = mounts::Mounts::of(&command.to_string())?;
     let keepers = mounts::Mounts::of(&keeper.to_string())?;
     let own = |folder: &&Path| !keepers.folders().any(|known| known == *folder);
@@ -159,22 +159,22 @@ impl Cgroup {
     }
 
     /// Whether a process other than the ended, unreaped command is alive inside. `None`: unknown without a cgroup.
-    pub(super) fn leftovers(&self) -> io::Result<Option<bool>> {
+    pub(super) fn has_leftovers(&self) -> io::Result<Option<bool>> {
         match self {
-            Self::V1(group) => group.leftovers().map(Some),
-            Self::V2(group) => group.leftovers().map(Some),
+            Self::V1(group) => group.has_leftovers().map(Some),
+            Self::V2(group) => group.has_leftovers().map(Some),
             Self::None(_) => Ok(None),
         }
     }
 
     /// The live processes inside. `None`: unknown without a cgroup.
-    pub(super) fn processes(&self) -> io::Result<Option<Vec<Pid>>> {
+    pub(super) fn list_processes(&self) -> io::Result<Option<Vec<Pid>>> {
         let folder = match self {
             Self::V1(group) => group.folders().next(),
             Self::V2(group) => Some(group.folder()),
             Self::None(_) => None,
         };
-        folder.map(|folder| members(&folder.join("cgroup.procs"))).transpose()
+        folder.map(|folder| read_members(&folder.join("cgroup.procs"))).transpose()
     }
 
     /// Sends SIGKILL to all processes inside, and lets no new one start. `None`: impossible without a cgroup.
@@ -198,7 +198,7 @@ impl Cgroup {
     /// Kills the processes inside until none is left.
     pub(super) fn kill_until_empty(&self) -> io::Result<()> {
         let deadline = Instant::now() + KILL_TIMEOUT;
-        while self.leftovers()? == Some(true) {
+        while self.has_leftovers()? == Some(true) {
             if Instant::now() > deadline {
                 return Err(io::Error::other("processes of the run are still alive after SIGKILL"));
             }
@@ -263,7 +263,7 @@ pub(super) fn remove_tree(folder: &Path) -> io::Result<()> {
 
 /// Sends SIGKILL to all members of a cgroup except this process. Returns how many there were.
 fn kill_members(procs: &Path) -> io::Result<usize> {
-    let members = members(procs)?;
+    let members = read_members(procs)?;
     for &pid in &members {
         // The process may have ended since.
         match kill_process(pid, Signal::KILL) {
@@ -275,7 +275,7 @@ fn kill_members(procs: &Path) -> io::Result<usize> {
 }
 
 /// The live members of a cgroup, without this process.
-fn members(procs: &Path) -> io::Result<Vec<Pid>> {
+fn read_members(procs: &Path) -> io::Result<Vec<Pid>> {
     let own = std::process::id() as i32;
     let list = fs::read_to_string(procs)?;
     // 0 stands for a process in a process namespace that we cannot see.

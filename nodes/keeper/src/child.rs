@@ -23,10 +23,10 @@ type SignalAction = [usize; 4];
 
 /// Sets an action unless it is null, and returns the former handler. The C library would refuse the signals that it uses itself.
 fn swap_action(signal: c_long, action: *const SignalAction) -> usize {
-    let mut former: SignalAction = [0; 4];
+    let mut previous: SignalAction = [0; 4];
     // SAFETY: both pointers are null or to values that are large enough, and live through the call.
-    unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, action, &raw mut former, size_of::<u64>()) };
-    former[0]
+    unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, action, &raw mut previous, size_of::<u64>()) };
+    previous[0]
 }
 
 /// What the child needs, all allocated before it exists, since it may only make system calls.

@@ -11,7 +11,7 @@ use std::{
 use tidegate_os::{clock::boot_us, env_vars};
 
 use super::{
-    cgroup::own_folders,
+    cgroup::find_own_folders,
     procfs::{self, ProcfsProcess},
 };
 
@@ -48,7 +48,7 @@ impl RunCounters {
     /// Finds the counters of the attempt `fence`, by the process ids of its command and of the keeper.
     pub fn new(fence: u64, command: i32, keeper: i32) -> RunCounters {
         // If they cannot be found, the processes are added up.
-        let cgroups = own_folders(command, keeper).unwrap_or_default();
+        let cgroups = find_own_folders(command, keeper).unwrap_or_default();
         RunCounters { fence, command, keeper, cgroups, last: None, has_dropped: false }
     }
 
@@ -98,11 +98,11 @@ impl RunCounters {
 
     /// Adds the command's session, the orphans with its mark, and all descendants. Zombies count: they still have their CPU time.
     fn add_processes(&self, pids: &mut Vec<i32>, table: &MachineProcesses) {
-        let all = table.0.get_or_init(|| procfs::processes().unwrap_or_default());
+        let all = table.0.get_or_init(|| procfs::list_processes().unwrap_or_default());
         let ending = format!(":{}", self.fence);
         let is_marked = |pid| {
             procfs::environment_variable(pid, env_vars::TIDEGATE_RUN_MARK)
-                .is_some_and(|mark| mark.ends_with(&ending))
+                .is_some_and(|marker| marker.ends_with(&ending))
         };
         let may_be_orphan =
             |process: &ProcfsProcess| self.cgroups.is_empty() && process.parent == self.keeper;
@@ -119,9 +119,9 @@ impl RunCounters {
 /// The number after the first word of a line, as in `memory.stat` and `/proc/meminfo`.
 pub fn value(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| {
-        let mut words = line.split_ascii_whitespace();
-        words.next().filter(|first| *first == name)?;
-        words.next()?.parse().ok()
+        let mut fields = line.split_ascii_whitespace();
+        fields.next().filter(|first| *first == name)?;
+        fields.next()?.parse().ok()
     })
 }
 

@@ -20,7 +20,7 @@ pub fn checkpoint_request(work: &Path) -> PathBuf {
 /// When a run was frozen.
 #[derive(Debug, Default)]
 pub(super) struct Freezes {
-    is_asked: bool,
+    is_requested: bool,
     spans: Vec<FrozenSpan>,
 }
 
@@ -55,8 +55,8 @@ impl RunProcess {
     }
 
     /// Makes or removes the request, once for each change. The command may remove it when it has saved.
-    pub(super) fn ask_for_checkpoint(&self, is_wanted: bool) -> io::Result<()> {
-        if std::mem::replace(&mut self.control().freezes.is_asked, is_wanted) == is_wanted {
+    pub(super) fn request_checkpoint(&self, is_wanted: bool) -> io::Result<()> {
+        if std::mem::replace(&mut self.control().freezes.is_requested, is_wanted) == is_wanted {
             return Ok(());
         }
         // The folder may be another user's. Neither call follows a link.

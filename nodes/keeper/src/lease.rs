@@ -88,7 +88,7 @@ pub(super) fn watch(keeper: &KeeperState, mut frozen: FrozenList) -> ! {
         let held = keeper.lease.lock();
         keeper.lease.wake_at(held.as_ref().and_then(|(lease, named)| enforce(keeper, *lease, named)));
         drop(held);
-        if let Err(error) = frozen.set(frozen_commands(keeper)) {
+        if let Err(error) = frozen.set(list_frozen_commands(keeper)) {
             tracing::warn!(%error, "cannot record which runs are frozen");
         }
         if let Err(error) = rustix::io::retry_on_intr(|| rustix::io::read(timer, &mut [0; 8])) {
@@ -98,7 +98,7 @@ pub(super) fn watch(keeper: &KeeperState, mut frozen: FrozenList) -> ! {
     }
 }
 
-fn frozen_commands(keeper: &KeeperState) -> Vec<i32> {
+fn list_frozen_commands(keeper: &KeeperState) -> Vec<i32> {
     let runs: Vec<Arc<RunProcess>> = keeper.live().values().cloned().collect();
     runs.iter().filter(|run| run.is_frozen()).filter_map(|run| run.control().pid).collect()
 }
@@ -123,9 +123,9 @@ fn enforce(keeper: &KeeperState, lease: Lease, named: &[u64]) -> Option<u64> {
 fn freeze_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> Option<u64> {
     let now = boot_us() / 1000;
     let fence = run.request.fence;
-    let ask_ms = lease.stop_ms(u64::MAX);
+    let request_ms = lease.stop_ms(u64::MAX);
     let freeze_ms = lease.freeze_ms();
-    orders::log_failure(fence, "ask for a checkpoint of", run.ask_for_checkpoint(now >= ask_ms));
+    orders::log_failure(fence, "ask for a checkpoint of", run.request_checkpoint(now >= request_ms));
     if run.is_frozen() {
         if now >= freeze_ms {
             return None;
@@ -135,7 +135,7 @@ fn freeze_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> Option
         slot::arm_timeout(keeper, run, 0);
     }
     if now < freeze_ms {
-        return Some(if now < ask_ms { ask_ms } else { freeze_ms });
+        return Some(if now < request_ms { request_ms } else { freeze_ms });
     }
     match run.freeze() {
         Ok(true) => {

@@ -59,7 +59,7 @@ impl AttemptLedger {
             }
             ledger.apply(record);
         }
-        inheritance.unfinished = ledger.unfinished();
+        inheritance.unfinished = ledger.list_unfinished();
         (ledger, inheritance)
     }
 
@@ -142,7 +142,7 @@ impl AttemptLedger {
         !self.refused.is_empty()
     }
 
-    fn unfinished(&self) -> Vec<OrphanedAttempt> {
+    fn list_unfinished(&self) -> Vec<OrphanedAttempt> {
         let orphaned = |(fence, attempt): (&u64, &LedgerAttempt)| {
             let spawned = match &attempt.phase {
                 KeeperPhase::Starting => None,

@@ -63,7 +63,7 @@ mod tests;
 pub mod variables;
 
 pub use cgroup::join_command;
-pub use freezes::{checkpoint_request, list::frozen_runs};
+pub use freezes::{checkpoint_request, list::read_frozen_runs};
 pub use main_loop::run;
 pub use output_order::order_file;
 pub use protocol::Confinement;

@@ -22,7 +22,7 @@ use super::protocol::{FRAME_MAX_BYTES, FromKeeper};
 /// An agent that leaves more than this unread is disconnected. It asks for what it missed when it connects again.
 const UNREAD_MAX_BYTES: usize = 32 << 20;
 /// An agent that reads nothing for this long is disconnected too.
-const PATIENCE: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
+const WRITE_TIMEOUT: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
 
 #[derive(Debug, Default)]
 pub(super) struct KeeperAgentLink {
@@ -86,7 +86,7 @@ impl KeeperAgentLink {
     }
 
     /// Drops the connection to this agent, if it is the current one.
-    pub(super) fn disconnected(&self, agent: &Arc<UnixStream>) {
+    pub(super) fn disconnect(&self, agent: &Arc<UnixStream>) {
         let mut out = self.out();
         if out.is_current(agent) {
             out.disconnect();
@@ -176,7 +176,7 @@ impl KeeperAgentLink {
 
 fn wait_until_writable(agent: &UnixStream) -> io::Result<bool> {
     let mut fds = [PollFd::from_borrowed_fd(agent.as_fd(), PollFlags::OUT)];
-    let ready = rustix::io::retry_on_intr(|| poll(&mut fds, Some(&PATIENCE)))?;
+    let ready = rustix::io::retry_on_intr(|| poll(&mut fds, Some(&WRITE_TIMEOUT)))?;
     Ok(ready > 0)
 }
 
@@ -221,20 +221,20 @@ mod tests {
     #[test]
     fn orders_of_a_replaced_agent_are_dropped() {
         let link = Arc::new(KeeperAgentLink::default());
-        let word = || FromKeeper::Attempts { attempts: vec![], last: true };
+        let message = || FromKeeper::Attempts { attempts: vec![], last: true };
         let pairs = [(); 3].map(|()| UnixStream::pair().unwrap());
         let [first, late, second] = pairs.each_ref().map(|(end, _)| Arc::new(end.try_clone().unwrap()));
         let mut done = Vec::new();
         assert!(!link.run_if_current(&first, || done.push("before its hello")));
-        assert!(link.replace(first.clone(), 1, word()));
+        assert!(link.replace(first.clone(), 1, message()));
         assert!(link.run_if_current(&first, || done.push("first")));
-        assert!(link.replace(second.clone(), 3, word()));
-        assert!(!link.replace(late, 2, word()), "a late hello must not replace a newer agent");
+        assert!(link.replace(second.clone(), 3, message()));
+        assert!(!link.replace(late, 2, message()), "a late hello must not replace a newer agent");
         assert!(!link.run_if_current(&first, || done.push("left behind")));
         assert!(link.run_if_current(&second, || done.push("second")));
-        link.disconnected(&first);
+        link.disconnect(&first);
         assert!(link.run_if_current(&second, || done.push("still there")));
-        link.disconnected(&second);
+        link.disconnect(&second);
         assert!(!link.run_if_current(&second, || done.push("after its end")));
         assert_eq!(done, ["first", "second", "still there"]);
     }

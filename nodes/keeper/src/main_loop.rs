@@ -151,8 +151,7 @@ fn take_over(config: &KeeperConfig, folder: &KeeperFolder) -> Result<Arc<KeeperS
 
 /// The node's name, with every character replaced that is unsafe in a folder's name.
 fn file_name(node: &str) -> String {
-    let keep =
-        |letter: char| if letter.is_ascii_alphanumeric() || "-_.".contains(letter) { letter } else { '_' };
+    let keep = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '_' };
     node.chars().take(64).map(keep).collect()
 }
 

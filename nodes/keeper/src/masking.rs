@@ -58,11 +58,11 @@ impl SecretMask {
         (!patterns.is_empty()).then_some(SecretMask { patterns, held: Vec::new(), masked: 0 })
     }
 
-    /// What can be written to the log, now that the command has printed `piece`.
-    pub(crate) fn pass(&mut self, piece: &[u8]) -> Vec<u8> {
-        self.held.extend_from_slice(piece);
+    /// What can be written to the log, now that the command has printed `chunk`.
+    pub(crate) fn pass(&mut self, chunk: &[u8]) -> Vec<u8> {
+        self.held.extend_from_slice(chunk);
         let unfinished =
-            self.patterns.iter().filter_map(|pattern| unfinished_start(&self.held, pattern)).min();
+            self.patterns.iter().filter_map(|pattern| find_partial_match(&self.held, pattern)).min();
         self.release(unfinished.unwrap_or(self.held.len()))
     }
 
@@ -107,7 +107,7 @@ fn spellings(value: &str) -> [String; 4] {
 }
 
 /// Where the longest end of `text` starts that is the beginning of `pattern`, but not all of it.
-fn unfinished_start(text: &[u8], pattern: &[u8]) -> Option<usize> {
+fn find_partial_match(text: &[u8], pattern: &[u8]) -> Option<usize> {
     let earliest = text.len().saturating_sub(pattern.len() - 1);
     let mut starts = memchr_iter(pattern[0], &text[earliest..]).map(|offset| earliest + offset);
     starts.find(|start| pattern.starts_with(&text[*start..]))
@@ -135,7 +135,7 @@ mod tests {
             for size in 1..=printed.len() {
                 let mut mask = mask(&values);
                 let mut log: Vec<u8> =
-                    printed.as_bytes().chunks(size).flat_map(|piece| mask.pass(piece)).collect();
+                    printed.as_bytes().chunks(size).flat_map(|chunk| mask.pass(chunk)).collect();
                 log.extend(mask.finish());
                 assert_eq!(String::from_utf8_lossy(&log), logged, "in writes of {size} bytes");
             }

@@ -25,7 +25,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) type LiveRuns = BTreeMap<u64, Arc<RunProcess>>;
 
 /// The value of `TIDEGATE_RUN_MARK` for an attempt.
-pub(super) fn mark(folder_id: &str, fence: u64) -> String {
+pub(super) fn format_marker(folder_id: &str, fence: u64) -> String {
     format!("{folder_id}:{fence}")
 }
 
@@ -37,7 +37,7 @@ pub(super) fn has_leftovers(
     kill: bool,
 ) -> io::Result<bool> {
     let _held = reaping();
-    let adopted = procfs::adopted()?;
+    let adopted = procfs::list_adopted()?;
     if adopted.is_empty() {
         return Ok(false);
     }
@@ -76,8 +76,8 @@ pub(super) fn kill_leftovers(fence: u64, folder_id: &str, live: &Mutex<LiveRuns>
 /// The live run that an adopted process belongs to: by the mark in its environment, else by its session. If the process has
 /// dropped both, the longest-running run that could have started it.
 fn owner(process: &ProcfsProcess, folder_id: &str, live: &LiveRuns) -> Option<u64> {
-    let mark = procfs::environment_variable(process.pid, env_vars::TIDEGATE_RUN_MARK);
-    if let Some((id, fence)) = mark.as_deref().and_then(|mark| mark.split_once(':'))
+    let marker = procfs::environment_variable(process.pid, env_vars::TIDEGATE_RUN_MARK);
+    if let Some((id, fence)) = marker.as_deref().and_then(|marker| marker.split_once(':'))
         && id == folder_id
         && let Ok(fence) = fence.parse()
     {

@@ -32,11 +32,11 @@ use super::{
 };
 
 /// Most bytes copied at once. They lie on the stack of a thread that has a small one.
-const PIECE_BYTES: usize = 16 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 /// Most pieces copied after a command has ended; a pipe holds far fewer.
-const LAST_PIECES: usize = 1024;
+const LAST_CHUNKS: usize = 1024;
 /// How long a command waits for space on a full disk before its output is closed.
-const PATIENCE: Duration = Duration::from_secs(5);
+const DISK_FULL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a full disk is tried again, and the command checked where the system cannot signal its end.
 const POLL: Duration = Duration::from_millis(50);
 /// A command counts as short for this time.
@@ -172,7 +172,7 @@ impl CommandOutput {
 
     /// Copies what is left in the pipes. No process of the run writes any more.
     pub(super) fn finish(&mut self) {
-        for _ in 0..LAST_PIECES {
+        for _ in 0..LAST_CHUNKS {
             if !self.copy_some() {
                 break;
             }
@@ -185,7 +185,7 @@ impl CommandOutput {
     }
 
     /// Waits until there is something to copy, or the command has ended. Returns whether it has ended.
-    fn wait(&self, process: Option<&OwnedFd>, most: Option<Duration>) -> io::Result<bool> {
+    fn wait(&self, process: Option<&OwnedFd>, timeout: Option<Duration>) -> io::Result<bool> {
         let open = self
             .streams
             .iter()
@@ -196,8 +196,9 @@ impl CommandOutput {
             .chain(open)
             .map(|fd| PollFd::from_borrowed_fd(fd.as_fd(), PollFlags::IN))
             .collect();
-        let most = most.map(|most| Timespec { tv_sec: 0, tv_nsec: i64::from(most.subsec_nanos()) });
-        match poll(&mut fds, most.as_ref()) {
+        let timeout =
+            timeout.map(|timeout| Timespec { tv_sec: 0, tv_nsec: i64::from(timeout.subsec_nanos()) });
+        match poll(&mut fds, timeout.as_ref()) {
             Ok(_) => Ok(process.is_some() && !fds[0].revents().is_empty()),
             Err(Errno::INTR) => Ok(false),
             Err(error) => Err(error.into()),
@@ -212,12 +213,12 @@ impl OutputStream {
 
     /// Returns how many bytes the log gets; `None` if the pipe was empty.
     fn copy_some(&mut self) -> Option<usize> {
-        if let Some((piece, since)) = self.blocked.take() {
-            self.write(&piece, since);
+        if let Some((chunk, since)) = self.blocked.take() {
+            self.write(&chunk, since);
         }
         let from = self.from.as_ref().filter(|_| self.blocked.is_none())?;
-        let mut piece = [MaybeUninit::uninit(); PIECE_BYTES];
-        match rustix::io::read(from, &mut piece) {
+        let mut chunk = [MaybeUninit::uninit(); CHUNK_BYTES];
+        match rustix::io::read(from, &mut chunk) {
             Ok(([], _)) => self.from = None,
             Ok((read, _)) => {
                 let masked = self.mask.as_mut().map(|mask| mask.pass(read));
@@ -234,15 +235,15 @@ impl OutputStream {
         None
     }
 
-    /// Writes a piece to the log. If the disk is full, the piece waits, and the command with it. After [`PATIENCE`] the
+    /// Writes a piece to the log. If the disk is full, the piece waits, and the command with it. After [`DISK_FULL_TIMEOUT`] the
     /// output is closed, as it is after any other error.
-    fn write(&mut self, mut piece: &[u8], since: Instant) {
-        while !piece.is_empty() {
-            match self.log.write(piece) {
-                Ok(count) => piece = &piece[count..],
+    fn write(&mut self, mut chunk: &[u8], since: Instant) {
+        while !chunk.is_empty() {
+            match self.log.write(chunk) {
+                Ok(count) => chunk = &chunk[count..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if is_disk_full(&error) && since.elapsed() < PATIENCE => {
-                    self.blocked = Some((piece.to_vec(), since));
+                Err(error) if is_disk_full(&error) && since.elapsed() < DISK_FULL_TIMEOUT => {
+                    self.blocked = Some((chunk.to_vec(), since));
                     return;
                 }
                 Err(error) => {
@@ -268,9 +269,9 @@ fn open_log(path: &Path) -> Result<File, CommandStartError> {
 /// The system's error, or few descriptors are left, which other parts of the keeper need.
 fn make_pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
-    let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let max_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     // The system gives the lowest free number, so a high one means that few are left.
-    if u64::try_from(writer.as_raw_fd()).unwrap_or(u64::MAX) > most / 2 {
+    if u64::try_from(writer.as_raw_fd()).unwrap_or(u64::MAX) > max_files / 2 {
         return Err(io::Error::other("there are few descriptors left"));
     }
     fcntl_setfl(&reader, OFlags::NONBLOCK)?;

@@ -52,8 +52,8 @@ impl ProcessImage {
     }
 
     /// An argument without the directories of its path.
-    pub(super) fn word(&self, position: usize) -> &str {
-        self.arguments.get(position).and_then(|word| word.rsplit('/').next()).unwrap_or_default()
+    pub(super) fn arg_basename(&self, position: usize) -> &str {
+        self.arguments.get(position).and_then(|arg| arg.rsplit('/').next()).unwrap_or_default()
     }
 }
 
@@ -69,7 +69,7 @@ pub fn read_text(pid: i32, file: &str) -> Option<String> {
 }
 
 /// All visible processes.
-pub fn processes() -> io::Result<Vec<ProcfsProcess>> {
+pub fn list_processes() -> io::Result<Vec<ProcfsProcess>> {
     let mut all = Vec::new();
     for entry in fs::read_dir("/proc")? {
         let name = entry?.file_name();
@@ -94,7 +94,7 @@ pub fn add_descendants(tree: &mut Vec<i32>, all: &[ProcfsProcess]) {
 
 /// Processes whose parent died and that the kernel gave to this process, their nearest subreaper. They are the children of
 /// the main thread, which starts none itself.
-pub(super) fn adopted() -> io::Result<Vec<i32>> {
+pub(super) fn list_adopted() -> io::Result<Vec<i32>> {
     let own = std::process::id();
     match fs::read_to_string(format!("/proc/self/task/{own}/children")) {
         Ok(list) => Ok(list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect()),
@@ -102,7 +102,7 @@ pub(super) fn adopted() -> io::Result<Vec<i32>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let ours =
                 |process: &ProcfsProcess| process.parent == own as i32 && process.session != process.pid;
-            Ok(processes()?.into_iter().filter(ours).map(|process| process.pid).collect())
+            Ok(list_processes()?.into_iter().filter(ours).map(|process| process.pid).collect())
         }
         Err(error) => Err(error),
     }
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(own.parent, rustix::process::getppid().unwrap().as_raw_nonzero().get());
         assert!(!own.zombie);
         assert!(own.started_boot_us <= tidegate_os::clock::boot_us());
-        assert!(processes().unwrap().contains(&own));
+        assert!(list_processes().unwrap().contains(&own));
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(super) fn reaping() -> MutexGuard<'static, ()> {
 /// Reaps all adopted processes that have ended.
 pub(super) fn reap() -> io::Result<()> {
     let _held = reaping();
-    for pid in procfs::adopted()?.into_iter().filter_map(Pid::from_raw) {
+    for pid in procfs::list_adopted()?.into_iter().filter_map(Pid::from_raw) {
         reap_if_ended(pid)?;
     }
     Ok(())
@@ -36,7 +36,7 @@ pub(super) fn reap_if_ended(pid: Pid) -> io::Result<()> {
 /// Sends SIGKILL to the session of `leader` and to all its descendants. The caller must keep the leader from being reaped.
 pub(super) fn kill_tree(leader: i32) -> io::Result<()> {
     let _held = reaping();
-    super::terminate::family(leader, Vec::new())?.into_iter().try_for_each(send_sigkill)
+    super::terminate::find_process_family(leader, Vec::new())?.into_iter().try_for_each(send_sigkill)
 }
 
 pub(super) fn send_sigkill(pid: Pid) -> io::Result<()> {

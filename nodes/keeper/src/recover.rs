@@ -31,7 +31,7 @@ pub(super) fn clear(inheritance: &DeadKeeperState, folder_id: &str) -> io::Resul
     }
     let deadline = Instant::now() + KILL_TIMEOUT;
     loop {
-        let survivors = survivors(&inheritance.unfinished, folder_id)?;
+        let survivors = find_survivors(&inheritance.unfinished, folder_id)?;
         if survivors.is_empty() {
             return Ok(());
         }
@@ -77,13 +77,15 @@ pub(super) fn report_lost(ledger: &mut AttemptLedger, inheritance: &DeadKeeperSt
 
 /// The live processes of these attempts: the sessions that their commands led, all descendants of those, and all processes
 /// with the mark of this folder.
-fn survivors(unfinished: &[OrphanedAttempt], folder_id: &str) -> io::Result<Vec<i32>> {
+fn find_survivors(unfinished: &[OrphanedAttempt], folder_id: &str) -> io::Result<Vec<i32>> {
     let own = std::process::id() as i32;
-    let all: Vec<ProcfsProcess> =
-        procfs::processes()?.into_iter().filter(|process| !process.zombie && process.pid != own).collect();
+    let all: Vec<ProcfsProcess> = procfs::list_processes()?
+        .into_iter()
+        .filter(|process| !process.zombie && process.pid != own)
+        .collect();
     let marked = |pid: i32| {
-        let mark = procfs::environment_variable(pid, env_vars::TIDEGATE_RUN_MARK);
-        mark.is_some_and(|mark| mark.split_once(':').is_some_and(|(id, _)| id == folder_id))
+        let marker = procfs::environment_variable(pid, env_vars::TIDEGATE_RUN_MARK);
+        marker.is_some_and(|marker| marker.split_once(':').is_some_and(|(id, _)| id == folder_id))
     };
     let in_session =
         |process: &ProcfsProcess| unfinished.iter().any(|attempt| is_in_session(attempt, process, &all));
@@ -117,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_reboot_is_not_blamed_on_the_keeper() {
-        for (boot_id, told) in
+        for (boot_id, expected) in
             [("another".to_owned(), "lost power"), (procfs::boot_id().unwrap(), "keeper died")]
         {
             let folder = tempfile::tempdir().unwrap();
@@ -130,7 +132,7 @@ mod tests {
                 panic!("it has not ended")
             };
             assert!(
-                matches!(&exit.outcome, CommandOutcome::Lost { reason } if reason.contains(told)),
+                matches!(&exit.outcome, CommandOutcome::Lost { reason } if reason.contains(expected)),
                 "{exit:?}"
             );
         }

@@ -49,7 +49,7 @@ pub(super) struct RunControl {
     /// The time limit, from the request or from a later order of the agent.
     pub(super) timeout_ms: Option<u64>,
     /// The value of `TIDEGATE_RUN_MARK`, where there are no cgroups.
-    pub(super) mark: Option<String>,
+    pub(super) marker: Option<String>,
     pub(super) freezes: Freezes,
 }
 
@@ -149,7 +149,7 @@ impl RunControl {
             return Ok(());
         };
         // Listed first: what a handler of the signal starts must not get it too.
-        let others = terminate::processes_of(pid, self.group.as_deref(), self.mark.as_deref());
+        let others = terminate::find_run_processes(pid, self.group.as_deref(), self.marker.as_deref());
         terminate::all(&[pid], others)
     }
 }

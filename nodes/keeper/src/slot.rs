@@ -82,9 +82,10 @@ fn start(
     slot.group
         .limit(&request.limits)
         .map_err(|error| CommandStartError::Step("set a resource limit", error))?;
-    let mark = (!keeper.root.contains_processes()).then(|| orphans::mark(&keeper.id, request.fence));
+    let marker =
+        (!keeper.root.contains_processes()).then(|| orphans::format_marker(&keeper.id, request.fence));
     let command =
-        SpawnCommand::new(request, mark.as_deref().map(|mark| (env_vars::TIDEGATE_RUN_MARK, mark)))?;
+        SpawnCommand::new(request, marker.as_deref().map(|marker| (env_vars::TIDEGATE_RUN_MARK, marker)))?;
     let (mut output, ends) = CommandOutput::open(request)?;
     if let (Some(ends), Some(user)) = (&ends, &run.user) {
         ends.give_to(user)
@@ -97,7 +98,7 @@ fn start(
     let pid = slot.group.spawn(&command).map_err(|error| program::diagnose(request, error))?;
     let boot_us = (before, boot_us());
     run.set_process(&mut control, pid, &slot.group);
-    control.mark = mark;
+    control.marker = marker;
     let stopped = control.stop.map(|_| control.terminate()).transpose();
     drop(control);
     if let Err(error) = stopped {
@@ -180,7 +181,7 @@ fn clear_leftovers(
     output: &mut CommandOutput,
 ) -> io::Result<()> {
     let fence = run.request.fence;
-    let left = || match slot.group.leftovers()? {
+    let left = || match slot.group.has_leftovers()? {
         Some(left) => Ok(left),
         None => orphans::has_leftovers(fence, &keeper.id, &keeper.live, false),
     };

@@ -39,11 +39,14 @@ pub(super) struct SpawnCommand {
 }
 
 impl SpawnCommand {
-    /// Prepares a request; `mark` is added to its environment. The command will write to its log files directly.
-    pub(super) fn new(request: &StartRequest, mark: Option<(&str, &str)>) -> Result<Self, CommandStartError> {
+    /// Prepares a request; `marker` is added to its environment. The command will write to its log files directly.
+    pub(super) fn new(
+        request: &StartRequest,
+        marker: Option<(&str, &str)>,
+    ) -> Result<Self, CommandStartError> {
         let program = super::program::resolve(request)?;
         let own = request.env.iter().filter(|(name, _)| !super::masking::is_mask(name));
-        let env: CommandVariables = own.chain(mark).collect();
+        let env: CommandVariables = own.chain(marker).collect();
         if let Some((name, _)) = env.iter().find(|(name, value)| name.contains('\0') || value.contains('\0'))
         {
             return Err(CommandStartError::NulByte { what: "environment variable", text: name.into() });
@@ -53,7 +56,7 @@ impl SpawnCommand {
             argv: request
                 .argv
                 .iter()
-                .map(|argument| text(argument.as_str(), "argument"))
+                .map(|argument| to_c_string(argument.as_str(), "argument"))
                 .collect::<Result<_, _>>()?,
             env,
             cwd: path(&request.cwd, "working directory")?,
@@ -87,7 +90,7 @@ impl SpawnCommand {
     pub(super) fn spawn(&self, group: Option<BorrowedFd<'_>>) -> io::Result<i32> {
         let steps = ChildSteps {
             program: &self.program,
-            argv: &pointers(self.argv.iter().map(|word| word.as_ptr())),
+            argv: &pointers(self.argv.iter().map(|arg| arg.as_ptr())),
             env: &pointers(self.env.terminated().map(|variable| variable.as_ptr().cast())),
             cwd: &self.cwd,
             stdout: &self.stdout,
@@ -113,10 +116,10 @@ fn pointers(strings: impl Iterator<Item = *const c_char>) -> Vec<*const c_char> 
 }
 
 fn path(path: &Path, what: &'static str) -> Result<CString, CommandStartError> {
-    text(path.as_os_str().as_bytes(), what)
+    to_c_string(path.as_os_str().as_bytes(), what)
 }
 
-fn text(bytes: impl Into<Vec<u8>>, what: &'static str) -> Result<CString, CommandStartError> {
+fn to_c_string(bytes: impl Into<Vec<u8>>, what: &'static str) -> Result<CString, CommandStartError> {
     CString::new(bytes).map_err(|error| CommandStartError::NulByte {
         what,
         text: OsStr::from_bytes(&error.into_vec()).to_owned(),

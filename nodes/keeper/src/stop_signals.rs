@@ -16,7 +16,7 @@ use super::{
 /// Signals that are sent to all processes of a unit, a session or a machine.
 const SIGNALS: [i32; 3] = [libc::SIGTERM, libc::SIGHUP, libc::SIGINT];
 /// How long after a command's end the keeper's own signal may arrive.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(10);
 
 /// Why a command ended that the keeper had not told to stop.
@@ -27,7 +27,7 @@ pub(super) fn cause(keeper: &KeeperState, outcome: &CommandOutcome) -> Cause {
         CommandOutcome::Code(code) => code - 128,
         CommandOutcome::Lost { .. } => return Cause::Natural,
     };
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + SIGNAL_TIMEOUT;
     while SIGNALS.contains(&signal) && Instant::now() < until {
         if keeper.is_shutting_down() {
             return Cause::Stopped;

@@ -102,7 +102,7 @@ mod tests {
         let outcome = ScriptOutcome::new(folder.path().join("outcome"));
         assert_eq!(outcome.state(), ScriptState::None);
         outcome.begin().unwrap();
-        let line = outcome.line(script, command.iter().map(|word| (*word).to_owned()).collect());
+        let line = outcome.line(script, command.iter().map(|arg| (*arg).to_owned()).collect());
         let output = Command::new(&line[0]).args(&line[1..]).env("text", "kept").output().unwrap();
         (output, outcome.state())
     }
@@ -119,8 +119,8 @@ mod tests {
             assert_eq!(String::from_utf8_lossy(&output.stdout), "one\n", "{script}");
             if Path::new("/bin/bash").exists() {
                 assert_eq!(state, ScriptState::Incomplete { failed: Some(failed.to_owned()) });
-                let said = String::from_utf8_lossy(&output.stderr).into_owned();
-                assert!(said.contains(&format!("failed at `{failed}` (exit code {code})")), "{said}");
+                let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+                assert!(stderr.contains(&format!("failed at `{failed}` (exit code {code})")), "{stderr}");
             }
         }
         for (script, code) in [("exit 3", 3), ("test -f nope && echo x", 1)] {

@@ -20,22 +20,26 @@ use super::{cgroup::Cgroup, procfs, strict_script::SCRIPT_NAME};
 const DEFERRED_POLL: Duration = Duration::from_millis(20);
 
 /// The processes of the run whose command is `command`, without those that the command itself will tell.
-pub(super) fn processes_of(command: Pid, group: Option<&Cgroup>, mark: Option<&str>) -> io::Result<Vec<Pid>> {
+pub(super) fn find_run_processes(
+    command: Pid,
+    group: Option<&Cgroup>,
+    marker: Option<&str>,
+) -> io::Result<Vec<Pid>> {
     let leader = command.as_raw_nonzero().get();
-    let mut all = match group.map(Cgroup::processes).transpose()?.flatten() {
+    let mut all = match group.map(Cgroup::list_processes).transpose()?.flatten() {
         Some(members) => members.into_iter().filter(|pid| descends_from_keeper(*pid)).collect(),
         None => {
-            let mut marked = procfs::adopted()?;
+            let mut marked = procfs::list_adopted()?;
             marked.retain(|pid| {
-                procfs::environment_variable(*pid, env_vars::TIDEGATE_RUN_MARK).as_deref() == mark
+                procfs::environment_variable(*pid, env_vars::TIDEGATE_RUN_MARK).as_deref() == marker
             });
-            family(leader, marked)?
+            find_process_family(leader, marked)?
         }
     };
     // A launcher signals its ranks itself. If they ended before it knew of the stop, it would report a failure.
     if is_launcher_of_ranks(leader) {
-        let told = family(leader, Vec::new())?;
-        all.retain(|pid| !told.contains(pid));
+        let notified = find_process_family(leader, Vec::new())?;
+        all.retain(|pid| !notified.contains(pid));
     }
     Ok(all)
 }
@@ -49,14 +53,14 @@ fn descends_from_keeper(pid: Pid) -> bool {
 
 fn is_launcher_of_ranks(pid: i32) -> bool {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
+    let args: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
     // The shell of a preparation has the words of the command that follows it.
-    matches!(words[..], [.., b"ranks", b"run", _, b""]) && !words.contains(&SCRIPT_NAME.as_bytes())
+    matches!(args[..], [.., b"ranks", b"run", _, b""]) && !args.contains(&SCRIPT_NAME.as_bytes())
 }
 
 /// A process, the session that it leads, the processes in `more`, and all their descendants.
-pub fn family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
-    let all = procfs::processes()?;
+pub fn find_process_family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
+    let all = procfs::list_processes()?;
     more.extend(
         all.iter()
             .filter(|process| process.session == leader || process.pid == leader)

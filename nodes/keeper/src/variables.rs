@@ -35,10 +35,10 @@ impl CommandVariables {
 
     /// Adds a variable, or replaces its value.
     pub fn set(&mut self, name: &str, value: impl AsRef<str>) {
-        let former = self.position(name);
+        let previous = self.position(name);
         self.extend([(name, value)]);
-        if let Some(former) = former {
-            self.entries.swap_remove(former);
+        if let Some(previous) = previous {
+            self.entries.swap_remove(previous);
         }
     }
 

@@ -68,7 +68,7 @@ pub fn run_ranks(plan: &Path) -> Result<RankEnd, RanksError> {
 ///
 /// There is no launcher.
 pub fn stand_in_for_rank() -> Result<RankEnd, RanksError> {
-    stand_in::ask(&StandInRequest::Rank { variables: own_variables() }).map_err(RanksError)
+    stand_in::send_request(&StandInRequest::Rank { variables: own_variables() }).map_err(RanksError)
 }
 
 fn own_variables() -> BTreeMap<String, String> {
@@ -82,5 +82,5 @@ fn own_variables() -> BTreeMap<String, String> {
 ///
 /// There is no launcher.
 pub fn start_daemon(host: String, command: &[String]) -> Result<RankEnd, RanksError> {
-    stand_in::ask(&StandInRequest::Daemon { host, command: command.join(" ") }).map_err(RanksError)
+    stand_in::send_request(&StandInRequest::Daemon { host, command: command.join(" ") }).map_err(RanksError)
 }

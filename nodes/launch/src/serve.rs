@@ -82,8 +82,8 @@ async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), Ins
     let slots = Arc::new(RequestSlots::new(settings.concurrency));
     let (server, mut child) = ModelServer::start(command, settings)?;
     // Each request takes two descriptors here. The server keeps the usual limit.
-    let most = getrlimit(Resource::Nofile).maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }) {
+    let max = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: max, maximum: max }) {
         eprintln!("tidegate: the instance cannot raise its limit on open files: {error}");
     }
     let server = Arc::new(server);
@@ -91,7 +91,7 @@ async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), Ins
     let ended = tokio::select! {
         biased;
         _ = terminated.recv() => Ok(()),
-        () = slots.stopping() => Ok(()),
+        () = slots.wait_for_stop() => Ok(()),
         status = child.wait() => Err(status.map_or_else(doing("wait for the server"), InstanceFailure::Ended)),
         failure = keep_probing(&server, &slots) => Err(failure),
     };
@@ -99,7 +99,7 @@ async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), Ins
     // After a failure this only lets the callers hear of it.
     let limit =
         if ended.is_ok() { server.request_timeout() + LAST_STREAMS } else { Duration::from_millis(200) };
-    let _cut_off = timeout(limit, slots.emptied()).await;
+    let _cut_off = timeout(limit, slots.wait_until_empty()).await;
     end(&mut child).await;
     ended
 }
@@ -121,11 +121,11 @@ async fn end(child: &mut Child) {
 }
 
 async fn keep_probing(server: &ModelServer, slots: &RequestSlots) -> InstanceFailure {
-    let began = Instant::now();
-    let mut explained = began;
+    let started = Instant::now();
+    let mut explained = started;
     let settings = &server.settings;
     while let Err(why) = server.probe(&settings.readiness).await {
-        if began.elapsed().as_secs() >= settings.start_timeout_seconds {
+        if started.elapsed().as_secs() >= settings.start_timeout_seconds {
             return InstanceFailure::NotReady(settings.start_timeout_seconds, why.to_string());
         }
         if explained.elapsed() > EXPLAIN_EVERY {
@@ -133,13 +133,13 @@ async fn keep_probing(server: &ModelServer, slots: &RequestSlots) -> InstanceFai
             eprintln!("tidegate: the instance is not ready yet: {why}");
         }
         // A quick start is noticed quickly, and a slow one does not fill the server's log.
-        sleep((began.elapsed() / 20).clamp(Duration::from_millis(10), Duration::from_millis(400))).await;
+        sleep((started.elapsed() / 20).clamp(Duration::from_millis(10), Duration::from_millis(400))).await;
     }
-    eprintln!("tidegate: the instance is ready after {:.1} s", began.elapsed().as_secs_f64());
+    eprintln!("tidegate: the instance is ready after {:.1} s", started.elapsed().as_secs_f64());
     slots.set_ready(true);
     let readiness = async {
         loop {
-            let (count, why) = until_failing(server, &settings.readiness).await;
+            let (count, why) = probe_until_failure(server, &settings.readiness).await;
             eprintln!(
                 "tidegate: the instance takes no requests, after {count} failed readiness probes: {why}"
             );
@@ -153,21 +153,21 @@ async fn keep_probing(server: &ModelServer, slots: &RequestSlots) -> InstanceFai
         }
     };
     // A request that is somewhat late is no reason to load the model again.
-    let patience = server.request_timeout() * 2 + Duration::from_secs(10);
+    let timeout = server.request_timeout() * 2 + Duration::from_secs(10);
     let stuck = async {
-        while !server.progress.is_stuck(patience) {
+        while !server.progress.is_stuck(timeout) {
             sleep(Duration::from_millis(500)).await;
         }
     };
     tokio::select! {
         failure = readiness => failure,
-        (count, why) = until_failing(server, &settings.liveness) => InstanceFailure::Dead(count, why),
-        () = stuck => InstanceFailure::Stuck(patience.as_secs()),
+        (count, why) = probe_until_failure(server, &settings.liveness) => InstanceFailure::Dead(count, why),
+        () = stuck => InstanceFailure::Stuck(timeout.as_secs()),
     }
 }
 
 /// Probes until the failure threshold is reached. A timeout does not count while the server is busy with requests.
-async fn until_failing(server: &ModelServer, probe: &ServerProbe) -> (u32, String) {
+async fn probe_until_failure(server: &ModelServer, probe: &ServerProbe) -> (u32, String) {
     let is_busy = || server.progress.is_busy(server.request_timeout());
     let mut failed = 0;
     loop {

@@ -5,7 +5,7 @@
 
 use crate::error::MemberError;
 use crate::folder::MachineFolder;
-use crate::leaving::{remove_nodes, remove_nodes_and_tell};
+use crate::leaving::{remove_nodes, remove_nodes_and_notify};
 use crate::reach::wait_until_moved;
 use crate::rented::RentedMachine;
 use crate::standing::{MachineStanding, refresh};
@@ -25,9 +25,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Interval, interval, sleep};
 
 /// How often the controllers are asked whether this machine is a member, on average. The answer has new certificates.
-const ASK_EVERY: Duration = Duration::from_secs(600);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 /// How soon they are asked again if none has answered.
-const ASK_AGAIN: Duration = Duration::from_secs(60);
+const REFRESH_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// How often to check whether `tidegate worker leave` has ended the membership.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How soon an agent that has failed is started again.
@@ -40,7 +40,7 @@ const RESTARTS: RestartPolicy = RestartPolicy {
 
 /// Runs the agents until a signal ends them, or the machine is no member any more.
 pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
-    let member = folder.joined()?;
+    let member = folder.require_membership()?;
     let Some(_lock) = folder.lock()? else {
         return Err(MemberError::Refused(format!(
             "the agents of this machine are running already: another `tidegate worker run` uses {}",
@@ -53,11 +53,18 @@ pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
         let (events, arriving) = unbounded_channel();
         let running = BTreeSet::new();
         let failed = BTreeMap::new();
-        let asking = Asking::No;
-        let mut agents =
-            Agents { folder: folder.clone(), vm, events, running, failed, asking, next_question: None };
+        let refresh_state = StandingRefresh::No;
+        let mut agents = Agents {
+            folder: folder.clone(),
+            vm,
+            events,
+            running,
+            failed,
+            refresh_state,
+            next_question: None,
+        };
         member.nodes.iter().try_for_each(|node| agents.start(*node))?;
-        agents.ask_controllers()?;
+        agents.query_controllers()?;
         agents.watch_addresses()?;
         agents.supervise(arriving).await
     })?;
@@ -68,7 +75,7 @@ pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
             let removed = if rented.is_some() {
                 remove_nodes(&folder)
             } else {
-                remove_nodes_and_tell(&folder, &member)
+                remove_nodes_and_notify(&folder, &member)
             };
             rented.map_or(Ok(()), |rented| rented.power_off(&why)).and(removed)?;
             Err(MemberError::Left(format!("this machine has left cluster {}: {why}", member.cluster)))
@@ -91,7 +98,7 @@ enum MachineEvent {
     },
     StartAgain(u64),
     Standing(Result<MachineStanding, MemberError>),
-    AskControllers,
+    QueryControllers,
     /// The leader asks for new certificates. Each agent reports that.
     CaRenewed,
 }
@@ -104,14 +111,14 @@ struct Agents {
     running: BTreeSet<u64>,
     /// The agents that have failed.
     failed: BTreeMap<u64, Restarts>,
-    asking: Asking,
+    refresh_state: StandingRefresh,
     /// The timer for the next question to the controllers.
     next_question: Option<JoinHandle<()>>,
 }
 
 /// Whether the controllers are being asked for new certificates.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asking {
+enum StandingRefresh {
     No,
     Yes,
     /// The CA was renewed during the request, so another request must follow.
@@ -124,16 +131,16 @@ impl Agents {
         let events = self.events.clone();
         let vm = self.vm.clone();
         let run = move || {
-            let began = Instant::now();
-            let asking = events.clone();
-            let renew = Arc::new(move || drop(asking.send(MachineEvent::CaRenewed)));
+            let started = Instant::now();
+            let refresh_events = events.clone();
+            let renew = Arc::new(move || drop(refresh_events.send(MachineEvent::CaRenewed)));
             let run = || {
                 tidegate_worker::run_joined(folder.worker(node)?, renew.clone(), vm)
                     .map_err(anyhow::Error::from)
             };
             let how = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(anyhow!("it has panicked")));
             // The other end is gone only if this process is ending.
-            drop(events.send(MachineEvent::AgentEnded { node, ran: began.elapsed(), how }));
+            drop(events.send(MachineEvent::AgentEnded { node, ran: started.elapsed(), how }));
         };
         let thread = thread::Builder::new().name(format!("n{node}")).spawn(run);
         thread.with_context(|| format!("cannot start the agent of n{node}"))?;
@@ -142,15 +149,15 @@ impl Agents {
     }
 
     /// Asks on a thread of its own, since the answer can take long, and must not delay the end of this process.
-    fn ask_controllers(&mut self) -> anyhow::Result<()> {
-        if self.asking != Asking::No {
+    fn query_controllers(&mut self) -> anyhow::Result<()> {
+        if self.refresh_state != StandingRefresh::No {
             return Ok(());
         }
-        self.asking = Asking::Yes;
+        self.refresh_state = StandingRefresh::Yes;
         let folder = self.folder.clone();
         let events = self.events.clone();
-        let ask = move || drop(events.send(MachineEvent::Standing(refresh(&folder))));
-        thread::Builder::new().name("renewal".to_owned()).spawn(ask).context("cannot start a thread")?;
+        let query = move || drop(events.send(MachineEvent::Standing(refresh(&folder))));
+        thread::Builder::new().name("renewal".to_owned()).spawn(query).context("cannot start a thread")?;
         Ok(())
     }
 
@@ -161,7 +168,7 @@ impl Agents {
         let watch = move || {
             while !events.is_closed() {
                 wait_until_moved(&folder);
-                drop(events.send(MachineEvent::AskControllers));
+                drop(events.send(MachineEvent::QueryControllers));
             }
         };
         thread::Builder::new().name("addresses".to_owned()).spawn(watch).context("cannot start a thread")?;
@@ -205,14 +212,14 @@ impl Agents {
                     Some(MachineEvent::AgentEnded { node, ran, how }) => {
                         self.running.remove(&node);
                         if ending.is_none() {
-                            ending = self.agent_ended(node, ran, how)?;
+                            ending = self.handle_agent_exit(node, ran, how)?;
                         }
                     }
                     Some(MachineEvent::StartAgain(node)) if ending.is_none() => self.start(node)?,
-                    Some(MachineEvent::AskControllers) if ending.is_none() => self.ask_controllers()?,
-                    Some(MachineEvent::CaRenewed) if ending.is_none() => match self.asking {
-                        Asking::No => self.ask_controllers()?,
-                        Asking::Yes | Asking::Again => self.asking = Asking::Again,
+                    Some(MachineEvent::QueryControllers) if ending.is_none() => self.query_controllers()?,
+                    Some(MachineEvent::CaRenewed) if ending.is_none() => match self.refresh_state {
+                        StandingRefresh::No => self.query_controllers()?,
+                        StandingRefresh::Yes | StandingRefresh::Again => self.refresh_state = StandingRefresh::Again,
                     },
                     Some(MachineEvent::Standing(standing)) if ending.is_none() => {
                         if let Some(why) = self.on_standing(standing) {
@@ -221,7 +228,7 @@ impl Agents {
                     }
                     Some(
                         MachineEvent::StartAgain(_)
-                        | MachineEvent::AskControllers
+                        | MachineEvent::QueryControllers
                         | MachineEvent::CaRenewed
                         | MachineEvent::Standing(_),
                     ) => {}
@@ -242,7 +249,7 @@ impl Agents {
     }
 
     /// Starts an agent again that has failed, after a pause. Returns a reason if all agents are to end.
-    fn agent_ended(
+    fn handle_agent_exit(
         &mut self,
         node: u64,
         ran: Duration,
@@ -269,18 +276,18 @@ impl Agents {
 
     /// Handles the controllers' answer, and schedules the next request. Returns the reason if the machine was removed.
     fn on_standing(&mut self, standing: Result<MachineStanding, MemberError>) -> Option<String> {
-        let again = std::mem::replace(&mut self.asking, Asking::No) == Asking::Again;
+        let again = std::mem::replace(&mut self.refresh_state, StandingRefresh::No) == StandingRefresh::Again;
         let pause = match standing {
             Ok(MachineStanding::Member) if again => Duration::ZERO,
             // Jitter, so that machines that started together do not keep asking at the same time.
-            Ok(MachineStanding::Member) => ASK_EVERY.mul_f64(rand::rng().random_range(0.5..1.5)),
+            Ok(MachineStanding::Member) => REFRESH_INTERVAL.mul_f64(rand::rng().random_range(0.5..1.5)),
             Ok(MachineStanding::Removed(why)) => return Some(why),
             Err(error) => {
                 tracing::warn!("cannot ask the controllers for new certificates yet: {error}");
-                ASK_AGAIN
+                REFRESH_RETRY_DELAY
             }
         };
-        let next = self.later(pause, MachineEvent::AskControllers);
+        let next = self.later(pause, MachineEvent::QueryControllers);
         if let Some(earlier) = self.next_question.replace(next) {
             earlier.abort();
         }

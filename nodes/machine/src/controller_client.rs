@@ -5,7 +5,7 @@ use crate::error::MemberError;
 use tidegate_client::{Client, ServerTrust, Servers};
 
 /// A client that has no token yet, and accepts only the servers of the cluster whose CA has this fingerprint.
-pub(crate) fn controller_client(
+pub(crate) fn build_client(
     servers: Vec<String>,
     authority: [u8; 32],
     note: Notify,

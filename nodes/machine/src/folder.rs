@@ -108,7 +108,7 @@ impl MachineFolder {
     }
 
     /// The membership, or an error that says how to join.
-    pub fn joined(&self) -> Result<MachineFile, MemberError> {
+    pub fn require_membership(&self) -> Result<MachineFile, MemberError> {
         self.member()?.ok_or_else(|| {
             let as_root = if !self.is_of_system() && Path::new(SYSTEM_FOLDER).exists() {
 format!("; for the machine that root has joined, use `sudo` or `--data {SYSTEM_FOLDER}`")
@@ -140,14 +140,14 @@ String::new()
         remove_file(&self.authority_file())?;
         remove_file(&self.gpu_register())?;
         remove_folder(&self.environments())?;
-        for node in self.nodes()? {
+        for node in self.list_nodes()? {
             remove_folder(&self.node(node))?;
         }
         Ok(())
     }
 
     /// The machine's key. It is made when the machine first joins.
-    pub(crate) fn key_or_new(&self) -> anyhow::Result<MachineKey> {
+    pub(crate) fn load_or_create_key(&self) -> anyhow::Result<MachineKey> {
         let path = self.key_file();
         if path.exists() {
             return self.key();
@@ -166,7 +166,7 @@ String::new()
     }
 
     /// Numbers of all nodes that have a folder here, also of an earlier membership.
-    pub(crate) fn nodes(&self) -> anyhow::Result<Vec<u64>> {
+    pub(crate) fn list_nodes(&self) -> anyhow::Result<Vec<u64>> {
         let entries = fs::read_dir(&self.0).with_context(|| format!("cannot read {}", self.0.display()))?;
         let number = |entry: fs::DirEntry| entry.file_name().to_str()?.strip_prefix('n')?.parse().ok();
         Ok(entries.filter_map(|entry| entry.ok().and_then(number)).collect())
@@ -214,7 +214,7 @@ String::new()
         if owner.uid() == 0 || !rustix::process::geteuid().is_root() {
             return Ok(());
         }
-        let mut command = Command::new(tidegate_os::program::program()?);
+        let mut command = Command::new(tidegate_os::program::current_program()?);
         command.args(std::env::args_os().skip(1)).env(env_vars::TIDEGATE_WORKER_DATA, &self.0);
         let error = command.uid(owner.uid()).gid(owner.gid()).exec();
         Err(error).with_context(|| format!("cannot become the user who owns {}", self.0.display()))
@@ -251,7 +251,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let folder = MachineFolder::choose(Some(&temp.path().join("machine"))).unwrap();
         folder.create().unwrap();
-        let text = folder.joined().unwrap_err().to_string();
+        let text = folder.require_membership().unwrap_err().to_string();
         assert!(text.contains("tidegate worker join TOKEN"), "{text}");
         let member = MachineFile {
             name: "m1".into(),
@@ -266,16 +266,16 @@ mod tests {
         assert_eq!(folder.member().unwrap().unwrap(), member);
         let request =
             |key: MachineKey| tidegate_transport::tls::request_key(&key.request("").unwrap()).unwrap();
-        let first = request(folder.key_or_new().unwrap());
-        assert_eq!(request(folder.key_or_new().unwrap()), first);
+        let first = request(folder.load_or_create_key().unwrap());
+        assert_eq!(request(folder.load_or_create_key().unwrap()), first);
         fs::create_dir(folder.node(5)).unwrap();
-        assert_eq!(folder.nodes().unwrap(), [5]);
+        assert_eq!(folder.list_nodes().unwrap(), [5]);
 
         let lock = folder.lock().unwrap();
         assert!(lock.is_some() && folder.is_running().unwrap());
         drop(lock);
         folder.clear().unwrap();
-        assert!(folder.member().unwrap().is_none() && folder.nodes().unwrap().is_empty());
-        assert_ne!(request(folder.key_or_new().unwrap()), first);
+        assert!(folder.member().unwrap().is_none() && folder.list_nodes().unwrap().is_empty());
+        assert_ne!(request(folder.load_or_create_key().unwrap()), first);
     }
 }

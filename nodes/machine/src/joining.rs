@@ -2,7 +2,7 @@
 
 use crate::Notify;
 use crate::clock;
-use crate::controller_client::controller_client;
+use crate::controller_client::build_client;
 use crate::error::MemberError;
 use crate::folder::{MachineFile, MachineFolder};
 use crate::leaving::remove_nodes;
@@ -20,7 +20,7 @@ use tidegate_scheduler::machine::{GPU_LABEL, Labels};
 use tidegate_worker::{Accelerator, Capacity, HealthCheckSettings, Machine, remove_node};
 
 /// How long the controllers may take to answer. Another five seconds may go into their UDP port.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(9);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// What the operator specifies about a machine, in addition to what is detected.
 #[derive(Debug, Default)]
@@ -57,8 +57,8 @@ pub fn join(
         forget_original(folder)?;
     }
     check_cluster(folder, token, note)?;
-    let name = options.name.map_or_else(host_name, Ok)?;
-    let ask = |accelerator: Option<&Accelerator>| {
+    let name = options.name.map_or_else(read_host_name, Ok)?;
+    let send_join = |accelerator: Option<&Accelerator>| {
         let (machine, gpu_model) = Machine::find_with(accelerator);
         let machine = Machine { gpus: machine.gpus.min(Gpus::COUNT as u32), ..machine };
         let mut labels = options.labels.clone();
@@ -66,27 +66,27 @@ pub fn join(
             labels.entry(GPU_LABEL.to_owned()).or_insert(model);
         }
         if let Some(accelerator) = accelerator {
-            note(counted(accelerator, machine.gpus));
+            note(format_device_count(accelerator, machine.gpus));
         }
         let request = MachineRequest {
-            request: folder.key_or_new()?.request(&name).map_err(anyhow::Error::from)?,
+            request: folder.load_or_create_key()?.request(&name).map_err(anyhow::Error::from)?,
             name: name.clone(),
             has: offer(folder, machine, &options.node, drop)?,
             labels,
             accelerator: accelerator.map(|accelerator| serde_json::json!(accelerator)),
         };
-        Ok::<_, MemberError>((machine, ask_to_join(token, Some(request), note)?))
+        Ok::<_, MemberError>((machine, send_join_request(token, Some(request), note)?))
     };
-    let (mut machine, mut answer) = ask(None)?;
-    let accelerator = answer.accelerator.take().map(serde_json::from_value::<Accelerator>).transpose();
+    let (mut machine, mut response) = send_join(None)?;
+    let accelerator = response.accelerator.take().map(serde_json::from_value::<Accelerator>).transpose();
     let accelerator =
         accelerator.context("cannot read the pool's accelerator; install the program of the controllers")?;
     if accelerator.is_some() {
-        (machine, answer) = ask(accelerator.as_ref())?;
+        (machine, response) = send_join(accelerator.as_ref())?;
     }
     // Print the warnings only now, for the offer that the controllers have accepted.
     offer(folder, machine, &options.node, note)?;
-    let member = answer.machine;
+    let member = response.machine;
     let gpus = machine.gpus;
     let member = member.ok_or_else(|| anyhow!("the controllers have given this machine no certificates"))?;
     let has_same_nodes =
@@ -101,11 +101,11 @@ pub fn join(
             known.name
         }
     };
-    remove_former_nodes(folder, &member)?;
+    remove_old_nodes(folder, &member)?;
     let own =
         OwnSettings { gpus, accelerator, address: options.address, health_check: options.node.health_check };
     folder.install(&name, &token.servers, &member, Some(&own))?;
-    let joined = folder.joined()?;
+    let joined = folder.require_membership()?;
     // Agents that are running have shown that the controllers can be reached.
     if !folder.is_running()? {
         check_port(folder, &joined, note)?;
@@ -113,7 +113,7 @@ pub fn join(
     Ok(joined)
 }
 
-fn counted(Accelerator { kind, devices, profile, .. }: &Accelerator, count: u32) -> String {
+fn format_device_count(Accelerator { kind, devices, profile, .. }: &Accelerator, count: u32) -> String {
     let which = devices.as_ref().or(profile.as_ref()).map(|which| format!(" ({which})")).unwrap_or_default();
     let warning = if count == 0 { "warning: " } else { "" };
     format!("{warning}the pool's accelerator is {kind}{which}, and this machine has {count}")
@@ -170,22 +170,22 @@ fn offer(
 }
 
 /// Sends the secret of a token to the controllers, with a machine or, for a controller, without.
-pub fn ask_to_join(
+pub fn send_join_request(
     token: &JoinTokenText,
     machine: Option<MachineRequest>,
     note: Notify,
 ) -> Result<JoinAnswer, MemberError> {
-    let client = controller_client(token.servers.clone(), token.authority, note)?;
+    let client = build_client(token.servers.clone(), token.authority, note)?;
     let request = JoinRequest { secret: write_secret(&token.secret), machine };
-    let (answered, answer) = mpsc::channel();
+    let (sender, response) = mpsc::channel();
     // The client itself would wait longer, for example for an election.
     thread::spawn(move || {
         let joined = clock::check(&client, note).map(|()| client.join(&request));
         // The command may have ended.
-        drop(answered.send(joined));
+        drop(sender.send(joined));
     });
     let servers = token.servers.join(", ");
-    match answer.recv_timeout(ANSWER_TIMEOUT) {
+    match response.recv_timeout(RESPONSE_TIMEOUT) {
         Ok(Ok(Err(error @ ClientError::Unreachable { .. }))) => {
             let advice =
                 "check that a controller runs there, and that this machine may connect to its TCP port";
@@ -195,10 +195,10 @@ pub fn ask_to_join(
             let advice = "if it was renewed since this token was made, get a new one with `tidegate token create` on a controller";
             Err(error.with_advice(ConnectAdvice::Custom(advice)).into())
         }
-        Ok(answer) => Ok(answer??),
+        Ok(response) => Ok(response??),
         Err(_) => Err(MemberError::Unreachable(format!(
             "no controller at {servers} has answered within {} s; check that this machine may connect there, and try again",
-            ANSWER_TIMEOUT.as_secs()
+            RESPONSE_TIMEOUT.as_secs()
         ))),
     }
 }
@@ -218,7 +218,7 @@ fn check_cluster(folder: &MachineFolder, token: &JoinTokenText, note: Notify) ->
     let authority = folder.authority()?.fingerprint().0;
     // While the cluster's CA is renewed, its controllers prove that they belong to both.
     if authority == token.authority
-        || controller_client(token.servers.clone(), authority, note)?.without_retries().is_any_ready()
+        || build_client(token.servers.clone(), authority, note)?.without_retries().is_any_ready()
     {
         return Ok(());
     }
@@ -230,8 +230,8 @@ fn check_cluster(folder: &MachineFolder, token: &JoinTokenText, note: Notify) ->
 }
 
 /// Removes nodes of an earlier membership, whose runs nothing waits for.
-fn remove_former_nodes(folder: &MachineFolder, member: &MachineMember) -> anyhow::Result<()> {
-    for node in folder.nodes()? {
+fn remove_old_nodes(folder: &MachineFolder, member: &MachineMember) -> anyhow::Result<()> {
+    for node in folder.list_nodes()? {
         if member.nodes.iter().any(|known| known.node == node) {
             continue;
         }
@@ -248,7 +248,7 @@ fn remove_former_nodes(folder: &MachineFolder, member: &MachineMember) -> anyhow
 
 /// Agents connect by UDP, which a firewall may drop although HTTPS works.
 fn check_port(folder: &MachineFolder, member: &MachineFile, note: Notify) -> Result<(), MemberError> {
-    let Some(first) = folder.why_unreachable(member)? else { return Ok(()) };
+    let Some(first) = folder.diagnose_unreachable(member)? else { return Ok(()) };
     note(format!("this machine is a member of cluster {}, but its agent cannot connect", member.cluster));
     Err(MemberError::Unreachable(format!(
         "{first}; let this machine send UDP to that port. Then start the agent with `tidegate worker run`: a new token is not \
@@ -256,7 +256,7 @@ fn check_port(folder: &MachineFolder, member: &MachineFile, note: Notify) -> Res
     )))
 }
 
-fn host_name() -> anyhow::Result<String> {
+fn read_host_name() -> anyhow::Result<String> {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     match name.as_str() {
         "" | "localhost" | "(none)" => {

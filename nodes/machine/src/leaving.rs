@@ -1,7 +1,7 @@
 //! Ends this machine's membership in its cluster.
 
 use crate::Notify;
-use crate::controller_client::controller_client;
+use crate::controller_client::build_client;
 use crate::error::MemberError;
 use crate::folder::{MachineFile, MachineFolder};
 use crate::standing::UNKNOWN;
@@ -18,16 +18,16 @@ const POLL: Duration = Duration::from_millis(200);
 
 /// Leaves the cluster, stops all runs, and deletes the machine's files.
 pub fn leave(folder: &MachineFolder, note: Notify) -> Result<MachineFile, MemberError> {
-    let member = folder.joined()?;
-    tell_controllers(folder, &member, note)?;
+    let member = folder.require_membership()?;
+    notify_controllers(folder, &member, note)?;
     folder.forget_member()?;
     let deadline = Instant::now() + AGENTS_END;
-    let mut told = false;
+    let mut notified = false;
     let _lock = loop {
         if let Some(lock) = folder.lock()? {
             break lock;
         }
-        if !std::mem::replace(&mut told, true) {
+        if !std::mem::replace(&mut notified, true) {
             note("waiting for the agents of this machine to stop their runs".to_owned());
         }
         if Instant::now() >= deadline {
@@ -41,13 +41,12 @@ pub fn leave(folder: &MachineFolder, note: Notify) -> Result<MachineFile, Member
     Ok(member)
 }
 
-fn tell_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify) -> Result<(), MemberError> {
-    let client =
-        controller_client(folder.controller_urls(member), folder.authority()?.fingerprint().0, note)?;
+fn notify_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify) -> Result<(), MemberError> {
+    let client = build_client(folder.controller_urls(member), folder.authority()?.fingerprint().0, note)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
     let request = RenewRequest { request };
     let deadline = Instant::now() + AGENTS_END;
-    let mut told = false;
+    let mut notified = false;
     loop {
         let left = if folder.is_running()? && Instant::now() < deadline {
             client.drain_and_leave(boot(), &request)
@@ -60,7 +59,7 @@ fn tell_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify) 
             Err(ClientError::Refused(problem)) if problem.word() == "machine-busy" => {}
             left => return Ok(left?),
         }
-        if !std::mem::replace(&mut told, true) {
+        if !std::mem::replace(&mut notified, true) {
             note("waiting for the runs of this machine to stop, and to store their checkpoints".to_owned());
         }
         thread::sleep(POLL);
@@ -68,18 +67,17 @@ fn tell_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify) 
 }
 
 /// As [`remove_nodes`], and tells the controllers, so that the runs start elsewhere before the lease ends.
-pub(crate) fn remove_nodes_and_tell(folder: &MachineFolder, member: &MachineFile) -> anyhow::Result<()> {
+pub(crate) fn remove_nodes_and_notify(folder: &MachineFolder, member: &MachineFile) -> anyhow::Result<()> {
     // Sign the request first, because removing the nodes deletes the key.
     let prepare = || -> Result<_, MemberError> {
-        let client =
-            controller_client(folder.controller_urls(member), folder.authority()?.fingerprint().0, drop)?;
+        let client = build_client(folder.controller_urls(member), folder.authority()?.fingerprint().0, drop)?;
         Ok((client, folder.key()?.request(&member.name).map_err(anyhow::Error::from)?))
     };
     let prepared = prepare();
     remove_nodes(folder)?;
-    let told =
+    let notified =
         prepared.and_then(|(client, request)| Ok(client.machine_stopped(boot(), &RenewRequest { request })?));
-    if let Err(error) = told {
+    if let Err(error) = notified {
         tracing::warn!("the runs of this machine start elsewhere only when its lease has ended: {error}");
     }
     Ok(())
@@ -87,7 +85,7 @@ pub(crate) fn remove_nodes_and_tell(folder: &MachineFolder, member: &MachineFile
 
 /// Stops what still runs on the machine's nodes, and deletes all files. No agent may run.
 pub(crate) fn remove_nodes(folder: &MachineFolder) -> anyhow::Result<()> {
-    for node in folder.nodes()? {
+    for node in folder.list_nodes()? {
         // An agent that was told to leave has deleted its files.
         if folder.worker_file(node).exists() && folder.node(node).join("runs").exists() {
             remove_node(&folder.worker(node)?).with_context(|| format!("cannot remove n{node}"))?;

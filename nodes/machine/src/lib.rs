@@ -17,10 +17,10 @@ mod start_help;
 pub use agents::run;
 pub use error::MemberError;
 pub use folder::{MachineFile, MachineFolder};
-pub use joining::{JoinOptions, NodeOptions, ask_to_join, join};
+pub use joining::{JoinOptions, NodeOptions, join, send_join_request};
 pub use leaving::leave;
 pub use service::{SystemdUnit, add_service_user};
-pub use start_help::how_to_start;
+pub use start_help::format_start_help;
 
 /// Takes the notices for people, such as that a request is being retried.
 pub type Notify = fn(String);

@@ -112,7 +112,7 @@ impl MachineFolder {
 
         let authority = CaCert::from_pem(&member.authority)?;
         if own.is_some() || is_due(&config, &authority) {
-            key.identity(&node.certificate)?.save(&config.identity)?;
+            key.to_identity(&node.certificate)?.save(&config.identity)?;
         }
         // The CA comes second: when it changes, the agent reconnects, and needs the new certificate.
         authority.save(&config.ca)?;
@@ -151,10 +151,10 @@ fn is_due(config: &WorkerConfig, authority: &CaCert) -> bool {
 
 /// The controllers' URLs. Those that are known stay as the last resort, since some controllers have none for other machines.
 fn servers(now: &[String], known: &[String]) -> Vec<String> {
-    const MOST: usize = 16;
+    const MAX: usize = 16;
     let mut servers: Vec<String> = now.iter().filter(|url| url.starts_with("https://")).cloned().collect();
     for url in known {
-        if !servers.contains(url) && servers.len() < MOST {
+        if !servers.contains(url) && servers.len() < MAX {
             servers.push(url.clone());
         }
     }
@@ -196,7 +196,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let folder = MachineFolder::choose(Some(temp.path())).unwrap();
         let ca = ClusterCa::create("sea").unwrap();
-        let key = folder.key_or_new().unwrap();
+        let key = folder.load_or_create_key().unwrap();
         let own =
             OwnSettings { gpus: 2, accelerator: None, address: Some("gpu1".into()), health_check: None };
         folder.install("m1", &[], &member(&ca, &key, DAY * 30), Some(&own)).unwrap();
@@ -223,7 +223,7 @@ mod tests {
         folder.install("m1", &[], &member(&ca, &key, DAY * 30), None).unwrap();
         assert_ne!(certificate(), short);
         // The cluster's CA was renewed.
-        let new = ca.successor().unwrap();
+        let new = ca.create_successor().unwrap();
         folder.install("m1", &[], &member(&new, &key, DAY * 30), None).unwrap();
         assert!(Identity::load(&config.identity).unwrap().is_from(new.cert()));
         assert_eq!(folder.authority().unwrap(), *new.cert());

@@ -1,6 +1,6 @@
 //! Notices that the controllers answer at their URL, but not at the UDP addresses that the agents know, as after a restore.
 
-use crate::controller_client::controller_client;
+use crate::controller_client::build_client;
 use crate::error::MemberError;
 use crate::folder::{MachineFile, MachineFolder};
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ const CHECK_LOOPBACK_EVERY: Duration = Duration::from_secs(5);
 
 impl MachineFolder {
     /// Why no controller answers where the agents connect; `None` if one does. Blocks for some seconds.
-    pub fn why_unreachable(&self, member: &MachineFile) -> anyhow::Result<Option<String>> {
+    pub fn diagnose_unreachable(&self, member: &MachineFile) -> anyhow::Result<Option<String>> {
         let Some(node) = member.nodes.first() else { return Ok(None) };
         Ok(unreachable_controllers(&self.worker(*node)?)?.first().map(ToString::to_string))
     }
@@ -33,17 +33,16 @@ pub(crate) fn wait_until_moved(folder: &MachineFolder) {
 }
 
 fn is_on_loopback(folder: &MachineFolder) -> Option<bool> {
-    let worker = folder.worker(*folder.joined().ok()?.nodes.first()?).ok()?;
+    let worker = folder.worker(*folder.require_membership().ok()?.nodes.first()?).ok()?;
     let addresses = std::fs::read_to_string(worker.controller_file).ok()?;
     Some(addresses.lines().flat_map(str::parse::<SocketAddr>).any(|address| address.ip().is_loopback()))
 }
 
 fn have_moved(folder: &MachineFolder) -> Result<bool, MemberError> {
-    let member = folder.joined()?;
-    if folder.why_unreachable(&member)?.is_none() {
+    let member = folder.require_membership()?;
+    if folder.diagnose_unreachable(&member)?.is_none() {
         return Ok(false);
     }
-    let client =
-        controller_client(folder.controller_urls(&member), folder.authority()?.fingerprint().0, drop)?;
+    let client = build_client(folder.controller_urls(&member), folder.authority()?.fingerprint().0, drop)?;
     Ok(client.without_retries().is_any_ready())
 }

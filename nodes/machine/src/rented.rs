@@ -10,7 +10,7 @@ use tidegate_worker::RentedAgent;
 use tokio::sync::watch;
 
 /// A notice is to reach the runs within a second.
-const ASK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Where the VM of a custom provider raises its own notice.
 const NOTICE_FILE: &str = "eviction-notice";
 
@@ -32,9 +32,9 @@ impl RentedMachine {
         let variables = if is_pod { container_variables() } else { Vec::new() };
         let (notify, eviction) = watch::channel(None);
         let source = settings.notices.unwrap_or(NoticeSource::File { file: folder.path().join(NOTICE_FILE) });
-        let asking =
+        let polling =
             thread::Builder::new().name("notices".to_owned()).spawn(move || await_notice(source, &notify));
-        asking.context("cannot start a thread")?;
+        polling.context("cannot start a thread")?;
         let [idle_after, busy_after] =
             [settings.idle_after_s, settings.busy_after_s].map(Duration::from_secs);
         Ok(Some(RentedMachine {
@@ -61,19 +61,19 @@ fn container_variables() -> Vec<String> {
 }
 
 fn await_notice(source: NoticeSource, notify: &watch::Sender<Option<Instant>>) {
-    let mut ask = source.asker();
+    let mut poll = source.into_poller();
     let mut was_failing = false;
     loop {
-        let answer = ask();
-        match &answer {
+        let result = poll();
+        match &result {
             Ok(Some(left)) => return notify.send_modify(|end| *end = Instant::now().checked_add(*left)),
             Err(failure) if !was_failing => {
                 tracing::warn!(%failure, "cannot ask for eviction notices; trying again")
             }
             Ok(None) | Err(_) => {}
         }
-        was_failing = answer.is_err();
-        thread::sleep(ASK_EVERY);
+        was_failing = result.is_err();
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -87,11 +87,11 @@ mod tests {
         let settings = r#"{"power_off": ["true"], "idle_after_s": 1, "busy_after_s": 1, "notices": null}"#;
         fs::write(directory.path().join("vm.json"), settings).unwrap();
         let file = directory.path().join(NOTICE_FILE);
-        let mut ask = NoticeSource::File { file: file.clone() }.asker();
-        assert_eq!(ask(), Ok(None));
+        let mut poll = NoticeSource::File { file: file.clone() }.into_poller();
+        assert_eq!(poll(), Ok(None));
         for (text, seconds) in [("7200\n", 3600..=7200), ("", 0..=30), ("TRUE", 0..=30)] {
             fs::write(&file, text).unwrap();
-            assert!(seconds.contains(&ask().unwrap().unwrap().as_secs()), "{text}");
+            assert!(seconds.contains(&poll().unwrap().unwrap().as_secs()), "{text}");
         }
         let folder = MachineFolder::choose(Some(directory.path())).unwrap();
         let mut eviction = RentedMachine::start(&folder).unwrap().unwrap().agent.eviction;

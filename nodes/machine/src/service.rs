@@ -9,14 +9,14 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use tidegate_os::atomic_file::{self, Durability, SHARED};
-use tidegate_os::program::program;
+use tidegate_os::program::current_program;
 use tidegate_os::search_path::find_program;
 use tidegate_os::unix_user::FileUser;
 
 const USER: &str = "tidegate";
 const USER_HOME: &str = "/var/lib/tidegate";
 /// The program that the texts of the units name.
-const USUAL_PROGRAM: &str = "/usr/local/bin/tidegate";
+const DEFAULT_PROGRAM: &str = "/usr/local/bin/tidegate";
 /// Where administrators, `make install` and packages put units.
 const UNIT_FOLDERS: [&str; 4] = [
     "/etc/systemd/system",
@@ -43,7 +43,7 @@ impl SystemdUnit {
 
     /// The unit's file, with the path of this program.
     pub fn text(self) -> anyhow::Result<String> {
-        Ok(self.text.replace(USUAL_PROGRAM, &program()?.to_string_lossy()))
+        Ok(self.text.replace(DEFAULT_PROGRAM, &current_program()?.to_string_lossy()))
     }
 
     pub(crate) fn is_installed(self) -> bool {
@@ -71,13 +71,13 @@ impl SystemdUnit {
     }
 
     fn write(self, user: &FileUser) -> anyhow::Result<()> {
-        let program = program()?;
-        let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+".contains(letter);
+        let program = current_program()?;
+        let is_plain = |c: char| c.is_alphanumeric() || "/._-+".contains(c);
         let mut version = Command::new(&program);
         version.arg("--version").uid(user.user).gid(user.group);
         ensure!(
-            program.to_string_lossy().chars().all(is_plain) && output(&mut version).is_ok(),
-            "a unit of the user {USER} cannot start {0}: run `install '{0}' {USUAL_PROGRAM}`, and repeat the command with that program",
+            program.to_string_lossy().chars().all(is_plain) && capture_output(&mut version).is_ok(),
+            "a unit of the user {USER} cannot start {0}: run `install '{0}' {DEFAULT_PROGRAM}`, and repeat the command with that program",
             program.display()
         );
         let path = Path::new(UNIT_FOLDERS[0]).join(format!("{}.service", self.name));
@@ -103,7 +103,7 @@ pub(crate) fn has_systemd() -> bool {
 
 /// The user of the units, if it exists.
 pub(crate) fn service_user() -> Option<FileUser> {
-    let id = |which| output(Command::new("id").args([which, USER])).ok()?.trim().parse().ok();
+    let id = |which| capture_output(Command::new("id").args([which, USER])).ok()?.trim().parse().ok();
     let user = id("-u")?;
     let group = id("-g")?;
     Some(FileUser { user, group, groups: vec![group] })
@@ -113,7 +113,13 @@ pub(crate) fn service_user() -> Option<FileUser> {
 pub fn add_service_user() -> anyhow::Result<FileUser> {
     ensure!(rustix::process::geteuid().is_root(), "only root can add the user {USER}; use `sudo`");
     if service_user().is_none() {
-        output(admin_command("useradd").args(["--system", "--create-home", "--home-dir", USER_HOME, USER]))?;
+        capture_output(admin_command("useradd").args([
+            "--system",
+            "--create-home",
+            "--home-dir",
+            USER_HOME,
+            USER,
+        ]))?;
     }
     let user = service_user().ok_or_else(|| anyhow!("`id {USER}` does not find the user that was added"))?;
     // `useradd` leaves a folder that exists to root, and an older user may have another home.
@@ -130,7 +136,7 @@ pub fn add_service_user() -> anyhow::Result<FileUser> {
             given => given.with_context(|| format!("cannot read {file}"))?,
         };
         if let Some(range) = new_range(&given, user.user) {
-            output(admin_command("usermod").args([option, &range, USER]))?;
+            capture_output(admin_command("usermod").args([option, &range, USER]))?;
         }
     }
     Ok(user)
@@ -156,10 +162,10 @@ fn admin_command(name: &str) -> Command {
 }
 
 fn systemctl(arguments: &[&str]) -> anyhow::Result<()> {
-    output(Command::new("systemctl").args(arguments)).map(drop)
+    capture_output(Command::new("systemctl").args(arguments)).map(drop)
 }
 
-fn output(command: &mut Command) -> anyhow::Result<String> {
+fn capture_output(command: &mut Command) -> anyhow::Result<String> {
     let ended = command.output().with_context(|| format!("cannot start {command:?}"))?;
     ensure!(ended.status.success(), "{command:?} fails: {}", String::from_utf8_lossy(&ended.stderr).trim());
     Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
@@ -174,7 +180,7 @@ mod tests {
         let unit = SystemdUnit::WORKER.text().unwrap();
         let program = std::env::current_exe().unwrap();
         assert!(unit.contains(&format!("ExecStart={} worker run\n", program.display())), "{unit}");
-        assert!(!unit.contains(USUAL_PROGRAM));
+        assert!(!unit.contains(DEFAULT_PROGRAM));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Asks the controllers whether this machine is still a member, and renews its certificates.
 
-use crate::controller_client::controller_client;
+use crate::controller_client::build_client;
 use crate::error::MemberError;
 use crate::folder::MachineFolder;
 use tidegate_api::RenewRequest;
@@ -19,17 +19,17 @@ pub(crate) enum MachineStanding {
 
 /// Asks once, and stores what has changed: addresses, settings, and certificates that are due. Blocks.
 pub(crate) fn refresh(folder: &MachineFolder) -> Result<MachineStanding, MemberError> {
-    let member = folder.joined()?;
+    let member = folder.require_membership()?;
     let servers = folder.controller_urls(&member);
-    let client = controller_client(servers.clone(), folder.authority()?.fingerprint().0, |notice| {
+    let client = build_client(servers.clone(), folder.authority()?.fingerprint().0, |notice| {
         tracing::info!("{notice}")
     })?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
     match client.renew_certificates(&RenewRequest { request }) {
         // `tidegate worker leave` has ended the membership meanwhile.
         Ok(_) if folder.member()?.is_none() => Ok(MachineStanding::Member),
-        Ok(answer) => {
-            folder.install(&member.name, &servers, &answer.machine, None)?;
+        Ok(response) => {
+            folder.install(&member.name, &servers, &response.machine, None)?;
             Ok(MachineStanding::Member)
         }
         Err(ClientError::Refused(problem)) if problem.word() == UNKNOWN => {

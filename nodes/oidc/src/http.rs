@@ -44,7 +44,7 @@ impl IssuerHttp {
         if let Some(token) = bearer {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        parse(url, &body_of(url, request.call())?)
+        parse(url, &read_body(url, request.call())?)
     }
 
     pub(crate) fn post<T: DeserializeOwned>(
@@ -57,7 +57,7 @@ impl IssuerHttp {
         if let Some(authorization) = authorization {
             request = request.header("authorization", authorization);
         }
-        parse(url, &body_of(url, request.send(form(fields)))?)
+        parse(url, &read_body(url, request.send(form(fields)))?)
     }
 }
 
@@ -66,7 +66,7 @@ fn parse<T: DeserializeOwned>(url: &str, body: &[u8]) -> Result<T, OidcError> {
     serde_json::from_slice(body).map_err(|_| OidcError::Unreadable(url.to_owned()))
 }
 
-fn body_of(url: &str, response: Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>, OidcError> {
+fn read_body(url: &str, response: Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>, OidcError> {
     let unreachable = |cause| OidcError::Unreachable { url: url.to_owned(), cause: Box::new(cause) };
     let (head, mut body) = response.map_err(unreachable)?.into_parts();
     let bytes = body.with_config().limit(MAX_BYTES).read_to_vec().map_err(unreachable)?;

@@ -38,7 +38,7 @@ impl IssuerKeys {
                 continue;
             }
             match jsonwebtoken::decode::<Value>(token, &key, &rules)
-                .map_err(|error| fault_of(error.into_kind()))
+                .map_err(|error| to_fault(error.into_kind()))
             {
                 Ok(token) if is_issued_to(&token.claims, client_id) => return Ok(token.claims),
                 Ok(_) => return Err(IdTokenFault::Audience),
@@ -63,7 +63,7 @@ fn is_issued_to(claims: &Value, client_id: &str) -> bool {
     }
 }
 
-fn fault_of(kind: ErrorKind) -> IdTokenFault {
+fn to_fault(kind: ErrorKind) -> IdTokenFault {
     match kind {
         ErrorKind::InvalidSignature => IdTokenFault::Signature,
         ErrorKind::InvalidIssuer => IdTokenFault::Issuer,

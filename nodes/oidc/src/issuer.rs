@@ -99,7 +99,7 @@ impl OidcIssuer {
             ("code_challenge_method", "S256"),
         ];
         query.extend(self.settings.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-        let discovery = self.discovery()?;
+        let discovery = self.load_discovery()?;
         let page = &discovery.metadata.authorization_endpoint;
         let url = format!("{page}{}{}", if page.contains('?') { '&' } else { '?' }, form(&query));
         Ok((flow, url))
@@ -120,7 +120,7 @@ impl OidcIssuer {
     }
 
     pub fn begin_on_device(&self) -> Result<DeviceFlow, OidcError> {
-        let discovery = self.discovery()?;
+        let discovery = self.load_discovery()?;
         let url = discovery.metadata.device_authorization_endpoint.as_ref().ok_or(OidcError::NoDeviceFlow)?;
         self.post(&discovery.metadata, url, &[("scope", &self.settings.scope())])
     }
@@ -133,16 +133,20 @@ impl OidcIssuer {
     }
 
     /// If the answer has a new refresh token, the old one may no longer work. Store the new one even if
-    /// [`OidcIssuer::groups_now`] fails.
+    /// [`OidcIssuer::fetch_current_groups`] fails.
     pub fn refresh(&self, refresh_token: &str) -> Result<IssuedTokens, OidcError> {
         self.grant(&[("grant_type", "refresh_token"), ("refresh_token", refresh_token)])
     }
 
     /// A person's groups according to refreshed tokens, which need not include an ID token.
-    pub fn groups_now(&self, subject: &str, tokens: &IssuedTokens) -> Result<Option<Vec<String>>, OidcError> {
+    pub fn fetch_current_groups(
+        &self,
+        subject: &str,
+        tokens: &IssuedTokens,
+    ) -> Result<Option<Vec<String>>, OidcError> {
         let person = match tokens.id_token {
             Some(_) => self.identify(tokens, None)?,
-            None => self.user_info(tokens)?.ok_or(OidcError::NoIdToken)?,
+            None => self.fetch_user_info(tokens)?.ok_or(OidcError::NoIdToken)?,
         };
         if person.subject != subject {
             return Err(IdTokenFault::Subject.into());
@@ -158,7 +162,7 @@ impl OidcIssuer {
         }
         let mut person = PersonClaims::read(&claims, &self.settings)?;
         if (person.name.is_none() || person.groups.is_none())
-            && let Some(more) = self.user_info(tokens)?
+            && let Some(more) = self.fetch_user_info(tokens)?
         {
             if more.subject != person.subject {
                 return Err(IdTokenFault::Subject.into());
@@ -171,7 +175,7 @@ impl OidcIssuer {
 
     fn validate(&self, id_token: &str) -> Result<Value, OidcError> {
         let SignInSettings { issuer, client_id, .. } = &self.settings;
-        match self.discovery()?.keys.validate(id_token, issuer, client_id) {
+        match self.load_discovery()?.keys.validate(id_token, issuer, client_id) {
             // The keys may have changed. Tokens come only from the issuer itself, so a forged token cannot trigger this request.
             Err(IdTokenFault::Signature | IdTokenFault::Algorithm) => {
                 Ok(self.discover()?.keys.validate(id_token, issuer, client_id)?)
@@ -180,15 +184,15 @@ impl OidcIssuer {
         }
     }
 
-    fn user_info(&self, tokens: &IssuedTokens) -> Result<Option<PersonClaims>, OidcError> {
-        let discovery = self.discovery()?;
+    fn fetch_user_info(&self, tokens: &IssuedTokens) -> Result<Option<PersonClaims>, OidcError> {
+        let discovery = self.load_discovery()?;
         let Some(url) = &discovery.metadata.userinfo_endpoint else { return Ok(None) };
         let claims: Value = self.http.get(url, Some(&tokens.access_token))?;
         PersonClaims::read(&claims, &self.settings).map(Some)
     }
 
     fn grant(&self, fields: &[(&str, &str)]) -> Result<IssuedTokens, OidcError> {
-        let discovery = self.discovery()?;
+        let discovery = self.load_discovery()?;
         self.post(&discovery.metadata, &discovery.metadata.token_endpoint, fields)
     }
 
@@ -200,7 +204,7 @@ impl OidcIssuer {
         fields: &[(&str, &str)],
     ) -> Result<T, OidcError> {
         let client_id = self.settings.client_id.as_str();
-        let secret = self.settings.client_secret()?;
+        let secret = self.settings.read_client_secret()?;
         let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
         let takes_basic =
             methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
@@ -217,7 +221,7 @@ impl OidcIssuer {
         self.http.post(url, basic, &fields)
     }
 
-    fn discovery(&self) -> Result<Arc<IssuerDiscovery>, OidcError> {
+    fn load_discovery(&self) -> Result<Arc<IssuerDiscovery>, OidcError> {
         let cached = self.cache.lock().unwrap_or_else(PoisonError::into_inner).clone();
         cached.filter(|cached| cached.fetched.elapsed() < CACHE_TIME).map_or_else(|| self.discover(), Ok)
     }

@@ -101,7 +101,7 @@ impl SignInSettings {
     }
 
     /// The file is read for each request, so a new secret needs no restart.
-    pub(crate) fn client_secret(&self) -> Result<Option<String>, InvalidSignInSetting> {
+    pub(crate) fn read_client_secret(&self) -> Result<Option<String>, InvalidSignInSetting> {
         let Some(path) = &self.client_secret_file else { return Ok(None) };
         let text = fs::read_to_string(path)
             .map_err(|cause| InvalidSignInSetting::Secret { path: path.clone(), cause })?;
@@ -120,10 +120,10 @@ impl SignInSettings {
     /// Whether the issuer may send a browser, and with it a code, to this origin.
     pub fn may_redirect_to(&self, origin: &str) -> bool {
         // Browsers split a URL with user information or a backslash in other ways than libraries do.
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ".:[]".contains(letter);
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || ".:[]".contains(c);
         let is_bare = origin.split_once("://").is_some_and(|(_, authority)| authority.chars().all(is_plain));
         (is_bare && is_protected(origin) && is_loopback(origin))
-            || self.portal_urls.iter().any(|url| origin_of(url).eq_ignore_ascii_case(origin))
+            || self.portal_urls.iter().any(|url| parse_origin(url).eq_ignore_ascii_case(origin))
     }
 
     pub fn label(&self) -> &str {
@@ -154,7 +154,7 @@ impl SignInSettings {
 }
 
 /// The origin of a URL as browsers write it: without a path, and without the default port of HTTPS.
-fn origin_of(url: &str) -> &str {
+fn parse_origin(url: &str) -> &str {
     // The first two slashes follow the scheme.
     let path_start = url.match_indices('/').nth(2).map_or(url.len(), |(position, _)| position);
     url[..path_start].trim_end_matches(":443")

@@ -21,22 +21,22 @@ pub fn remove_folder(folder: &Path) -> io::Result<()> {
         return Err(io::ErrorKind::InvalidInput.into());
     };
     let folder = parent.canonicalize()?.join(name);
-    remove_around(&folder, &mounts_below(&folder)?)
+    remove_around(&folder, &list_mounts_below(&folder)?)
 }
 
 /// The mount points at and below a path without links, in the order in which they were mounted.
-pub fn mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn list_mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let table = match fs::read("/proc/self/mountinfo") {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         table => table?,
     };
     let points =
         table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
-    Ok(points.map(unescaped).filter(|point| point.starts_with(folder)).collect())
+    Ok(points.map(unescape).filter(|point| point.starts_with(folder)).collect())
 }
 
 /// The kernel writes white space and backslashes as a backslash and three octal digits.
-fn unescaped(written: &[u8]) -> PathBuf {
+fn unescape(written: &[u8]) -> PathBuf {
     let mut parts = written.split(|byte| *byte == b'\\');
     let mut bytes = parts.next().unwrap_or_default().to_vec();
     for (digits, rest) in parts.filter_map(|part| part.split_at_checked(3)) {

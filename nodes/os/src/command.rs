@@ -12,18 +12,18 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process_group};
 
 /// Largest part of an answer that is read.
-const ANSWER_MAX_BYTES: u64 = 64 << 10;
+const RESPONSE_MAX_BYTES: u64 = 64 << 10;
 const POLL: Duration = Duration::from_millis(5);
 
 /// What a command has answered.
-pub struct CommandAnswer {
+pub struct CommandResponseBody {
     pub succeeded: bool,
     /// Its standard output; absent if it is no text.
     pub text: Option<String>,
 }
 
 /// Executes a command that must end within the time limit.
-pub fn ask(command: &mut Command, limit: Duration) -> io::Result<CommandAnswer> {
+pub fn run_with_timeout(command: &mut Command, limit: Duration) -> io::Result<CommandResponseBody> {
     let deadline = Instant::now() + limit;
     let command = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.process_group(0).spawn()?;
@@ -31,13 +31,13 @@ pub fn ask(command: &mut Command, limit: Duration) -> io::Result<CommandAnswer> 
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         let mut text = String::new();
-        let read = output.map(|output| output.take(ANSWER_MAX_BYTES).read_to_string(&mut text));
+        let read = output.map(|output| output.take(RESPONSE_MAX_BYTES).read_to_string(&mut text));
         // The receiver is gone if the time limit has passed.
         drop(sender.send(read.is_some_and(|read| read.is_ok()).then_some(text)));
     });
     let text = receiver.recv_timeout(limit);
     let status = wait_or_kill(child, deadline, limit)?;
-    Ok(CommandAnswer { succeeded: status.success(), text: text.ok().flatten() })
+    Ok(CommandResponseBody { succeeded: status.success(), text: text.ok().flatten() })
 }
 
 /// Gives a command its input, and returns what it has printed, up to 16 MiB on each stream. It must end within the time limit.

@@ -13,7 +13,7 @@ pub const IN_CONTAINER: &str = "/run/tidegate-run/tidegate";
 ///
 /// # Errors
 /// The system does not say where this program came from.
-pub fn installed_program() -> io::Result<Option<PathBuf>> {
+pub fn find_installed_program() -> io::Result<Option<PathBuf>> {
     let path = env::current_exe()?;
     let before = path.to_str().and_then(|path| path.strip_suffix(GONE)).map(Path::new);
     Ok(match before {
@@ -41,10 +41,10 @@ pub fn running_program() -> PathBuf {
 /// The program by which other parts of Tidegate are started: the installed one, or this running one if its file is gone.
 ///
 /// # Errors
-/// Those of [`installed_program`].
-pub fn program() -> io::Result<PathBuf> {
+/// Those of [`find_installed_program`].
+pub fn current_program() -> io::Result<PathBuf> {
     if Path::new(IN_CONTAINER).exists() {
         return Ok(IN_CONTAINER.into());
     }
-    Ok(installed_program()?.unwrap_or_else(running_program))
+    Ok(find_installed_program()?.unwrap_or_else(running_program))
 }

@@ -37,11 +37,11 @@ pub const CONTAINER_PROGRAMS: [&str; 2] = ["podman", "docker"];
 /// On a rented VM whose image lacks `uv`, that is a link to this script until its first use.
 pub const UV_INSTALLER: &str = "tidegate-install-uv";
 
-/// The program that a configuration names, if it exists. If none is named, the first of the `usual` ones in `PATH`.
-pub fn find_tool(named: Option<&Path>, usual: &[&str]) -> Option<PathBuf> {
+/// The program that a configuration names, if it exists. If none is named, the first of the `defaults` ones in `PATH`.
+pub fn find_tool(named: Option<&Path>, defaults: &[&str]) -> Option<PathBuf> {
     match named {
         Some(named) => find_program(&[&named.to_string_lossy()]),
-        None => find_program(usual),
+        None => find_program(defaults),
     }
 }
 

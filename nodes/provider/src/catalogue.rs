@@ -44,15 +44,15 @@ impl Catalogue {
     ///
     /// Never in a build whose tests pass, because the catalogue's text is part of the program.
     pub fn builtin() -> Catalogue {
-        Catalogue::included(AZURE, "Standard_")
+        Catalogue::from_included(AZURE, "Standard_")
     }
 
     /// The common sizes of EC2 with their list prices, for plans that are made without an account.
     pub fn ec2() -> Catalogue {
-        Catalogue::included(EC2, "")
+        Catalogue::from_included(EC2, "")
     }
 
-    fn included(list: &str, prefix: &str) -> Catalogue {
+    fn from_included(list: &str, prefix: &str) -> Catalogue {
         let mut catalogue =
             Catalogue { sizes: BTreeMap::new(), families: BTreeMap::new(), configured: Vec::new() };
         for entry in text::parse(list, prefix) {

@@ -242,7 +242,7 @@ impl LocalProvider {
     fn create_or_adopt(&mut self, order: &NodeOrder, now: Instant) -> LocalNode {
         let folder = self.context.folder_of(order.node);
         self.unclaimed.remove(&order.node);
-        if let Some(left) = EvictionRecord::of(&self.context.folder, order.node).left() {
+        if let Some(left) = EvictionRecord::of(&self.context.folder, order.node).read_time_left() {
             return if folder.exists() {
                 LocalNode::evicted(folder, &self.context, left, now)
             } else {
@@ -302,11 +302,11 @@ impl LocalProvider {
         let mut process_table = None;
         let mut events = Vec::new();
         for (id, node) in &mut self.nodes {
-            events.extend(node.domain_event().map(|event| (*id, event)));
+            events.extend(node.take_domain_event().map(|event| (*id, event)));
             // The current state is reported before `step` may change it.
-            events.extend(node.state_event().map(|event| (*id, event)));
+            events.extend(node.take_state_event().map(|event| (*id, event)));
             node.step(&self.context, &mut process_table, now);
-            events.extend(node.state_event().map(|event| (*id, event)));
+            events.extend(node.take_state_event().map(|event| (*id, event)));
         }
         let context = &self.context;
         let evictions = &mut self.evictions;

@@ -81,6 +81,6 @@ pub enum ProviderError {
 pub enum InvalidSettings {
     #[error("the pool's provider settings are invalid: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("the pool's provider settings are invalid: {key} is {value}, but must be from 0 to {most}")]
-    Range { key: &'static str, value: f64, most: f64 },
+    #[error("the pool's provider settings are invalid: {key} is {value}, but must be from 0 to {max}")]
+    Range { key: &'static str, value: f64, max: f64 },
 }

@@ -61,14 +61,14 @@ struct CallerRefusals {
 impl RefusalBudget {
     /// Counts a refusal, and returns whether it gets an entry.
     fn admits(&mut self, caller: &str, by: &Requester) -> bool {
-        let has_room = self.logged < MAX_ENTRIES_PER_BUDGET;
-        if !has_room && !self.callers.contains_key(caller) {
+        let has_capacity = self.logged < MAX_ENTRIES_PER_BUDGET;
+        if !has_capacity && !self.callers.contains_key(caller) {
             self.omitted_of_others += 1;
             return false;
         }
         let first = || CallerRefusals { by: by.clone(), logged: 0, omitted: 0 };
         let counts = self.callers.entry(caller.to_owned()).or_insert_with(first);
-        if !has_room || counts.logged == MAX_ENTRIES_PER_CALLER {
+        if !has_capacity || counts.logged == MAX_ENTRIES_PER_CALLER {
             counts.omitted += 1;
             return false;
         }
@@ -92,7 +92,7 @@ impl RefusalBudget {
 
 impl AccessLog {
     /// Notes that a token was accepted. `recorded` is its last use according to the state.
-    pub fn used(&self, user: &str, token: ContentId, recorded: Option<WallMicros>) {
+    pub fn record_use(&self, user: &str, token: ContentId, recorded: Option<WallMicros>) {
         if recorded
             .is_none_or(|recorded| Duration::from_micros(wall().0.saturating_sub(recorded.0)) >= PERIOD)
         {
@@ -101,7 +101,7 @@ impl AccessLog {
     }
 
     /// Notes a refused request. `user` is absent unless the request has proved who sent it. `what` must contain no secret.
-    pub fn refused(&self, user: Option<&str>, from: &str, workspace: Option<&str>, what: &str) {
+    pub fn record_refusal(&self, user: Option<&str>, from: &str, workspace: Option<&str>, what: &str) {
         let by = Requester { user: printable(user.unwrap_or_default()), from: printable(from) };
         let mut unreported = locked(&self.0);
         let is_logged = match user {
@@ -131,19 +131,19 @@ impl AccessLog {
 
 /// Truncates a text and masks all but printable ASCII, because a refused caller wrote it and an operator's terminal will show it.
 fn printable(text: &str) -> String {
-    let plain = |letter: char| if letter == ' ' || letter.is_ascii_graphic() { letter } else { '?' };
+    let plain = |c: char| if c == ' ' || c.is_ascii_graphic() { c } else { '?' };
     text.chars().take(MAX_TEXT_CHARS).map(plain).collect()
 }
 
 /// Runs until it is dropped. No period ends while a report waits for a leader, so the budgets also bound what is kept meanwhile.
 pub(crate) async fn keep_reporting(app: &Services, monitor: &LoopMonitor) {
     let mut reconciliation = Reconciliation::new(monitor, None);
-    let mut period_began = Instant::now();
+    let mut period_started = Instant::now();
     loop {
         sleep(TICK).await;
-        let ends_period = period_began.elapsed() >= PERIOD;
+        let ends_period = period_started.elapsed() >= PERIOD;
         if ends_period {
-            period_began = Instant::now();
+            period_started = Instant::now();
         }
         let report = app.access_log.take_report(ends_period);
         // A try that timed out may have been applied, so all tries share one idempotency key.
@@ -158,7 +158,9 @@ async fn send(app: &Services, key: RequestKey, report: &AccessReport) -> Reconci
     if *report != AccessReport::default()
         && app.read(|core| core.state().version()).await? >= version::ACCESS_REPORTS
     {
-        app.controller.ask_leader(Some(key), ClientCommand::ReportAccess(Box::new(report.clone()))).await?;
+        app.controller
+            .execute_on_leader(Some(key), ClientCommand::ReportAccess(Box::new(report.clone())))
+            .await?;
     }
     Ok(())
 }
@@ -171,10 +173,10 @@ mod tests {
     fn a_flood_is_counted_and_hides_no_refusal_of_a_user() {
         let log = AccessLog::default();
         for number in 0..1000 {
-            log.refused(None, &format!("address {number}"), None, "GET /");
-            log.refused(Some(["ann", "ann:reader"][number % 2]), "here", None, "GET /");
+            log.record_refusal(None, &format!("address {number}"), None, "GET /");
+            log.record_refusal(Some(["ann", "ann:reader"][number % 2]), "here", None, "GET /");
         }
-        log.refused(Some("ben"), "here", None, "GET /\n\u{1b}[2J");
+        log.record_refusal(Some("ben"), "here", None, "GET /\n\u{1b}[2J");
         let entries = log.take_report(false).refused;
         assert_eq!(entries.len(), 100 + 20 + 1);
         assert_eq!(entries[120].what, "GET /??[2J");
@@ -184,15 +186,15 @@ mod tests {
             summaries,
             ["ann/here: 980 more, which are not listed", "/other addresses: 900 more, which are not listed"]
         );
-        log.refused(Some("ann"), "here", None, "GET /");
+        log.record_refusal(Some("ann"), "here", None, "GET /");
         assert_eq!(log.take_report(false).refused.len(), 1, "a new period has a new budget");
     }
 
     #[test]
     fn a_recent_use_is_not_reported_again() {
         let log = AccessLog::default();
-        log.used("ann", ContentId([1; 32]), Some(wall()));
-        log.used("ben", ContentId([2; 32]), Some(WallMicros(1)));
+        log.record_use("ann", ContentId([1; 32]), Some(wall()));
+        log.record_use("ben", ContentId([2; 32]), Some(WallMicros(1)));
         assert_eq!(log.take_report(false).used, [("ben".to_owned(), ContentId([2; 32]))]);
     }
 }

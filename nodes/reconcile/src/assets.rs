@@ -14,7 +14,7 @@ pub fn command(asset: AssetKey, change: AssetChange) -> ClientCommand {
 }
 
 /// The version that has the definition, and whether it existed.
-pub fn added(outcome: Outcome) -> ReconcileResult<(String, bool)> {
+pub fn to_added_version(outcome: Outcome) -> ReconcileResult<(String, bool)> {
     match outcome {
         Outcome::Asset { version, known } | Outcome::Environment { version, known } => Ok((version, known)),
         _ => Err(internal("the core gave no version")),

@@ -1,7 +1,7 @@
 //! Takes samples of queues, nodes and attempts. Each controller does so for itself, outside the log.
 
 use crate::error::ReconcileResult;
-use crate::services::{Services, blocking};
+use crate::services::{Services, run_blocking};
 use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::Reconciliation;
 use std::collections::BTreeMap;
@@ -60,8 +60,8 @@ async fn sample(app: &Services, kept: &mut LastSamples) -> ReconcileResult<()> {
     let mut last = std::mem::take(kept);
     let work = move || {
         let now = wall().0 / 1_000_000;
-        let mut samples = last.of_pools(&state, &queues, now);
-        samples.extend(last.of_attempts(&state, &controller, now));
+        let mut samples = last.sample_pools(&state, &queues, now);
+        samples.extend(last.sample_attempts(&state, &controller, now));
         if !samples.is_empty() {
             store.add(now, &samples)?;
         }
@@ -72,7 +72,7 @@ async fn sample(app: &Services, kept: &mut LastSamples) -> ReconcileResult<()> {
         }
         ReconcileResult::Ok(last)
     };
-    *kept = blocking(work).await?;
+    *kept = run_blocking(work).await?;
     Ok(())
 }
 
@@ -85,7 +85,7 @@ fn queues(core: &Core) -> BTreeMap<PoolId, u64> {
 
 impl LastSamples {
     /// Of each pool, each workspace and the whole cluster.
-    fn of_pools(
+    fn sample_pools(
         &mut self,
         state: &State,
         queues: &BTreeMap<PoolId, u64>,
@@ -129,20 +129,20 @@ impl LastSamples {
     }
 
     /// The pause grows with an attempt's age, so that short and long attempts both have a few hundred samples.
-    fn of_attempts(
+    fn sample_attempts(
         &mut self,
         state: &State,
         controller: &Controller,
         now: u64,
     ) -> Vec<(String, SampleValues)> {
         self.attempts.retain(|fence, _| state.attempt(*fence).is_some());
-        let least = self.attempts.len() as u64 / ROWS_A_SECOND;
+        let min = self.attempts.len() as u64 / ROWS_A_SECOND;
         let mut samples = Vec::new();
         for (id, node) in state.nodes().filter(|(_, node)| !node.attempts.is_empty()) {
             let Some(sample) = controller.node_sample(id) else { continue };
             for fence in &node.attempts {
                 let Some(usage) = sample.attempts.get(&fence.0) else { continue };
-                let pause = (usage.cpu_milli.millis / 200_000).max(least).min(ATTEMPT_PAUSE);
+                let pause = (usage.cpu_milli.millis / 200_000).max(min).min(ATTEMPT_PAUSE);
                 if self.attempts.get(fence).is_none_or(|at| now.abs_diff(*at) >= pause) {
                     self.attempts.insert(*fence, now);
                     samples.push((attempt_series(*fence), readings(usage)));

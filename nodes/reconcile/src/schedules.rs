@@ -141,7 +141,7 @@ async fn submit(
         return Ok(None);
     }
     let by = schedule.requester();
-    match app.controller.ask(None, ClientCommand::SubmitJob(job).requested_by(Some(by))).await {
+    match app.controller.execute(None, ClientCommand::SubmitJob(job).requested_by(Some(by))).await {
         Ok(_) | Err(Refusal::NameConflict { .. }) => Ok(Some(name)),
         Err(refusal) => Err(refusal.into()),
     }
@@ -182,7 +182,7 @@ async fn write(app: &Services, schedule: &StoredSchedule, record: TimeRecord) ->
         expected,
         change: AssetChange::Label { version: None, labels },
     };
-    match app.controller.ask(None, ClientCommand::Asset(Box::new(command))).await {
+    match app.controller.execute(None, ClientCommand::Asset(Box::new(command))).await {
         Ok(_) => Ok(true),
         Err(Refusal::AssetChanged { .. } | Refusal::UnknownAsset { .. }) => Ok(false),
         Err(refusal) => Err(refusal.into()),

@@ -86,7 +86,7 @@ pub struct Trial {
 }
 
 /// Runs work that computes or waits for a disk on another thread. Within a request, it counts against the user's share.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> ReconcileResult<T> + Send + 'static,
 ) -> ReconcileResult<T> {
     on_thread(&budgets::THREADS, erase(work)).await?.restore()

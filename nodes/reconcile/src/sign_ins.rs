@@ -3,7 +3,7 @@
 //! Only the leader does this, because an issuer may accept each refresh token just once.
 
 use crate::error::{ReconcileFault, ReconcileResult};
-use crate::services::{Services, blocking};
+use crate::services::{Services, run_blocking};
 use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::Reconciliation;
 use futures_util::{StreamExt, stream};
@@ -86,14 +86,14 @@ async fn renew(app: &Services, issuer: &Arc<OidcIssuer>, due: DueSignIn) -> Reco
         ReconcileFault::SignInNotRenewed { user: user.clone(), cause }
     };
     let refresh_token = app.controller.open_refresh_token(&digest, &sealed).await?;
-    let asked = issuer.clone();
+    let queried = issuer.clone();
     let subject = person.subject.clone();
-    let ask = move || {
-        let refreshed = asked.refresh(&refresh_token.0);
-        Ok(refreshed.map(|tokens| (asked.groups_now(&subject, &tokens), tokens.refresh_token)))
+    let query = move || {
+        let refreshed = queried.refresh(&refresh_token.0);
+        Ok(refreshed.map(|tokens| (queried.fetch_current_groups(&subject, &tokens), tokens.refresh_token)))
     };
-    let (groups, replacement) = match blocking(ask).await? {
-        Ok(answer) => answer,
+    let (groups, replacement) = match run_blocking(query).await? {
+        Ok(result) => result,
         Err(OidcError::Denied(reason)) => {
             tracing::info!(user, reason, "the issuer has ended a sign-in");
             return end(app, user, token_name).await;
@@ -149,7 +149,7 @@ pub async fn follow_groups(app: &Services, person: &PersonId, rights: GroupRight
 /// Applies a change. If `from` is given, the change appears in the audit log with that address.
 async fn store(app: &Services, change: UserChange, from: Option<&str>) -> ReconcileResult<()> {
     let by = from.map(|from| Requester { user: change.name().to_owned(), from: from.to_owned() });
-    match app.controller.ask_leader(None, ClientCommand::ChangeUser(change).requested_by(by)).await {
+    match app.controller.execute_on_leader(None, ClientCommand::ChangeUser(change).requested_by(by)).await {
         // The person has signed out or was deleted in the meantime.
         Ok(_) | Err(Refusal::UnknownToken { .. } | Refusal::UnknownUser(_)) => Ok(()),
         Err(refusal) => Err(refusal.into()),

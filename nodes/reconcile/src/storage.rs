@@ -4,7 +4,7 @@
 //! for a measurement. Work that has begun is never refused, since that would lose its results.
 
 use crate::error::{ReconcileFault, ReconcileResult};
-use crate::services::{Services, blocking};
+use crate::services::{Services, run_blocking};
 use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::Reconciliation;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ pub async fn measure(app: &Services, workspace: &str) -> ReconcileResult<Vec<Mea
     let assets = app.read(|core| core.state().assets().clone()).await?;
     let history = app.controller.complete_history().await?;
     let workspace = workspace.to_owned();
-    blocking(move || {
+    run_blocking(move || {
         let mut meter = StorageMeter::new(&history, content_of_job);
         for (key, asset) in assets.iter().filter(|(key, _)| key.workspace == workspace) {
             for version in asset.versions() {
@@ -34,7 +34,7 @@ pub async fn measure(app: &Services, workspace: &str) -> ReconcileResult<Vec<Mea
                 meter.add(key.kind.name, &name, content_of_version(key.kind, version))?;
             }
         }
-        Ok(meter.with_runs_of(&workspace)?)
+        Ok(meter.measure_workspace(&workspace)?)
     })
     .await
 }
@@ -47,14 +47,14 @@ pub async fn update(app: &Services, workspace: &str) -> ReconcileResult<()> {
     if bytes != limit.used_bytes {
         tracing::debug!(workspace, bytes, limit = limit.max_bytes, "the storage usage has changed");
         app.controller
-            .ask_leader(None, ClientCommand::ReportStorage { workspace: workspace.to_owned(), bytes })
+            .execute_on_leader(None, ClientCommand::ReportStorage { workspace: workspace.to_owned(), bytes })
             .await?;
     }
     Ok(())
 }
 
 /// Refuses new work in a full workspace. The submission of a `run` that exists is a repeat, and passes.
-pub async fn check_room(app: &Services, workspace: &str, run: Option<&str>) -> ReconcileResult<()> {
+pub async fn check_capacity(app: &Services, workspace: &str, run: Option<&str>) -> ReconcileResult<()> {
     let workspace = workspace.to_owned();
     let run = run.map(str::to_owned);
     let refusal = move |core: &Core| {
@@ -70,9 +70,9 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let mut reconciliation = Reconciliation::new(monitor, None);
     let mut last = None;
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         reconciliation.attempt(Box::pin(update_all(app, &mut last))).await;
-        sleep((began.elapsed() * PAUSE_FACTOR).clamp(SHORTEST_PAUSE, IDLE_PAUSE)).await;
+        sleep((started.elapsed() * PAUSE_FACTOR).clamp(SHORTEST_PAUSE, IDLE_PAUSE)).await;
     }
 }
 

@@ -20,7 +20,7 @@ pub async fn admit_request(
     let (JobRequest::Command(head) | JobRequest::Pipeline { head, .. }) = &request;
     // A run that submits children would fail without them.
     if rights::attempt_of(caller).is_none() && submissions.is_storage_full(&head.workspace).await? {
-        storage::check_room(app, &head.workspace, Some(&head.name)).await?;
+        storage::check_capacity(app, &head.workspace, Some(&head.name)).await?;
     }
     match &mut request {
         JobRequest::Command(command) => pin_logged(app, caller, command).await?,

@@ -33,7 +33,7 @@ type LoopBody = for<'a> fn(&'a Services, &'a LoopMonitor) -> LocalBoxFuture<'a, 
 const ON_THE_LEADER: [(&str, LoopBody); 6] = [
     ("pipelines", |app, monitor| Box::pin(trees::lead(app, monitor))),
     ("output-checks", |app, monitor| Box::pin(trees::publishable::lead(app, monitor))),
-    ("publishing", |app, monitor| Box::pin(trees::published::lead(app, monitor))),
+    ("publishing", |app, monitor| Box::pin(trees::publish_outputs::lead(app, monitor))),
     ("schedules", |app, monitor| Box::pin(schedules::lead(app, monitor))),
     ("storage", |app, monitor| Box::pin(storage::lead(app, monitor))),
     ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),

@@ -20,7 +20,7 @@ pub struct RemoteAccess {
     /// What [`find_rclone`](crate::find_rclone) has found. `None`: it is called when needed.
     pub rclone: Option<PathBuf>,
     /// How long a store may be silent.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// With whose rights folders and the files to upload are read. `None`: those of this process.
     pub user: Option<RunUser>,
 }
@@ -28,8 +28,8 @@ pub struct RemoteAccess {
 impl Default for RemoteAccess {
     fn default() -> Self {
         let allowed = AllowedPlaces::default();
-        let patience = Duration::from_secs(120);
-        Self { allowed, secrets: BTreeMap::new(), rclone: None, patience, user: None }
+        let timeout = Duration::from_secs(120);
+        Self { allowed, secrets: BTreeMap::new(), rclone: None, timeout, user: None }
     }
 }
 
@@ -43,7 +43,7 @@ pub struct Moved {
 pub(crate) type OnMoved<'a> = &'a mut dyn FnMut(Moved);
 
 impl RemoteAccess {
-    pub(crate) fn hosts(&self) -> Result<HostList, RemoteFault> {
+    pub(crate) fn parse_hosts(&self) -> Result<HostList, RemoteFault> {
         let entries: Vec<&str> = self.allowed.hosts.iter().map(String::as_str).collect();
         HostList::parse(&entries).map_err(|error| RemoteFault::Invalid(error.to_string()))
     }
@@ -60,24 +60,24 @@ impl RemoteAccess {
 }
 
 /// The addresses of a host that may be dialled; at least one.
-pub fn checked_addresses(
-    access: &RemoteAccess,
-    host: &str,
-    port: u16,
-) -> Result<Vec<SocketAddr>, RemoteFault> {
-    resolve(&access.hosts()?, host, port)
+pub fn resolve_allowed(access: &RemoteAccess, host: &str, port: u16) -> Result<Vec<SocketAddr>, RemoteFault> {
+    resolve(&access.parse_hosts()?, host, port)
 }
 
 pub(crate) fn resolve(hosts: &HostList, host: &str, port: u16) -> Result<Vec<SocketAddr>, RemoteFault> {
     // Without a list, not even a name server is asked.
     if hosts.is_empty() {
-        return passing(hosts, host, []);
+        return filter_allowed(hosts, host, []);
     }
     let found = (host, port).to_socket_addrs();
-    passing(hosts, host, found.map_err(|error| RemoteFault::Failed(format!("cannot find {host}: {error}")))?)
+    filter_allowed(
+        hosts,
+        host,
+        found.map_err(|error| RemoteFault::Failed(format!("cannot find {host}: {error}")))?,
+    )
 }
 
-fn passing(
+fn filter_allowed(
     hosts: &HostList,
     host: &str,
     resolved: impl IntoIterator<Item = SocketAddr>,
@@ -103,7 +103,7 @@ mod tests {
     fn link_local_addresses_never_pass_whatever_the_list_says() {
         let hosts = HostList::parse(&["store.example", "0.0.0.0/0", "::/0", "169.254.0.0/16"]).unwrap();
         let check = |resolved: &[&str]| {
-            passing(&hosts, "store.example", resolved.iter().map(|at| at.parse().unwrap()))
+            filter_allowed(&hosts, "store.example", resolved.iter().map(|at| at.parse().unwrap()))
         };
         for address in ["169.254.7.7:80", "[fe80::1]:80", "[::ffff:169.254.7.7]:80"] {
             assert!(

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::access::{Moved, OnMoved};
 use crate::error::RemoteFault;
 use crate::listing::{ListDepth, ListedFile, RemoteListing};
-use crate::rclone::{Rclone, RcloneReport, escaped_key, in_memory, lines_of};
+use crate::rclone::{Rclone, RcloneReport, in_memory, read_lines, unescape_key};
 
 /// How long to wait before each further try of a transfer.
 pub(crate) const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
@@ -48,11 +48,11 @@ fn discard(printed: &mut dyn Read) -> Result<(), RemoteFault> {
 
 impl Rclone {
     fn lsjson(&self, how: &[&str], path: &str) -> Result<Command, RemoteFault> {
-        self.command(&[&["lsjson", "--no-mimetype", "--hash"], how, &["--", path]].concat(), None)
+        self.build_command(&[&["lsjson", "--no-mimetype", "--hash"], how, &["--", path]].concat(), None)
     }
 
     /// The file at the path itself, if there is one. A key for one prefix may not be allowed to ask that about a folder.
-    fn file(&self, on_moved: OnMoved<'_>) -> Result<Option<RcloneEntry>, RemoteFault> {
+    fn stat_file(&self, on_moved: OnMoved<'_>) -> Result<Option<RcloneEntry>, RemoteFault> {
         let read = |printed: &mut dyn Read| {
             Ok(serde_json::from_reader::<_, RcloneEntry>(printed.take(1 << 20)).ok())
         };
@@ -67,12 +67,12 @@ impl Rclone {
     pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<RemoteListing, RemoteFault> {
         let mut report = RcloneReport::default();
         // Nothing else is listed for a file.
-        if let Some(file) = self.file(on_moved)? {
-            return RemoteListing { is_file: true, is_part: false, entries: vec![file.into()] }.checked();
+        if let Some(file) = self.stat_file(on_moved)? {
+            return RemoteListing { is_file: true, is_part: false, entries: vec![file.into()] }.validate();
         }
         let read = |printed: &mut dyn Read| {
             let mut listing = RemoteListing::default();
-            for line in lines_of(printed).filter(|line| line.starts_with('{')) {
+            for line in read_lines(printed).filter(|line| line.starts_with('{')) {
                 let entry = serde_json::from_str::<RcloneEntry>(line.trim_end_matches([',', '\n']));
                 listing.add(entry.map_err(RemoteFault::failed)?.into(), depth)?;
             }
@@ -81,7 +81,7 @@ impl Rclone {
         let how: &[&str] = if depth == ListDepth::One { &[] } else { &["--recursive", "--fast-list"] };
         let listing = self.run(self.lsjson(how, &self.folder)?, &mut report, on_moved, read)?;
         // rclone skips what it cannot name, and succeeds.
-        report.first_error.map_or_else(|| listing.checked(), |line| Err(self.fault(&line)))
+        report.first_error.map_or_else(|| listing.validate(), |line| Err(self.fault(&line)))
     }
 
     /// Skips the files that exist: rclone gives a file its final name only once it is complete.
@@ -91,7 +91,7 @@ impl Rclone {
         to: &Path,
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {
-        let keys: Vec<String> = listing.files().filter_map(|file| escaped_key(&file.path)).collect();
+        let keys: Vec<String> = listing.files().filter_map(|file| unescape_key(&file.path)).collect();
         if !keys.is_empty() {
             return Err(RemoteFault::Keys(keys));
         }
@@ -101,9 +101,9 @@ impl Rclone {
         };
         let to = to.to_string_lossy();
         let only: &[&str] = if listing.is_part { &["--files-from-raw=-"] } else { &[] };
-        let words = [&[verb, "--ignore-existing"], only, &COPY[..], &["--", from, &to]].concat();
+        let args = [&[verb, "--ignore-existing"], only, &COPY[..], &["--", from, &to]].concat();
         self.with_retries(on_moved, |on_moved| {
-            let mut command = self.command(&words, None)?;
+            let mut command = self.build_command(&args, None)?;
             if listing.is_part {
                 command.stdin(in_memory(
                     &listing.files().map(|file| file.path.as_str()).collect::<Vec<_>>().join("\n"),
@@ -116,9 +116,9 @@ impl Rclone {
     /// Sends one file to the path itself.
     pub(crate) fn upload_file(&self, from: &Path, on_moved: OnMoved<'_>) -> Result<(), RemoteFault> {
         let from = from.to_string_lossy();
-        let words = [&["copyto", "--no-check-dest"], &COPY[..], &["--", &from, &self.target]].concat();
+        let args = [&["copyto", "--no-check-dest"], &COPY[..], &["--", &from, &self.target]].concat();
         self.with_retries(on_moved, |on_moved| {
-            let command = self.command(&words, self.access.user.clone())?;
+            let command = self.build_command(&args, self.access.user.clone())?;
             self.run(command, &mut RcloneReport::default(), on_moved, discard)
         })
     }
@@ -132,10 +132,10 @@ impl Rclone {
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {
         let from = from.to_string_lossy();
-        let words = ["copy", "-v", "--no-check-dest", "--files-from-raw=-"];
-        let words = [&words[..], &COPY[..], &["--", &from, &self.folder]].concat();
+        let args = ["copy", "-v", "--no-check-dest", "--files-from-raw=-"];
+        let args = [&args[..], &COPY[..], &["--", &from, &self.folder]].concat();
         let sent = self.with_retries(on_moved, |on_moved| {
-            let mut command = self.command(&words, self.access.user.clone().filter(|_| as_user))?;
+            let mut command = self.build_command(&args, self.access.user.clone().filter(|_| as_user))?;
             command.stdin(in_memory(&files.join("\n"))?);
             let mut report = RcloneReport::default();
             let ended = self.run(command, &mut report, on_moved, discard);
@@ -148,7 +148,7 @@ impl Rclone {
     /// Writes a small file below the path, or beside it, and deletes that file again. Returns its name if it stays.
     pub(crate) fn try_writing(&self, is_file: bool) -> Result<Option<String>, RemoteFault> {
         // A bucket would take a folder of the same name, and nothing could read the two.
-        match (!is_file).then(|| self.file(&mut |_| ())) {
+        match (!is_file).then(|| self.stat_file(&mut |_| ())) {
             Some(Ok(Some(_))) => {
                 return Err(RemoteFault::Invalid(
                     "a file is there; choose another path for a directory, or set `type: uri_file`"
@@ -161,7 +161,7 @@ impl Rclone {
         let name = format!(".tidegate-check-{:016x}", rand::random::<u64>());
         let probe = format!("{}{name}", if is_file { &self.target } else { &self.folder });
         let run = |verb: &str| {
-            let mut command = self.command(&[verb, "--", &probe], None)?;
+            let mut command = self.build_command(&[verb, "--", &probe], None)?;
             command.stdin(in_memory("Tidegate checks that it may write here.\n")?);
             self.run(command, &mut RcloneReport::default(), &mut |_| (), discard)
         };
@@ -170,7 +170,7 @@ impl Rclone {
     }
 
     pub(crate) fn delete(&self, names: &[String]) -> Result<(), RemoteFault> {
-        let mut command = self.command(&["delete", "--files-from-raw=-", "--", &self.folder], None)?;
+        let mut command = self.build_command(&["delete", "--files-from-raw=-", "--", &self.folder], None)?;
         command.stdin(in_memory(&names.join("\n"))?);
         self.run(command, &mut RcloneReport::default(), &mut |_| (), discard)
     }
@@ -178,7 +178,7 @@ impl Rclone {
     pub(crate) fn read(&self, to: &mut (dyn Write + Send)) -> Result<(), RemoteFault> {
         let copy = |printed: &mut dyn Read| io::copy(printed, to).map(drop).map_err(RemoteFault::failed);
         self.run(
-            self.command(&["cat", "--", &self.target], None)?,
+            self.build_command(&["cat", "--", &self.target], None)?,
             &mut RcloneReport::default(),
             &mut |_| (),
             copy,

@@ -18,8 +18,8 @@ pub struct RemoteError {
 pub enum RemoteFault {
     #[error("nothing is there; check the path")]
     Missing,
-    #[error("the store refuses {keys}: {said}")]
-    Denied { keys: String, said: String },
+    #[error("the store refuses {keys}: {message}")]
+    Denied { keys: String, message: String },
     #[error("the secret {0} does not exist; store it with `tidegate secret set {0}`")]
     NoSecret(String),
     #[error("the server shows another key than the datastore's `host_key`, so no password was sent")]

@@ -14,7 +14,7 @@ use crate::listing::{ListDepth, ListedFile, RemoteListing};
 use crate::web::complete;
 
 /// How much is copied between two reports.
-const PIECE_BYTES: u64 = 8 << 20;
+const CHUNK_BYTES: u64 = 8 << 20;
 
 pub(crate) struct FolderStore {
     pub(crate) root: PathBuf,
@@ -64,7 +64,7 @@ impl FolderStore {
         if let (true, Some(name)) = (listing.is_file, self.place().file_name()) {
             listing.entries[0].path = name.to_string_lossy().into_owned();
         }
-        listing.checked()
+        listing.validate()
     }
 
     /// Copies the listed entries into `to`, skipping those that already exist there.
@@ -191,7 +191,7 @@ fn copy_file(
         let found = from.metadata()?;
         let mode = if found.mode() & 0o100 == 0 { 0o666 } else { 0o777 };
         let mut file = File::options().write(true).create_new(true).mode(mode).open(&partial)?;
-        while let count @ 1.. = io::copy(&mut from.take(PIECE_BYTES), &mut file)? {
+        while let count @ 1.. = io::copy(&mut from.take(CHUNK_BYTES), &mut file)? {
             if is_synced {
                 file.sync_data()?;
             }
@@ -221,7 +221,7 @@ pub(crate) fn scan(
     if !found.is_dir() {
         let name = root.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if found.is_file() {
-            listing.add(described(name, &found, None), depth)?
+            listing.add(describe_file(name, &found, None), depth)?
         } else {
             on_special(name)?
         }
@@ -245,14 +245,14 @@ pub(crate) fn scan(
                 folders.push(format!("{path}/"));
             }
             let link = found.is_symlink().then(|| fs::read_link(entry.path())).transpose().map_err(&at)?;
-            listing.add(described(path, &found, link), depth)?;
+            listing.add(describe_file(path, &found, link), depth)?;
             on_moved(Moved::default());
         }
     }
     Ok(listing)
 }
 
-fn described(path: String, found: &Metadata, link: Option<PathBuf>) -> ListedFile {
+fn describe_file(path: String, found: &Metadata, link: Option<PathBuf>) -> ListedFile {
     if found.is_dir() {
         return ListedFile { path, is_folder: true, ..ListedFile::default() };
     }

@@ -18,9 +18,9 @@ mod remote;
 mod settings;
 mod web;
 
-pub use access::{Moved, RemoteAccess, checked_addresses};
+pub use access::{Moved, RemoteAccess, resolve_allowed};
 pub use error::{RemoteError, RemoteFault, some_names};
 pub use listing::{ListDepth, ListedFile, RemoteListing};
-pub use mount::{MountPlaces, RcloneMount, unsent_files};
+pub use mount::{MountPlaces, RcloneMount, list_unsent_files};
 pub use rclone::{RCLONE_VERSION, find_rclone};
 pub use remote::Remote;

@@ -118,7 +118,7 @@ impl RemoteListing {
     }
 
     /// Sorts the entries, and refuses names that no folder can hold.
-    pub(crate) fn checked(mut self) -> Result<RemoteListing, RemoteFault> {
+    pub(crate) fn validate(mut self) -> Result<RemoteListing, RemoteFault> {
         self.entries.sort_unstable_by(|one, other| one.path.cmp(&other.path));
         let files: BTreeSet<&str> = self.files().map(|file| file.path.as_str()).collect();
         for ListedFile { path, is_folder, .. } in &self.entries {
@@ -164,7 +164,7 @@ mod tests {
             let entries =
                 paths.iter().map(|path| ListedFile { path: (*path).to_owned(), ..ListedFile::default() });
             RemoteListing { is_file: false, is_part: false, entries: entries.collect() }
-                .checked()
+                .validate()
                 .map_err(|fault| fault.to_string())
         };
         assert!(check(&["a b", "c/.d"]).is_ok());

@@ -18,8 +18,8 @@ use crate::rclone::{OwnedChild, Rclone, RcloneLine};
 use crate::settings::REMOTE;
 
 /// rclone lists a download for some seconds after its reader has paused.
-const LEAST_SILENCE_SECONDS: u64 = 10;
-const ANSWER_BYTES: u64 = 1 << 20;
+const MIN_SILENCE_SECONDS: u64 = 10;
+const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
 /// What a mount has on this machine. No other mount may use any of it.
 #[derive(Debug, Clone)]
@@ -55,19 +55,19 @@ impl RcloneMount {
         places: &MountPlaces,
         is_writable: bool,
     ) -> Result<Self, RemoteFault> {
-        let mut words =
+        let mut args =
             vec!["mount", "--file-perms=0777", "--umask=077", "--dir-cache-time=30s", "--poll-interval=0"];
         // Without a buffer for each open file; the cache reads ahead.
-        words.extend([
+        args.extend([
             "--vfs-cache-mode=full",
             "--buffer-size=0",
             "--vfs-cache-poll-interval=10s",
             "--vfs-fast-fingerprint",
         ]);
-        words.extend(["--vfs-write-back=1s", "--transfers=8", "--rc", "--rc-no-auth"]);
-        words.extend((!is_writable).then_some("--read-only"));
-        let mut command = rclone.command(&words, None)?;
-        command.arg(format!("--timeout={}s", rclone.access.patience.as_secs()));
+        args.extend(["--vfs-write-back=1s", "--transfers=8", "--rc", "--rc-no-auth"]);
+        args.extend((!is_writable).then_some("--read-only"));
+        let mut command = rclone.build_command(&args, None)?;
+        command.arg(format!("--timeout={}s", rclone.access.timeout.as_secs()));
         command.arg(format!("--vfs-cache-min-free-space={}B", places.keep_free_bytes));
         command
             .arg(format!("--rc-addr=unix://{}", places.socket.display()))
@@ -136,12 +136,12 @@ impl RcloneMount {
         self.silent_seconds = if is_silent { self.silent_seconds + 1 } else { 0 };
         self.downloads = now;
         self.looked_at = Instant::now();
-        let limit = self.rclone.access.patience.as_secs().saturating_mul(3).max(LEAST_SILENCE_SECONDS);
+        let limit = self.rclone.access.timeout.as_secs().saturating_mul(3).max(MIN_SILENCE_SECONDS);
         if self.silent_seconds < limit { Ok(()) } else { Err(RemoteFault::Silent(limit)) }
     }
 
     /// How rclone has ended, if it has.
-    pub fn ended(&mut self) -> Option<std::process::ExitStatus> {
+    pub fn try_wait(&mut self) -> Option<std::process::ExitStatus> {
         self.child.0.try_wait().ok().flatten()
     }
 
@@ -175,13 +175,13 @@ impl RcloneMount {
             "POST /{path} HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {}",
             body.len()
         );
-        let answer = UnixStream::connect(&self.socket).and_then(|mut socket| {
+        let response = UnixStream::connect(&self.socket).and_then(|mut socket| {
             socket.set_read_timeout(Some(Duration::from_secs(10)))?;
             write!(socket, "{head}\r\n\r\n{body}")?;
-            std::io::read_to_string(socket.take(ANSWER_BYTES))
+            std::io::read_to_string(socket.take(MAX_RESPONSE_BYTES))
         });
-        let answer = answer.map_err(RemoteFault::at(&self.socket))?;
-        let parts = answer.split_once("\r\n\r\n").filter(|_| answer.split(' ').nth(1) == Some("200"));
+        let response = response.map_err(RemoteFault::at(&self.socket))?;
+        let parts = response.split_once("\r\n\r\n").filter(|_| response.split(' ').nth(1) == Some("200"));
         parts
             .and_then(|(_, body)| serde_json::from_str(body).ok())
             .ok_or_else(|| RemoteFault::failed(format!("rclone has refused the call `{path}`")))
@@ -189,7 +189,7 @@ impl RcloneMount {
 }
 
 /// The files in the cache of a mount that have not arrived, by their paths there, each with whether the cache has all of it.
-pub fn unsent_files(cache: &Path) -> Result<Vec<(String, bool)>, RemoteFault> {
+pub fn list_unsent_files(cache: &Path) -> Result<Vec<(String, bool)>, RemoteFault> {
     let records = cache.join("vfsMeta");
     if !records.exists() {
         return Ok(Vec::new());
@@ -220,7 +220,7 @@ impl Rclone {
 
     /// Uploads what a mount that has ended has left in its cache.
     pub(crate) fn upload_unsent(&self, cache: &Path, on_moved: OnMoved<'_>) -> Result<(), RemoteFault> {
-        let unsent = unsent_files(cache)?;
+        let unsent = list_unsent_files(cache)?;
         // The cache has a folder for the remote, whose name rclone extends, and below it the whole path.
         let Some((remote, _)) = unsent.first().and_then(|(path, _)| path.split_once('/')) else {
             return Ok(());
@@ -258,6 +258,6 @@ mod tests {
         fs::write(cache.join("vfs/unknown"), "data").unwrap();
         // Reading a directory fails even for root.
         std::os::unix::fs::symlink(".", cache.join("vfsMeta/unknown")).unwrap();
-        assert_eq!(unsent_files(cache).unwrap(), [("unknown".to_owned(), false)]);
+        assert_eq!(list_unsent_files(cache).unwrap(), [("unknown".to_owned(), false)]);
     }
 }

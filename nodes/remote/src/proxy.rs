@@ -82,7 +82,7 @@ fn serve(mut client: &TcpStream, shared: &ProxyState) -> io::Result<()> {
     let (host, port) = read_target(&mut client)?;
     let dialled = dial(&shared.hosts, &host, port);
     // Success or a general failure, and then a bound address of 0.0.0.0:0.
-    let answer = [5, u8::from(dialled.is_err()), 0, 1, 0, 0, 0, 0, 0, 0];
+    let reply = [5, u8::from(dialled.is_err()), 0, 1, 0, 0, 0, 0, 0, 0];
     let mut fault = locked(&shared.fault);
     fault.take_if(|fault| !fault.is_lasting());
     let server = match dialled {
@@ -93,7 +93,7 @@ fn serve(mut client: &TcpStream, shared: &ProxyState) -> io::Result<()> {
         }
     };
     drop(fault);
-    client.write_all(&answer)?;
+    client.write_all(&reply)?;
     let Some(server) = server else { return Ok(()) };
     client.set_read_timeout(None)?;
     thread::scope(|scope| {

@@ -120,9 +120,9 @@ impl RcloneLine {
 
     /// The key of a file that a mount lists but cannot read, because rclone asks the store for its escaped name.
     pub(crate) fn unreadable_key(&self) -> Option<String> {
-        let said = self.msg.to_lowercase();
-        let is_absent = [" 404", "not found", "not exist"].iter().any(|words| said.contains(words));
-        escaped_key(&self.object).filter(|key| is_absent && key.contains('‛'))
+        let message = self.msg.to_lowercase();
+        let is_absent = [" 404", "not found", "not exist"].iter().any(|phrase| message.contains(phrase));
+        unescape_key(&self.object).filter(|key| is_absent && key.contains('‛'))
     }
 
     pub(crate) fn is_error(&self) -> bool {
@@ -135,7 +135,7 @@ impl Rclone {
     pub(crate) fn new(path: &RemotePath, access: &RemoteAccess) -> Result<Self, RemoteFault> {
         let (options, root) = settings::of(&path.store, access)?;
         let program = access.rclone.clone().map_or_else(|| find_rclone(None), Ok)?;
-        let proxy = CheckingProxy::start(access.hosts()?).map_err(RemoteFault::failed)?;
+        let proxy = CheckingProxy::start(access.parse_hosts()?).map_err(RemoteFault::failed)?;
         let mut options: Vec<_> =
             options.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
         let mut known_host = None;
@@ -169,7 +169,7 @@ impl Rclone {
     }
 
     /// A command that ends with the thread that starts it. `user`: with whose rights.
-    pub(crate) fn command(&self, words: &[&str], user: Option<RunUser>) -> Result<Command, RemoteFault> {
+    pub(crate) fn build_command(&self, args: &[&str], user: Option<RunUser>) -> Result<Command, RemoteFault> {
         let mut command = Command::new(&self.program);
         command.env_clear().envs(PASSED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         let variable = |key: &str| format!("RCLONE_CONFIG_{REMOTE}_{key}").to_uppercase();
@@ -183,7 +183,7 @@ impl Rclone {
         ]);
         // A checksum before the upload would read each file twice.
         command.args(["--s3-disable-checksum", "--azureblob-disable-checksum"]);
-        command.arg(format!("--http-proxy=socks5://{}", self.proxy.address)).args(words);
+        command.arg(format!("--http-proxy=socks5://{}", self.proxy.address)).args(args);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let known = self.known_host.as_deref().map(in_memory).transpose()?;
         if let Some(file) = &known {
@@ -212,7 +212,7 @@ impl Rclone {
         let (sender, lines) = mpsc::channel();
         let log = child.0.stderr.take();
         let read = move || {
-            for line in log.into_iter().flat_map(lines_of) {
+            for line in log.into_iter().flat_map(read_lines) {
                 let plain = |_| RcloneLine { msg: line.clone(), ..RcloneLine::default() };
                 let _unheard = sender.send(serde_json::from_str(&line).unwrap_or_else(plain));
             }
@@ -276,11 +276,11 @@ impl Rclone {
                 if work != last_work {
                     active_at = looked;
                     last_work = work;
-                } else if active_at.elapsed() > self.access.patience {
+                } else if active_at.elapsed() > self.access.timeout {
                     return Err(self
                         .proxy
                         .take_fault(false)
-                        .unwrap_or(RemoteFault::Silent(self.access.patience.as_secs())));
+                        .unwrap_or(RemoteFault::Silent(self.access.timeout.as_secs())));
                 }
             }
         }
@@ -296,53 +296,54 @@ impl Rclone {
 
     /// What a line of the log means.
     pub(crate) fn fault(&self, line: &RcloneLine) -> RemoteFault {
-        let mut said = line.msg.split_whitespace().collect::<Vec<_>>().join(" ");
+        let mut message = line.msg.split_whitespace().collect::<Vec<_>>().join(" ");
         for (_, value) in self.secrets.iter().filter(|(_, value)| !value.is_empty()) {
-            said = said.replace(value, "****");
+            message = message.replace(value, "****");
         }
         // The query of a URL may be a signature, in another spelling than that of its secret.
-        let words = said.split(' ').map(|word| word.split_once('?').map_or(word, |(url, _)| url));
-        let said: String = words.collect::<Vec<_>>().join(" ").chars().take(500).collect();
-        let says = |words: &[&str]| words.iter().any(|word| line.msg.to_lowercase().contains(word));
+        let tokens = message.split(' ').map(|token| token.split_once('?').map_or(token, |(url, _)| url));
+        let message: String = tokens.collect::<Vec<_>>().join(" ").chars().take(500).collect();
+        let mentions =
+            |phrases: &[&str]| phrases.iter().any(|phrase| line.msg.to_lowercase().contains(phrase));
         let names: Vec<&str> = self.secrets.iter().map(|(name, _)| name.as_str()).collect();
         match self.proxy.take_fault(false) {
             Some(fault) => fault,
-            None if says(&["knownhosts: ", "no common algorithm for host key"]) => RemoteFault::HostKey,
-            None if says(&DENIALS) && names.is_empty() => {
-                RemoteFault::Denied { keys: "access without a key".to_owned(), said }
+            None if mentions(&["knownhosts: ", "no common algorithm for host key"]) => RemoteFault::HostKey,
+            None if mentions(&DENIALS) && names.is_empty() => {
+                RemoteFault::Denied { keys: "access without a key".to_owned(), message }
             }
-            None if says(&DENIALS) => {
-                RemoteFault::Denied { keys: format!("the key in the secret {}", names.join(" or ")), said }
+            None if mentions(&DENIALS) => {
+                RemoteFault::Denied { keys: format!("the key in the secret {}", names.join(" or ")), message }
             }
-            None if says(&["symlinks not supported"]) => {
+            None if mentions(&["symlinks not supported"]) => {
                 RemoteFault::Invalid("this store cannot keep links; copy the file instead".to_owned())
             }
-            None if says(&TIMEOUTS) => RemoteFault::Silent(self.access.patience.as_secs()),
-            None if says(&ABSENCES) => RemoteFault::Missing,
-            None if says(&["doesn't belong in directory"]) => RemoteFault::Name(line.object.clone()),
-            None => RemoteFault::Failed(said),
+            None if mentions(&TIMEOUTS) => RemoteFault::Silent(self.access.timeout.as_secs()),
+            None if mentions(&ABSENCES) => RemoteFault::Missing,
+            None if mentions(&["doesn't belong in directory"]) => RemoteFault::Name(line.object.clone()),
+            None => RemoteFault::Failed(message),
         }
     }
 }
 
 /// The key that a name of rclone stands for, if the two differ. rclone shows a control character as its Unicode picture, and
 /// escapes with `‛`. It downloads such a file under another name than it lists, or does not find it at all.
-pub(crate) fn escaped_key(name: &str) -> Option<String> {
+pub(crate) fn unescape_key(name: &str) -> Option<String> {
     let mut key = String::new();
-    let mut letters = name.chars();
-    while let Some(letter) = letters.next() {
-        key.extend(match letter {
-            '‛' => letters.next(),
-            '␁'..='␟' => char::from_u32(u32::from(letter) - u32::from('␀')),
+    let mut chars = name.chars();
+    while let Some(c) = chars.next() {
+        key.extend(match c {
+            '‛' => chars.next(),
+            '␁'..='␟' => char::from_u32(u32::from(c) - u32::from('␀')),
             '␡' => Some('\x7f'),
-            _ => Some(letter),
+            _ => Some(c),
         });
     }
     (key != name).then_some(key)
 }
 
 /// Lines of a limited length. They end at an error, which the program's status then explains.
-pub(crate) fn lines_of(from: impl Read) -> impl Iterator<Item = String> {
+pub(crate) fn read_lines(from: impl Read) -> impl Iterator<Item = String> {
     let mut from = BufReader::new(from);
     std::iter::from_fn(move || {
         let mut line = Vec::new();

@@ -13,8 +13,8 @@ type Options = Vec<(&'static str, Option<String>)>;
 /// The options of a backend, and the path of the store's root in it. No backend looks for keys on the machine or in its cloud,
 /// and none creates a bucket.
 pub(crate) fn of(store: &RemoteStore, access: &RemoteAccess) -> Result<(Options, String), RemoteFault> {
-    let secret = |name: &Option<String>| secret(name, access);
-    let word = |word: &str| Some(word.to_owned());
+    let secret = |name: &Option<String>| lookup_secret(name, access);
+    let some = |some: &str| Some(some.to_owned());
     let (mut options, root) = match store {
         RemoteStore::S3 {
             bucket,
@@ -25,50 +25,50 @@ pub(crate) fn of(store: &RemoteStore, access: &RemoteAccess) -> Result<(Options,
             session_token_secret,
         } => {
             let options = vec![
-                ("type", word("s3")),
-                ("provider", word(if endpoint.is_some() { "Other" } else { "AWS" })),
+                ("type", some("s3")),
+                ("provider", some(if endpoint.is_some() { "Other" } else { "AWS" })),
                 ("endpoint", endpoint.clone()),
                 ("region", region.clone()),
                 ("access_key_id", secret(access_key_id_secret)?),
                 ("secret_access_key", secret(secret_access_key_secret)?),
                 ("session_token", secret(session_token_secret)?),
-                ("no_check_bucket", word("true")),
+                ("no_check_bucket", some("true")),
                 // Else a listing asks once more for each object that was uploaded in parts.
-                ("use_multipart_etag", word("false")),
+                ("use_multipart_etag", some("false")),
             ];
             (options, bucket)
         }
         RemoteStore::AzureBlob(azure) => {
-            let mut options = azure_options(azure, access)?;
-            options.extend([("type", word("azureblob")), ("no_check_container", word("true"))]);
+            let mut options = build_azure_options(azure, access)?;
+            options.extend([("type", some("azureblob")), ("no_check_container", some("true"))]);
             (options, &azure.container)
         }
         RemoteStore::AzureFiles(azure) => {
-            let mut options = azure_options(azure, access)?;
-            options.extend([("type", word("azurefiles")), ("share_name", word(&azure.container))]);
+            let mut options = build_azure_options(azure, access)?;
+            options.extend([("type", some("azurefiles")), ("share_name", some(&azure.container))]);
             (options, &String::new())
         }
         RemoteStore::Gcs { bucket, endpoint, service_account_secret } => {
             let key = secret(service_account_secret)?;
             key.as_deref().map_or(Ok(()), check_service_account)?;
             let options = vec![
-                ("type", word("gcs")),
+                ("type", some("gcs")),
                 ("endpoint", endpoint.clone()),
                 ("anonymous", Some(key.is_none().to_string())),
                 ("service_account_credentials", key),
-                ("no_check_bucket", word("true")),
-                ("bucket_policy_only", word("true")),
+                ("no_check_bucket", some("true")),
+                ("bucket_policy_only", some("true")),
             ];
             (options, bucket)
         }
-        RemoteStore::Sftp { root, .. } => (sftp_options(store, access)?, root),
+        RemoteStore::Sftp { root, .. } => (build_sftp_options(store, access)?, root),
         _ => return Err(RemoteFault::Invalid("only a node reaches this kind of store".to_owned())),
     };
-    options.push(("env_auth", word("false")));
+    options.push(("env_auth", some("false")));
     Ok((options, root.clone()))
 }
 
-fn secret(name: &Option<String>, access: &RemoteAccess) -> Result<Option<String>, RemoteFault> {
+fn lookup_secret(name: &Option<String>, access: &RemoteAccess) -> Result<Option<String>, RemoteFault> {
     let value = |name: &String| access.secrets.get(name).ok_or_else(|| RemoteFault::NoSecret(name.clone()));
     let value = name.as_ref().map(value).transpose()?;
     Ok(value.map(|value| value.trim_end_matches(['\r', '\n']).to_owned()))
@@ -83,29 +83,29 @@ fn check_service_account(key: &str) -> Result<(), RemoteFault> {
     Err(RemoteFault::Invalid("its secret must be the JSON key of a service account".to_owned()))
 }
 
-fn azure_options(azure: &AzureStorage, access: &RemoteAccess) -> Result<Options, RemoteFault> {
+fn build_azure_options(azure: &AzureStorage, access: &RemoteAccess) -> Result<Options, RemoteFault> {
     let endpoint = azure.endpoint.trim_end_matches('/');
-    if let Some(token) = secret(&azure.sas_token_secret, access)? {
+    if let Some(token) = lookup_secret(&azure.sas_token_secret, access)? {
         let url = format!("{endpoint}/{}?{}", azure.container, token.trim_start_matches('?'));
         return Ok(vec![("sas_url", Some(url))]);
     }
     Ok(vec![
         ("account", Some(azure.account.clone())),
         ("endpoint", Some(endpoint.to_owned())),
-        ("key", secret(&azure.account_key_secret, access)?),
+        ("key", lookup_secret(&azure.account_key_secret, access)?),
         ("tenant", azure.tenant_id.clone()),
         ("client_id", azure.client_id.clone()),
-        ("client_secret", secret(&azure.client_secret, access)?),
+        ("client_secret", lookup_secret(&azure.client_secret, access)?),
     ])
 }
 
-fn sftp_options(store: &RemoteStore, access: &RemoteAccess) -> Result<Options, RemoteFault> {
+fn build_sftp_options(store: &RemoteStore, access: &RemoteAccess) -> Result<Options, RemoteFault> {
     let RemoteStore::Sftp { host, port, user, host_key, password_secret, private_key_secret, .. } = store
     else {
         return Ok(Vec::new());
     };
-    let password = secret(password_secret, access)?;
-    let key = secret(private_key_secret, access)?;
+    let password = lookup_secret(password_secret, access)?;
+    let key = lookup_secret(private_key_secret, access)?;
     if password.is_none() && key.is_none() {
         return Err(RemoteFault::Invalid("an SFTP server needs a password or a private key".to_owned()));
     }
@@ -114,17 +114,17 @@ fn sftp_options(store: &RemoteStore, access: &RemoteAccess) -> Result<Options, R
         "ssh-rsa" => "rsa-sha2-512 rsa-sha2-256 ssh-rsa",
         kind => kind,
     };
-    let word = |word: &str| Some(word.to_owned());
+    let some = |some: &str| Some(some.to_owned());
     Ok(vec![
-        ("type", word("sftp")),
-        ("host", word(host)),
+        ("type", some("sftp")),
+        ("host", some(host)),
         ("port", Some(port.to_string())),
-        ("user", word(user)),
+        ("user", some(user)),
         ("pass", password),
         ("key_pem", key.map(|key| key.lines().map(|line| format!("{line}\\n")).collect())),
-        ("host_key_algorithms", word(algorithms)),
+        ("host_key_algorithms", some(algorithms)),
         // No command is executed on the server.
-        ("shell_type", word("none")),
-        ("disable_hashcheck", word("true")),
+        ("shell_type", some("none")),
+        ("disable_hashcheck", some("true")),
     ])
 }

@@ -16,7 +16,7 @@ use crate::listing::{ListedFile, RemoteListing, is_plain};
 pub(crate) struct WebFile {
     url: String,
     agent: Agent,
-    patience: std::time::Duration,
+    timeout: std::time::Duration,
 }
 
 fn header<'a>(response: &'a Response<Body>, name: &str) -> &'a str {
@@ -25,14 +25,14 @@ fn header<'a>(response: &'a Response<Body>, name: &str) -> &'a str {
 
 impl WebFile {
     pub(crate) fn new(url: &str, access: &RemoteAccess) -> Result<Self, RemoteFault> {
-        let patience = Some(access.patience);
+        let timeout = Some(access.timeout);
         let config = Agent::config_builder()
-            .timeout_connect(patience)
-            .timeout_recv_response(patience)
-            .timeout_per_read(patience);
+            .timeout_connect(timeout)
+            .timeout_recv_response(timeout)
+            .timeout_per_read(timeout);
         // A redirect may not leave TLS.
         let config = config.https_only(url.starts_with("https:")).accept_encoding("identity");
-        Ok(Self { url: url.to_owned(), agent: access.hosts()?.agent(config), patience: access.patience })
+        Ok(Self { url: url.to_owned(), agent: access.parse_hosts()?.agent(config), timeout: access.timeout })
     }
 
     /// A GET, since signed URLs refuse a HEAD.
@@ -43,9 +43,9 @@ impl WebFile {
         request.call().map_err(|error| match error {
             ureq::Error::StatusCode(404 | 410) => RemoteFault::Missing,
             ureq::Error::StatusCode(code @ (400..=407 | 409)) => {
-                RemoteFault::Denied { keys: "the request".to_owned(), said: format!("status {code}") }
+                RemoteFault::Denied { keys: "the request".to_owned(), message: format!("status {code}") }
             }
-            ureq::Error::Timeout(_) => RemoteFault::Silent(self.patience.as_secs()),
+            ureq::Error::Timeout(_) => RemoteFault::Silent(self.timeout.as_secs()),
             ureq::Error::RequireHttpsOnly(_) => {
                 RemoteFault::Invalid("it redirects to an address without TLS".to_owned())
             }
@@ -102,13 +102,13 @@ impl WebFile {
         let at = RemoteFault::at(&partial);
         let mut file = File::options().append(true).create(true).open(&partial).map_err(&at)?;
         let mut pauses = PAUSES.iter();
-        let mut most = 0;
+        let mut max = 0;
         while let Err(fault) = self.continue_download(listed, &mut file, on_moved) {
             let have = file.metadata().map_err(&at)?.len();
             on_moved(Moved { bytes: have, files: 0 });
-            if have > most {
+            if have > max {
                 pauses = PAUSES.iter();
-                most = have;
+                max = have;
             }
             match pauses.next() {
                 Some(pause) if !fault.is_lasting() => {
@@ -166,7 +166,7 @@ impl WebFile {
                 Ok(0) => return Ok(()),
                 Ok(count) => count,
                 Err(ureq::Error::Io(error)) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(ureq::Error::Timeout(_)) => return Err(RemoteFault::Silent(self.patience.as_secs())),
+                Err(ureq::Error::Timeout(_)) => return Err(RemoteFault::Silent(self.timeout.as_secs())),
                 Err(error) => {
                     return Err(RemoteFault::Failed(format!("the server broke off: {}", error.into_io())));
                 }
@@ -201,7 +201,7 @@ mod tests {
             socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\nhalf").unwrap();
             socket.read(&mut [0]).map_err(|error| error.kind())
         });
-        let mut access = RemoteAccess { patience: Duration::from_secs(1), ..RemoteAccess::default() };
+        let mut access = RemoteAccess { timeout: Duration::from_secs(1), ..RemoteAccess::default() };
         access.allowed.hosts.push(address.to_string());
         let file = WebFile::new(&format!("http://{address}/file"), &access).unwrap();
         let read = file.read(&mut Vec::new());

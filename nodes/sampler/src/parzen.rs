@@ -9,9 +9,9 @@ use std::f64::consts::TAU;
 
 /// The part of the trials that count as good, and the most.
 const GOOD_PART: f64 = 0.12;
-const MOST_GOOD: usize = 25;
+const MAX_GOOD: usize = 25;
 /// The most of the other trials that are looked at, so that a proposal takes a bounded time.
-const MOST_OTHERS: usize = 500;
+const MAX_OTHERS: usize = 500;
 
 /// A trial's cell on each axis.
 pub(crate) type AxisCells = Vec<Option<AxisCell>>;
@@ -46,8 +46,8 @@ impl ParzenEstimator {
     pub(crate) fn new(axes: &[Option<usize>], ranked: &[AxisCells], rest: &[AxisCells]) -> ParzenEstimator {
         let count = ranked.len() + rest.len();
         let (good, others) =
-            ranked.split_at(((ranked.len() as f64 * GOOD_PART).ceil() as usize).min(MOST_GOOD));
-        let stride = (others.len() + rest.len()).div_ceil(MOST_OTHERS).max(1);
+            ranked.split_at(((ranked.len() as f64 * GOOD_PART).ceil() as usize).min(MAX_GOOD));
+        let stride = (others.len() + rest.len()).div_ceil(MAX_OTHERS).max(1);
         let others: Vec<&AxisCells> = rest.iter().chain(others).step_by(stride).collect();
         let by_rank = |rank: usize| 2.0 * (good.len() - rank) as f64 / (good.len() + 1) as f64;
         ParzenEstimator {
@@ -77,7 +77,7 @@ impl Mixture {
         let mut parts = vec![(1.0, vec![Kernel::Uniform; axes.len()])];
         parts.extend((0..trials.len()).map(|rank| (weight(rank), Vec::new())));
         // Kernels narrow as the trials get more, and more slowly in many dimensions.
-        let least = (0.5 * (axes.len() as f64).sqrt() / count as f64).clamp(0.01, 0.5);
+        let min = (0.5 * (axes.len() as f64).sqrt() / count as f64).clamp(0.01, 0.5);
         for (axis, choices) in axes.iter().enumerate() {
             let mut centres: Vec<f64> = trials.iter().filter_map(|trial| trial[axis]).map(middle).collect();
             centres.sort_by(f64::total_cmp);
@@ -94,7 +94,7 @@ impl Mixture {
                         let neighbours =
                             [centres.get(at.wrapping_sub(1)), centres.get(at + 1)].into_iter().flatten();
                         let gaps = neighbours.map(|neighbour| (neighbour - centre).abs());
-                        let width = gaps.fold(least.max((cell.1 - cell.0) / 2.0), f64::max);
+                        let width = gaps.fold(min.max((cell.1 - cell.0) / 2.0), f64::max);
                         let mass = normal::cdf((1.0 - centre) / width) - normal::cdf(-centre / width);
                         Kernel::Bell { centre, width, mass }
                     }

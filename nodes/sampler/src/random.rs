@@ -6,10 +6,10 @@ pub(crate) struct SplitMix(u64);
 impl SplitMix {
     /// An independent stream for each `number`.
     pub(crate) fn new(seed: u64, number: u64) -> SplitMix {
-        SplitMix(SplitMix(SplitMix(seed).bits() ^ number).bits())
+        SplitMix(SplitMix(SplitMix(seed).next_u64() ^ number).next_u64())
     }
 
-    pub(crate) fn bits(&mut self) -> u64 {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -18,6 +18,6 @@ impl SplitMix {
 
     /// From 0, and below 1.
     pub(crate) fn unit(&mut self) -> f64 {
-        (self.bits() >> 11) as f64 / (1_u64 << 53) as f64
+        (self.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }

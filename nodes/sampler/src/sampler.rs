@@ -53,7 +53,7 @@ impl Sampler {
             Sampling::Random | Sampling::Sobol => self.in_sequence(position as usize),
             Sampling::Bayesian => {
                 let tried: HashSet<&Value> = trials.iter().map(|(point, _)| point).collect();
-                self.most_promising(position, trials, &tried).unwrap_or_else(|| {
+                self.pick_best(position, trials, &tried).unwrap_or_else(|| {
                     let mut points = (0..=tried.len()).map(|at| self.in_sequence(at));
                     let new = points.find(|point| !tried.contains(point));
                     new.unwrap_or_else(|| self.in_sequence(position as usize))
@@ -87,22 +87,17 @@ impl Sampler {
         self.draws += 1;
         if self.sampling == Sampling::Random {
             let mut random = SplitMix::new(seed, number);
-            return self.space.values(&mut std::iter::repeat_with(|| random.unit()));
+            return self.space.point_at(&mut std::iter::repeat_with(|| random.unit()));
         }
         // The sequence has 2^16 points and 256 axes. Beyond them, it begins again with another seed.
         let sobol = |axis: u32| {
-            let seed = SplitMix::new(seed, (number >> 16) << 32 | u64::from(axis / 256)).bits();
+            let seed = SplitMix::new(seed, (number >> 16) << 32 | u64::from(axis / 256)).next_u64();
             f64::from(sobol_burley::sample(u32::from(number as u16), axis % 256, seed as u32))
         };
-        self.space.values(&mut (0..).map(sobol))
+        self.space.point_at(&mut (0..).map(sobol))
     }
 
-    fn most_promising(
-        &self,
-        position: u32,
-        trials: &[TrialOutcome],
-        tried: &HashSet<&Value>,
-    ) -> Option<Value> {
+    fn pick_best(&self, position: u32, trials: &[TrialOutcome], tried: &HashSet<&Value>) -> Option<Value> {
         let mut all: Vec<_> = trials
             .iter()
             .filter_map(|(point, loss)| Some((loss.unwrap_or(f64::INFINITY), self.space.cells(point)?)))
@@ -116,7 +111,7 @@ impl Sampler {
         let estimator = ParzenEstimator::new(&self.space.axes(), &all[..valued], &all[valued..]);
         let mut random = SplitMix::new(!self.seed, position.into());
         let drawn =
-            (0..CANDIDATES * 4).map(|_| self.space.values(&mut estimator.draw(&mut random).into_iter()));
+            (0..CANDIDATES * 4).map(|_| self.space.point_at(&mut estimator.draw(&mut random).into_iter()));
         let new = drawn.filter(|point| !tried.contains(point)).take(CANDIDATES);
         let judged =
             new.filter_map(|point| Some((estimator.density_ratio(&self.space.cells(&point)?), point)));

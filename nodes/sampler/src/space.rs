@@ -119,10 +119,10 @@ impl SearchSpace {
     }
 
     /// The point at a place, which has a number for each axis.
-    pub(crate) fn values(&self, place: &mut dyn Iterator<Item = f64>) -> Value {
+    pub(crate) fn point_at(&self, place: &mut dyn Iterator<Item = f64>) -> Value {
         self.0
             .iter()
-            .map(|(name, parameter)| (name.clone(), parameter.value(place)))
+            .map(|(name, parameter)| (name.clone(), parameter.value_at(place)))
             .collect::<Map<_, _>>()
             .into()
     }
@@ -180,7 +180,7 @@ impl Parameter {
         }
     }
 
-    fn value(&self, place: &mut dyn Iterator<Item = f64>) -> Value {
+    fn value_at(&self, place: &mut dyn Iterator<Item = f64>) -> Value {
         match self {
             Parameter::Fixed(value) => value.clone(),
             Parameter::Choice(all) => {
@@ -188,7 +188,7 @@ impl Parameter {
                 let mut value = Value::Null;
                 for (index, option) in all.iter().enumerate() {
                     if index == chosen.min(all.len() - 1) {
-                        value = option.value(place);
+                        value = option.value_at(place);
                     } else {
                         // Skip the axes of this option, so that later parameters keep theirs.
                         for _axis in option.axes() {
@@ -199,7 +199,7 @@ impl Parameter {
                 value
             }
             Parameter::Number(scale) => scale.value(place.next().unwrap_or(0.0)),
-            Parameter::Map(space) => space.values(place),
+            Parameter::Map(space) => space.point_at(place),
         }
     }
 

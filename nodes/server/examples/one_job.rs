@@ -13,8 +13,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let request = SubmitRequest { name: None, job, count: None, experiment: None, workspace: None };
     let run = client.submit(&request)?.name;
     RunLogReader::new(&client, (&run, None), LogAttempts::All, RunOutputStream::Stdout).follow(
-        |_, piece| {
-            print!("{}", String::from_utf8_lossy(&piece));
+        |_, chunk| {
+            print!("{}", String::from_utf8_lossy(&chunk));
             Ok::<_, ClientError>(())
         },
     )?;

@@ -1,8 +1,8 @@
 //! The configuration file of a server, in TOML. All keys are optional, and unknown keys are refused.
 
+use crate::config_split::WebhookSettings;
 use crate::error::{InvalidSetting, ServerError};
 use crate::http_settings::HttpSettings;
-use crate::own_file::WebhookSettings;
 use tidegate_cloud::AccountSettings;
 use tidegate_oidc::SignInSettings;
 use tidegate_os::search_path::resolve_program;
@@ -212,16 +212,16 @@ impl ServerConfig {
     }
 
     pub fn limits(&self) -> Limits {
-        let usual = Limits::default();
+        let defaults = Limits::default();
         Limits {
-            retention: self.retention.days.map_or(usual.retention, days),
-            retained_runs: self.retention.runs.unwrap_or(usual.retained_runs),
+            retention: self.retention.days.map_or(defaults.retention, days),
+            retained_runs: self.retention.runs.unwrap_or(defaults.retained_runs),
             // A node is not silent before its lease has ended.
             lost_after: self
                 .workers
                 .lost_after
-                .map_or(usual.lost_after, |seconds| Millis::seconds(seconds).max(usual.lease)),
-            ..usual
+                .map_or(defaults.lost_after, |seconds| Millis::seconds(seconds).max(defaults.lease)),
+            ..defaults
         }
     }
 
@@ -255,14 +255,14 @@ impl ServerConfig {
     }
 
     /// The built-in VM sizes and `this-machine`. The cluster shares all others.
-    pub(crate) fn own_catalogue(&self) -> Result<Catalogue, ServerError> {
+    pub(crate) fn build_own_catalogue(&self) -> Result<Catalogue, ServerError> {
         self.catalogue()?;
-        let own = self.this_machine().map(ExtraSize::size).transpose()?;
+        let own = self.this_machine().map(ExtraSize::to_vm_size).transpose()?;
         Ok(Catalogue::builtin().with(own.into_iter().collect())?)
     }
 
     fn extra_sizes(&self) -> Result<Vec<VmSize>, InvalidSetting> {
-        self.sizes.iter().map(ExtraSize::size).collect()
+        self.sizes.iter().map(ExtraSize::to_vm_size).collect()
     }
 }
 
@@ -274,7 +274,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, PathBuf), Ser
         return Err(ServerError::ConfigTooLarge { path: path.to_owned(), length, most: FILE_MAX_BYTES });
     }
     let text = fs::read_to_string(path).map_err(unreadable)?;
-    let config = toml::from_str(&text).map_err(|cause| match misplaced_key(&text, &cause) {
+    let config = toml::from_str(&text).map_err(|cause| match find_misplaced_key(&text, &cause) {
         Some(line) => ServerError::ConfigKeyInTable { path: path.to_owned(), line },
         None => ServerError::ConfigSyntax { path: path.to_owned(), cause: Box::new(cause) },
     })?;
@@ -283,7 +283,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, PathBuf), Ser
 }
 
 /// The line of an error, if it is that of `outside` below a heading. This key alone belongs to no table.
-fn misplaced_key(text: &str, error: &toml::de::Error) -> Option<usize> {
+fn find_misplaced_key(text: &str, error: &toml::de::Error) -> Option<usize> {
     let line = text.get(..error.span()?.start)?.matches('\n').count();
     let is_in_table = text.lines().take(line).any(|line| line.trim_start().starts_with('['));
     let (key, _) = text.lines().nth(line)?.split_once('=')?;
@@ -291,7 +291,7 @@ fn misplaced_key(text: &str, error: &toml::de::Error) -> Option<usize> {
 }
 
 impl ExtraSize {
-    fn size(&self) -> Result<VmSize, InvalidSetting> {
+    fn to_vm_size(&self) -> Result<VmSize, InvalidSetting> {
         let gpu_milli =
             self.gpus.checked_mul(1000).ok_or_else(|| InvalidSetting::TooManyGpus(self.name.clone()))?;
         if !(0.0..1e9).contains(&self.hourly_price) {
@@ -348,7 +348,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_file_and_the_key() {
-        for (text, word) in [
+        for (text, expected) in [
             ("[http]\nname = 1\n", "name"),
             ("[[sizes]]\nname = \"x\"\n", "family"),
             ("x = ", "line 1"),
@@ -358,7 +358,7 @@ mod tests {
             ("mirrors.\"\" = \"/srv\"", "empty side"),
         ] {
             let error = format!("{:#}", load(text).unwrap_err());
-            assert!(error.contains(word) && error.contains("server.toml"), "{error}");
+            assert!(error.contains(expected) && error.contains("server.toml"), "{error}");
         }
         let negative =
             load("[[sizes]]\nname = \"x\"\nfamily = \"f\"\nvcpu = 1\nmemory_mib = 1\nhourly_price = -1.0\n");

@@ -3,9 +3,9 @@
 use crate::config::{
     ExtraSize, LogSettings, PreparationTable, RetentionSettings, ServerConfig, WorkerSettings, read,
 };
+use crate::config_split::WebhookSettings;
 use crate::error::ServerError;
 use crate::http_settings::HttpSettings;
-use crate::own_file::WebhookSettings;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -216,12 +216,12 @@ mod tests {
         // The file stays the same when it is read and written again.
         fs::write(&path, file.to_toml().unwrap()).unwrap();
         assert_eq!(ControllerFile::load(&path).unwrap().to_toml().unwrap(), file.to_toml().unwrap());
-        for (text, word) in
+        for (text, expected) in
             [("listen = \"h:1\"\n", "listen"), ("data = \"d\"\n", "listen"), ("dta = 1\n", "dta")]
         {
             fs::write(&path, text).unwrap();
             let error = format!("{:#}", ControllerFile::load(&path).unwrap_err());
-            assert!(error.contains(word), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -43,7 +43,8 @@ pub(crate) async fn ensure(controller: &Controller, notify: impl Fn(String)) -> 
     let is_new = controller.read(|core| core.state().pools().next().is_none()).await?;
     if is_new {
         let (size, nodes) = first_nodes(&controller.catalogue())?;
-        match ask(controller, ClientCommand::ApplyPool(Box::new(settings(NAME, size, nodes)))).await {
+        match send_command(controller, ClientCommand::ApplyPool(Box::new(settings(NAME, size, nodes)))).await
+        {
             Ok(()) => {}
             Err(Refusal::Unavailable(reason)) => {
                 tracing::warn!(%reason, "cannot create the default pool");
@@ -58,8 +59,8 @@ pub(crate) async fn ensure(controller: &Controller, notify: impl Fn(String)) -> 
     describe(controller).await
 }
 
-async fn ask(controller: &Controller, command: ClientCommand) -> Result<(), Refusal> {
-    controller.ask(None, command).await.map(drop)
+async fn send_command(controller: &Controller, command: ClientCommand) -> Result<(), Refusal> {
+    controller.execute(None, command).await.map(drop)
 }
 
 async fn ensure_this_machine(controller: &Controller, is_new: bool) -> Result<Option<String>, ServerError> {
@@ -89,9 +90,9 @@ async fn ensure_this_machine(controller: &Controller, is_new: bool) -> Result<Op
     let delete = async || {
         let workspace = DEFAULT_WORKSPACE.to_owned();
         let pool = wanted.name.clone();
-        ask(controller, ClientCommand::DeletePool { workspace, pool, force: false }).await
+        send_command(controller, ClientCommand::DeletePool { workspace, pool, force: false }).await
     };
-    let create = async || ask(controller, ClientCommand::ApplyPool(Box::new(wanted.clone()))).await;
+    let create = async || send_command(controller, ClientCommand::ApplyPool(Box::new(wanted.clone()))).await;
     Ok(machine_pool::update(&wanted.size.capacity, existing, delete, create).await)
 }
 
@@ -123,11 +124,11 @@ fn is_unchanged(pool: &PoolSettings) -> bool {
 /// The same for a pool as clients see it.
 pub fn is_unchanged_view(pool: &PoolView) -> bool {
     let amounts = (pool.min_instances, pool.max_instances, pool.headroom);
-    let words = [&pool.order, &pool.backfill, &pool.preemption, &pool.tier].map(String::as_str);
+    let names = [&pool.order, &pool.backfill, &pool.preemption, &pool.tier].map(String::as_str);
     SIZES.contains(&pool.size.as_str())
         && amounts == (0, MAX_INSTANCES, 0)
         && pool.idle_time_before_scale_down == IDLE.0 as f64 / 1000.0
-        && words == ["fair", "easy", "none", "dedicated"]
+        && names == ["fair", "easy", "none", "dedicated"]
         && pool.team.is_none()
         && pool.fallbacks.is_empty()
 }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tidegate_controller::stored_authority;
+use tidegate_controller::load_stored_authority;
 use tidegate_gateway::HttpsConfig;
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -41,7 +41,7 @@ impl HttpSettings {
 
     /// The gateway's settings for a controller with this data directory.
     pub(crate) fn https(&self, data: &Path) -> Result<HttpsConfig, ServerError> {
-        let authority = stored_authority(data).map_err(ServerError::ClusterCertificates)?;
+        let authority = load_stored_authority(data).map_err(ServerError::ClusterCertificates)?;
         Ok(HttpsConfig {
             on_loopback: self.tls,
             files: self.certificate.clone().zip(self.key.clone()),

@@ -92,7 +92,7 @@ fn remove_bundle(bundle: &Path) {
 }
 
 /// The clients' token, which is the same for all controllers of a cluster.
-pub(crate) fn clients_token(data: &Path, named: Option<&Path>) -> Result<String, ServerError> {
+pub(crate) fn read_client_token(data: &Path, named: Option<&Path>) -> Result<String, ServerError> {
     let path = named.map_or_else(|| data.join(token::FILE), Path::to_owned);
     token::load(&path)?.ok_or(ServerError::NoToken(path))
 }
@@ -100,13 +100,13 @@ pub(crate) fn clients_token(data: &Path, named: Option<&Path>) -> Result<String,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_controller::found;
+    use tidegate_controller::create_cluster;
 
     #[test]
     fn a_bundle_is_used_once_and_only_on_its_own_folder() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
-        let bundles = found("sea", &["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()]).unwrap();
+        let bundles = create_cluster("sea", &["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()]).unwrap();
         for (bundle, name) in bundles.iter().zip(["c1.join", "c2.join"]) {
             bundle.save(&at(name)).unwrap();
             token::save(&token_path(&at(name)), "a-token-of-this-cluster").unwrap();
@@ -115,7 +115,7 @@ mod tests {
         assert!(!at("d").exists(), "a refused start creates no directory");
         assert_eq!(join(&at("d"), Some(&at("c1.join")), drop).unwrap().id, 1);
         assert!(!at("c1.join").exists() && !at("c1.token").exists());
-        assert_eq!(clients_token(&at("d"), None).unwrap(), "a-token-of-this-cluster");
+        assert_eq!(read_client_token(&at("d"), None).unwrap(), "a-token-of-this-cluster");
         assert_eq!(
             join(&at("d"), Some(&at("c1.join")), drop).unwrap().id,
             1,
@@ -131,6 +131,6 @@ mod tests {
         assert_eq!(join(&at("d"), Some(&at("c1.join")), drop).unwrap().id, 1);
         assert!(!at("c1.join").exists());
         fs::remove_file(at("d/token")).unwrap();
-        assert!(clients_token(&at("d"), None).unwrap_err().to_string().contains("copy it"));
+        assert!(read_client_token(&at("d"), None).unwrap_err().to_string().contains("copy it"));
     }
 }

@@ -7,6 +7,7 @@
 
 mod agents_address;
 mod config;
+mod config_split;
 mod controller_file;
 pub mod default_pool;
 mod error;
@@ -15,7 +16,6 @@ mod join;
 pub mod machine_pool;
 mod machine_settings;
 mod node_setup;
-mod own_file;
 mod preparation;
 mod running;
 mod server;
@@ -30,7 +30,7 @@ pub use http_settings::HttpSettings;
 pub use join::{install_bundle, join, token_path};
 pub use machine_settings::{MachinePreparation, NodeSettings};
 
-pub use own_file::WebhookSettings;
+pub use config_split::WebhookSettings;
 pub use running::{CLUSTER, MemberOptions, RunningServer, StandaloneOptions};
 pub use server::Server;
 pub use signals::{Signals, StopSignal};

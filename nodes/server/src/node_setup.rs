@@ -30,7 +30,7 @@ pub(crate) fn set_up_node(config: ServerConfig, shared: PathBuf, is_own_program:
 }
 
 fn report_replaced_program() {
-    match program::installed_program() {
+    match program::find_installed_program() {
         Ok(Some(new)) => tracing::warn!(
             "the program was replaced: agents of new nodes run the new {}; restart the server to upgrade it too",
             new.display()

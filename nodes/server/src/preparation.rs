@@ -129,8 +129,8 @@ mod tests {
         };
         assert_eq!(notes("", &[]), "");
         assert_eq!(notes("[preparation]\nconda = true\ncontainers = false\n", &["docker", "uv"]), "");
-        let lacks = notes("[preparation]\ncontainers = true\n", &[]);
-        assert!(lacks.contains("none of podman, docker"), "{lacks}");
+        let missing = notes("[preparation]\ncontainers = true\n", &[]);
+        assert!(missing.contains("none of podman, docker"), "{missing}");
         let named = "[preparation]\ncontainers = true\ncontainer_program = \"p\"\n";
         assert_eq!(notes(named, &["p"]), "");
         assert!(notes(named, &["podman"]).contains("the program p, which this machine does not have"));

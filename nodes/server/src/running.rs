@@ -4,7 +4,7 @@ use crate::agents_address::agents_address;
 use crate::config::ServerConfig;
 use crate::controller_file::ControllerFile;
 use crate::error::ServerError;
-use crate::join::{clients_token, create_private_folder, join};
+use crate::join::{create_private_folder, join, read_client_token};
 use crate::node_setup::set_up_node;
 use crate::worker_program::{find_program, worker_program};
 use crate::{default_pool, token};
@@ -94,13 +94,13 @@ impl RunningServer {
         let program = find_program(&program)?;
         // Bind the port first, so that a port in use stops the start before anything is changed.
         let mut socket = GatewaySocket::bind(http)?.with_https(config.http.https(&data)?);
-        socket.answer_while_starting().map_err(ServerError::GatewayStart)?;
+        socket.respond_while_starting().map_err(ServerError::GatewayStart)?;
         let url = if socket.is_secure() { socket.url_for_others(None) } else { String::new() };
-        let mut usual = controller_config(&config, &data, None, &program)?;
-        usual.file = config.own_file(true);
-        usual.clouds.local_url = url.is_empty().then(|| socket.url_for_others(None));
+        let mut defaults = build_controller_config(&config, &data, None, &program)?;
+        defaults.file = config.own_file(true);
+        defaults.clouds.local_url = url.is_empty().then(|| socket.url_for_others(None));
         let running =
-            start(ControllerConfig { listen: agents_address(http), http: url.clone(), ..usual }).await?;
+            start(ControllerConfig { listen: agents_address(http), http: url.clone(), ..defaults }).await?;
         let prepared = async {
             running.controller.expect_leader().await?;
             Ok((token::load_or_make(&data)?, default_pool::ensure(&running.controller, notify).await?))
@@ -129,7 +129,7 @@ impl RunningServer {
         let socket = GatewaySocket::bind(file.http)?;
         let member = join(&file.data, options.join.as_deref(), notify)?;
         let mut socket = socket.with_https(config.http.https(&file.data)?);
-        let token = clients_token(&file.data, file.token.as_deref())?;
+        let token = read_client_token(&file.data, file.token.as_deref())?;
         // Controllers on one machine share this folder; the first one creates it.
         if let Some(nodes) = &file.nodes {
             create_private_folder(nodes)?;
@@ -142,9 +142,9 @@ impl RunningServer {
             advertise: file.advertise,
             http: url.clone(),
             record: options.record.clone(),
-            ..controller_config(&config, &file.data, file.nodes.as_deref(), &program)?
+            ..build_controller_config(&config, &file.data, file.nodes.as_deref(), &program)?
         };
-        socket.answer_while_starting().map_err(ServerError::GatewayStart)?;
+        socket.respond_while_starting().map_err(ServerError::GatewayStart)?;
         let running = start(controller).await.map_err(|error| start_error(error, member.id))?;
         Ok((serve(running, socket, gateway_config(config, token, program), url).await?, member))
     }
@@ -159,7 +159,7 @@ impl RunningServer {
     /// Waits for an error that the controller cannot recover from.
     pub async fn failure(&self) -> ServerError {
         tokio::select! {
-            fatal = self.running.fatal.happened() => ServerError::Fatal(fatal),
+            fatal = self.running.fatal.wait() => ServerError::Fatal(fatal),
             () = self.gateway_alive.closed() => {
                 ServerError::GatewayFailed(io::Error::other("it has stopped serving; restart the server"))
             }
@@ -175,13 +175,13 @@ impl RunningServer {
     }
 }
 
-fn controller_config(
+fn build_controller_config(
     config: &ServerConfig,
     data: &Path,
     nodes: Option<&Path>,
     program: &Path,
 ) -> Result<ControllerConfig, ServerError> {
-    let is_own_program = program::program().is_ok_and(|own| own == program);
+    let is_own_program = program::current_program().is_ok_and(|own| own == program);
     Ok(ControllerConfig {
         data: data.to_owned(),
         cluster: CLUSTER.to_owned(),
@@ -193,16 +193,16 @@ fn controller_config(
         limits: config.limits(),
         file: config.own_file(nodes.is_some()),
         log: Default::default(),
-        catalogue: config.own_catalogue()?,
+        catalogue: config.build_own_catalogue()?,
         clouds: CloudConfig {
             accounts: config
                 .providers
                 .iter()
                 .map(|(name, account)| {
-                    (name.clone(), CloudAccount::new(account.clone(), served_program(program)).into())
+                    (name.clone(), CloudAccount::new(account.clone(), find_served_program(program)).into())
                 })
                 .collect(),
-            program: served_program(program),
+            program: find_served_program(program),
             local_url: None,
         },
         worker_program: worker_program(program.to_owned(), &config.workers),
@@ -212,7 +212,7 @@ fn controller_config(
 
 fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> GatewayConfig {
     let PreparationSettings { outside, .. } = config.preparation();
-    let usual = GatewayConfig::new(token);
+    let defaults = GatewayConfig::new(token);
     let own = config.clone();
     GatewayConfig {
         outside,
@@ -221,14 +221,14 @@ fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> Gate
         data: config.datastores,
         sign_in: config.sign_in,
         names: config.http.names,
-        program: served_program(&program),
-        ..usual
+        program: find_served_program(&program),
+        ..defaults
     }
 }
 
 /// The file that the gateway hands to anyone. By default it is the running program, which may be one that embeds the server.
-fn served_program(program: &Path) -> PathBuf {
-    if program::program().is_ok_and(|own| own == program) {
+fn find_served_program(program: &Path) -> PathBuf {
+    if program::current_program().is_ok_and(|own| own == program) {
         GatewayConfig::new("").program
     } else {
         program.to_owned()

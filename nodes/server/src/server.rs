@@ -22,14 +22,14 @@ impl Server {
     /// commands keep their server.
     pub fn start(options: StandaloneOptions) -> Result<Server, ServerError> {
         let (started, has_started) = mpsc::channel();
-        let (drain, asked) = oneshot::channel();
+        let (drain, drain_requested) = oneshot::channel();
         let serve = async move || {
             let (server, _pools) =
                 RunningServer::standalone(options, |notice| tracing::info!("{notice}")).await?;
             // `start` waits for this.
             drop(started.send((server.url.clone(), server.token.clone())));
             let ended = tokio::select! {
-                () = async { server.drain(asked.await.is_err()).await } => Ok(()),
+                () = async { server.drain(drain_requested.await.is_err()).await } => Ok(()),
                 failure = server.failure() => Err(failure),
             };
             ended.and(server.stop().await)

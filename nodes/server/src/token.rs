@@ -59,8 +59,8 @@ pub fn load(path: &Path) -> Result<Option<String>, ServerError> {
 /// A new random token.
 pub fn make() -> String {
     let mut rng = rand::rng();
-    let letters = (0..LENGTH).map(|_| char::from(rng.sample(rand::distr::Alphanumeric)));
-    letters.collect()
+    let chars = (0..LENGTH).map(|_| char::from(rng.sample(rand::distr::Alphanumeric)));
+    chars.collect()
 }
 
 #[cfg(test)]

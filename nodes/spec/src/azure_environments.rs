@@ -177,7 +177,7 @@ pub fn azure_environment(environment: &EnvironmentRef) -> Option<&'static AzureE
         name.strip_prefix(known).is_some_and(|rest| !rest.starts_with(|next: char| next.is_ascii_digit()))
     };
     let is_of_family = |known: &&AzureEnvironment| {
-        let version = plain(known.name).find(|letter: char| letter.is_ascii_digit());
+        let version = plain(known.name).find(|c: char| c.is_ascii_digit());
         version.is_some_and(|version| name.starts_with(&plain(known.name)[..version]))
     };
     ENVIRONMENTS.iter().find(is_same).or_else(|| ENVIRONMENTS.iter().find(is_of_family))
@@ -213,7 +213,7 @@ fn azure_name(environment: &EnvironmentRef) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn found(written: &str) -> Option<&'static str> {
+    fn find_environment(written: &str) -> Option<&'static str> {
         let environment = if written.starts_with("azureml:") {
             EnvironmentRef::Reference(written.to_owned())
         } else {
@@ -248,7 +248,7 @@ mod tests {
             ),
             ("mcr.microsoft.com/azureml/curated/tensorflow-2.12-cuda11:latest", "tensorflow-2.12-cuda11"),
         ] {
-            assert_eq!(found(written), Some(name), "{written}");
+            assert_eq!(find_environment(written), Some(name), "{written}");
         }
     }
 
@@ -261,7 +261,7 @@ mod tests {
             "azureml:é",
             "python:3.11",
         ] {
-            assert_eq!(found(written), None, "{written}");
+            assert_eq!(find_environment(written), None, "{written}");
         }
     }
 
@@ -269,7 +269,7 @@ mod tests {
     fn each_entry_is_found_by_its_own_name() {
         for environment in ENVIRONMENTS {
             let written = format!("azureml:AzureML-{}:1", environment.name);
-            assert_eq!(found(&written), Some(environment.name));
+            assert_eq!(find_environment(&written), Some(environment.name));
         }
     }
 }

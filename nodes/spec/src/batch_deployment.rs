@@ -5,15 +5,15 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::data_path::DataPath;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MapSchema};
+use crate::addresses::data_path::DataPath;
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::malformed;
-use crate::load::read_source;
 use crate::pipeline::{MINI_BATCH_SETTINGS, PipelineDocument};
-use crate::source::SourceText;
-use crate::source_map::SourceMap;
-use crate::tree::{YamlNode, parse_yaml};
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::load::read_source;
+use crate::reader::source::SourceText;
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree::{YamlNode, parse_yaml};
 
 /// The input of a model's deployment that each invocation gives.
 const BATCH_INPUT: &str = "data";
@@ -81,7 +81,7 @@ impl BatchDeploymentFile {
             return Err(job.error(SpecProblem::Unsupported { what, advice }));
         }
         let types = [("model", false), ("pipeline", true)];
-        let is_pipeline = fields.read("type", |field| field.choice(&types, str::to_lowercase))?;
+        let is_pipeline = fields.read("type", |field| field.parse_choice(&types, str::to_lowercase))?;
         if is_pipeline.unwrap_or(fields.get("component").is_some()) {
             check_keys(root, &[COMMON, &["component"]].concat())?;
             file.job.json = json!({"type": "pipeline"});
@@ -148,7 +148,9 @@ impl BatchDeploymentFile {
             self.take("task.entry_script", Some(code.required("scoring_script")?));
         }
         let actions = [("append_row", true), ("summary_only", false)];
-        if setting("output_action").map_or(Ok(true), |field| field.choice(&actions, str::to_lowercase))? {
+        if setting("output_action")
+            .map_or(Ok(true), |field| field.parse_choice(&actions, str::to_lowercase))?
+        {
             let name = setting("output_file_name");
             let file = name.as_ref().map_or(Ok("predictions.csv".to_owned()), Field::text)?;
             self.take("task.append_row_to", name);

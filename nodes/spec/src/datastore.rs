@@ -3,12 +3,12 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::error::SpecError;
-use crate::fields::{Field, Fields, MapSchema};
+use crate::addresses::secret;
+use crate::diagnostics::error::SpecError;
 use crate::job::{AzureStorage, RemoteStore, malformed};
-use crate::secret;
-use crate::source::SourceText;
-use crate::tree::YamlNode;
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::source::SourceText;
+use crate::reader::tree::YamlNode;
 
 /// The keys below `credentials` that may stand in a definition as they are.
 const PUBLIC: [&str; 2] = ["tenant_id", "client_id"];
@@ -36,30 +36,30 @@ macro_rules! credentials {
 }
 
 const TYPES: [(&str, (&MapSchema, ReadStore)); 8] = [
-    ("folder", (keys!["path"], |fields| Ok(RemoteStore::Folder { root: absolute(fields)? }))),
+    ("folder", (keys!["path"], |fields| Ok(RemoteStore::Folder { root: read_absolute_path(fields)? }))),
     ("nfs", (keys!["server", "port", "path"], nfs)),
     ("s3", (keys!["bucket", "prefix", "endpoint", "region", "credentials"], s3)),
-    ("gcs", (keys!["bucket", "prefix", "endpoint", "credentials"], gcs)),
-    ("sftp", (keys!["host", "port", "user", "host_key", "path", "credentials"], sftp)),
+    ("gcs", (keys!["bucket", "prefix", "endpoint", "credentials"], read_gcs)),
+    ("sftp", (keys!["host", "port", "user", "host_key", "path", "credentials"], read_sftp)),
     (
         "azure_blob",
         (
             keys!["account_name", "container_name", "prefix", "endpoint", "protocol", "credentials"],
-            |fields| azure(fields, "blob", "container_name").map(RemoteStore::AzureBlob),
+            |fields| read_azure(fields, "blob", "container_name").map(RemoteStore::AzureBlob),
         ),
     ),
     (
         "azure_file",
         (
             keys!["account_name", "file_share_name", "prefix", "endpoint", "protocol", "credentials"],
-            |fields| azure(fields, "file", "file_share_name").map(RemoteStore::AzureFiles),
+            |fields| read_azure(fields, "file", "file_share_name").map(RemoteStore::AzureFiles),
         ),
     ),
     // Such an account also answers as Blob Storage.
     (
         "azure_data_lake_gen2",
         (keys!["account_name", "filesystem", "prefix", "endpoint", "protocol", "credentials"], |fields| {
-            azure(fields, "blob", "filesystem").map(RemoteStore::AzureBlob)
+            read_azure(fields, "blob", "filesystem").map(RemoteStore::AzureBlob)
         }),
     ),
 ];
@@ -73,9 +73,10 @@ impl DatastoreSpec {
         let node = YamlNode::deserialize(value).map_err(malformed)?;
         let source = SourceText::new("", "");
         let root = Field::root(&node, &source);
-        let (schema, read) = Fields::of(&root)?.required("type")?.choice(&TYPES, str::to_lowercase)?;
+        let (schema, read) = Fields::of(&root)?.required("type")?.parse_choice(&TYPES, str::to_lowercase)?;
         let fields = root.read_map(schema)?;
-        let prefix = fields.read("prefix", |field| plain_path(field, field.text()?))?.unwrap_or_default();
+        let prefix =
+            fields.read("prefix", |field| check_plain_path(field, field.text()?))?.unwrap_or_default();
         Ok(DatastoreSpec { store: read(&fields)?, prefix: prefix.trim_matches('/').to_owned() })
     }
 
@@ -102,7 +103,7 @@ impl StoreCredentials<'_> {
     }
 
     /// The name of the secret that is the whole value.
-    fn secret(&self, key: &str) -> Result<Option<String>, SpecError> {
+    fn read_secret(&self, key: &str) -> Result<Option<String>, SpecError> {
         let Some(field) = self.0.as_ref().and_then(|fields| fields.get(key)) else { return Ok(None) };
         let text = field.secret()?;
         let is_whole = secret::split_at_secrets(&text).filter(|part| !part.is_empty()).count() == 1;
@@ -116,7 +117,7 @@ impl StoreCredentials<'_> {
     }
 
     /// Refuses some of these keys without the others.
-    fn together(&self, keys: &[&str]) -> Result<(), SpecError> {
+    fn require_together(&self, keys: &[&str]) -> Result<(), SpecError> {
         match &self.0 {
             Some(fields) if keys.iter().any(|key| fields.get(key).is_some()) => {
                 keys.iter().try_for_each(|key| fields.required(key).map(drop))
@@ -127,27 +128,27 @@ impl StoreCredentials<'_> {
 }
 
 /// A name that goes into an address or an argument.
-fn word(fields: &Fields<'_>, key: &str) -> Result<String, SpecError> {
+fn read_name(fields: &Fields<'_>, key: &str) -> Result<String, SpecError> {
     let field = fields.required(key)?;
     let text = field.text()?;
-    let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:$".contains(letter));
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:$".contains(c));
     if text.is_empty() || text.starts_with(['-', '.']) || !is_plain {
         return Err(field.invalid("a name of letters, digits, `-`, `_` and `.`"));
     }
     Ok(text)
 }
 
-fn plain_path(field: &Field<'_>, text: String) -> Result<String, SpecError> {
+fn check_plain_path(field: &Field<'_>, text: String) -> Result<String, SpecError> {
     if text.split('/').any(|part| part == "..") || text.contains(char::is_control) {
         return Err(field.invalid("a path without `..`"));
     }
     Ok(text)
 }
 
-fn absolute(fields: &Fields<'_>) -> Result<String, SpecError> {
+fn read_absolute_path(fields: &Fields<'_>) -> Result<String, SpecError> {
     let field = fields.required("path")?;
     match field.text()? {
-        text if text.starts_with('/') => plain_path(&field, text),
+        text if text.starts_with('/') => check_plain_path(&field, text),
         _ => Err(field.invalid("a path that begins with `/`")),
     }
 }
@@ -156,7 +157,7 @@ fn port(fields: &Fields<'_>) -> Result<Option<u16>, SpecError> {
     Ok(fields.read("port", |field| field.integer(1, 65_535))?.and_then(|port| port.try_into().ok()))
 }
 
-fn url(field: &Field<'_>) -> Result<String, SpecError> {
+fn parse_url(field: &Field<'_>) -> Result<String, SpecError> {
     let text = field.text()?;
     let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
     if rest.is_none_or(|rest| rest.is_empty() || rest.contains(['@', '?', '#', ' '])) {
@@ -166,34 +167,38 @@ fn url(field: &Field<'_>) -> Result<String, SpecError> {
 }
 
 fn nfs(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
-    Ok(RemoteStore::Nfs { server: word(fields, "server")?, port: port(fields)?, export: absolute(fields)? })
+    Ok(RemoteStore::Nfs {
+        server: read_name(fields, "server")?,
+        port: port(fields)?,
+        export: read_absolute_path(fields)?,
+    })
 }
 
 fn s3(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
     let keys = credentials!(fields, "access_key_id", "secret_access_key", "session_token");
-    keys.together(&["access_key_id", "secret_access_key"])?;
+    keys.require_together(&["access_key_id", "secret_access_key"])?;
     Ok(RemoteStore::S3 {
-        bucket: word(fields, "bucket")?,
-        endpoint: fields.read("endpoint", url)?,
-        region: fields.read("region", |_| word(fields, "region"))?,
-        access_key_id_secret: keys.secret("access_key_id")?,
-        secret_access_key_secret: keys.secret("secret_access_key")?,
-        session_token_secret: keys.secret("session_token")?,
+        bucket: read_name(fields, "bucket")?,
+        endpoint: fields.read("endpoint", parse_url)?,
+        region: fields.read("region", |_| read_name(fields, "region"))?,
+        access_key_id_secret: keys.read_secret("access_key_id")?,
+        secret_access_key_secret: keys.read_secret("secret_access_key")?,
+        session_token_secret: keys.read_secret("session_token")?,
     })
 }
 
-fn gcs(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
+fn read_gcs(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
     Ok(RemoteStore::Gcs {
-        bucket: word(fields, "bucket")?,
-        endpoint: fields.read("endpoint", url)?,
-        service_account_secret: credentials!(fields, "service_account").secret("service_account")?,
+        bucket: read_name(fields, "bucket")?,
+        endpoint: fields.read("endpoint", parse_url)?,
+        service_account_secret: credentials!(fields, "service_account").read_secret("service_account")?,
     })
 }
 
-fn sftp(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
+fn read_sftp(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
     let keys = credentials!(fields, "password", "private_key");
-    let password_secret = keys.secret("password")?;
-    let private_key_secret = keys.secret("private_key")?;
+    let password_secret = keys.read_secret("password")?;
+    let private_key_secret = keys.read_secret("private_key")?;
     if password_secret.is_none() && private_key_secret.is_none() {
         return Err(fields
             .map
@@ -201,45 +206,45 @@ fn sftp(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
     }
     // A line of `ssh-keyscan` begins with the host, and one of a `.pub` file ends with a comment.
     let line = fields.text("host_key")?.unwrap_or_default();
-    let is_type = |word: &&str| word.starts_with("ssh-") || word.starts_with("ecdsa-");
-    let key: Vec<&str> = line.split_whitespace().skip_while(|word| !is_type(word)).take(2).collect();
+    let is_type = |token: &&str| token.starts_with("ssh-") || token.starts_with("ecdsa-");
+    let key: Vec<&str> = line.split_whitespace().skip_while(|token| !is_type(token)).take(2).collect();
     if key.len() < 2 {
         return Err(fields.get("host_key").unwrap_or(fields.map.clone()).contradiction(
             "`host_key` must be the server's public key, `ssh-ed25519 AAAA...`; `ssh-keyscan HOST` prints it",
         ));
     }
     Ok(RemoteStore::Sftp {
-        host: word(fields, "host")?,
+        host: read_name(fields, "host")?,
         port: port(fields)?.unwrap_or(22),
-        user: word(fields, "user")?,
+        user: read_name(fields, "user")?,
         host_key: key.join(" "),
-        root: fields.read("path", |field| plain_path(field, field.text()?))?.unwrap_or_default(),
+        root: fields.read("path", |field| check_plain_path(field, field.text()?))?.unwrap_or_default(),
         password_secret,
         private_key_secret,
     })
 }
 
-fn azure(fields: &Fields<'_>, service: &str, container: &str) -> Result<AzureStorage, SpecError> {
+fn read_azure(fields: &Fields<'_>, service: &str, container: &str) -> Result<AzureStorage, SpecError> {
     let keys = credentials!(fields, "account_key", "sas_token", "tenant_id", "client_id", "client_secret");
-    keys.together(&["tenant_id", "client_id", "client_secret"])?;
+    keys.require_together(&["tenant_id", "client_id", "client_secret"])?;
     let schemes = [("https", "https"), ("wasbs", "https"), ("abfss", "https"), ("http", "http")];
     let scheme =
-        fields.read("protocol", |field| field.choice(&schemes, str::to_lowercase))?.unwrap_or("https");
-    let account = word(fields, "account_name")?;
+        fields.read("protocol", |field| field.parse_choice(&schemes, str::to_lowercase))?.unwrap_or("https");
+    let account = read_name(fields, "account_name")?;
     // Azure ML's `endpoint` is the domain of a cloud. An emulator needs a whole URL.
     let endpoint = match fields.get("endpoint") {
-        Some(field) if field.text()?.contains("://") => url(&field)?,
-        Some(_) => format!("{scheme}://{account}.{service}.{}", word(fields, "endpoint")?),
+        Some(field) if field.text()?.contains("://") => parse_url(&field)?,
+        Some(_) => format!("{scheme}://{account}.{service}.{}", read_name(fields, "endpoint")?),
         None => format!("{scheme}://{account}.{service}.core.windows.net"),
     };
     Ok(AzureStorage {
         account,
-        container: word(fields, container)?,
+        container: read_name(fields, container)?,
         endpoint,
-        account_key_secret: keys.secret("account_key")?,
-        sas_token_secret: keys.secret("sas_token")?,
+        account_key_secret: keys.read_secret("account_key")?,
+        sas_token_secret: keys.read_secret("sas_token")?,
         tenant_id: keys.text("tenant_id")?,
         client_id: keys.text("client_id")?,
-        client_secret: keys.secret("client_secret")?,
+        client_secret: keys.read_secret("client_secret")?,
     })
 }

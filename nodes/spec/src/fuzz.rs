@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use crate::document;
-use crate::image_name::ImageName;
+use crate::addresses::external_address::OutsideAccess;
+use crate::addresses::image_name::ImageName;
+use crate::diagnostics::supported::find_unsupported;
+use crate::import::rest::rest_body;
 use crate::job::CommandJob;
-use crate::load::decode_source;
-use crate::outside::OutsideAccess;
 use crate::pipeline::PipelineDocument;
-use crate::rest::rest_body;
-use crate::supported::unsupported;
+use crate::reader::document;
+use crate::reader::load::decode_source;
 
 /// Reads arbitrary bytes as YAML, as the name of an image, and as JSON. Fuzzing checks only that this returns.
 pub fn fuzz_read(bytes: &[u8]) {
@@ -19,12 +19,12 @@ pub fn fuzz_read(bytes: &[u8]) {
         drop((rest_body(&document), document.findings()));
     }
     drop(crate::example_request(&|name| (name == "MLmodel").then(|| String::from_utf8_lossy(bytes).into())));
-    drop(crate::table_files(bytes.to_vec(), &["a.csv", "b/ü.csv"]));
+    drop(crate::select_table_files(bytes.to_vec(), &["a.csv", "b/ü.csv"]));
     if let Ok(json) = serde_json::from_slice::<serde_json::Value>(bytes) {
         // Each registered component is the document itself, so that it may name itself.
         let document = PipelineDocument::from_json(json.clone());
         drop(document.compile(&mut |_, version| Some((version.to_owned(), json.clone()))));
-        for (_, kind, _) in crate::rest::saved::KINDS {
+        for (_, kind, _) in crate::import::rest::saved::KINDS {
             drop((crate::read_rest(kind, &json, &mut |_| None), crate::write_rest(kind, &json, "")));
         }
         drop((document.check_component(), document.parts()));
@@ -39,7 +39,7 @@ pub fn fuzz_read(bytes: &[u8]) {
     }
     if let Ok(job) = CommandJob::from_json_bytes(bytes) {
         drop(rest_body(&job));
-        drop(unsupported(&job));
+        drop(find_unsupported(&job));
         drop(job.with_changes(&job.command.lines().map(str::to_owned).collect::<Vec<_>>()));
     }
 }

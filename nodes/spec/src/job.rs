@@ -43,24 +43,24 @@ pub use remote_data::{
     AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
 pub use resources::{DockerArgs, GpuAmount, JobResources};
-pub(crate) use resources::{memory, vcpu};
+pub(crate) use resources::{parse_memory, parse_vcpu};
 pub use service::{Service, ServiceKind};
 pub use stall_rules::StallRuleSpec;
 
-use crate::data_path::DataPath;
-use crate::error::{ErrorLocation, SpecError, SpecProblem};
-use crate::expand;
-use crate::fields::{Field, Fields};
+use crate::addresses::data_path::DataPath;
+use crate::addresses::secret;
+use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::keys::types::{KeyType, TEXT, map, text};
 use crate::keys::{DeclaredKeys, JobKey, KeyShape, job_keys};
-use crate::literal::Literal;
-use crate::load::FILE_LIMIT;
 use crate::pipeline::{PIPELINE_KEYS, SWEEP_KEYS};
 use crate::pool::Tier;
-use crate::secret;
-use crate::source::SourceText;
-use crate::source_map::SourceMap;
-use crate::tree::YamlNode;
+use crate::reader::fields::{Field, Fields};
+use crate::reader::load::FILE_LIMIT;
+use crate::reader::source::SourceText;
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree::YamlNode;
+use crate::values::expand;
+use crate::values::literal::Literal;
 
 /// The key of the script that prepares each node.
 pub(crate) const PREPARE: &str = "tidegate.prepare";
@@ -192,7 +192,7 @@ const VARIABLES: KeyType<IndexMap<String, Literal>> = KeyType {
         description: "A literal value, which the command sees as text.",
         shape: &KeyShape::OneOf(&[KeyShape::Text, KeyShape::Number, KeyShape::Boolean]),
     }),
-    read: variables,
+    read: parse_variables,
 };
 
 /// The name in the value of `compute`, which may be a reference or a resource id.
@@ -205,9 +205,9 @@ impl CommandJob {
     /// Reads a command job. Relative paths start at `folder`; a request body has none.
     pub(crate) fn read(root: &Field<'_>, folder: Option<&Path>) -> Result<CommandJob, SpecError> {
         let fields = root.in_folder(folder).read_declared(CommandJob::KEYS)?;
-        fields.read("type", |field| field.choice(&[("command", ())], str::to_owned))?;
+        fields.read("type", |field| field.parse_choice(&[("command", ())], str::to_owned))?;
         let mut job = CommandJob::from_fields(&fields)?;
-        job.experiment_name = job.experiment_name.or_else(|| folder.and_then(experiment_of));
+        job.experiment_name = job.experiment_name.or_else(|| folder.and_then(default_experiment));
         job.source_map = SourceMap::of(root);
         // In a batch script, `{inputs.shape}` is the script's own text, and not Azure ML's deprecated form of an expression.
         if job.tidegate.slurm.is_some() && job.inputs.is_empty() && job.outputs.is_empty() {
@@ -224,7 +224,7 @@ impl CommandJob {
 
     /// The same for a Spark job.
     pub(crate) fn read_spark(root: &Field<'_>, folder: Option<&Path>) -> Result<CommandJob, SpecError> {
-        let job = CommandJob::read(&Field::root(&spark::command_job(root)?, root.source()), folder)?;
+        let job = CommandJob::read(&Field::root(&spark::build_command_job(root)?, root.source()), folder)?;
         // A preparation may make the files.
         if let Some(folder) = folder.filter(|_| job.tidegate.prepare.is_none()) {
             spark::check_files(root, folder)?;
@@ -311,8 +311,8 @@ impl CommandJob {
     /// all other runs; those without a pool go to the default pool.
     pub fn serverless(&self) -> Option<Tier> {
         let tier = self.queue_settings.and_then(|queue| queue.job_tier?.tier());
-        let asks = tier.is_some() || self.instance_type().is_some() || self.compute_name().is_some();
-        (self.pool().is_none() && asks).then(|| tier.unwrap_or_default())
+        let has_request = tier.is_some() || self.instance_type().is_some() || self.compute_name().is_some();
+        (self.pool().is_none() && has_request).then(|| tier.unwrap_or_default())
     }
 
     pub fn instance_type(&self) -> Option<&str> {
@@ -344,7 +344,7 @@ impl CommandJob {
     ///
     /// # Errors
     /// As [`CommandJob::template`].
-    pub fn preparation(&self) -> Result<Option<expand::Template>, SpecError> {
+    pub fn parse_preparation(&self) -> Result<Option<expand::Template>, SpecError> {
         let wrong = |error: expand::TemplateError| {
             let problem = SpecProblem::Expression { what: error.what, nearest: error.nearest };
             self.source_map.error(PREPARE, problem)
@@ -372,7 +372,7 @@ pub(crate) fn malformed(error: serde_json::Error) -> SpecError {
 }
 
 /// The default experiment: the folder's name without extension and spaces.
-pub(crate) fn experiment_of(folder: &Path) -> Option<String> {
+pub(crate) fn default_experiment(folder: &Path) -> Option<String> {
     let folder = std::fs::canonicalize(folder).ok()?;
     let name = folder.file_stem().map(|stem| stem.to_string_lossy().replace(' ', "")).unwrap_or_default();
     Some(if name.is_empty() { "Default".to_owned() } else { name })
@@ -386,7 +386,7 @@ fn code(field: &Field<'_>) -> Result<DataPath, SpecError> {
     Ok(DataPath::parse(&field.name("a path or a reference")?))
 }
 
-fn variables(field: &Field<'_>) -> Result<IndexMap<String, Literal>, SpecError> {
+fn parse_variables(field: &Field<'_>) -> Result<IndexMap<String, Literal>, SpecError> {
     let variable = |(name, value): (&str, Field<'_>)| {
         // The operating system takes variables as `name=value`, ended by a zero byte.
         if name.is_empty() || name.contains(['=', '\0']) {

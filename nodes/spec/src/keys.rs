@@ -12,8 +12,8 @@ pub use shape::KeyShape;
 
 use serde_json::{Map, Value};
 
-use crate::fields::dotted;
 use crate::job::CommandJob;
+use crate::reader::fields::join_key_path;
 
 /// The keys of a command job.
 pub const JOB_KEYS: &KeyMap = CommandJob::KEYS;
@@ -86,8 +86,8 @@ impl JobKey {
         JobKey { effect, ..self }
     }
 
-    pub(crate) const fn default(self, words: &'static str) -> JobKey {
-        JobKey { default: Some(words), ..self }
+    pub(crate) const fn default(self, description: &'static str) -> JobKey {
+        JobKey { default: Some(description), ..self }
     }
 
     pub(crate) const fn required(self, is_required: bool) -> JobKey {
@@ -181,10 +181,10 @@ impl KeyMap {
                 paths.push(key.name.to_owned());
             } else if let Some(inner) = key.shape.inner_keys() {
                 let parent = match key.shape {
-                    KeyShape::MapOf(_) => dotted(key.name, "NAME"),
+                    KeyShape::MapOf(_) => join_key_path(key.name, "NAME"),
                     _ => key.name.to_owned(),
                 };
-                paths.extend(inner.paths(is_chosen).iter().map(|path| dotted(&parent, path)));
+                paths.extend(inner.paths(is_chosen).iter().map(|path| join_key_path(&parent, path)));
             }
         }
         paths

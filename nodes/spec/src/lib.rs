@@ -1,7 +1,7 @@
 //! Azure ML's v2 YAML as typed run and pool specifications.
 //!
 //! [`read_file`] reads a job, pipeline, component or pool file, [`rest_body`] converts it to the body of Azure ML's REST API, and
-//! [`supported`] refuses settings that Tidegate cannot run yet, and [`ignored`] names those without effect. Errors name
+//! [`check_supported`] refuses settings that Tidegate cannot run yet, and [`ignored`] names those without effect. Errors name
 //! the position in the file: see [`SpecError`].
 //!
 //! Files are read as the Azure ML client reads them: YAML 1.1 (`yes` is a boolean, `017` is octal), and only the keys
@@ -12,67 +12,53 @@
 //! below their range, duplicate keys, and environment variables whose values are not scalars.
 //! These are accepted: a job without `environment`, an environment without an image, and numbers and booleans where only text can be meant.
 
+mod addresses;
 mod azure_environments;
-mod batch_ai;
 mod batch_deployment;
-mod credentials;
-mod data_address;
-mod data_path;
 mod datastore;
-mod document;
-mod duration;
-mod error;
-mod expand;
-mod fields;
-mod foreign;
+mod diagnostics;
 mod fuzz;
-mod ignored;
-mod image_name;
+mod import;
 mod job;
 mod keys;
-mod kind;
-mod likely_cause;
-mod literal;
-mod load;
-mod local;
-mod model_reference;
-mod moment;
-mod nearest;
-mod outside;
 mod pipeline;
 mod plan;
 mod pool;
-mod python_float;
-mod rest;
+mod reader;
 mod schedule;
-mod secret;
 mod serving;
 pub mod shell;
-mod size;
-mod slurm;
-mod snake_case;
-mod source;
-mod source_map;
-mod supported;
-mod tree;
+mod values;
 
+pub use addresses::credentials::{has_hidden_password, hide_passwords, hide_passwords_in, passwords_of};
+pub use addresses::data_address::{DataAddress, OWN_DATASTORE};
+pub use addresses::data_path::DataPath;
+pub use addresses::external_address::{OutsideAccess, OutsideForbidden};
+pub use addresses::image_name::ImageName;
+pub use addresses::local::{ExpectedPathKind, LocalPath, LocalPathKind, LocalPathRole};
+pub use addresses::model_reference::{ModelChoice, ModelReference, is_logged_address};
+pub use addresses::secret::{MissingSecret, fill_secrets, split_at_secrets};
 pub use azure_environments::{AzureEnvironment, azure_environment};
-pub use batch_ai::{BatchAiNeeds, BatchAiTranslation, batch_ai_mount};
 pub use batch_deployment::BatchDeploymentFile;
-pub use credentials::{has_hidden_password, hide_passwords, hide_passwords_in, passwords_of};
-pub use data_address::{DataAddress, OWN_DATASTORE};
-pub use data_path::DataPath;
 pub use datastore::DatastoreSpec;
-pub use document::{Document, FileKind, file_kind, read_file, read_keys, read_str};
-pub use duration::{iso8601, parse_duration, parse_iso8601};
-pub use error::{ErrorLocation, SpecError, SpecProblem};
-pub use expand::{CommandReference, Template};
-pub use foreign::Converted;
+pub use diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
+pub use diagnostics::ignored::{find_ignored_in_pool, ignored};
+pub use diagnostics::suggestion::nearest;
+pub use diagnostics::supported::{
+    InputFromAddress, check_supported, find_unsupported, find_unsupported_in_pool, inputs_from_addresses,
+};
 pub use fuzz::fuzz_read;
-pub use ignored::{ignored, ignored_pool};
-pub use image_name::ImageName;
+pub use import::batch_ai::{BatchAiNeeds, BatchAiTranslation, batch_ai_mount};
+pub use import::conversion::Converted;
+pub use import::rest::{
+    ResolveRest, RestBody, RestKind, RestReading, RestReference, read_rest, rest_body, write_rest,
+};
+pub use import::slurm::{
+    LimitSignal, SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time, is_batch_script,
+    parse_slurm_options,
+};
 pub use job::changes;
-pub use job::mltable::{TABLE_FILE, TableError, table_files};
+pub use job::mltable::{TABLE_FILE, TableError, select_table_files};
 pub use job::spark::is_spark;
 pub use job::{
     After, ArrayElements, ArrayIndices, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind,
@@ -85,14 +71,6 @@ pub use job::{
     AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
 pub use keys::{JOB_KEYS, JobKey, KeyEffect, KeyMap, KeyShape};
-pub use kind::intended_kind_key;
-pub use literal::Literal;
-pub use load::FILE_LIMIT;
-pub use local::{ExpectedPathKind, LocalPath, LocalPathKind, LocalPathRole};
-pub use model_reference::{ModelChoice, ModelReference, is_logged_address};
-pub use moment::{parse_moment, parse_start};
-pub use nearest::nearest;
-pub use outside::{OutsideAccess, OutsideForbidden};
 pub use pipeline::{
     CompiledPipeline, FindComponent, ModelToRegister, PipelineBody, PipelineDocument, PipelinePart,
     PipelinePlan, PlannedStep, STEP_LIMIT, StepInput, StepOutput, SweepSettings, TRIAL_LIMIT, short_number,
@@ -107,21 +85,19 @@ pub use pool::{
     NetworkSettings, POOL_SETTINGS, PoolIdentity, PoolIdentityKind, PoolSpec, RentedPoolSpec, SshSettings,
     Tier, UserAssignedIdentity, pool_setting_like,
 };
-pub use rest::{
-    ResolveRest, RestBody, RestKind, RestReading, RestReference, read_rest, rest_body, write_rest,
-};
+pub use reader::document::{Document, FileKind, detect_file_kind, read_file, read_keys, read_str};
+pub use reader::kind::suggest_kind_key;
+pub use reader::load::FILE_LIMIT;
 pub use schedule::{ScheduleAction, ScheduleFacts, ScheduleFile, ScheduledRun, Trigger};
-pub use secret::{MissingSecret, fill_secrets, split_at_secrets};
 pub use serving::{
     CollectorSpec, DeploymentSpec, EXAMPLE_FILE_BYTES, EXAMPLE_FILES, EndpointSpec, ModelPlace, ProbeSpec,
     RequestLimits, TrafficShares, example_request, is_serving_name, read_conda_text,
 };
-pub use size::{MemorySize, NotAMemorySize};
-pub use slurm::{
-    LimitSignal, SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time, is_batch_script,
-    slurm_options,
-};
-pub use supported::{InputFromAddress, inputs_from_addresses, supported, unsupported, unsupported_pool};
+pub use values::duration::{iso8601, parse_duration, parse_iso8601};
+pub use values::expand::{CommandReference, Template};
+pub use values::literal::Literal;
+pub use values::moment::{parse_moment, parse_start};
+pub use values::size::{MemorySize, NotAMemorySize};
 
 #[cfg(test)]
 mod schema_tests;

@@ -33,12 +33,12 @@ pub use sweep::{SweepSettings, TRIAL_LIMIT, short_number};
 
 use serde_json::Value;
 
-use crate::error::{ErrorLocation, SpecError, SpecProblem};
-use crate::expand::fill_expression;
-use crate::fields::{Field, Fields, dotted};
-use crate::nearest::nearest;
-use crate::source_map::SourceMap;
-use crate::tree;
+use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::diagnostics::suggestion::nearest;
+use crate::reader::fields::{Field, Fields, join_key_path};
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree;
+use crate::values::expand::fill_expression;
 
 /// How deeply pipelines may be nested.
 const NESTING_LIMIT: usize = 8;
@@ -92,7 +92,7 @@ impl PipelineDocument {
 
     /// An error with the file and line of a key of the document.
     pub fn error_at(&self, key: &str, problem: SpecProblem) -> SpecError {
-        let key = &*automl::written_key(&self.json, key);
+        let key = &*automl::find_written_key(&self.json, key);
         let inside = self.files.iter().filter_map(|(at, file)| match at.as_str() {
             "" => Some((key, file)),
             at => Some((key.strip_prefix(at)?.strip_prefix('.')?, file)),
@@ -107,7 +107,7 @@ impl PipelineDocument {
     pub fn locate(&self, below: &str, error: SpecError) -> SpecError {
         match error.place() {
             ErrorLocation { file: None, key: Some(key), .. } => {
-                self.error_at(&dotted(below, key), error.problem().clone())
+                self.error_at(&join_key_path(below, key), error.problem().clone())
             }
             _ => error,
         }
@@ -120,7 +120,7 @@ fn present<'a>(fields: &Fields<'a>, key: &str) -> Option<Field<'a>> {
 }
 
 /// The entries of a map that may be absent.
-fn entries_of<'a>(fields: &Fields<'a>, key: &str) -> Result<Vec<(&'a str, Field<'a>)>, SpecError> {
+fn read_entries<'a>(fields: &Fields<'a>, key: &str) -> Result<Vec<(&'a str, Field<'a>)>, SpecError> {
     present(fields, key).map_or(Ok(Vec::new()), |field| field.entries())
 }
 

@@ -10,12 +10,12 @@ use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::PoolPolicy;
 use tidegate_scheduler::stall::StallRules;
 
-use crate::error::SpecError;
-use crate::fields::{Field, Fields, MAX_SECONDS, MapSchema};
+use crate::diagnostics::error::SpecError;
 use crate::job::{MountRequest, malformed};
-use crate::source::SourceText;
-use crate::source_map::SourceMap;
-use crate::tree::YamlNode;
+use crate::reader::fields::{Field, Fields, MAX_SECONDS, MapSchema};
+use crate::reader::source::SourceText;
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree::YamlNode;
 
 mod accelerator;
 mod identity;
@@ -186,7 +186,7 @@ impl PoolSpec {
             return PoolSpec::read_instance(root);
         }
         let fields = root.read_map(&SCHEMA)?;
-        fields.read("type", |field| field.choice(&[("amlcompute", ())], str::to_lowercase))?;
+        fields.read("type", |field| field.parse_choice(&[("amlcompute", ())], str::to_lowercase))?;
         let name = fields.required("name")?;
         let tags = |field: &Field<'_>| {
             let tag = |(name, value): (&str, Field<'_>)| Ok((name.to_owned(), value.text()?));
@@ -207,7 +207,7 @@ impl PoolSpec {
             description: fields.text("description")?,
             location: fields.text("location")?,
             size: fields.text("size")?.filter(|size| !size.is_empty()),
-            tier: fields.read("tier", |field| field.choice(&TIERS, str::to_lowercase))?,
+            tier: fields.read("tier", |field| field.parse_choice(&TIERS, str::to_lowercase))?,
             min_instances: fields.read("min_instances", |field| field.count(0))?,
             max_instances: fields.read("max_instances", |field| field.count(0))?,
             idle_time_before_scale_down: fields
@@ -227,11 +227,11 @@ impl PoolSpec {
             unused: Vec::new(),
             source_map: SourceMap::of(root),
         };
-        let least = pool.min_instances();
-        let most = pool.max_instances();
-        if least > most {
+        let min = pool.min_instances();
+        let max = pool.max_instances();
+        if min > max {
             let what = format!(
-                "min_instances ({least}) is more than max_instances ({most}); lower it or raise max_instances"
+                "min_instances ({min}) is more than max_instances ({max}); lower it or raise max_instances"
             );
             return Err(fields.get("min_instances").unwrap_or(name).contradiction(what));
         }

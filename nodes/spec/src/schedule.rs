@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, json};
 
-use crate::document::{Document, read_root};
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MapSchema};
-use crate::load::read_source;
-use crate::rest::rest_body;
-use crate::source_map::SourceMap;
-use crate::tree::{TextPosition, Value, YamlNode, parse_yaml};
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::import::rest::rest_body;
+use crate::reader::document::{Document, read_root};
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::load::read_source;
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree::{TextPosition, Value, YamlNode, parse_yaml};
 
 const SCHEMA: MapSchema = MapSchema {
     known: &[
@@ -177,8 +177,8 @@ fn read_job(
             if job["inputs"].get(name).is_none() && !is_used(&job) && !is_used(&own) {
                 let known =
                     job["inputs"].as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
-                let near =
-                    crate::nearest::nearest(name, known).map(|near| format!("; did you mean `{near}`?"));
+                let near = crate::diagnostics::suggestion::nearest(name, known)
+                    .map(|near| format!("; did you mean `{near}`?"));
                 warnings.push(
                     input.contradiction(format!("the job has no such input{}", near.unwrap_or_default())),
                 );
@@ -225,7 +225,7 @@ fn without_positions(node: YamlNode) -> YamlNode {
         Value::Map(entries) => Value::Map(
             entries
                 .into_iter()
-                .map(|entry| crate::tree::YamlEntry {
+                .map(|entry| crate::reader::tree::YamlEntry {
                     position,
                     node: without_positions(entry.node),
                     ..entry

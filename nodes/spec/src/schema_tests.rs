@@ -13,7 +13,7 @@ use crate::pool;
 const TSV: &str = "azureml/schema-fields.tsv";
 
 fn table() -> Option<String> {
-    Some(std::fs::read_to_string(tidegate_skip::shared_folder("schema_tests", TSV)?).unwrap())
+    Some(std::fs::read_to_string(tidegate_skip::find_shared_folder("schema_tests", TSV)?).unwrap())
 }
 
 /// Our known and our read-only keys for a path in Azure ML's schema.

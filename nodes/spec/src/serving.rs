@@ -15,10 +15,10 @@ use std::path::Path;
 use reading::{with_file, with_json, without_effect};
 use serde_json::Value;
 
-use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
-use crate::source::SourceText;
-use crate::tree::parse_yaml;
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::{Field, MapSchema};
+use crate::reader::source::SourceText;
+use crate::reader::tree::parse_yaml;
 
 const SCHEMA: MapSchema = MapSchema {
     known: &[
@@ -78,49 +78,48 @@ impl EndpointSpec {
         let fields = root.read_map(&SCHEMA)?;
         // Both kinds of token say who the caller is, as the token of a user does here.
         let modes = [("key", true), ("aml_token", false), ("aad_token", false)];
-        let takes_keys = fields.read("auth_mode", |field| field.choice(&modes, str::to_lowercase))?;
+        let takes_keys = fields.read("auth_mode", |field| field.parse_choice(&modes, str::to_lowercase))?;
         let unused = [
-            ("identity", crate::ignored::NO_IDENTITY),
+            ("identity", crate::diagnostics::ignored::NO_IDENTITY),
             ("location", "every controller serves the endpoint"),
             ("public_network_access", "an endpoint is reached wherever the controllers are"),
         ];
         Ok(EndpointSpec {
             name: fields.text("name")?,
             takes_keys: takes_keys.unwrap_or(true),
-            traffic: fields.read("traffic", |field| shares(field, true))?,
-            mirror_traffic: fields.read("mirror_traffic", |field| shares(field, false))?,
+            traffic: fields.read("traffic", |field| parse_shares(field, true))?,
+            mirror_traffic: fields.read("mirror_traffic", |field| parse_shares(field, false))?,
             compute: fields.text("compute")?,
-            allowed_origins: fields.read("tidegate", allowed_origins)?.unwrap_or_default(),
+            allowed_origins: fields.read("tidegate", parse_allowed_origins)?.unwrap_or_default(),
             keys: root.node.to_json(),
             warnings: without_effect(&fields, &unused),
         })
     }
 }
 
-fn allowed_origins(own: &Field<'_>) -> Result<Vec<String>, SpecError> {
+fn parse_allowed_origins(own: &Field<'_>) -> Result<Vec<String>, SpecError> {
     let fields = own.read_map(&OWN)?;
     let Some(origins) = fields.get("allowed_origins") else { return Ok(Vec::new()) };
-    origins.list()?.iter().map(origin).collect()
+    origins.list()?.iter().map(parse_origin).collect()
 }
 
 /// An origin as a browser sends it.
-fn origin(field: &Field<'_>) -> Result<String, SpecError> {
+fn parse_origin(field: &Field<'_>) -> Result<String, SpecError> {
     let written = field.text()?.to_ascii_lowercase();
     let is_plain = |part: &str| {
-        !part.is_empty()
-            && part.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:[]".contains(letter))
+        !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:[]".contains(c))
     };
     match written.trim_end_matches('/').split_once("://") {
         Some((scheme, host)) if is_plain(scheme) && is_plain(host) => {
-            let usual_port = if scheme == "https" { ":443" } else { ":80" };
-            Ok(format!("{scheme}://{}", host.trim_end_matches(usual_port)))
+            let default_port = if scheme == "https" { ":443" } else { ":80" };
+            Ok(format!("{scheme}://{}", host.trim_end_matches(default_port)))
         }
         _ if written == "*" => Ok(written),
         _ => Err(field.invalid("an origin without a path, such as https://chat.example.org, or `*` for all")),
     }
 }
 
-fn shares(field: &Field<'_>, is_whole: bool) -> Result<TrafficShares, SpecError> {
+fn parse_shares(field: &Field<'_>, is_whole: bool) -> Result<TrafficShares, SpecError> {
     let mut all = TrafficShares::new();
     for (name, share) in field.entries()? {
         if !is_serving_name(name) {
@@ -141,7 +140,7 @@ fn shares(field: &Field<'_>, is_whole: bool) -> Result<TrafficShares, SpecError>
 pub fn is_serving_name(name: &str) -> bool {
     name.len() <= 64
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
 }
 
 /// The content of a conda file, such as that of an MLflow model.

@@ -175,7 +175,7 @@ impl StoredBackup {
     ///
     /// # Errors
     /// As [`read`](Self::read).
-    pub fn blobs(&self) -> Result<Vec<Digest>, BackupError> {
+    pub fn read_blob_list(&self) -> Result<Vec<Digest>, BackupError> {
         let mut list = Vec::new();
         self.read(&self.manifest.blobs, &mut list)?;
         Ok(list.as_chunks().0.iter().copied().map(Digest::from_bytes).collect())
@@ -185,9 +185,9 @@ impl StoredBackup {
     ///
     /// # Errors
     /// [`BackupError::CutShort`] for the first that is missing.
-    pub fn files(&self) -> Result<Vec<(Digest, u64)>, BackupError> {
+    pub fn list_files(&self) -> Result<Vec<(Digest, u64)>, BackupError> {
         let BackupManifest { keys, state, history, blobs, .. } = &self.manifest;
-        let mut all = self.blobs()?;
+        let mut all = self.read_blob_list()?;
         all.extend([keys, state, history, blobs].into_iter().flatten());
         all.sort_unstable();
         all.dedup();
@@ -211,8 +211,8 @@ impl StoredBackup {
     ///
     /// # Errors
     /// When one is missing or damaged, or cannot be copied.
-    pub fn read(&self, pieces: &[Digest], to: &mut impl Write) -> Result<(), BackupError> {
-        for digest in pieces {
+    pub fn read(&self, chunks: &[Digest], to: &mut impl Write) -> Result<(), BackupError> {
+        for digest in chunks {
             let path = place(&self.folder, digest);
             let found = copy_hashed(self.open_unchecked(digest)?, to);
             if found.map_err(|error| StoreError::io("copy", &path, error))? != *digest {

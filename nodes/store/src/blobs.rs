@@ -147,7 +147,7 @@ impl BlobStore {
     /// # Errors
     /// [`StoreError::DiskFull`] if less than [`StoreOptions::keep_free`] would remain.
     pub fn check_disk_space_for(&self, bytes: u64) -> Result<(), StoreError> {
-        let check = || error::check_room(&self.inner.folder, self.inner.options.keep_free, bytes);
+        let check = || error::check_free_space(&self.inner.folder, self.inner.options.keep_free, bytes);
         // In a cache, most parts belong to canceled runs, which must not hold up the next run.
         let idle = if self.inner.options.durable { KEEP_PARTS_WHEN_FULL } else { Duration::ZERO };
         check().or_else(|_| self.drop_idle_parts(idle).and_then(|()| check()))
@@ -249,7 +249,7 @@ impl BlobStore {
 
     /// The file that has the damaged copy of a blob; `None` if no damage is known, or the blob was stored again.
     pub fn quarantined(&self, digest: &Digest) -> Option<PathBuf> {
-        self.inner.files.quarantined(digest).or_else(|| self.inner.small.quarantined(digest))
+        self.inner.files.quarantined(digest).or_else(|| self.inner.small.quarantine_path(digest))
     }
 
     /// The blobs that were found damaged, and have not been stored again.
@@ -265,7 +265,7 @@ impl BlobStore {
 
     /// How long ago a large blob of a cache was hashed; `None` if it was not, or if its file has changed since.
     pub(crate) fn checked_ago(&self, digest: &Digest) -> Option<Duration> {
-        self.inner.files.checked_ago(digest)
+        self.inner.files.time_since_check(digest)
     }
 
     fn read_error(&self, digest: &Digest, error: io::Error) -> StoreError {
@@ -289,7 +289,7 @@ impl BlobStore {
         let files = &self.inner.files;
         let Some((file, _)) = files.open_file(&files.place(digest))? else { return Ok(None) };
         let found = file.metadata().map_err(|error| self.read_error(digest, error))?;
-        Ok(Some(BlobReader::of_file(file, found, *digest, files.clone())))
+        Ok(Some(BlobReader::from_file(file, found, *digest, files.clone())))
     }
 
     /// The blob's size in bytes; none if it is not stored here.
@@ -307,7 +307,7 @@ impl BlobStore {
     ///
     /// # Errors
     /// A read error.
-    pub fn missing(&self, digests: &[Digest]) -> Result<Vec<Digest>, StoreError> {
+    pub fn find_missing(&self, digests: &[Digest]) -> Result<Vec<Digest>, StoreError> {
         let mut missing = Vec::new();
         for digest in digests {
             if self.len(digest)?.is_none() {

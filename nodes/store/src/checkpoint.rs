@@ -12,6 +12,6 @@ mod save;
 mod tests;
 
 pub use choice::{Resumable, resumable};
-pub use layout::{INCOMPLETE_MARK, OUTPUTS, SavedRole, WORKING_COPY, step_directory};
+pub use layout::{INCOMPLETE_MARKER, OUTPUTS, SavedRole, WORKING_COPY, step_directory};
 pub use record::{CheckpointRecord, DamagedCheckpoint};
 pub use save::{CheckpointSave, OTHER_RUN, SavedEntry};

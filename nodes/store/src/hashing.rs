@@ -14,13 +14,13 @@ use crate::Digest;
 /// From this size on, a file is worth a thread or an extra request.
 pub const LARGE_FILE_BYTES: u64 = 4 << 20;
 /// Pieces that may wait to be hashed.
-const WAITING_PIECES: usize = 16;
+const WAITING_CHUNKS: usize = 16;
 /// Most files are small, so pieces begin at this size and grow.
-const FIRST_PIECE: usize = 16 << 10;
+const FIRST_CHUNK: usize = 16 << 10;
 
 /// Full pieces that were hashed, and can be filled again. The allocator would give them back to the system, and the page faults
 /// of new ones cost as much as reading.
-static SPARE_PIECES: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+static SPARE_CHUNKS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
 /// Computes a [`Digest`] of bytes that come in pieces.
 #[derive(Clone)]
@@ -63,7 +63,7 @@ impl io::Write for DigestWriter {
 ///
 /// # Errors
 /// A read error.
-pub fn digest_of(from: &mut dyn Read) -> io::Result<(Digest, u64)> {
+pub fn hash_reader(from: &mut dyn Read) -> io::Result<(Digest, u64)> {
     let mut digest = BackgroundDigest::default();
     digest.copy(from, &mut io::sink())?;
     Ok(digest.finish())
@@ -84,44 +84,44 @@ impl BackgroundDigest {
         self.length
     }
 
-    pub(crate) fn update(&mut self, piece: Vec<u8>) {
-        self.length += piece.len() as u64;
+    pub(crate) fn update(&mut self, chunk: Vec<u8>) {
+        self.length += chunk.len() as u64;
         if self.thread.is_none() && self.length > LARGE_FILE_BYTES {
-            let (pieces, arriving) = sync_channel::<Vec<u8>>(WAITING_PIECES);
+            let (chunks, arriving) = sync_channel::<Vec<u8>>(WAITING_CHUNKS);
             let mut digest = self.digest.clone();
             let started = thread::Builder::new().name("hash".to_owned()).spawn(move || {
-                for piece in arriving {
-                    digest.update(&piece);
-                    let mut spare = locked(&SPARE_PIECES);
-                    if piece.len() == MAX_DATA && spare.len() < WAITING_PIECES {
-                        spare.push(piece);
+                for chunk in arriving {
+                    digest.update(&chunk);
+                    let mut spare = locked(&SPARE_CHUNKS);
+                    if chunk.len() == MAX_DATA && spare.len() < WAITING_CHUNKS {
+                        spare.push(chunk);
                     }
                 }
                 digest
             });
             // If the system has no thread to spare, this one hashes.
-            self.thread = started.ok().map(|thread| (pieces, thread));
+            self.thread = started.ok().map(|thread| (chunks, thread));
         }
         match &self.thread {
-            Some((pieces, _)) => pieces.send(piece).expect("the thread lives as long as its channel"),
-            None => self.digest.update(&piece),
+            Some((chunks, _)) => chunks.send(chunk).expect("the thread lives as long as its channel"),
+            None => self.digest.update(&chunk),
         }
     }
 
     /// Adds all that `from` has, and writes it to `to`.
     pub(crate) fn copy(&mut self, from: &mut dyn Read, to: &mut dyn io::Write) -> io::Result<()> {
-        for piece in ReadPieces::new(from) {
-            let piece = piece?;
-            to.write_all(&piece)?;
-            self.update(piece);
+        for chunk in ReadChunks::new(from) {
+            let chunk = chunk?;
+            to.write_all(&chunk)?;
+            self.update(chunk);
         }
         Ok(())
     }
 
     /// Ends the thread. More pieces may follow.
     pub(crate) fn pause(&mut self) {
-        if let Some((pieces, thread)) = self.thread.take() {
-            drop(pieces);
+        if let Some((chunks, thread)) = self.thread.take() {
+            drop(chunks);
             self.digest = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         }
     }
@@ -134,37 +134,37 @@ impl BackgroundDigest {
 }
 
 /// Cuts a stream into pieces that fit into a message. The bytes before an error are returned first.
-pub struct ReadPieces<'a> {
+pub struct ReadChunks<'a> {
     /// `None` after the end or an error.
     from: Option<&'a mut dyn Read>,
     size: usize,
     error: Option<io::Error>,
 }
 
-impl<'a> ReadPieces<'a> {
+impl<'a> ReadChunks<'a> {
     pub fn new(from: &'a mut dyn Read) -> Self {
-        Self { from: Some(from), size: FIRST_PIECE, error: None }
+        Self { from: Some(from), size: FIRST_CHUNK, error: None }
     }
 }
 
-impl Iterator for ReadPieces<'_> {
+impl Iterator for ReadChunks<'_> {
     type Item = io::Result<Vec<u8>>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.from.is_none() {
             return self.error.take().map(Err);
         }
-        let spare = if self.size == MAX_DATA { locked(&SPARE_PIECES).pop() } else { None };
-        let mut piece = spare.unwrap_or_else(|| vec![0; self.size]);
+        let spare = if self.size == MAX_DATA { locked(&SPARE_CHUNKS).pop() } else { None };
+        let mut chunk = spare.unwrap_or_else(|| vec![0; self.size]);
         let mut filled = 0;
         while let Some(from) = &mut self.from
             && filled < MAX_DATA
         {
             if filled == self.size {
                 self.size = MAX_DATA;
-                piece.resize(MAX_DATA, 0);
+                chunk.resize(MAX_DATA, 0);
             }
-            match from.read(&mut piece[filled..]) {
+            match from.read(&mut chunk[filled..]) {
                 Ok(0) => self.from = None,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -174,8 +174,8 @@ impl Iterator for ReadPieces<'_> {
                 }
             }
         }
-        piece.truncate(filled);
-        if filled > 0 { Some(Ok(piece)) } else { self.error.take().map(Err) }
+        chunk.truncate(filled);
+        if filled > 0 { Some(Ok(chunk)) } else { self.error.take().map(Err) }
     }
 }
 
@@ -186,9 +186,9 @@ mod tests {
     #[test]
     fn every_size_has_the_digest_of_the_whole() {
         let content = b"thirteen byte".repeat(400_000);
-        for size in [0, 1, FIRST_PIECE, FIRST_PIECE + 1, MAX_DATA, MAX_DATA + 1, content.len()] {
+        for size in [0, 1, FIRST_CHUNK, FIRST_CHUNK + 1, MAX_DATA, MAX_DATA + 1, content.len()] {
             let expected = (Digest::of(&content[..size]), size as u64);
-            assert_eq!(digest_of(&mut &content[..size]).unwrap(), expected);
+            assert_eq!(hash_reader(&mut &content[..size]).unwrap(), expected);
         }
     }
 }

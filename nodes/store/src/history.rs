@@ -7,7 +7,9 @@
 //! A controller that received a snapshot of the state never gets the events before it. History records this
 //! [gap](RunHistory::set_gap) and fills it with a [copy](RunHistory::export) from another controller.
 
+mod blob_gc;
 mod checkpoints;
+mod consistent_copy;
 mod copy;
 mod data_runs;
 mod elements;
@@ -15,15 +17,13 @@ mod gap;
 mod holdings;
 mod labels;
 mod late_report;
-mod pinned;
 mod project;
 mod query;
-mod referenced;
-mod removed;
 mod rows;
 mod run_list;
 mod scans;
 mod schema;
+mod tombstones;
 
 #[cfg(test)]
 mod tests;
@@ -38,14 +38,14 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use tidegate_scheduler::event::{Event, What};
 
+pub use blob_gc::measure::{MeasuredItem, StorageMeter};
+pub use blob_gc::{BlobRoot, ReadRoots, SelectExpired};
 pub use checkpoints::CheckpointRow;
-pub use copy::{CopyError, CopyPiece};
+pub use consistent_copy::PinnedHistory;
+pub use copy::{CopyChunk, CopyError};
 pub use data_runs::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use holdings::{ContentOfJob, HeldContent};
-pub use pinned::PinnedHistory;
 pub use query::{EventFilter, HistoryCursor, HistoryPage, NotACursor};
-pub use referenced::measure::{MeasuredItem, StorageMeter};
-pub use referenced::{BlobRoot, ReadRoots, SelectExpired};
 pub use rows::{AttemptRow, ElementRow, RunRow};
 pub use run_list::RunFilter;
 
@@ -111,7 +111,7 @@ struct SharedHistory {
     /// Which ended runs need their outputs no longer. Without this rule all do.
     expired: OnceLock<SelectExpired>,
     /// What refers to blobs besides runs.
-    roots: RwLock<Vec<referenced::RootSource>>,
+    roots: RwLock<Vec<blob_gc::RootSource>>,
     holdings: Mutex<holdings::Holdings>,
     verdicts: tracking::AwaitedVerdicts,
     /// A copy of [`HistoryWriter::is_behind`] that can be read without waiting for the writer.
@@ -229,7 +229,7 @@ impl RunHistory {
     /// When syncing fails. The log must not be truncated then.
     pub fn flush(&self) -> Result<(), HistoryError> {
         let writer = self.writer();
-        removed::prune(&writer.db, removed::MAX_RECORDS)
+        tombstones::prune(&writer.db, tombstones::MAX_RECORDS)
             .and_then(|()| sqlite::sync(&writer.db, &schema::FORMAT))
             .map_err(|error| StoreError::database(self.inner.readers.path(), error))?;
         Ok(())

@@ -16,13 +16,13 @@ mod blobs;
 pub mod cancellation;
 pub mod checkpoint;
 mod code_files;
-mod complete;
 pub mod event_files;
 mod file_times;
 mod hashing;
 mod history;
 mod log_copies;
 mod materialize;
+mod resume_download;
 mod scan;
 mod series;
 mod sqlite;
@@ -38,22 +38,22 @@ pub use blobs::{
     StoreError, StoreOptions,
 };
 pub use code_files::{CodeFiles, leave_out_code_files};
-pub use complete::{MissingEntries, ResumableSource};
 pub use file_times::FileTimes;
-pub use hashing::{DigestWriter, LARGE_FILE_BYTES, ReadPieces, digest_of};
+pub use hashing::{DigestWriter, LARGE_FILE_BYTES, ReadChunks, hash_reader};
 pub use history::tracking;
 pub use history::{
-    AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter,
+    AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyChunk, CopyError, ElementRow, EventFilter,
     HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem, NotACursor, PinnedHistory,
     ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired, StorageMeter,
 };
 pub use history::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
+pub use resume_download::{MissingEntries, ResumableSource};
 pub use scan::{
-    CREDENTIALS, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARK, IgnoreRules, IgnoredPath, LargestFiles,
-    ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, credentials_among, is_home_or_root,
-    is_recreated, preview_code, scan_folder, scan_folder_by, scan_folder_with,
+    CREDENTIALS, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, IgnoreRules, IgnoredPath, LargestFiles,
+    ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, find_credentials, is_home_or_root, is_recreated,
+    preview_code, scan_folder, scan_folder_by, scan_folder_with,
 };
 pub use series::{SampleValues, SeriesStore, Thinning};
 pub use tidegate_wire::{Digest, NotADigest, bulk::BlobPart};

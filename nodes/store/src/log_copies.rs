@@ -12,7 +12,7 @@ use tidegate_scheduler::ids::Fence;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_wire::artifacts::StoredLog;
 use tidegate_wire::bulk::LogStream;
-use tidegate_wire::log_copy::{CopiedPiece, hole_text};
+use tidegate_wire::log_copy::{CopiedChunk, hole_text};
 
 use crate::{BlobStore, StoreError};
 
@@ -60,19 +60,19 @@ impl LogCopies {
     ///
     /// # Errors
     /// [`StoreError::DiskFull`] or another write error.
-    pub fn append(&self, piece: &CopiedPiece, limit: u64) -> Result<u64, StoreError> {
-        self.blobs.check_disk_space_for(piece.bytes.0.len() as u64)?;
-        let folder = self.folder_of(Fence(piece.fence));
-        append(&folder, piece, limit).map_err(|error| StoreError::io("write", &folder, error))
+    pub fn append(&self, chunk: &CopiedChunk, limit: u64) -> Result<u64, StoreError> {
+        self.blobs.check_disk_space_for(chunk.bytes.0.len() as u64)?;
+        let folder = self.folder_of(Fence(chunk.fence));
+        append(&folder, chunk, limit).map_err(|error| StoreError::io("write", &folder, error))
     }
 
     /// The attempts that have a copy.
     ///
     /// # Errors
     /// A read error.
-    pub fn attempts(&self) -> Result<Vec<Fence>, StoreError> {
+    pub fn list_attempts(&self) -> Result<Vec<Fence>, StoreError> {
         let found =
-            numbered(&self.folder, "").map_err(|error| StoreError::io("read", &self.folder, error))?;
+            list_numbered(&self.folder, "").map_err(|error| StoreError::io("read", &self.folder, error))?;
         Ok(found.into_iter().map(|(fence, _)| Fence(fence)).collect())
     }
 
@@ -80,16 +80,16 @@ impl LogCopies {
     ///
     /// # Errors
     /// A read error.
-    pub fn started(&self, fence: Fence) -> Result<Option<WallMicros>, StoreError> {
-        Ok(self.segments(fence, STARTED)?.first().map(|file| WallMicros(file.offset)))
+    pub fn started_at(&self, fence: Fence) -> Result<Option<WallMicros>, StoreError> {
+        Ok(self.list_segments(fence, STARTED)?.first().map(|file| WallMicros(file.offset)))
     }
 
     /// How many bytes the command had written to a log, as far as it is copied.
     ///
     /// # Errors
     /// A read error.
-    pub fn written(&self, fence: Fence, stream: LogStream) -> Result<u64, StoreError> {
-        Ok(self.segments(fence, name(stream))?.last().map_or(0, Segment::end))
+    pub fn written_len(&self, fence: Fence, stream: LogStream) -> Result<u64, StoreError> {
+        Ok(self.list_segments(fence, name(stream))?.last().map_or(0, Segment::end))
     }
 
     /// Stores the copy of a log as a blob, unless it is empty.
@@ -100,7 +100,7 @@ impl LogCopies {
         let mut all: Box<dyn Read + Send> = Box::new(io::empty());
         let mut kept = 0;
         let mut written = 0;
-        for segment in self.segments(fence, name(stream))? {
+        for segment in self.list_segments(fence, name(stream))? {
             let path = self.folder_of(fence).join(format!("{}.{}", name(stream), segment.offset));
             let file = File::open(&path).map_err(|error| StoreError::io("read", &path, error))?;
             let hole =
@@ -129,25 +129,25 @@ impl LogCopies {
         self.folder.join(fence.0.to_string())
     }
 
-    fn segments(&self, fence: Fence, name: &str) -> Result<Vec<Segment>, StoreError> {
+    fn list_segments(&self, fence: Fence, name: &str) -> Result<Vec<Segment>, StoreError> {
         let folder = self.folder_of(fence);
-        segments(&folder, name).map_err(|error| StoreError::io("read", &folder, error))
+        list_segments(&folder, name).map_err(|error| StoreError::io("read", &folder, error))
     }
 }
 
-fn append(folder: &Path, piece: &CopiedPiece, limit: u64) -> io::Result<u64> {
+fn append(folder: &Path, chunk: &CopiedChunk, limit: u64) -> io::Result<u64> {
     let path = |name: &str, number: u64| folder.join(format!("{name}.{number}"));
     let open = |path| OpenOptions::new().create(true).append(true).mode(0o600).open(path);
-    let name = name(piece.stream);
-    let mut all = segments(folder, name)?;
-    if all.is_empty() && segments(folder, STARTED)?.is_empty() {
+    let name = name(chunk.stream);
+    let mut all = list_segments(folder, name)?;
+    if all.is_empty() && list_segments(folder, STARTED)?.is_empty() {
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        open(path(STARTED, piece.started))?;
+        open(path(STARTED, chunk.started))?;
     }
     let end = all.last().map_or(0, Segment::end);
-    let known = usize::try_from(end.saturating_sub(piece.offset)).unwrap_or(usize::MAX);
-    let Some(new) = piece.bytes.0.get(known..).filter(|new| !new.is_empty()) else { return Ok(end) };
-    let offset = end.max(piece.offset);
+    let known = usize::try_from(end.saturating_sub(chunk.offset)).unwrap_or(usize::MAX);
+    let Some(new) = chunk.bytes.0.get(known..).filter(|new| !new.is_empty()) else { return Ok(end) };
+    let offset = end.max(chunk.offset);
     let continued = all.pop_if(|last| offset == end && last.len < limit / SEGMENTS);
     let mut last = continued.unwrap_or(Segment { offset, len: 0 });
     open(path(name, last.offset))?.write_all(new)?;
@@ -161,9 +161,9 @@ fn append(folder: &Path, piece: &CopiedPiece, limit: u64) -> io::Result<u64> {
 }
 
 /// The files `name.NUMBER` of a folder, in the order of their numbers.
-fn segments(folder: &Path, name: &str) -> io::Result<Vec<Segment>> {
+fn list_segments(folder: &Path, name: &str) -> io::Result<Vec<Segment>> {
     let mut all = Vec::new();
-    for (offset, entry) in numbered(folder, &format!("{name}."))? {
+    for (offset, entry) in list_numbered(folder, &format!("{name}."))? {
         all.push(Segment { offset, len: entry.metadata()?.len() });
     }
     all.sort_unstable();
@@ -171,7 +171,7 @@ fn segments(folder: &Path, name: &str) -> io::Result<Vec<Segment>> {
 }
 
 /// The entries of a folder whose names are `prefix` and a number. A missing folder has none.
-fn numbered(folder: &Path, prefix: &str) -> io::Result<Vec<(u64, fs::DirEntry)>> {
+fn list_numbered(folder: &Path, prefix: &str) -> io::Result<Vec<(u64, fs::DirEntry)>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?.collect::<io::Result<Vec<_>>>()?,
@@ -192,8 +192,8 @@ mod tests {
         LogCopies::new(folder.join("copies"), BlobStore::open(folder.join("blobs"), options).unwrap())
     }
 
-    fn piece(offset: u64, text: &str) -> CopiedPiece {
-        CopiedPiece { fence: 7, started: 5, stream: LogStream::Stdout, offset, bytes: BlobData(text.into()) }
+    fn chunk(offset: u64, text: &str) -> CopiedChunk {
+        CopiedChunk { fence: 7, started: 5, stream: LogStream::Stdout, offset, bytes: BlobData(text.into()) }
     }
 
     fn text(copies: &LogCopies) -> String {
@@ -204,34 +204,34 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_piece_adds_only_what_is_new() {
+    fn a_repeated_chunk_adds_only_what_is_new() {
         let folder = tempfile::tempdir().unwrap();
         let copies = copies(folder.path(), StoreOptions::default());
         let ends = [(0, ""), (0, "ab"), (0, ""), (1, "bcd"), (0, "a")]
-            .map(|(offset, text)| copies.append(&piece(offset, text), 1000).unwrap());
+            .map(|(offset, text)| copies.append(&chunk(offset, text), 1000).unwrap());
         assert_eq!((ends, text(&copies).as_str()), ([0, 2, 2, 4, 4], "abcd"));
-        assert_eq!(copies.started(Fence(7)).unwrap(), Some(WallMicros(5)));
+        assert_eq!(copies.started_at(Fence(7)).unwrap(), Some(WallMicros(5)));
         assert_eq!(copies.store(Fence(7), LogStream::Stderr).unwrap(), None);
         copies.remove(Fence(7)).unwrap();
-        assert!(copies.attempts().unwrap().is_empty());
+        assert!(copies.list_attempts().unwrap().is_empty());
     }
 
     #[test]
     fn a_copy_past_its_limit_keeps_its_start_and_its_end() {
         let folder = tempfile::tempdir().unwrap();
         let copies = copies(folder.path(), StoreOptions::default());
-        for (offset, letter) in (0..).zip('a'..='z') {
-            copies.append(&piece(offset, &letter.to_string()), 8).unwrap();
+        for (offset, c) in (0..).zip('a'..='z') {
+            copies.append(&chunk(offset, &c.to_string()), 8).unwrap();
         }
         assert_eq!(text(&copies), format!("abcd{}wxyz", hole_text(18)));
     }
 
     #[test]
-    fn a_full_disk_takes_no_piece() {
+    fn a_full_disk_takes_no_chunk() {
         let folder = tempfile::tempdir().unwrap();
         let copies =
             copies(folder.path(), StoreOptions { keep_free: u64::MAX / 2, ..StoreOptions::default() });
-        assert!(matches!(copies.append(&piece(0, "a"), 8), Err(StoreError::DiskFull { .. })));
-        assert!(copies.attempts().unwrap().is_empty());
+        assert!(matches!(copies.append(&chunk(0, "a"), 8), Err(StoreError::DiskFull { .. })));
+        assert!(copies.list_attempts().unwrap().is_empty());
     }
 }

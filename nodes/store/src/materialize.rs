@@ -17,7 +17,7 @@ use tidegate_os::parallel::map_files;
 use crate::beneath::{open_folder, open_folder_at, open_root, split};
 use crate::hashing::BackgroundDigest;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
-use crate::{BlobStore, Digest, LARGE_FILE_BYTES, StoreError, digest_of};
+use crate::{BlobStore, Digest, LARGE_FILE_BYTES, StoreError, hash_reader};
 
 /// A source of blobs.
 pub trait BlobSource: Sync {
@@ -121,19 +121,19 @@ impl TreeWriter<'_> {
         }
         let (_, folder) = self.open.take().expect("opened above");
         let written = match kind {
-            TreeKind::Dir => self.folder(&folder, path, name),
+            TreeKind::Dir => self.create_folder(&folder, path, name),
             TreeKind::Symlink { target } => symlinkat(target, &folder, name)
                 .map_err(|error| self.create_failed("create the link", path, error)),
             TreeKind::File { digest, size, executable } => {
                 let file = FileEntry { path, digest, size: *size, executable: *executable };
-                self.file(&folder, name, &file)
+                self.write_file(&folder, name, &file)
             }
         };
         self.open = Some((parent.to_owned(), folder));
         written
     }
 
-    fn folder(&self, parent: &OwnedFd, path: &str, name: &str) -> Result<(), MaterializeError> {
+    fn create_folder(&self, parent: &OwnedFd, path: &str, name: &str) -> Result<(), MaterializeError> {
         match mkdirat(parent, name, Mode::from_raw_mode(0o777)) {
             Ok(()) => Ok(()),
             // An existing folder is reused, but not a link to a folder.
@@ -142,7 +142,7 @@ impl TreeWriter<'_> {
         }
     }
 
-    fn file(&self, folder: &OwnedFd, name: &str, file: &FileEntry<'_>) -> Result<(), MaterializeError> {
+    fn write_file(&self, folder: &OwnedFd, name: &str, file: &FileEntry<'_>) -> Result<(), MaterializeError> {
         // A hard link shares the mode of the store's file, which is not executable.
         if self.mode == FileMode::HardLink && !file.executable && self.link(folder, name, file)? {
             return Ok(());
@@ -161,12 +161,12 @@ impl TreeWriter<'_> {
 
     /// Hard links the store's file. Returns false if there is none of this size or the file system does not allow it.
     fn link(&self, folder: &OwnedFd, name: &str, file: &FileEntry<'_>) -> Result<bool, MaterializeError> {
-        let Some((store, stored)) = self.stored(file) else {
+        let Some((store, stored)) = self.find_stored(file) else {
             return Ok(false);
         };
         // An earlier run may have written through its link.
         if store.checked_ago(file.digest).is_none() && !store.check(file.digest)? {
-            return Err(self.damaged(file));
+            return Err(self.report_damaged(file));
         }
         match linkat(CWD, &stored, folder.as_fd(), name, AtFlags::empty()) {
             Ok(()) => Ok(true),
@@ -180,7 +180,7 @@ impl TreeWriter<'_> {
     }
 
     /// The local store and its file for this content, if it has one of this size.
-    fn stored(&self, file: &FileEntry<'_>) -> Option<(&BlobStore, PathBuf)> {
+    fn find_stored(&self, file: &FileEntry<'_>) -> Option<(&BlobStore, PathBuf)> {
         let store = self.source.as_store()?;
         let stored = store.file_of(file.digest)?;
         (stored.metadata().ok()?.len() == file.size).then_some((store, stored))
@@ -188,9 +188,10 @@ impl TreeWriter<'_> {
 
     fn copy(&self, file: &FileEntry<'_>, mut to: File) -> Result<(), MaterializeError> {
         let failed = |error: io::Error| self.io("write", file.path, error);
-        let check = |found| if found == (*file.digest, file.size) { Ok(()) } else { Err(self.damaged(file)) };
+        let check =
+            |found| if found == (*file.digest, file.size) { Ok(()) } else { Err(self.report_damaged(file)) };
         if file.size >= LARGE_FILE_BYTES
-            && let Some((store, stored)) = self.stored(file)
+            && let Some((store, stored)) = self.find_stored(file)
             && let Ok(mut from) = File::open(stored)
         {
             let is_trusted = || store.checked_ago(file.digest).is_some_and(|ago| ago < TRUSTED_FOR);
@@ -198,7 +199,7 @@ impl TreeWriter<'_> {
                 if is_trusted() {
                     return Ok(());
                 }
-                return check(to.rewind().and_then(|()| digest_of(&mut to)).map_err(failed)?);
+                return check(to.rewind().and_then(|()| hash_reader(&mut to)).map_err(failed)?);
             }
         }
         let Some(content) = self.source.read_blob(file.digest)? else {
@@ -211,7 +212,7 @@ impl TreeWriter<'_> {
     }
 
     /// Has a local store quarantine its copy, so that the next try fetches the content again.
-    fn damaged(&self, file: &FileEntry<'_>) -> MaterializeError {
+    fn report_damaged(&self, file: &FileEntry<'_>) -> MaterializeError {
         if let Some(Err(error)) = self.source.as_store().map(|store| store.check(file.digest)) {
             return error.into();
         }

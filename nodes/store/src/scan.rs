@@ -18,13 +18,13 @@ use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-pub use credentials::{CREDENTIALS, credentials_among, is_home_or_root};
-pub use default_ignores::{DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARK, is_recreated};
+pub use credentials::{CREDENTIALS, find_credentials, is_home_or_root};
+pub use default_ignores::{DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, is_recreated};
 pub use error::{LargestFiles, ScanError};
 pub use ignore_file::IgnoredPath;
 
 use crate::tree::{self, FolderTree, TreeEntry, TreeKind};
-use crate::{BlobStore, Digest, beneath, digest_of};
+use crate::{BlobStore, Digest, beneath, hash_reader};
 use ignore_file::{IgnoreFile, IgnoreVerdict};
 
 /// Which files a scan leaves out.
@@ -120,7 +120,7 @@ pub fn scan_folder_by(
     options: &ScanOptions,
     code: CodeRules<'_>,
 ) -> Result<ScannedFolder, ScanError> {
-    scan_folder_with(folder, options, code, &|file, most| digest_of(&mut file.take(most)))
+    scan_folder_with(folder, options, code, &|file, limit| hash_reader(&mut file.take(limit)))
 }
 
 /// Reads at most so many bytes of a file, and returns their digest and number.
@@ -201,7 +201,7 @@ fn leave_links_out(
     }
     loop {
         let leaving: BTreeSet<String> =
-            tree::leaving(entries).into_iter().map(|(path, _)| path.to_owned()).collect();
+            tree::find_escaping(entries).into_iter().map(|(path, _)| path.to_owned()).collect();
         if leaving.is_empty() {
             return;
         }

@@ -166,12 +166,12 @@ impl ReaderPool {
             None => self.open().map_err(wrap)?,
         };
         // After a failed query the connection is not reused.
-        let answer = query(&db).map_err(wrap)?;
+        let result = query(&db).map_err(wrap)?;
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         if idle.len() < IDLE_READERS {
             idle.push(db);
         }
-        Ok(answer)
+        Ok(result)
     }
 
     /// Closes the idle connections. The writer must close last, because the last connection cleans up the side files.

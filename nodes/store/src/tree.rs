@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub use check::TreeError;
 pub(crate) use check::{MAX_ENTRIES, check_path};
-pub(crate) use links::leaving;
+pub(crate) use links::find_escaping;
 pub use union::{PathClash, TreeUnion};
 
 use crate::Digest;

@@ -5,7 +5,7 @@ use tidegate_planner::cluster::{CostWindow, sizes_of_jobs};
 use tidegate_planner::gpu_model::GpuMatch;
 use tidegate_planner::report::{
     PlanPart,
-    words::{number, span},
+    text::{number, span},
 };
 use tidegate_planner::scenario::Scenario;
 use tidegate_planner::summary::Figure;
@@ -18,9 +18,9 @@ const LONG: Millis = Millis::seconds(2 * 24 * 3600);
 const PART: u64 = 20;
 const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
 /// There is no warm-up if more of the jobs would come in it, in percent.
-const MOST_JOBS: usize = 6;
+const MAX_JOBS: usize = 6;
 /// The most models of GPU that one sentence names.
-const MOST_MODELS: usize = 4;
+const MAX_MODELS: usize = 4;
 
 /// Lets the cluster fill up before jobs are judged, unless that hides many jobs, or all of a team or pool.
 pub(crate) fn warm_up(scenario: &mut Scenario, workload: &Workload) {
@@ -29,7 +29,7 @@ pub(crate) fn warm_up(scenario: &mut Scenario, workload: &Workload) {
     let (early, judged) = divide(workload, until);
     let known: BTreeSet<_> = judged.iter().map(|job| (&job.team, &job.pool)).collect();
     if window.length() >= LONG
-        && early.len() * 100 <= workload.jobs.len() * MOST_JOBS
+        && early.len() * 100 <= workload.jobs.len() * MAX_JOBS
         && early.iter().all(|job| known.contains(&(&job.team, &job.pool)))
     {
         scenario.warm_up = until;
@@ -73,8 +73,8 @@ pub(crate) fn other_hardware(scenario: &Scenario, workload: &Workload) -> Vec<St
         }
     }
     let list = |models: BTreeSet<&str>| {
-        let more = (models.len() > MOST_MODELS).then_some("others");
-        models.into_iter().take(MOST_MODELS).chain(more).collect::<Vec<_>>().join(" or ")
+        let more = (models.len() > MAX_MODELS).then_some("others");
+        models.into_iter().take(MAX_MODELS).chain(more).collect::<Vec<_>>().join(" or ")
     };
     let replaced = (count > 0).then(|| {
         format!(
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn the_warm_up_begins_with_the_jobs_and_hides_few_of_them_and_no_team() {
         const DAY: u64 = 24 * 3600;
-        let told = |more: usize, team: Option<&str>| {
+        let describe = |more: usize, team: Option<&str>| {
             let job =
                 |day: u64| WorkloadJob { submitted: Micros::seconds(day * DAY), ..WorkloadJob::default() };
             let first = vec![WorkloadJob { team: team.map(Into::into), ..job(100) }; more];
@@ -125,8 +125,8 @@ mod tests {
             warm_up(&mut scenario, &workload);
             not_judged(&scenario, &workload)
         };
-        let few = told(1, None).unwrap();
+        let few = describe(1, None).unwrap();
         assert!(few.contains("first 2 of 40 runs") && few.contains(&format!("{}s", 102 * DAY)), "{few}");
-        assert_eq!([told(10, None), told(1, Some("big"))], [None, None]);
+        assert_eq!([describe(10, None), describe(1, Some("big"))], [None, None]);
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use tidegate_client::ClientError;
 use tidegate_planner::cluster::SimulationError;
-use tidegate_planner::question::AnswerError;
+use tidegate_planner::question::QuestionFailure;
 use tidegate_planner::scenario::ScenarioError;
 use tidegate_planner::study::StudyError;
 use tidegate_planner::workload::TraceError;
@@ -71,7 +71,7 @@ pub enum PlanError {
     UnusedSizes,
 
     #[error("{question}: {error}")]
-    Question { question: String, error: Box<AnswerError> },
+    Question { question: String, error: Box<QuestionFailure> },
     #[error(transparent)]
     Generator(#[from] GeneratorError),
     #[error(transparent)]

@@ -40,7 +40,7 @@ pub(crate) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, Plan
     let PlanFile { title, name, scenario, variations, compare_with, seeds } = read_plan(path)?;
     let folder = path.parent().map(Path::to_path_buf).unwrap_or_default();
     let mut reader = TraceCache { folder, sizes, traces: BTreeMap::new() };
-    let base = reader.case(name.unwrap_or_else(|| "as described".to_owned()), &scenario)?;
+    let base = reader.build_case(name.unwrap_or_else(|| "as described".to_owned()), &scenario)?;
     let policy = |name: &String| {
         name.parse::<Policy>()
             .map_err(|error| PlanError::from(scenario.error("compare_with", error.to_string())))
@@ -48,7 +48,7 @@ pub(crate) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, Plan
     let policies: Vec<Policy> = compare_with.iter().map(policy).collect::<Result<_, _>>()?;
     let mut cases = vec![base.clone()];
     for (name, variation) in &variations {
-        cases.push(reader.case(name.clone(), variation)?);
+        cases.push(reader.build_case(name.clone(), variation)?);
     }
     cases.extend(
         policies.into_iter().map(|policy| Case { by: SimulatedBy::Reference(policy), ..base.clone() }),
@@ -58,7 +58,7 @@ pub(crate) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, Plan
 }
 
 /// The traces of jobs and of evictions that a scenario file or one of its variations names.
-pub fn named_files(path: &Path) -> Result<Vec<PathBuf>, PlanError> {
+pub fn list_named_files(path: &Path) -> Result<Vec<PathBuf>, PlanError> {
     let PlanFile { scenario, variations, .. } = read_plan(path)?;
     let folder = path.parent().unwrap_or(path);
     let mut files = Vec::new();
@@ -83,13 +83,13 @@ struct TraceCache<'a> {
 }
 
 impl TraceCache<'_> {
-    fn case(&mut self, name: String, spec: &PlanSpec) -> Result<Case, PlanError> {
-        let scenario = self.scenario(spec)?;
+    fn build_case(&mut self, name: String, spec: &PlanSpec) -> Result<Case, PlanError> {
+        let scenario = self.build_scenario(spec)?;
         scenario.check().map_err(|error| {
-            let (key, reason) = in_words_of_file(&error.field, &error.reason);
+            let (key, reason) = translate_key_names(&error.field, &error.reason);
             spec.error(&key, reason)
         })?;
-        let mut jobs = self.jobs(spec)?;
+        let mut jobs = self.load_jobs(spec)?;
         if let StudyWorkload::Trace(trace) = &mut jobs.source
             && let Some(cut) = trace.cut_for(&Vec::from_iter(&scenario.sizes), CutTo::WholeNode)
         {
@@ -102,7 +102,7 @@ impl TraceCache<'_> {
         Ok(Case { name, by: SimulatedBy::Tidegate, scenario, jobs })
     }
 
-    fn scenario(&self, spec: &PlanSpec) -> Result<Scenario, PlanError> {
+    fn build_scenario(&self, spec: &PlanSpec) -> Result<Scenario, PlanError> {
         self.sizes.check_names(spec)?;
         let mut scenario = Scenario {
             quotas: spec.quotas.iter().map(|quota| self.quota(quota)).collect(),
@@ -136,7 +136,7 @@ impl TraceCache<'_> {
             let evictions: Result<Vec<Evictions>, PlanError> =
                 pool.evictions.iter().map(|reason| evictions::read(reason, &self.folder)).collect();
             let evictions = evictions.map_err(|error| spec.error(&key("evictions"), error.to_string()))?;
-            scenario.pools.push(planned_pool(pool, name, evictions));
+            scenario.pools.push(build_planned_pool(pool, name, evictions));
         }
         Ok(scenario)
     }
@@ -153,7 +153,7 @@ impl TraceCache<'_> {
         }
     }
 
-    fn jobs(&mut self, spec: &PlanSpec) -> Result<Jobs, PlanError> {
+    fn load_jobs(&mut self, spec: &PlanSpec) -> Result<Jobs, PlanError> {
         match &spec.workload {
             PlanWorkload::Drawn { generator: drawn, load } => {
                 Ok(Jobs { source: StudyWorkload::Drawn(Arc::new(generator(drawn))), load: *load })
@@ -196,7 +196,7 @@ impl TraceCache<'_> {
     }
 }
 
-fn planned_pool(pool: &PlanPool, size: String, evictions: Vec<Evictions>) -> PlannedPool {
+fn build_planned_pool(pool: &PlanPool, size: String, evictions: Vec<Evictions>) -> PlannedPool {
     let plain = PlannedPool::new(pool.name.clone(), size, pool.max_instances);
     PlannedPool {
         tier: tier(pool.tier),
@@ -250,7 +250,7 @@ fn generator(drawn: &PlanGenerator) -> Generator {
 }
 
 /// The simulator has other names for some keys.
-fn in_words_of_file(field: &str, reason: &str) -> (String, String) {
+fn translate_key_names(field: &str, reason: &str) -> (String, String) {
     let names = [
         ("max_nodes", "max_instances"),
         ("min_nodes", "min_instances"),

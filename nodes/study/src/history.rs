@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidegate_api::{AttemptView, PoolView, QuotaView, RunDetails, RunState, Timestamp};
 use tidegate_client::{Client, RunSelection};
 use tidegate_planner::back_test::RecordedNodes;
-use tidegate_planner::report::words::span;
+use tidegate_planner::report::text::span;
 use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread};
 use tidegate_planner::workload::{TraceFormat, TraceOptions, Workload, read};
 use tidegate_scheduler::command::QueueOrder;
@@ -29,7 +29,7 @@ use turnaround::Turnaround;
 /// Runs that the server lists at once.
 const PAGE: usize = 1000;
 /// The boot time that is assumed for a pool without recorded boots.
-const USUAL_BOOT: Millis = Millis::seconds(60);
+const DEFAULT_BOOT: Millis = Millis::seconds(60);
 
 /// What the server knows.
 pub(crate) struct History {
@@ -42,18 +42,18 @@ pub(crate) struct History {
 impl History {
     /// The runs that were submitted in this span up to now, and earlier ones that have not ended.
     pub(crate) fn read(client: &Client, span: Duration, sizes: &Sizes) -> Result<History, PlanError> {
-        let details = runs(client, span)?;
+        let details = fetch_runs(client, span)?;
         if details.is_empty() {
             return Err(PlanError::EmptyHistory);
         }
-        let mut workload = workload_of(&details, span, server_now(client))?;
+        let mut workload = build_workload(&details, span, server_now(client))?;
         let runs: Vec<RunDetails> =
             details.into_iter().map(serde_json::from_value).collect::<Result<_, _>>()?;
         let turnaround = Turnaround::of(&runs);
         turnaround.add_to(&mut workload.jobs);
         let pools = client.pools()?;
         let quotas = client.quotas()?;
-        one_workspace(&pools.items)?;
+        check_one_workspace(&pools.items)?;
         // A run without a team counts for its pool's team, as in `tidegate usage` and `tidegate cost`.
         for job in workload.jobs.iter_mut().filter(|job| job.team.is_none()) {
             let pool = pools.items.iter().find(|pool| job.pool.as_deref() == Some(&pool.name));
@@ -61,9 +61,9 @@ impl History {
         }
         let mut assumptions = Vec::from_iter(turnaround.note());
         let scenario = Scenario {
-            sizes: priced_sizes(&pools.items, sizes),
-            pools: pools.items.iter().map(|pool| planned(pool, &runs, &mut assumptions)).collect(),
-            quotas: planned_quotas(&quotas.items),
+            sizes: collect_priced_sizes(&pools.items, sizes),
+            pools: pools.items.iter().map(|pool| build_planned_pool(pool, &runs, &mut assumptions)).collect(),
+            quotas: build_planned_quotas(&quotas.items),
             // An expected time is no limit in Tidegate.
             stops_at_requested: false,
             ..Scenario::default()
@@ -77,7 +77,7 @@ impl History {
             pools: &pools.items,
             pause: turnaround.pause,
         };
-        let recorded = sources.recorded(&mut assumptions)?;
+        let recorded = sources.fetch_recorded(&mut assumptions)?;
         Ok(History { workload, scenario, assumptions, recorded })
     }
 }
@@ -97,7 +97,7 @@ fn moment(at: &Option<Timestamp>) -> Option<u64> {
 }
 
 /// Reads the runs as the trace that a user could have exported.
-fn workload_of(details: &[Value], span: Duration, now: Duration) -> Result<Workload, PlanError> {
+fn build_workload(details: &[Value], span: Duration, now: Duration) -> Result<Workload, PlanError> {
     let from = WallMicros(micros(now.saturating_sub(span)));
     let until = WallMicros(micros(now));
     let options = TraceOptions {
@@ -117,7 +117,7 @@ fn workload_of(details: &[Value], span: Duration, now: Duration) -> Result<Workl
 }
 
 /// All runs of this span and all that have not ended, with what they need, which lists do not say.
-fn runs(client: &Client, span: Duration) -> Result<Vec<Value>, PlanError> {
+fn fetch_runs(client: &Client, span: Duration) -> Result<Vec<Value>, PlanError> {
     let all = RunSelection { children: true, ..RunSelection::default() };
     let recent = RunSelection { since: Some(format!("{}s", span.as_secs())), ..all.clone() };
     let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
@@ -143,13 +143,13 @@ fn runs(client: &Client, span: Duration) -> Result<Vec<Value>, PlanError> {
 }
 
 /// The VM sizes of the pools, each once. Their capacity is what the server says.
-fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
+fn collect_priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
     let mut priced: Vec<PricedSize> = Vec::new();
     for pool in pools {
         if priced.iter().any(|size| size.name == size_name(pool)) {
             continue;
         }
-        let listed = sizes.named(&pool.size).ok();
+        let listed = sizes.find_by_name(&pool.size).ok();
         let gpu_model = listed.as_ref().and_then(|size| size.gpu_model.clone());
         // An account of EC2 knows the prices of its region, and the catalogues lack the sizes of other clouds.
         let listed = listed.filter(|size| !Sizes::is_of_ec2(&size.name));
@@ -187,12 +187,12 @@ fn size_name(pool: &PoolView) -> String {
     if pool.size.is_empty() { format!("node of {}", pool.name) } else { pool.size.clone() }
 }
 
-fn planned(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Vec<String>) -> PlannedPool {
+fn build_planned_pool(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Vec<String>) -> PlannedPool {
     let has_machines = pool.provider == "static";
     let seconds = |seconds: f64| Millis((seconds * 1000.0).max(0.0) as u64);
     let boot = boots(pool, runs).or_else(|| Some(Spread(vec![seconds(pool.boot_seconds?)])));
     if boot.is_none() && !has_machines {
-        let time = span(USUAL_BOOT.0 as f64 / 1000.0);
+        let time = span(DEFAULT_BOOT.0 as f64 / 1000.0);
         assumptions
             .push(format!("Pool {} has booted no node lately; a boot is assumed to take {time}.", pool.name));
     }
@@ -228,7 +228,7 @@ fn planned(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Vec<String>) 
             headroom: pool.headroom,
             fallbacks: pool.fallbacks.clone(),
         },
-        boot: boot.unwrap_or_else(|| Spread(vec![USUAL_BOOT])),
+        boot: boot.unwrap_or_else(|| Spread(vec![DEFAULT_BOOT])),
         evictions: evictions(pool, runs).into_iter().collect(),
         ..PlannedPool::new(pool.name.clone(), size_name(pool), nodes)
     }
@@ -247,7 +247,7 @@ fn evictions(pool: &PoolView, runs: &[RunDetails]) -> Option<Evictions> {
 }
 
 /// Runs name their pools without the workspace, so that each name must be there once.
-fn one_workspace(pools: &[PoolView]) -> Result<(), PlanError> {
+fn check_one_workspace(pools: &[PoolView]) -> Result<(), PlanError> {
     let mut known = BTreeMap::new();
     for pool in pools {
         if let Some(other) = known.insert(&pool.name, &pool.workspace) {
@@ -262,9 +262,9 @@ fn one_workspace(pools: &[PoolView]) -> Result<(), PlanError> {
 }
 
 /// The quotas of regions, workspaces and teams. Where a region and its workspace limit the same vCPU, the lower limit holds.
-fn planned_quotas(views: &[QuotaView]) -> Vec<PlannedQuota> {
+fn build_planned_quotas(views: &[QuotaView]) -> Vec<PlannedQuota> {
     let mut quotas: Vec<PlannedQuota> = Vec::new();
-    for quota in views.iter().filter_map(planned_quota) {
+    for quota in views.iter().filter_map(build_planned_quota) {
         let counts = |quota: &PlannedQuota| {
             (quota.region.clone(), quota.family.clone(), quota.tier, quota.team.clone())
         };
@@ -277,7 +277,7 @@ fn planned_quotas(views: &[QuotaView]) -> Vec<PlannedQuota> {
 }
 
 /// A quota that limits something. That of a workspace counts like that of its region.
-fn planned_quota(quota: &QuotaView) -> Option<PlannedQuota> {
+fn build_planned_quota(quota: &QuotaView) -> Option<PlannedQuota> {
     let allowance = quota.allowance?;
     let is_team = quota.team.is_some();
     let limit = quota.limit.unwrap_or(PlannedQuota::UNLIMITED);
@@ -297,7 +297,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn rented_pool(tier: &str, price: f64) -> PoolView {
+    fn make_rented_pool(tier: &str, price: f64) -> PoolView {
         let nodes = json!({ "coming": 0, "idle": 0, "running": 0, "unusable": 0, "leaving": 0 });
         let spending = json!({ "hourly_cost": 0, "monthly_cost": 0 });
         let rental = json!({ "hourly_price": price, "image": "ubuntu", "spending": spending });
@@ -312,8 +312,8 @@ mod tests {
 
     #[test]
     fn a_size_that_is_rented_in_both_tiers_has_both_prices() {
-        let pools = [rented_pool("dedicated", 0.1), rented_pool("low_priority", 0.03)];
-        let sizes = priced_sizes(&pools, &Sizes::new(None).unwrap());
+        let pools = [make_rented_pool("dedicated", 0.1), make_rented_pool("low_priority", 0.03)];
+        let sizes = collect_priced_sizes(&pools, &Sizes::new(None).unwrap());
         assert_eq!(sizes.len(), 1);
         assert_eq!(sizes[0].dedicated, Some(100_000));
         assert_eq!(sizes[0].low_priority, Some(30_000));

@@ -4,7 +4,7 @@ use crate::error::PlanError;
 use crate::sizes::{Sizes, own};
 use std::cmp::Reverse;
 use tidegate_planner::gpu_model::GpuMatch;
-use tidegate_planner::question::{Ask, Question};
+use tidegate_planner::question::{Question, QuestionKind};
 use tidegate_planner::scenario::{Commitment, CommitmentKind, PlannedPool, PricedSize, Scenario, Spread};
 use tidegate_planner::workload::cutting::CutTo;
 use tidegate_planner::workload::{Workload, WorkloadJob};
@@ -32,18 +32,18 @@ impl OnePool {
     }
 
     /// The cluster, and what was assumed about it. The jobs are cut to its sizes.
-    pub(crate) fn scenario(
+    pub(crate) fn build_scenario(
         &self,
         workload: &mut Workload,
         sizes: &Sizes,
         questions: &[Question],
     ) -> Result<(Scenario, Vec<String>), PlanError> {
-        let answers_choose =
+        let questions_choose =
             !questions.is_empty() && !self.is_paid && !questions.iter().any(Question::needs_today);
-        let size = self.size(workload, sizes, answers_choose)?;
+        let size = self.choose_size(workload, sizes, questions_choose)?;
         let nodes = match self.nodes {
             Some(nodes) => nodes,
-            None if answers_choose => 1,
+            None if questions_choose => 1,
             None => return Err(PlanError::NoNodeCount),
         };
         let mut pool = PlannedPool { tier: self.tier, ..PlannedPool::new("main", size.name.clone(), nodes) };
@@ -77,7 +77,7 @@ impl OnePool {
             pool.is_paid = true;
             assumptions
                 .push("The nodes exist already, so they are always ready and cost nothing more.".to_owned());
-            if !is_own && questions.iter().any(|question| question.ask == Ask::Buy) {
+            if !is_own && questions.iter().any(|question| question.kind == QuestionKind::Buy) {
                 pool.boot = boot;
                 assumptions.push("Rented nodes beside them boot for 1 to 4 minutes, and are released after 2 idle minutes.".to_owned());
             }
@@ -89,26 +89,26 @@ impl OnePool {
         Ok((scenario, assumptions))
     }
 
-    fn size(
+    fn choose_size(
         &self,
         workload: &mut Workload,
         sizes: &Sizes,
-        answers_choose: bool,
+        questions_choose: bool,
     ) -> Result<PricedSize, PlanError> {
         let choices = match self.size.as_deref() {
             Some(text) if own::is_named(text) && self.tier == Tier::LowPriority => {
                 return Err(PlanError::OwnServerAsSpot);
             }
-            Some(text) if own::is_named(text) => vec![sizes.own_server(text)?],
-            Some(text) => sizes.selected("--size", text)?,
+            Some(text) if own::is_named(text) => vec![sizes.parse_own_server(text)?],
+            Some(text) => sizes.select("--size", text)?,
             None => sizes.for_trace(workload)?,
         };
         let mut choices: Vec<&PricedSize> = choices.iter().collect();
-        if !(answers_choose && self.is_size_open()) {
+        if !(questions_choose && self.is_size_open()) {
             // All jobs share one size, so the job with the most GPUs decides for all.
             let needed = workload.jobs.iter().map(|job| job.needs.gpu_milli).max();
-            let least = needed.min(choices.iter().map(|size| size.capacity.gpu_milli).max());
-            choices.retain(|size| Some(size.capacity.gpu_milli) >= least);
+            let min_gpu_milli = needed.min(choices.iter().map(|size| size.capacity.gpu_milli).max());
+            choices.retain(|size| Some(size.capacity.gpu_milli) >= min_gpu_milli);
         }
         let limit = if self.is_paid { CutTo::WholeNode } else { CutTo::ShareOfGpus };
         if let Some(cut) = workload.cut_for(&choices, limit) {
@@ -116,7 +116,7 @@ impl OnePool {
         }
         let best = choices.iter().min_by_key(|size| self.rank(size, &workload.jobs));
         // An answer can give each kind of job a size of its own, and names the jobs that none holds.
-        let may_leave_out = answers_choose || self.size.is_some();
+        let may_leave_out = questions_choose || self.size.is_some();
         let best = best
             .filter(|size| may_leave_out || workload.jobs.iter().all(|job| size.capacity.fits(&job.needs)));
         best.map(|size| (*size).clone()).ok_or(PlanError::NoSizeFits)

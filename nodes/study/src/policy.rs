@@ -18,7 +18,7 @@ pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
         Some(at) if spec.size.is_none() => changed.pools[at].clone(),
         _ => {
             let size = sizes
-                .named(spec.size())
+                .find_by_name(spec.size())
                 .map_err(|error| PlanError::unknown_size(&file.display().to_string(), error))?;
             let name = size.name.clone();
             if changed.size(&name).is_none() {
@@ -33,7 +33,7 @@ pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
             }
         }
     };
-    let pool = changed_pool(pool, &spec);
+    let pool = apply_pool_spec(pool, &spec);
     match known {
         Some(at) => changed.pools[at] = pool,
         None => changed.pools.push(pool),
@@ -53,7 +53,7 @@ fn region(spec: &PoolSpec) -> String {
 }
 
 /// What a provider does with the VMs stays as it was.
-fn changed_pool(pool: PlannedPool, spec: &PoolSpec) -> PlannedPool {
+fn apply_pool_spec(pool: PlannedPool, spec: &PoolSpec) -> PlannedPool {
     let is_paid = pool.is_paid;
     PlannedPool {
         tier: tier(spec.tier()),

@@ -9,7 +9,9 @@ use std::ops::ControlFlow;
 use tidegate_planner::back_test::{BackTest, back_test};
 use tidegate_planner::cluster::{CostWindow, SimulationProgress, simulate};
 use tidegate_planner::question::Answer;
-use tidegate_planner::report::{JOB_COLUMNS, JobsPart, PlanPart, PlanReport, StepPart, WindowPart, job_rows};
+use tidegate_planner::report::{
+    JOB_COLUMNS, JobsPart, PlanPart, PlanReport, StepPart, WindowPart, write_job_rows,
+};
 use tidegate_planner::scenario::{Scenario, Seeds};
 use tidegate_planner::study::{Case, MissingTimeLimits, Simulated, SimulatedBy, simulate_cases, steps};
 use tidegate_planner::workload::Workload;
@@ -19,7 +21,7 @@ use tidegate_scheduler::time::Millis;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportDepth {
     /// Only the answers to the questions.
-    Answers,
+    Recommendations,
     /// Also the figures of each plan, from simulations of the whole workload.
     Plans,
     /// Also what one node more or less would change in the first plan.
@@ -29,18 +31,18 @@ pub enum ReportDepth {
 impl Study {
     pub fn report(
         &self,
-        answers: Vec<Answer>,
+        recommendations: Vec<Answer>,
         depth: ReportDepth,
         settings: &StudySettings<'_>,
     ) -> Result<PlanReport, PlanError> {
         let first = &self.cases[0];
         let seeds = settings.seeds(self.seeds);
-        let cases: &[Case] = if depth == ReportDepth::Answers { &[] } else { &self.cases };
+        let cases: &[Case] = if depth == ReportDepth::Recommendations { &[] } else { &self.cases };
         let steps = if depth == ReportDepth::Steps { steps(first) } else { Vec::new() };
         let results = simulate_all(&[cases, &steps].concat(), seeds, settings.threads(), settings.progress)?;
         let base = results.first();
         // The jobs of the first seed stand for all of them.
-        let workload = first.jobs.of_seed(seeds.first)?;
+        let workload = first.jobs.for_seed(seeds.first)?;
 
         let mut plans = Vec::new();
         for (at, (case, result)) in cases.iter().zip(&results).enumerate() {
@@ -53,7 +55,10 @@ impl Study {
         }
 
         let mut assumptions = self.assumptions.clone();
-        let advised = answers.iter().find_map(|answer| answer.best.as_ref()).map(|best| &best.scenario);
+        let advised = recommendations
+            .iter()
+            .find_map(|recommendation| recommendation.best.as_ref())
+            .map(|best| &best.scenario);
         // An answer says this itself.
         if advised.is_none() {
             assumptions.extend(caution::other_hardware(&first.scenario, &workload));
@@ -63,10 +68,10 @@ impl Study {
         if let Some(base) = base
             && let Some(verdict) = plans.first_mut().and_then(|plan| plan.verdict.as_mut())
         {
-            verdict.binds.extend(self.saving_by_time_limits(&workload, base, settings.progress)?);
+            verdict.binds.extend(self.estimate_limit_savings(&workload, base, settings.progress)?);
         } else {
             let window = CostWindow::of(&workload, &first.scenario);
-            assumptions.push(WindowPart::of(window, workload.begins).in_words());
+            assumptions.push(WindowPart::of(window, workload.begins).describe());
             if let Some(missing) = MissingTimeLimits::of(first, &workload) {
                 assumptions.push(missing.fact() + " `--report` says what limits would save.");
             }
@@ -78,7 +83,7 @@ impl Study {
             jobs: JobsPart::of(self.source.clone(), &workload)
                 .simulated_in(advised.or(Some(&first.scenario)), &workload),
             back_test: self.back_test(&workload)?,
-            answers,
+            answers: recommendations,
             plans,
             steps: step_parts,
             assumptions,
@@ -92,14 +97,14 @@ impl Study {
         let cases: Vec<&Case> = self.cases.iter().filter(|case| case.by == SimulatedBy::Tidegate).collect();
         writeln!(to, "{JOB_COLUMNS}").map_err(PlanError::Write)?;
         for (at, case) in cases.iter().enumerate() {
-            let workload = case.jobs.of_seed(seed)?;
+            let workload = case.jobs.for_seed(seed)?;
             let watch = |now: SimulationProgress| {
                 let part_of_case = now.done as f64 / now.jobs.max(1) as f64;
-                settings.progress.tell((at as f64 + part_of_case) / cases.len() as f64)
+                settings.progress.report((at as f64 + part_of_case) / cases.len() as f64)
             };
             let outcome = simulate(&workload, &case.scenario, seed, &watch);
             settings.progress.end();
-            job_rows(&mut to, case, &workload, &outcome?).map_err(PlanError::Write)?;
+            write_job_rows(&mut to, case, &workload, &outcome?).map_err(PlanError::Write)?;
         }
         Ok(())
     }
@@ -114,7 +119,7 @@ impl Study {
     }
 
     /// What time limits would save, if many jobs of the first plan have none and wait for it.
-    fn saving_by_time_limits(
+    fn estimate_limit_savings(
         &self,
         workload: &Workload,
         base: &Simulated,
@@ -124,7 +129,7 @@ impl Study {
         let Some(with_limits) = missing.case(base) else { return Ok(None) };
         let Some(&first) = base.seeds.first() else { return Ok(None) };
         let results = simulate_all(&[with_limits], Seeds { first, count: 1 }, 1, progress)?;
-        Ok(results.first().and_then(|result| missing.saving(base, result)))
+        Ok(results.first().and_then(|result| missing.describe_saving(base, result)))
     }
 }
 
@@ -137,7 +142,7 @@ fn simulate_all(
     let results = if cases.is_empty() {
         Ok(Vec::new())
     } else {
-        simulate_cases(cases, seeds, threads, &|done| progress.tell(done))
+        simulate_cases(cases, seeds, threads, &|done| progress.report(done))
     };
     progress.end();
     Ok(results?)

@@ -6,7 +6,7 @@ use tidegate_planner::scenario::Seeds;
 /// Learns how far the simulations are, and may stop them.
 pub trait StudyProgress: Sync {
     /// `done` is a part from 0 to 1. `Break` ends the simulations, and keeps the results so far.
-    fn tell(&self, done: f64) -> ControlFlow<()>;
+    fn report(&self, done: f64) -> ControlFlow<()>;
 
     /// A batch of simulations has ended. Another one may follow.
     fn end(&self);

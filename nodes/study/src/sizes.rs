@@ -38,7 +38,7 @@ impl Sizes {
         for (name, _) in &self.prices {
             let mut in_use = cases.iter().flat_map(|case| &case.scenario.sizes);
             if !in_use.any(|size| size.name.eq_ignore_ascii_case(name)) {
-                self.named(name).map_err(|error| PlanError::unknown_size("--prices", error))?;
+                self.find_by_name(name).map_err(|error| PlanError::unknown_size("--prices", error))?;
             }
         }
         Ok(())
@@ -65,14 +65,14 @@ impl Sizes {
                 low_priority: None,
                 gpu_model: size.gpu_model.as_deref().map(canonical),
             },
-            None => self.named(name)?,
+            None => self.find_by_name(name)?,
         };
         Ok(with_price(self.with_given_price(size), &spec.prices))
     }
 
     /// A size of the catalogue.
-    pub(crate) fn named(&self, name: &str) -> Result<PricedSize, UnknownVmSize> {
-        self.catalogue_of(name).find(name).map(|size| self.priced(&size))
+    pub(crate) fn find_by_name(&self, name: &str) -> Result<PricedSize, UnknownVmSize> {
+        self.catalogue_of(name).find(name).map(|size| self.price_size(&size))
     }
 
     /// All names of EC2 have a dot, and none of Azure has.
@@ -92,7 +92,7 @@ impl Sizes {
     pub(crate) fn check_names(&self, spec: &PlanSpec) -> Result<(), SpecError> {
         let is_own = |name: &str| spec.sizes.iter().any(|size| size.name.eq_ignore_ascii_case(name));
         for (name, _) in spec.prices.iter().filter(|(name, _)| !is_own(name)) {
-            self.named(name).map_err(|error| spec.error("prices", error.to_string()))?;
+            self.find_by_name(name).map_err(|error| spec.error("prices", error.to_string()))?;
         }
         for (at, quota) in spec.quotas.iter().enumerate() {
             let Some(family) = &quota.family else { continue };
@@ -111,7 +111,7 @@ impl Sizes {
         self.known_family(name).unwrap_or(name).to_owned()
     }
 
-    fn priced(&self, size: &VmSize) -> PricedSize {
+    fn price_size(&self, size: &VmSize) -> PricedSize {
         let catalogue = self.catalogue_of(&size.name);
         let listed = PricedSize {
             name: size.name.clone(),

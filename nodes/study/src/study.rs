@@ -44,7 +44,7 @@ pub(crate) enum StudyOrigin {
 
 impl Study {
     /// The scenario of a file, with its variations.
-    pub fn of_file(path: &Path, sizes: Sizes) -> Result<Study, PlanError> {
+    pub fn from_file(path: &Path, sizes: Sizes) -> Result<Study, PlanError> {
         let ReadFile { title, spec, cases, seeds } = read_scenario(path, &sizes)?;
         sizes.check_prices(&cases)?;
         let assumptions = match &cases[0].jobs.source {
@@ -60,7 +60,7 @@ impl Study {
     }
 
     /// The jobs of a trace on one pool. What the pool leaves open, the `questions` must be able to choose.
-    pub fn of_trace(
+    pub fn from_trace(
         path: &Path,
         options: &TraceOptions,
         pool: OnePool,
@@ -68,7 +68,7 @@ impl Study {
         sizes: Sizes,
     ) -> Result<Study, PlanError> {
         let mut workload = trace::read_file(path, options)?;
-        let (scenario, mut assumptions) = pool.scenario(&mut workload, &sizes, questions)?;
+        let (scenario, mut assumptions) = pool.build_scenario(&mut workload, &sizes, questions)?;
         assumptions.extend(workload.notes.iter().cloned());
         let name = format!("{} nodes", scenario.pools[0].max_nodes);
         let cases = vec![replay(name, scenario, workload)];
@@ -80,7 +80,7 @@ impl Study {
     }
 
     /// The runs of a cluster on its pools, and on those that the pool file `policy` would leave.
-    pub fn of_cluster(
+    pub fn from_cluster(
         client: &Client,
         span: Duration,
         policy: Option<&Path>,

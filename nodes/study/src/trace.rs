@@ -11,7 +11,7 @@ use tidegate_scheduler::time::WallMicros;
 
 pub(crate) fn read_file(path: &Path, options: &TraceOptions) -> Result<Workload, PlanError> {
     let file = File::open(path).map_err(|error| PlanError::Read { path: path.to_owned(), error })?;
-    let mut options = TraceOptions { saved: saved_at(&file), ..options.clone() };
+    let mut options = TraceOptions { saved: read_modified_time(&file), ..options.clone() };
     for catalogue in [Catalogue::builtin(), Catalogue::ec2()] {
         for size in catalogue.sizes() {
             let name = size.name.to_lowercase();
@@ -29,7 +29,7 @@ pub(crate) fn read_file(path: &Path, options: &TraceOptions) -> Result<Workload,
     Ok(workload)
 }
 
-fn saved_at(file: &File) -> Option<WallMicros> {
+fn read_modified_time(file: &File) -> Option<WallMicros> {
     let modified = file.metadata().ok()?.modified().ok()?;
     let seconds = modified.duration_since(UNIX_EPOCH).ok()?.as_secs();
     Some(WallMicros(seconds.saturating_mul(1_000_000)))

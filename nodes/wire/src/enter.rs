@@ -15,7 +15,7 @@ use crate::payload::{BlobData, OverLimit};
 pub const INPUT_WINDOW: usize = 1 << 20;
 
 /// The most bytes in one piece of input or output.
-pub const PIECE_BYTES: usize = 32 << 10;
+pub const CHUNK_BYTES: usize = 32 << 10;
 
 /// The most bytes in all words of a command together.
 pub const MAX_COMMAND_BYTES: usize = 128 << 10;
@@ -53,7 +53,7 @@ pub struct TerminalSize {
 /// From a controller to the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToCommand {
-    /// The next bytes of its standard input, at most [`PIECE_BYTES`].
+    /// The next bytes of its standard input, at most [`CHUNK_BYTES`].
     Input(BlobData),
     EndOfInput,
     Resize(TerminalSize),
@@ -84,12 +84,12 @@ pub enum FromCommand {
 
 impl EnterOrder {
     pub(crate) fn check(&self) -> Result<(), OverLimit> {
-        let words = match &self.command {
+        let args = match &self.command {
             EnterCommand::Shell => &[][..],
-            EnterCommand::Program(words) | EnterCommand::Tidegate(words) => words,
+            EnterCommand::Program(args) | EnterCommand::Tidegate(args) => args,
         };
         let terminal = self.terminal.as_ref().map_or(0, |terminal| terminal.name.len());
-        let bytes = words.iter().map(|word| word.len() + 1).sum::<usize>() + terminal;
+        let bytes = args.iter().map(|arg| arg.len() + 1).sum::<usize>() + terminal;
         OverLimit::check("bytes of command", bytes, MAX_COMMAND_BYTES)
     }
 }
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn messages_decode_to_themselves() {
-        let data = || BlobData(vec![200; PIECE_BYTES]);
+        let data = || BlobData(vec![200; CHUNK_BYTES]);
         let size = TerminalSize { rows: 1, columns: u16::MAX };
         for message in [
             ToCommand::Input(data()),

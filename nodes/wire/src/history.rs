@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The most bytes in one encoded piece of history. A piece is below 1 MiB unless a single row is larger, and no row comes
 /// from a message of more than 4 MiB.
-pub const MAX_PIECE_BYTES: usize = 8 << 20;
+pub const MAX_CHUNK_BYTES: usize = 8 << 20;
 
 /// How far a copy of run history has come: sent to a controller to get the next piece. Every controller understands it;
 /// only the history store reads its fields.

@@ -1,27 +1,27 @@
 //! Pieces of logs, which a node sends to each controller while its attempts run.
 //!
 //! The controller asks once on each link, with `BulkRequest::CopyLogs`, so one of an earlier release gets nothing. The node then
-//! sends [`LogPieces`] on that stream, and waits for [`PiecesTaken`] after each.
+//! sends [`LogChunks`] on that stream, and waits for [`ChunksAccepted`] after each.
 
 use serde::{Deserialize, Serialize};
 
 use crate::bulk::{BlobData, LogStream};
 
 /// The note of an attempt whose logs are made from pieces.
-pub const LOG_MAY_LACK_END: &str =
+pub const LOG_MAY_BE_TRUNCATED: &str =
     "the log may lack its end: it is what had reached the controllers from its node";
 
 /// What attempts have printed since the last message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogPieces {
+pub struct LogChunks {
     /// The size limit of each log on this node, in bytes.
     pub limit: u64,
-    pub pieces: Vec<CopiedPiece>,
+    pub pieces: Vec<CopiedChunk>,
 }
 
 /// A piece of one log. The first one on a link is empty: it asks how much the controller has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopiedPiece {
+pub struct CopiedChunk {
     /// The attempt's fencing number.
     pub fence: u64,
     /// When its command started, in microseconds since 1970.
@@ -32,9 +32,9 @@ pub struct CopiedPiece {
     pub bytes: BlobData,
 }
 
-/// The answer to [`LogPieces`].
+/// The answer to [`LogChunks`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PiecesTaken {
+pub struct ChunksAccepted {
     /// For each piece, the offset at which its log continues. `None` if it was not taken; it may be sent again later.
     pub ends: Vec<Option<u64>>,
 }

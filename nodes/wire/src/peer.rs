@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Digest;
 use crate::bulk::{BlobData, BulkRequest, MAX_DATA, OverLimit};
-use crate::history::{CopyCursor, MAX_PIECE_BYTES};
+use crate::history::{CopyCursor, MAX_CHUNK_BYTES};
 
 /// The most blobs in one list. Such a list is well below the size of a frame.
 pub const MAX_LISTED: u32 = 4096;
@@ -148,7 +148,7 @@ pub enum PeerReply {
     },
     /// To `History`: an encoded piece follows as a body.
     Piece {
-        /// The length in bytes, at most [`MAX_PIECE_BYTES`].
+        /// The length in bytes, at most [`MAX_CHUNK_BYTES`].
         len: u64,
     },
     /// To `History`: the replying controller's history is behind too. The sender must ask another one, or later.
@@ -215,7 +215,7 @@ impl PeerReply {
     pub fn check(&self) -> Result<(), OverLimit> {
         match self {
             Self::Blobs { blobs, .. } => OverLimit::check("blobs", blobs.len(), MAX_LISTED as usize),
-            Self::Piece { len } => check_len("bytes of history", *len, MAX_PIECE_BYTES as u64),
+            Self::Piece { len } => check_len("bytes of history", *len, MAX_CHUNK_BYTES as u64),
             Self::Head(HttpResponse { headers, .. }) => check_head(0, headers),
             Self::Replied(reply) => OverLimit::check("bytes of reply", reply.0.len(), MAX_DATA),
             Self::View { view, process } => {

@@ -46,7 +46,7 @@ fn every_message_decodes_to_itself() {
     let blobs = vec![ListedBlob { digest, len: u64::MAX }; MAX_LISTED as usize];
     for reply in [
         PeerReply::Blobs { blobs, more: true },
-        PeerReply::Piece { len: MAX_PIECE_BYTES as u64 },
+        PeerReply::Piece { len: MAX_CHUNK_BYTES as u64 },
         PeerReply::Behind,
         PeerReply::SendFrom { offset: 1 << 40 },
         PeerReply::Stored,
@@ -88,7 +88,7 @@ fn messages_over_their_limits_are_refused() {
     ] {
         request.check().unwrap_err();
     }
-    PeerReply::Piece { len: MAX_PIECE_BYTES as u64 + 1 }.check().unwrap_err();
+    PeerReply::Piece { len: MAX_CHUNK_BYTES as u64 + 1 }.check().unwrap_err();
     let blobs = vec![ListedBlob { digest, len: 1 }; MAX_LISTED as usize + 1];
     PeerReply::Blobs { blobs, more: false }.check().unwrap_err();
     let head = HttpResponse { status: 200, headers: headers(MAX_HTTP_HEADERS + 1, 1) };

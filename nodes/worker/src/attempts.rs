@@ -78,7 +78,7 @@ pub(crate) struct Attempts {
     /// The controller that is told of attempts and may give orders.
     leader: AgentsLeader,
     /// When a leader was last heard. Not updated while there is one.
-    last_heard: Millis,
+    last_seen: Millis,
     /// Whether the keeper is connected and has listed its attempts.
     keeper_ready: bool,
     /// The latest lease that a leader has granted, on the clock of `now`.
@@ -116,7 +116,7 @@ impl Attempts {
             waiting: VecDeque::new(),
             preparing: 0,
             leader: AgentsLeader::default(),
-            last_heard: now.elapsed,
+            last_seen: now.elapsed,
             keeper_ready: false,
             lease: None,
             valid: (Millis(0), Vec::new()),
@@ -168,11 +168,11 @@ impl Attempts {
             |(fence, attempt): (&Fence, &AgentAttempt)| Some((*fence, attempt.stage.phase()?, attempt.since));
         let attempts = self.known.iter().filter_map(phase).collect();
         let incarnation = self.settings.incarnation;
-        self.actions.push(Action::Say(FromWorker::Attach { incarnation, attempts }));
+        self.actions.push(Action::Send(FromWorker::Attach { incarnation, attempts }));
         self.report_eviction();
         self.report_stalls();
         for (fence, attempt) in &self.known {
-            self.actions.extend(attempt.repeated_reports(*fence).map(Action::Say));
+            self.actions.extend(attempt.collect_repeated_reports(*fence).map(Action::Send));
             match &attempt.stage {
                 AttemptStage::Ended(ReportLocation::Memory(parcel)) => {
                     self.actions.push(Action::Deliver(parcel.clone()))
@@ -181,14 +181,14 @@ impl Attempts {
                 _ => {}
             }
         }
-        self.ask_for_lease();
+        self.request_lease();
     }
 
     /// A link to a controller has closed. The controller was last heard `silence` ago.
     pub(crate) fn on_lost(&mut self, now: Moment, link: LinkId, silence: Millis) {
         self.now = now;
         if self.leader.on_lost(link) {
-            self.last_heard = Millis(now.elapsed.0.saturating_sub(silence.0));
+            self.last_seen = Millis(now.elapsed.0.saturating_sub(silence.0));
         }
     }
 
@@ -243,7 +243,7 @@ impl Attempts {
     fn begin(&mut self, assignment: Arc<Assignment>) {
         let fence = assignment.fence;
         if assignment.is_leased {
-            self.ask_for_first_lease();
+            self.request_first_lease();
         }
         let attempt = AgentAttempt::new(assignment, AttemptStage::Waiting, self.now.wall);
         tracing::debug!(
@@ -262,7 +262,7 @@ impl Attempts {
     fn on_stop(&mut self, fence: Fence, cause: StopCause) {
         if let Some(attempt) = self.known.get_mut(&fence) {
             attempt.is_superseded |= cause == StopCause::Superseded;
-            self.stop(fence, StopReason::Asked(cause));
+            self.stop(fence, StopReason::Requested(cause));
         } else {
             tracing::debug!(%fence, "cannot stop an attempt that is not on this node");
         }
@@ -282,7 +282,7 @@ impl Attempts {
             }
             AttemptStage::Preparing => self.actions.push(Action::CancelPreparing(fence)),
             AttemptStage::Starting(_) | AttemptStage::Running => {
-                self.give_notice(fence, stopping.why());
+                self.give_notice(fence, stopping.notice_reason());
                 self.order_stop(fence);
             }
             // The keeper will report whether there is anything to stop.
@@ -389,7 +389,7 @@ impl Attempts {
             if !attempt.stage.is_over()
                 && let Some(phase) = attempt.stage.phase()
             {
-                self.actions.push(Action::Say(FromWorker::Phase { fence, phase, at: attempt.since }));
+                self.actions.push(Action::Send(FromWorker::Phase { fence, phase, at: attempt.since }));
             }
         }
     }
@@ -415,7 +415,7 @@ impl Attempts {
     }
 
     /// The attempts whose logs are not stored yet, each with the start of its command while that runs.
-    pub(crate) fn printing(&self) -> BTreeMap<Fence, Option<WallMicros>> {
+    pub(crate) fn list_printing(&self) -> BTreeMap<Fence, Option<WallMicros>> {
         let printing = |(fence, attempt): (&Fence, &AgentAttempt)| match attempt.stage {
             AttemptStage::Running => Some((*fence, Some(attempt.since))),
             AttemptStage::Finalizing => Some((*fence, None)),
@@ -448,7 +448,7 @@ impl Attempts {
 
     /// The number of ended attempts that no controller has acknowledged, including those whose results are still being
     /// stored.
-    pub(crate) fn undelivered(&self) -> usize {
+    pub(crate) fn count_undelivered(&self) -> usize {
         let stages = self.known.values().map(|attempt| &attempt.stage);
         stages.filter(|stage| matches!(stage, AttemptStage::Finalizing | AttemptStage::Ended(_))).count()
     }

@@ -214,7 +214,7 @@ impl WorkerConfig {
     }
 
     /// The variables for commands and `uv`, with their values.
-    pub(crate) fn passed_variables(&self) -> Vec<(String, String)> {
+    pub(crate) fn resolve_passed_variables(&self) -> Vec<(String, String)> {
         let with_value = |entry: &String| match entry.split_once('=') {
             Some((name, value)) => Some((name.to_owned(), value.to_owned())),
             // A value that is not text could not be sent to the keeper. Such values are rare.
@@ -282,7 +282,7 @@ mod tests {
     fn variables_are_passed_by_name_or_with_their_value() {
         let mut config = WorkerConfig::new(1, "c", "/n", &Resources::default());
         config.pass_environment = ["A=b=c", "PATH", "NO_SUCH_VARIABLE"].map(str::to_owned).into();
-        let passed = config.passed_variables();
+        let passed = config.resolve_passed_variables();
         assert_eq!(passed[0], ("A".to_owned(), "b=c".to_owned()));
         assert_eq!(passed[1..], [("PATH".to_owned(), std::env::var("PATH").unwrap())]);
     }

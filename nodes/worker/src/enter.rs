@@ -83,8 +83,8 @@ pub(crate) async fn attend(
     match entered {
         Ok(entered) => entered.attend(stream).await,
         Err(refusal) => {
-            stream.send.message(&FromCommand::Refused { reason: refusal.to_string() }).await?;
-            stream.send.delivered().await
+            stream.send.send_message(&FromCommand::Refused { reason: refusal.to_string() }).await?;
+            stream.send.wait_delivered().await
         }
     }
 }
@@ -154,25 +154,25 @@ async fn pass(
         socket.set_nonblocking(true)?;
         tokio::net::UnixStream::from_std(socket)
     };
-    let (answers, orders) = local().map_err(BulkError::Local)?.into_split();
-    let (tell, mut told) = mpsc::channel(QUEUE);
-    let (pieces, queued) = mpsc::unbounded_channel();
+    let (responses, orders) = local().map_err(BulkError::Local)?.into_split();
+    let (sender, mut receiver) = mpsc::channel(QUEUE);
+    let (chunks, queued) = mpsc::unbounded_channel();
     let waiting = Cell::new(0);
-    let listening = listen(recv, pieces, orders, terminal, &waiting);
+    let listening = listen(recv, chunks, orders, terminal, &waiting);
     let typing = input.copy(queued, async |count| {
         waiting.set(waiting.get() - count);
         // Fails only if the connection has ended.
-        let _ended = tell.send(FromCommand::Taken(count as u64)).await;
+        let _ended = sender.send(FromCommand::Taken(count as u64)).await;
     });
     let working = async {
-        tokio::join!(typing, report(answers, outputs, &tell));
+        tokio::join!(typing, report(responses, outputs, &sender));
         std::future::pending::<()>().await;
     };
     let sending = async {
-        while let Some(message) = told.recv().await {
-            send.message(&message).await?;
+        while let Some(message) = receiver.recv().await {
+            send.send_message(&message).await?;
             if matches!(message, FromCommand::Ended { .. } | FromCommand::Refused { .. }) {
-                return send.delivered().await;
+                return send.wait_delivered().await;
             }
         }
         Ok(())
@@ -194,28 +194,28 @@ async fn pass(
 /// Takes the messages for a command until the connection ends.
 async fn listen(
     mut recv: BulkRecv,
-    pieces: mpsc::UnboundedSender<Vec<u8>>,
+    chunks: mpsc::UnboundedSender<Vec<u8>>,
     mut orders: OwnedWriteHalf,
     terminal: Option<OwnedFd>,
     waiting: &Cell<usize>,
 ) -> BulkError {
-    let mut pieces = Some(pieces);
+    let mut chunks = Some(chunks);
     loop {
         let done = match recv.message::<ToCommand>().await {
-            Ok(ToCommand::Input(BlobData(piece))) => {
-                waiting.set(waiting.get() + piece.len());
+            Ok(ToCommand::Input(BlobData(chunk))) => {
+                waiting.set(waiting.get() + chunk.len());
                 if waiting.get() > INPUT_WINDOW {
                     let what = "more input was sent than the command had room for";
                     return BulkError::Local(io::Error::new(io::ErrorKind::InvalidData, what));
                 }
                 // After the end of input nothing more is taken.
-                if let Some(pieces) = &pieces {
-                    let _command_ended = pieces.send(piece);
+                if let Some(chunks) = &chunks {
+                    let _command_ended = chunks.send(chunk);
                 }
                 Ok(())
             }
             Ok(ToCommand::EndOfInput) => {
-                pieces = None;
+                chunks = None;
                 Ok(())
             }
             Ok(ToCommand::Resize(size)) => {
@@ -236,44 +236,44 @@ async fn listen(
 
 /// Tells what the command prints, and how it ends.
 async fn report(
-    answers: OwnedReadHalf,
+    responses: OwnedReadHalf,
     outputs: Vec<(LogStream, tokio::net::unix::pipe::Receiver)>,
-    tell: &mpsc::Sender<FromCommand>,
+    sender: &mpsc::Sender<FromCommand>,
 ) {
     let (end, ended) = watch::channel(false);
     let copying = outputs.into_iter().map(|(stream, output)| {
-        copy_output(output, ended.clone(), async move |piece| {
-            let piece = BlobData(piece);
+        copy_output(output, ended.clone(), async move |chunk| {
+            let chunk = BlobData(chunk);
             let message = match stream {
-                LogStream::Stdout => FromCommand::Stdout(piece),
-                LogStream::Stderr | LogStream::Order => FromCommand::Stderr(piece),
+                LogStream::Stdout => FromCommand::Stdout(chunk),
+                LogStream::Stderr | LogStream::Order => FromCommand::Stderr(chunk),
             };
-            tell.send(message).await.is_ok()
+            sender.send(message).await.is_ok()
         })
     });
     let ending = async {
-        let last = hear_end(answers, tell).await;
+        let last = wait_for_end(responses, sender).await;
         end.send_replace(true);
         last
     };
     let (last, _) = tokio::join!(ending, join_all(copying));
     // Fails only if the connection has ended.
-    let _ended = tell.send(last).await;
+    let _ended = sender.send(last).await;
 }
 
 /// Waits for the end of the command, and returns the message about it.
-async fn hear_end(mut answers: OwnedReadHalf, tell: &mpsc::Sender<FromCommand>) -> FromCommand {
+async fn wait_for_end(mut responses: OwnedReadHalf, sender: &mpsc::Sender<FromCommand>) -> FromCommand {
     let mut decoder = Decoder::new(FRAME_MAX_BYTES);
     let mut bytes = [0; 4096];
     loop {
         match decoder.next() {
             Ok(Some(FromParent::Started)) => {
                 // Fails only if the connection has ended.
-                let _ended = tell.send(FromCommand::Started).await;
+                let _ended = sender.send(FromCommand::Started).await;
             }
             Ok(Some(FromParent::Refused(reason))) => return FromCommand::Refused { reason },
             Ok(Some(FromParent::Ended(code))) => return FromCommand::Ended { code, note: None },
-            Ok(None) => match answers.read(&mut bytes).await {
+            Ok(None) => match responses.read(&mut bytes).await {
                 Ok(count) if count > 0 => decoder.push(&bytes[..count]),
                 Ok(_) | Err(_) => {
                     let note =

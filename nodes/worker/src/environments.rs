@@ -5,8 +5,8 @@ mod addresses;
 mod chosen;
 mod conda_file;
 mod conda_steps;
-mod described;
 mod disk;
+mod from_job;
 mod in_image;
 mod indexes;
 mod layer;
@@ -41,7 +41,7 @@ pub(crate) use chosen::ChosenEnvironment;
 pub use chosen::HOST_PROGRAMS;
 pub(crate) use log::{LINE_BYTES, PreparationLog, last_lines};
 pub(crate) use makers::make_private;
-pub(crate) use once::{MadeFolder, made_folders, make_once};
+pub(crate) use once::{MadeFolder, list_made_folders, make_once};
 pub(crate) use project::OwnPackage;
 pub(crate) use request::{BuildError, EnvironmentUser};
 
@@ -79,7 +79,7 @@ impl NodeEnvironments {
             images: Images::new(config.preparation.clone(), folder.join("images")),
             folder,
             uv: config.uv.clone(),
-            passed: config.passed_variables(),
+            passed: config.resolve_passed_variables(),
             has_gpus: config.capacity.gpu_milli > 0 || lends,
             cuda: OnceCell::new(),
             node: config.folder.clone(),
@@ -114,9 +114,9 @@ impl NodeEnvironments {
         }
         let live = self.live();
         match in_table(&live, wanted) {
-            Some((key, MappedEnvironment::Existing { venv })) => Some(existing(key, venv)),
+            Some((key, MappedEnvironment::Existing { venv })) => Some(use_existing(key, venv)),
             Some((_, MappedEnvironment::Built { .. })) => None,
-            None if live.containers || self.installs_packages_of(wanted) => None,
+            None if live.containers || self.can_install_packages(wanted) => None,
             None => {
                 let note = format!(
                     "environment {} is not mapped on this node: the host's own programs are used",
@@ -150,9 +150,9 @@ impl NodeEnvironments {
                 let requester = EnvironmentUser { account: None, ..requester };
                 let (place, digest) = self.make(key, &Recipe::of(content), None, requester, again).await?;
                 let name = format!("{key}: {} (built by uv, {digest})", packages.join(" "));
-                Ok(ChosenEnvironment::of_venv(name, place))
+                Ok(ChosenEnvironment::from_venv(name, place))
             }
-            _ => self.described(wanted, requester, again).await,
+            _ => self.resolve_described(wanted, requester, again).await,
         }
     }
 }
@@ -164,9 +164,9 @@ fn in_table<'a>(
     wanted.lookup_keys().iter().find_map(|key| live.environments.get_key_value(key))
 }
 
-fn existing(key: &str, venv: &Path) -> Result<ChosenEnvironment, End> {
+fn use_existing(key: &str, venv: &Path) -> Result<ChosenEnvironment, End> {
     if venv.join("bin").is_dir() {
-        Ok(ChosenEnvironment::of_venv(format!("{key}: {}", venv.display()), venv.to_owned()))
+        Ok(ChosenEnvironment::from_venv(format!("{key}: {}", venv.display()), venv.to_owned()))
     } else {
         Err(End::CannotStart {
             reason: format!(
@@ -179,7 +179,7 @@ fn existing(key: &str, venv: &Path) -> Result<ChosenEnvironment, End> {
 
 impl BuildError {
     fn into_end(self, name: &str) -> End {
-        let what = if name == described::NAMELESS {
+        let what = if name == from_job::NAMELESS {
             "its environment".to_owned()
         } else {
             format!("environment {name}")

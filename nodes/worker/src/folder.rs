@@ -41,6 +41,7 @@ use tidegate_os::{
 use tidegate_scheduler::ids::Fence;
 
 mod access;
+mod change_detection;
 mod disk_space;
 mod input_links;
 mod links;
@@ -49,9 +50,8 @@ mod read;
 mod remove;
 mod spare;
 mod temporary;
-mod untouched;
 
-pub(crate) use access::{closed_folder, give, make_traversable};
+pub(crate) use access::{find_closed_folder, give, make_traversable};
 pub(crate) use disk_space::DiskSpace;
 pub(crate) use input_links::InputLinks;
 pub(crate) use links::{relative_path, relative_target};
@@ -183,7 +183,7 @@ impl WorkerFolder {
     }
 
     /// A random number that identifies this folder among all that the node may have had.
-    pub(crate) fn incarnation(&self) -> io::Result<u64> {
+    pub(crate) fn ensure_incarnation(&self) -> io::Result<u64> {
         let path = self.root.join("incarnation");
         match fs::read_to_string(&path) {
             Ok(text) if !text.is_empty() => text.trim().parse().map_err(|error| {
@@ -241,7 +241,7 @@ impl AttemptFolder {
     /// Lets the calling thread use the files of the run with the rights of the run's user, if that is another one: it may have
     /// put links there that lead to files of root.
     pub(crate) fn act_as_owner(&self) -> io::Result<Option<ActingThread>> {
-        self.has_other_user().then(|| FileUser::owner_of(&self.files)?.act()).transpose()
+        self.has_other_user().then(|| FileUser::from_owner(&self.files)?.act()).transpose()
     }
 
     pub(crate) fn work(&self) -> PathBuf {
@@ -358,14 +358,14 @@ impl AttemptFolder {
     pub(crate) fn is_empty(&self, kept: &str) -> io::Result<bool> {
         let path = self.work().join(kept);
         Ok(self.spares.stamps(self).is_some_and(|stamps| stamps.is_unchanged(kept, &path))
-            || untouched::lists(&path, &[])?)
+            || change_detection::lists(&path, &[])?)
     }
 
     /// Whether the working folder has nothing but `outputs` and `logs`.
     pub(crate) fn has_only_kept(&self) -> bool {
         let work = self.work();
         self.spares.stamps(self).is_some_and(|stamps| stamps.is_unchanged("wd", &work))
-            || untouched::lists(&work, &KEPT_FOLDERS).unwrap_or(false)
+            || change_detection::lists(&work, &KEPT_FOLDERS).unwrap_or(false)
     }
 
     /// Opens a log for reading, even while its command writes to it.

@@ -58,8 +58,8 @@ pub(crate) struct GpuLimits {
 
 impl GpuLimits {
     /// The variables are those that the node passes on, or else those of this process.
-    pub(crate) fn of_node(config: &WorkerConfig) -> Self {
-        let passed = config.passed_variables();
+    pub(crate) fn from_config(config: &WorkerConfig) -> Self {
+        let passed = config.resolve_passed_variables();
         let passed =
             |name: &str| passed.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.clone());
         let value = |name: &'static str| Some((name, passed(name).or_else(|| std::env::var(name).ok())?));
@@ -72,11 +72,11 @@ impl GpuLimits {
 
     /// The devices within these limits. `listing` is what `nvidia-smi -L` prints, if that works.
     pub(crate) fn list(&self, listing: Option<&str>, root: &Path) -> GpuList {
-        let all = GpuList::of_kind(self.accelerator.as_ref(), listing, root);
-        let all = all.limited(|name| {
+        let all = GpuList::detect_kind(self.accelerator.as_ref(), listing, root);
+        let all = all.filter_visible(|name| {
             self.variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone())
         });
-        if self.devices.is_empty() { all } else { all.pinned(&self.devices) }
+        if self.devices.is_empty() { all } else { all.pin_to(&self.devices) }
     }
 }
 
@@ -86,7 +86,7 @@ impl WorkerConfig {
         self.devices.clear();
         if self.accelerator.is_some() {
             let listing = nvidia_listing(self.accelerator.as_ref());
-            self.devices = GpuLimits::of_node(self).list(listing.as_deref(), Path::new("/")).identities();
+            self.devices = GpuLimits::from_config(self).list(listing.as_deref(), Path::new("/")).identities();
         }
     }
 }
@@ -145,7 +145,7 @@ impl NodeGpus {
     }
 
     /// The devices, unless they are NVIDIA's. May block.
-    pub(crate) fn of_other_vendor(&self) -> Option<GpuList> {
+    pub(crate) fn list_non_nvidia(&self) -> Option<GpuList> {
         (!self.limits.list(None, Path::new("/")).is_nvidia())
             .then(|| self.list())
             .filter(|list| !list.is_nvidia())
@@ -166,7 +166,9 @@ impl NodeGpus {
         // By default CUDA counts from the fastest GPU, and `nvidia-smi` by the bus.
         let has_order = seen.is_some() || self.present > 0 && of_job(env_vars::CUDA_DEVICE_ORDER).is_none();
         let order = has_order.then(|| (env_vars::CUDA_DEVICE_ORDER, "PCI_BUS_ID".to_owned()));
-        let Some(seen) = seen.map(|seen| seen.limited(&of_job)) else { return order.into_iter().collect() };
+        let Some(seen) = seen.map(|seen| seen.filter_visible(&of_job)) else {
+            return order.into_iter().collect();
+        };
         let mut all: Vec<(&str, String)> = seen.variables().into_iter().chain(order).collect();
         let of_pool = self.limits.accelerator.iter().flat_map(|accelerator| &accelerator.variables);
         all.extend(of_pool.map(|(name, text)| (name.as_str(), seen.format_each(text))));

@@ -42,17 +42,17 @@ impl HealthChecks {
     /// Makes all checks. Returns why no run can start here.
     pub(crate) async fn run(&mut self) -> Option<String> {
         let was_full = self.disk.is_full();
-        let mut problem = self.disk.problem();
+        let mut problem = self.disk.find_problem();
         // Empty the cache only when the disk becomes full: each time makes runs in preparation fetch their contents again.
         if problem.is_some() && !was_full {
             if let Err(error) = self.cache.clear().await {
                 tracing::warn!(%error, "the disk is nearly full, and the cache cannot be emptied");
             }
-            problem = self.disk.problem();
+            problem = self.disk.find_problem();
         }
         match problem {
             Some(problem) => Some(problem),
-            None => self.gpu.clone().problem().await,
+            None => self.gpu.clone().check().await,
         }
     }
 }

@@ -16,5 +16,5 @@ pub(crate) use bodies::{JobCache, ParsedBody};
 pub(crate) use plan::{InputContent, InputPlan, JobPlan, OutputPlan};
 pub(crate) use ranks::ranks_plan;
 pub(crate) use shell::{command_line, shell_line};
-pub(crate) use start_failure::why_not_started;
+pub(crate) use start_failure::diagnose_start_failure;
 pub(crate) use variables::{NodeVariables, variables};

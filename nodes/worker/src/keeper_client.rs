@@ -134,7 +134,7 @@ impl KeeperHandle {
                 if let Some(mut keeper) = starting {
                     if i64::from(keeper.id()) != i64::from(handle.pid) {
                         // Another keeper was faster. If ours is slow to see that, it could take over after that one's end.
-                        keeper.kill().map_err(failed("stop the spare keeper"))?;
+                        keeper.kill().map_err(io_error("stop the spare keeper"))?;
                     }
                     reap_in_background(keeper);
                 }
@@ -150,12 +150,12 @@ impl KeeperHandle {
             // A keeper that ended has found another one running, which may have been about to exit.
             let ended = |keeper: &mut Child| keeper.try_wait().map(|status| status.is_some());
             let none = match &mut starting {
-                Some(keeper) => ended(keeper).map_err(failed("wait for the keeper"))?,
+                Some(keeper) => ended(keeper).map_err(io_error("wait for the keeper"))?,
                 None => true,
             };
             if none {
                 let what = format!("start the keeper {}", launch.program.display());
-                starting = Some(start(&opened, launch).map_err(failed(what))?);
+                starting = Some(start(&opened, launch).map_err(io_error(what))?);
             }
             time::sleep(START_POLL).await;
         }
@@ -174,7 +174,7 @@ impl KeeperHandle {
         let stream = match UnixStream::connect(folder.socket()).await {
             Ok(stream) => stream,
             Err(error) if means_no_keeper(&error) => return Ok(None),
-            Err(error) => return Err(failed("connect to the keeper's socket")(error)),
+            Err(error) => return Err(io_error("connect to the keeper's socket")(error)),
         };
         match Self::greet(stream).await {
             Ok(handle) => Ok(Some(handle)),
@@ -184,25 +184,25 @@ impl KeeperHandle {
     }
 
     async fn greet(stream: UnixStream) -> Result<Self, KeeperClientError> {
-        let user = stream.peer_cred().map_err(failed("find out the keeper's user"))?.uid();
+        let user = stream.peer_cred().map_err(io_error("find out the keeper's user"))?.uid();
         let has_our_user = user == rustix::process::geteuid().as_raw();
         let (mut reading, mut writing) = stream.into_split();
         let hello = frame::encode(&ToKeeper::Hello { version: VERSION }, FRAME_MAX_BYTES)?;
-        writing.write_all(&hello).await.map_err(failed("say hello to the keeper"))?;
+        writing.write_all(&hello).await.map_err(io_error("say hello to the keeper"))?;
         let mut decoder = Decoder::new(FRAME_MAX_BYTES);
         let welcome = time::timeout(WELCOME, read_one(&mut reading, &mut decoder)).await;
         let welcome =
-            welcome.map_err(|_| failed("hear the keeper's welcome")(ErrorKind::TimedOut.into()))??;
+            welcome.map_err(|_| io_error("hear the keeper's welcome")(ErrorKind::TimedOut.into()))??;
         let FromKeeper::Welcome { version, pid, confinement } = welcome else {
-            return Err(failed("hear the keeper's welcome")(ErrorKind::InvalidData.into()));
+            return Err(io_error("hear the keeper's welcome")(ErrorKind::InvalidData.into()));
         };
         if !(1..=VERSION).contains(&version) {
             return Err(KeeperClientError::Version { pid, theirs: version });
         }
         let (orders, ordered) = mpsc::channel(QUEUE);
-        let (tell, messages) = mpsc::channel(QUEUE);
+        let (sender, messages) = mpsc::channel(QUEUE);
         tokio::spawn(write(writing, ordered));
-        tokio::spawn(read(reading, decoder, tell));
+        tokio::spawn(read(reading, decoder, sender));
         Ok(Self { pid, version, has_our_user, confinement, orders: KeeperSender(orders), messages })
     }
 
@@ -239,13 +239,13 @@ impl KeeperSender {
     }
 }
 
-fn failed(what: impl Into<String>) -> impl FnOnce(io::Error) -> KeeperClientError {
+fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> KeeperClientError {
     let what = what.into();
     move |error| KeeperClientError::Io { what, error }
 }
 
 fn open(folder: &Path) -> Result<KeeperFolder, KeeperClientError> {
-    KeeperFolder::open(folder).map_err(failed(format!("open the directory {}", folder.display())))
+    KeeperFolder::open(folder).map_err(io_error(format!("open the directory {}", folder.display())))
 }
 
 /// Whether the error means that there is no keeper: none listens, or it is exiting and has closed its socket.
@@ -300,20 +300,20 @@ async fn read_one(
         if let Some(message) = decoder.next()? {
             return Ok(message);
         }
-        match reading.read(&mut buffer).await.map_err(failed("read from the keeper"))? {
-            0 => return Err(failed("read from the keeper")(ErrorKind::UnexpectedEof.into())),
+        match reading.read(&mut buffer).await.map_err(io_error("read from the keeper"))? {
+            0 => return Err(io_error("read from the keeper")(ErrorKind::UnexpectedEof.into())),
             count => decoder.push(&buffer[..count]),
         }
     }
 }
 
-async fn read(mut reading: OwnedReadHalf, mut decoder: Decoder, tell: mpsc::Sender<FromKeeper>) {
+async fn read(mut reading: OwnedReadHalf, mut decoder: Decoder, sender: mpsc::Sender<FromKeeper>) {
     let mut buffer = vec![0; 64 * 1024];
     loop {
         loop {
             match decoder.next() {
                 Ok(Some(message)) => {
-                    if tell.send(message).await.is_err() {
+                    if sender.send(message).await.is_err() {
                         return;
                     }
                 }
@@ -325,7 +325,7 @@ async fn read(mut reading: OwnedReadHalf, mut decoder: Decoder, tell: mpsc::Send
         }
         let got = tokio::select! {
             got = reading.read(&mut buffer) => got,
-            () = tell.closed() => return,
+            () = sender.closed() => return,
         };
         match got {
             Ok(0) => return,

@@ -2,7 +2,7 @@
 
 mod addresses;
 mod cache;
-mod early;
+mod eager_upload;
 mod fetch;
 mod identity;
 pub(crate) mod instance;
@@ -15,7 +15,7 @@ mod secrets;
 pub(crate) use addresses::{AddressFile, write_addresses};
 pub use addresses::{controller_urls, own_address};
 pub(crate) use cache::Cache;
-pub(crate) use early::{EarlySender, FinalDigests};
+pub(crate) use eager_upload::{EarlySender, FinalDigests};
 pub(crate) use identity::CertificateFiles;
 pub(crate) use log_copy::{PrintingAttempts, copy_logs};
 pub(crate) use logs::{LogRequest, serve};

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use tidegate_os::command::{CommandAnswer, ask};
+use tidegate_os::command::{CommandResponseBody, run_with_timeout};
 use tidegate_scheduler::gpus::Gpus;
 use tidegate_spec::Accelerator;
 
@@ -50,14 +50,14 @@ impl Machine {
     pub fn find_with(accelerator: Option<&Accelerator>) -> (Machine, Option<String>) {
         let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
         let listed = nvidia_listing(accelerator);
-        let all = GpuList::of_kind(accelerator, listed.as_deref(), Path::new("/"));
+        let all = GpuList::detect_kind(accelerator, listed.as_deref(), Path::new("/"));
         let model = listed
             .as_deref()
             .and_then(gpu_model)
             .or(accelerator.map(|accelerator| accelerator.kind.clone()))
             .filter(|_| all.count() > 0);
         let present = all.count();
-        let gpus = all.limited(|name| std::env::var(name).ok()).count();
+        let gpus = all.filter_visible(|name| std::env::var(name).ok()).count();
         if gpus < present {
             tracing::info!(
                 "{} leaves {gpus} of the machine's {present} GPUs to runs",
@@ -95,7 +95,7 @@ pub(crate) fn nvidia_listing(accelerator: Option<&Accelerator>) -> Option<String
     if !accelerator.is_none_or(Accelerator::is_nvidia) {
         return None;
     }
-    answer(Command::new("nvidia-smi").arg("-L"), NVIDIA_SMI).unwrap_or_else(|error| {
+    capture_stdout(Command::new("nvidia-smi").arg("-L"), NVIDIA_SMI).unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
             tracing::warn!("no answer from `nvidia-smi -L`: {error}; counting GPUs by their device files");
         }
@@ -110,7 +110,7 @@ fn memory_bytes(root: &Path) -> u64 {
         line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()
     });
     let total = kib.unwrap_or(0) << 10;
-    let mut least = total;
+    let mut min = total;
     for line in read(Path::new("proc/self/cgroup")).lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
@@ -124,10 +124,10 @@ fn memory_bytes(root: &Path) -> u64 {
         // In a container, the path may be one of the host; the group's files are then at the mount point.
         for folder in Path::new(path.trim_start_matches('/')).ancestors() {
             let limit = read(&Path::new(mount).join(folder).join(file)).trim().parse();
-            least = least.min(limit.unwrap_or(u64::MAX));
+            min = min.min(limit.unwrap_or(u64::MAX));
         }
     }
-    least
+    min
 }
 
 /// The model in lines such as `GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-...)`; `None` if there are several.
@@ -173,8 +173,8 @@ fn read_start(path: &Path) -> io::Result<String> {
 }
 
 /// The standard output of a command that succeeds within the time limit; `None` if it fails.
-fn answer(command: &mut Command, limit: Duration) -> io::Result<Option<String>> {
-    let CommandAnswer { succeeded, text } = ask(command, limit)?;
+fn capture_stdout(command: &mut Command, limit: Duration) -> io::Result<Option<String>> {
+    let CommandResponseBody { succeeded, text } = run_with_timeout(command, limit)?;
     Ok(text.filter(|_| succeeded))
 }
 
@@ -229,7 +229,7 @@ mod tests {
         let text = "GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-1)\n  MIG 3g.20gb     Device  0: (UUID: MIG-1)\n  \
                     MIG 3g.20gb     Device  1: (UUID: MIG-2)\n\
                     GPU 1: NVIDIA A100-SXM4-40GB (UUID: GPU-2)\n";
-        let count = |text| GpuList::of_machine(Some(text), Path::new("/nonexistent")).count();
+        let count = |text| GpuList::detect(Some(text), Path::new("/nonexistent")).count();
         assert_eq!((count(text), count("No devices found.\n")), (3, 0));
     }
 
@@ -245,13 +245,13 @@ mod tests {
 
     #[test]
     fn a_command_has_limited_time_and_a_limited_answer() {
-        let shell = |script: &str, limit| answer(Command::new("sh").args(["-c", script]), limit);
+        let shell = |script: &str, limit| capture_stdout(Command::new("sh").args(["-c", script]), limit);
         let long = Duration::from_secs(60);
         assert_eq!(shell("echo GPU 0", long).unwrap().as_deref(), Some("GPU 0\n"));
         assert_eq!(shell("echo GPU 0; exit 9", long).unwrap(), None);
         assert_eq!(shell("exec yes GPU", long).unwrap(), None, "`yes` ends when its output is closed");
         let late = shell("sleep 600", Duration::from_millis(50)).unwrap_err();
         assert_eq!(late.kind(), io::ErrorKind::TimedOut);
-        assert!(answer(&mut Command::new("/nonexistent"), long).is_err());
+        assert!(capture_stdout(&mut Command::new("/nonexistent"), long).is_err());
     }
 }

@@ -31,9 +31,9 @@ fn holder(files: &[&Path]) -> Option<String> {
     // A line is such as `3: POSIX  ADVISORY  WRITE 812 08:01:1234 0 EOF`: the process, then device and number of the file.
     let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
     let process = locks.lines().find_map(|line| {
-        let mut words = line.split_whitespace().skip_while(|word| *word != "WRITE").skip(1);
-        let process = words.next()?;
-        let file = words.next()?;
+        let mut fields = line.split_whitespace().skip_while(|field| *field != "WRITE").skip(1);
+        let process = fields.next()?;
+        let file = fields.next()?;
         files.iter().any(|known| file.ends_with(known)).then(|| process.to_owned())
     })?;
     let name = fs::read_to_string(format!("/proc/{process}/comm")).unwrap_or_default();

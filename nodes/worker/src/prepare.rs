@@ -26,7 +26,7 @@ use crate::{
     data::{self, TransferStatus},
     environments::{ChosenEnvironment, NodeEnvironments},
     folder::WorkerFolder,
-    job::{JobCache, NodeVariables, ParsedBody, why_not_started},
+    job::{JobCache, NodeVariables, ParsedBody, diagnose_start_failure},
     link::{Cache, LeaderClient},
     run_api::RunApi,
 };
@@ -117,7 +117,7 @@ impl Preparer {
     }
 
     async fn try_gather(&self, assignment: &Assignment) -> Result<AttemptInputs, GatherFailure> {
-        let parsed = self.body(assignment).await?;
+        let parsed = self.load_body(assignment).await?;
         let job =
             parsed.as_ref().as_ref().map_err(|reason| End::CannotStart { reason: reason.to_string() })?;
         tracing::debug!("finding or building the environment");
@@ -129,7 +129,7 @@ impl Preparer {
         let data = data::stage(self, assignment, &job.spec).await.map_err(failed)?;
         let secrets = SecretValues::fetch(&self.remote, assignment, &job.spec).await.map_err(failed)?;
         let shell = SubmittingShell::fetch(&self.remote, assignment, &job.spec).await.map_err(failed)?;
-        let gang_key = secrets::gang_key(&self.remote, assignment).await.map_err(failed)?;
+        let gang_key = secrets::fetch_gang_key(&self.remote, assignment).await.map_err(failed)?;
         Ok(AttemptInputs { parsed, chosen, contents, secrets, shell, gang_key, data, checkpoint })
     }
 
@@ -153,7 +153,7 @@ impl Preparer {
         }
     }
 
-    async fn body(&self, assignment: &Assignment) -> Result<ParsedBody, End> {
+    async fn load_body(&self, assignment: &Assignment) -> Result<ParsedBody, End> {
         if let Some(parsed) = self.bodies().get(&assignment.body) {
             return Ok(parsed);
         }
@@ -167,9 +167,9 @@ impl Preparer {
     }
 
     /// Explains exit codes by which shells say that a program could not be started. Empty if the reason is unknown.
-    pub(crate) fn why_not_started(&self, finish: &Finish) -> Vec<String> {
+    pub(crate) fn diagnose_start_failure(&self, finish: &Finish) -> Vec<String> {
         if matches!(finish.ending.end, End::Exited { .. })
-            && let Some(note) = self.failed_preparation(finish)
+            && let Some(note) = self.describe_failed_preparation(finish)
         {
             return vec![note];
         }
@@ -179,11 +179,11 @@ impl Preparer {
         let Some(parsed) = self.bodies().get(&finish.assignment.body) else { return Vec::new() };
         let folder = self.node.attempt(finish.assignment.fence);
         let (Ok(job), Ok(_acting)) = (parsed.as_ref(), folder.act_as_owner()) else { return Vec::new() };
-        why_not_started(&job.spec.command, &folder.work())
+        diagnose_start_failure(&job.spec.command, &folder.work())
     }
 
     /// Says that a run has ended before its command, because the job's preparation failed.
-    fn failed_preparation(&self, finish: &Finish) -> Option<String> {
+    fn describe_failed_preparation(&self, finish: &Finish) -> Option<String> {
         let folder = self.node.attempt(finish.assignment.fence);
         let _acting = folder.act_as_owner().ok()?;
         match ScriptOutcome::of_preparation(&folder.work()).state() {
@@ -199,7 +199,7 @@ impl Preparer {
 
     /// Corrects the end of an attempt that timed out in `tidegate.prepare`, before its command.
     pub(crate) fn explain_timeout(&self, finish: &mut Finish) {
-        if finish.ending.end == End::TimedOut && self.failed_preparation(finish).is_some() {
+        if finish.ending.end == End::TimedOut && self.describe_failed_preparation(finish).is_some() {
             // The exit code of `timeout`.
             finish.ending.end = End::Exited { code: 124 };
             let note = "the preparation (`tidegate.prepare`) was stopped incomplete at its time limit, so the command was not \

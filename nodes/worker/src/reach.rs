@@ -23,7 +23,7 @@ pub fn unreachable_controllers(config: &WorkerConfig) -> Result<Vec<ConnectError
         return Err(WorkerError::Config { path: config.controller_file.clone(), what });
     }
     runtime.block_on(async {
-        let endpoint = run::endpoint(config, true)?;
+        let endpoint = run::bind_endpoint(config, true)?;
         let mut dialing = JoinSet::new();
         for address in file.addresses() {
             let endpoint = endpoint.clone();

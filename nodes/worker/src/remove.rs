@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How long runs may take to end after they were told to.
-const PATIENCE: Duration = Duration::from_secs(600);
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Stops the runs of a node, and deletes its files. Blocks; never call it inside an asynchronous runtime.
 ///
@@ -35,7 +35,7 @@ pub fn remove_node(config: &WorkerConfig) -> Result<(), WorkerError> {
 async fn stop_runs(config: &WorkerConfig, node: &WorkerFolder) -> Result<(), WorkerError> {
     let program = match &config.keeper_program {
         Some(program) => program.clone(),
-        None => program::program().map_err(WorkerError::doing("find its own program"))?,
+        None => program::current_program().map_err(WorkerError::doing("find its own program"))?,
     };
     // If the keeper has died, a new one ends the processes that it has left.
     let launch = KeeperLaunch::new(&program, node.root(), &format!("n{}", config.node));
@@ -44,6 +44,6 @@ async fn stop_runs(config: &WorkerConfig, node: &WorkerFolder) -> Result<(), Wor
     if let Err(error) = keeper.send(&ToKeeper::Shutdown).await {
         tracing::debug!(%error, "the keeper is already ending");
     }
-    wait_for_end(pid, PATIENCE).await;
+    wait_for_end(pid, STOP_TIMEOUT).await;
     Ok(())
 }

@@ -113,7 +113,7 @@ async fn run_agent(
 ) -> Result<ExitReason, WorkerError> {
     let in_folder =
         |error| WorkerError::Io { what: format!("use its directory {}", node.root().display()), error };
-    let incarnation = node.incarnation().map_err(in_folder)?;
+    let incarnation = node.ensure_incarnation().map_err(in_folder)?;
     let found = node.recover().map_err(in_folder)?;
     tracing::info!(node = config.node, folder = %node.root().display(), attempts = found.len(), "the worker starts");
     let (current, link) = watch::channel(None);
@@ -121,7 +121,7 @@ async fn run_agent(
     let api = RunApi::start(&node, links, found.iter().map(|(fence, _)| *fence));
     let dialing = DialSettings {
         certificates: CertificateFiles::new(config.identity.clone(), config.ca.clone()),
-        endpoint: endpoint(&config, false)?,
+        endpoint: bind_endpoint(&config, false)?,
         addresses: config.controller_file.clone(),
         idle: LEASE,
         seed: incarnation,
@@ -142,7 +142,7 @@ async fn run_agent(
     let mut attempts = Attempts::new(settings, clock.now());
     attempts.on_recovered(clock.now(), found);
     let threads = FileThreads::new(FILE_THREADS).map_err(WorkerError::doing("start its threads"))?;
-    let program = own_program(&config)?;
+    let program = find_own_program(&config)?;
     node.install_program(&program).map_err(WorkerError::doing("offer its own program to commands"))?;
     let keeper = keeper_location(&config, &program, &node);
     let is_machine = config.joined || config.health_check.is_some();
@@ -158,7 +158,7 @@ async fn run_agent(
     if let Some(vm) = vm {
         actix::spawn(pass_on_eviction(vm, agent.clone()));
     }
-    until_ended(&agent, exited).await
+    wait_until_ended(&agent, exited).await
 }
 
 async fn pass_on_eviction(mut vm: RentedAgent, agent: Addr<AgentActor>) {
@@ -167,7 +167,7 @@ async fn pass_on_eviction(mut vm: RentedAgent, agent: Addr<AgentActor>) {
     }
 }
 
-async fn until_ended(
+async fn wait_until_ended(
     agent: &Addr<AgentActor>,
     exited: oneshot::Receiver<Result<ExitReason, WorkerError>>,
 ) -> Result<ExitReason, WorkerError> {
@@ -183,13 +183,13 @@ async fn until_ended(
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        ended = agent_result(exited) => ended,
+        ended = await_agent_result(exited) => ended,
         () = signaled => Ok(ExitReason::Terminated),
     }
 }
 
 /// The actor drops its sender without a result only if it panics. That must be an error, so that the agent is restarted.
-async fn agent_result(
+async fn await_agent_result(
     exited: oneshot::Receiver<Result<ExitReason, WorkerError>>,
 ) -> Result<ExitReason, WorkerError> {
     exited.await.unwrap_or_else(|_dropped| {
@@ -205,9 +205,9 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient, api:
     // A part of a GPU counts as a whole one.
     let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
     let gpus =
-        NodeGpus::claim(node.root(), offered, config.machine_gpus.as_ref(), GpuLimits::of_node(&config));
+        NodeGpus::claim(node.root(), offered, config.machine_gpus.as_ref(), GpuLimits::from_config(&config));
     Preparer {
-        base: NodeVariables::read(config.node, config.passed_variables(), &node.programs(), gpus),
+        base: NodeVariables::read(config.node, config.resolve_passed_variables(), &node.programs(), gpus),
         environments: NodeEnvironments::new(&config, environments),
         accounts: Arc::new(Accounts::new(
             std::env::var(env_vars::TIDEGATE_UNIX_USER).ok().filter(|name| !name.is_empty()),
@@ -229,7 +229,7 @@ fn health_checks(preparer: &Preparer) -> HealthChecks {
     // A machine can be several nodes, which share its GPUs.
     let all = config.machine_gpus.as_ref().map_or(offered, |gpus| gpus.count.max(offered));
     let gpus = if offered > 0 { all } else { 0 };
-    let limits = GpuLimits::of_node(config);
+    let limits = GpuLimits::from_config(config);
     let folder = preparer.node.root().to_owned();
     let operator = config
         .health_check
@@ -238,12 +238,11 @@ fn health_checks(preparer: &Preparer) -> HealthChecks {
     HealthChecks::new(folder, config.keep_free_mib << 20, gpus, limits, preparer.cache.clone(), operator)
 }
 
-fn own_program(config: &WorkerConfig) -> Result<PathBuf, WorkerError> {
+fn find_own_program(config: &WorkerConfig) -> Result<PathBuf, WorkerError> {
     match &config.keeper_program {
         Some(program) => Ok(program.clone()),
-        None => {
-            program::program().map_err(WorkerError::doing("find its own program, which is also the keeper"))
-        }
+        None => program::current_program()
+            .map_err(WorkerError::doing("find its own program, which is also the keeper")),
     }
 }
 
@@ -255,7 +254,7 @@ fn keeper_location(config: &WorkerConfig, program: &Path, node: &WorkerFolder) -
 
 /// The socket for connections to controllers. It accepts none itself. With `is_check`, controllers do not take a connection for
 /// one of the node's agent.
-pub(crate) fn endpoint(config: &WorkerConfig, is_check: bool) -> Result<Endpoint, WorkerError> {
+pub(crate) fn bind_endpoint(config: &WorkerConfig, is_check: bool) -> Result<Endpoint, WorkerError> {
     let identity = Identity::load(&config.identity)?;
     let ca = CaCert::load(&config.ca)?;
     if ca.cluster() != config.cluster {
@@ -305,7 +304,7 @@ mod tests {
     async fn an_agent_that_ends_without_a_result_has_failed() {
         let (exit, exited) = oneshot::channel();
         drop(exit);
-        let error = agent_result(exited).await.unwrap_err();
+        let error = await_agent_result(exited).await.unwrap_err();
         assert!(error.to_string().contains("panicked"), "{error}");
     }
 }

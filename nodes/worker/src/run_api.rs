@@ -161,15 +161,15 @@ fn open_port(node: &WorkerFolder) -> io::Result<(tokio::net::TcpListener, PortAc
     let stored = fs::read_to_string(&file).unwrap_or_default();
     let stored = stored.split_once(' ').filter(|(_, key)| key.len() == 64);
     let key = stored.map_or_else(|| Digest::from_bytes(rand::random()).hex(), |(_, key)| key.to_owned());
-    let former: Option<u16> = stored.and_then(|(port, _)| port.parse().ok());
-    let ports = former.into_iter().chain((0..20).map(|_| rand::random_range(PORTS))).chain([0]);
+    let previous: Option<u16> = stored.and_then(|(port, _)| port.parse().ok());
+    let ports = previous.into_iter().chain((0..20).map(|_| rand::random_range(PORTS))).chain([0]);
     let addresses: Vec<std::net::SocketAddr> = ports.map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
     let listener = TcpListener::bind(&addresses[..])?;
     let address = listener.local_addr()?;
-    if former != Some(address.port()) {
-        if let Some(former) = former {
+    if previous != Some(address.port()) {
+        if let Some(previous) = previous {
             tracing::error!(
-                "another program has port {former}: runs that have started already cannot log any more"
+                "another program has port {previous}: runs that have started already cannot log any more"
             );
         }
         atomic_file::write(&file, format!("{} {key}", address.port()), PRIVATE, Durability::Unsynced)?;

@@ -67,7 +67,7 @@ pub(crate) fn set_up(folder: &Path, command: &str) -> Setup {
         Err(error) => Setup::Failed(format!(
             "the setup command of its pool failed {error}; start the agent again to repeat it. The end of {}:\n{}",
             log.display(),
-            end_of(&log)
+            read_log_tail(&log)
         )),
     }
 }
@@ -91,7 +91,7 @@ fn execute(command: &str, folder: &Path, log: &Path) -> Result<(), SetupError> {
     let _gone = outcome.remove();
     match state {
         ScriptState::Incomplete { failed: Some(line) } if !status.success() => {
-            Err(SetupError::FailedAt { line: shortened(&line), status })
+            Err(SetupError::FailedAt { line: shorten_line(&line), status })
         }
         _ if !status.success() => Err(SetupError::Failed(status)),
         _ => atomic_file::write(&done_file(folder), command, PRIVATE, Durability::Unsynced)
@@ -122,7 +122,7 @@ fn start(command: &str, folder: &Path, log: &Path, outcome: &ScriptOutcome) -> i
     shell.stdout(log.try_clone()?).stderr(log).status()
 }
 
-fn shortened(line: &str) -> String {
+fn shorten_line(line: &str) -> String {
     let first = line.lines().next().unwrap_or_default();
     match first.char_indices().nth(LINE_CHARACTERS) {
         Some((end, _)) => format!("{}...", &first[..end]),
@@ -136,7 +136,7 @@ fn open_private(log: &Path) -> io::Result<File> {
     options.write(true).create(true).truncate(true).mode(0o600).open(log)
 }
 
-fn end_of(log: &Path) -> String {
+fn read_log_tail(log: &Path) -> String {
     let text = fs::read(log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     let last = lines[lines.len().saturating_sub(LAST_LINES)..].join("\n");

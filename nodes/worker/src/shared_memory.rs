@@ -11,7 +11,7 @@ use std::{
 };
 
 use rustix::fs::{major, minor};
-use tidegate_keeper::{procfs, terminate::family};
+use tidegate_keeper::{procfs, terminate::find_process_family};
 use tidegate_os::clock::boot_us;
 
 const FOLDER: &str = "/dev/shm";
@@ -22,7 +22,7 @@ const LOOKS: u8 = 4;
 #[derive(Debug)]
 pub(crate) struct RunSegments {
     command: i32,
-    began: SystemTime,
+    started_at: SystemTime,
     /// How often each file that is there was looked for.
     looks: BTreeMap<u64, u8>,
     own: BTreeSet<u64>,
@@ -33,8 +33,8 @@ impl RunSegments {
     pub(crate) fn of(command: u32) -> Option<Self> {
         let process = procfs::process(command.cast_signed())?;
         let age = Duration::from_micros(boot_us().saturating_sub(process.started_boot_us));
-        let began = SystemTime::now().checked_sub(age)?;
-        Some(Self { command: process.pid, began, looks: BTreeMap::new(), own: BTreeSet::new() })
+        let started = SystemTime::now().checked_sub(age)?;
+        Some(Self { command: process.pid, started_at: started, looks: BTreeMap::new(), own: BTreeSet::new() })
     }
 
     /// Looks for new segments while the run goes on. Blocks.
@@ -45,7 +45,7 @@ impl RunSegments {
             let entry = entry?;
             // Linux before 5.18 does not tell when such a file was made, so none is removed there.
             let is_of_run = |found: fs::Metadata| {
-                found.created().is_ok_and(|made| made >= self.began)
+                found.created().is_ok_and(|made| made >= self.started_at)
                     && fs::metadata(format!("/proc/{}", self.command))
                         .is_ok_and(|run| run.uid() == found.uid())
             };
@@ -60,9 +60,10 @@ impl RunSegments {
         self.own.retain(|inode| looks.contains_key(inode));
         self.looks = looks;
         if !wanted.is_empty() {
-            let processes =
-                family(self.command, Vec::new())?.into_iter().map(|pid| pid.as_raw_nonzero().get());
-            self.own.extend(mapped(processes, "rw")?.intersection(&wanted));
+            let processes = find_process_family(self.command, Vec::new())?
+                .into_iter()
+                .map(|pid| pid.as_raw_nonzero().get());
+            self.own.extend(find_mapped_inodes(processes, "rw")?.intersection(&wanted));
         }
         Ok(())
     }
@@ -72,7 +73,7 @@ impl RunSegments {
         if self.own.is_empty() {
             return Ok(());
         }
-        let used = mapped(procfs::processes()?.into_iter().map(|process| process.pid), "")?;
+        let used = find_mapped_inodes(procfs::list_processes()?.into_iter().map(|process| process.pid), "")?;
         for entry in fs::read_dir(FOLDER)? {
             let entry = entry?;
             if self.own.contains(&entry.ino()) && !used.contains(&entry.ino()) {
@@ -84,7 +85,7 @@ impl RunSegments {
 }
 
 /// The inodes of the folder's files that these processes have mapped as shared memory, with rights that begin with `rights`.
-fn mapped(processes: impl Iterator<Item = i32>, rights: &str) -> io::Result<BTreeSet<u64>> {
+fn find_mapped_inodes(processes: impl Iterator<Item = i32>, rights: &str) -> io::Result<BTreeSet<u64>> {
     let device = fs::metadata(FOLDER)?.dev();
     let device = format!("{:02x}:{:02x}", major(device), minor(device));
     let mut inodes = BTreeSet::new();

@@ -58,12 +58,12 @@ struct CommandWatch {
     /// The job's `tidegate.prepare` script has ended, or the job has none.
     is_prepared: bool,
     pace: CommandPace,
-    stdout: ChangeMark,
-    stderr: ChangeMark,
-    progress: ChangeMark,
-    metrics: ChangeMark,
-    checkpoint: ChangeMark,
-    requests: ChangeMark,
+    stdout: ChangeMarker,
+    stderr: ChangeMarker,
+    progress: ChangeMarker,
+    metrics: ChangeMarker,
+    checkpoint: ChangeMarker,
+    requests: ChangeMarker,
     /// The bytes that the command's processes had read and written at the last reading.
     transferred: IoByteCounts,
     gpus_idle: Millis,
@@ -78,9 +78,9 @@ struct IoByteCounts {
 
 /// The last value of something that changes when a command acts, such as the time of a file.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct ChangeMark(u64);
+struct ChangeMarker(u64);
 
-impl ChangeMark {
+impl ChangeMarker {
     /// Returns whether the value is new. 0 means unknown, as after a restart of the agent, and is ignored.
     fn update(&mut self, value: u64) -> bool {
         value != 0 && std::mem::replace(&mut self.0, value) != value
@@ -178,7 +178,7 @@ impl CommandWatch {
         let calls = preparer.api.last_calls(fence);
         let saves = preparer.checkpoints.activity(fence);
         let before = self.transferred;
-        self.transferred = transferred(pids);
+        self.transferred = read_io_counts(pids);
         // Unlike `||`, `|` does not short-circuit, so every mark is updated.
         PaceReading {
             has_printed: self.stdout.update(last_write(&folder.stdout()))
@@ -220,7 +220,7 @@ fn last_write(file: &Path) -> u64 {
 }
 
 /// The bytes that processes and their ended children have read and written. Reads of mapped files are only in `read_bytes`.
-fn transferred(pids: &[i32]) -> IoByteCounts {
+fn read_io_counts(pids: &[i32]) -> IoByteCounts {
     let mut total = IoByteCounts::default();
     for text in pids.iter().filter_map(|pid| procfs::read_text(*pid, "io")) {
         let count = |name| counters::value(&text, name).unwrap_or(0);

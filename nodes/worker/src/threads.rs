@@ -26,7 +26,9 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
 }
 
 /// Does work that may hang in a thread of its own. The end of this process does not wait for it.
-pub(crate) async fn detached<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub(crate) async fn run_detached<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
     let (done, result) = oneshot::channel();
     let span = Span::current();
     // The agent may have ended meanwhile.

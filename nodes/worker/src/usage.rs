@@ -100,13 +100,13 @@ impl NodeMeter {
     }
 
     /// Adds an answer of `nvidia-smi` to the attempts that ran when it was asked.
-    pub(crate) fn add_gpus(&mut self, answer: Result<Vec<QueriedGpu>, GpuQueryError>, fences: &[u64]) {
-        let problem = answer.as_ref().err().map(ToString::to_string);
+    pub(crate) fn add_gpus(&mut self, result: Result<Vec<QueriedGpu>, GpuQueryError>, fences: &[u64]) {
+        let problem = result.as_ref().err().map(ToString::to_string);
         if let Some(problem) = problem.as_ref().filter(|_| problem != self.sample.gpu_problem) {
             tracing::info!("{problem}");
         }
         self.sample.gpu_problem = problem;
-        let gpus = answer.unwrap_or_default();
+        let gpus = result.unwrap_or_default();
         let offered = gpus.iter().filter(|gpu| gpu.number.is_some());
         self.sample.gpus = offered.map(|gpu| gpu.reading.clone()).collect();
         for fence in fences {
@@ -130,7 +130,7 @@ impl AttemptMeter {
         for gpu in gpus {
             let index = gpu.reading.index;
             let is_held = gpu.number.is_some_and(|number| self.command.gpus.contains(&number));
-            let own_mib = gpu.memory_of(&self.pids);
+            let own_mib = gpu.sum_memory(&self.pids);
             if !is_held && own_mib.is_none() {
                 continue;
             }

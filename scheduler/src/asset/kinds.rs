@@ -54,7 +54,7 @@ macro_rules! asset_kinds {
     };
 }
 
-const USUAL: KindProperties = KindProperties {
+const DEFAULT: KindProperties = KindProperties {
     noun: None,
     keeps_one_version: false,
     built_in: None,
@@ -75,7 +75,7 @@ asset_kinds! {
         max_versions: agreed::ENVIRONMENTS as u32,
         max_definition_bytes: agreed::ENVIRONMENT_BYTES as u32,
         is_registry: false,
-    }, USUAL;
+    }, DEFAULT;
 
     /// A URL to which a workspace's events are posted.
     WEBHOOK, WebhookKind = AssetKind {
@@ -87,7 +87,7 @@ asset_kinds! {
         max_versions: 100,
         max_definition_bytes: 4096,
         is_registry: false,
-    }, KindProperties { has_event_queue: true, ..USUAL };
+    }, KindProperties { has_event_queue: true, ..DEFAULT };
 
     /// A place where data lies, with the names of the secrets that open it.
     DATASTORE, DatastoreKind = AssetKind {
@@ -103,7 +103,7 @@ asset_kinds! {
         keeps_one_version: true,
         built_in: Some(WORKSPACE_DATASTORE),
         is_run_output: true,
-        ..USUAL
+        ..DEFAULT
     };
 
     /// A file, a folder or a table that jobs read: stored content, or a path in a datastore.
@@ -120,7 +120,7 @@ asset_kinds! {
         noun: Some("data asset"),
         is_run_output: true,
         owner_in_version_3: OwnerRecord::Labels,
-        ..USUAL
+        ..DEFAULT
     };
 
     /// The files of a trained model.
@@ -137,7 +137,7 @@ asset_kinds! {
         is_run_output: true,
         needs_stored_files: true,
         owner_in_version_3: OwnerRecord::Labels,
-        ..USUAL
+        ..DEFAULT
     };
 
     /// A command or a pipeline with typed inputs and outputs, which pipelines use as a step.
@@ -150,7 +150,7 @@ asset_kinds! {
         max_versions: 10_000,
         max_definition_bytes: 128 << 10,
         is_registry: false,
-    }, KindProperties { owner_in_version_3: OwnerRecord::Labels, ..USUAL };
+    }, KindProperties { owner_in_version_3: OwnerRecord::Labels, ..DEFAULT };
 
     /// An address that answers requests by its deployments.
     ENDPOINT, EndpointKind = AssetKind {
@@ -165,7 +165,7 @@ asset_kinds! {
     }, KindProperties {
         keeps_one_version: true,
         owner_in_version_3: OwnerRecord::Definition,
-        ..USUAL
+        ..DEFAULT
     };
 
     /// A model that serves an endpoint, named `ENDPOINT.NAME`. The server keeps the latest version, and the last one before it
@@ -179,7 +179,7 @@ asset_kinds! {
         max_versions: 1000,
         max_definition_bytes: 160 << 10,
         is_registry: false,
-    }, USUAL;
+    }, DEFAULT;
 
     /// A job that the leader submits at given times.
     SCHEDULE, ScheduleKind = AssetKind {
@@ -194,7 +194,7 @@ asset_kinds! {
     }, KindProperties {
         keeps_one_version: true,
         owner_in_version_3: OwnerRecord::Definition,
-        ..USUAL
+        ..DEFAULT
     };
 
     /// A name under which data is scored by one of its deployments.
@@ -207,7 +207,7 @@ asset_kinds! {
         max_versions: 500,
         max_definition_bytes: 16 << 10,
         is_registry: false,
-    }, KindProperties { keeps_one_version: true, ..USUAL };
+    }, KindProperties { keeps_one_version: true, ..DEFAULT };
 
     /// A job that lacks only its data, named `ENDPOINT.NAME`.
     BATCH_DEPLOYMENT, BatchDeploymentKind = AssetKind {
@@ -219,5 +219,5 @@ asset_kinds! {
         max_versions: 1000,
         max_definition_bytes: 256 << 10,
         is_registry: false,
-    }, KindProperties { keeps_one_version: true, ..USUAL };
+    }, KindProperties { keeps_one_version: true, ..DEFAULT };
 }

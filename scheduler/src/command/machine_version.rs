@@ -25,7 +25,7 @@ impl ClientCommand {
             ClientCommand::Tree(_) => version::TREES,
             ClientCommand::Lend(_) => version::LOANS,
             ClientCommand::SetRun { settings, .. } => {
-                settings.iter().map(setting_since).fold(version::HOLD_AND_DRAIN, u32::max)
+                settings.iter().map(setting_min_version).fold(version::HOLD_AND_DRAIN, u32::max)
             }
             ClientCommand::Keep { .. } => version::JOB_SETTINGS,
             ClientCommand::Hold { .. }
@@ -110,7 +110,7 @@ fn user_change_since(change: &UserChange) -> u32 {
     }
 }
 
-fn setting_since(setting: &RunSetting) -> u32 {
+fn setting_min_version(setting: &RunSetting) -> u32 {
     match setting {
         RunSetting::Priority(_)
         | RunSetting::Team(_)

@@ -44,8 +44,8 @@ pub enum RentalCommand {
 
 impl RentalCommand {
     pub(super) fn sets_cap(&self) -> bool {
-        matches!(self, RentalCommand::SetAccount { terms, .. } if terms.limits.is_cap)
-            || matches!(self, RentalCommand::ApplyPool { terms, .. } if terms.limits.is_cap)
+        matches!(self, RentalCommand::SetAccount { terms: settings, .. } if settings.limits.is_cap)
+            || matches!(self, RentalCommand::ApplyPool { terms: settings, .. } if settings.limits.is_cap)
     }
 }
 

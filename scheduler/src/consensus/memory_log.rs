@@ -158,11 +158,11 @@ impl Storage for MemoryLog {
         debug_assert!(high <= self.last() + 1, "Raft asks for entries beyond the end of the log");
         let from = (low - self.dropped.index - 1) as usize;
         let count = (high - low) as usize;
-        let most = max_size.into().unwrap_or(u64::MAX);
+        let limit = max_size.into().unwrap_or(u64::MAX);
         let mut size = 0;
         let fits = |entry: &&LogEntry| {
             size += cost(entry);
-            size <= most || size == cost(entry)
+            size <= limit || size == cost(entry)
         };
         Ok(self.entries.iter().skip(from).take(count).take_while(fits).map(to_raft).collect())
     }

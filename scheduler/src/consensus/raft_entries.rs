@@ -18,7 +18,7 @@ pub(super) fn to_raft(entry: &LogEntry) -> Entry {
 }
 
 pub(super) fn to_ours(mut entry: Entry) -> LogEntry {
-    let kind = kind_of(entry.get_entry_type());
+    let kind = to_entry_kind(entry.get_entry_type());
     let data = match kind {
         EntryKind::Commands => entry.take_data().to_vec(),
         EntryKind::Membership => entry.take_context().to_vec(),
@@ -26,7 +26,7 @@ pub(super) fn to_ours(mut entry: Entry) -> LogEntry {
     LogEntry { index: entry.index, term: entry.term, kind, data }
 }
 
-fn kind_of(entry: EntryType) -> EntryKind {
+fn to_entry_kind(entry: EntryType) -> EntryKind {
     match entry {
         EntryType::EntryNormal => EntryKind::Commands,
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => EntryKind::Membership,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 pub(super) struct FollowedLeader {
     status: LeaderStatus,
     /// When the status arrived, on this controller's clock.
-    told: Millis,
+    received_at: Millis,
     /// When observations of attempts that have ended were dropped last.
     cleaned: Millis,
 }
@@ -21,7 +21,7 @@ pub(super) struct FollowedLeader {
 impl FollowedLeader {
     /// The cluster's time, from the leader's clock.
     pub(super) fn now(&self, elapsed: Millis) -> Millis {
-        self.status.now.after(elapsed.since(self.told))
+        self.status.now.after(elapsed.since(self.received_at))
     }
 }
 
@@ -54,15 +54,15 @@ impl Core {
             is_draining: self.is_draining(),
             pressure: self.pressure.clone(),
             progress,
-            survey: self.present_survey(),
+            survey: self.current_scan(),
             delays: self.membership_delays(),
         }
     }
 
     /// Adopts the leader's view as soon as this controller has applied the same entries.
-    pub(super) fn leader_said(&mut self, token: ClientToken, view: Box<LeaderView>) {
+    pub(super) fn on_leader_view(&mut self, token: ClientToken, view: Box<LeaderView>) {
         self.reads.confirmed.push((view.applied, vec![Reader::Follower(token, view)]));
-        self.answer_reads();
+        self.serve_reads();
     }
 
     pub(super) fn follow(&mut self, view: LeaderView) {
@@ -81,6 +81,6 @@ impl Core {
             self.watch.forget_gone(&self.state);
             cleaned = now;
         }
-        self.followed = Some(FollowedLeader { status, told: now, cleaned });
+        self.followed = Some(FollowedLeader { status, received_at: now, cleaned });
     }
 }

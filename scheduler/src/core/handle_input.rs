@@ -20,25 +20,25 @@ impl Core {
     pub(crate) fn on_input(&mut self, input: Input) {
         match input {
             Input::Wake => {}
-            Input::Persisted { number } => self.persisted(number),
-            Input::SnapshotSaved { point } => self.snapshot_saved(point),
-            Input::SnapshotFailed => self.snapshot_failed(),
+            Input::Persisted { number } => self.on_persisted(number),
+            Input::SnapshotSaved { point } => self.on_snapshot_saved(point),
+            Input::SnapshotFailed => self.on_snapshot_failed(),
             Input::Storage { pressure } => self.storage(pressure),
             Input::Drain { force } => self.drain(force),
             Input::Resume => self.resume(),
-            Input::Client { token, key, command } => self.client(token, key, command),
+            Input::Client { token, key, command } => self.handle_client_command(token, key, command),
             Input::Read { token } => self.read(token),
-            Input::LeaderSaid { token, view } => self.leader_said(token, view),
-            Input::Peer { message } => self.peer(*message),
+            Input::LeaderSaid { token, view } => self.on_leader_view(token, view),
+            Input::Peer { message } => self.handle_peer_message(*message),
             Input::PeerUnreachable { peer } => self.consensus.unreachable(peer),
             Input::PeerSaid { peer, card } => self.store_member_info(peer, card),
-            Input::SnapshotArrived { message, loaded } => self.snapshot_arrived(*message, loaded),
+            Input::SnapshotArrived { message, loaded } => self.on_snapshot_arrived(*message, loaded),
             Input::SnapshotSent { to, delivered } => self.consensus.snapshot_sent(to, delivered),
             Input::Transfer { to } => self.transfer(to),
             Input::WorkerConnected { .. } | Input::Worker { .. } if self.state.is_standby() => {}
             Input::WorkerConnected { node } => {
                 self.watch.expect_stalls(node);
-                self.ask_to_attach(node);
+                self.request_attach(node);
             }
             Input::Worker { node, message } => self.on_worker(node, message),
             Input::WorkerCertified { node, authority } => self.on_certified(node, authority),
@@ -50,7 +50,7 @@ impl Core {
                     self.observe(Observation::LogsSalvaged { node, report });
                 }
             }
-            Input::Surveyed { survey } => self.survey = *survey,
+            Input::Surveyed { survey: scan } => self.file_scan = *scan,
         }
     }
 
@@ -73,9 +73,9 @@ impl Core {
             return;
         }
         if self.watch.heard(node, self.moment.elapsed) {
-            self.heard_again(node);
+            self.on_node_seen(node);
             if let Some(node) = self.state.node(node) {
-                self.index.mark(node.pool);
+                self.index.mark_dirty(node.pool);
             }
         }
         match message {
@@ -83,7 +83,7 @@ impl Core {
                 self.watch.attached(node);
                 self.on_attach(node, incarnation, &attempts);
             }
-            FromWorker::Heartbeat if !self.watch.has_attached(node) => self.ask_to_attach(node),
+            FromWorker::Heartbeat if !self.watch.has_attached(node) => self.request_attach(node),
             FromWorker::Heartbeat => {}
             FromWorker::Renew { sent } => self.on_lease_request(node, sent),
             FromWorker::Reachable { address } => {
@@ -131,7 +131,7 @@ impl Core {
         }
     }
 
-    pub(super) fn ask_to_attach(&mut self, node: NodeId) {
+    pub(super) fn request_attach(&mut self, node: NodeId) {
         if let Some(term) = self.leading_term().filter(|_| !mutants::is(Mutant::NeverAttach)) {
             self.effects.push_back(Effect::SendWorker { node, message: ToWorker::Attach { term } });
         }

@@ -96,7 +96,7 @@ impl Core {
     pub(super) fn mark_all_pools(&mut self) {
         let pools: Vec<PoolId> = self.state.pools().map(|(id, _)| id).collect();
         for pool in pools {
-            self.index.mark(pool);
+            self.index.mark_dirty(pool);
         }
     }
 
@@ -106,7 +106,7 @@ impl Core {
     }
 
     /// Withdraws a pending `NodeLost` for a node that is heard again.
-    pub(crate) fn heard_again(&mut self, node: NodeId) {
+    pub(crate) fn on_node_seen(&mut self, node: NodeId) {
         let lost = Command::Observed(Observation::NodeLost { node });
         self.waiting.retain(|(command, _)| *command != lost);
     }
@@ -136,7 +136,7 @@ impl Core {
         for node in expired.silent {
             // Waiting runs may need other nodes instead.
             if let Some(node) = self.state.node(node) {
-                self.index.mark(node.pool);
+                self.index.mark_dirty(node.pool);
             }
         }
         for node in expired.lost {

@@ -13,7 +13,7 @@ use crate::time::Millis;
 /// Pause between attempts to transfer leadership, because nothing is planned during a transfer.
 const RETRY_AFTER: Millis = Millis::seconds(5);
 
-fn is_answer(kind: PeerMessageKind) -> bool {
+fn is_response(kind: PeerMessageKind) -> bool {
     matches!(kind, PeerMessageKind::AppendResponse | PeerMessageKind::HeartbeatResponse)
 }
 
@@ -25,7 +25,7 @@ impl Core {
 
     /// Records whether another controller has disk space.
     pub(super) fn note_disk_space(&mut self, message: &PeerMessage) {
-        if self.leading.is_none() || message.term != self.consensus.term() || !is_answer(message.kind) {
+        if self.leading.is_none() || message.term != self.consensus.term() || !is_response(message.kind) {
             return;
         }
         if message.has_room {

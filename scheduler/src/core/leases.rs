@@ -17,7 +17,7 @@ use crate::time::Millis;
 impl Core {
     pub(super) fn on_lease_request(&mut self, node: NodeId, sent: Millis) {
         if !self.watch.has_attached(node) {
-            return self.ask_to_attach(node);
+            return self.request_attach(node);
         }
         // The attempts of a lost machine start elsewhere, even if it is heard again before its loss is committed.
         let is_trusted = self.state.node(node).is_some_and(Node::is_up) && !self.losing.contains(&node);

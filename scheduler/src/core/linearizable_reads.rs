@@ -44,7 +44,7 @@ impl Core {
         true
     }
 
-    pub(super) fn answer_reads(&mut self) {
+    pub(super) fn serve_reads(&mut self) {
         let applied = self.state.applied();
         let ready: Vec<_> = self.reads.confirmed.extract_if(.., |(index, _)| *index <= applied).collect();
         for reader in ready.into_iter().flat_map(|(_, readers)| readers) {

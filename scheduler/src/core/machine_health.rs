@@ -26,10 +26,10 @@ impl Core {
             return None;
         }
         let way = if clock > leaders { "ahead of" } else { "behind" };
-        let most = CLOCK_MICROS / 1_000_000;
+        let max_seconds = CLOCK_MICROS / 1_000_000;
         let controller = self.id;
         Some(format!(
-            "its clock is more than {most} s {way} that of controller c{controller}; `timedatectl` shows whether it is synchronised"
+            "its clock is more than {max_seconds} s {way} that of controller c{controller}; `timedatectl` shows whether it is synchronised"
         ))
     }
 }

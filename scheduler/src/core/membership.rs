@@ -64,8 +64,8 @@ impl Core {
     }
 
     /// The survey of the present members. It is empty until the driver has reported one.
-    pub(super) fn present_survey(&self) -> FileSurvey {
-        if self.survey.roster == self.roster() { self.survey.clone() } else { FileSurvey::default() }
+    pub(super) fn current_scan(&self) -> FileSurvey {
+        if self.file_scan.roster == self.roster() { self.file_scan.clone() } else { FileSurvey::default() }
     }
 
     /// Why controllers do not vote yet, or are not removed yet. Only the leader knows.
@@ -78,13 +78,13 @@ impl Core {
     }
 
     fn with_group_view<T>(&self, decide: impl FnOnce(&LeaderView<'_>) -> T) -> T {
-        let survey = self.limits.needs_surveys.then(|| self.present_survey());
+        let scan = self.limits.needs_surveys.then(|| self.current_scan());
         decide(&LeaderView {
             own: self.id(),
             members: self.consensus.members(),
             committed: self.consensus.committed(),
             progress: &|id| self.consensus.progress(id.0),
-            survey: survey.as_ref(),
+            survey: scan.as_ref(),
         })
     }
 
@@ -128,8 +128,8 @@ impl Core {
         }
     }
 
-    /// Handles a Raft message. Snapshots arrive with their state, by `snapshot_arrived`.
-    pub(crate) fn peer(&mut self, message: crate::consensus::PeerMessage) {
+    /// Handles a Raft message. Snapshots arrive with their state, by `on_snapshot_arrived`.
+    pub(crate) fn handle_peer_message(&mut self, message: crate::consensus::PeerMessage) {
         if message.kind != PeerMessageKind::Snapshot {
             self.note_disk_space(&message);
             self.note_last_leader(&message);

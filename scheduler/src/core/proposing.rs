@@ -5,7 +5,7 @@ use crate::command::{ClientCommand, Command, Entry, Observation};
 use crate::effect::{Effect, Outcome};
 use crate::ids::{ClientToken, NodeId, PoolId, RequestKey};
 use crate::mutants::{self, Mutant};
-use crate::plan::{self, Situation};
+use crate::plan::{self, PlanInput};
 use crate::refusal::Refusal;
 use crate::state::nodes::Node;
 use crate::stored;
@@ -16,7 +16,12 @@ use std::collections::BTreeSet;
 const BACKLOG_ENTRIES: usize = 256;
 
 impl Core {
-    pub(crate) fn client(&mut self, token: ClientToken, key: Option<RequestKey>, command: ClientCommand) {
+    pub(crate) fn handle_client_command(
+        &mut self,
+        token: ClientToken,
+        key: Option<RequestKey>,
+        command: ClientCommand,
+    ) {
         let submits = command.submission().is_some();
         let command = match &self.pressure {
             _ if self.leading.is_none() => Err(Refusal::NotLeader),
@@ -127,7 +132,7 @@ impl Core {
             let Some((command, token)) = self.waiting.pop_front() else {
                 break;
             };
-            bytes += stored::size(&command, &mut scratch);
+            bytes += stored::encoded_size(&command, &mut scratch);
             clients.extend(token.map(|token| (commands.len(), token)));
             commands.push(command);
         }
@@ -150,12 +155,12 @@ impl Core {
         let wall = self.moment.wall;
         let drain = self.drain_mode();
         let limits = &self.limits;
-        let situation = Situation { state, now, wall, silent, drain, limits };
-        let (plan, taken) = plan::plan_ahead(&situation, &mut self.index, &dirty);
+        let input = PlanInput { state, now, wall, silent, drain, limits };
+        let (plan, taken) = plan::plan_ahead(&input, &mut self.index, &dirty);
         self.planned = taken;
         self.holds = plan.holds;
         for pool in plan.unfinished {
-            self.index.mark(pool);
+            self.index.mark_dirty(pool);
         }
         let before_long = plan.waits.then(|| now.after(plan::REPLAN_INTERVAL));
         self.replan_at = [self.replan_at, plan.look_again, before_long].into_iter().flatten().min();

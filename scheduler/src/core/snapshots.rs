@@ -31,7 +31,7 @@ impl Core {
         }
     }
 
-    pub(crate) fn snapshot_saved(&mut self, point: SnapshotPoint) {
+    pub(crate) fn on_snapshot_saved(&mut self, point: SnapshotPoint) {
         self.snapshots.running = false;
         // Keep the log from the previous snapshot on. It is the fallback if the newest one cannot be read.
         let newest = self.snapshots.newest.max(point.index);
@@ -43,14 +43,14 @@ impl Core {
     }
 
     /// The next snapshot is due soon: the log must not grow without limit because a disk was full for a moment.
-    pub(crate) fn snapshot_failed(&mut self) {
+    pub(crate) fn on_snapshot_failed(&mut self) {
         self.snapshots.running = false;
         self.snapshots.not_before = self.moment.elapsed.after(RETRY_AFTER);
         self.snapshots.entries = self.limits.entries_per_snapshot;
     }
 
     /// A snapshot from another controller is on this disk. Raft decides whether it replaces the state.
-    pub(crate) fn snapshot_arrived(&mut self, message: PeerMessage, loaded: Box<Loaded>) {
+    pub(crate) fn on_snapshot_arrived(&mut self, message: PeerMessage, loaded: Box<Loaded>) {
         let fits = message.kind == PeerMessageKind::Snapshot
             && message.snapshot.as_ref().is_some_and(|point| point.index == loaded.state.applied());
         if fits && let Some(why) = version::beyond(loaded.state.version(), self.limits.machine_version) {

@@ -16,7 +16,7 @@ impl Core {
         stalls.retain(|stall| known.attempts.contains(&stall.fence));
         stalls.truncate(2 * known.attempts.len());
         // An empty report needs a log entry only if it ends a stall, whose own entry may not have been applied yet.
-        let had_stalls = self.watch.stalls_reported(node, !stalls.is_empty());
+        let had_stalls = self.watch.record_stall_report(node, !stalls.is_empty());
         if had_stalls || !stalls.is_empty() || self.state.has_stalls_on(node) {
             self.observe(Observation::Stalls { node, stalls });
         }

@@ -6,7 +6,7 @@ use crate::action::{NewQuota, UserAction};
 use crate::command::{
     After, ClientCommand, PoolSettings, QuotaKey, RunLimits, RunSelector, Scheduling, Submit,
 };
-use crate::duration::span_in_words;
+use crate::duration::format_span;
 use crate::ids::{NodeId, RunId};
 use crate::job::{Job, RunSetting};
 use crate::policy::{Gang, Topology};
@@ -180,9 +180,9 @@ impl Resubmission {
     /// The run as it would be submitted. Only the store knows its body, and finds it by its digest.
     fn submit(&self, state: &State, run: &Run) -> Submit {
         let pool = state.pool(run.pool).map(|pool| pool.settings.name.clone());
-        let terms = run.terms.as_deref().cloned().unwrap_or_default();
+        let settings = run.terms.as_deref().cloned().unwrap_or_default();
         let open = |run| Some(state.prerequisite(run)?).filter(|(_, ended)| ended.is_none());
-        let after = terms
+        let after = settings
             .after
             .iter()
             .filter_map(|(run, on)| open(*run).map(|(name, _)| After { run: name.to_owned(), on: *on }));
@@ -195,18 +195,18 @@ impl Resubmission {
             need: self.need.map_or(run.need, Need::Part),
             priority: self.priority.unwrap_or(run.priority),
             scheduling: Scheduling {
-                team: terms.team.as_deref().map(str::to_owned),
+                team: settings.team.as_deref().map(str::to_owned),
                 after: after.collect(),
-                max_concurrent: terms.max_concurrent,
+                max_concurrent: settings.max_concurrent,
                 gang: if self.any_domain {
-                    terms.gang.map(|_| Gang { topology: Topology::Any })
+                    settings.gang.map(|_| Gang { topology: Topology::Any })
                 } else {
-                    terms.gang
+                    settings.gang
                 },
-                expected_time: terms.expected_time,
-                protected: terms.protected,
-                dedicated_after: terms.dedicated_after,
-                deadline: terms.deadline,
+                expected_time: settings.expected_time,
+                protected: settings.protected,
+                dedicated_after: settings.dedicated_after,
+                deadline: settings.deadline,
                 serverless: None,
             },
             retries: run.retries,
@@ -291,7 +291,7 @@ impl fmt::Display for Change {
             Change::Instead(instead) => write!(f, "{instead}"),
             Change::Resume { nodes } => write!(f, "resume {}", count(nodes.len() as u64, "drained node")),
             Change::Wait { ms } => {
-                write!(f, "wait: it should start by itself in about {}", span_in_words(*ms))
+                write!(f, "wait: it should start by itself in about {}", format_span(*ms))
             }
         }
     }

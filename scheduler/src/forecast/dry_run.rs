@@ -63,7 +63,8 @@ pub fn dry_run(fork: Fork, submit: &Submit) -> Result<DryRun, Refusal> {
 /// # Errors
 /// The reason for which the run would be refused.
 pub fn dry_run_job(mut fork: Fork, job: Job) -> Result<DryRun, Refusal> {
-    let Outcome::Submitted { run, known } = fork.ask(ClientCommand::SubmitJob(Box::new(job)))? else {
+    let Outcome::Submitted { run, known } = fork.apply_request(ClientCommand::SubmitJob(Box::new(job)))?
+    else {
         return Err(Refusal::Uncertain);
     };
     let present = IndexedFork::around(fork, run);
@@ -88,7 +89,7 @@ pub fn dry_run_job(mut fork: Fork, job: Job) -> Result<DryRun, Refusal> {
     let advice = if starts_now {
         Advice {
             estimate: Some(Estimate::NOW),
-            range: StartRange::of_estimate(&Estimate::NOW),
+            range: StartRange::from_estimate(&Estimate::NOW),
             ..Advice::default()
         }
     } else {
@@ -148,13 +149,13 @@ fn price(state: &State, run: RunId) -> Option<Price> {
         .flatten()
         .map(|(size, nodes)| (elements_on(size, &run.need), *nodes))
         .filter(|(each, _)| *each > 0);
-    let least = each.clone().map(|(each, _)| each).min();
+    let min = each.clone().map(|(each, _)| each).min();
     let large = each.map(|(_, nodes)| nodes).sum::<u32>();
     let settings = &pool.settings;
-    let elements_per_node = least.unwrap_or_else(|| elements_per_node(pool.capacity(), &run.need));
-    let most = run.terms.as_ref().and_then(|terms| terms.max_concurrent).unwrap_or(u32::MAX);
+    let elements_per_node = min.unwrap_or_else(|| elements_per_node(pool.capacity(), &run.need));
+    let max = run.terms.as_ref().and_then(|settings| settings.max_concurrent).unwrap_or(u32::MAX);
     let elements = run.elements.count();
-    let nodes = elements.min(most).div_ceil(elements_per_node);
+    let nodes = elements.min(max).div_ceil(elements_per_node);
     // A gang has all of its nodes or none.
     let nodes = if run.gang().is_some() { nodes } else { nodes.min(settings.max_instances.max(1)) };
     let nodes = if large > 0 { nodes.min(large) } else { nodes };

@@ -5,7 +5,7 @@ use super::duration_model::DurationModel;
 use super::expected_durations::{AllEnds, LikelyDurations};
 use super::fork::IndexedFork;
 use super::simulation::Simulation;
-use crate::duration::span_in_words;
+use crate::duration::format_span;
 use crate::event::{Event, What};
 use crate::ids::RunId;
 use crate::time::Millis;
@@ -178,17 +178,17 @@ impl fmt::Display for Estimate {
         };
         match self.p90_ms {
             _ if median < 1000 => write!(f, "it should start now"),
-            Some(most) if most <= median + median / 8 => {
-                write!(f, "it should start in about {}", span_in_words(median))
+            Some(max) if max <= median + median / 8 => {
+                write!(f, "it should start in about {}", format_span(median))
             }
-            Some(most) => write!(
+            Some(max) => write!(
                 f,
                 "it should start in about {}, and in nine of ten cases within {}",
-                span_in_words(median),
-                span_in_words(most)
+                format_span(median),
+                format_span(max)
             ),
             None => {
-                write!(f, "it should start in about {}, but it may take much longer", span_in_words(median))
+                write!(f, "it should start in about {}, but it may take much longer", format_span(median))
             }
         }
     }
@@ -201,7 +201,7 @@ impl fmt::Display for UnknownStart {
                 write!(
                     f,
                     "it starts in {} at the earliest; the forecast ends there",
-                    span_in_words(*not_before_ms)
+                    format_span(*not_before_ms)
                 )
             }
             UnknownStart::Ends => write!(

@@ -23,7 +23,7 @@ fn single_domain_pool(state: &State, run: RunId) -> Option<PoolId> {
 }
 
 /// The domains of the pool's other nodes, one for each node; `None` if the provider names no domains.
-fn known_domains(state: &State, id: NodeId, pool: PoolId) -> Option<Vec<&str>> {
+fn collect_known_domains(state: &State, id: NodeId, pool: PoolId) -> Option<Vec<&str>> {
     let others = state.nodes().filter(|(other, node)| *other != id && node.pool == pool && !node.is_coming());
     let domains: Vec<&str> = others.map(|(_, node)| &*node.domain).collect();
     domains.iter().all(|domain| !domain.is_empty()).then_some(domains)
@@ -55,7 +55,9 @@ impl DurationModel for NothingEnds {
     /// The provider decides where a new node is, so none is counted on to be near to another.
     fn domain(&mut self, state: &State, node: NodeId, pool: PoolId) -> Option<String> {
         self.near.filter(|near| *near == pool)?;
-        known_domains(state, node, pool).filter(|known| !known.is_empty()).map(|_| format!("of {node}"))
+        collect_known_domains(state, node, pool)
+            .filter(|known| !known.is_empty())
+            .map(|_| format!("of {node}"))
     }
 }
 
@@ -207,7 +209,7 @@ impl DurationModel for LikelyDurations {
 
     fn domain(&mut self, state: &State, node: NodeId, pool: PoolId) -> Option<String> {
         self.near.filter(|near| *near == pool)?;
-        let known = known_domains(state, node, pool)?;
+        let known = collect_known_domains(state, node, pool)?;
         self.guessed_domain = true;
         let own = || Some(format!("of {node}"));
         match self.unknown_ends {

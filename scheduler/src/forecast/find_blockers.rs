@@ -8,7 +8,7 @@ use super::workspace_view::pool_name;
 use crate::command::{After, DependsOn, PoolSettings, QuotaKey};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::PoolNodes;
-use crate::plan::{DrainMode, behind_at, dedicated, elements_per_node, share_with};
+use crate::plan::{DrainMode, behind_at, elements_per_node, find_dedicated_pools, share_with};
 use crate::policy::Topology;
 use crate::resources::{Need, Resources, Tier};
 use crate::state::State;
@@ -52,8 +52,8 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     let mut reasons = Vec::new();
     run_limits(&state, found, &mut reasons);
     let limited = !reasons.is_empty();
-    earlier_moves(&state, present.now(), found, pool, &mut reasons);
-    if let Some(kept) = reserved_limit(present, run, found) {
+    add_earlier_moves(&state, present.now(), found, pool, &mut reasons);
+    if let Some(kept) = find_reserved_limit(present, run, found) {
         // No node is requested before the run may start.
         reasons.push(kept);
         return reasons;
@@ -67,24 +67,24 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         reasons.push(team_shares(present, found, pool));
     }
     if let Some(missing) =
-        too_large(&state, run, found, pool).or_else(|| missing_labels(&state, run, found, pool))
+        too_large(&state, run, found, pool).or_else(|| find_missing_labels(&state, run, found, pool))
     {
         reasons.push(missing);
         return reasons;
     }
     let may_not_start = limited || found.pending > 0;
     let mut of_nodes = Vec::new();
-    let lacks = missing_nodes(present, &state, run, found, pool, &mut of_nodes);
+    let shortfall = explain_missing_nodes(present, &state, run, found, pool, &mut of_nodes);
     let coming = present.index.pool_nodes(found.pool).map_or(0, |nodes| nodes.coming().len() as u64);
     // Limits on growth matter only if the run needs more nodes than are already booting for it.
     let mut of_growth = Vec::new();
-    let needs_nodes = of_nodes.iter().any(is_lack_of_nodes);
-    if (ahead > 0 || coming < lacks) && (needs_nodes || !may_not_start) {
-        growth_limits(&state, present.moment(), found.pool, pool, lacks, &mut of_growth);
+    let needs_nodes = of_nodes.iter().any(is_node_shortage);
+    if (ahead > 0 || coming < shortfall) && (needs_nodes || !may_not_start) {
+        add_growth_limits(&state, present.moment(), found.pool, pool, shortfall, &mut of_growth);
         delay_retries(&mut of_growth, found.gang_at().since(present.now()));
     } else if !may_not_start && state.rentals().pool(found.pool).is_some() {
         // The VM that is booting takes minutes, and will probably fail as the last one did.
-        of_growth.extend(failed_boot(pool, present.now()));
+        of_growth.extend(boot_failure_blocker(pool, present.now()));
     }
     // A run that may not start yet gets its nodes later, unless the pool cannot grow.
     if !may_not_start || !of_growth.is_empty() {
@@ -112,9 +112,9 @@ fn parent_reasons(state: &State, run: &Run) -> Vec<Blocker> {
 fn team_shares(present: &IndexedFork, run: &Run, pool: &Pool) -> Blocker {
     let queue = present.index.queue(run.pool).into_iter().flat_map(|queue| queue.teams());
     let teams: BTreeSet<&str> = queue.chain(pool.teams.keys().map(|team| &**team)).collect();
-    let situation = present.fork.situation();
+    let input = present.fork.plan_input();
     let share = |team: &str| {
-        let Ratio { over, under } = share_with(&situation, pool, team, 0);
+        let Ratio { over, under } = share_with(&input, pool, team, 0);
         over / under.max(1)
     };
     let mut shares: Vec<(u128, &str)> = teams.into_iter().map(|team| (share(team), team)).collect();
@@ -129,18 +129,18 @@ fn team_shares(present: &IndexedFork, run: &Run, pool: &Pool) -> Blocker {
 
 /// Reasons for which the run may not start, whatever capacity is free.
 fn run_limits(state: &State, run: &Run, reasons: &mut Vec<Blocker>) {
-    if let Some(terms) = &run.terms {
+    if let Some(settings) = &run.terms {
         if run.pending > 0 {
             let open = |(run, on): &(RunId, DependsOn)| match state.prerequisite(*run)? {
                 (name, None) => Some(After { run: name.to_owned(), on: *on }),
                 (_, Some(_)) => None,
             };
-            let open = terms.after.iter().filter_map(open).collect();
+            let open = settings.after.iter().filter_map(open).collect();
             reasons.push(Blocker::Dependency { runs: open });
         }
         let placed = run.elements.counts().placed;
-        if let Some(most) = terms.max_concurrent.filter(|most| placed >= *most) {
-            reasons.push(Blocker::Concurrency { running: placed, max_concurrent: most });
+        if let Some(max) = settings.max_concurrent.filter(|max| placed >= *max) {
+            reasons.push(Blocker::Concurrency { running: placed, max_concurrent: max });
         }
     }
     let workspace = state.workspace_of(run.workspace);
@@ -156,11 +156,11 @@ fn run_limits(state: &State, run: &Run, reasons: &mut Vec<Blocker>) {
 }
 
 /// The gang for which the workspace reserves what it may still run.
-fn reserved_limit(present: &IndexedFork, id: RunId, run: &Run) -> Option<Blocker> {
+fn find_reserved_limit(present: &IndexedFork, id: RunId, run: &Run) -> Option<Blocker> {
     let state = present.state();
     let workspace = state.workspace_of(run.workspace)?;
     let wanted = run.members();
-    let (gang, members) = present.held_back_by(id, run)?;
+    let (gang, members) = present.find_blocking_gang(id, run)?;
     (workspace.room().saturating_sub(members) < wanted).then(|| Blocker::WorkspaceKept {
         workspace: workspace.name.to_string(),
         max_running: workspace.limits.max_running.unwrap_or(u32::MAX),
@@ -170,7 +170,7 @@ fn reserved_limit(present: &IndexedFork, id: RunId, run: &Run) -> Option<Blocker
 }
 
 /// Adds the run's earlier interruptions and moves, or its wait for a low-priority VM.
-fn earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons: &mut Vec<Blocker>) {
+fn add_earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons: &mut Vec<Blocker>) {
     let waiting = run.elements.next_waiting().and_then(|element| run.elements.state(element));
     if let Some(ElementState::Waiting(Tries { preempted, evicted, .. })) = waiting
         && preempted + evicted > 0
@@ -179,12 +179,12 @@ fn earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons: &m
     }
     if pool.settings.tier == Tier::LowPriority
         && run.pending == 0
-        && let Some(until) = behind_at(run, &dedicated(state, pool))
+        && let Some(until) = behind_at(run, &find_dedicated_pools(state, pool))
     {
         let left_ms = until.since(now).0;
         return reasons.push(Blocker::InTime { pool: pool.settings.name.clone(), left_ms });
     }
-    let before = run.terms.as_ref().and_then(|terms| terms.moved_from);
+    let before = run.terms.as_ref().and_then(|settings| settings.moved_from);
     if let Some(before) = before.and_then(|before| state.pool(before)) {
         let from = before.settings.name.clone();
         let pool = pool.settings.name.clone();
@@ -208,7 +208,7 @@ fn runs_on_nodes(state: &State, nodes: impl Iterator<Item = NodeId>) -> (Vec<Str
 }
 
 /// Reasons why the free capacity of nodes is not enough; returns how many nodes are missing.
-fn missing_nodes(
+fn explain_missing_nodes(
     present: &mut IndexedFork,
     state: &State,
     id: RunId,
@@ -254,7 +254,7 @@ fn missing_nodes(
     unavailable_nodes(present, name, nodes, reasons);
     reasons.extend(provider_problem(state, run.pool, pool));
     let hosts: BTreeSet<NodeId> = hosts.into_iter().map(|(node, _)| node).collect();
-    reservations(present, state, id, run, &hosts, reasons);
+    add_reservations(present, state, id, run, &hosts, reasons);
     let missing = u64::from(members).saturating_sub(there);
     missing.div_ceil(elements_per_node(pool.capacity(), &demand.need).into()).max(1)
 }
@@ -326,7 +326,7 @@ fn required_labels(state: &State, id: RunId) -> Vec<String> {
 }
 
 /// The labels that a run requires, if no node of its pool has them all.
-fn missing_labels(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
+fn find_missing_labels(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
     let labels = Some(required_labels(state, id)).filter(|labels| !labels.is_empty())?;
     let mut nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
     let missing = Blocker::Labels { pool: pool.settings.name.clone(), labels };
@@ -354,14 +354,14 @@ fn domain(state: &State, pool: &str, members: u32, hosts: &[(NodeId, u32)]) -> O
         let domain = state.node(*node).map_or("", |node| &node.domain);
         *domains.entry(domain).or_default() += u64::from(*times);
     }
-    let (domain, room) = domains.into_iter().max_by_key(|(_, room)| *room)?;
+    let (domain, capacity) = domains.into_iter().max_by_key(|(_, capacity)| *capacity)?;
     let pool = pool.to_owned();
     let domain = domain.to_owned();
-    (room < members.into()).then_some(Blocker::Domain { pool, members, domain, room })
+    (capacity < members.into()).then_some(Blocker::Domain { pool, members, domain, room: capacity })
 }
 
 /// Reservations for other runs on nodes where this run would fit.
-fn reservations(
+fn add_reservations(
     present: &mut IndexedFork,
     state: &State,
     id: RunId,
@@ -372,7 +372,7 @@ fn reservations(
     if hosts.is_empty() {
         return;
     }
-    present.index.mark(run.pool);
+    present.index.mark_dirty(run.pool);
     let now = present.now();
     for kept in present.plan().kept.into_iter().filter(|kept| kept.pool == run.pool && kept.run != id) {
         let nodes = kept.nodes.iter().filter(|node| hosts.contains(node)).count() as u64;
@@ -397,43 +397,47 @@ fn delay_retries(reasons: &mut [Blocker], back_off: Millis) {
 }
 
 /// Reasons why the pool cannot get this many more nodes.
-pub(super) fn growth_limits(
+pub(super) fn add_growth_limits(
     state: &State,
     now: Now,
     id: PoolId,
     pool: &Pool,
-    lacks: u64,
+    shortfall: u64,
     reasons: &mut Vec<Blocker>,
 ) {
     let settings = &pool.settings;
     if state.machines().has_pool(id) {
-        return reasons.push(Blocker::Machines { pool: settings.name.clone(), nodes: pool.nodes, lacks });
+        return reasons.push(Blocker::Machines {
+            pool: settings.name.clone(),
+            nodes: pool.nodes,
+            lacks: shortfall,
+        });
     }
-    if u64::from(pool.nodes) + lacks > settings.max_instances.into() {
+    if u64::from(pool.nodes) + shortfall > settings.max_instances.into() {
         reasons.push(Blocker::PoolMax {
             pool: settings.name.clone(),
             max_instances: settings.max_instances,
             nodes: pool.nodes,
-            lacks,
+            lacks: shortfall,
         });
     }
-    if let Some(room) = state.spending_room(id, now.wall).filter(|room| room.vms < lacks) {
+    if let Some(headroom) = state.spending_room(id, now.wall).filter(|headroom| headroom.vms < shortfall) {
         let (what, name) =
-            if room.is_of_account { ("provider", &settings.region) } else { ("pool", &settings.name) };
+            if headroom.is_of_account { ("provider", &settings.region) } else { ("pool", &settings.name) };
         reasons.push(Blocker::Spending {
             limit_of: format!("{what} {name}"),
-            kind: room.kind,
-            limit: room.limit,
-            used: room.used,
+            kind: headroom.kind,
+            limit: headroom.limit,
+            used: headroom.used,
         });
     }
-    let needed = lacks * u64::from(pool.capacity().vcpu);
+    let needed = shortfall * u64::from(pool.capacity().vcpu);
     let exhausted = state.quota().exhausted(&pool.account(), needed, now);
     if !exhausted.is_empty() {
-        reasons.extend(exhausted.into_iter().map(|exhausted| quota(state, exhausted, lacks, needed)));
-        reasons.extend(leaving_quota(state, id, pool));
+        reasons.extend(exhausted.into_iter().map(|exhausted| quota(state, exhausted, shortfall, needed)));
+        reasons.extend(find_leaving_quota(state, id, pool));
     }
-    reasons.extend(failed_boot(pool, now.time));
+    reasons.extend(boot_failure_blocker(pool, now.time));
     if let Some((source, scarce)) = state.scarce().of(pool) {
         let (region, family) = match source {
             Source::Family { region, family, .. } => (region.clone(), Some(family.clone())),
@@ -445,14 +449,14 @@ pub(super) fn growth_limits(
     }
 }
 
-fn is_lack_of_nodes(reason: &Blocker) -> bool {
+fn is_node_shortage(reason: &Blocker) -> bool {
     matches!(
         reason,
         Blocker::Capacity { .. } | Blocker::Gang { .. } | Blocker::Domain { .. } | Blocker::Kept { .. }
     )
 }
 
-fn failed_boot(pool: &Pool, now: Millis) -> Option<Blocker> {
+fn boot_failure_blocker(pool: &Pool, now: Millis) -> Option<Blocker> {
     Some(Blocker::BootFailed {
         pool: pool.settings.name.clone(),
         error: pool.last_failure.clone()?,
@@ -462,7 +466,7 @@ fn failed_boot(pool: &Pool, now: Millis) -> Option<Blocker> {
 }
 
 /// Nodes of other pools that are being given up, so that this pool can use their quota.
-fn leaving_quota(state: &State, id: PoolId, pool: &Pool) -> impl Iterator<Item = Blocker> {
+fn find_leaving_quota(state: &State, id: PoolId, pool: &Pool) -> impl Iterator<Item = Blocker> {
     let family = state.quota().rivals(&pool.account());
     let draining = |why: Draining| {
         let mut nodes = 0;
@@ -490,14 +494,14 @@ fn leaving_quota(state: &State, id: PoolId, pool: &Pool) -> impl Iterator<Item =
     reclaiming.into_iter().chain(giving_way)
 }
 
-fn quota(state: &State, Exhausted { key, why }: Exhausted, lacks: u64, needed: u64) -> Blocker {
+fn quota(state: &State, Exhausted { key, why }: Exhausted, shortfall: u64, needed: u64) -> Blocker {
     let limit_of = key.to_string();
     match why {
         Why::Limit { limit, used } => {
             let suggestion = raise(state, &key, used + needed);
-            Blocker::Quota { limit_of, limit, used, lacks, needed, suggestion }
+            Blocker::Quota { limit_of, limit, used, lacks: shortfall, needed, suggestion }
         }
-        Why::Lent { all, used } => Blocker::QuotaLent { limit_of, all, used, lacks, needed },
+        Why::Lent { all, used } => Blocker::QuotaLent { limit_of, all, used, lacks: shortfall, needed },
         Why::Budget { budget, resets_in } => Blocker::Budget {
             budget_of: limit_of,
             vcpu_hours: budget.vcpu_hours,
@@ -508,11 +512,11 @@ fn quota(state: &State, Exhausted { key, why }: Exhausted, lacks: u64, needed: u
 }
 
 /// The command that lets `key` have this much in total.
-fn raise(state: &State, key: &QuotaKey, most: u64) -> String {
+fn raise(state: &State, key: &QuotaKey, max: u64) -> String {
     let current = state.quota().allowance(key).unwrap_or_default();
     let allowance = match key.workspace {
-        None => Allowance { nominal: most, ..current },
-        Some(_) => Allowance { borrowing_limit: Some(most.saturating_sub(current.nominal)), ..current },
+        None => Allowance { nominal: max, ..current },
+        Some(_) => Allowance { borrowing_limit: Some(max.saturating_sub(current.nominal)), ..current },
     };
     quota_command(key, &allowance)
 }

@@ -6,7 +6,7 @@ use crate::command::{ClientCommand, Command, Entry, Outcome, PoolSettings};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, Rank};
 use crate::limits::Limits;
-use crate::plan::{self, DrainMode, Plan, Situation};
+use crate::plan::{self, DrainMode, Plan, PlanInput};
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::state::quota::Now;
@@ -56,20 +56,20 @@ impl Fork {
         &self.state
     }
 
-    pub(super) fn situation(&self) -> Situation<'_> {
+    pub(super) fn plan_input(&self) -> PlanInput<'_> {
         let Fork { state, now, wall, silent, drain, limits, queues: _, boots: _ } = self;
-        Situation { state, now: *now, wall: *wall, silent, drain: *drain, limits }
+        PlanInput { state, now: *now, wall: *wall, silent, drain: *drain, limits }
     }
 
     /// Applies a request of a client, before anything is planned.
-    pub(super) fn ask(&mut self, command: ClientCommand) -> Result<Outcome, Refusal> {
+    pub(super) fn apply_request(&mut self, command: ClientCommand) -> Result<Outcome, Refusal> {
         let commands = vec![Command::Client { key: None, command }];
         let entry = Entry { now: self.now, wall: self.wall, commands };
         let mut changes = self.state.apply(self.state.applied() + 1, &entry);
         for touched in &changes.touched {
             self.queues.refresh(*touched, &self.state);
         }
-        changes.replies.pop().map_or(Err(Refusal::Uncertain), |(_, answer)| answer)
+        changes.replies.pop().map_or(Err(Refusal::Uncertain), |(_, result)| result)
     }
 }
 
@@ -94,7 +94,7 @@ impl IndexedFork {
     /// For forecasts about one run: its position in the queue also follows the shares of teams.
     pub fn around(fork: Fork, id: RunId) -> IndexedFork {
         let present = IndexedFork::of(fork);
-        let position = queue_position::position(&present.fork.situation(), &present.index, id);
+        let position = queue_position::position(&present.fork.plan_input(), &present.index, id);
         IndexedFork { position: Some((id, position.unwrap_or_default())), ..present }
     }
 
@@ -131,20 +131,20 @@ impl IndexedFork {
     pub(super) fn plan(&mut self) -> Plan {
         let mut dirty = self.index.take_dirty();
         dirty.append(&mut self.holds);
-        let plan = plan::plan(&self.fork.situation(), &mut self.index, &dirty);
+        let plan = plan::plan(&self.fork.plan_input(), &mut self.index, &dirty);
         self.holds.clone_from(&plan.holds);
         plan
     }
 
     /// The gang that keeps this run from starting, and how many elements the workspace reserves for it.
-    pub(super) fn held_back_by(&self, id: RunId, run: &Run) -> Option<(RunId, u32)> {
-        let (gang, members) = plan::reserved_for_gang(&self.fork.situation(), &self.index, run.workspace)?;
+    pub(super) fn find_blocking_gang(&self, id: RunId, run: &Run) -> Option<(RunId, u32)> {
+        let (gang, members) = plan::find_reserved_gang(&self.fork.plan_input(), &self.index, run.workspace)?;
         (gang != id && self.state().run(gang)?.band >= run.band).then_some((gang, members))
     }
 
     pub(super) fn mark_all(&mut self) {
         for (pool, _) in self.fork.state.pools() {
-            self.index.mark(pool);
+            self.index.mark_dirty(pool);
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::command::QueueOrder;
 use crate::ids::RunId;
 use crate::index::{Index, Rank};
-use crate::plan::Situation;
+use crate::plan::PlanInput;
 use crate::plan::share_with;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -23,8 +23,8 @@ pub(super) struct QueuePosition {
 }
 
 /// The position of a run; `None` if it is in no queue.
-pub(super) fn position(situation: &Situation<'_>, index: &Index, id: RunId) -> Option<QueuePosition> {
-    let state = situation.state;
+pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Option<QueuePosition> {
+    let state = input.state;
     let run = state.run(id).filter(|run| run.startable() > 0)?;
     let pool = state.pool(run.pool)?;
     let queue = index.queue(run.pool)?;
@@ -37,7 +37,7 @@ pub(super) fn position(situation: &Situation<'_>, index: &Index, id: RunId) -> O
     let mut turns = BinaryHeap::new();
     let mut later_runs = Vec::new();
     for (at, (team, order)) in queue.orders().enumerate() {
-        let share = share_with(situation, pool, team, 0);
+        let share = share_with(input, pool, team, 0);
         // Runs of a lower band never come first.
         let mut runs = order.runs().take_while(move |(rank, _)| rank.band() <= own.band());
         turns.extend(runs.next().map(|(rank, starts)| Reverse((rank.band(), share, rank, starts, at))));

@@ -11,7 +11,7 @@ const ROUNDS: usize = 8;
 const HOUR: u64 = 3_600_000;
 
 /// Every allowance that must be raised for `nodes` more nodes that work for `time`; `None` if raising does not help.
-pub(super) fn raised_allowances(
+pub(super) fn compute_raised_allowances(
     quota: &Quota,
     pool: &Pool,
     nodes: u64,
@@ -46,10 +46,11 @@ fn raise_one(
     let current = quota.allowance(&key).unwrap_or_default();
     match why {
         Why::Limit { limit, used } => {
-            let lacks = (used + vcpu).saturating_sub(limit).max(1);
-            let (allowance, raise) = match (&key.workspace, current.borrowing_limit.unwrap_or(0) + lacks) {
+            let shortfall = (used + vcpu).saturating_sub(limit).max(1);
+            let (allowance, raise) = match (&key.workspace, current.borrowing_limit.unwrap_or(0) + shortfall)
+            {
                 (None, _) => {
-                    let nominal = current.nominal + lacks;
+                    let nominal = current.nominal + shortfall;
                     (
                         Allowance { nominal, ..current },
                         Raise::Limit(nominal + current.borrowing_limit.unwrap_or(0)),
@@ -67,10 +68,10 @@ fn raise_one(
             Some((key, allowance, raise))
         }
         Why::Lent { all, used } => {
-            let lacks = (used + vcpu).saturating_sub(all).max(1);
-            raise_lending(quota, account, &key, lacks).or_else(|| {
+            let shortfall = (used + vcpu).saturating_sub(all).max(1);
+            raise_lending(quota, account, &key, shortfall).or_else(|| {
                 let region = quota.allowance(&key)?;
-                let nominal = region.nominal + lacks;
+                let nominal = region.nominal + shortfall;
                 Some((key, Allowance { nominal, ..region }, Raise::Limit(nominal)))
             })
         }
@@ -91,7 +92,7 @@ fn raise_lending(
     quota: &Quota,
     account: &Account,
     tree: &QuotaKey,
-    lacks: u64,
+    shortfall: u64,
 ) -> Option<(QuotaKey, Allowance, Raise)> {
     let own = account.keys();
     let same =
@@ -106,6 +107,6 @@ fn raise_lending(
         (spare > 0).then_some((spare, key, allowance, lends))
     });
     let (spare, key, allowance, lends) = keeps.max_by_key(|(spare, ..)| *spare)?;
-    let lends = lends + lacks.min(spare);
+    let lends = lends + shortfall.min(spare);
     Some((key, Allowance { lending_limit: Some(lends), ..allowance }, Raise::Lending(lends)))
 }

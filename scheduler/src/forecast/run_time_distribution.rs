@@ -79,8 +79,8 @@ impl RunTimeDistribution {
             chance -= part;
             left -= u64::from(count);
         }
-        let least = running.last().map_or(longest, |ran| longest.max(*ran));
-        Some(RunTimeDistribution { ends, beyond: (least, chance), ended: ever })
+        let min = running.last().map_or(longest, |ran| longest.max(*ran));
+        Some(RunTimeDistribution { ends, beyond: (min, chance), ended: ever })
     }
 
     /// Why these durations tell little about a run that has run for `ran` already.
@@ -96,7 +96,7 @@ impl RunTimeDistribution {
     /// How long a run takes that has run for `ran` already; `draw` returns a number below its argument.
     pub(super) fn draw_duration(&self, ran: Millis, draw: impl FnOnce(u64) -> u64) -> Millis {
         let longer = &self.ends[self.ends.partition_point(|(span, _)| *span <= ran)..];
-        let (least, beyond) = self.beyond;
+        let (min, beyond) = self.beyond;
         let all = longer.iter().map(|(_, chance)| chance).sum::<u64>() + beyond;
         let mut at = draw(all.max(1));
         for (span, chance) in longer {
@@ -105,8 +105,8 @@ impl RunTimeDistribution {
                 None => return *span,
             }
         }
-        if ran < least {
-            least
+        if ran < min {
+            min
         } else {
             // It has run longer than any before it, and may well need the same time again.
             Millis(ran.0.saturating_mul(2))

@@ -41,7 +41,7 @@ enum UpcomingEvent {
 #[derive(Clone, Debug)]
 pub struct Simulation<O> {
     present: IndexedFork,
-    began: (Millis, WallMicros),
+    started_at: (Millis, WallMicros),
     outside: O,
     upcoming: BTreeSet<(Millis, UpcomingEvent)>,
     /// The domains of nodes that are on their way.
@@ -53,10 +53,10 @@ impl<O: DurationModel> Simulation<O> {
     /// Starts a future from this moment.
     pub fn from(mut present: IndexedFork, outside: O) -> Simulation<O> {
         present.mark_all();
-        let began = (present.fork.now, present.fork.wall);
+        let started = (present.fork.now, present.fork.wall);
         let mut simulation = Simulation {
             present,
-            began,
+            started_at: started,
             outside,
             upcoming: BTreeSet::new(),
             domains: BTreeMap::new(),
@@ -78,11 +78,11 @@ impl<O: DurationModel> Simulation<O> {
 
     /// How much time the simulation has covered.
     pub fn elapsed(&self) -> Millis {
-        self.now().since(self.began.0)
+        self.now().since(self.started_at.0)
     }
 
     fn wall(&self) -> WallMicros {
-        WallMicros(self.began.1.0.saturating_add(self.elapsed().0.saturating_mul(1000)))
+        WallMicros(self.started_at.1.0.saturating_add(self.elapsed().0.saturating_mul(1000)))
     }
 
     /// The model that tells how long events take.
@@ -106,8 +106,8 @@ impl<O: DurationModel> Simulation<O> {
     /// The refusal of the core; nothing has changed then.
     pub fn ask(&mut self, command: ClientCommand) -> Result<Outcome, Refusal> {
         let mut changes = self.apply(vec![Command::Client { key: None, command }]);
-        let answer = changes.replies.pop().map(|(_, answer)| answer);
-        answer.unwrap_or(Err(Refusal::Uncertain))
+        let reply = changes.replies.pop().map(|(_, reply)| reply);
+        reply.unwrap_or(Err(Refusal::Uncertain))
     }
 
     /// Goes on until something is decided or happens, and returns the events; `None` once nothing more
@@ -146,7 +146,7 @@ impl<O: DurationModel> Simulation<O> {
         self.present.fork.now = self.now().max(at);
         let mut commands = self.due_reports();
         commands.extend(requests.into_iter().map(|command| Command::Client { key: None, command }));
-        self.apply(commands).replies.into_iter().map(|(_, answer)| answer).collect()
+        self.apply(commands).replies.into_iter().map(|(_, reply)| reply).collect()
     }
 
     /// Drops the runs that have ended from the state. Long simulations would keep more and more of them.
@@ -193,7 +193,7 @@ impl<O: DurationModel> Simulation<O> {
         self.present.fork.wall = self.wall();
         let plan = self.present.plan();
         for pool in plan.unfinished {
-            self.present.index.mark(pool);
+            self.present.index.mark_dirty(pool);
         }
         self.look_again = [self.look_again, plan.look_again].into_iter().flatten().min();
         if plan.commands.is_empty() {
@@ -227,7 +227,7 @@ impl<O: DurationModel> Simulation<O> {
                 let domain = self.domains.get(&node)?.clone();
                 Some(Observation::NodePlaced { node, domain })
             }
-            UpcomingEvent::Refused(node) => self.refused_again(node),
+            UpcomingEvent::Refused(node) => self.repeat_refusal(node),
             UpcomingEvent::OutOfStock(node) => Some(Observation::NodeRefused {
                 node,
                 scarce: Scarcity::Stock,
@@ -242,8 +242,8 @@ impl<O: DurationModel> Simulation<O> {
                 let report = Report {
                     fence,
                     end,
-                    started: self.began.1,
-                    ended: self.began.1,
+                    started: self.started_at.1,
+                    ended: self.started_at.1,
                     cpu_micros: 0,
                     max_rss_kib: 0,
                     artifacts: Vec::new(),
@@ -255,7 +255,7 @@ impl<O: DurationModel> Simulation<O> {
     }
 
     /// The provider refuses a node for the reason that it gave last.
-    fn refused_again(&self, node: NodeId) -> Option<Observation> {
+    fn repeat_refusal(&self, node: NodeId) -> Option<Observation> {
         let pool = self.state().pool(self.state().node(node)?.pool)?;
         let (scarce, reason) = match self.state().scarce().of(pool) {
             Some((Source::Family { .. }, scarce)) => (Scarcity::Family, scarce.reason.clone()),
@@ -372,8 +372,8 @@ impl<O: DurationModel> Simulation<O> {
                 self.schedule_loss(id);
             }
         }
-        let heard = |attempt: &Attempt| !self.present.fork.silent.contains(&attempt.node);
-        let running = state.attempts().filter(|(_, attempt)| heard(attempt)).map(|(fence, _)| fence);
+        let is_reachable = |attempt: &Attempt| !self.present.fork.silent.contains(&attempt.node);
+        let running = state.attempts().filter(|(_, attempt)| is_reachable(attempt)).map(|(fence, _)| fence);
         let running: Vec<Fence> = running.collect();
         for fence in running {
             self.schedule_end(fence);

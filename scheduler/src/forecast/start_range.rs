@@ -7,7 +7,7 @@ use super::run_time_distribution::UnknownDuration;
 use super::simulation::Simulation;
 use super::wording::list_runs;
 use super::workspace_view::run_name;
-use crate::duration::span_in_words;
+use crate::duration::format_span;
 use crate::ids::RunId;
 use crate::sorting::CompactSort;
 use crate::time::Millis;
@@ -38,7 +38,7 @@ pub struct StartRange {
 
 impl StartRange {
     /// The range of an estimate that depends on no run of unknown duration.
-    pub(super) fn of_estimate(estimate: &Estimate) -> Option<StartRange> {
+    pub(super) fn from_estimate(estimate: &Estimate) -> Option<StartRange> {
         let earliest_ms = estimate.earliest_ms.or(estimate.p50_ms)?;
         Some(StartRange { earliest_ms, latest_ms: estimate.p90_ms, ..StartRange::default() })
     }
@@ -62,17 +62,17 @@ impl StartRange {
             let end = if is_single { "ends" } else { "end" };
             return format!(
                 "it should start in {} at the latest, sooner if {runs} {end}",
-                span_in_words(latest)
+                format_span(latest)
             );
         }
         let start = match (unknown, estimate.p50_ms) {
             (UnknownDuration::NotStated, Some(median)) if median > self.earliest_ms + 1000 => {
-                format!("it should start in about {}, but it may take much longer", span_in_words(median))
+                format!("it should start in about {}, but it may take much longer", format_span(median))
             }
             _ if self.earliest_ms < 1000 => "it may start at any moment, or take much longer".to_owned(),
             _ => format!(
                 "it starts in {} at the earliest, and may take much longer",
-                span_in_words(self.earliest_ms)
+                format_span(self.earliest_ms)
             ),
         };
         let why = match (unknown, is_single) {
@@ -119,7 +119,7 @@ pub(super) fn estimate_range(
             return (estimate, Some(range));
         }
     }
-    (estimate, StartRange::of_estimate(&estimate))
+    (estimate, StartRange::from_estimate(&estimate))
 }
 
 /// Simulates futures that differ only in when runs of unknown duration end.

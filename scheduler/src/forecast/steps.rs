@@ -68,7 +68,8 @@ pub fn dry_run_steps(
     graph: &StepGraph,
     steps: &[(Job, Option<RunResult>)],
 ) -> Result<StepsForecast, Refusal> {
-    let Outcome::Submitted { run: parent, known } = fork.ask(ClientCommand::SubmitJob(Box::new(parent)))?
+    let Outcome::Submitted { run: parent, known } =
+        fork.apply_request(ClientCommand::SubmitJob(Box::new(parent)))?
     else {
         return Err(Refusal::Uncertain);
     };
@@ -169,7 +170,7 @@ struct UsedNodes {
 #[derive(Default)]
 struct PoolUse {
     now: u32,
-    most: u32,
+    peak: u32,
     node_ms: u64,
 }
 
@@ -186,7 +187,7 @@ impl UsedNodes {
         for node in nodes.into_iter().filter_map(|node| state.node(node)) {
             let pool = self.pools.entry(node.pool).or_default();
             pool.now += 1;
-            pool.most = pool.most.max(pool.now);
+            pool.peak = pool.peak.max(pool.now);
         }
     }
 
@@ -197,8 +198,8 @@ impl UsedNodes {
             let price = Price {
                 size: settings.size.name.clone(),
                 tier: settings.tier,
-                nodes: used.most,
-                hour_micros: hour.map(|hour| hour.saturating_mul(used.most.into())),
+                nodes: used.peak,
+                hour_micros: hour.map(|hour| hour.saturating_mul(used.peak.into())),
                 whole_micros: hour
                     .filter(|_| has_ended)
                     .map(|_| settings.size.cost_micros(1, Millis(used.node_ms))),

@@ -10,7 +10,7 @@ use super::quota_increase;
 use super::simulation::Simulation;
 use crate::action::SUBMIT;
 use crate::command::Outcome;
-use crate::duration::span_in_words;
+use crate::duration::format_span;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::PoolNodes;
 use crate::policy::Topology;
@@ -77,22 +77,22 @@ impl<'a> SuggestionSearch<'a> {
             return Vec::new();
         }
         let mut found = Vec::new();
-        found.extend(self.resumed_nodes());
-        found.extend(self.raised_limits());
+        found.extend(self.suggest_resuming_nodes());
+        found.extend(self.suggest_raising_limits());
         let counts = self.run.elements.counts();
         let behind = (self.id, RunId(0))..=(self.id, RunId(u64::MAX));
         let is_awaited = self.present.state().dependents.range(behind).next().is_some();
         if self.submitted && (counts.waiting < self.run.elements.count() || is_awaited) {
             // To submit the run again would stop its running elements, repeat those that have ended, and cancel the runs
             // that wait for it.
-            found.extend(self.higher_priority());
+            found.extend(self.suggest_higher_priority());
             return found;
         }
-        found.extend(self.other_pools());
+        found.extend(self.suggest_other_pools());
         found.extend(self.any_domain());
-        found.extend(self.fewer_instances());
+        found.extend(self.suggest_fewer_instances());
         found.extend(self.smaller_need());
-        found.extend(self.higher_priority());
+        found.extend(self.suggest_higher_priority());
         found
     }
 
@@ -149,7 +149,7 @@ impl<'a> SuggestionSearch<'a> {
     }
 
     /// Resumes as few drained nodes as possible, idle ones first.
-    fn resumed_nodes(&mut self) -> Option<Suggestion> {
+    fn suggest_resuming_nodes(&mut self) -> Option<Suggestion> {
         let state = self.present.state();
         let drained = self.present.index.pool_nodes(self.run.pool)?.cordoned().map(|(_, node)| node);
         let drained: Vec<NodeId> =
@@ -159,7 +159,7 @@ impl<'a> SuggestionSearch<'a> {
     }
 
     /// Raises the limits that keep the pool from growing, by as few nodes as possible.
-    fn raised_limits(&mut self) -> Option<Suggestion> {
+    fn suggest_raising_limits(&mut self) -> Option<Suggestion> {
         let mut too_few = None;
         let mut nodes = 0;
         let mut found = loop {
@@ -172,15 +172,15 @@ impl<'a> SuggestionSearch<'a> {
                 }
             }
         };
-        let mut least = too_few.map_or(0, |few| few + 1);
-        while least < nodes {
-            let middle = (least + nodes) / 2;
+        let mut low = too_few.map_or(0, |few| few + 1);
+        while low < nodes {
+            let middle = (low + nodes) / 2;
             match self.with_nodes(middle) {
                 Some(fewer) => {
                     found = fewer;
                     nodes = middle;
                 }
-                None => least = middle + 1,
+                None => low = middle + 1,
             }
         }
         let (mut changes, mut starts_in) = found;
@@ -203,7 +203,7 @@ impl<'a> SuggestionSearch<'a> {
         let state = self.present.state();
         let mut changes = Vec::new();
         let members = self.run.members();
-        let kept = self.present.held_back_by(self.id, self.run).map_or(0, |(_, members)| members);
+        let kept = self.present.find_blocking_gang(self.id, self.run).map_or(0, |(_, members)| members);
         let needed = members + kept;
         if let Some(workspace) =
             state.workspace_of(self.run.workspace).filter(|workspace| workspace.room() < needed)
@@ -222,7 +222,7 @@ impl<'a> SuggestionSearch<'a> {
         if nodes > 0 {
             let quota = state.quota();
             let now = self.present.moment();
-            changes.extend(quota_increase::raised_allowances(
+            changes.extend(quota_increase::compute_raised_allowances(
                 quota,
                 self.pool,
                 nodes,
@@ -238,7 +238,7 @@ impl<'a> SuggestionSearch<'a> {
     }
 
     /// The cheapest other pools of the workspace on which the run would start.
-    fn other_pools(&mut self) -> Vec<Suggestion> {
+    fn suggest_other_pools(&mut self) -> Vec<Suggestion> {
         let family = &self.pool.settings.size.family;
         let mut others: Vec<(u64, PoolId, Resubmission)> = usable_pools(self.present.state(), self.run)
             .map(|(id, pool)| {
@@ -267,19 +267,19 @@ impl<'a> SuggestionSearch<'a> {
     }
 
     /// The largest number of instances for which there is free capacity now.
-    fn fewer_instances(&mut self) -> Option<Suggestion> {
+    fn suggest_fewer_instances(&mut self) -> Option<Suggestion> {
         let mut found = None;
-        let mut least = 1;
-        let mut most = self.run.members().checked_sub(1)?;
-        while least <= most {
-            let middle = least + (most - least) / 2;
+        let mut low = 1;
+        let mut high = self.run.members().checked_sub(1)?;
+        while low <= high {
+            let middle = low + (high - low) / 2;
             let instead = Resubmission { instances: Some(middle), ..Resubmission::default() };
             match self.try_one(Change::Instead(instead)) {
                 Some(suggestion) => {
                     found = Some(suggestion);
-                    least = middle + 1;
+                    low = middle + 1;
                 }
-                None => most = middle - 1,
+                None => high = middle - 1,
             }
         }
         found
@@ -304,7 +304,7 @@ impl<'a> SuggestionSearch<'a> {
     }
 
     /// The next higher priority that lets the run start.
-    fn higher_priority(&mut self) -> Option<Suggestion> {
+    fn suggest_higher_priority(&mut self) -> Option<Suggestion> {
         let higher =
             [50, 75].into_iter().filter(|priority| Band::of(*priority) > Band::of(self.run.priority));
         let mut higher =
@@ -334,7 +334,7 @@ fn usable_pools<'a>(state: &'a State, run: &'a Run) -> impl Iterator<Item = (Poo
 pub(super) fn wait(median_ms: u64, is_latest: bool) -> Suggestion {
     let change = Change::Wait { ms: median_ms };
     let text = if is_latest {
-        format!("wait: it should start by itself in {} at the latest", span_in_words(median_ms))
+        format!("wait: it should start by itself in {} at the latest", format_span(median_ms))
     } else {
         change.to_string()
     };

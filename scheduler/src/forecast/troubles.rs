@@ -4,7 +4,7 @@
 //! workspaces.
 
 use super::blocker::Blocker;
-use super::find_blockers::growth_limits;
+use super::find_blockers::add_growth_limits;
 use super::wording::money;
 use crate::command::{TroubleKey, WebhookCommand, WebhookEvent};
 use crate::ids::PoolId;
@@ -26,34 +26,36 @@ pub fn changed_troubles(state: &State, index: &Index, now: Now) -> Option<Webhoo
     let mut present = BTreeMap::new();
     for (id, pool) in state.pools() {
         let workspace = &pool.settings.workspace;
-        if state.webhooks().of_workspace(workspace).next().is_some() && !pool.deleting {
+        if state.webhooks().workspace_keys(workspace).next().is_some() && !pool.deleting {
             let of_pool = troubles(state, index, now, id, pool).into_iter();
             present.extend(
                 of_pool.map(|(subject, event)| (TroubleKey { workspace: workspace.clone(), subject }, event)),
             );
         }
     }
-    let told = state.webhooks().told();
-    let ended = told.iter().filter(|(key, at)| !present.contains_key(*key) && at.after(QUIET) <= now.time);
+    let notified = state.webhooks().reported();
+    let ended =
+        notified.iter().filter(|(key, at)| !present.contains_key(*key) && at.after(QUIET) <= now.time);
     let ended: Vec<TroubleKey> = ended.map(|(key, _)| key.clone()).collect();
-    let begun: Vec<_> = present.into_iter().filter(|(key, _)| !told.contains_key(key)).take(100).collect();
-    (!begun.is_empty() || !ended.is_empty()).then_some(WebhookCommand::Troubles { begun, ended })
+    let started: Vec<_> =
+        present.into_iter().filter(|(key, _)| !notified.contains_key(key)).take(100).collect();
+    (!started.is_empty() || !ended.is_empty()).then_some(WebhookCommand::Troubles { begun: started, ended })
 }
 
 fn troubles(state: &State, index: &Index, now: Now, id: PoolId, pool: &Pool) -> Vec<(String, WebhookEvent)> {
     let name = pool.settings.name.as_str();
     let mut found = Vec::new();
-    let lacks = missing_nodes(state, index, id, pool);
+    let shortfall = count_missing_nodes(state, index, id, pool);
     let mut blockers = Vec::new();
-    growth_limits(state, now, id, pool, lacks.max(1), &mut blockers);
-    for (subject, reason) in blockers.iter().filter_map(reached_budget) {
+    add_growth_limits(state, now, id, pool, shortfall.max(1), &mut blockers);
+    for (subject, reason) in blockers.iter().filter_map(describe_reached_budget) {
         found
             .push((format!("budget {subject}"), WebhookEvent::new("budget.reached", &[("reason", &reason)])));
     }
     // A pool at its `max_instances` is not reported, whatever else would stop it from growing.
     let is_full = pool.nodes >= pool.settings.max_instances.max(1) && !state.has_failed(pool);
     let reasons: Vec<String> = blockers.iter().filter_map(obstacle).collect();
-    if lacks > 0 && !is_full && !reasons.is_empty() {
+    if shortfall > 0 && !is_full && !reasons.is_empty() {
         let event = WebhookEvent::new("pool.cannot_grow", &[("pool", name), ("reason", &reasons.join("; "))]);
         found.push((format!("pool {name}"), event));
     }
@@ -72,7 +74,7 @@ fn troubles(state: &State, index: &Index, now: Now, id: PoolId, pool: &Pool) -> 
 }
 
 /// How many nodes the pool must get at once for its next run, or for its minimum; 0 if it needs none.
-fn missing_nodes(state: &State, index: &Index, id: PoolId, pool: &Pool) -> u64 {
+fn count_missing_nodes(state: &State, index: &Index, id: PoolId, pool: &Pool) -> u64 {
     if state.pool_drain(id).is_some() {
         return 0;
     }
@@ -84,16 +86,16 @@ fn missing_nodes(state: &State, index: &Index, id: PoolId, pool: &Pool) -> u64 {
     let mut needs = 0;
     if let Some(queue) = index.queue(id).filter(|_| may_start) {
         queue.search(|_, demands| {
-            let least = &demands.bounds.least;
-            needs = needs.max(least.members.div_ceil(elements_per_node(pool.capacity(), &least.need)));
-            least.members > 1
+            let min = &demands.bounds.min;
+            needs = needs.max(min.members.div_ceil(elements_per_node(pool.capacity(), &min.need)));
+            min.members > 1
         });
     }
     let for_runs = u64::from(needs).saturating_sub(spare);
     for_runs.max((pool.nodes < pool.settings.min_instances).into())
 }
 
-fn reached_budget(blocker: &Blocker) -> Option<(&str, String)> {
+fn describe_reached_budget(blocker: &Blocker) -> Option<(&str, String)> {
     match blocker {
         Blocker::Budget { budget_of, vcpu_hours, period, .. } => Some((
             budget_of,
@@ -113,7 +115,7 @@ fn obstacle(blocker: &Blocker) -> Option<String> {
             format!("the quota of {limit_of} is used up")
         }
         Blocker::Budget { .. } | Blocker::Spending { kind: SpendingKind::Monthly, .. } => {
-            reached_budget(blocker)?.1
+            describe_reached_budget(blocker)?.1
         }
         Blocker::Spending { limit_of, .. } => format!("a limit of {limit_of} allows no more VMs"),
         Blocker::BootFailed { error, .. } => format!("it could not get a node: {error}"),

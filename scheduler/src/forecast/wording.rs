@@ -4,13 +4,13 @@ use super::blocker::{Blocker, TeamShare};
 use super::workspace_view::{OTHER_POOL, OTHER_RUN};
 use crate::action::{Hint, UserAction};
 use crate::command::{After, DependsOn};
-use crate::duration::span_in_words;
+use crate::duration::format_span;
 use crate::resources::Resources;
 use crate::state::rentals::SpendingKind;
 use std::fmt;
 
 /// The runs that must end first, by how they must end.
-fn awaited(runs: &[After]) -> String {
+fn format_awaited(runs: &[After]) -> String {
     let groups = [DependsOn::Completed, DependsOn::Failed, DependsOn::Ended].map(|on| {
         let names: Vec<&str> =
             runs.iter().filter(|after| after.on == on).map(|after| after.run.as_str()).collect();
@@ -52,7 +52,8 @@ pub(super) fn amount(amount: &Resources) -> String {
         (memory_mib > 0, format!("{memory_mib} MiB")),
         (gpu_milli > 0, gpus),
     ];
-    let parts: Vec<String> = parts.into_iter().filter(|(asked, _)| *asked).map(|(_, part)| part).collect();
+    let parts: Vec<String> =
+        parts.into_iter().filter(|(requested, _)| *requested).map(|(_, part)| part).collect();
     if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
 }
 
@@ -146,7 +147,7 @@ impl Blocker {
     fn write_run_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Blocker::Held { .. } => write!(f, "it is held"),
-            Blocker::Dependency { runs } => write!(f, "it starts once {}", awaited(runs)),
+            Blocker::Dependency { runs } => write!(f, "it starts once {}", format_awaited(runs)),
             Blocker::Concurrency { running, max_concurrent } => write!(
                 f,
                 "{running} of its elements {}, and no more than {max_concurrent} may at once (`max_concurrent`)",
@@ -197,7 +198,7 @@ impl Blocker {
             Blocker::InTime { pool, left_ms } => write!(
                 f,
                 "it is on schedule for its deadline: it waits for a VM of pool {pool} for {} at most, then it moves to a dedicated pool",
-                span_in_words(*left_ms)
+                format_span(*left_ms)
             ),
             Blocker::Queue { pool, ahead: 1 } => write!(f, "one is ahead of it in the queue of pool {pool}"),
             Blocker::Queue { pool, ahead } => {
@@ -235,15 +236,15 @@ impl Blocker {
                 };
                 write_occupants(f, runs, *others, there)
             }
-            Blocker::Gang { pool, members, need, room, idle, hour_micros } => {
-                let lacks = match u64::from(*members) - room {
+            Blocker::Gang { pool, members, need, room: capacity, idle, hour_micros } => {
+                let shortfall = match u64::from(*members) - capacity {
                     1 => "one is".to_owned(),
-                    lacks => format!("{lacks} are"),
+                    shortfall => format!("{shortfall} are"),
                 };
                 write!(
                     f,
-                    "its {members} instances must start together, each on {need}; pool {pool} has free capacity for {room}, \
-                     so {lacks} missing"
+                    "its {members} instances must start together, each on {need}; pool {pool} has free capacity for {capacity}, \
+                     so {shortfall} missing"
                 )?;
                 match hour_micros {
                     0 => Ok(()),
@@ -253,10 +254,10 @@ impl Blocker {
                     }
                 }
             }
-            Blocker::Domain { pool, members, domain, room } => write!(
+            Blocker::Domain { pool, members, domain, room: capacity } => write!(
                 f,
                 "its {members} instances must run in one domain; in pool {pool}, {} has the most free capacity, for \
-                 {room} of them",
+                 {capacity} of them",
                 if domain.is_empty() { "the unnamed domain" } else { domain }
             ),
             _ => Ok(()),
@@ -284,7 +285,7 @@ impl Blocker {
                         write!(
                             f,
                             " and should start in {}; only runs that end before that may start there",
-                            span_in_words(*until)
+                            format_span(*until)
                         )
                     }
                     None => write!(f, "; the start of that run cannot be estimated"),
@@ -302,14 +303,10 @@ impl Blocker {
                 )
             }
             Blocker::Booting { pool, nodes: 1, for_ms } => {
-                write!(f, "a node of pool {pool} has been booting for {}", span_in_words(*for_ms))
+                write!(f, "a node of pool {pool} has been booting for {}", format_span(*for_ms))
             }
             Blocker::Booting { pool, nodes, for_ms } => {
-                write!(
-                    f,
-                    "{nodes} nodes of pool {pool} are booting, the first for {}",
-                    span_in_words(*for_ms)
-                )
+                write!(f, "{nodes} nodes of pool {pool} are booting, the first for {}", format_span(*for_ms))
             }
             Blocker::Silent { pool, nodes } => write!(
                 f,
@@ -328,29 +325,33 @@ impl Blocker {
     /// Reasons why the pool gets no more nodes.
     fn write_growth_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Blocker::PoolMax { pool, max_instances, nodes, lacks } => write!(
+            Blocker::PoolMax { pool, max_instances, nodes, lacks: shortfall } => write!(
                 f,
                 "pool {pool} has {}{} and may not grow beyond max_instances = {max_instances}",
                 count((*nodes).into(), "node"),
-                if *lacks > 1 { format!(", {lacks} more are needed,") } else { String::new() }
+                if *shortfall > 1 { format!(", {shortfall} more are needed,") } else { String::new() }
             ),
-            Blocker::Machines { pool, nodes, lacks } => write!(
+            Blocker::Machines { pool, nodes, lacks: shortfall } => write!(
                 f,
-                "pool {pool} has {}, and {lacks} more {} needed",
+                "pool {pool} has {}, and {shortfall} more {} needed",
                 count((*nodes).into(), "node"),
-                if *lacks == 1 { "is" } else { "are" }
+                if *shortfall == 1 { "is" } else { "are" }
             ),
             Blocker::Labels { pool, labels } => {
                 write!(f, "no node of pool {pool} has the label {}", labels.join(" and "))
             }
-            Blocker::Quota { limit_of, limit, used, lacks, needed, .. } => {
-                write!(f, "quota of {limit_of}: {} {needed} vCPU, {used} of {limit} are used", more(*lacks))
+            Blocker::Quota { limit_of, limit, used, lacks: shortfall, needed, .. } => {
+                write!(
+                    f,
+                    "quota of {limit_of}: {} {needed} vCPU, {used} of {limit} are used",
+                    more(*shortfall)
+                )
             }
-            Blocker::QuotaLent { limit_of, all, used, lacks, needed } => write!(
+            Blocker::QuotaLent { limit_of, all, used, lacks: shortfall, needed } => write!(
                 f,
                 "quota of {limit_of}: {} {needed} vCPU; {used} of the {all} that may be lent are in use, \
                  and other accounts keep the rest for themselves",
-                more(*lacks)
+                more(*shortfall)
             ),
             Blocker::Reclaiming { nodes, pools } => write!(
                 f,
@@ -370,7 +371,7 @@ impl Blocker {
             Blocker::Budget { budget_of, vcpu_hours, period, resets_in_ms } => write!(
                 f,
                 "the budget of {budget_of} is used up: {vcpu_hours} vCPU-hours a {period}; the next {period} begins in {}",
-                span_in_words(*resets_in_ms)
+                format_span(*resets_in_ms)
             ),
             Blocker::BootFailed { .. } | Blocker::Scarce { .. } => self.write_provider_reason(f),
             Blocker::PoolDeleting { pool } => write!(f, "pool {pool} is being deleted"),
@@ -396,18 +397,18 @@ impl Blocker {
                 },
                 match *retry_in_ms {
                     0 => "it tries again".to_owned(),
-                    pause => format!("next try in {}", span_in_words(pause)),
+                    pause => format!("next try in {}", format_span(pause)),
                 }
             ),
             Blocker::Scarce { region, family: Some(family), error, retry_in_ms } => write!(
                 f,
                 "the provider gives no more {family} VMs in {region}: {error}; next try in {}",
-                span_in_words(*retry_in_ms)
+                format_span(*retry_in_ms)
             ),
             Blocker::Scarce { region, family: None, error, retry_in_ms } => write!(
                 f,
                 "the provider got too many requests in {region}: {error}; next try in {}",
-                span_in_words(*retry_in_ms)
+                format_span(*retry_in_ms)
             ),
             _ => Ok(()),
         }
@@ -430,20 +431,20 @@ fn write_spending(
     limit: u64,
     used: u64,
 ) -> fmt::Result {
-    let most = money(limit);
+    let max = money(limit);
     let spent = money(used);
     match kind {
         SpendingKind::Vms => write!(f, "{of} has {} and may have {limit} (`max_vms`)", count(used, "VM")),
         SpendingKind::Hourly => {
             write!(
                 f,
-                "the VMs of {of} cost {spent} an hour, and those that the run needs would take that above {most} (`max_hourly_cost`)"
+                "the VMs of {of} cost {spent} an hour, and those that the run needs would take that above {max} (`max_hourly_cost`)"
             )
         }
         SpendingKind::Monthly => {
             write!(
                 f,
-                "{of} has spent {spent} this month and may spend {most}; raise `max_monthly_cost`, or wait for the next month"
+                "{of} has spent {spent} this month and may spend {max}; raise `max_monthly_cost`, or wait for the next month"
             )
         }
         SpendingKind::NoPrice => write!(f, "{of} has a limit in money, and the pool's VM size has no price"),
@@ -452,13 +453,13 @@ fn write_spending(
 
 fn write_shares(f: &mut fmt::Formatter<'_>, pool: &str, team: &str, shares: &[TeamShare]) -> fmt::Result {
     let (own, others): (Vec<_>, Vec<_>) = shares.iter().partition(|share| share.team == team);
-    let others: Vec<String> = others.into_iter().map(share_of).collect();
+    let others: Vec<String> = others.into_iter().map(format_share).collect();
     write!(f, "the next node of pool {pool} goes to the team with the lowest share of its recent use: ")?;
     write!(f, "{}", others.join(", "))?;
-    own.into_iter().try_for_each(|own| write!(f, "; {}", share_of(own)))
+    own.into_iter().try_for_each(|own| write!(f, "; {}", format_share(own)))
 }
 
-fn share_of(TeamShare { team, percent }: &TeamShare) -> String {
+fn format_share(TeamShare { team, percent }: &TeamShare) -> String {
     match team.as_str() {
         "" => format!("runs without a team have {percent}%"),
         team => format!("team {team} has {percent}%"),
@@ -473,7 +474,7 @@ fn run_count(running: u32) -> String {
 /// For example `run a`, `runs a and b`, `runs a, b and c`, `run a and 2 runs of other workspaces`.
 pub(super) fn list_runs(runs: &[&str]) -> String {
     let named: Vec<&str> = runs.iter().copied().filter(|run| *run != OTHER_RUN).collect();
-    let others = unnamed(runs.len() - named.len(), OTHER_RUN, "runs");
+    let others = format_unnamed(runs.len() - named.len(), OTHER_RUN, "runs");
     match (named.as_slice(), others) {
         ([], None) => "other runs".to_owned(),
         ([], Some(others)) => others,
@@ -487,12 +488,12 @@ pub(super) fn list_runs(runs: &[&str]) -> String {
 /// For example `a, b`, `a, 2 pools of other workspaces`.
 fn list_pools(pools: &[String]) -> String {
     let mut named: Vec<String> = pools.iter().filter(|pool| *pool != OTHER_POOL).cloned().collect();
-    named.extend(unnamed(pools.len() - named.len(), OTHER_POOL, "pools"));
+    named.extend(format_unnamed(pools.len() - named.len(), OTHER_POOL, "pools"));
     named.join(", ")
 }
 
 /// The words for this many runs or pools of other workspaces.
-fn unnamed(number: usize, one: &str, several: &str) -> Option<String> {
+fn format_unnamed(number: usize, one: &str, several: &str) -> Option<String> {
     match number {
         0 => None,
         1 => Some(one.to_owned()),

@@ -2,7 +2,7 @@
 
 use super::Rank;
 use crate::demand::Demand;
-use crate::packing::kd_tree::{KdBounds, KdBranch, KdKey, interleaved};
+use crate::packing::kd_tree::{KdBounds, KdBranch, KdKey, interleave};
 use crate::policy::Topology;
 use crate::resources::{Need, Resources};
 use crate::time::Millis;
@@ -30,7 +30,7 @@ impl DemandClass {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct DemandBounds {
     /// The minimum of each amount. If this does not fit, no demand in the branch does.
-    pub(crate) least: Demand,
+    pub(crate) min: Demand,
     /// The rank of the first run in the branch.
     pub(crate) first: Rank,
     /// The earliest moment at which the first run of a demand was queued.
@@ -43,16 +43,16 @@ pub(super) fn key(demand: &Demand) -> KdKey {
     let Resources { vcpu, memory_mib, gpu_milli } = demand.need.on(&Resources::default());
     let amounts = [demand.members.into(), gpu_milli.into(), vcpu.into(), demand.time.0, memory_mib];
     let [members, gpus, vcpu, time, memory] = amounts;
-    [interleaved(amounts), members, gpus, vcpu, time, memory]
+    [interleave(amounts), members, gpus, vcpu, time, memory]
 }
 
 impl KdBounds for DemandBounds {
     fn key(&self) -> KdKey {
-        key(&self.least)
+        key(&self.min)
     }
 
     fn join(&self, other: &DemandBounds) -> DemandBounds {
-        let need = match (self.least.need, other.least.need) {
+        let need = match (self.min.need, other.min.need) {
             (Need::Part(one), Need::Part(other)) => Need::Part(Resources {
                 vcpu: one.vcpu.min(other.vcpu),
                 memory_mib: one.memory_mib.min(other.memory_mib),
@@ -60,9 +60,9 @@ impl KdBounds for DemandBounds {
             }),
             _ => Need::WholeNode,
         };
-        let members = self.least.members.min(other.least.members);
+        let members = self.min.members.min(other.min.members);
         DemandBounds {
-            least: Demand { need, members, time: self.least.time.min(other.least.time), ..self.least },
+            min: Demand { need, members, time: self.min.time.min(other.min.time), ..self.min },
             first: self.first.min(other.first),
             queued: self.queued.min(other.queued),
             rises_at: self.rises_at.min(other.rises_at),

@@ -49,7 +49,7 @@ impl NeedCounts {
     }
 
     /// How many nodes the elements that are not in `gone` would fill if they left no gaps.
-    pub(crate) fn least_nodes(&self, gone: &NeedCounts, capacity: &Resources) -> u64 {
+    pub(crate) fn min_nodes(&self, gone: &NeedCounts, capacity: &Resources) -> u64 {
         let left = self.sums.iter().zip(gone.sums).map(|(sum, gone)| sum - gone);
         let shared = left.zip(amounts(capacity)).filter_map(|(left, each)| left.checked_div(each)).max();
         let whole = self.of(&Need::WholeNode) - gone.of(&Need::WholeNode);

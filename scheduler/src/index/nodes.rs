@@ -29,7 +29,7 @@ enum IndexedNode {
 /// A node on which runs may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ReadyNode {
-    room: FreeCapacity,
+    free: FreeCapacity,
     /// Since when the node has been idle, if it is.
     idle: Option<Millis>,
     clears: Millis,
@@ -40,7 +40,7 @@ type Clearing = (Millis, Reverse<(u64, u64)>);
 
 impl ReadyNode {
     fn clearing(&self) -> Clearing {
-        (self.clears, Reverse((self.room.cpu, self.room.memory_mib)))
+        (self.clears, Reverse((self.free.cpu, self.free.memory_mib)))
     }
 }
 
@@ -49,7 +49,7 @@ impl IndexedNode {
         match node.phase {
             NodePhase::Requested | NodePhase::Booting => IndexedNode::Coming(node.requested),
             NodePhase::Ready => IndexedNode::Ready(ReadyNode {
-                room: packing::free_capacity(&node.free, node.gpus),
+                free: packing::free_capacity(&node.free, node.gpus),
                 idle: node.attempts.is_empty().then_some(node.since),
                 clears: node.clears,
             }),
@@ -64,7 +64,7 @@ impl IndexedNode {
 /// The nodes of one pool, by phase.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PoolNodes {
-    rooms: CapacityIndex<FragmentationAware>,
+    capacities: CapacityIndex<FragmentationAware>,
     idle: BTreeSet<(Millis, NodeId)>,
     /// The idle nodes by GPUs, vCPU and memory. It is empty unless the machines are unequal.
     idle_by_size: BTreeSet<((u32, u64, u64), NodeId)>,
@@ -85,7 +85,7 @@ impl Default for PoolNodes {
 impl PoolNodes {
     fn new(rule: FragmentationAware) -> PoolNodes {
         PoolNodes {
-            rooms: CapacityIndex::new(rule),
+            capacities: CapacityIndex::new(rule),
             idle_by_size: BTreeSet::new(),
             idle: BTreeSet::new(),
             clearing: BTreeSet::new(),
@@ -99,7 +99,7 @@ impl PoolNodes {
 
     /// Whether each node has a size of its own.
     pub(crate) fn are_unequal(&self) -> bool {
-        self.rooms.rule().are_nodes_unequal()
+        self.capacities.rule().are_nodes_unequal()
     }
 
     /// The idle nodes in the order in which whole-node runs get them. Among unequal machines the smallest comes first.
@@ -112,7 +112,7 @@ impl PoolNodes {
     /// Adds a node to `idle_by_size` or removes it, if it belongs there.
     fn list_by_size(&mut self, id: NodeId, node: &ReadyNode, is_listed: bool) {
         if node.idle.is_some() && self.are_unequal() {
-            let entry = ((node.room.gpus.milli(), node.room.cpu, node.room.memory_mib), id);
+            let entry = ((node.free.gpus.milli(), node.free.cpu, node.free.memory_mib), id);
             if is_listed {
                 self.idle_by_size.insert(entry)
             } else {
@@ -123,12 +123,12 @@ impl PoolNodes {
 
     /// The ready nodes by number, each with its free capacity.
     pub fn free(&self) -> impl Iterator<Item = (Resources, NodeId)> + '_ {
-        let free = |room: &FreeCapacity| Resources {
-            vcpu: room.cpu as u32,
-            memory_mib: room.memory_mib,
-            gpu_milli: room.gpus.milli(),
+        let free = |free_capacity: &FreeCapacity| Resources {
+            vcpu: free_capacity.cpu as u32,
+            memory_mib: free_capacity.memory_mib,
+            gpu_milli: free_capacity.gpus.milli(),
         };
-        self.rooms.iter().map(move |(node, room)| (free(room), node))
+        self.capacities.iter().map(move |(node, free_capacity)| (free(free_capacity), node))
     }
 
     /// The idle nodes with the time when each became idle, the earliest first.
@@ -188,7 +188,11 @@ impl PoolNodes {
 
     /// The best node and devices for `need`, except for the nodes in `without`: where the fewest GPUs become useless,
     /// or on the fullest node.
-    pub(crate) fn best_fit(&mut self, need: &Need, without: &BTreeSet<NodeId>) -> Option<(NodeId, Devices)> {
+    pub(crate) fn find_best_fit(
+        &mut self,
+        need: &Need,
+        without: &BTreeSet<NodeId>,
+    ) -> Option<(NodeId, Devices)> {
         match need {
             Need::WholeNode => self.devices_on(self.whole().find(|node| !without.contains(node))?, need),
             Need::Part(_) if mutants::is(Mutant::WorstFit) => {
@@ -199,18 +203,18 @@ impl PoolNodes {
                 self.devices_on(node, need)
             }
             Need::Part(part) => {
-                let choice = self.rooms.best(&packing::task_shape(part)?, without)?;
+                let choice = self.capacities.best(&packing::task_shape(part)?, without)?;
                 Some((choice.node, choice.devices))
             }
         }
     }
 
-    /// Whether `node` suits `need` as well as `best` does, which [`PoolNodes::best_fit`] has chosen.
+    /// Whether `node` suits `need` as well as `best` does, which [`PoolNodes::find_best_fit`] has chosen.
     pub(crate) fn is_as_good(&self, node: NodeId, best: NodeId, need: &Need) -> bool {
         match need {
-            Need::WholeNode => self.rooms.room(node) == self.rooms.room(best),
+            Need::WholeNode => self.capacities.room(node) == self.capacities.room(best),
             Need::Part(part) => packing::task_shape(part).is_some_and(|shape| {
-                let rating = |node| self.rooms.rate(node, &shape).map(|rated| rated.rating);
+                let rating = |node| self.capacities.rate(node, &shape).map(|rated| rated.rating);
                 rating(node) == rating(best)
             }),
         }
@@ -218,10 +222,12 @@ impl PoolNodes {
 
     /// The best devices of this node for `need`; `None` if it does not fit.
     pub(crate) fn devices_on(&self, node: NodeId, need: &Need) -> Option<(NodeId, Devices)> {
-        let room = self.rooms.room(node)?;
+        let free_capacity = self.capacities.room(node)?;
         match need {
-            Need::WholeNode => Some((node, room.gpus.unused(room.gpus.free().len())?)),
-            Need::Part(part) => Some((node, self.rooms.rate(node, &packing::task_shape(part)?)?.devices)),
+            Need::WholeNode => Some((node, free_capacity.gpus.unused(free_capacity.gpus.free().len())?)),
+            Need::Part(part) => {
+                Some((node, self.capacities.rate(node, &packing::task_shape(part)?)?.devices))
+            }
         }
     }
 
@@ -241,24 +247,27 @@ impl PoolNodes {
     /// Checks whether the nodes outside `without` have room for this many elements. If so, returns the last node that was
     /// needed.
     pub(crate) fn last_host(&self, need: &Need, elements: u64, without: &BTreeSet<NodeId>) -> Option<NodeId> {
-        let mut room = 0;
+        let mut slots = 0;
         self.visit_hosts(need, |node, times| {
-            room += if without.contains(&node) { 0 } else { u64::from(times) };
-            if room >= elements { ControlFlow::Break(node) } else { ControlFlow::Continue(()) }
+            slots += if without.contains(&node) { 0 } else { u64::from(times) };
+            if slots >= elements { ControlFlow::Break(node) } else { ControlFlow::Continue(()) }
         })
     }
 
     fn visit_hosts<T>(&self, need: &Need, mut visit: impl FnMut(NodeId, u32) -> ControlFlow<T>) -> Option<T> {
         match need {
             Need::WholeNode => self.whole().try_for_each(|node| visit(node, 1)).break_value(),
-            Need::Part(part) => self.rooms.hosts(&packing::task_shape(part)?, visit),
+            Need::Part(part) => self.capacities.hosts(&packing::task_shape(part)?, visit),
         }
     }
 
     /// Whether `need` is part of a node, and fits on this one.
-    pub(crate) fn has_room_on(&self, node: NodeId, need: &Need) -> bool {
+    pub(crate) fn has_capacity_on(&self, node: NodeId, need: &Need) -> bool {
         let Need::Part(part) = need else { return false };
-        self.rooms.room(node).zip(packing::task_shape(part)).is_some_and(|(room, shape)| room.fits(&shape))
+        self.capacities
+            .room(node)
+            .zip(packing::task_shape(part))
+            .is_some_and(|(free_capacity, shape)| free_capacity.fits(&shape))
     }
 
     fn put(&mut self, id: NodeId, entry: IndexedNode) {
@@ -267,7 +276,7 @@ impl PoolNodes {
             IndexedNode::Ready(ready) => {
                 self.idle.extend(ready.idle.map(|since| (since, id)));
                 self.clearing.insert((ready.clearing(), id));
-                self.rooms.put(id, ready.room);
+                self.capacities.put(id, ready.free);
                 self.list_by_size(id, &ready, true);
             }
             IndexedNode::Draining { is_busy } => drop(self.draining.insert((is_busy, id))),
@@ -285,7 +294,7 @@ impl PoolNodes {
                     self.idle.remove(&(since, id));
                 }
                 self.clearing.remove(&(ready.clearing(), id));
-                self.rooms.remove(id);
+                self.capacities.remove(id);
                 self.list_by_size(id, &ready, false);
             }
             IndexedNode::Draining { is_busy } => drop(self.draining.remove(&(is_busy, id))),
@@ -309,8 +318,8 @@ impl PoolNodes {
             self.clearing.remove(&(old.clearing(), id));
             self.clearing.insert((new.clearing(), id));
         }
-        if old.room != new.room {
-            self.rooms.put(id, new.room);
+        if old.free != new.free {
+            self.capacities.put(id, new.free);
         }
     }
 
@@ -370,7 +379,7 @@ impl Nodes {
     /// Packs a pool for its present mix of typical tasks.
     pub(super) fn repack(&mut self, pool: PoolId, state: &State) {
         if let Some(nodes) = self.pools.get_mut(&pool) {
-            nodes.rooms.set_rule(rule(pool, state));
+            nodes.capacities.set_rule(rule(pool, state));
         }
     }
 
@@ -421,9 +430,9 @@ impl Nodes {
     ) -> Option<TakenCapacity> {
         let (pool, entry) = *self.entries.get(&id)?;
         let IndexedNode::Ready(ready) = entry else { return None };
-        let room = ready.room.minus(&packing::task_shape(need)?, devices)?;
+        let free_capacity = ready.free.minus(&packing::task_shape(need)?, devices)?;
         let clears = ready.clears.max(until);
-        self.set(id, Some((pool, IndexedNode::Ready(ReadyNode { room, idle: None, clears }))));
+        self.set(id, Some((pool, IndexedNode::Ready(ReadyNode { free: free_capacity, idle: None, clears }))));
         Some(TakenCapacity { id, before: (pool, entry) })
     }
 

@@ -129,7 +129,7 @@ impl ShapeQueue {
     fn bounds(&self, demand: Demand) -> Option<DemandBounds> {
         let (first, QueuedRun { queued, .. }) = self.first?;
         let rises_at = self.promotions().map(|(_, at)| at).min().unwrap_or(Millis::NEVER);
-        Some(DemandBounds { least: demand, first, queued, rises_at })
+        Some(DemandBounds { min: demand, first, queued, rises_at })
     }
 
     fn remove(&mut self, rank: Rank) {

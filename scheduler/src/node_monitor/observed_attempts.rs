@@ -123,17 +123,17 @@ mod tests {
         }
         let mut fences = Vec::new();
         let mut after = 0;
-        let mut answers = 0;
+        let mut responses = 0;
         loop {
             let changes = observed.since(after);
             fences.extend(changes.attempts.iter().map(|(fence, _)| fence.0));
             after = changes.last;
-            answers += 1;
+            responses += 1;
             assert!(crate::stored::write(&changes).len() < 2 * MAX_BYTES);
             if !changes.has_more {
                 break;
             }
         }
-        assert!(answers > 1 && fences == (0..10_000).collect::<Vec<_>>());
+        assert!(responses > 1 && fences == (0..10_000).collect::<Vec<_>>());
     }
 }

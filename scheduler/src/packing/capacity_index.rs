@@ -47,7 +47,7 @@ struct Ranking {
     rated: u64,
     /// The birth count at which dead groups are pruned next. The interval grows with the ranking, which amortises the cost.
     prune_at: u64,
-    asked: u64,
+    requests: u64,
 }
 
 /// The best node for a task.
@@ -61,10 +61,10 @@ pub struct NodeChoice {
 /// Compares the rule and the capacities, and ignores the caches.
 impl<R: PartialEq> PartialEq for CapacityIndex<R> {
     fn eq(&self, other: &CapacityIndex<R>) -> bool {
-        let rooms = |rooms: &CapacityIndex<R>| {
-            rooms.nodes.iter().map(|(node, (room, _))| (node, *room)).collect::<Vec<_>>()
+        let capacities = |capacities: &CapacityIndex<R>| {
+            capacities.nodes.iter().map(|(node, (free, _))| (node, *free)).collect::<Vec<_>>()
         };
-        self.rule == other.rule && rooms(self) == rooms(other)
+        self.rule == other.rule && capacities(self) == capacities(other)
     }
 }
 
@@ -98,12 +98,12 @@ impl<R: PlacementRule> CapacityIndex<R> {
     }
 
     /// Sets the free capacity of a node, and adds the node if it is new.
-    pub fn put(&mut self, node: NodeId, room: FreeCapacity) {
-        let (slot, is_new) = self.groups.add(node, &room, &self.rule);
+    pub fn put(&mut self, node: NodeId, free: FreeCapacity) {
+        let (slot, is_new) = self.groups.add(node, &free, &self.rule);
         if is_new {
-            self.ratings.forget_room(slot);
+            self.ratings.clear_slot(slot);
         }
-        if let Some((_, before)) = self.nodes.insert(node, (room, slot))
+        if let Some((_, before)) = self.nodes.insert(node, (free, slot))
             && before != slot
         {
             self.groups.remove(node, before);
@@ -112,9 +112,9 @@ impl<R: PlacementRule> CapacityIndex<R> {
 
     /// Removes a node, and returns its free capacity.
     pub fn remove(&mut self, node: NodeId) -> Option<FreeCapacity> {
-        let (room, slot) = self.nodes.remove(&node)?;
+        let (free, slot) = self.nodes.remove(&node)?;
         self.groups.remove(node, slot);
-        Some(room)
+        Some(free)
     }
 
     /// The free capacity of a node.
@@ -124,13 +124,13 @@ impl<R: PlacementRule> CapacityIndex<R> {
 
     /// Rates a task of this shape on a node; `None` if it does not fit there.
     pub fn rate(&self, node: NodeId, shape: &TaskShape) -> Option<RatedPlacement> {
-        let room = self.room(node)?;
-        self.rule.rate(room, self.rule.count(room), shape)
+        let free = self.room(node)?;
+        self.rule.rate(free, self.rule.count(free), shape)
     }
 
     /// All nodes, each with its free capacity.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &FreeCapacity)> {
-        self.nodes.iter().map(|(node, (room, _))| (node, room))
+        self.nodes.iter().map(|(node, (free, _))| (node, free))
     }
 
     /// Gives devices of a node to a task of this shape. `None` if it does not fit; nothing changes then.
@@ -143,16 +143,16 @@ impl<R: PlacementRule> CapacityIndex<R> {
     /// Takes devices of a node back from a task of this shape. `None` if it cannot have had them;
     /// nothing changes then.
     pub fn give_back(&mut self, node: NodeId, shape: &TaskShape, devices: Devices) -> Option<()> {
-        let room = self.room(node)?.plus(shape, devices)?;
-        self.put(node, room);
+        let free = self.room(node)?.plus(shape, devices)?;
+        self.put(node, free);
         Some(())
     }
 
     /// The best node for a task of this shape, except for those in `without`; of equal ones the node with
     /// the smallest number.
     pub fn best(&mut self, shape: &TaskShape, without: &BTreeSet<NodeId>) -> Option<NodeChoice> {
-        let (rating, Reverse(node)) = match self.ranking_index(shape) {
-            Some(number) => self.best_ranked(shape, number, without),
+        let (rating, Reverse(node)) = match self.ensure_ranking(shape) {
+            Some(number) => self.find_best_ranked(shape, number, without),
             None => self.best_rated(shape, without),
         }?;
         let devices = match self.room(node)?.unshared(shape.gpu) {
@@ -169,17 +169,17 @@ impl<R: PlacementRule> CapacityIndex<R> {
         shape: &TaskShape,
         mut visit: impl FnMut(NodeId, u32) -> ControlFlow<T>,
     ) -> Option<T> {
-        self.groups.fitting(shape, |group| {
-            let times = group.room.times(shape);
+        self.groups.visit_fitting(shape, |group| {
+            let times = group.free.times(shape);
             group.nodes.iter().try_for_each(|node| visit(*node, times))
         })
     }
 
     fn best_rated(&self, shape: &TaskShape, without: &BTreeSet<NodeId>) -> Option<GroupRank> {
         let mut found = None;
-        self.groups.fitting(shape, |group| {
+        self.groups.visit_fitting(shape, |group| {
             if let Some(first) = group.nodes.iter().find(|node| !without.contains(node)) {
-                let rated = self.rule.rate(&group.room, group.counted, shape);
+                let rated = self.rule.rate(&group.free, group.counted, shape);
                 found = found.max(rated.map(|rated| (rated.rating, Reverse(*first))));
             }
             ControlFlow::<()>::Continue(())
@@ -187,7 +187,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
         found
     }
 
-    fn best_ranked(
+    fn find_best_ranked(
         &mut self,
         shape: &TaskShape,
         number: usize,
@@ -225,20 +225,20 @@ impl<R: PlacementRule> CapacityIndex<R> {
     }
 
     /// The number of a shape's ranking; makes one if the shape has become frequent.
-    fn ranking_index(&mut self, shape: &TaskShape) -> Option<usize> {
+    fn ensure_ranking(&mut self, shape: &TaskShape) -> Option<usize> {
         if let Some(number) = self.shapes.get(shape) {
             return Some(*number);
         }
         if self.rare.len() >= RARE_SHAPES {
             self.rare.clear();
         }
-        let asked = self.rare.entry(*shape).or_default();
-        *asked += 1;
-        if *asked < FREQUENT {
+        let requests = self.rare.entry(*shape).or_default();
+        *requests += 1;
+        if *requests < FREQUENT {
             return None;
         }
         self.rare.remove(shape);
-        let oldest = self.shapes.iter().min_by_key(|(_, number)| self.rankings[**number].asked);
+        let oldest = self.shapes.iter().min_by_key(|(_, number)| self.rankings[**number].requests);
         let number = match oldest.map(|(shape, number)| (*shape, *number)) {
             Some((oldest, number)) if self.rankings.len() >= SHAPES => {
                 self.shapes.remove(&oldest);
@@ -259,7 +259,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
     fn refresh(&mut self, shape: &TaskShape, number: usize) {
         self.lookups += 1;
         let ranking = &mut self.rankings[number];
-        ranking.asked = self.lookups;
+        ranking.requests = self.lookups;
         let births = self.groups.births();
         if births >= ranking.prune_at {
             ranking.groups.retain(|(_, group)| self.groups.first(*group).is_some());
@@ -269,8 +269,8 @@ impl<R: PlacementRule> CapacityIndex<R> {
         ranking.groups.extend(self.groups.since(ranking.rated, shape).filter_map(
             |NewGroup { group, first }| {
                 let rating = self.ratings.of(group.slot, number, || {
-                    let (room, counted) = self.groups.room(group);
-                    Some(self.rule.rate(room, counted, shape)?.rating)
+                    let (free, counted) = self.groups.free_capacity(group);
+                    Some(self.rule.rate(free, counted, shape)?.rating)
                 });
                 Some(((rating?, Reverse(first)), group))
             },

@@ -37,8 +37,8 @@ impl FreeCapacity {
                 part(free.filter(|free| **free == Gpus::WHOLE).count() as u64, count.into())
             }
         };
-        let least = part(self.cpu, shape.cpu).min(part(self.memory_mib, shape.memory_mib)).min(by_gpu);
-        u32::try_from(least).unwrap_or(u32::MAX)
+        let min = part(self.cpu, shape.cpu).min(part(self.memory_mib, shape.memory_mib)).min(by_gpu);
+        u32::try_from(min).unwrap_or(u32::MAX)
     }
 
     /// The devices for a task that shares none: the first unused ones. `None` if there are too few, or if the task
@@ -74,14 +74,14 @@ impl FreeCapacity {
     /// The distinct placements of a task. A task that shares a GPU has one for each distinct free amount, the fullest
     /// device first.
     pub fn ways<'a>(&'a self, shape: &'a TaskShape) -> impl Iterator<Item = (Devices, FreeCapacity)> + 'a {
-        let mut least = self.fits(shape).then_some(shape.gpu.parts().1);
+        let mut min = self.fits(shape).then_some(shape.gpu.parts().1);
         std::iter::from_fn(move || {
-            let from = least.take()?;
+            let from = min.take()?;
             let devices = match shape.gpu {
                 GpuNeed::None | GpuNeed::Whole(_) => self.unshared(shape.gpu)?,
                 GpuNeed::Share(_) => {
                     let level = self.gpus.free().iter().copied().filter(|free| *free >= from).min()?;
-                    least = level.checked_add(1);
+                    min = level.checked_add(1);
                     self.gpus.at_level(level)?
                 }
             };

@@ -8,8 +8,8 @@ use crate::state::typical::Typical;
 impl Typical {
     /// The mix of tasks for which packing avoids fragments.
     pub fn mix(&self) -> TaskMix {
-        let usual = self.usual().iter();
-        TaskMix::typical(usual.filter_map(|(need, count)| Some((task_shape(need)?, *count))))
+        let typical = self.needs().iter();
+        TaskMix::typical(typical.filter_map(|(need, count)| Some((task_shape(need)?, *count))))
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-/// The place of an item in a tree; see [`interleaved`] for its first word.
+/// The place of an item in a tree; see [`interleave`] for its first word.
 pub(crate) type KdKey = [u64; 6];
 
 /// What `first_difference` returns for equal keys: one past the last bit.
@@ -23,7 +23,7 @@ pub(crate) trait KdBounds: Copy {
 
 /// Mixes the magnitudes of up to five amounts, the most significant bits first. Each counts as a number with seven bits of
 /// exponent and five of mantissa, so that amounts of any unit split a tree equally soon.
-pub(crate) fn interleaved<const N: usize>(amounts: [u64; N]) -> u64 {
+pub(crate) fn interleave<const N: usize>(amounts: [u64; N]) -> u64 {
     let codes = amounts.map(|amount| {
         let zeros = amount.leading_zeros();
         u64::from(u64::BITS - zeros) << 5 | (amount << zeros.min(63) >> 58 & 31)
@@ -55,7 +55,7 @@ fn side(key: &KdKey, bit: u32) -> usize {
 
 fn first_difference(one: &KdKey, other: &KdKey) -> u32 {
     let differs = (0..).zip(one.iter().zip(other)).find(|(_, (one, other))| one != other);
-    differs.map_or(SAME, |(word, (one, other))| word * u64::BITS + (one ^ other).leading_zeros())
+    differs.map_or(SAME, |(index, (one, other))| index * u64::BITS + (one ^ other).leading_zeros())
 }
 
 impl<B> Default for KdTree<B> {

@@ -2,7 +2,7 @@
 //! and again when a node with a lower id joins. Births are numbered, so that a ranking can catch up on those that it
 //! missed.
 
-use super::kd_tree::{KdBounds, KdBranch, KdKey, KdTree, interleaved};
+use super::kd_tree::{KdBounds, KdBranch, KdKey, KdTree, interleave};
 use super::{FreeCapacity, Gpus, PlacementRule, TaskShape};
 use crate::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +23,9 @@ pub(super) struct Groups {
     /// The clock hand: where the search for an empty slot to reuse continues.
     hand: usize,
     /// Maps a free capacity to its slot, even if no node has that capacity now.
-    by_room: BTreeMap<FreeCapacity, u32>,
+    by_capacity: BTreeMap<FreeCapacity, u32>,
     /// The slots that have nodes, by capacity.
-    by_size: KdTree<RoomBounds>,
+    by_size: KdTree<CapacityBounds>,
     /// Groups by birth; those that no longer exist are dropped now and then.
     born: Vec<GroupBirth>,
     births: u64,
@@ -48,7 +48,7 @@ struct GroupHead {
 /// The group in a slot. Without nodes its capacity is remembered until the slot is reused.
 #[derive(Clone, Debug)]
 pub(super) struct NodeGroup {
-    pub(super) room: FreeCapacity,
+    pub(super) free: FreeCapacity,
     /// The cached result of [`PlacementRule::count`] for `room`.
     pub(super) counted: i64,
     pub(super) nodes: BTreeSet<NodeId>,
@@ -65,7 +65,7 @@ struct GroupBirth {
 
 /// The maximum of each free resource over the groups in a branch.
 #[derive(Clone, Copy, Debug)]
-struct RoomBounds {
+struct CapacityBounds {
     cpu: u64,
     memory_mib: u64,
     /// The most that one task can get: all unused GPUs, or else the largest share.
@@ -73,21 +73,21 @@ struct RoomBounds {
     slot: u32,
 }
 
-impl RoomBounds {
-    fn of(room: &FreeCapacity, slot: u32) -> RoomBounds {
-        let share = room.gpus.free().iter().copied().max().unwrap_or(0);
-        let gpu_milli = room.gpus.with(Gpus::WHOLE).1.max(share.into());
-        RoomBounds { cpu: room.cpu, memory_mib: room.memory_mib, gpu_milli, slot }
+impl CapacityBounds {
+    fn of(free: &FreeCapacity, slot: u32) -> CapacityBounds {
+        let share = free.gpus.free().iter().copied().max().unwrap_or(0);
+        let gpu_milli = free.gpus.with(Gpus::WHOLE).1.max(share.into());
+        CapacityBounds { cpu: free.cpu, memory_mib: free.memory_mib, gpu_milli, slot }
     }
 }
 
-impl KdBounds for RoomBounds {
+impl KdBounds for CapacityBounds {
     fn key(&self) -> KdKey {
-        [interleaved([self.gpu_milli.into(), self.cpu, self.memory_mib]), self.slot.into(), 0, 0, 0, 0]
+        [interleave([self.gpu_milli.into(), self.cpu, self.memory_mib]), self.slot.into(), 0, 0, 0, 0]
     }
 
-    fn join(&self, other: &RoomBounds) -> RoomBounds {
-        RoomBounds {
+    fn join(&self, other: &CapacityBounds) -> CapacityBounds {
+        CapacityBounds {
             cpu: self.cpu.max(other.cpu),
             memory_mib: self.memory_mib.max(other.memory_mib),
             gpu_milli: self.gpu_milli.max(other.gpu_milli),
@@ -123,17 +123,17 @@ impl Groups {
     pub(super) fn add(
         &mut self,
         node: NodeId,
-        room: &FreeCapacity,
+        free: &FreeCapacity,
         rule: &impl PlacementRule,
     ) -> (u32, bool) {
-        let room = room.canonical();
-        let known = self.by_room.get(&room).copied();
-        let slot = known.unwrap_or_else(|| self.remember(room, rule.count(&room)));
+        let free = free.canonical();
+        let known = self.by_capacity.get(&free).copied();
+        let slot = known.unwrap_or_else(|| self.remember(free, rule.count(&free)));
         self.slots[slot as usize].nodes.insert(node);
         let before = self.heads[slot as usize].first;
         if before.is_none() {
             self.alive += 1;
-            self.by_size.insert(RoomBounds::of(&room, slot));
+            self.by_size.insert(CapacityBounds::of(&free, slot));
         }
         if before.is_none_or(|first| node < first) {
             self.record_birth(slot, node);
@@ -150,13 +150,13 @@ impl Groups {
             head.first = group.nodes.first().copied();
             if head.first.is_none() {
                 self.alive -= 1;
-                self.by_size.remove(&RoomBounds::of(&group.room, slot).key());
+                self.by_size.remove(&CapacityBounds::of(&group.free, slot).key());
             }
         }
     }
 
     /// Visits the groups in which a shape fits, large ones first, until `visit` breaks.
-    pub(super) fn fitting<T>(
+    pub(super) fn visit_fitting<T>(
         &self,
         shape: &TaskShape,
         mut visit: impl FnMut(&NodeGroup) -> ControlFlow<T>,
@@ -166,11 +166,11 @@ impl Groups {
 
     fn search<T>(
         &self,
-        branch: &KdBranch<RoomBounds>,
+        branch: &KdBranch<CapacityBounds>,
         shape: &TaskShape,
         visit: &mut impl FnMut(&NodeGroup) -> ControlFlow<T>,
     ) -> ControlFlow<T> {
-        let RoomBounds { cpu, memory_mib, gpu_milli, slot } = branch.bounds;
+        let CapacityBounds { cpu, memory_mib, gpu_milli, slot } = branch.bounds;
         if cpu < shape.cpu || memory_mib < shape.memory_mib || gpu_milli < shape.gpu.milli() {
             return ControlFlow::Continue(());
         }
@@ -179,12 +179,12 @@ impl Groups {
             return self.search(smaller, shape, visit);
         }
         let group = &self.slots[slot as usize];
-        if group.room.fits(shape) { visit(group) } else { ControlFlow::Continue(()) }
+        if group.free.fits(shape) { visit(group) } else { ControlFlow::Continue(()) }
     }
 
     /// Finds a slot for a capacity that has none.
-    fn remember(&mut self, room: FreeCapacity, counted: i64) -> u32 {
-        let group = NodeGroup { room, counted, nodes: BTreeSet::new() };
+    fn remember(&mut self, free: FreeCapacity, counted: i64) -> u32 {
+        let group = NodeGroup { free, counted, nodes: BTreeSet::new() };
         let head = GroupHead { birth: self.births, first: None };
         let slot = if self.slots.len() < self.alive + REMEMBERED {
             self.slots.push(group);
@@ -196,12 +196,12 @@ impl Groups {
             }
             let slot = self.hand;
             self.hand = (self.hand + 1) % self.slots.len();
-            self.by_room.remove(&self.slots[slot].room);
+            self.by_capacity.remove(&self.slots[slot].free);
             self.slots[slot] = group;
             self.heads[slot] = head;
             slot
         };
-        self.by_room.insert(room, slot as u32);
+        self.by_capacity.insert(free, slot as u32);
         slot as u32
     }
 
@@ -213,7 +213,7 @@ impl Groups {
             self.born = born;
         }
         self.heads[slot as usize] = GroupHead { birth: self.births, first: Some(first) };
-        let FreeCapacity { cpu, memory_mib, gpus, .. } = self.slots[slot as usize].room;
+        let FreeCapacity { cpu, memory_mib, gpus, .. } = self.slots[slot as usize].free;
         let group = GroupId { birth: self.births, slot };
         self.born.push(GroupBirth { group, cpu, memory_mib, gpu_milli: gpus.milli() });
         self.births += 1;
@@ -222,21 +222,21 @@ impl Groups {
     /// Counts all capacities again by a new rule.
     pub(super) fn recount(&mut self, rule: &impl PlacementRule) {
         for group in &mut self.slots {
-            group.counted = rule.count(&group.room);
+            group.counted = rule.count(&group.free);
         }
     }
 
     /// The free capacity of a group, and what the rule counts in it.
-    pub(super) fn room(&self, group: GroupId) -> (&FreeCapacity, i64) {
-        let NodeGroup { room, counted, .. } = &self.slots[group.slot as usize];
-        (room, *counted)
+    pub(super) fn free_capacity(&self, group: GroupId) -> (&FreeCapacity, i64) {
+        let NodeGroup { free, counted, .. } = &self.slots[group.slot as usize];
+        (free, *counted)
     }
 
     /// The groups that were born at or after `birth` and may have room for the shape.
     pub(super) fn since(&self, birth: u64, shape: &TaskShape) -> impl Iterator<Item = NewGroup> {
         // Some of the groups born since may have been dropped, but none was added, so they are at the end.
-        let most = usize::try_from(self.births - birth).unwrap_or(usize::MAX);
-        let last = &self.born[self.born.len().saturating_sub(most)..];
+        let max = usize::try_from(self.births - birth).unwrap_or(usize::MAX);
+        let last = &self.born[self.born.len().saturating_sub(max)..];
         let first = last.partition_point(|born| born.group.birth < birth);
         let cpu = shape.cpu;
         let memory_mib = shape.memory_mib;

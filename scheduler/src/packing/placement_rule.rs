@@ -37,11 +37,11 @@ pub struct RatedPlacement {
 /// Rates the placements of a task.
 pub trait PlacementRule {
     /// Precomputes the part of a rating that depends only on the free capacity, so that many shapes can share it.
-    fn count(&self, room: &FreeCapacity) -> i64;
+    fn count(&self, free: &FreeCapacity) -> i64;
 
     /// The best placement for a task of this shape, where `counted` is the result of [`PlacementRule::count`]; `None` if the
     /// task does not fit. Must be a pure function whose rating does not depend on the order of the devices.
-    fn rate(&self, room: &FreeCapacity, counted: i64, shape: &TaskShape) -> Option<RatedPlacement>;
+    fn rate(&self, free: &FreeCapacity, counted: i64, shape: &TaskShape) -> Option<RatedPlacement>;
 }
 
 /// Gains are rounded to steps of this many thousandths of a GPU. Finer differences come from accidents of the mix: on
@@ -84,16 +84,16 @@ impl FragmentationAware {
 }
 
 impl PlacementRule for FragmentationAware {
-    fn count(&self, room: &FreeCapacity) -> i64 {
-        self.mix.fragments(room)
+    fn count(&self, free: &FreeCapacity) -> i64 {
+        self.mix.fragments(free)
     }
 
-    fn rate(&self, room: &FreeCapacity, counted: i64, shape: &TaskShape) -> Option<RatedPlacement> {
+    fn rate(&self, free: &FreeCapacity, counted: i64, shape: &TaskShape) -> Option<RatedPlacement> {
         let unit = STEP * (self.mix.weight() as i64).max(1);
         let fullest = shape.gpu == GpuNeed::None || self.mix.weight() == 0 || self.are_nodes_unequal;
         let spares_gpus = self.are_nodes_unequal && shape.gpu == GpuNeed::None;
-        let penalty = if spares_gpus { room.gpus.free().len() as i32 * BEYOND_ANY_GAIN } else { 0 };
-        let rated = room.ways(shape).map(|(devices, left)| {
+        let penalty = if spares_gpus { free.gpus.free().len() as i32 * BEYOND_ANY_GAIN } else { 0 };
+        let rated = free.ways(shape).map(|(devices, left)| {
             let gain = (counted - self.mix.fragments(&left) + unit / 2).div_euclid(unit) as i32 - penalty;
             let rating = if fullest { Rating::fullest(gain, &left) } else { Rating::plain(gain) };
             RatedPlacement { rating, devices }

@@ -46,7 +46,7 @@ impl Ratings {
     }
 
     /// To be called when a slot gets another capacity.
-    pub(super) fn forget_room(&mut self, slot: u32) {
+    pub(super) fn clear_slot(&mut self, slot: u32) {
         if let Some(cached) = self.0.get_mut(slot as usize) {
             cached.clear();
         }
@@ -54,7 +54,7 @@ impl Ratings {
 
     /// To be called when a number is given to another shape.
     pub(super) fn forget_shape(&mut self, shape: usize) {
-        for cached in self.0.iter_mut().filter_map(|room| room.get_mut(shape)) {
+        for cached in self.0.iter_mut().filter_map(|slot| slot.get_mut(shape)) {
             *cached = CachedRating::Unknown;
         }
     }

@@ -94,19 +94,19 @@ impl TaskMix {
 
     /// The thousandths of free GPU here that a typical task could not use, on average, times [`TaskMix::weight`]. A task
     /// that does not fit loses all of them; one that fits loses the GPUs with less free than it needs on each.
-    pub fn fragments(&self, room: &FreeCapacity) -> i64 {
-        let idle = u64::from(room.gpus.milli());
-        let cpu = self.cpu.partition_point(|cpu| *cpu <= room.cpu);
-        let memory = self.memory_mib.partition_point(|memory_mib| *memory_mib <= room.memory_mib);
+    pub fn fragments(&self, free: &FreeCapacity) -> i64 {
+        let idle = u64::from(free.gpus.milli());
+        let cpu = self.cpu.partition_point(|cpu| *cpu <= free.cpu);
+        let memory = self.memory_mib.partition_point(|memory_mib| *memory_mib <= free.memory_mib);
         let mut usable = 0;
         if cpu > 0 && memory > 0 {
             let at = (cpu - 1) * self.memory_mib.len() + memory - 1;
             for level in &self.levels {
-                let (count, milli) = room.gpus.with(level.each);
+                let (count, milli) = free.gpus.with(level.each);
                 if count == 0 {
                     break;
                 }
-                let fits = |kind: &&TaskKind| kind.count <= count && kind.models.accept(room.model);
+                let fits = |kind: &&TaskKind| kind.count <= count && kind.models.accept(free.model);
                 let tasks: u64 = level.kinds.iter().filter(fits).map(|kind| kind.within[at]).sum();
                 usable += u64::from(milli) * tasks;
             }

@@ -47,8 +47,8 @@ pub fn choose_pool(state: &State, submit: &Submit, closed: &BTreeSet<String>) ->
             .ok_or(Refusal::NoPool)?,
     };
     let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
-    if let Some(lack) = no_room(state, id, submit.need, members, &BTreeMap::new()) {
-        let reason = format!("{lack}; ask for less, or allow more");
+    if let Some(shortfall) = no_room(state, id, submit.need, members, &BTreeMap::new()) {
+        let reason = format!("{shortfall}; ask for less, or allow more");
         return Err(Refusal::BadRun { run: submit.name.clone(), reason });
     }
     Ok(pool.settings.name.clone())
@@ -66,9 +66,9 @@ pub fn no_room(
     let pool =
         state.pool(id).filter(|pool| pool.settings.policy.fallbacks.is_empty() && pool.can_hold(&need))?;
     let size = pool.capacity();
-    let most = pool.settings.max_instances;
+    let max = pool.settings.max_instances;
     let need = need.on(size);
-    let mut lacking = u64::from(members);
+    let mut missing = u64::from(members);
     let mut nodes = 0;
     let mut kept_vcpu = 0;
     for (node, used) in kept {
@@ -82,17 +82,17 @@ pub fn no_room(
         }
         if of == id {
             nodes += 1;
-            lacking = lacking.saturating_sub(size.minus(used)?.times(&need));
+            missing = missing.saturating_sub(size.minus(used)?.times(&need));
         }
     }
-    let more = lacking.div_ceil(size.times(&need).max(1));
+    let more = missing.div_ceil(size.times(&need).max(1));
     if more == 0 {
         return None;
     }
     let nodes = nodes + more;
     let name = &pool.settings.name;
-    if nodes > most.into() {
-        return Some(LackOfRoom::Limit { pool: name.clone(), nodes, most });
+    if nodes > max.into() {
+        return Some(LackOfRoom::Limit { pool: name.clone(), nodes, most: max });
     }
     let quota = state.quota();
     let account = pool.account();

@@ -2,8 +2,8 @@
 
 pub mod loans;
 
-use super::admission::no_room;
 use crate::ids::{Fence, NodeId, RunId};
+use crate::plan::admission::no_room;
 use crate::resources::Resources;
 use crate::state::State;
 use std::collections::BTreeMap;
@@ -24,13 +24,13 @@ pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>
             let used = kept.entry(attempt.node).or_default();
             *used = used.plus(&attempt.resources);
         }
-        let mut has_room = BTreeMap::new();
+        let mut has_capacity = BTreeMap::new();
         let mut can_end = |id: &RunId| {
             let Some(run) = state.run(*id).filter(|run| run.ended.is_none()) else { return true };
             let demand = (run.pool, run.need, run.members());
             let fits = || no_room(state, run.pool, run.need, run.members(), &kept).is_none();
             run.elements.placed().any(|(_, fence)| !stuck.contains_key(&fence))
-                || (run.elements.counts().waiting > 0 && *has_room.entry(demand).or_insert_with(fits))
+                || (run.elements.counts().waiting > 0 && *has_capacity.entry(demand).or_insert_with(fits))
         };
         let free = stuck.iter().filter(|(_, runs)| runs.iter().any(&mut can_end));
         let free: Vec<Fence> = free.map(|(fence, _)| *fence).collect();

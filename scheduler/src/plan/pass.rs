@@ -9,7 +9,7 @@ use crate::time::{Millis, WallMicros};
 use std::collections::BTreeSet;
 
 /// The input of a planning pass.
-pub struct Situation<'a> {
+pub struct PlanInput<'a> {
     pub state: &'a State,
     /// The cluster's time; the one in `state` may be a little older.
     pub now: Millis,
@@ -21,7 +21,7 @@ pub struct Situation<'a> {
     pub limits: &'a Limits,
 }
 
-impl Situation<'_> {
+impl PlanInput<'_> {
     /// The moment for which quota is computed.
     pub(super) fn moment(&self) -> Now {
         Now { time: self.now, wall: self.wall }
@@ -86,7 +86,7 @@ pub struct ReservedNodes {
 
 impl Plan {
     /// Runs that start or move in this pass: further decisions about them wait for the next one.
-    pub(super) fn decided(&self) -> BTreeSet<RunId> {
+    pub(super) fn decided_runs(&self) -> BTreeSet<RunId> {
         let runs = self.commands.iter().filter_map(|command| match command {
             PlanCommand::Start { slot, .. } => Some(slot.run),
             PlanCommand::StartGang { run, .. } | PlanCommand::Move { run, .. } => Some(*run),

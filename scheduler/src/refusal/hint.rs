@@ -77,7 +77,7 @@ impl Refusal {
             ),
             Self::NotAMachine(_) => around("use ", DrainNode, ", or change its pool"),
             Self::NotEvictable(_) => around("use ", DrainNode, ""),
-            Self::NotAllowed { user, .. } if user.contains(crate::access::FORMER) => {
+            Self::NotAllowed { user, .. } if user.contains(crate::access::REMOVED_USER_MARKER) => {
                 Hint::plain("this user was deleted, so its runs have no rights; submit the job again")
             }
             Self::NotAllowed { user, role, .. } if principal::split(user).1 < *role => {

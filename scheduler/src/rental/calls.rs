@@ -180,7 +180,7 @@ impl CallLimiter {
     }
 
     /// A throttled call pauses all others, for longer each time in a row.
-    pub(super) fn answered(&mut self, now: Millis, failure: Option<&CallFailure>, pacing: &Pacing) {
+    pub(super) fn on_response(&mut self, now: Millis, failure: Option<&CallFailure>, pacing: &Pacing) {
         self.in_flight = self.in_flight.saturating_sub(1);
         match failure.map(|failure| failure.kind) {
             Some(FailureKind::Throttled { wait }) => {

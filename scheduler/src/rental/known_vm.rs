@@ -16,7 +16,7 @@ pub(super) struct KnownVm {
 
 #[derive(Debug)]
 struct VmDeletion {
-    began: Millis,
+    started_at: Millis,
     /// When to ask again; never while a call is in flight.
     repeat_at: Millis,
     /// Whether `settles` had passed at the last request. Only then is "not found" a confirmation.
@@ -48,7 +48,7 @@ impl KnownVm {
         self.deletion.as_ref()?.confirmed
     }
 
-    pub(super) fn listed(&mut self, now: Millis, vm: ListedVm) {
+    pub(super) fn on_listed(&mut self, now: Millis, vm: ListedVm) {
         self.settles = self.settles.min(now);
         self.is_unlisted = false;
         // EC2 lists a VM that has ended without its address.
@@ -59,7 +59,7 @@ impl KnownVm {
         self.vm = ListedVm { address, state: if was_vm { VmState::Stopped } else { vm.state }, ..vm };
     }
 
-    pub(super) fn unlisted(&mut self, now: Millis) {
+    pub(super) fn on_unlisted(&mut self, now: Millis) {
         self.is_unlisted = true;
         if self.confirmed().is_some() || (mutants::is(Mutant::TrustListing) && self.settles <= now) {
             self.vm.state = VmState::Gone;
@@ -72,19 +72,20 @@ impl KnownVm {
     }
 
     /// Records a request to delete the VM, which has been unwanted `since` that time.
-    pub(super) fn deletion_requested(&mut self, now: Millis, since: Millis) {
+    pub(super) fn on_delete_requested(&mut self, now: Millis, since: Millis) {
         self.deletion = Some(VmDeletion {
-            began: self.deletion.as_ref().map_or(since, |deletion| deletion.began),
+            started_at: self.deletion.as_ref().map_or(since, |deletion| deletion.started_at),
             repeat_at: Millis::NEVER,
             was_settled: self.settles <= now,
             confirmed: self.confirmed(),
         });
     }
 
-    pub(super) fn deletion_answered(&mut self, now: Millis, says_gone: bool, pacing: &Pacing) {
+    pub(super) fn on_delete_response(&mut self, now: Millis, reports_gone: bool, pacing: &Pacing) {
         let Some(deletion) = &mut self.deletion else { return };
         deletion.repeat_at = now.after(pacing.repeat());
-        deletion.confirmed = (says_gone && deletion.was_settled).then_some(deletion.confirmed.unwrap_or(now));
+        deletion.confirmed =
+            (reports_gone && deletion.was_settled).then_some(deletion.confirmed.unwrap_or(now));
         if deletion.confirmed.is_some() && (self.is_unlisted || mutants::is(Mutant::TrustConfirmation)) {
             self.vm.state = VmState::Gone;
         }
@@ -98,7 +99,7 @@ impl KnownVm {
             return Some(format!("{id} is still listed, although the cloud has confirmed its deletion"));
         }
         let is_overdue =
-            listed.since(deletion.began) >= pacing.overdue && !mutants::is(Mutant::SilentDeletion);
+            listed.since(deletion.started_at) >= pacing.overdue && !mutants::is(Mutant::SilentDeletion);
         is_overdue.then(|| format!("the deletion of {id} has not finished within {}", pacing.overdue))
     }
 }

@@ -51,13 +51,13 @@ pub struct Reconciler {
 
 #[derive(Debug, Default)]
 pub(super) struct Listing {
-    pub(super) asked: Option<Millis>,
+    pub(super) requested_at: Option<Millis>,
     pub(super) is_in_flight: bool,
     /// Whether the next listing is due at once.
     pub(super) is_urgent: bool,
     /// The nodes whose create calls were answered while the listing was in flight. Timestamps could not show this, because
     /// the clock may not advance between steps.
-    pub(super) answered: BTreeSet<NodeId>,
+    pub(super) responded: BTreeSet<NodeId>,
     /// When the last successful listing was requested.
     pub(super) complete: Option<Millis>,
     pub(super) failure: Option<String>,
@@ -191,7 +191,7 @@ impl Reconciler {
         self.nodes.entry(node).or_default()
     }
 
-    pub(super) fn tell(&mut self, node: NodeId, event: ProviderEvent) {
+    pub(super) fn notify(&mut self, node: NodeId, event: ProviderEvent) {
         self.next.events.push((node, event));
     }
 
@@ -210,10 +210,10 @@ impl Reconciler {
         let is_due = |last: Option<Millis>, every| last.is_none_or(|last| now.since(last) >= every);
         let with_leftovers = is_due(self.listing.swept, self.pacing.sweep);
         if !self.listing.is_in_flight
-            && (self.listing.is_urgent || is_due(self.listing.asked, every))
+            && (self.listing.is_urgent || is_due(self.listing.requested_at, every))
             && self.call(now, CloudCall::List { with_leftovers })
         {
-            self.listing.asked = Some(now);
+            self.listing.requested_at = Some(now);
             self.listing.is_in_flight = true;
             self.listing.is_urgent = false;
             if with_leftovers {
@@ -228,7 +228,7 @@ impl Reconciler {
             && self.call(now, CloudCall::Delete { vm: vm.id.clone() })
             && let Some(known) = self.vms.get_mut(&vm.id)
         {
-            known.deletion_requested(now, since);
+            known.on_delete_requested(now, since);
         }
     }
 
@@ -254,9 +254,9 @@ impl Reconciler {
     pub(super) fn announce(&mut self, vm: &ListedVm, ago: Millis) {
         if !self.rental(vm.node).is_announced {
             self.rental(vm.node).is_announced = true;
-            self.tell(vm.node, ProviderEvent::Created { vm: vm.id.clone(), ago });
+            self.notify(vm.node, ProviderEvent::Created { vm: vm.id.clone(), ago });
             if !vm.zone.is_empty() {
-                self.tell(vm.node, ProviderEvent::Placed { domain: vm.zone.clone() });
+                self.notify(vm.node, ProviderEvent::Placed { domain: vm.zone.clone() });
             }
         }
     }
@@ -300,7 +300,7 @@ impl Reconciler {
 
     pub(super) fn fail(&mut self, node: NodeId, reason: String, scarce: Option<Scarcity>) {
         self.rental(node).failure = Some(reason.clone());
-        self.tell(
+        self.notify(
             node,
             match scarce {
                 Some(scarce) => ProviderEvent::Refused { scarce, reason },
@@ -335,7 +335,7 @@ impl Reconciler {
             && !self.rental(rented.id).is_evicted
         {
             self.rental(rented.id).is_evicted = true;
-            self.tell(rented.id, ProviderEvent::Evicted { notice: notice.max(Millis(1)) });
+            self.notify(rented.id, ProviderEvent::Evicted { notice: notice.max(Millis(1)) });
         }
     }
 
@@ -366,15 +366,15 @@ impl Reconciler {
                 Tier::Dedicated => self.fail(rented.id, reason, None),
                 Tier::LowPriority => {
                     self.rental(rented.id).failure = Some(reason);
-                    self.tell(rented.id, ProviderEvent::Evicted { notice: Millis(0) });
+                    self.notify(rented.id, ProviderEvent::Evicted { notice: Millis(0) });
                 }
             }
         }
     }
 
     fn release(&mut self, now: Millis, rented: &NodeVms<'_>) {
-        let most = if mutants::is(Mutant::KeepDoubles) { 1 } else { usize::MAX };
-        for vm in rented.vms.iter().take(most) {
+        let max = if mutants::is(Mutant::KeepDoubles) { 1 } else { usize::MAX };
+        for vm in rented.vms.iter().take(max) {
             self.delete(now, vm, rented.node.since);
         }
         let settle = self.pacing.settle;
@@ -386,7 +386,7 @@ impl Reconciler {
         let is_gone = rented.vms.iter().all(|vm| !vm.state.is_billed()) || mutants::is(Mutant::GoneWhenAsked);
         if is_gone && is_certain && !rental.is_in_flight && !rental.is_gone {
             rental.is_gone = true;
-            self.tell(rented.id, ProviderEvent::Gone);
+            self.notify(rented.id, ProviderEvent::Gone);
         }
     }
 }

@@ -50,7 +50,7 @@ impl ZoneHistory {
         } else {
             format!("zone {}", zones.join(", "))
         };
-        let said = last.map_or("", |(_, reason)| reason);
-        format!("{} {} is out of stock in {place}: {said}", pool.tier, pool.size.name)
+        let last_reason = last.map_or("", |(_, reason)| reason);
+        format!("{} {} is out of stock in {place}: {last_reason}", pool.tier, pool.size.name)
     }
 }

@@ -15,7 +15,7 @@ mod loans;
 mod machine_health;
 mod machines;
 mod moves;
-mod observed;
+mod observations;
 mod outcome;
 mod passing_down;
 mod plan;

@@ -335,7 +335,7 @@ fn check_put(
 fn check_asset_name(AssetKey { kind, name, .. }: &AssetKey) -> Result<(), Refusal> {
     let is_text = name.chars().count() <= 256
         && !name.trim_matches([' ', '.']).is_empty()
-        && !name.contains(|letter: char| letter.is_control() || "/:".contains(letter));
+        && !name.contains(|c: char| c.is_control() || "/:".contains(c));
     if kind.is_registry && is_text {
         Ok(())
     } else {

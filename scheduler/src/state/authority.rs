@@ -54,12 +54,17 @@ impl Authority {
         self.renewal.as_ref()
     }
 
-    pub(crate) fn begin(&mut self, new: &NewAuthority, begun: Millis, nodes: impl Iterator<Item = NodeId>) {
+    pub(crate) fn begin(
+        &mut self,
+        new: &NewAuthority,
+        started_at: Millis,
+        nodes: impl Iterator<Item = NodeId>,
+    ) {
         let mut behind = PageMap::default();
         for node in nodes {
             behind.insert(node, ());
         }
-        self.renewal = Some(Renewal { new: Arc::new(new.clone()), begun, behind });
+        self.renewal = Some(Renewal { new: Arc::new(new.clone()), begun: started_at, behind });
     }
 
     /// Ends the renewal, and returns the new CA.
@@ -70,7 +75,7 @@ impl Authority {
     }
 
     /// Records which CA issued a node's certificate. Returns whether this adds the node to those that are behind.
-    pub(crate) fn certified(&mut self, node: NodeId, by: ContentId) -> bool {
+    pub(crate) fn record_certificate(&mut self, node: NodeId, by: ContentId) -> bool {
         let Some(renewal) = &mut self.renewal else { return false };
         if by == renewal.new.id {
             renewal.behind.remove(&node);

@@ -70,11 +70,11 @@ impl Configuration {
     pub fn limits(&self, limits: &Limits) -> Limits {
         let number = |key| self.values.get(key)?.json.parse::<u64>().ok();
         let days = |days: u64| Millis::seconds(days.saturating_mul(86_400));
-        let usual = Limits::default();
+        let defaults = Limits::default();
         Limits {
-            lost_after: lost_after(self.values.get(LOST_AFTER).map(|value| &value.json)),
-            retention: number(RETENTION_DAYS).map_or(usual.retention, days),
-            retained_runs: number(RETENTION_RUNS).unwrap_or(usual.retained_runs),
+            lost_after: parse_lost_after(self.values.get(LOST_AFTER).map(|value| &value.json)),
+            retention: number(RETENTION_DAYS).map_or(defaults.retention, days),
+            retained_runs: number(RETENTION_RUNS).unwrap_or(defaults.retained_runs),
             ..limits.clone()
         }
     }
@@ -88,7 +88,7 @@ impl Configuration {
                 for (key, json) in &file.shared {
                     self.values.entry(key.clone()).or_insert_with(|| value(json));
                 }
-                self.longest_lease = self.longest_lease.max(lost_after(file.shared.get(LOST_AFTER)));
+                self.longest_lease = self.longest_lease.max(parse_lost_after(file.shared.get(LOST_AFTER)));
             }
             return;
         };
@@ -115,9 +115,9 @@ impl Configuration {
 }
 
 /// Parses `lost_after`. It is at least one lease, since a node must count as silent before it counts as lost.
-fn lost_after(json: Option<&String>) -> Millis {
-    let usual = Limits::default();
-    json.and_then(|json| json.parse().ok()).map_or(usual.lost_after, Millis::seconds).max(usual.lease)
+fn parse_lost_after(json: Option<&String>) -> Millis {
+    let defaults = Limits::default();
+    json.and_then(|json| json.parse().ok()).map_or(defaults.lost_after, Millis::seconds).max(defaults.lease)
 }
 
 impl State {

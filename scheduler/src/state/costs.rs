@@ -184,10 +184,10 @@ impl CostLedger {
     }
 
     /// Drops the days that are too long before `day`, but keeps at least this many.
-    fn forget_old_days(&mut self, day: WallMicros, least: usize) {
+    fn forget_old_days(&mut self, day: WallMicros, min: usize) {
         let days = Arc::make_mut(&mut self.days);
         let oldest = WallMicros(day.0.saturating_sub(agreed::USAGE_KEPT.0 * 1000));
-        while days.len() > least
+        while days.len() > min
             && let Some(first) = days.first_entry().filter(|first| *first.key() < oldest)
         {
             first.remove();
@@ -195,7 +195,7 @@ impl CostLedger {
     }
 
     /// The cost of the entries that `counts` accepts, on these days.
-    fn spent(&self, days: Range<WallMicros>, counts: &dyn Fn(&CostKey) -> bool) -> u64 {
+    fn sum_costs(&self, days: Range<WallMicros>, counts: &dyn Fn(&CostKey) -> bool) -> u64 {
         let entries = self.days.range(days).flat_map(|(_, all)| all.iter()).filter(|(key, _)| counts(key));
         let parts = entries.flat_map(|(_, parts)| [parts.work, parts.lost, parts.boot, parts.idle]);
         parts.fold(0, u64::saturating_add)
@@ -217,10 +217,10 @@ impl State {
     }
 
     /// What deleted pools of this name have spent this month, so that a new one does not escape its limit.
-    pub(super) fn former_meter(&self, pool: &PoolSettings) -> SpendingMeter {
+    pub(super) fn previous_meter(&self, pool: &PoolSettings) -> SpendingMeter {
         let (month, next) = Period::Month.around(self.wall);
         let end = if self.version >= version::BILLED_TIME { next } else { WallMicros(u64::MAX) };
-        let spent = self.rentals.ledger.spent(month..end, &|key| key.is_of(pool));
+        let spent = self.rentals.ledger.sum_costs(month..end, &|key| key.is_of(pool));
         SpendingMeter { at: self.wall, spent, ..SpendingMeter::default() }
     }
 

@@ -46,8 +46,8 @@ impl Deadline {
             return None;
         }
         let due = (u128::from(passed.0) + 2 * u128::from(self.change.0)) * u128::from(self.work.0);
-        let lacks = due.saturating_sub(u128::from(done.0) * u128::from(self.span.0));
-        let more = u64::try_from(lacks.div_ceil(u128::from(spare))).ok()?;
+        let shortfall = due.saturating_sub(u128::from(done.0) * u128::from(self.span.0));
+        let more = u64::try_from(shortfall.div_ceil(u128::from(spare))).ok()?;
         (more < left).then_some(Millis(more))
     }
 }
@@ -77,9 +77,8 @@ mod tests {
     fn extreme_durations_do_not_overflow() {
         let never = Deadline { work: Millis(0), span: Millis(0), change: Millis(0) };
         assert!(never.is_behind(Millis(0), Millis(1)) && never.ahead_in(Millis(0), Millis(0)).is_none());
-        let most =
-            Deadline { work: Millis(u64::MAX / 4), span: Millis(u64::MAX / 2), change: Millis(60_000) };
-        assert!(!most.is_behind(Millis(u64::MAX / 8), Millis(1)));
-        assert!(most.ahead_in(Millis(1), Millis(2)).is_some());
+        let max = Deadline { work: Millis(u64::MAX / 4), span: Millis(u64::MAX / 2), change: Millis(60_000) };
+        assert!(!max.is_behind(Millis(u64::MAX / 8), Millis(1)));
+        assert!(max.ahead_in(Millis(1), Millis(2)).is_some());
     }
 }

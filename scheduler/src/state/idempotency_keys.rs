@@ -46,11 +46,11 @@ impl IdempotencyKeys {
     }
 
     /// Keeps the reply to a request with a key.
-    pub fn remember(&mut self, key: RequestKey, digest: u64, now: Millis, answer: KeyedReply) {
+    pub fn remember(&mut self, key: RequestKey, digest: u64, now: Millis, reply: KeyedReply) {
         if mutants::is(Mutant::ForgetKeys) {
             return;
         }
-        self.answers.insert(key, StoredReply { digest, answer });
+        self.answers.insert(key, StoredReply { digest, answer: reply });
         self.by_age.insert((now, key), ());
     }
 

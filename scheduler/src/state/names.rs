@@ -5,10 +5,10 @@ use std::borrow::Cow;
 
 /// Names are used in URLs, file names and command lines.
 pub(super) fn check_name(what: impl Into<Cow<'static, str>>, name: &str) -> Result<(), Refusal> {
-    let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let is_valid = name.len() <= 255
         && name.chars().all(plain)
-        && name.chars().next().is_some_and(|letter| letter.is_ascii_alphanumeric());
+        && name.chars().next().is_some_and(|c| c.is_ascii_alphanumeric());
     if is_valid {
         Ok(())
     } else {

@@ -292,8 +292,8 @@ impl Quota {
 
     /// Whether `account` could have `vcpu` if no other account had any.
     pub fn could_ever(&self, account: &Account, vcpu: u64) -> bool {
-        let most = |key: &QuotaKey| self.allowance(key).and_then(|allowance| allowance.most());
-        account.keys().iter().filter_map(most).all(|most| most >= vcpu)
+        let max = |key: &QuotaKey| self.allowance(key).and_then(|allowance| allowance.most());
+        account.keys().iter().filter_map(max).all(|max| max >= vcpu)
     }
 
     /// All accounts whose quota blocks a grant of `vcpu`.
@@ -356,7 +356,7 @@ impl Quota {
         let trees = granted.iter().chain(&of_family).filter_map(|key| self.trees.get(key));
         let worse = |one: Level, other: Level| (one.0 || other.0, one.1.max(other.1));
         trees.fold(Standing { workspace: none, own: none }, |worst, tree| {
-            let Standing { workspace, own } = tree.standing(&scope, vcpu, lately);
+            let Standing { workspace, own } = tree.compute_standing(&scope, vcpu, lately);
             let in_tree = |(borrows, share): Level| (borrows && tree.has_owners(), share);
             Standing {
                 workspace: worse(worst.workspace, in_tree(workspace)),

@@ -214,29 +214,29 @@ impl State {
         let limit = u64::from(account.terms.max_vms);
         let used = u64::from(account.meter.vms);
         let vms = limit.saturating_sub(used);
-        let mut least = SpendingRoom { vms, is_of_account: true, kind: SpendingKind::Vms, limit, used };
+        let mut tightest = SpendingRoom { vms, is_of_account: true, kind: SpendingKind::Vms, limit, used };
         for MeteredLimits { limits, meter, is_of_account } in meters {
-            let room = |vms, kind, limit, used| SpendingRoom { vms, is_of_account, kind, limit, used };
+            let headroom = |vms, kind, limit, used| SpendingRoom { vms, is_of_account, kind, limit, used };
             if price == 0 && limits.any() {
-                return Some(room(0, SpendingKind::NoPrice, 0, 0));
+                return Some(headroom(0, SpendingKind::NoPrice, 0, 0));
             }
             let spent = meter.month(wall);
             if let Some(limit) =
                 limits.monthly.filter(|limit| spent >= *limit && !mutants::is(Mutant::RentPastLimit))
             {
-                return Some(room(0, SpendingKind::Monthly, limit, spent));
+                return Some(headroom(0, SpendingKind::Monthly, limit, spent));
             }
             let hourly = limits.hourly.map(|limit| (limit.saturating_sub(meter.hourly) / price, limit));
-            if let Some((vms, limit)) = hourly.filter(|(vms, _)| *vms < least.vms) {
-                least = room(vms, SpendingKind::Hourly, limit, meter.hourly);
+            if let Some((vms, limit)) = hourly.filter(|(vms, _)| *vms < tightest.vms) {
+                tightest = headroom(vms, SpendingKind::Hourly, limit, meter.hourly);
             }
         }
-        Some(least)
+        Some(tightest)
     }
 
     /// How many more VMs the limits on spending allow a pool.
     pub(crate) fn affordable(&self, id: PoolId, wall: WallMicros) -> u64 {
-        self.spending_room(id, wall).map_or(u64::MAX, |room| room.vms)
+        self.spending_room(id, wall).map_or(u64::MAX, |headroom| headroom.vms)
     }
 
     /// How long the monthly limits of a pool last at the present prices, at most until the month ends; `None` without one.

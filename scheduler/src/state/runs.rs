@@ -129,11 +129,11 @@ pub(crate) fn promotion() -> Millis {
 impl Run {
     /// The team for fair share; empty if the run has none.
     pub fn team(&self) -> &str {
-        self.terms.as_ref().and_then(|terms| terms.team.as_deref()).unwrap_or_default()
+        self.terms.as_ref().and_then(|extras| extras.team.as_deref()).unwrap_or_default()
     }
 
     fn prerequisites(&self) -> impl Iterator<Item = RunId> {
-        self.terms.iter().flat_map(|terms| &terms.after).map(|(run, _)| *run)
+        self.terms.iter().flat_map(|extras| &extras.after).map(|(run, _)| *run)
     }
 
     /// When the run rises to the next band if it still waits; `NEVER` in the highest band and in strict order.
@@ -146,7 +146,7 @@ impl Run {
 
     /// The gang settings; `None` if its elements start one by one.
     pub fn gang(&self) -> Option<Gang> {
-        self.terms.as_ref().and_then(|terms| terms.gang)
+        self.terms.as_ref().and_then(|extras| extras.gang)
     }
 
     /// How many elements start together: all of a gang, otherwise one.
@@ -182,45 +182,45 @@ impl Run {
 
     /// Whether it must not be stopped for another run.
     pub fn is_protected(&self) -> bool {
-        self.terms.as_ref().is_some_and(|terms| terms.protected)
+        self.terms.as_ref().is_some_and(|extras| extras.protected)
     }
 
     /// Whether a waiting element was evicted as often as `dedicated_after` says.
     pub fn is_tired(&self) -> bool {
-        let most = self.terms.as_ref().and_then(|terms| terms.dedicated_after);
-        most.is_some_and(|most| self.elements.most_evicted() >= most)
+        let max = self.terms.as_ref().and_then(|extras| extras.dedicated_after);
+        max.is_some_and(|max| self.elements.most_evicted() >= max)
     }
 
     /// Backs off after a gang failed to get all its nodes. Nodes that are released together count as one failure.
     pub fn delay_gang(&mut self, now: Millis) {
-        if let Some(terms) = self.terms.as_mut().filter(|terms| terms.gang_at <= now) {
-            let pause = agreed::gang_pause(terms.incomplete);
-            terms.gang_at = if mutants::is(Mutant::AskAgainAtOnce) { now } else { now.after(pause) };
-            terms.incomplete += 1;
+        if let Some(extras) = self.terms.as_mut().filter(|extras| extras.gang_at <= now) {
+            let pause = agreed::gang_pause(extras.incomplete);
+            extras.gang_at = if mutants::is(Mutant::AskAgainAtOnce) { now } else { now.after(pause) };
+            extras.incomplete += 1;
         }
     }
 
     /// Records that the gang got all its nodes.
     pub fn reset_gang_delay(&mut self) {
-        if let Some(terms) = &mut self.terms {
-            terms.incomplete = 0;
-            terms.gang_at = Millis::default();
+        if let Some(extras) = &mut self.terms {
+            extras.incomplete = 0;
+            extras.gang_at = Millis::default();
         }
     }
 
     /// When nodes may be requested for its gang again.
     pub fn gang_at(&self) -> Millis {
-        self.terms.as_ref().map_or(Millis::default(), |terms| terms.gang_at)
+        self.terms.as_ref().map_or(Millis::default(), |extras| extras.gang_at)
     }
 
     /// Whether it has a deadline and has not ended.
     pub fn is_timed(&self) -> bool {
-        self.ended.is_none() && self.terms.as_ref().is_some_and(|terms| terms.deadline.is_some())
+        self.ended.is_none() && self.terms.as_ref().is_some_and(|extras| extras.deadline.is_some())
     }
 
     /// How long an element should run; `NEVER` if unknown.
     pub fn expected_time(&self) -> Millis {
-        self.terms.as_ref().and_then(|terms| terms.expected_time).unwrap_or(Millis::NEVER)
+        self.terms.as_ref().and_then(|extras| extras.expected_time).unwrap_or(Millis::NEVER)
     }
 
     /// What the run demands of its pool.
@@ -230,7 +230,7 @@ impl Run {
             members: self.members(),
             topology: self.gang().map_or(Topology::Any, |gang| gang.topology),
             time: rounded(self.expected_time()),
-            require: self.terms.as_ref().map_or(0, |terms| terms.require),
+            require: self.terms.as_ref().map_or(0, |extras| extras.require),
         }
     }
 
@@ -245,7 +245,7 @@ impl Run {
 
     /// How an element resumes. In a gang, a new checkpoint of any member ends a client's choice for all.
     pub(crate) fn resume_order(&self, element: u32) -> ResumeOrder {
-        let Some(kept) = self.terms.as_ref().map(|terms| &terms.checkpoints) else {
+        let Some(kept) = self.terms.as_ref().map(|extras| &extras.checkpoints) else {
             return ResumeOrder::default();
         };
         let (deciding, members) = if self.gang().is_some() {
@@ -267,9 +267,9 @@ impl Run {
             let whole = counts.waiting == self.elements.count() && self.pending == 0;
             return if whole || mutants::is(Mutant::PartialGang) { counts.waiting } else { 0 };
         }
-        let most = self.terms.as_ref().and_then(|terms| terms.max_concurrent).unwrap_or(u32::MAX);
-        let most = most.saturating_add(u32::from(mutants::is(Mutant::OneMoreAtOnce)));
-        if self.pending > 0 { 0 } else { counts.waiting.min(most.saturating_sub(counts.placed)) }
+        let max = self.terms.as_ref().and_then(|extras| extras.max_concurrent).unwrap_or(u32::MAX);
+        let max = max.saturating_add(u32::from(mutants::is(Mutant::OneMoreAtOnce)));
+        if self.pending > 0 { 0 } else { counts.waiting.min(max.saturating_sub(counts.placed)) }
     }
 }
 
@@ -426,7 +426,7 @@ impl Runs {
             let condition = (prerequisite, DependsOn::Completed);
             for (id, run) in self.successors(prerequisite) {
                 if run.elements.ending() == Some(Ending::Canceled)
-                    && run.terms.as_ref().is_some_and(|terms| terms.after.contains(&condition))
+                    && run.terms.as_ref().is_some_and(|extras| extras.after.contains(&condition))
                     && behind.insert(id, run).is_none()
                 {
                     unvisited.push(id);

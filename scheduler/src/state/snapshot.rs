@@ -33,7 +33,7 @@ impl State {
     /// Reads the bytes of `encode`.
     pub fn decode(image: &[u8]) -> Result<State, ImageError> {
         let body = image.strip_prefix(MAGIC).ok_or(ImageError::Format)?;
-        stored::read(body).map_err(|error| match version_of(body) {
+        stored::read(body).map_err(|error| match read_version(body) {
             Some(version) if version > version::NEWEST => {
                 ImageError::Version(Unsupported { version, supports: version::NEWEST })
             }
@@ -48,7 +48,7 @@ impl State {
 }
 
 /// The machine version of an image. All releases store it first.
-fn version_of(body: &[u8]) -> Option<u32> {
+fn read_version(body: &[u8]) -> Option<u32> {
     const ARRAY: u8 = 0xdc;
     let (head, rest) = body.split_first_chunk::<3>()?;
     if head[0] == ARRAY { stored::read(rest).ok() } else { None }

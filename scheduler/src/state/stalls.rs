@@ -71,11 +71,11 @@ pub(super) struct StallLengths {
 impl AttemptStalls {
     /// The length of all stalls until `now`, and the part of it after the checkpoint at `saved`.
     pub(super) fn lengths(&self, saved: Millis, now: Millis) -> StallLengths {
-        let began = self.confirmed.no_progress.unwrap_or(now).max(self.resumed);
+        let started_at = self.confirmed.no_progress.unwrap_or(now).max(self.resumed);
         let past_since_save = if saved < self.resumed { self.past_since_save } else { Millis(0) };
         StallLengths {
-            total: self.past.after(now.since(began)),
-            since_save: past_since_save.after(now.since(began.max(saved))),
+            total: self.past.after(now.since(started_at)),
+            since_save: past_since_save.after(now.since(started_at.max(saved))),
         }
     }
 }
@@ -196,7 +196,7 @@ impl State {
         let reason = format!(
             "{} for {} (`{}` of the {}){}",
             check.symptom,
-            duration::span_in_words(lasted.0),
+            duration::format_span(lasted.0),
             check.key,
             if check.is_of_job { "job" } else { "pool" },
             if wants_restart && !has_restarts_left { ", and `max_restarts` is reached" } else { "" },

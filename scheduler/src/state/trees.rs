@@ -95,17 +95,17 @@ impl Trees {
     }
 
     /// The steps that have this mark, the newest first.
-    pub fn marked(&self, mark: ContentId) -> impl Iterator<Item = RunId> + '_ {
+    pub fn marked(&self, cache_key: ContentId) -> impl Iterator<Item = RunId> + '_ {
         let before = move |run: u64| {
-            let ((found, run), ()) = self.marked.at_or_before((mark, RunId(run.checked_sub(1)?)))?;
-            (found == mark).then_some(run)
+            let ((found, run), ()) = self.marked.at_or_before((cache_key, RunId(run.checked_sub(1)?)))?;
+            (found == cache_key).then_some(run)
         };
         std::iter::successors(before(u64::MAX), move |run| before(run.0))
     }
 
     pub(super) fn link(&mut self, child: RunId, parent: RunId, step: Option<StepRecord>) {
-        for mark in step.iter().flat_map(|step| &step.marks) {
-            self.marked.insert((*mark, child), ());
+        for cache_key in step.iter().flat_map(|step| &step.marks) {
+            self.marked.insert((*cache_key, child), ());
         }
         debug_assert!(parent < child, "a parent must be older than its child, which rules out cycles");
         let link = ParentLink { parent, step };
@@ -118,8 +118,8 @@ impl Trees {
     pub(super) fn unlink(&mut self, child: RunId) {
         let Some(link) = self.links.remove(&child) else { return };
         self.children.remove(&link.key(child));
-        for mark in link.step.iter().flat_map(|step| &step.marks) {
-            self.marked.remove(&(*mark, child));
+        for cache_key in link.step.iter().flat_map(|step| &step.marks) {
+            self.marked.remove(&(*cache_key, child));
         }
     }
 

@@ -48,7 +48,7 @@ impl Typical {
     }
 
     /// What packing uses: each need, and how many elements requested it.
-    pub(crate) fn usual(&self) -> &[(Resources, u64)] {
+    pub(crate) fn needs(&self) -> &[(Resources, u64)] {
         &self.fixed
     }
 }
@@ -66,7 +66,7 @@ mod tests {
         let mut typical = Typical::default();
         let changes: Vec<u32> = (1..=40).filter(|_| typical.count(&gpus(500), 1)).collect();
         assert_eq!(changes, [1, 2, 4, 8, 16, 32]);
-        assert_eq!(typical.usual(), [(gpus(500), 32)]);
+        assert_eq!(typical.needs(), [(gpus(500), 32)]);
         assert!(typical.count(&gpus(1000), 1 << 20));
         assert!(typical.total <= FULL);
     }

@@ -78,7 +78,7 @@ impl State {
     pub fn usage(&self) -> BTreeMap<UsageKey, Used> {
         let mut all = BTreeMap::clone(&self.usage.0);
         for (_, attempt) in self.attempts() {
-            for (key, used) in self.used_by(attempt) {
+            for (key, used) in self.compute_usage(attempt) {
                 all.entry(key).or_default().add(used);
             }
         }
@@ -92,13 +92,13 @@ impl State {
 
     /// Counts an attempt that ends now.
     pub(super) fn count_usage(&mut self, attempt: &Attempt) {
-        for (key, used) in self.used_by(attempt) {
+        for (key, used) in self.compute_usage(attempt) {
             self.usage.add(key, used);
         }
     }
 
     /// What an attempt has used up to now, in each month that it ran in.
-    fn used_by(&self, attempt: &Attempt) -> Vec<(UsageKey, Used)> {
+    fn compute_usage(&self, attempt: &Attempt) -> Vec<(UsageKey, Used)> {
         let Some(run) = self.run(attempt.slot.run) else { return Vec::new() };
         let pool = self.node(attempt.node).and_then(|node| self.pool(node.pool));
         let team = match pool.and_then(|pool| pool.settings.team.as_deref()) {

@@ -283,7 +283,7 @@ fn unknown(name: &str) -> Refusal {
 /// Checks the name of a Unix user. It may include a domain, as in `LAB\ann` or `ann@lab`, but must not look like a
 /// command-line option.
 fn check_unix_user(name: &str) -> Result<(), Refusal> {
-    let fits = |letter: char| letter.is_ascii_alphanumeric() || "-_.@\\+$".contains(letter);
+    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@\\+$".contains(c);
     if !name.is_empty() && name.len() <= 255 && name.chars().all(fits) && !name.starts_with(['-', '.', '+']) {
         Ok(())
     } else {

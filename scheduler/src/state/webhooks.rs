@@ -88,18 +88,18 @@ impl Webhooks {
         self.queues.entries().map(|(key, queue)| (key, queue))
     }
 
-    pub(crate) fn of_workspace(&self, workspace: &str) -> impl Iterator<Item = &AssetKey> {
+    pub(crate) fn workspace_keys(&self, workspace: &str) -> impl Iterator<Item = &AssetKey> {
         let from_first = self.queues.entries_from(AssetKey::new(workspace, AssetKind::WEBHOOK, ""));
         from_first.map(|(key, _)| key).take_while(move |key| key.workspace == workspace)
     }
 
-    pub(crate) fn told(&self) -> &BTreeMap<TroubleKey, Millis> {
+    pub(crate) fn reported(&self) -> &BTreeMap<TroubleKey, Millis> {
         &self.told
     }
 
     fn enqueue(&mut self, workspace: &str, event: WebhookEvent, happened: WallMicros) {
         let message = WebhookMessage { happened, event: Arc::new(event) };
-        for key in self.of_workspace(workspace).cloned().collect::<Vec<_>>() {
+        for key in self.workspace_keys(workspace).cloned().collect::<Vec<_>>() {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
             self.last += 1;
             queue.messages.insert(self.last, message.clone());
@@ -122,8 +122,8 @@ impl State {
         let key = AssetKey::new(&key.workspace, key.kind, name);
         if self.assets.find(&key).is_some() {
             self.webhooks.queues.insert(key, WebhookQueue { retry_at: Millis(0), ..queue });
-        } else if self.webhooks.of_workspace(&key.workspace).next().is_none() {
-            Arc::make_mut(&mut self.webhooks.told).retain(|told, _| told.workspace != key.workspace);
+        } else if self.webhooks.workspace_keys(&key.workspace).next().is_none() {
+            Arc::make_mut(&mut self.webhooks.told).retain(|reported, _| reported.workspace != key.workspace);
         }
     }
 
@@ -176,10 +176,10 @@ impl State {
     /// Reports a quarantine at once, since a VM may be replaced before the leader next looks for troubles.
     pub(super) fn notify_quarantine(&mut self, node: NodeId, reason: &str) -> Option<()> {
         let pool = &self.pool(self.node(node)?.pool)?.settings;
-        self.webhooks.of_workspace(&pool.workspace).next()?;
+        self.webhooks.workspace_keys(&pool.workspace).next()?;
         let (subject, event) = self.node_trouble(node, &pool.name, reason);
-        let begun = vec![(TroubleKey { workspace: pool.workspace.clone(), subject }, event)];
-        self.apply_webhook(&WebhookCommand::Troubles { begun, ended: Vec::new() });
+        let started = vec![(TroubleKey { workspace: pool.workspace.clone(), subject }, event)];
+        self.apply_webhook(&WebhookCommand::Troubles { begun: started, ended: Vec::new() });
         Some(())
     }
 
@@ -187,9 +187,9 @@ impl State {
         let now = self.now;
         let wall = self.wall;
         match command {
-            WebhookCommand::Troubles { begun, ended } => {
+            WebhookCommand::Troubles { begun: started, ended } => {
                 Arc::make_mut(&mut self.webhooks.told).retain(|key, _| !ended.contains(key));
-                for (key, event) in begun {
+                for (key, event) in started {
                     if !self.webhooks.told.contains_key(key) {
                         Arc::make_mut(&mut self.webhooks.told).insert(key.clone(), now);
                         self.webhooks.enqueue(&key.workspace, event.clone(), wall);

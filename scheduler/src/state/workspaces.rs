@@ -38,7 +38,7 @@ impl StorageLimit {
 impl Workspace {
     /// How many more elements may run.
     pub fn room(&self) -> u32 {
-        self.limits.max_running.map_or(u32::MAX, |most| most.saturating_sub(self.running))
+        self.limits.max_running.map_or(u32::MAX, |max| max.saturating_sub(self.running))
     }
 }
 
@@ -50,7 +50,7 @@ impl State {
 
     pub(super) fn limit_storage(&mut self, name: &str, max_bytes: Option<u64>) -> Result<Outcome, Refusal> {
         check_name("workspace", name)?;
-        let id = self.workspace_or_new(name);
+        let id = self.ensure_workspace(name);
         if let Some(workspace) = self.workspaces.get_mut(&id) {
             let used_bytes = workspace.storage.map_or(0, |limit| limit.used_bytes);
             workspace.storage = max_bytes.map(|max_bytes| StorageLimit { max_bytes, used_bytes });

@@ -29,7 +29,7 @@ impl de::Error for Unreadable {
 impl Unreadable {
     /// Adds the position to an error that a type's own deserializer made.
     #[cold]
-    pub(super) fn located(mut self, at: usize) -> Unreadable {
+    pub(super) fn with_position(mut self, at: usize) -> Unreadable {
         if self.0.at == 0 {
             self.0.at = at;
         }
@@ -74,7 +74,7 @@ impl ValueHeader<'_> {
             ValueHeader::Array(_) => Unexpected::Seq,
             ValueHeader::Map(_) => Unexpected::Map,
         };
-        <Unreadable as de::Error>::invalid_type(found, expected).located(at)
+        <Unreadable as de::Error>::invalid_type(found, expected).with_position(at)
     }
 }
 
@@ -103,7 +103,7 @@ impl<'de> ByteCursor<'de> {
 
     #[cold]
     pub(super) fn error(&self, what: &str) -> Unreadable {
-        <Unreadable as de::Error>::custom(what).located(self.at)
+        <Unreadable as de::Error>::custom(what).with_position(self.at)
     }
 
     /// Consumes the next byte if it is this marker, and returns whether it was.
@@ -121,9 +121,9 @@ impl<'de> ByteCursor<'de> {
     }
 
     /// Reads the header of an array, and returns its length.
-    pub(super) fn array(&mut self, expected: &dyn Expected) -> Result<u32, Unreadable> {
+    pub(super) fn read_array_len(&mut self, expected: &dyn Expected) -> Result<u32, Unreadable> {
         let begin = self.at;
-        match self.head()? {
+        match self.read_header()? {
             ValueHeader::Array(length) => Ok(length),
             other => Err(other.mismatch(expected, begin)),
         }
@@ -132,7 +132,7 @@ impl<'de> ByteCursor<'de> {
     /// Reads the header of a map, and returns its length.
     pub(super) fn map(&mut self, expected: &dyn Expected) -> Result<u32, Unreadable> {
         let begin = self.at;
-        match self.head()? {
+        match self.read_header()? {
             ValueHeader::Map(length) => Ok(length),
             other => Err(other.mismatch(expected, begin)),
         }
@@ -141,7 +141,7 @@ impl<'de> ByteCursor<'de> {
     /// Reads the name of a variant or a field.
     pub(super) fn name(&mut self, expected: &dyn Expected) -> Result<&'de str, Unreadable> {
         let begin = self.at;
-        match self.head()? {
+        match self.read_header()? {
             ValueHeader::Text(name) => Ok(name),
             other => Err(other.mismatch(expected, begin)),
         }
@@ -166,7 +166,7 @@ impl<'de> ByteCursor<'de> {
     pub(super) fn skip(&mut self, count: u32) -> Result<(), Unreadable> {
         let mut left = u64::from(count);
         while left > 0 {
-            let inside = match self.head()? {
+            let inside = match self.read_header()? {
                 ValueHeader::Array(length) => u64::from(length),
                 ValueHeader::Map(length) => 2 * u64::from(length),
                 _ => 0,
@@ -192,7 +192,7 @@ impl<'de> ByteCursor<'de> {
     }
 
     #[inline]
-    fn number<const N: usize>(&mut self) -> Result<[u8; N], Unreadable> {
+    fn read_bytes<const N: usize>(&mut self) -> Result<[u8; N], Unreadable> {
         let mut number = [0; N];
         number.copy_from_slice(self.take(N)?);
         Ok(number)
@@ -203,17 +203,17 @@ impl<'de> ByteCursor<'de> {
         self.bytes.get(self.at).copied()
     }
 
-    fn length(&mut self, wide: u8) -> Result<u32, Unreadable> {
+    fn read_length(&mut self, wide: u8) -> Result<u32, Unreadable> {
         Ok(match wide {
-            0 => u8::from_be_bytes(self.number()?).into(),
-            1 => u16::from_be_bytes(self.number()?).into(),
-            _ => u32::from_be_bytes(self.number()?),
+            0 => u8::from_be_bytes(self.read_bytes()?).into(),
+            1 => u16::from_be_bytes(self.read_bytes()?).into(),
+            _ => u32::from_be_bytes(self.read_bytes()?),
         })
     }
 
     #[inline]
-    pub(super) fn head(&mut self) -> Result<ValueHeader<'de>, Unreadable> {
-        let [marker] = self.number()?;
+    pub(super) fn read_header(&mut self) -> Result<ValueHeader<'de>, Unreadable> {
+        let [marker] = self.read_bytes()?;
         Ok(match marker {
             0x00..=0x7f => ValueHeader::Unsigned(marker.into()),
             0x80..=0x8f => ValueHeader::Map((marker & 0x0f).into()),
@@ -222,25 +222,25 @@ impl<'de> ByteCursor<'de> {
             0xc0 => ValueHeader::Nil,
             0xc2 | 0xc3 => ValueHeader::Bool(marker == 0xc3),
             0xc4..=0xc6 => {
-                let length = self.length(marker - 0xc4)?;
+                let length = self.read_length(marker - 0xc4)?;
                 ValueHeader::Bytes(self.take(length as usize)?)
             }
-            0xca => ValueHeader::Float(f32::from_be_bytes(self.number()?).into()),
-            0xcb => ValueHeader::Float(f64::from_be_bytes(self.number()?)),
-            0xcc => ValueHeader::Unsigned(u8::from_be_bytes(self.number()?).into()),
-            0xcd => ValueHeader::Unsigned(u16::from_be_bytes(self.number()?).into()),
-            0xce => ValueHeader::Unsigned(u32::from_be_bytes(self.number()?).into()),
-            0xcf => ValueHeader::Unsigned(u64::from_be_bytes(self.number()?)),
-            0xd0 => ValueHeader::Signed(i8::from_be_bytes(self.number()?).into()),
-            0xd1 => ValueHeader::Signed(i16::from_be_bytes(self.number()?).into()),
-            0xd2 => ValueHeader::Signed(i32::from_be_bytes(self.number()?).into()),
-            0xd3 => ValueHeader::Signed(i64::from_be_bytes(self.number()?)),
+            0xca => ValueHeader::Float(f32::from_be_bytes(self.read_bytes()?).into()),
+            0xcb => ValueHeader::Float(f64::from_be_bytes(self.read_bytes()?)),
+            0xcc => ValueHeader::Unsigned(u8::from_be_bytes(self.read_bytes()?).into()),
+            0xcd => ValueHeader::Unsigned(u16::from_be_bytes(self.read_bytes()?).into()),
+            0xce => ValueHeader::Unsigned(u32::from_be_bytes(self.read_bytes()?).into()),
+            0xcf => ValueHeader::Unsigned(u64::from_be_bytes(self.read_bytes()?)),
+            0xd0 => ValueHeader::Signed(i8::from_be_bytes(self.read_bytes()?).into()),
+            0xd1 => ValueHeader::Signed(i16::from_be_bytes(self.read_bytes()?).into()),
+            0xd2 => ValueHeader::Signed(i32::from_be_bytes(self.read_bytes()?).into()),
+            0xd3 => ValueHeader::Signed(i64::from_be_bytes(self.read_bytes()?)),
             0xd9..=0xdb => {
-                let length = self.length(marker - 0xd9)?;
+                let length = self.read_length(marker - 0xd9)?;
                 ValueHeader::Text(self.text(length as usize)?)
             }
-            0xdc | 0xdd => ValueHeader::Array(self.length(marker - 0xdb)?),
-            0xde | 0xdf => ValueHeader::Map(self.length(marker - 0xdd)?),
+            0xdc | 0xdd => ValueHeader::Array(self.read_length(marker - 0xdb)?),
+            0xde | 0xdf => ValueHeader::Map(self.read_length(marker - 0xdd)?),
             0xe0..=0xff => ValueHeader::Signed(i64::from(marker as i8)),
             0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => {
                 return Err(self.error(&format!("byte {marker:#04x} begins no value")));

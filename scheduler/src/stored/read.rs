@@ -35,7 +35,7 @@ impl<'de, const NAMED: bool> ValueReader<'de, NAMED> {
                 items.finish()?;
                 Ok(value)
             }
-            Err(error) => Err(error.located(begin)),
+            Err(error) => Err(error.with_position(begin)),
         }
     }
 
@@ -44,13 +44,13 @@ impl<'de, const NAMED: bool> ValueReader<'de, NAMED> {
         self.cursor.enter()?;
         let result = visitor.visit_map(RemainingItems { reader: self, left });
         self.cursor.leave();
-        located(result, begin)
+        with_position(result, begin)
     }
 }
 
-fn located<T>(result: Result<T, Unreadable>, at: usize) -> Result<T, Unreadable> {
+fn with_position<T>(result: Result<T, Unreadable>, at: usize) -> Result<T, Unreadable> {
     match result {
-        Err(error) => Err(error.located(at)),
+        Err(error) => Err(error.with_position(at)),
         read => read,
     }
 }
@@ -66,7 +66,7 @@ impl<'de, const NAMED: bool> de::Deserializer<'de> for &mut ValueReader<'de, NAM
     #[inline(never)]
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unreadable> {
         let begin = self.cursor.position();
-        let result = match self.cursor.head()? {
+        let result = match self.cursor.read_header()? {
             ValueHeader::Nil => visitor.visit_unit(),
             ValueHeader::Bool(value) => visitor.visit_bool(value),
             ValueHeader::Unsigned(value) => visitor.visit_u64(value),
@@ -77,7 +77,7 @@ impl<'de, const NAMED: bool> de::Deserializer<'de> for &mut ValueReader<'de, NAM
             ValueHeader::Array(length) => self.visit_array(length, visitor),
             ValueHeader::Map(length) => self.visit_map(length, visitor),
         };
-        located(result, begin)
+        with_position(result, begin)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unreadable> {
@@ -93,7 +93,7 @@ impl<'de, const NAMED: bool> de::Deserializer<'de> for &mut ValueReader<'de, NAM
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unreadable> {
-        let length = self.cursor.array(&visitor)?;
+        let length = self.cursor.read_array_len(&visitor)?;
         self.visit_array(length, visitor)
     }
 
@@ -131,7 +131,7 @@ impl<'de, const NAMED: bool> de::Deserializer<'de> for &mut ValueReader<'de, NAM
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unreadable> {
         let begin = self.cursor.position();
         let name = self.cursor.name(&visitor)?;
-        located(visitor.visit_borrowed_str(name), begin)
+        with_position(visitor.visit_borrowed_str(name), begin)
     }
 
     /// A variant without fields is stored as its name, any other as a map from its name to its fields.
@@ -146,7 +146,7 @@ impl<'de, const NAMED: bool> de::Deserializer<'de> for &mut ValueReader<'de, NAM
         self.cursor.enter()?;
         let result = visitor.visit_enum(Variant { reader: self, has_fields });
         self.cursor.leave();
-        result.map_err(|error| error.located(begin).in_enum(name))
+        result.map_err(|error| error.with_position(begin).in_enum(name))
     }
 
     forward_to_deserialize_any! {
@@ -235,7 +235,7 @@ impl<'de, const NAMED: bool> de::VariantAccess<'de> for Variant<'_, 'de, NAMED> 
 
     fn tuple_variant<V: Visitor<'de>>(self, _length: usize, visitor: V) -> Result<V::Value, Unreadable> {
         // If the variant had no fields when it was stored, all get their defaults.
-        let length = if self.has_fields { self.reader.cursor.array(&visitor)? } else { 0 };
+        let length = if self.has_fields { self.reader.cursor.read_array_len(&visitor)? } else { 0 };
         self.reader.visit_array(length, visitor)
     }
 

@@ -1,4 +1,4 @@
-use super::{read, read_named, size, write};
+use super::{encoded_size, read, read_named, write};
 use crate::access::{AccessRole, Roles, UserChange};
 use crate::authority::NewAuthority;
 use crate::command::{ClientCommand, Command, Entry, Observation, RunLimits};
@@ -101,8 +101,8 @@ fn entry() -> Entry {
 fn the_size_of_a_value_is_that_of_its_bytes() {
     let state = State::founded(&[1, 2, 300]);
     let mut scratch = Vec::new();
-    assert_eq!(size(&entry(), &mut scratch), write(&entry()).len());
-    assert_eq!(size(&state, &mut scratch), write(&state).len());
+    assert_eq!(encoded_size(&entry(), &mut scratch), write(&entry()).len());
+    assert_eq!(encoded_size(&state, &mut scratch), write(&state).len());
 }
 
 #[test]

@@ -142,8 +142,7 @@ impl SweepRules {
         };
         if self.timeout.is_some_and(|timeout| facts.elapsed >= timeout) {
             Some(SweepLimit::Time)
-        } else if self.max_cost.is_some_and(|most| facts.cost >= most)
-            && !mutants::is(Mutant::SweepOverspends)
+        } else if self.max_cost.is_some_and(|max| facts.cost >= max) && !mutants::is(Mutant::SweepOverspends)
         {
             Some(SweepLimit::Cost)
         } else if self.target.is_some_and(is_on_target) {

@@ -19,7 +19,7 @@ fn entry(command: Command) -> Entry {
     Entry { now: Millis(5), wall: WallMicros(7), commands: vec![command] }
 }
 
-pub(crate) fn ask_with(
+pub(crate) fn execute_with(
     state: &mut State,
     key: Option<RequestKey>,
     command: ClientCommand,
@@ -35,8 +35,8 @@ fn command(expected: Option<ExpectedAsset>, change: AssetChange) -> ClientComman
     }))
 }
 
-fn ask(state: &mut State, change: AssetChange) -> Result<Outcome, Refusal> {
-    ask_with(state, None, command(None, change))
+fn execute(state: &mut State, change: AssetChange) -> Result<Outcome, Refusal> {
+    execute_with(state, None, command(None, change))
 }
 
 fn put(version: Option<&str>, definition: &str) -> AssetChange {
@@ -54,7 +54,7 @@ fn label(version: Option<&str>, key: &str, value: Option<&str>) -> AssetChange {
 
 /// Adds a version, and returns its name, followed by " known" if it existed already.
 fn add(state: &mut State, version: Option<&str>, definition: &str) -> String {
-    match ask(state, put(version, definition)) {
+    match execute(state, put(version, definition)) {
         Ok(Outcome::Asset { version, known }) => format!("{version}{}", if known { " known" } else { "" }),
         other => panic!("{other:?}"),
     }
@@ -73,7 +73,7 @@ fn versions_are_numbered_unless_the_latest_has_the_same_definition() {
     );
     assert_eq!([add(state, Some("7"), "a"), add(state, Some("x.1"), "b")], ["7", "x.1"]);
     assert_eq!(get(state, "torch").unwrap().version(LATEST).unwrap().version, "x.1");
-    ask(state, delete("7")).unwrap();
+    execute(state, delete("7")).unwrap();
     assert_eq!(add(state, None, "c"), "8", "no number is given twice");
     assert_eq!(
         ["default", "lab", "other"].map(|workspace| state.assets().of_kind(workspace, KIND).count()),
@@ -85,7 +85,7 @@ fn versions_are_numbered_unless_the_latest_has_the_same_definition() {
 fn the_highest_version_number_is_not_given_twice() {
     let state = &mut State::new();
     add(state, Some(&u64::MAX.to_string()), "a");
-    assert!(matches!(ask(state, put(None, "b")), Err(Refusal::TooMuch { .. })));
+    assert!(matches!(execute(state, put(None, "b")), Err(Refusal::TooMuch { .. })));
     assert_eq!(add(state, Some("next"), "b"), "next");
 }
 
@@ -94,7 +94,7 @@ fn a_version_never_gets_another_definition() {
     let state = &mut State::new();
     add(state, Some("1"), "a");
     let before = state.assets().clone();
-    assert!(matches!(ask(state, put(Some("1"), "b")), Err(Refusal::EnvironmentExists { .. })));
+    assert!(matches!(execute(state, put(Some("1"), "b")), Err(Refusal::EnvironmentExists { .. })));
     assert_eq!(add(state, Some("1"), "a"), "1 known");
     assert_eq!(*state.assets(), before);
 }
@@ -104,11 +104,11 @@ fn the_last_version_takes_the_asset_with_it() {
     let state = &mut State::new();
     assert_eq!([add(state, None, "a"), add(state, None, "b")], ["1", "2"]);
     for wrong in ["3", LATEST] {
-        assert!(matches!(ask(state, delete(wrong)), Err(Refusal::UnknownEnvironment { .. })));
+        assert!(matches!(execute(state, delete(wrong)), Err(Refusal::UnknownEnvironment { .. })));
     }
-    ask(state, delete("2")).unwrap();
+    execute(state, delete("2")).unwrap();
     assert_eq!(get(state, "torch").unwrap().version(LATEST).unwrap().version, "1");
-    ask(state, delete("1")).unwrap();
+    execute(state, delete("1")).unwrap();
     assert_eq!(state.assets(), State::new().assets());
 }
 
@@ -116,12 +116,12 @@ fn the_last_version_takes_the_asset_with_it() {
 fn versions_definitions_and_labels_are_limited() {
     let state = &mut State::new();
     let large = "x".repeat(KIND.max_definition_bytes as usize + 1);
-    assert!(matches!(ask(state, put(None, &large)), Err(Refusal::TooMuch { .. })));
+    assert!(matches!(execute(state, put(None, &large)), Err(Refusal::TooMuch { .. })));
     for number in 0..KIND.max_versions {
         add(state, None, &number.to_string());
     }
     for change in [put(None, "more"), label(None, "k", Some(&large[..agreed::ASSET_LABEL_BYTES]))] {
-        assert!(matches!(ask(state, change), Err(Refusal::TooMuch { .. })));
+        assert!(matches!(execute(state, change), Err(Refusal::TooMuch { .. })));
     }
     assert!(get(state, "torch").unwrap().labels().is_empty());
 }
@@ -133,15 +133,15 @@ fn labels_and_versions_follow_a_new_name() {
     for change in
         [label(None, "team", Some("x")), label(Some("1"), "stage", Some("live")), label(None, "team", None)]
     {
-        ask(state, change).unwrap();
+        execute(state, change).unwrap();
     }
     let rename = || AssetChange::Rename { to: "jax".into() };
-    ask(state, rename()).unwrap();
+    execute(state, rename()).unwrap();
     let renamed = get(state, "jax").unwrap();
     assert_eq!(renamed.versions()[0].labels["stage"], "live");
     assert!(renamed.labels().is_empty() && get(state, "torch").is_none());
     add(state, None, "b");
-    assert!(matches!(ask(state, rename()), Err(Refusal::AssetNameTaken { .. })));
+    assert!(matches!(execute(state, rename()), Err(Refusal::AssetNameTaken { .. })));
     assert_eq!(State::decode(&state.encode()).unwrap(), *state);
 }
 
@@ -150,14 +150,14 @@ fn a_change_is_refused_unless_the_asset_is_as_expected() {
     let state = &mut State::new();
     let revision = |state: &State| ExpectedAsset::Revision(get(state, "torch").unwrap().revision());
     let put_if = |state: &mut State, expected, definition| {
-        let reply = ask_with(state, None, command(Some(expected), put(None, definition)));
+        let reply = execute_with(state, None, command(Some(expected), put(None, definition)));
         assert!(matches!(reply, Ok(_) | Err(Refusal::AssetChanged { .. })), "{reply:?}");
         reply.is_ok()
     };
     assert!(put_if(state, ExpectedAsset::Absent, "a") && !put_if(state, ExpectedAsset::Absent, "b"));
     let first = revision(state);
     assert!(put_if(state, first, "b") && !put_if(state, first, "c"));
-    ask(state, AssetChange::Delete { version: None }).unwrap();
+    execute(state, AssetChange::Delete { version: None }).unwrap();
     add(state, None, "a");
     assert!(!put_if(state, first, "c"), "an asset that is made anew has another revision");
 }
@@ -216,10 +216,10 @@ fn a_log_of_version_2_leads_to_the_bytes_that_its_release_wrote() {
 fn environments_of_version_2_become_assets() {
     let state = &mut State::decode(of_version_2().1).unwrap();
     raise(state, 3);
-    let again = ask_with(state, Some(RequestKey([0; 16])), command(None, put(None, "a")));
+    let again = execute_with(state, Some(RequestKey([0; 16])), command(None, put(None, "a")));
     assert_eq!(again, Ok(Outcome::Environment { version: "1".into(), known: false }), "the key is known");
     assert_eq!(add(state, None, "c"), "8");
-    ask(state, label(Some("1"), "stage", Some("live"))).unwrap();
+    execute(state, label(Some("1"), "stage", Some("live"))).unwrap();
     let read = State::decode(&state.encode()).unwrap();
     assert_eq!(read, *state);
     // Programs of 83587b1 name these types.
@@ -235,7 +235,7 @@ fn a_registry_keeps_assets_without_versions_and_limits_their_bytes() {
     let state = &mut State::new();
     let key = AssetKey::new("lab", AssetKind::MODEL, "my model");
     let mut change = |change| {
-        ask_with(state, None, ClientCommand::Asset(Box::new(AssetCommand::new(key.clone(), change))))
+        execute_with(state, None, ClientCommand::Asset(Box::new(AssetCommand::new(key.clone(), change))))
     };
     let create = || AssetChange::Create { labels: [].into() };
     let append =
@@ -251,7 +251,7 @@ fn a_registry_keeps_assets_without_versions_and_limits_their_bytes() {
     let mut fill = |number: usize| {
         let key = AssetKey::new("lab", AssetKind::MODEL, &number.to_string());
         let labels = [("k".to_owned(), "x".repeat(agreed::REGISTRY_LABEL_BYTES - 1))].into();
-        ask_with(
+        execute_with(
             state,
             None,
             ClientCommand::Asset(Box::new(AssetCommand::new(key, AssetChange::Create { labels }))),

@@ -10,7 +10,7 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Input, Outcome, Refusal, State};
 
 const DONE: Result<Outcome, Refusal> = Ok(Outcome::Done);
-const FORMER: ContentId = ContentId([1; 32]);
+const PREVIOUS: ContentId = ContentId([1; 32]);
 const NEW: ContentId = ContentId([2; 32]);
 
 fn renew(secrets_key: &[u8]) -> ClientCommand {
@@ -66,8 +66,8 @@ fn a_renewal_ends_by_itself_when_all_members_have_new_certificates_but_not_befor
     // A node that is gone is not waited for, and one that shows an old certificate is.
     apply(&mut state, Command::Observed(Observation::NodeGone { node: NodeId(2) }));
     assert!(is_over(&state, week) && !is_over(&state, Millis(week.0 - 1)));
-    apply(&mut state, certified(1, FORMER));
-    apply(&mut state, certified(2, FORMER));
+    apply(&mut state, certified(1, PREVIOUS));
+    apply(&mut state, certified(2, PREVIOUS));
     assert_eq!(behind(&state).1, [1], "node 2 is gone");
     assert_eq!(State::decode(&state.encode()).ok(), Some(state));
 }
@@ -101,7 +101,7 @@ fn an_operator_can_end_a_renewal_once_the_connected_controllers_can_go_on() {
         |cluster: &ManualCluster| cluster.core.state().authority().renewal().unwrap().is_behind(NodeId(1));
     cluster.step(Input::WorkerCertified { node: NodeId(1), authority: NEW });
     assert!(!is_behind(&cluster));
-    cluster.step(Input::WorkerCertified { node: NodeId(1), authority: FORMER });
+    cluster.step(Input::WorkerCertified { node: NodeId(1), authority: PREVIOUS });
     assert!(is_behind(&cluster));
     assert_eq!(cluster.execute(end()), DONE);
     assert_eq!(cluster.core.state().authority().present(), Some(NEW));
@@ -115,7 +115,7 @@ fn secrets_stay_readable_with_either_authority() {
     assert_eq!(cluster.execute(renew(b"other")), Err(Refusal::OtherSecretsKey), "it was made a moment ago");
     assert_eq!(cluster.execute(renew(b"key")), DONE);
     let key = |cluster: &ManualCluster, id| cluster.core.state().secrets_key(id).unwrap().to_vec();
-    assert_eq!([key(&cluster, FORMER), key(&cluster, NEW)], [b"key", b"new"]);
+    assert_eq!([key(&cluster, PREVIOUS), key(&cluster, NEW)], [b"key", b"new"]);
     assert_eq!(cluster.execute(set_secret(b"key")), DONE);
     let (peer, card) = card_with_new_authority(1);
     cluster.step(Input::PeerSaid { peer, card });

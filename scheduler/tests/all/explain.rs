@@ -84,9 +84,9 @@ fn check_suggestion(mut cluster: ManualCluster, name: &str, suggestion: &Suggest
 }
 
 /// Explains a waiting run, and checks all suggestions.
-fn proved(situation: impl Fn() -> ManualCluster, name: &str) -> String {
-    let advice = advice(&situation(), name);
-    advice.suggestions.iter().for_each(|suggestion| check_suggestion(situation(), name, suggestion));
+fn proved(setup: impl Fn() -> ManualCluster, name: &str) -> String {
+    let advice = advice(&setup(), name);
+    advice.suggestions.iter().for_each(|suggestion| check_suggestion(setup(), name, suggestion));
     page(&advice)
 }
 
@@ -103,7 +103,7 @@ fn gang(members: u32, topology: Topology, submit: Submit) -> Submit {
 
 #[test]
 fn explain_names_a_full_pool_at_max_instances() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 2));
         cluster.apply_pool(PoolSettings { size: gpu_size(), ..pool("gpus", 8, 0, 1) });
@@ -112,7 +112,7 @@ fn explain_names_a_full_pool_at_max_instances() {
         cluster.submit(run("second", 1, Need::WholeNode));
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "second"));
+    insta::assert_snapshot!(proved(setup, "second"));
 }
 
 fn gpu_size() -> VmSize {
@@ -126,7 +126,7 @@ fn gpu_size() -> VmSize {
 
 #[test]
 fn explain_names_quota_used_by_runs_ahead() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 9));
         cluster.execute(limit(Some(8))).unwrap();
@@ -135,12 +135,12 @@ fn explain_names_quota_used_by_runs_ahead() {
         cluster.submit(run("late", 1, Need::WholeNode));
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "late"));
+    insta::assert_snapshot!(proved(setup, "late"));
 }
 
 #[test]
 fn explain_names_missing_quota_of_workspace_and_region() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 1));
         cluster.execute(limit(Some(4))).unwrap();
@@ -150,12 +150,12 @@ fn explain_names_missing_quota_of_workspace_and_region() {
         cluster.submit(run("second", 1, Need::WholeNode));
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "second"));
+    insta::assert_snapshot!(proved(setup, "second"));
 }
 
 #[test]
 fn explain_names_the_missing_node_of_a_gang() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         let mut settings = pool("main", 4, 4, 4);
         settings.size.hourly_price_micros = 900_000;
@@ -164,12 +164,12 @@ fn explain_names_the_missing_node_of_a_gang() {
         cluster.submit(gang(4, Topology::Any, run("gang", 4, Need::WholeNode)));
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "gang"));
+    insta::assert_snapshot!(proved(setup, "gang"));
 }
 
 #[test]
 fn explain_names_domains_too_small_for_a_gang() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 3, 3));
         for (node, domain) in (1..).zip(["rack-1", "rack-1", "rack-2"]) {
@@ -179,12 +179,12 @@ fn explain_names_domains_too_small_for_a_gang() {
         cluster.submit(gang(3, Topology::Required, run("near", 3, Need::WholeNode)));
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "near"));
+    insta::assert_snapshot!(proved(setup, "near"));
 }
 
 #[test]
 fn explain_names_a_reservation_for_an_earlier_run() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 2));
         cluster.submit(lasting(HOUR, run("long", 1, Need::WholeNode)));
@@ -194,12 +194,12 @@ fn explain_names_a_reservation_for_an_earlier_run() {
         cluster.submit(lasting(HOUR.after(HOUR), run("behind", 1, Need::WholeNode)));
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "behind"));
+    insta::assert_snapshot!(proved(setup, "behind"));
 }
 
 #[test]
 fn explain_names_a_provider_without_vms_of_a_family() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.automatic = true;
         cluster.apply_pool(pool("main", 4, 0, 2));
@@ -207,7 +207,7 @@ fn explain_names_a_provider_without_vms_of_a_family() {
         submit_with_refused_node(&mut cluster, "train");
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "train"));
+    insta::assert_snapshot!(proved(setup, "train"));
 }
 
 /// Submits a run. The requested nodes do not boot.
@@ -231,7 +231,7 @@ fn submit_with_refused_node(cluster: &mut ManualCluster, name: &str) {
 
 #[test]
 fn explain_names_quota_that_a_team_does_not_lend() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         let team = |name: &str| PoolSettings { team: Some(name.into()), ..pool(name, 4, 0, 9) };
         cluster.apply_pool(team("nlp"));
@@ -246,13 +246,13 @@ fn explain_names_quota_that_a_team_does_not_lend() {
         cluster.submit(Submit { pool: Some("nlp".into()), ..run("third", 1, Need::WholeNode) });
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "third"));
+    insta::assert_snapshot!(proved(setup, "third"));
 }
 
 /// The borrowed nodes are reclaimed: their runs are stopped, which takes at most the grace time.
 #[test]
 fn explain_names_lent_quota_that_is_reclaimed() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.execute(limit(Some(8))).unwrap();
         for workspace in ["default", "lab"] {
@@ -265,13 +265,13 @@ fn explain_names_lent_quota_that_is_reclaimed() {
         cluster.advance(MINUTE);
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "owner"));
+    insta::assert_snapshot!(proved(setup, "owner"));
 }
 
 /// No team has nominal quota. The team with the larger share gives nodes to the other one as its runs end.
 #[test]
 fn explain_names_a_fair_share_drain() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.execute(limit(Some(16))).unwrap();
         for team in ["nlp", "vision"] {
@@ -283,7 +283,7 @@ fn explain_names_a_fair_share_drain() {
         cluster.advance(MINUTE);
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "late"));
+    insta::assert_snapshot!(proved(setup, "late"));
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn explain_names_a_move_to_a_fallback_pool() {
 
 #[test]
 fn explain_names_a_used_up_budget() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 9));
         let budget = Some(Budget { vcpu_hours: 4, period: Period::Month });
@@ -310,12 +310,12 @@ fn explain_names_a_used_up_budget() {
         cluster.submit(lasting(HOUR, run("next", 1, Need::WholeNode)));
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "next"));
+    insta::assert_snapshot!(proved(setup, "next"));
 }
 
 #[test]
 fn explain_names_a_reached_running_limit() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 9));
         let limits = RunLimits { max_running: Some(2), max_open: None };
@@ -324,12 +324,12 @@ fn explain_names_a_reached_running_limit() {
         cluster.submit(run("third", 1, vcpu(1)));
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "third"));
+    insta::assert_snapshot!(proved(setup, "third"));
 }
 
 #[test]
 fn explain_names_an_unfinished_dependency() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 9));
         cluster.submit(lasting(MINUTE, run("clean", 1, vcpu(1))));
@@ -338,12 +338,12 @@ fn explain_names_an_unfinished_dependency() {
         cluster.submit(Submit { scheduling, ..run("train", 1, vcpu(1)) });
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "train"));
+    insta::assert_snapshot!(proved(setup, "train"));
 }
 
 #[test]
 fn explain_names_an_earlier_preemption() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         let policy = PoolPolicy { preemption: Preemption::Bands, ..PoolPolicy::default() };
         cluster.apply_pool(PoolSettings { policy, ..pool("main", 4, 0, 1) });
@@ -352,19 +352,19 @@ fn explain_names_an_earlier_preemption() {
         advance(&mut cluster, Millis::seconds(30), true);
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "patient"));
+    insta::assert_snapshot!(proved(setup, "patient"));
 }
 
 #[test]
 fn explain_names_too_little_free_capacity_on_a_node() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 8, 0, 1));
         cluster.submit(run("half", 1, vcpu(4)));
         cluster.submit(run("most", 1, vcpu(6)));
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "most"));
+    insta::assert_snapshot!(proved(setup, "most"));
 }
 
 #[test]
@@ -392,18 +392,19 @@ fn a_dry_run_returns_price_and_wait_without_changes() {
     let size = VmSize { hourly_price_micros: 250_000, ..pool("main", 4, 0, 1).size };
     cluster.apply_pool(PoolSettings { size, ..pool("main", 4, 0, 3) });
     let before = cluster.core.state().fork();
-    let ask = |cluster: &ManualCluster, submit: &Submit| forecast::dry_run(Fork::of(&cluster.core), submit);
+    let dry_run =
+        |cluster: &ManualCluster, submit: &Submit| forecast::dry_run(Fork::of(&cluster.core), submit);
 
-    let one = ask(&cluster, &lasting(HOUR.after(HOUR), run("one", 2, Need::WholeNode))).unwrap();
+    let one = dry_run(&cluster, &lasting(HOUR.after(HOUR), run("one", 2, Need::WholeNode))).unwrap();
     assert_eq!((one.pool.as_str(), one.price.nodes, one.price.hour_micros), ("main", 2, Some(500_000)));
     assert_eq!(one.price.whole_micros, Some(1_000_000));
     insta::assert_snapshot!("a_dry_run_on_an_empty_pool", page(&one.advice));
-    let refused = ask(&cluster, &run("large", 1, vcpu(64))).unwrap_err();
+    let refused = dry_run(&cluster, &run("large", 1, vcpu(64))).unwrap_err();
     assert!(refused.to_string().contains("nodes of pool main have 4 vCPU"), "{refused}");
     assert_eq!(*cluster.core.state(), before, "a dry run must not change the state");
 
     cluster.submit(lasting(MINUTE, run("busy", 3, Need::WholeNode)));
-    let late = ask(&cluster, &run("late", 1, Need::WholeNode)).unwrap();
+    let late = dry_run(&cluster, &run("late", 1, Need::WholeNode)).unwrap();
     insta::assert_snapshot!("a_dry_run_on_a_full_pool", page(&late.advice));
 }
 
@@ -414,18 +415,18 @@ fn a_dry_run_names_the_runs_it_would_preempt() {
     cluster.apply_pool(PoolSettings { policy, ..pool("main", 4, 0, 1) });
     cluster.submit(Submit { priority: 25, ..run("patient", 1, Need::WholeNode) });
     cluster.advance(HOUR);
-    let ask = |priority| {
+    let query = |priority| {
         let submit = Submit { priority, ..run("new", 1, Need::WholeNode) };
         forecast::dry_run(Fork::of(&cluster.core), &submit).unwrap().stops
     };
-    assert_eq!(ask(75), ["patient"]);
-    assert!(ask(25).is_empty());
+    assert_eq!(query(75), ["patient"]);
+    assert!(query(25).is_empty());
 }
 
 /// The workspace's limit is five running elements. Two run, and the gang needs four, so the other three are reserved for it.
 #[test]
 fn explain_names_a_running_limit_reserved_for_a_gang() {
-    let situation = || {
+    let setup = || {
         let mut cluster = ManualCluster::new();
         let limits = RunLimits { max_running: Some(5), max_open: None };
         cluster.execute(ClientCommand::SetWorkspace { workspace: "default".into(), limits }).unwrap();
@@ -437,7 +438,7 @@ fn explain_names_a_running_limit_reserved_for_a_gang() {
         cluster.submit(Submit { pool: Some("other".into()), ..run("late", 1, vcpu(1)) });
         cluster
     };
-    insta::assert_snapshot!(proved(situation, "late"));
+    insta::assert_snapshot!(proved(setup, "late"));
 }
 
 /// A suggestion to cancel the array and submit it again would stop its running elements.

@@ -58,7 +58,7 @@ struct ClientRecords {
     ends: u32,
 }
 
-fn ending(how: u8) -> End {
+fn make_end(how: u8) -> End {
     match how {
         0..=5 => End::Succeeded,
         6..=7 => End::Exited { code: 1 },
@@ -98,7 +98,7 @@ fn take_step(cluster: &mut ManualCluster, records: &mut ClientRecords, step: His
         }
         HistoryStep::End { which, how } => {
             if let Some((node, fence)) = nth(&cluster.running(), which) {
-                cluster.end(node, fence, ending(how));
+                cluster.end(node, fence, make_end(how));
                 records.ends += 1;
             }
         }

@@ -9,7 +9,7 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member};
 
 /// A follower whose state is that of the leader now.
-fn follower_of(leader: &ManualCluster) -> Core {
+fn make_follower(leader: &ManualCluster) -> Core {
     let state = leader.core.state().fork();
     let members = leader.core.members().clone();
     let point = SnapshotPoint { index: state.applied(), term: leader.core.term(), members };
@@ -20,7 +20,7 @@ fn follower_of(leader: &ManualCluster) -> Core {
 }
 
 /// Tells a follower what the leader knows, and returns whether the follower can answer clients then.
-fn tell(follower: &mut Core, leader: &ManualCluster, view: LeaderView) -> bool {
+fn send_view(follower: &mut Core, leader: &ManualCluster, view: LeaderView) -> bool {
     let token = ClientToken(7);
     follower.step(leader.moment, Input::LeaderSaid { token, view: Box::new(view) });
     std::iter::from_fn(|| follower.poll_effect())
@@ -33,7 +33,7 @@ fn a_follower_shows_what_only_the_leader_observes() {
     leader.apply_pool(pool("default", 4, 1, 1));
     leader.submit(run("train", 1, vcpu(1)));
     let (node, fence) = leader.attempt_of("train");
-    let mut follower = follower_of(&leader);
+    let mut follower = make_follower(&leader);
     assert_eq!(follower.watch().seen(fence), None);
     leader.step(Input::Worker {
         node,
@@ -42,7 +42,7 @@ fn a_follower_shows_what_only_the_leader_observes() {
     let first = leader.core.leader_view(0, 0).expect("it leads");
     let term = first.status.term;
     let last = first.changes.last;
-    assert!(tell(&mut follower, &leader, first));
+    assert!(send_view(&mut follower, &leader, first));
     assert_eq!(follower.watch().seen(fence).map(|seen| seen.phase), Some(Phase::Running));
     assert_eq!(follower.leader_status().controller, ControllerId(1));
 
@@ -51,7 +51,7 @@ fn a_follower_shows_what_only_the_leader_observes() {
     leader.core.step(leader.moment, Input::Drain { force: false });
     let second = leader.core.leader_view(term, last).expect("it leads");
     assert_eq!(second.changes.attempts.len(), 1);
-    assert!(tell(&mut follower, &leader, second));
+    assert!(send_view(&mut follower, &leader, second));
     assert_eq!(follower.watch().progress(fence), Some(&progress));
     assert!(follower.leader_status().is_draining && !follower.is_draining());
     assert_eq!(follower.leader_view(0, 0), None, "only the leader answers followers");
@@ -61,12 +61,12 @@ fn a_follower_shows_what_only_the_leader_observes() {
 fn a_follower_uses_what_the_leader_knows_only_with_the_leaders_entries() {
     let mut leader = ManualCluster::new();
     leader.apply_pool(pool("default", 4, 1, 1));
-    let mut follower = follower_of(&leader);
+    let mut follower = make_follower(&leader);
     leader.submit(run("train", 1, vcpu(1)));
     leader.advance(Millis::seconds(1));
     let view = leader.core.leader_view(0, 0).expect("it leads");
     assert!(view.applied > follower.state().applied());
-    assert!(!tell(&mut follower, &leader, view), "an entry is missing");
+    assert!(!send_view(&mut follower, &leader, view), "an entry is missing");
     assert_eq!(follower.leader_status().controller, ControllerId(2));
 }
 

@@ -2,23 +2,23 @@
 //! each suggestion must start the run when its commands are typed in the same situation made anew; and the run must
 //! start within the forecast range.
 
+mod cases;
 mod cloud;
 mod rows;
-mod situations;
 mod typed;
 
+use cases::{CASES, WaitCase};
 use cloud::ForecastCloud;
-use situations::{SITUATIONS, WaitSituation};
 use tidegate_scheduler::forecast::{Advice, Suggestion};
 use tidegate_scheduler::time::Millis;
 
 /// How long a situation is followed if the forecast gives no latest start.
 const UNBOUNDED_WAIT_SECONDS: u64 = 900;
 
-fn at_start(situation: &WaitSituation) -> ForecastCloud {
+fn at_start(case: &WaitCase) -> ForecastCloud {
     let mut cloud = ForecastCloud::new();
-    (situation.make)(&mut cloud);
-    assert!(!cloud.started.contains_key("mine"), "{}: the run does not wait", situation.name);
+    (case.make)(&mut cloud);
+    assert!(!cloud.started.contains_key("mine"), "{}: the run does not wait", case.name);
     cloud
 }
 
@@ -54,10 +54,10 @@ impl Tally {
 }
 
 /// Whether the run starts within the forecast range; `None` if there is no range.
-fn starts_in_range(situation: &WaitSituation, advice: &Advice) -> Option<Result<(), String>> {
+fn starts_in_range(case: &WaitCase, advice: &Advice) -> Option<Result<(), String>> {
     let range = advice.range.as_ref()?;
-    let mut cloud = at_start(situation);
-    let asked = cloud.now();
+    let mut cloud = at_start(case);
+    let requested_at = cloud.now();
     // Forecast times are rounded, so they get some slack.
     let slack = |ms: u64| ms / 8 + 1500;
     let latest = range.latest_ms.map(|latest| latest + slack(latest));
@@ -71,17 +71,17 @@ fn starts_in_range(situation: &WaitSituation, advice: &Advice) -> Option<Result<
         return Some(Ok(()));
     }
     let Some(started) = cloud.started.get("mine") else {
-        return Some(Err(format!("it had not started after {} s", cloud.now().since(asked).0 / 1000)));
+        return Some(Err(format!("it had not started after {} s", cloud.now().since(requested_at).0 / 1000)));
     };
-    let took = started.since(asked).0;
+    let took = started.since(requested_at).0;
     let is_in_range =
         took + slack(range.earliest_ms) >= range.earliest_ms && latest.is_none_or(|latest| took <= latest);
     Some(if is_in_range { Ok(()) } else { Err(format!("it took {took} ms")) })
 }
 
 /// Types the suggested commands; the run must start by the promised time, and only the runs that were named may be stopped.
-fn follow(situation: &WaitSituation, suggestion: &Suggestion) -> Result<(), String> {
-    let mut cloud = at_start(situation);
+fn follow(case: &WaitCase, suggestion: &Suggestion) -> Result<(), String> {
+    let mut cloud = at_start(case);
     let running: Vec<String> = cloud.started.keys().cloned().collect();
     let events = cloud.world.events.len();
     let mut name = "mine".to_owned();
@@ -106,46 +106,47 @@ fn follow(situation: &WaitSituation, suggestion: &Suggestion) -> Result<(), Stri
 }
 
 #[test]
-fn explanations_are_true_in_every_situation() {
+fn explanations_are_true_in_every_case() {
     let mut reasons = Tally::default();
     let mut advice = Tally::default();
     let mut times = Tally::default();
-    for situation in SITUATIONS {
-        let told = at_start(situation).explain("mine");
-        let page = page(&told);
-        println!("## {}\n{page}", situation.name);
-        let wrong = |why: String| format!("{}: {why}\n{page}", situation.name);
-        for part in situation.says {
+    for case in CASES {
+        let explanation = at_start(case).explain("mine");
+        let page = page(&explanation);
+        println!("## {}\n{page}", case.name);
+        let wrong = |why: String| format!("{}: {why}\n{page}", case.name);
+        for part in case.expected {
             reasons.check(page.contains(part), || wrong(format!("{part:?} is missing")));
         }
-        for part in situation.omits {
+        for part in case.omits {
             reasons.check(!page.contains(part), || wrong(format!("{part:?} is said")));
         }
-        for suggestion in told.suggestions.iter().filter(|suggestion| !suggestion.commands.is_empty()) {
-            let result = follow(situation, suggestion);
+        for suggestion in explanation.suggestions.iter().filter(|suggestion| !suggestion.commands.is_empty())
+        {
+            let result = follow(case, suggestion);
             advice.check(result.is_ok(), || wrong(format!("{}: {}", suggestion.text, result.unwrap_err())));
         }
-        if let Some(result) = starts_in_range(situation, &told) {
+        if let Some(result) = starts_in_range(case, &explanation) {
             times.check(result.is_ok(), || wrong(result.unwrap_err()));
         }
     }
-    println!("{} situations", SITUATIONS.len());
+    println!("{} situations", CASES.len());
     reasons.print("reasons");
     advice.print("suggestions");
     times.print("times");
     let wrong: Vec<String> = [reasons, advice, times].into_iter().flat_map(|tally| tally.wrong).collect();
-    assert!(SITUATIONS.len() >= 50 && wrong.is_empty(), "{} are wrong:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(CASES.len() >= 50 && wrong.is_empty(), "{} are wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
 
 #[test]
 fn an_estimate_says_that_it_rests_on_earlier_runs() {
     let make = |cloud: &mut ForecastCloud| {
-        situations::history(cloud, &[2; 30]);
-        cloud.submit(situations::whole("train"), situations::LONG);
-        cloud.submit(situations::whole("mine"), situations::LONG);
+        cases::history(cloud, &[2; 30]);
+        cloud.submit(cases::whole("train"), cases::LONG);
+        cloud.submit(cases::whole("mine"), cases::LONG);
     };
-    let told = page(
-        &at_start(&WaitSituation { name: "after short runs", make, says: &[], omits: &[] }).explain("mine"),
+    let explanation = page(
+        &at_start(&WaitCase { name: "after short runs", make, expected: &[], omits: &[] }).explain("mine"),
     );
-    assert!(told.contains("if the runs before it take as long as earlier ones"), "{told}");
+    assert!(explanation.contains("if the runs before it take as long as earlier ones"), "{explanation}");
 }

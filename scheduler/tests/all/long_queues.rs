@@ -8,7 +8,7 @@ use tidegate_scheduler::command::{
 use tidegate_scheduler::forecast::{self, Blocker, Fork, IndexedFork};
 use tidegate_scheduler::ids::{ContentId, NodeId, PoolId, RunId};
 use tidegate_scheduler::index::Index;
-use tidegate_scheduler::plan::{self, DrainMode, Plan, Situation};
+use tidegate_scheduler::plan::{self, DrainMode, Plan, PlanInput};
 use tidegate_scheduler::policy::{Backfill, Gang, PoolPolicy};
 use tidegate_scheduler::resources::{Need, Resources, Tier, VmSize};
 use tidegate_scheduler::state::quota::Allowance;
@@ -71,8 +71,8 @@ fn submit(name: String, vcpu: u32, memory_mib: u64, time: Option<Millis>, count:
 fn pass(state: &State, now: Millis) -> Plan {
     let silent = &BTreeSet::new();
     let limits = &Limits::default();
-    let situation = Situation { state, now, wall: state.wall(), silent, drain: DrainMode::No, limits };
-    plan::plan(&situation, &mut Index::of(state), &[PoolId(1)].into())
+    let input = PlanInput { state, now, wall: state.wall(), silent, drain: DrainMode::No, limits };
+    plan::plan(&input, &mut Index::of(state), &[PoolId(1)].into())
 }
 
 fn busy_pool(obstacle: Obstacle) -> State {
@@ -83,15 +83,15 @@ fn busy_pool(obstacle: Obstacle) -> State {
         Obstacle::FullFallback => policy.fallbacks = vec!["other".into()],
         _ => {}
     }
-    let most = if obstacle == Obstacle::Quota { 1000 } else { NODES };
+    let max = if obstacle == Obstacle::Quota { 1000 } else { NODES };
     let region = "here".into();
     let family = Some("d".into());
     let key = QuotaKey { region, family, tier: Tier::Dedicated, workspace: None, team: None };
     let allowance = Some(Allowance::limited(16 * u64::from(NODES)));
     let limits = RunLimits { max_running: Some(NODES + 1), max_open: None };
     let mut commands =
-        vec![pool("main", most, PoolPolicy::default()), pool("other", 0, PoolPolicy::default())];
-    commands.extend([pool("main", most, policy), request(ClientCommand::SetQuota { key, allowance })]);
+        vec![pool("main", max, PoolPolicy::default()), pool("other", 0, PoolPolicy::default())];
+    commands.extend([pool("main", max, policy), request(ClientCommand::SetQuota { key, allowance })]);
     if obstacle == Obstacle::RunningLimit {
         commands.push(request(ClientCommand::SetWorkspace { workspace: "default".into(), limits }));
     }

@@ -306,25 +306,25 @@ fn no_lease_is_renewed_while_the_runs_of_its_machine_are_being_lost() {
     let mut cluster = lab();
     submit(&mut cluster, "train");
     let (node, fence) = cluster.attempt_of("train");
-    let ask = |cluster: &mut ManualCluster, sent| {
+    let request = |cluster: &mut ManualCluster, sent| {
         cluster.step(Input::Worker { node, message: FromWorker::Renew { sent: Millis(sent) } });
         std::mem::take(&mut cluster.renewed)
     };
-    assert_eq!(ask(&mut cluster, 1), [(node, Millis(1))]);
+    assert_eq!(request(&mut cluster, 1), [(node, Millis(1))]);
     // All machines are silent, and their loss is proposed. The disk is slow.
     cluster.automatic = false;
     for _ in 0..130 {
         cluster.moment.elapsed = cluster.moment.elapsed.after(Millis(500));
         cluster.step(Input::Wake);
     }
-    assert_eq!(ask(&mut cluster, 2), []);
+    assert_eq!(request(&mut cluster, 2), []);
     assert!(cluster.core.state().attempt(fence).is_some());
     cluster.automatic = true;
     cluster.run_effects();
     assert!(cluster.core.state().attempt(fence).is_none());
     // The machine is asked for its attempts, although it was connected all the time.
-    assert_eq!(ask(&mut cluster, 3), []);
-    assert_eq!(ask(&mut cluster, 4), [(node, Millis(4))]);
+    assert_eq!(request(&mut cluster, 3), []);
+    assert_eq!(request(&mut cluster, 4), [(node, Millis(4))]);
     assert!(cluster.workers[&node].stopping.contains(&fence), "the lost attempt is stopped");
     cluster.check();
 }

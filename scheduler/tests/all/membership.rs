@@ -18,7 +18,7 @@ struct TestMembership {
     /// The connected members, with the last log entry that each has.
     connected: BTreeMap<u64, u64>,
     /// `None` for a driver that stores no files. A change of members empties it.
-    survey: Option<FileSurvey>,
+    inventory: Option<FileSurvey>,
 }
 
 impl TestMembership {
@@ -29,7 +29,7 @@ impl TestMembership {
             members: Members::of(founders),
             leader: founders[0],
             connected,
-            survey: None,
+            inventory: None,
         }
     }
 
@@ -61,7 +61,7 @@ impl TestMembership {
                 members: &self.members,
                 committed: 500,
                 progress: &progress,
-                survey: self.survey.as_ref(),
+                survey: self.inventory.as_ref(),
             };
             let Some(step) = next(&self.state, &view) else { return steps };
             match step {
@@ -79,8 +79,8 @@ impl TestMembership {
                 MembershipStep::Change(change) => {
                     steps.push(format!("{:?}", change.steps));
                     self.change(&change);
-                    if let Some(survey) = &mut self.survey {
-                        *survey = FileSurvey::default();
+                    if let Some(inventory) = &mut self.inventory {
+                        *inventory = FileSurvey::default();
                     }
                 }
             }
@@ -89,11 +89,11 @@ impl TestMembership {
     }
 
     /// Reports how many files each controller lacks, and takes the steps that this allows.
-    fn surveyed(&mut self, lacking: &[(u64, u64)]) -> Vec<String> {
+    fn report_inventory(&mut self, missing: &[(u64, u64)]) -> Vec<String> {
         let missing =
-            lacking.iter().map(|&(id, files)| (ControllerId(id), Missing { files, ..Missing::default() }));
+            missing.iter().map(|&(id, files)| (ControllerId(id), Missing { files, ..Missing::default() }));
         // Files that no controller has must delay nothing.
-        self.survey = Some(FileSurvey { missing: missing.collect(), lost: 1, ..FileSurvey::default() });
+        self.inventory = Some(FileSurvey { missing: missing.collect(), lost: 1, ..FileSurvey::default() });
         self.take_all_steps()
     }
 
@@ -101,8 +101,14 @@ impl TestMembership {
         let progress =
             |id: ControllerId| self.connected.get(&id.0).map(|&matched| Progress { matched, active: true });
         let own = ControllerId(self.leader);
-        let survey = self.survey.as_ref();
-        let view = LeaderView { own, members: &self.members, committed: 500, progress: &progress, survey };
+        let inventory = self.inventory.as_ref();
+        let view = LeaderView {
+            own,
+            members: &self.members,
+            committed: 500,
+            progress: &progress,
+            survey: inventory,
+        };
         delays(&self.state, &view).remove(&ControllerId(id)).unwrap_or_default()
     }
 
@@ -168,15 +174,15 @@ fn a_successor_votes_and_the_only_controller_goes_once_files_are_copied() {
     let mut membership = TestMembership::of(&[1]);
     membership.add(true, Some(1)).unwrap();
     membership.connected.insert(2, 500);
-    assert_eq!(membership.surveyed(&[]), ["[(2, Learner)]"]);
-    assert!(membership.surveyed(&[(1, 0), (2, 20)]).is_empty());
+    assert_eq!(membership.report_inventory(&[]), ["[(2, Learner)]"]);
+    assert!(membership.report_inventory(&[(1, 0), (2, 20)]).is_empty());
     assert_eq!(membership.delay_of(2), "c2 lacks 20 files");
     assert_eq!(membership.delay_of(1), "c2, which replaces it, does not vote yet");
-    assert_eq!(membership.surveyed(&[(1, 0), (2, 0)]), ["[(2, Voter)]"]);
-    assert!(membership.surveyed(&[(1, 0), (2, 1)]).is_empty(), "a file has arrived meanwhile");
+    assert_eq!(membership.report_inventory(&[(1, 0), (2, 0)]), ["[(2, Voter)]"]);
+    assert!(membership.report_inventory(&[(1, 0), (2, 1)]).is_empty(), "a file has arrived meanwhile");
     assert!(membership.delay_of(1).ends_with("but c2 lacks 1 file"));
-    assert!(membership.surveyed(&[(2, 0)]).is_empty(), "c1 may have files that nobody has seen");
-    assert_eq!(membership.surveyed(&[(1, 0), (2, 0)]), ["c2 leads", "[(1, Gone)]", "forget c1"]);
+    assert!(membership.report_inventory(&[(2, 0)]).is_empty(), "c1 may have files that nobody has seen");
+    assert_eq!(membership.report_inventory(&[(1, 0), (2, 0)]), ["c2 leads", "[(1, Gone)]", "forget c1"]);
 }
 
 #[test]
@@ -184,12 +190,12 @@ fn a_dead_controller_goes_once_a_majority_of_the_others_has_files_and_history() 
     let mut membership = TestMembership::of(&[1, 2, 3]);
     membership.connected.remove(&3);
     membership.execute(ClientCommand::RemoveController { id: ControllerId(3) }).unwrap();
-    assert!(membership.surveyed(&[(1, 0)]).is_empty());
-    let survey = membership.survey.as_mut().unwrap();
-    survey.missing.insert(ControllerId(2), Missing { history: true, ..Missing::default() });
+    assert!(membership.report_inventory(&[(1, 0)]).is_empty());
+    let inventory = membership.inventory.as_mut().unwrap();
+    inventory.missing.insert(ControllerId(2), Missing { history: true, ..Missing::default() });
     assert!(membership.take_all_steps().is_empty());
     assert!(membership.delay_of(3).ends_with("but c2 lacks history"));
-    assert_eq!(membership.surveyed(&[(1, 0), (2, 0)]), ["[(3, Gone)]", "forget c3"]);
+    assert_eq!(membership.report_inventory(&[(1, 0), (2, 0)]), ["[(3, Gone)]", "forget c3"]);
 }
 
 #[test]
@@ -197,9 +203,9 @@ fn a_dead_controller_is_swapped_for_its_successor_in_one_change() {
     let mut membership = TestMembership::of(&[1, 2, 3]);
     membership.connected.remove(&3);
     membership.add(true, Some(3)).unwrap();
-    membership.surveyed(&[]);
+    membership.report_inventory(&[]);
     membership.connected.insert(4, 500);
-    let steps = membership.surveyed(&[(1, 0), (2, 0), (4, 0)]);
+    let steps = membership.report_inventory(&[(1, 0), (2, 0), (4, 0)]);
     assert_eq!(steps, ["[(4, Voter), (3, Gone)]", "[]", "forget c3"]);
 }
 
@@ -228,19 +234,19 @@ fn of_two_leaving_voters_the_dead_one_goes_first() {
     for id in [4, 5].map(ControllerId) {
         membership.execute(ClientCommand::RemoveController { id }).unwrap();
     }
-    assert_eq!(membership.surveyed(&[(1, 0), (2, 0), (3, 0), (4, 0)]), ["[(5, Gone)]", "forget c5"]);
+    assert_eq!(membership.report_inventory(&[(1, 0), (2, 0), (3, 0), (4, 0)]), ["[(5, Gone)]", "forget c5"]);
 }
 
 #[test]
-fn each_change_of_the_voters_needs_a_survey_of_its_own() {
+fn each_change_of_the_voters_needs_an_inventory_of_its_own() {
     let mut membership = TestMembership::of(&[1, 2, 3]);
     for old in [2, 3] {
         membership.add(true, Some(old)).unwrap();
     }
-    membership.surveyed(&[]);
+    membership.report_inventory(&[]);
     membership.connected.extend([(4, 500), (5, 500)]);
     let all = [(1, 0), (2, 0), (3, 0), (4, 0), (5, 0)];
-    let steps = [(); 4].map(|()| membership.surveyed(&all).join(" "));
+    let steps = [(); 4].map(|()| membership.report_inventory(&all).join(" "));
     assert_eq!(steps, ["[(4, Voter)]", "[(5, Voter)]", "[(2, Gone)] forget c2", "[(3, Gone)] forget c3"]);
 }
 

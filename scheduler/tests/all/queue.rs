@@ -31,7 +31,7 @@ fn run_after(name: &str, first: &str, on: DependsOn) -> Submit {
 }
 
 /// The runs of all running attempts, sorted.
-fn running(cluster: &ManualCluster) -> Vec<String> {
+fn running_runs(cluster: &ManualCluster) -> Vec<String> {
     let mut runs: Vec<String> = cluster
         .workers
         .values()
@@ -179,7 +179,7 @@ fn fair_share_counts_the_dominant_resource() {
     cluster.send(ClientCommand::Submit(Box::new(Submit { count: 9, need: part(3, 1), ..of_team("b", "b") })));
     cluster.automatic = true;
     cluster.run_effects();
-    assert_eq!(running(&cluster), ["a", "a", "a", "b", "b"]);
+    assert_eq!(running_runs(&cluster), ["a", "a", "a", "b", "b"]);
     cluster.check();
 }
 
@@ -190,17 +190,17 @@ fn a_run_starts_after_its_dependencies() {
     cluster.submit(run("data", 1, vcpu(1)));
     cluster.submit(run_after("train", "data", DependsOn::Completed));
     cluster.submit(run_after("report", "train", DependsOn::Ended));
-    assert_eq!(running(&cluster), ["data"]);
+    assert_eq!(running_runs(&cluster), ["data"]);
     cluster.check();
     let (node, fence) = cluster.running()[0];
     cluster.end(node, fence, End::Succeeded);
-    assert_eq!(running(&cluster), ["train"]);
+    assert_eq!(running_runs(&cluster), ["train"]);
     let (node, fence) = cluster.running()[0];
     cluster.end(node, fence, End::Exited { code: 1 });
-    assert_eq!(running(&cluster), ["report"], "the run starts after any end of the other one");
+    assert_eq!(running_runs(&cluster), ["report"], "the run starts after any end of the other one");
     cluster.submit(run_after("late", "data", DependsOn::Completed));
     assert_eq!(
-        running(&cluster),
+        running_runs(&cluster),
         ["late", "report"],
         "a dependency that has ended already does not delay the run"
     );
@@ -217,7 +217,7 @@ fn an_unmet_dependency_cancels_all_dependent_runs() {
     cluster.submit(run_after("alarm", "data", DependsOn::Failed));
     let (node, fence) = cluster.running()[0];
     cluster.end(node, fence, End::Exited { code: 1 });
-    assert_eq!(running(&cluster), ["alarm"]);
+    assert_eq!(running_runs(&cluster), ["alarm"]);
     let ending = |cluster: &ManualCluster, run| {
         cluster.core.state().find_run("default", run).unwrap().1.elements.ending()
     };
@@ -225,17 +225,17 @@ fn an_unmet_dependency_cancels_all_dependent_runs() {
     assert_eq!(ending(&cluster, "report"), Some(Ending::Canceled));
     cluster.check();
     // A run cannot be submitted or retried after a dependency that did not end as required.
-    let answer = cluster.execute(ClientCommand::Retry(select("train", None)));
-    assert!(matches!(answer, Err(Refusal::PrerequisiteNotMet { .. })), "{answer:?}");
-    let answer =
+    let result = cluster.execute(ClientCommand::Retry(select("train", None)));
+    assert!(matches!(result, Err(Refusal::PrerequisiteNotMet { .. })), "{result:?}");
+    let result =
         cluster.execute(ClientCommand::Submit(Box::new(run_after("again", "data", DependsOn::Completed))));
-    assert!(matches!(answer, Err(Refusal::PrerequisiteNotMet { .. })), "{answer:?}");
-    let answer =
+    assert!(matches!(result, Err(Refusal::PrerequisiteNotMet { .. })), "{result:?}");
+    let result =
         cluster.execute(ClientCommand::Submit(Box::new(run_after("stray", "nobody", DependsOn::Ended))));
-    assert!(matches!(answer, Err(Refusal::UnknownRun(_))), "{answer:?}");
+    assert!(matches!(result, Err(Refusal::UnknownRun(_))), "{result:?}");
     cluster.execute(ClientCommand::Retry(select("data", None))).unwrap();
     cluster.execute(ClientCommand::Retry(select("train", None))).unwrap();
-    assert_eq!(running(&cluster), ["alarm", "data"], "the retried run waits for its dependency again");
+    assert_eq!(running_runs(&cluster), ["alarm", "data"], "the retried run waits for its dependency again");
     cluster.check();
 }
 
@@ -264,21 +264,21 @@ fn an_array_respects_max_concurrent() {
     cluster.apply_pool(pool("main", 4, 0, 4));
     let scheduling = Scheduling { max_concurrent: Some(3), ..Scheduling::default() };
     cluster.submit(Submit { scheduling, ..run("array", 10, vcpu(1)) });
-    assert_eq!(running(&cluster).len(), 3);
+    assert_eq!(running_runs(&cluster).len(), 3);
     assert_eq!(cluster.core.state().nodes().count(), 1, "no node is requested for elements over the limit");
     cluster.submit(run("other", 1, vcpu(1)));
-    assert_eq!(running(&cluster).len(), 4, "other runs can start meanwhile");
+    assert_eq!(running_runs(&cluster).len(), 4, "other runs can start meanwhile");
     let (node, fence) = cluster.running()[0];
     cluster.end(node, fence, End::Succeeded);
-    assert_eq!(running(&cluster).iter().filter(|name| *name == "array").count(), 3);
+    assert_eq!(running_runs(&cluster).iter().filter(|name| *name == "array").count(), 3);
     cluster.check();
 }
 
 #[test]
 fn a_run_that_could_never_start_is_refused() {
     let mut cluster = one_node(QueueOrder::Fair);
-    let capped = |most| Scheduling { max_concurrent: Some(most), after: Vec::new(), ..Scheduling::default() };
-    let submit = |most| Submit { scheduling: capped(most), ..run("capped", 4, Need::WholeNode) };
+    let capped = |max| Scheduling { max_concurrent: Some(max), after: Vec::new(), ..Scheduling::default() };
+    let submit = |max| Submit { scheduling: capped(max), ..run("capped", 4, Need::WholeNode) };
     let refused = cluster.execute(ClientCommand::Submit(Box::new(submit(0)))).unwrap_err();
     assert_eq!(
         refused.to_string(),
@@ -287,10 +287,10 @@ fn a_run_that_could_never_start_is_refused() {
     let none =
         cluster.execute(ClientCommand::Submit(Box::new(run("empty", 0, Need::WholeNode)))).unwrap_err();
     assert!(matches!(none, Refusal::BadRun { .. }), "{none}");
-    assert!(running(&cluster).is_empty());
+    assert!(running_runs(&cluster).is_empty());
     // A refused run does not use up its name.
     cluster.submit(submit(1));
-    assert_eq!(running(&cluster), ["capped"]);
+    assert_eq!(running_runs(&cluster), ["capped"]);
     cluster.check();
 }
 
@@ -307,15 +307,15 @@ fn workspace_limits_apply_to_running_elements_and_open_runs() {
     cluster.submit(run("a", 4, Need::WholeNode));
     cluster.submit(Submit { pool: Some("second".into()), ..run("b", 1, Need::WholeNode) });
     cluster.submit(run("c", 1, Need::WholeNode));
-    assert_eq!(running(&cluster), ["a", "a"]);
-    let answer = cluster.execute(ClientCommand::Submit(Box::new(run("d", 1, Need::WholeNode))));
-    assert!(matches!(answer, Err(Refusal::TooManyRuns { open: 3, limit: 3, .. })), "{answer:?}");
+    assert_eq!(running_runs(&cluster), ["a", "a"]);
+    let result = cluster.execute(ClientCommand::Submit(Box::new(run("d", 1, Need::WholeNode))));
+    assert!(matches!(result, Err(Refusal::TooManyRuns { open: 3, limit: 3, .. })), "{result:?}");
     let (node, fence) = cluster.running()[0];
     cluster.end(node, fence, End::Succeeded);
-    assert_eq!(running(&cluster).len(), 2);
+    assert_eq!(running_runs(&cluster).len(), 2);
     cluster.execute(set(None, None)).unwrap();
     cluster.advance(Millis::seconds(1));
-    assert!(running(&cluster).contains(&"b".to_owned()), "{:?}", running(&cluster));
+    assert!(running_runs(&cluster).contains(&"b".to_owned()), "{:?}", running_runs(&cluster));
     cluster.check();
 }
 
@@ -361,7 +361,7 @@ fn the_running_limit_is_reserved_for_a_waiting_gang() {
     cluster.submit(run("array", 99, vcpu(1)));
     cluster.submit(gang(4, vcpu(1)));
     let mut ended = 0;
-    while !running(&cluster).contains(&"gang".to_owned()) {
+    while !running_runs(&cluster).contains(&"gang".to_owned()) {
         assert!(ended < 40, "the gang still waits after {ended} other elements have ended");
         cluster.advance(Millis::seconds(60));
         let (node, fence) = cluster.attempt_of("array");
@@ -369,7 +369,7 @@ fn the_running_limit_is_reserved_for_a_waiting_gang() {
         ended += 1;
     }
     assert!(ended >= 10, "the limit was reserved for the gang after only {ended} minutes");
-    assert_eq!(running(&cluster), ["gang"; 4]);
+    assert_eq!(running_runs(&cluster), ["gang"; 4]);
     cluster.check();
 }
 
@@ -382,7 +382,7 @@ fn a_gang_that_lacks_nodes_does_not_reserve_the_running_limit() {
     cluster.advance(Millis::seconds(3600));
     cluster.submit(run("single", 1, vcpu(1)));
     cluster.advance(Millis::seconds(3600));
-    assert_eq!(running(&cluster), ["single"]);
+    assert_eq!(running_runs(&cluster), ["single"]);
     cluster.check();
 }
 
@@ -402,7 +402,7 @@ fn a_pool_requests_no_nodes_beyond_the_running_limit() {
     cluster.execute(ClientCommand::SetWorkspace { workspace: "default".into(), limits }).unwrap();
     let nodes: Vec<u32> = cluster.core.state().pools().map(|(_, pool)| pool.nodes).collect();
     assert_eq!(nodes, [3, 4]);
-    assert_eq!(running(&cluster).len(), 7);
+    assert_eq!(running_runs(&cluster).len(), 7);
     cluster.check();
 }
 
@@ -418,7 +418,7 @@ fn a_gang_that_waits_for_a_busy_node_does_not_block_other_pools() {
     cluster.submit(Submit { pool: Some("other".into()), ..run("a", 1, vcpu(1)) });
     cluster.submit(Submit { pool: Some("other".into()), ..run("b", 1, vcpu(1)) });
     cluster.advance(Millis::seconds(3600));
-    assert_eq!(running(&cluster), ["a", "b", "long"]);
+    assert_eq!(running_runs(&cluster), ["a", "b", "long"]);
     cluster.check();
 }
 
@@ -433,7 +433,7 @@ fn runs_held_back_for_a_gang_request_no_nodes() {
     cluster.advance(Millis::seconds(3600));
     cluster.submit(run("singles", 8, Need::WholeNode));
     cluster.advance(Millis::seconds(3600));
-    assert_eq!(running(&cluster), ["long"; 3]);
+    assert_eq!(running_runs(&cluster), ["long"; 3]);
     assert_eq!(cluster.core.state().nodes().count(), 3);
     cluster.check();
 }
@@ -453,9 +453,9 @@ fn a_run_starts_when_its_budget_is_renewed() {
     cluster.advance(Millis::seconds(3600));
     cluster.submit(run("next", 1, Need::WholeNode));
     cluster.advance(Millis::seconds(20 * 3600));
-    assert_eq!(running(&cluster), Vec::<String>::new());
+    assert_eq!(running_runs(&cluster), Vec::<String>::new());
     cluster.advance(Millis::seconds(3600 + 60));
-    assert_eq!(running(&cluster), ["next"]);
+    assert_eq!(running_runs(&cluster), ["next"]);
     cluster.check();
 }
 
@@ -488,11 +488,11 @@ fn the_running_limit_is_released_when_a_gang_loses_its_quota() {
     cluster.advance(Millis::seconds(600));
     cluster.submit(run("small", 1, vcpu(1)));
     assert!(
-        !running(&cluster).contains(&"small".to_owned()),
+        !running_runs(&cluster).contains(&"small".to_owned()),
         "the last element of the limit is reserved for the gang"
     );
     cluster.apply_pool(PoolSettings { workspace: "lab".into(), ..pool("lab", 4, 2, 2) });
     cluster.advance(Millis::seconds(30));
-    assert!(running(&cluster).contains(&"small".to_owned()), "{}", cluster.layout());
+    assert!(running_runs(&cluster).contains(&"small".to_owned()), "{}", cluster.layout());
     cluster.check();
 }

@@ -25,8 +25,8 @@ fn a_run_of_a_deleted_pool_cannot_be_retried() {
     assert_eq!(cluster.execute(delete), Ok(Outcome::Done));
     cluster.advance(Millis::seconds(1));
     assert_eq!(cluster.core.state().pools().count(), 0);
-    let answer = cluster.execute(ClientCommand::Retry(select("a", None)));
-    assert!(matches!(answer, Err(Refusal::PoolDeleting(_))), "{answer:?}");
+    let result = cluster.execute(ClientCommand::Retry(select("a", None)));
+    assert!(matches!(result, Err(Refusal::PoolDeleting(_))), "{result:?}");
     cluster.check();
 }
 
@@ -110,8 +110,8 @@ fn a_refused_retry_changes_nothing() {
     let id = cluster.core.state().find_run("default", "a").unwrap().0;
     let before = cluster.core.state().run(id).unwrap().clone();
     // The bug: the refused retry stored the end of each element separately, instead of once for all.
-    let answer = cluster.execute(ClientCommand::Retry(select("a", None)));
-    assert_eq!(answer, Err(Refusal::NothingToRetry("a".into())));
+    let result = cluster.execute(ClientCommand::Retry(select("a", None)));
+    assert_eq!(result, Err(Refusal::NothingToRetry("a".into())));
     assert_eq!(cluster.core.state().run(id), Some(&before));
     cluster.check();
 }
@@ -188,8 +188,8 @@ fn a_retried_run_counts_for_the_limit_of_open_runs() {
     let (node, fence) = cluster.running()[0];
     cluster.end(node, fence, End::Exited { code: 1 });
     cluster.submit(run("b", 1, vcpu(1)));
-    let answer = cluster.execute(ClientCommand::Retry(select("a", None)));
-    assert!(matches!(answer, Err(Refusal::TooManyRuns { open: 1, limit: 1, .. })), "{answer:?}");
+    let result = cluster.execute(ClientCommand::Retry(select("a", None)));
+    assert!(matches!(result, Err(Refusal::TooManyRuns { open: 1, limit: 1, .. })), "{result:?}");
     cluster.check();
 }
 
@@ -214,9 +214,9 @@ fn an_invalid_team_name_is_refused() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 1));
     let scheduling = Scheduling { team: Some("../a".into()), ..Scheduling::default() };
-    let answer =
+    let result =
         cluster.execute(ClientCommand::Submit(Box::new(Submit { scheduling, ..run("a", 1, vcpu(1)) })));
-    assert!(matches!(answer, Err(Refusal::BadName { .. })), "{answer:?}");
+    assert!(matches!(result, Err(Refusal::BadName { .. })), "{result:?}");
 }
 
 #[test]

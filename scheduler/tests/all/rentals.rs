@@ -29,9 +29,9 @@ fn rent(cluster: &mut ManualCluster, command: RentalCommand) -> Result<Outcome, 
 
 fn with_account(limits: SpendingLimits) -> ManualCluster {
     let mut cluster = ManualCluster::new();
-    let terms = AccountTerms { location: "here".into(), limits, max_vms: 4 };
+    let config = AccountTerms { location: "here".into(), limits, max_vms: 4 };
     let account =
-        RentalCommand::SetAccount { account: "sky".into(), terms, cluster: "c".into(), key: vec![1] };
+        RentalCommand::SetAccount { account: "sky".into(), terms: config, cluster: "c".into(), key: vec![1] };
     rent(&mut cluster, account).unwrap();
     cluster
 }
@@ -40,11 +40,11 @@ fn apply(
     cluster: &mut ManualCluster,
     name: &str,
     price: u64,
-    terms: RentalTerms,
+    config: RentalTerms,
 ) -> Result<Outcome, Refusal> {
     let mut settings = PoolSettings { region: "sky".into(), tier: Tier::LowPriority, ..pool(name, 4, 0, 9) };
     settings.size.hourly_price_micros = price;
-    rent(cluster, RentalCommand::ApplyPool { settings, terms })
+    rent(cluster, RentalCommand::ApplyPool { settings, terms: config })
 }
 
 fn provider_reports(cluster: &mut ManualCluster, node: u64, event: ProviderEvent) {
@@ -52,7 +52,7 @@ fn provider_reports(cluster: &mut ManualCluster, node: u64, event: ProviderEvent
     cluster.sync_all();
 }
 
-fn created(cluster: &mut ManualCluster, node: u64) {
+fn report_created(cluster: &mut ManualCluster, node: u64) {
     provider_reports(cluster, node, ProviderEvent::Created { vm: format!("i-{node}"), ago: Millis::NEVER });
 }
 
@@ -79,7 +79,7 @@ fn the_parts_of_a_bill_add_up_to_the_time_of_the_vm() {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "half", 1, vcpu(2));
-    created(&mut cluster, 1);
+    report_created(&mut cluster, 1);
     wait(&mut cluster, 100);
     cluster.boot(NodeId(1));
     cluster.run_effects();
@@ -116,17 +116,17 @@ fn limits_of_the_pool_and_of_the_account_bound_the_vms() {
         [(3, 2, 2, SpendingKind::Hourly), (3, 9, 3, SpendingKind::Hourly), (9, 9, 4, SpendingKind::Vms)]
     {
         let mut cluster = with_account(hourly(of_account));
-        let terms = RentalTerms { limits: hourly(of_pool), ..RentalTerms::default() };
+        let config = RentalTerms { limits: hourly(of_pool), ..RentalTerms::default() };
         assert!(
-            apply(&mut cluster, "free", 0, terms.clone())
+            apply(&mut cluster, "free", 0, config.clone())
                 .unwrap_err()
                 .to_string()
                 .contains("has no low_priority price")
         );
-        apply(&mut cluster, "spot", PRICE, terms).unwrap();
+        apply(&mut cluster, "spot", PRICE, config).unwrap();
         cluster.submit(run("many", 9, Need::WholeNode));
-        let room = cluster.core.state().spending_room(PoolId(1), cluster.moment.wall).unwrap();
-        assert_eq!((node_count(&cluster), room.vms, room.kind), (vms, 0, kind));
+        let headroom = cluster.core.state().spending_room(PoolId(1), cluster.moment.wall).unwrap();
+        assert_eq!((node_count(&cluster), headroom.vms, headroom.kind), (vms, 0, kind));
     }
 }
 
@@ -136,7 +136,7 @@ fn once_the_month_is_spent_runs_end_and_no_other_starts() {
         with_account(SpendingLimits { hourly: Some(PRICE), monthly: Some(60_000), is_cap: false });
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     cluster.submit(run("queue", 5, Need::WholeNode));
-    created(&mut cluster, 1);
+    report_created(&mut cluster, 1);
     for (seconds, executions) in [(59, 2), (2, 2)] {
         wait(&mut cluster, seconds);
         let (node, fence) = cluster.running()[0];
@@ -158,7 +158,7 @@ fn at_a_cap_a_run_gets_notice_and_is_held_and_its_vm_goes_even_if_it_never_stops
         };
         apply(&mut cluster, "spot", PRICE, cap(60_000)).unwrap();
         cluster.submit(run("hangs", 1, Need::WholeNode));
-        created(&mut cluster, 1);
+        report_created(&mut cluster, 1);
         for (seconds, stopping) in [(59, 0), (2, 1)] {
             wait(&mut cluster, seconds);
             assert_eq!(cluster.workers[&NodeId(1)].stopping.len(), stopping);
@@ -214,7 +214,7 @@ fn one_vm_tries_a_new_image_and_failed_boots_pause_the_pool_for_longer() {
         let state = cluster.core.state();
         assert_eq!(node_count(&cluster), 2);
         let image = state.rentals().vm(NodeId(node)).unwrap().image.clone();
-        created(&mut cluster, node);
+        report_created(&mut cluster, node);
         provider_reports(&mut cluster, node, ProviderEvent::Failed { reason: "no network".into() });
         provider_reports(&mut cluster, node, ProviderEvent::Gone);
         let state = cluster.core.state();
@@ -248,7 +248,7 @@ fn a_pool_that_is_made_again_has_spent_what_it_had() {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);
-    created(&mut cluster, 1);
+    report_created(&mut cluster, 1);
     wait(&mut cluster, 10);
     cluster.automatic = true;
     cluster
@@ -262,7 +262,7 @@ fn a_pool_that_is_made_again_has_spent_what_it_had() {
 }
 
 #[test]
-fn the_vm_of_a_former_node_is_deleted_and_that_of_a_later_leader_is_not() {
+fn the_vm_of_a_previous_node_is_deleted_and_that_of_a_later_leader_is_not() {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);

@@ -68,9 +68,13 @@ fn a_pool_stays_while_a_run_that_never_started_can_be_retried() {
 fn a_run_moves_to_another_account_but_not_to_a_size_that_only_suits_other_runs() {
     let mut cluster = ManualCluster::new();
     for account in ["east", "west"] {
-        let terms = AccountTerms { max_vms: 4, ..AccountTerms::default() };
-        let set =
-            RentalCommand::SetAccount { account: account.into(), terms, cluster: "c".into(), key: vec![1] };
+        let config = AccountTerms { max_vms: 4, ..AccountTerms::default() };
+        let set = RentalCommand::SetAccount {
+            account: account.into(),
+            terms: config,
+            cluster: "c".into(),
+            key: vec![1],
+        };
         cluster.execute(ClientCommand::Rental(Box::new(set))).unwrap();
     }
     cluster.automatic = false;

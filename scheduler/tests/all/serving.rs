@@ -86,7 +86,7 @@ struct ServedWorld {
     /// Open requests, in thousandths.
     load: u64,
     /// When a leader last saw a request.
-    asked_at: Millis,
+    requested_at: Millis,
     seed: u64,
     random: u64,
 }
@@ -158,16 +158,16 @@ impl ServedWorld {
         let rules = self.facts.rules;
         let context = format!("seed {}: {decision:?} of {:?}", self.seed, self.facts);
         assert_eq!(self.facts.decide(self.now, &mut self.recent), decision, "{context}");
-        let count = |facts: &DeploymentFacts, least| {
-            facts.instances.iter().filter(|instance| instance.phase >= least).count() as u32
+        let count = |facts: &DeploymentFacts, min| {
+            facts.instances.iter().filter(|instance| instance.phase >= min).count() as u32
         };
         let ready = count(&self.facts, Ready);
         let mut after_stops = self.facts.clone();
         decision.stop.iter().for_each(|at| after_stops.instances[*at].phase = Stopping);
         if self.load > 0 {
-            self.asked_at = self.now;
+            self.requested_at = self.now;
         }
-        let is_idle = rules.min == 0 && self.now > self.asked_at.after(IDLE);
+        let is_idle = rules.min == 0 && self.now > self.requested_at.after(IDLE);
         let needed = if is_idle {
             0
         } else if rules.surge == 0 {
@@ -221,7 +221,7 @@ fn instances_stay_within_their_bounds_serve_throughout_and_settle() {
             DeploymentFacts { proven: None, ..deployment(min, min.max(1) + seed as u32 / 9 % 4, surge, &[]) };
         let recent = RecentNeed::default();
         let now = Millis(0);
-        let mut world = ServedWorld { facts, recent, now, load: 0, asked_at: now, seed, random: seed };
+        let mut world = ServedWorld { facts, recent, now, load: 0, requested_at: now, seed, random: seed };
         for _ in 0..300 {
             world.disturb();
             world.pass_time();

@@ -47,10 +47,10 @@ fn running_counts<const N: usize>(cluster: &ManualCluster, runs: [&str; N]) -> [
 }
 
 /// Adds a team's pool of another VM family, and sets the region's quota of that family.
-fn add_pool_of_family(cluster: &mut ManualCluster, family: &str, team: &str, limit: u64, most: u32) {
+fn add_pool_of_family(cluster: &mut ManualCluster, family: &str, team: &str, limit: u64, max: u32) {
     let key = QuotaKey { family: Some(family.into()), ..quota(None) };
     cluster.execute(ClientCommand::SetQuota { key, allowance: Some(Allowance::limited(limit)) }).unwrap();
-    let mut settings = pool(&format!("pool-{team}"), 2, 0, most);
+    let mut settings = pool(&format!("pool-{team}"), 2, 0, max);
     settings.size.family = family.into();
     cluster.apply_pool(PoolSettings { team: Some(team.into()), ..settings });
 }

@@ -1,7 +1,7 @@
 //! When a run counts as stalled, what rules do about it, and what follows for its nodes.
 
 use crate::manual_cluster::{ManualCluster, pool, run, select};
-use crate::webhooks::{told, with_hooks};
+use crate::webhooks::{collect_notifications, with_hooks};
 use tidegate_scheduler::Input;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::event::{Ending, NodeChange, What};
@@ -22,7 +22,7 @@ fn after_a_minute(action: StallAction) -> Option<StallRule> {
 }
 
 /// A run on some of four nodes that has been running for [`QUIET`].
-fn training(nodes: u32, no_progress: Option<StallRule>) -> ManualCluster {
+fn start_training(nodes: u32, no_progress: Option<StallRule>) -> ManualCluster {
     let mut cluster = with_hooks(ManualCluster::new());
     cluster.apply_pool(pool("main", 4, 4, 4));
     let mut submit = run("train", nodes, Need::WholeNode);
@@ -48,7 +48,7 @@ fn stalled(cluster: &ManualCluster) -> usize {
 }
 
 /// How many attempts are stopping after some seconds.
-fn stopping_after(cluster: &mut ManualCluster, seconds: u64) -> usize {
+fn count_stopping_after(cluster: &mut ManualCluster, seconds: u64) -> usize {
     cluster.advance(Millis::seconds(seconds));
     cluster.check();
     cluster.core.state().attempts().filter(|(_, attempt)| attempt.stopping.is_some()).count()
@@ -65,36 +65,36 @@ fn failure(cluster: &ManualCluster) -> String {
 
 #[test]
 fn a_gang_is_stalled_when_all_members_are_quiet_and_one_had_advanced() {
-    let mut cluster = training(2, None);
+    let mut cluster = start_training(2, None);
     let members = cluster.running();
     report_all(&mut cluster, &[Silent]);
     assert_eq!(stalled(&cluster), 0);
     report(&mut cluster, members[0], &[NoProgress]);
     assert_eq!(stalled(&cluster), 2);
-    assert_eq!(stopping_after(&mut cluster, 100), 0, "without a rule it is only reported");
+    assert_eq!(count_stopping_after(&mut cluster, 100), 0, "without a rule it is only reported");
     report_all(&mut cluster, &[NoProgress]);
-    assert_eq!(told(&mut cluster).matches("run.stalled").count(), 1);
+    assert_eq!(collect_notifications(&mut cluster).matches("run.stalled").count(), 1);
     report(&mut cluster, members[1], &[]);
     assert_eq!(stalled(&cluster), 0);
 }
 
 #[test]
 fn a_stalled_gang_restarts_elsewhere_from_its_checkpoint_until_its_restarts_are_used_up() {
-    let mut cluster = training(2, after_a_minute(StallAction::Restart));
+    let mut cluster = start_training(2, after_a_minute(StallAction::Restart));
     let first = cluster.running();
     for (node, fence) in first.clone() {
         cluster.step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content: SAVED } });
     }
     report_all(&mut cluster, &[NoProgress]);
-    assert_eq!(stopping_after(&mut cluster, 39), 0);
-    assert_eq!(stopping_after(&mut cluster, 2), 2);
+    assert_eq!(count_stopping_after(&mut cluster, 39), 0);
+    assert_eq!(count_stopping_after(&mut cluster, 2), 2);
     cluster.end_stopped();
     let resumed: Vec<_> =
         cluster.executions[2..].iter().map(|start| (start.attempt, start.checkpoint)).collect();
     assert_eq!(resumed, [(2, Some(SAVED)); 2]);
     assert!(cluster.running().iter().all(|(node, _)| first.iter().all(|(before, _)| before != node)));
     report_all(&mut cluster, &[NoProgress]);
-    assert_eq!(stopping_after(&mut cluster, 61), 2);
+    assert_eq!(count_stopping_after(&mut cluster, 61), 2);
     cluster.end_stopped();
     assert_eq!(
         failure(&cluster),
@@ -104,7 +104,7 @@ fn a_stalled_gang_restarts_elsewhere_from_its_checkpoint_until_its_restarts_are_
 
 #[test]
 fn a_gang_stays_stalled_after_the_only_member_that_printed_has_ended() {
-    let mut cluster = training(2, after_a_minute(StallAction::Fail));
+    let mut cluster = start_training(2, after_a_minute(StallAction::Fail));
     let (node, printer) = cluster.running()[0];
     report_all(&mut cluster, &[Silent]);
     report(&mut cluster, (node, printer), &[NoProgress]);
@@ -112,22 +112,22 @@ fn a_gang_stays_stalled_after_the_only_member_that_printed_has_ended() {
     // An agent repeats its report whenever it reconnects.
     report_all(&mut cluster, &[Silent]);
     assert_eq!(stalled(&cluster), 1);
-    assert_eq!(stopping_after(&mut cluster, 41), 1);
+    assert_eq!(count_stopping_after(&mut cluster, 41), 1);
 }
 
 #[test]
 fn a_new_rule_of_the_pool_applies_unless_the_job_has_its_own() {
-    let mut cluster = training(1, after_a_minute(StallAction::Report));
+    let mut cluster = start_training(1, after_a_minute(StallAction::Report));
     let fail = after_a_minute(StallAction::Fail);
     let rules = Box::new(StallRules { no_progress: fail, idle_gpus: fail });
     cluster
         .execute(ClientCommand::SetStallRules { workspace: "default".into(), pool: "main".into(), rules })
         .unwrap();
     report_all(&mut cluster, &[NoProgress]);
-    assert_eq!(stopping_after(&mut cluster, 61), 0);
+    assert_eq!(count_stopping_after(&mut cluster, 61), 0);
     report_all(&mut cluster, &[IdleGpus]);
     assert_eq!(stalled(&cluster), 0);
-    assert_eq!(stopping_after(&mut cluster, 41), 1);
+    assert_eq!(count_stopping_after(&mut cluster, 41), 1);
     cluster.end_stopped();
     assert_eq!(failure(&cluster), "stalled: idle GPUs for 60 seconds (`on_idle_gpus` of the pool)");
 }
@@ -135,7 +135,7 @@ fn a_new_rule_of_the_pool_applies_unless_the_job_has_its_own() {
 #[test]
 fn a_rule_counts_from_the_end_of_the_last_child_whenever_the_report_arrives() {
     for reported_at in ["before the child", "during the child"] {
-        let mut cluster = training(1, None);
+        let mut cluster = start_training(1, None);
         let parent = cluster.attempt_of("train");
         let rules = Box::new(StallRules { no_progress: None, idle_gpus: after_a_minute(StallAction::Fail) });
         cluster
@@ -150,31 +150,31 @@ fn a_rule_counts_from_the_end_of_the_last_child_whenever_the_report_arrives() {
         if reported_at == "during the child" {
             report(&mut cluster, parent, &[IdleGpus]);
         }
-        assert_eq!(stopping_after(&mut cluster, 100), 0, "{reported_at}");
+        assert_eq!(count_stopping_after(&mut cluster, 100), 0, "{reported_at}");
         let (node, fence) = cluster.attempt_of("child");
         cluster.end(node, fence, End::Succeeded);
-        assert_eq!(stopping_after(&mut cluster, 58), 0, "{reported_at}");
-        assert_eq!(stopping_after(&mut cluster, 4), 1, "{reported_at}");
+        assert_eq!(count_stopping_after(&mut cluster, 58), 0, "{reported_at}");
+        assert_eq!(count_stopping_after(&mut cluster, 4), 1, "{reported_at}");
     }
 }
 
 #[test]
 fn a_new_leader_acts_only_on_a_stall_that_its_agent_confirms() {
-    let mut cluster = training(1, after_a_minute(StallAction::Fail));
+    let mut cluster = start_training(1, after_a_minute(StallAction::Fail));
     report_all(&mut cluster, &[NoProgress]);
     cluster.crash();
-    assert_eq!(stopping_after(&mut cluster, 100), 0);
+    assert_eq!(count_stopping_after(&mut cluster, 100), 0);
     assert_eq!(stalled(&cluster), 1);
     report_all(&mut cluster, &[]);
-    assert_eq!(stopping_after(&mut cluster, 100), 0);
+    assert_eq!(count_stopping_after(&mut cluster, 100), 0);
     assert_eq!(stalled(&cluster), 0);
 }
 
 #[test]
 fn a_cancel_overrides_a_restart() {
-    let mut cluster = training(1, after_a_minute(StallAction::Restart));
+    let mut cluster = start_training(1, after_a_minute(StallAction::Restart));
     report_all(&mut cluster, &[NoProgress]);
-    assert_eq!(stopping_after(&mut cluster, 41), 1);
+    assert_eq!(count_stopping_after(&mut cluster, 41), 1);
     cluster.execute(ClientCommand::Cancel(select("train", None))).unwrap();
     cluster.end_stopped();
     assert_eq!(cluster.core.state().find_run("default", "train").unwrap().1.ending(), Some(Ending::Canceled));
@@ -182,7 +182,7 @@ fn a_cancel_overrides_a_restart() {
 
 #[test]
 fn an_empty_report_and_one_about_another_node_stay_out_of_the_log() {
-    let mut cluster = training(1, None);
+    let mut cluster = start_training(1, None);
     let (node, fence) = cluster.attempt_of("train");
     let applied = cluster.core.state().applied();
     report_all(&mut cluster, &[]);
@@ -192,7 +192,7 @@ fn an_empty_report_and_one_about_another_node_stay_out_of_the_log() {
 
 #[test]
 fn history_gets_the_stalls_before_and_after_the_last_checkpoint() {
-    let mut cluster = training(1, None);
+    let mut cluster = start_training(1, None);
     let (node, fence) = cluster.attempt_of("train");
     for content in [ContentId([6; 32]), SAVED] {
         cluster.step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content } });
@@ -250,6 +250,6 @@ fn a_node_on_which_the_runs_of_several_owners_stall_is_replaced() {
     assert!(node == bad && reason.contains("attempts failed or stalled, against 0 of"), "{node}: {reason}");
     assert!(cluster.core.state().has_been(bad));
     assert_eq!(cluster.workers.len(), 12);
-    assert_eq!(told(&mut cluster).matches("node.set_aside").count(), 1);
+    assert_eq!(collect_notifications(&mut cluster).matches("node.set_aside").count(), 1);
     cluster.check();
 }

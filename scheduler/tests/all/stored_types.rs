@@ -31,7 +31,7 @@ use tidegate_scheduler::{Outcome, Refusal, State};
 /// Enums that cannot be traced by their type, because they are private or in the standard library.
 const UNSEEN: [&str; 2] = ["Result", "Scope"];
 
-fn stored_types() -> Registry {
+fn trace_stored_types() -> Registry {
     let mut tracer = Tracer::new(TracerConfig::default().is_human_readable(false));
     let mut samples = Samples::new();
     // These types can only be decoded from a fixed number of bytes, so the tracer needs a sample.
@@ -113,5 +113,5 @@ fn stored_types_are_unchanged() {
         machine version (scheduler/src/version.rs), a new number in nodes/disk/src/format.rs, and a data directory \
         of the old format in tests/stories/releases/. Then accept the new text with `cargo insta accept` or \
         INSTA_UPDATE=always." },
-        { insta::assert_snapshot!(text(&stored_types())) });
+        { insta::assert_snapshot!(text(&trace_stored_types())) });
 }

@@ -126,8 +126,8 @@ fn only_machines_that_can_hold_a_run_are_reserved_for_it() {
     assert!(place(&mut cluster, part("would-delay", 20, 0)).is_empty());
     assert_eq!(place(&mut cluster, part("elsewhere", 4, 0)), [3]);
     assert_eq!(place(&mut cluster, timed(part("ends-before", 20, 0), 60)), [1]);
-    let said = reasons(&cluster, "large");
-    assert!(said.contains("the only ready node of pool lab that can hold it has 4 vCPU"), "{said}");
+    let text = reasons(&cluster, "large");
+    assert!(text.contains("the only ready node of pool lab that can hold it has 4 vCPU"), "{text}");
 }
 
 #[test]
@@ -144,10 +144,10 @@ fn a_run_that_fits_no_machine_is_told_the_largest_ones() {
     cluster.submit(part("stays", 2, 0));
     cluster.submit(part("wide", 100, 0));
     cluster.execute(ClientCommand::RevokeMachine { node: NodeId(4) }).unwrap();
-    let said = reasons(&cluster, "wide");
+    let text = reasons(&cluster, "wide");
     assert!(
-        said.contains("no machine of pool lab has that; the largest: m1 (64 vCPU, 65536 MiB, 4 GPU);"),
-        "{said}"
+        text.contains("no machine of pool lab has that; the largest: m1 (64 vCPU, 65536 MiB, 4 GPU);"),
+        "{text}"
     );
 
     // A machine that joins again has the size that it has now, unless runs are there.
@@ -165,16 +165,16 @@ fn a_pool_from_an_earlier_release_keeps_the_size_of_its_first_machine() {
         let entry = Entry { now: Millis(0), wall: WallMicros(1), commands: vec![command] };
         state.apply(state.applied() + 1, &entry).replies.pop().map(|(_, reply)| reply)
     };
-    let ask = |command| Command::Client { key: None, command };
+    let request = |command| Command::Client { key: None, command };
     let card = |supports| ControllerCard { supports, ..Default::default() };
     let id = ControllerId(1);
     apply(Command::Observed(Observation::ControllerSeen { id, card: card(3) }));
     apply(Command::Plan(PlanCommand::RaiseVersion { to: 2 }));
-    apply(ask(token()));
-    apply(ask(machine(1, amount(4, 0))));
+    apply(request(token()));
+    apply(request(machine(1, amount(4, 0))));
     apply(Command::Plan(PlanCommand::RaiseVersion { to: 3 }));
     assert_eq!(
-        apply(ask(machine(2, amount(8, 0)))),
+        apply(request(machine(2, amount(8, 0)))),
         Some(Ok(Outcome::Machine { nodes: vec![NodeId(2), NodeId(3)] }))
     );
     assert_eq!(state.version(), 3);

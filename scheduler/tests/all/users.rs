@@ -387,7 +387,7 @@ fn an_owner_of_a_workspace_gets_no_unix_user() {
 
 #[test]
 fn use_includes_the_quiet_time_before_a_restart_and_not_a_long_outage() {
-    for (quiet, outage, least, most) in [(40, 0, 40, 40), (1000, 0, 1000, 1000), (90, 86_400, 90, 150)] {
+    for (quiet, outage, min, max) in [(40, 0, 40, 40), (1000, 0, 1000, 1000), (90, 86_400, 90, 150)] {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 1));
         cluster.submit(run("long", 1, Need::WholeNode));
@@ -397,6 +397,6 @@ fn use_includes_the_quiet_time_before_a_restart_and_not_a_long_outage() {
         let (node, fence) = cluster.attempt_of("long");
         cluster.end(node, fence, End::Succeeded);
         let seconds: u64 = cluster.core.state().usage().values().map(|used| used.time / 1000).sum();
-        assert!((least..=most).contains(&seconds), "{seconds} s of {quiet}");
+        assert!((min..=max).contains(&seconds), "{seconds} s of {quiet}");
     }
 }

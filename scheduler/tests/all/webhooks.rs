@@ -30,7 +30,7 @@ fn queue(cluster: &ManualCluster) -> WebhookQueue {
 }
 
 /// Looks for troubles as the leader does, and returns the queued messages, one on each line.
-pub(crate) fn told(cluster: &mut ManualCluster) -> String {
+pub(crate) fn collect_notifications(cluster: &mut ManualCluster) -> String {
     let now = Now { time: cluster.core.cluster_now(), wall: cluster.moment.wall };
     if let Some(troubles) = changed_troubles(cluster.core.state(), cluster.core.index(), now) {
         cluster.execute(ClientCommand::Webhook(Box::new(troubles))).unwrap();
@@ -52,16 +52,16 @@ fn troubles_are_told_once_and_only_to_their_workspace() {
     let allowance = Some(Allowance { budget, ..Allowance::default() });
     cluster.execute(ClientCommand::SetQuota { key: quota(Some("default")), allowance }).unwrap();
     cluster.submit(run("a", 2, Need::WholeNode));
-    assert_eq!(told(&mut cluster), "", "a full pool is no trouble");
+    assert_eq!(collect_notifications(&mut cluster), "", "a full pool is no trouble");
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.advance(Millis::seconds(901));
-    assert!(told(&mut cluster).starts_with("budget.reached: the budget of"));
+    assert!(collect_notifications(&mut cluster).starts_with("budget.reached: the budget of"));
     cluster.apply_pool(pool("main", 4, 0, 2));
-    let all = told(&mut cluster);
+    let all = collect_notifications(&mut cluster);
     assert!(all.lines().count() == 2 && all.contains("pool.cannot_grow: main | the budget of"), "{all}");
     cluster.crash();
     cluster.advance(Millis::seconds(700));
-    assert_eq!(told(&mut cluster), all);
+    assert_eq!(collect_notifications(&mut cluster), all);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_node_that_is_set_aside_is_told_and_one_that_is_drained_is_not() {
     {
         check_health(&mut cluster, NodeId(1), problem);
         cluster.advance(Millis::seconds(seconds));
-        assert_eq!(told(&mut cluster), once.repeat(times));
+        assert_eq!(collect_notifications(&mut cluster), once.repeat(times));
     }
 
     let mut cluster = with_hooks(ManualCluster::new());
@@ -85,7 +85,10 @@ fn a_node_that_is_set_aside_is_told_and_one_that_is_drained_is_not() {
         let (node, fence) = cluster.running()[0];
         cluster.end(node, fence, End::Exited { code: 1 });
     }
-    assert!(told(&mut cluster).starts_with("node.set_aside: n1 | main | quarantined for 5 minutes"));
+    assert!(
+        collect_notifications(&mut cluster)
+            .starts_with("node.set_aside: n1 | main | quarantined for 5 minutes")
+    );
 }
 
 #[test]
@@ -97,7 +100,7 @@ fn a_message_that_fails_waits_longer_each_time_and_holds_up_no_other() {
         let (node, fence) = cluster.attempt_of(name);
         cluster.end(node, fence, end);
     }
-    let all = told(&mut cluster);
+    let all = collect_notifications(&mut cluster);
     assert!(all.starts_with("run.failed: ") && all.contains("3 | a\nrun.completed: "), "{all}");
     let fail = |cluster: &mut ManualCluster| {
         let (number, _) = queue(cluster).messages().next().unwrap();

@@ -27,12 +27,12 @@ impl Random {
 
     /// An independent generator for one of many entities, such as a VM. `streams` is a number that was drawn for all of
     /// them and for one purpose.
-    pub fn of_entity(streams: u64, entity: u64) -> Random {
+    pub fn for_entity(streams: u64, entity: u64) -> Random {
         // Not the step of splitmix, with which generators would repeat each other's numbers.
         Random::new(streams.wrapping_add(entity.wrapping_mul(0xd134_2543_de82_ef95)))
     }
 
-    pub fn bits(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         let [a, b, c, d] = &mut self.state;
         let result = b.wrapping_mul(5).rotate_left(7).wrapping_mul(9);
         let shifted = *b << 17;
@@ -50,7 +50,7 @@ impl Random {
         // Lemire's method: the high half of a product. The few low halves that would cause a bias are drawn again.
         let reject = if end == 0 { 0 } else { end.wrapping_neg() % end };
         loop {
-            let product = u128::from(self.bits()) * u128::from(end);
+            let product = u128::from(self.next_u64()) * u128::from(end);
             if product as u64 >= reject {
                 return (product >> 64) as u64;
             }
@@ -79,12 +79,12 @@ impl Random {
     }
 
     pub fn flip(&mut self) -> bool {
-        self.bits() & 1 == 1
+        self.next_u64() & 1 == 1
     }
 
     /// An exponentially distributed number with this mean.
     pub fn exponential(&mut self, mean: u64) -> u64 {
-        let nats = negative_ln(self.bits() | 1);
+        let nats = negative_ln(self.next_u64() | 1);
         ((u128::from(mean) * u128::from(nats)) >> FRACTION) as u64
     }
 
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_seed_gives_one_sequence_and_streams_differ() {
-        let draw = |mut random: Random| (0..4).map(|_| random.bits()).collect::<Vec<_>>();
+        let draw = |mut random: Random| (0..4).map(|_| random.next_u64()).collect::<Vec<_>>();
         assert_eq!(draw(Random::new(7)), draw(Random::new(7)));
         assert_ne!(draw(Random::new(7)), draw(Random::new(8)));
         assert_ne!(draw(Random::stream(7, "disk")), draw(Random::stream(7, "network")));

@@ -10,6 +10,7 @@
 //! identities   compares independent counts after each simulation
 //! ```
 
+mod arrival_jitter;
 mod availability;
 mod binding;
 mod costs;
@@ -24,7 +25,6 @@ mod results;
 mod seeds;
 mod series;
 mod set_up;
-mod shakes;
 mod simulation;
 mod submission;
 mod teams;
@@ -44,7 +44,7 @@ pub use submission::sizes_of_jobs;
 pub use waits::{Limit, WaitsByLimit};
 pub use window::CostWindow;
 
-pub(super) use ledger::{part_of_vm, work_of};
-pub(super) use shakes::shakes;
+pub(super) use arrival_jitter::arrival_jitter;
+pub(super) use ledger::{part_of_vm, total_work};
 pub(super) use simulation::simulate_unless;
 pub(super) use submission::{misfits, open_pools};

@@ -26,26 +26,25 @@ fn one_name(name: &str) -> String {
         FORMS.iter().fold(name.to_ascii_uppercase(), |name, form| name.replace(form, &format!("-{form}")));
     // Alibaba's traces write `V100M32`.
     let name = name.replace("00M", "00-");
-    let says_model = |word: &&str| {
-        !word.is_empty() && !BRANDS.contains(word) && !FORMS.iter().any(|form| word.starts_with(form))
+    let is_model_token = |token: &&str| {
+        !token.is_empty() && !BRANDS.contains(token) && !FORMS.iter().any(|form| token.starts_with(form))
     };
-    let words: Vec<&str> =
-        name.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(says_model).collect();
-    let is_chip = |word: &&str| {
-        word.len() <= LONGEST && word.starts_with(char::is_alphabetic) && word.contains(char::is_numeric)
+    let tokens: Vec<&str> = name.split(|c: char| !c.is_ascii_alphanumeric()).filter(is_model_token).collect();
+    let is_chip = |token: &&str| {
+        token.len() <= LONGEST && token.starts_with(char::is_alphabetic) && token.contains(char::is_numeric)
     };
-    let Some(at) = words.iter().position(is_chip) else {
-        return words.concat().chars().take(LONGEST).collect();
+    let Some(at) = tokens.iter().position(is_chip) else {
+        return tokens.concat().chars().take(LONGEST).collect();
     };
-    match words.get(at + 1).and_then(|word| gigabytes(word)) {
-        Some(memory) => format!("{}-{memory}GB", words[at]),
-        None => words[at].to_owned(),
+    match tokens.get(at + 1).and_then(|token| gigabytes(token)) {
+        Some(memory) => format!("{}-{memory}GB", tokens[at]),
+        None => tokens[at].to_owned(),
     }
 }
 
 /// A smaller number counts the slices of a GPU, as in `a100_3g.20gb`.
-fn gigabytes(word: &str) -> Option<u16> {
-    word.trim_end_matches(['G', 'B']).parse().ok().filter(|memory| *memory > 8)
+fn gigabytes(token: &str) -> Option<u16> {
+    token.trim_end_matches(['G', 'B']).parse().ok().filter(|memory| *memory > 8)
 }
 
 /// Compares two [canonical] names.
@@ -56,7 +55,7 @@ pub fn compare(wanted: &str, offered: &str) -> GpuMatch {
     let (chip, memory) = parts(offered);
     let of_one = |wanted: &str| match parts(wanted) {
         (other, _) if other != chip => GpuMatch::Other,
-        (_, least) if memory.is_some() && memory < least => GpuMatch::LessMemory,
+        (_, min) if memory.is_some() && memory < min => GpuMatch::LessMemory,
         _ => GpuMatch::Same,
     };
     wanted.split('|').map(of_one).max().unwrap_or(GpuMatch::Other)

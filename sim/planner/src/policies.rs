@@ -3,12 +3,12 @@
 //! They are what Tidegate's own planner is compared with. They know neither pools, nodes, quotas nor evictions. A job
 //! takes its processors for as long as it runs, and is stopped when the time that its user had asked for is over.
 
-pub mod attained;
 pub mod by_wait;
 pub mod conservative;
 pub mod easy;
-pub mod freed;
+pub mod freed_capacity;
 pub mod in_order;
+pub mod least_attained_service;
 pub mod machine;
 pub mod profile;
 pub mod replay;

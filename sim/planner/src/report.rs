@@ -9,7 +9,7 @@ mod rows;
 mod verdict;
 mod window;
 
-pub use job_rows::{JOB_COLUMNS, job_rows};
+pub use job_rows::{JOB_COLUMNS, write_job_rows};
 pub use page::page;
 pub use part::{GroupPart, JobsPart, PlanPart, ReasonPart, StepPart};
 pub use reading::ReadingPart;
@@ -17,7 +17,7 @@ pub use rows::{cell as csv_cell, rows};
 pub use verdict::PlanVerdict;
 pub use window::WindowPart;
 
-pub use super::summary::words;
+pub use super::summary::text;
 
 use serde::Serialize;
 
@@ -54,10 +54,10 @@ impl PlanReport {
         let windows = || self.plans.iter().filter_map(|plan| Some((plan, plan.window.as_ref()?)));
         let Some((_, first)) = windows().next() else { return Vec::new() };
         let others = windows().filter(|(_, window)| *window != first);
-        let others = others.map(|(plan, window)| format!("{}: {}", plan.name, window.in_words()));
+        let others = others.map(|(plan, window)| format!("{}: {}", plan.name, window.describe()));
         let is_outgrown =
             |plan: &&PlanPart| plan.verdict.as_ref().is_some_and(|of| of.nodes_needed.is_some());
         let outgrown = self.plans.iter().filter(is_outgrown).map(|plan| format!("{}: {OUTGROWN}", plan.name));
-        std::iter::once(first.in_words()).chain(others).chain(outgrown).collect()
+        std::iter::once(first.describe()).chain(others).chain(outgrown).collect()
     }
 }

@@ -120,14 +120,14 @@ impl Scenario {
     }
 
     /// The pool with no more nodes than its quotas allow.
-    pub(super) fn limited_by_quota(&self, pool: &PlannedPool) -> PlannedPool {
+    pub(super) fn limit_by_quota(&self, pool: &PlannedPool) -> PlannedPool {
         let allowed = self.size(&pool.size).and_then(|size| self.within_quota(pool, size));
         let allowed = allowed.and_then(|nodes| u32::try_from(nodes).ok()).unwrap_or(u32::MAX);
         PlannedPool { max_nodes: pool.max_nodes.min(allowed), ..pool.clone() }
     }
 
     /// The number of the pool that a question names. `this-machine` is the server's own machine, whatever its pool is called.
-    pub(super) fn named_pool(&self, name: &str) -> Option<usize> {
+    pub(super) fn find_pool(&self, name: &str) -> Option<usize> {
         let named = self.pools.iter().position(|pool| pool.name == name);
         named.or_else(|| self.pools.iter().position(|pool| name == THIS_MACHINE && pool.size == name))
     }

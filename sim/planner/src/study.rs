@@ -15,7 +15,7 @@ use thiserror::Error;
 use super::cluster::{ClusterOutcome, CostWindow, SimulationError, SimulationProgress, simulate};
 use super::policies::Policy;
 use super::scenario::{Scenario, Seeds};
-use super::summary::{SimulationFigures, of_cluster};
+use super::summary::{SimulationFigures, summarize_cluster};
 use super::workload::generate::GeneratorError;
 use super::workload::{Generator, Workload, scale};
 
@@ -75,7 +75,7 @@ pub enum StudyWorkload {
 
 impl Jobs {
     /// The jobs that this seed simulates.
-    pub fn of_seed(&self, seed: u64) -> Result<Cow<'_, Workload>, GeneratorError> {
+    pub fn for_seed(&self, seed: u64) -> Result<Cow<'_, Workload>, GeneratorError> {
         let jobs = match &self.source {
             StudyWorkload::Trace(workload) => Cow::Borrowed(&**workload),
             StudyWorkload::Drawn(generator) => Cow::Owned(generator.draw(seed)?),
@@ -134,7 +134,7 @@ pub fn simulate_cases(
     let next = AtomicUsize::new(0);
     let is_stopped = AtomicBool::new(false);
     let millionths: Vec<AtomicU64> = (0..simulations).map(|_| AtomicU64::new(0)).collect();
-    let tell = |number: usize, part: u64| {
+    let report = |number: usize, part: u64| {
         millionths[number].store(part, Ordering::Relaxed);
         let done: u64 = millionths.iter().map(|part| part.load(Ordering::Relaxed)).sum();
         if watch(done as f64 / 1e6 / simulations as f64).is_break() {
@@ -148,12 +148,13 @@ pub fn simulate_cases(
             let number = next.fetch_add(1, Ordering::Relaxed);
             let Some(seed) = seeds.get(number / cases.len()) else { return };
             let case = &cases[number % cases.len()];
-            let watch =
-                |progress: SimulationProgress| tell(number, progress.done * 1_000_000 / progress.jobs.max(1));
+            let watch = |progress: SimulationProgress| {
+                report(number, progress.done * 1_000_000 / progress.jobs.max(1))
+            };
             let simulated = case.simulate(*seed, number < cases.len(), &watch);
             is_stopped.fetch_or(simulated.is_err(), Ordering::Relaxed);
             // The last simulation to end is told too, so that the caller sees the whole as done.
-            let _ = tell(number, 1_000_000);
+            let _ = report(number, 1_000_000);
             // A thread that has panicked ends the whole call anyway.
             results.lock().unwrap_or_else(PoisonError::into_inner).push((number, simulated));
         }
@@ -210,15 +211,15 @@ impl Case {
         with_supply: bool,
         watch: &(dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync),
     ) -> Result<OneSimulation, StudyError> {
-        let workload = self.jobs.of_seed(seed)?;
+        let workload = self.jobs.for_seed(seed)?;
         let SimulatedBy::Tidegate = self.by else {
             let figures = reference::simulate(self, &workload, seed);
             return Ok(OneSimulation { figures, supply: Vec::new(), window: None, is_complete: true });
         };
         let outcome: ClusterOutcome = simulate(&workload, &self.scenario, seed, watch)
             .map_err(|error| StudyError::ClusterSimulation { case: self.name.clone(), error })?;
-        let supply = if with_supply { supply::of_pools(&self.scenario, &outcome) } else { Vec::new() };
-        let figures = of_cluster(&workload, &self.scenario, &outcome);
+        let supply = if with_supply { supply::collect_supply(&self.scenario, &outcome) } else { Vec::new() };
+        let figures = summarize_cluster(&workload, &self.scenario, &outcome);
         Ok(OneSimulation { figures, supply, window: Some(outcome.window), is_complete: outcome.is_complete })
     }
 }

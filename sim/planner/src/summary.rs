@@ -8,14 +8,14 @@ mod of_cluster;
 mod of_policy;
 pub(crate) mod overload;
 pub(crate) mod rate;
-pub mod words;
+pub mod text;
 
 pub use band::SeedBand;
 pub use change::FigureChange;
 pub use figure::{Figure, Unit};
 pub use group::Group;
-pub use of_cluster::of_cluster;
-pub use of_policy::of_policy;
+pub use of_cluster::summarize_cluster;
+pub use of_policy::summarize_policy;
 
 use std::collections::BTreeMap;
 

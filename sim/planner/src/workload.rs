@@ -35,7 +35,7 @@ pub struct Workload {
     /// The jobs are those of the span of a cluster's history that its user has asked about.
     pub is_history: bool,
     /// Number of processors of the machine that the trace was recorded on, if the trace says it.
-    pub processors: Option<u32>,
+    pub cpus: Option<u32>,
     /// What became of each row of the trace.
     pub rows: RowCounts,
     /// What a reader of the plan must know about these jobs: assumptions where the trace says nothing, as sentences.
@@ -77,14 +77,14 @@ pub struct WorkloadJob {
 
 impl WorkloadJob {
     /// Processors, if each instance needs one and nothing else matters. A node of its own counts as one.
-    pub fn processors(&self) -> u32 {
+    pub fn cpus(&self) -> u32 {
         let each = if self.whole_node { 1 } else { self.needs.vcpu };
         self.instances.saturating_mul(each)
     }
 
     /// Microseconds that the job occupies processors, summed over them.
     pub fn work(&self) -> u128 {
-        u128::from(self.processors()) * u128::from(self.runs.0)
+        u128::from(self.cpus()) * u128::from(self.runs.0)
     }
 
     /// How long the job runs if it is stopped when the time that its user has asked for is over.

@@ -59,11 +59,11 @@ impl SimulatedAgent {
     }
 
     /// A request for a new lease, if an attempt needs one.
-    pub(super) fn ask_for_lease(&self, now: Micros) -> Option<FromWorker> {
+    pub(super) fn lease_request(&self, now: Micros) -> Option<FromWorker> {
         self.leased().next().map(|_| FromWorker::Renew { sent: Millis(now.0 / 1000) })
     }
 
-    pub(super) fn renewed(&mut self, now: Micros, sent: Millis, lost_after: Millis) -> Vec<AgentAction> {
+    pub(super) fn on_renewed(&mut self, now: Micros, sent: Millis, lost_after: Millis) -> Vec<AgentAction> {
         let end = Micros::millis(sent.0 + lost_after.0 - lost_after.0 / MARGIN);
         self.lease = Some(MachineLease { end, last_start: end.since(Micros::millis(lost_after.0 / GRACE)) });
         self.knows_lease = true;

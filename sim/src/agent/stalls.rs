@@ -35,7 +35,7 @@ impl SimulatedAgent {
         let stalls = self.stalls(now);
         let fences: Vec<_> = stalls.iter().map(|stall| stall.fence).collect();
         let is_due =
-            self.stalled.as_ref().map_or(!fences.is_empty(), |told| is_new_leader || *told != fences);
+            self.stalled.as_ref().map_or(!fences.is_empty(), |reported| is_new_leader || *reported != fences);
         if is_due {
             self.stalled = Some(fences);
         }

@@ -49,27 +49,27 @@ fn agent() -> SimulatedAgent {
 
 /// Runs until no wake-up is left; returns the messages.
 fn simulate(agent: &mut SimulatedAgent, mut actions: Vec<AgentAction>) -> Vec<FromWorker> {
-    let mut said = Vec::new();
+    let mut sent = Vec::new();
     while !actions.is_empty() {
         let mut next = Vec::new();
         for action in actions {
             match action {
-                AgentAction::Send { message, .. } => said.push(message),
+                AgentAction::Send { message, .. } => sent.push(message),
                 AgentAction::Wake { at, fence } => next.extend(agent.wake(at, fence)),
                 AgentAction::Ignored => {}
             }
         }
         actions = next;
     }
-    said
+    sent
 }
 
-fn ends(said: &[FromWorker]) -> Vec<End> {
+fn ends(sent: &[FromWorker]) -> Vec<End> {
     let end = |message: &FromWorker| match message {
         FromWorker::Ended(report) => Some(report.end.clone()),
         _ => None,
     };
-    said.iter().filter_map(end).collect()
+    sent.iter().filter_map(end).collect()
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn a_report_is_repeated_until_it_is_acknowledged() {
     let mut agent = agent();
     let start = ToWorker::Start(assignment(5, OnDisconnect::Continue));
     let actions = agent.receive(Micros(0), 1, start.clone(), &mut script);
-    let said = simulate(&mut agent, actions);
-    assert_eq!(ends(&said), [End::Succeeded]);
+    let sent = simulate(&mut agent, actions);
+    assert_eq!(ends(&sent), [End::Succeeded]);
     let again = agent.receive(Micros(2000), 1, start, &mut script);
     assert_eq!(ends(&simulate(&mut agent, again)), [], "a known attempt is not started again");
     let attach = agent.receive(Micros(3000), 2, ToWorker::Attach { term: 4 }, &mut script);
@@ -120,10 +120,10 @@ fn a_leased_attempt_waits_for_its_lease_and_ends_with_it() {
     let mut long = |given: &Assignment| AttemptScript { run: Micros::seconds(100), ..script(given) };
     let leased = Assignment { is_leased: true, ..*assignment(5, OnDisconnect::Continue) };
     let started = agent.receive(Micros(0), 1, ToWorker::Start(Box::new(leased)), &mut long);
-    let said = simulate(&mut agent, started);
+    let sent = simulate(&mut agent, started);
     assert!(
-        matches!(said[..], [FromWorker::Phase { .. }, FromWorker::Renew { sent: Millis(0) }]),
-        "{said:?}"
+        matches!(sent[..], [FromWorker::Phase { .. }, FromWorker::Renew { sent: Millis(0) }]),
+        "{sent:?}"
     );
     let renewed = ToWorker::Renewed { sent: Millis(0), lost_after: Millis(10_000) };
     let actions = agent.receive(Micros(100), 1, renewed, &mut long);

@@ -16,7 +16,7 @@ mod single;
 
 use crate::naive::runs::is_gang;
 use difference::RequestEffect;
-use lookup::{find_pool, selected};
+use lookup::{find_pool, selected_elements};
 use requested::RequestedState;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::command::{ClientCommand, Command, Entry, RunSelector};
@@ -128,14 +128,16 @@ impl Requests {
     fn note_effect(&mut self, index: u64, command: &ClientCommand, effect: RequestEffect, before: &State) {
         match (command, effect) {
             (ClientCommand::Submit(submit), RequestEffect::Made(run)) => {
-                self.requested.made(index, run, submit, before)
+                self.requested.record_submit(index, run, submit, before)
             }
             (ClientCommand::SubmitJob(job), RequestEffect::Made(run)) => {
-                self.requested.made(index, run, &job.submit, before);
+                self.requested.record_submit(index, run, &job.submit, before);
             }
             (ClientCommand::Cancel(which), _) => self.stop(which, before),
             (ClientCommand::Retry(which), RequestEffect::Touched(_)) => self.retry(which, before),
-            (ClientCommand::ApplyPool(settings), RequestEffect::Set) => self.requested.pool(index, settings),
+            (ClientCommand::ApplyPool(settings), RequestEffect::Set) => {
+                self.requested.record_pool(index, settings)
+            }
             (ClientCommand::DeletePool { workspace, pool, .. }, RequestEffect::Set) => {
                 self.requested.pool_deleted(workspace, pool);
                 let Some((id, _)) = find_pool(before, workspace, pool) else { return };
@@ -153,11 +155,11 @@ impl Requests {
             }
             (ClientCommand::SetRun { workspace, run, settings }, RequestEffect::Set) => {
                 if let Some((run, _)) = lookup::find(before, workspace, run) {
-                    self.requested.changed(index, run, settings);
+                    self.requested.record_change(index, run, settings);
                 }
             }
             (ClientCommand::DeleteRun { workspace, run }, RequestEffect::Set) => {
-                self.requested.deleted(lookup::find(before, workspace, run).map(|(run, _)| run));
+                self.requested.record_delete(lookup::find(before, workspace, run).map(|(run, _)| run));
             }
             _ => {}
         }
@@ -166,7 +168,9 @@ impl Requests {
     fn selected_slots(which: &RunSelector, state: &State) -> Vec<Slot> {
         let run = lookup::find(state, &which.workspace, &which.run);
         run.into_iter()
-            .flat_map(|(run, entry)| selected(which, entry).map(move |element| Slot { run, element }))
+            .flat_map(|(run, entry)| {
+                selected_elements(which, entry).map(move |element| Slot { run, element })
+            })
             .collect()
     }
 
@@ -228,15 +232,15 @@ impl Requests {
     }
 
     /// Checks an answer that a client received.
-    pub(crate) fn check_answer(
+    pub(crate) fn check_response(
         &self,
         key: RequestKey,
         command: &ClientCommand,
-        answer: &Result<Outcome, Refusal>,
+        response: &Result<Outcome, Refusal>,
         problems: &mut Vec<String>,
     ) {
         let done: &[CommittedRequest] = self.by_key.get(&key).map_or(&[], Vec::as_slice);
-        let is_so = match (answer, command.submission()) {
+        let is_so = match (response, command.submission()) {
             (Ok(Outcome::Submitted { run, known }), Some(submit)) => {
                 let made = |done: &CommittedRequest| done.effect == RequestEffect::Made(*run);
                 self.requested.is_made(*run, submit) && !done.is_empty() && (*known || done.iter().any(made))
@@ -245,8 +249,8 @@ impl Requests {
             (Err(Refusal::NotUpgraded), _) => done.is_empty(),
             _ => done
                 .iter()
-                .filter(|done| is_same(&done.command, command) || answer == &Err(Refusal::KeyReused))
-                .any(|done| match answer {
+                .filter(|done| is_same(&done.command, command) || response == &Err(Refusal::KeyReused))
+                .any(|done| match response {
                     Ok(Outcome::Submitted { .. }) => false,
                     Ok(Outcome::Touched { elements: 0 }) => {
                         matches!(done.effect, RequestEffect::Touched(0) | RequestEffect::Nothing)
@@ -264,7 +268,7 @@ impl Requests {
             let effect: Vec<(u64, RequestEffect)> =
                 done.iter().map(|done| (done.index, done.effect)).collect();
             problems.push(format!(
-                "S16 clients: a client was told {answer:?} to {command:?}; by the log, the effect was {effect:?}"
+                "S16 clients: a client was told {response:?} to {command:?}; by the log, the effect was {effect:?}"
             ));
         }
     }
@@ -281,10 +285,10 @@ impl Requests {
 
 /// Whether the log has the request of a client. While some controllers run an older release, the settings of
 /// a run are left out, and an environment is logged by the commands of that release.
-fn is_same(logged: &ClientCommand, asked: &ClientCommand) -> bool {
-    match (logged.submission(), asked.submission()) {
-        (Some(logged), Some(asked)) => logged == asked,
-        _ => logged == asked || (logged.asset().is_some() && logged.asset() == asked.asset()),
+fn is_same(logged: &ClientCommand, requested: &ClientCommand) -> bool {
+    match (logged.submission(), requested.submission()) {
+        (Some(logged), Some(requested)) => logged == requested,
+        _ => logged == requested || (logged.asset().is_some() && logged.asset() == requested.asset()),
     }
 }
 

@@ -30,10 +30,10 @@ fn writes_during_a_sync_go_into_the_next_one() {
     assert_eq!(disk.write(persist(2, vec![entry(2, 1)]), &mut random), None);
     assert_eq!(disk.write(persist(3, vec![entry(3, 1)]), &mut random), None);
     assert!(!disk.holds(1, 1));
-    let (number, next) = disk.synced(&mut random);
+    let (number, next) = disk.finish_sync(&mut random);
     assert_eq!(number, Some(1));
     assert!(next.is_some() && disk.holds(1, 1) && !disk.holds(2, 1));
-    assert_eq!(disk.synced(&mut random), (Some(3), None));
+    assert_eq!(disk.finish_sync(&mut random), (Some(3), None));
     assert!(disk.holds(3, 1) && !disk.holds(3, 2));
 }
 
@@ -42,13 +42,13 @@ fn a_later_term_overwrites_entries_and_a_snapshot_restarts_the_log() {
     let mut disk = disk();
     let mut random = Random::new(1);
     disk.write(persist(1, vec![entry(1, 1), entry(2, 1), entry(3, 1)]), &mut random);
-    disk.synced(&mut random);
+    disk.finish_sync(&mut random);
     disk.write(persist(2, vec![entry(2, 2)]), &mut random);
-    disk.synced(&mut random);
+    disk.finish_sync(&mut random);
     assert_eq!(indexes(&mut disk), [(1, 1), (2, 2)]);
     disk.save(point(9), vec![7]);
     disk.write(Persist { snapshot: Some(point(9)), ..persist(3, vec![entry(10, 3)]) }, &mut random);
-    disk.synced(&mut random);
+    disk.finish_sync(&mut random);
     assert_eq!(indexes(&mut disk), [(10, 3)]);
     assert!(disk.holds(5, 1) && disk.holds(10, 3));
 }
@@ -60,7 +60,7 @@ fn a_crash_keeps_or_loses_the_write_under_way() {
         let mut disk = disk();
         let mut random = Random::new(seed);
         disk.write(persist(1, vec![entry(1, 1)]), &mut random);
-        disk.synced(&mut random);
+        disk.finish_sync(&mut random);
         disk.write(persist(2, vec![entry(2, 1)]), &mut random);
         disk.write(persist(3, vec![entry(3, 1)]), &mut random);
         let remains = disk.crash(&mut random);
@@ -80,7 +80,7 @@ fn a_damaged_snapshot_is_refused_and_the_good_one_before_it_used() {
         let mut disk = disk();
         let mut random = Random::new(1);
         disk.write(persist(1, (1..=9).map(|index| entry(index, 1)).collect()), &mut random);
-        disk.synced(&mut random);
+        disk.finish_sync(&mut random);
         disk.save(point(3), vec![3]);
         disk.compact(3);
         disk.save(point(6), vec![6]);
@@ -98,7 +98,7 @@ fn a_gap_between_snapshot_and_log_is_refused() {
     let mut disk = disk();
     let mut random = Random::new(1);
     disk.write(persist(1, (1..=9).map(|index| entry(index, 1)).collect()), &mut random);
-    disk.synced(&mut random);
+    disk.finish_sync(&mut random);
     disk.save(point(3), vec![3]);
     disk.save(point(6), vec![6]);
     disk.compact(6);
@@ -118,10 +118,10 @@ fn a_misdirected_write_is_found_at_the_next_start() {
     let mut disk = disk();
     let mut random = Random::new(1);
     disk.write(persist(1, vec![entry(1, 1), entry(2, 1)]), &mut random);
-    disk.synced(&mut random);
+    disk.finish_sync(&mut random);
     assert!(!disk.misdirect(), "the log is too short");
     disk.write(persist(2, (3..=6).map(|index| entry(index, 1)).collect()), &mut random);
-    disk.synced(&mut random);
+    disk.finish_sync(&mut random);
     assert!(disk.misdirect() && !disk.is_sound());
     assert_eq!(disk.read_back().err(), Some(DiskDamage::Overwritten));
     disk.save(point(6), vec![6]);
@@ -137,7 +137,7 @@ fn a_snapshot_that_the_log_does_not_reach_restarts_the_log() {
         let mut disk = disk();
         let mut random = Random::new(1);
         disk.write(persist(1, (1..=8).map(|index| entry(index, 1)).collect()), &mut random);
-        disk.synced(&mut random);
+        disk.finish_sync(&mut random);
         disk.save(SnapshotPoint { term, ..point(6) }, vec![6]);
         let back = disk.read_back().expect("a sound disk");
         assert_eq!((back.restored.entries.len(), back.log_restarted), (kept, kept == 0));

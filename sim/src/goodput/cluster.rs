@@ -36,9 +36,9 @@ impl QuietCluster {
         let capacity = Resources { vcpu: 1, ..Resources::default() };
         let size = VmSize { name: "s".into(), family: "s".into(), capacity, hourly_price_micros: 0 };
         let pool = PoolSettings { min_instances: nodes, ..PoolSettings::new(POOL, size, nodes) };
-        cluster.ask(ClientCommand::ApplyPool(Box::new(pool)));
+        cluster.request(ClientCommand::ApplyPool(Box::new(pool)));
         let rules = Box::new(StallRules { no_progress: rule, idle_gpus: None });
-        cluster.ask(ClientCommand::SetStallRules {
+        cluster.request(ClientCommand::SetStallRules {
             workspace: DEFAULT_WORKSPACE.into(),
             pool: POOL.into(),
             rules,
@@ -50,20 +50,20 @@ impl QuietCluster {
         self.core.step(moment(self.now), input);
     }
 
-    pub(super) fn ask(&mut self, command: ClientCommand) {
+    pub(super) fn request(&mut self, command: ClientCommand) {
         self.step(Input::Client { token: ClientToken(0), key: None, command });
     }
 
     pub(super) fn cancel(&mut self, run: RunId) {
         let run = self.core.state().run(run).expect("the run is open").name.to_string();
-        self.ask(ClientCommand::Cancel(RunSelector {
+        self.request(ClientCommand::Cancel(RunSelector {
             workspace: DEFAULT_WORKSPACE.into(),
             run,
             element: None,
         }));
     }
 
-    pub(super) fn hear(&mut self, node: NodeId, message: FromWorker) {
+    pub(super) fn receive(&mut self, node: NodeId, message: FromWorker) {
         self.step(Input::Worker { node, message });
     }
 
@@ -79,7 +79,7 @@ impl QuietCluster {
             match effect {
                 Effect::Persist(persist) => self.step(Input::Persisted { number: persist.number }),
                 Effect::Provision { node } => {
-                    self.hear(node, FromWorker::Attach { incarnation: 1, attempts: Vec::new() })
+                    self.receive(node, FromWorker::Attach { incarnation: 1, attempts: Vec::new() })
                 }
                 Effect::Release { node } => self.step(Input::Provider { node, event: ProviderEvent::Gone }),
                 Effect::Record(event) => self.events.push(event.what),

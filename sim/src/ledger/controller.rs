@@ -68,15 +68,15 @@ impl RentingController {
         }
     }
 
-    pub(super) fn ask(&mut self, now: Micros, command: ClientCommand) {
+    pub(super) fn request(&mut self, now: Micros, command: ClientCommand) {
         self.step(now, Input::Client { token: ClientToken(0), key: None, command });
     }
 
     /// Delivers a message of an agent, which attaches first.
-    pub(super) fn hear(&mut self, now: Micros, node: NodeId, message: FromWorker) {
+    pub(super) fn receive(&mut self, now: Micros, node: NodeId, message: FromWorker) {
         if self.attached.insert(node) {
-            self.hear(now, node, FromWorker::Attach { incarnation: 1, attempts: Vec::new() });
-            self.hear(now, node, FromWorker::Reachable { address: format!("{node}.nodes") });
+            self.receive(now, node, FromWorker::Attach { incarnation: 1, attempts: Vec::new() });
+            self.receive(now, node, FromWorker::Reachable { address: format!("{node}.nodes") });
         }
         self.step(now, Input::Worker { node, message });
     }

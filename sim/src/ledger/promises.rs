@@ -90,7 +90,7 @@ impl MoneyPromises {
         }
     }
 
-    pub(super) fn restarted(&mut self, now: Micros, state: &State) {
+    pub(super) fn record_restart(&mut self, now: Micros, state: &State) {
         self.started = now;
         // A new leader trusts every node again.
         self.vanished.clear();

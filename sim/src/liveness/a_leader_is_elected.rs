@@ -20,7 +20,7 @@ impl LivenessDemand for ALeaderIsElected {
         self.since.unwrap_or_default()
     }
 
-    fn missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
+    fn find_missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
         let leads = world.leader().is_some_and(|id| world.healed_quorum.contains(&id));
         self.since = (!leads).then(|| self.since.unwrap_or(world.now()));
         let standing = || {

@@ -11,7 +11,7 @@ impl LivenessDemand for DrainedNodesAreReleased {
         Micros::seconds(600)
     }
 
-    fn missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
+    fn find_missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
         let state = world.reference.state();
         let nodes = state
             .nodes()

@@ -25,7 +25,7 @@ fn decide(voters: &BTreeSet<u64>, there: &BTreeSet<u64>) -> bool {
 }
 
 /// What is not yet as the table asks. `there` are the controllers that run and have caught up.
-fn unsettled(state: &State, members: &Members, there: &BTreeSet<u64>) -> Option<String> {
+fn find_unsettled(state: &State, members: &Members, there: &BTreeSet<u64>) -> Option<String> {
     if members.is_joint() {
         return Some(format!("joint consensus does not end: {members:?}"));
     }
@@ -76,7 +76,7 @@ impl LivenessDemand for MembershipSettles {
         self.missing.as_ref().map_or(Micros(0), |(_, since)| *since)
     }
 
-    fn missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
+    fn find_missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
         let newest = world.reference.index();
         let has_caught_up = |id: &u64| {
             let core = world
@@ -88,7 +88,7 @@ impl LivenessDemand for MembershipSettles {
         };
         let there: BTreeSet<u64> = world.healed_quorum.iter().copied().filter(has_caught_up).collect();
         let now = world.now();
-        let what = unsettled(world.reference.state(), &world.members, &there);
+        let what = find_unsettled(world.reference.state(), &world.members, &there);
         self.missing = what.map(|what| match self.missing.take() {
             Some((known, since)) if known == what => (known, since),
             _ => (what, now),
@@ -115,7 +115,7 @@ mod tests {
     }
 
     fn judged(state: &State, members: &Members, there: &[u64]) -> Option<String> {
-        unsettled(state, members, &there.iter().copied().collect())
+        find_unsettled(state, members, &there.iter().copied().collect())
     }
 
     #[test]

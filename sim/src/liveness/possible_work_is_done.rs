@@ -13,7 +13,7 @@ impl LivenessDemand for PossibleWorkIsDone {
         Micros::seconds(30)
     }
 
-    fn missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
+    fn find_missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
         world.scan_possible_work(&mut self.0)
     }
 }

@@ -11,7 +11,7 @@ impl LivenessDemand for ReplicasCatchUp {
         Micros::seconds(120)
     }
 
-    fn missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
+    fn find_missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
         let newest = world.reference.index();
         let members = world.healed_quorum.iter().filter(|id| world.members.contains(**id));
         let behind = members.filter_map(|id| {

@@ -1,7 +1,7 @@
 //! L4 and L6: without new requests the queue drains, and runs from lost nodes are queued again or end.
 
 use super::LivenessDemand;
-use crate::naive::capacity::{hosted, room_on};
+use crate::naive::capacity::{count_fitting, hosted};
 use crate::naive::demand::NaiveDemand;
 use crate::naive::quota::NaiveQuota;
 use crate::naive::runs;
@@ -32,18 +32,18 @@ fn reason(state: &State, run: &Run) -> Option<String> {
         return Some("a client drained a node of its pool, which may have no other".into());
     }
     // The recursion ends: a run depends only on runs that were submitted before it.
-    let first = run.terms.iter().flat_map(|terms| &terms.after).filter_map(|(id, _)| state.run(*id));
+    let first = run.terms.iter().flat_map(|settings| &settings.after).filter_map(|(id, _)| state.run(*id));
     let held = first.filter(|first| first.ended.is_none()).find_map(|first| reason(state, first));
     if let Some(held) = held.filter(|_| run.pending > 0) {
         return Some(format!("it depends on a run that waits: {held}"));
     }
     let limits = state.workspace_of(run.workspace).map(|workspace| workspace.limits);
-    let least = if runs::is_gang(run) { run.elements.count() } else { 1 };
-    if limits.and_then(|limits| limits.max_running).is_some_and(|most| most < least) {
-        return Some(format!("its workspace may not run {least} elements at once"));
+    let min = if runs::is_gang(run) { run.elements.count() } else { 1 };
+    if limits.and_then(|limits| limits.max_running).is_some_and(|max| max < min) {
+        return Some(format!("its workspace may not run {min} elements at once"));
     }
     let pool = state.pool(run.pool)?;
-    if let Some(why) = blocked(state, run, pool) {
+    if let Some(why) = find_blocker(state, run, pool) {
         return Some(why);
     }
     if state.nodes().any(|(_, node)| node.pool == run.pool) {
@@ -57,19 +57,21 @@ fn reason(state: &State, run: &Run) -> Option<String> {
 }
 
 /// Why a gang may never get all its nodes; without backfill, that also blocks the runs behind it.
-fn blocked(state: &State, run: &Run, pool: &Pool) -> Option<String> {
-    let held = |(_, other): &(RunId, &Run)| other.pool == run.pool && lacks(state, other, pool).is_some();
+fn find_blocker(state: &State, run: &Run, pool: &Pool) -> Option<String> {
+    let held =
+        |(_, other): &(RunId, &Run)| other.pool == run.pool && find_shortfall(state, other, pool).is_some();
     let behind = pool.settings.policy.backfill == Backfill::None && open(state).any(|other| held(&other));
-    lacks(state, run, pool)
+    find_shortfall(state, run, pool)
         .or_else(|| behind.then(|| "without backfill, it waits behind a gang that lacks nodes".into()))
 }
 
 /// Why a gang may never get all its nodes, or a run a machine that is large enough.
-fn lacks(state: &State, run: &Run, pool: &Pool) -> Option<String> {
+fn find_shortfall(state: &State, run: &Run, pool: &Pool) -> Option<String> {
     if state.machines().has_pool(run.pool) {
         let nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
-        let room: u32 = nodes.map(|(_, node)| room_on(node.capacity(pool), &run.need)).sum();
-        return (room < NaiveDemand::of(run).members).then(|| format!("its machines have room for {room}"));
+        let capacity: u32 = nodes.map(|(_, node)| count_fitting(node.capacity(pool), &run.need)).sum();
+        return (capacity < NaiveDemand::of(run).members)
+            .then(|| format!("its machines have room for {capacity}"));
     }
     if !runs::is_gang(run) {
         return None;
@@ -90,7 +92,7 @@ impl LivenessDemand for RunsEnd {
         Micros::seconds(1800)
     }
 
-    fn missing(&mut self, world: &SimulatedWorld, healed: Micros) -> Option<String> {
+    fn find_missing(&mut self, world: &SimulatedWorld, healed: Micros) -> Option<String> {
         let state = world.reference.state();
         let mut left: Vec<_> = open(state).collect();
         // Runs with a reason to wait are excused, once idle nodes of other pools have had time to be released.

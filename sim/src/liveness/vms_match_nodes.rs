@@ -24,7 +24,7 @@ impl LivenessDemand for VmsMatchNodes {
         first.copied().unwrap_or_default()
     }
 
-    fn missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
+    fn find_missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
         let now = world.now();
         let there: BTreeSet<NodeId> = world.cloud.existing_vms().map(|(_, vm)| vm.node).collect();
         let state = world.reference.state();

@@ -82,20 +82,20 @@ impl<'a> NaiveNodeCapacity<'a> {
             milli @ 1..1000 => self.gpus.iter().map(|free| u64::from(free / milli)).sum(),
             milli => self.gpus.iter().filter(|free| **free == 1000).count() as u64 / u64::from(milli / 1000),
         };
-        let least = times(self.vcpu.into(), part.vcpu.into())
+        let min = times(self.vcpu.into(), part.vcpu.into())
             .min(times(self.memory_mib, part.memory_mib))
             .min(by_gpu);
-        u32::try_from(least).unwrap_or(u32::MAX)
+        u32::try_from(min).unwrap_or(u32::MAX)
     }
 }
 
 /// How many elements with this need fit on an empty node of this size; at least 1.
 pub(crate) fn hosted(size: &Resources, need: &Need) -> u32 {
-    room_on(size, need).max(1)
+    count_fitting(size, need).max(1)
 }
 
 /// How many elements with this need fit on an empty node of this size.
-pub(crate) fn room_on(size: &Resources, need: &Need) -> u32 {
+pub(crate) fn count_fitting(size: &Resources, need: &Need) -> u32 {
     let empty = NaiveNodeCapacity {
         size: *size,
         vcpu: size.vcpu,
@@ -146,9 +146,9 @@ impl<'a> NaivePoolCapacity<'a> {
     }
 
     /// How many elements with this need fit on this node when it is empty; `None` stands for a new one.
-    pub(crate) fn room(&self, node: Option<NodeId>, need: &Need) -> u32 {
+    pub(crate) fn capacity_for(&self, node: Option<NodeId>, need: &Need) -> u32 {
         let own = node.and_then(|node| self.nodes.get(&node)).filter(|_| self.is_unequal);
-        own.map_or(self.hosted(need), |node| room_on(&node.size, need))
+        own.map_or(self.hosted(need), |node| count_fitting(&node.size, need))
     }
 
     /// Whether an element without GPUs goes to a machine although one with fewer GPUs has room for it.

@@ -18,7 +18,7 @@ pub(crate) struct NaiveDemand {
 }
 
 /// Rounds up to a number with only the four highest bits set.
-fn rounded(span: Millis) -> Millis {
+fn round_up(span: Millis) -> Millis {
     let mut unit = 1u64;
     while span.0 / unit >= 16 {
         unit *= 2;
@@ -28,13 +28,13 @@ fn rounded(span: Millis) -> Millis {
 
 impl NaiveDemand {
     pub(crate) fn of(run: &Run) -> NaiveDemand {
-        let terms = run.terms.as_ref();
-        let gang = terms.and_then(|terms| terms.gang);
+        let settings = run.terms.as_ref();
+        let gang = settings.and_then(|settings| settings.gang);
         NaiveDemand {
             need: run.need,
             members: if gang.is_some() { run.elements.count() } else { 1 },
             topology: gang.map_or(Topology::Any, |gang| gang.topology),
-            time: rounded(terms.and_then(|terms| terms.expected_time).unwrap_or(Millis::NEVER)),
+            time: round_up(settings.and_then(|settings| settings.expected_time).unwrap_or(Millis::NEVER)),
         }
     }
 }
@@ -45,5 +45,5 @@ pub(crate) struct PassContext<'a> {
     pub(crate) silent: &'a BTreeSet<NodeId>,
     pub(crate) now: Millis,
     /// After this time, nodes are reserved for a waiting run even if it is not known when they will be free.
-    pub(crate) patience: Millis,
+    pub(crate) reserve_after: Millis,
 }

@@ -80,7 +80,7 @@ pub(crate) struct NaivePass<'a> {
     id: PoolId,
     pool: &'a Pool,
     now: Millis,
-    patience: Millis,
+    reserve_after: Millis,
     pub(crate) capacity: NaivePoolCapacity<'a>,
     waiting: Vec<NaiveWaitingRun<'a>>,
     shares: BTreeMap<&'a str, NaiveTeamShare>,
@@ -91,7 +91,7 @@ pub(crate) struct NaivePass<'a> {
     pub(crate) first: Option<(RunId, NaiveDemand)>,
 }
 
-fn waiting(state: &State, id: PoolId) -> Vec<NaiveWaitingRun<'_>> {
+fn collect_waiting(state: &State, id: PoolId) -> Vec<NaiveWaitingRun<'_>> {
     let entry = |(id, run)| match runs::startable(run) {
         0 => None,
         left => {
@@ -138,9 +138,9 @@ impl<'a> NaivePass<'a> {
         context: &PassContext<'_>,
         running_limit: NaiveRunningLimit,
     ) -> Option<NaivePass<'a>> {
-        let PassContext { silent, now, patience } = *context;
+        let PassContext { silent, now, reserve_after } = *context;
         let pool = state.pool(id).filter(|pool| !pool.deleting)?;
-        let waiting = waiting(state, id);
+        let waiting = collect_waiting(state, id);
         let teams: BTreeSet<&str> = match pool.settings.order {
             QueueOrder::Fair => waiting.iter().map(|entry| entry.run.team()).collect(),
             QueueOrder::Strict => BTreeSet::new(),
@@ -154,7 +154,7 @@ impl<'a> NaivePass<'a> {
             id,
             pool,
             now,
-            patience,
+            reserve_after,
             capacity: open(state, id, pool, silent),
             waiting,
             shares,
@@ -239,14 +239,14 @@ impl<'a> NaivePass<'a> {
         let run = self.waiting[at].run;
         self.first.get_or_insert((id, demand));
         let backfill = self.pool.settings.policy.backfill;
-        let most = if backfill == Backfill::Conservative { 64 } else { 1 };
+        let max = if backfill == Backfill::Conservative { 64 } else { 1 };
         // There is enough free capacity, but in several domains: another node would not help.
         let scattered = demand.topology == Topology::Required
             && self.capacity.have(&NaiveDemand { topology: Topology::Any, ..demand }, &BTreeSet::new());
-        let reserved = self.reservations.len() < most && self.reserve(&demand, run.queued, scattered);
+        let reserved = self.reservations.len() < max && self.reserve(&demand, run.queued, scattered);
         if backfill == Backfill::None {
             self.waiting.iter_mut().for_each(|entry| entry.left = 0);
-        } else if reserved && self.reservations.len() < most {
+        } else if reserved && self.reservations.len() < max {
             self.waiting[at].left = 0;
         } else {
             self.skip_demand(at);
@@ -262,20 +262,21 @@ impl<'a> NaivePass<'a> {
             (false, true) => &[false, true],
             (false, false) => &[true],
         };
-        let room = |node| self.capacity.room(node, &demand.need);
-        let patient = queued.after(self.patience) <= self.now;
+        let capacity = |node| self.capacity.capacity_for(node, &demand.need);
+        let is_overdue = queued.after(self.reserve_after) <= self.now;
         for more in offers {
             let new = if *more { self.future_nodes() } else { Vec::new() };
             let found = self.groups(demand).into_iter().filter_map(|mut free| {
-                free.retain(|(_, node)| room(*node) > 0);
+                free.retain(|(_, node)| capacity(*node) > 0);
                 free.extend(&new);
                 // Existing nodes come first, and otherwise the order stays: the last ones are reserved.
                 free.sort_by_key(|(free_at, node)| (*free_at, node.is_none()));
-                self.reservations.earliest(&free, demand.members, &room, demand.time)
+                self.reservations.earliest(&free, demand.members, &capacity, demand.time)
             });
             let first =
                 found.min_by_key(|reservation| (reservation.from, Reverse(reservation.existing_nodes())));
-            if let Some(reservation) = first.filter(|reservation| reservation.from < Millis::NEVER || patient)
+            if let Some(reservation) =
+                first.filter(|reservation| reservation.from < Millis::NEVER || is_overdue)
             {
                 self.reservations.add(reservation);
                 return true;

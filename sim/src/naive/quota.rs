@@ -96,8 +96,8 @@ impl NaiveQuotaAccount {
             }
             available = if kept > 0 { kept + from_above.max(0) } else { from_above };
         }
-        match self.most() {
-            Some(most) => available.min(most - self.used()),
+        match self.max_usage() {
+            Some(max) => available.min(max - self.used()),
             None => available,
         }
     }
@@ -117,12 +117,12 @@ impl NaiveQuotaAccount {
             more.is_some_and(|more| account.charged() > account.usable() + more as i64)
                 && path[level + 1..].iter().all(|below| below.charged() > below.keeps_back())
         };
-        let in_all = || self.most().filter(|most| self.used() > *most).map(|_| 0);
+        let in_all = || self.max_usage().filter(|max| self.used() > *max).map(|_| 0);
         (0..path.len()).rev().find(is_exceeded).or_else(in_all).map(rank)
     }
 
     /// The most that the account and those below it may use, whatever is lent.
-    fn most(&self) -> Option<i64> {
+    fn max_usage(&self) -> Option<i64> {
         let allowance = self.allowance?;
         Some((allowance.nominal + allowance.borrowing_limit?) as i64)
     }
@@ -189,10 +189,10 @@ impl NaiveQuota {
             let Some(allowance) = state.quota().allowance(&key) else { continue };
             let names: Vec<&str> =
                 [&key.workspace, &key.team].into_iter().flatten().map(String::as_str).collect();
-            let account = quota.account((key.region.clone(), key.family.clone(), key.tier), &names);
+            let account = quota.ensure_account((key.region.clone(), key.family.clone(), key.tier), &names);
             // An allowance with only a budget sets no other limit.
-            let says_amount = allowance.nominal > 0 || allowance.borrowing_limit.is_some();
-            if key.workspace.is_some() || says_amount || allowance.budget.is_none() {
+            let has_amount = allowance.nominal > 0 || allowance.borrowing_limit.is_some();
+            if key.workspace.is_some() || has_amount || allowance.budget.is_none() {
                 account.nominal = allowance.nominal as i64;
             }
             account.allowance = Some(allowance);
@@ -210,7 +210,7 @@ impl NaiveQuota {
         quota
     }
 
-    fn account(&mut self, tree: QuotaTreeKey, names: &[&str]) -> &mut NaiveQuotaAccount {
+    fn ensure_account(&mut self, tree: QuotaTreeKey, names: &[&str]) -> &mut NaiveQuotaAccount {
         let region = || NaiveQuotaAccount { nominal: PLENTY, ..NaiveQuotaAccount::default() };
         let root = self.trees.entry(tree).or_insert_with(region);
         names.iter().fold(root, |account, name| account.children.entry((*name).to_owned()).or_default())
@@ -228,7 +228,7 @@ impl NaiveQuota {
 
     pub(crate) fn add_vcpu(&mut self, pool: &PoolSettings, vcpu: u32) {
         for tree in trees_of(pool) {
-            self.account(tree, &names_of(pool)).own += i64::from(vcpu);
+            self.ensure_account(tree, &names_of(pool)).own += i64::from(vcpu);
         }
     }
 
@@ -282,8 +282,8 @@ impl NaiveQuota {
                 account.charged() + vcpu <= account.usable() && !account.is_used_up
             };
             let is_complete = path.len() == names_of(pool).len() + 1;
-            let most = region.most().is_none_or(|most| region.used() + vcpu <= most);
-            is_complete && most && path.iter().all(has_it)
+            let max = region.max_usage().is_none_or(|max| region.used() + vcpu <= max);
+            is_complete && max && path.iter().all(has_it)
         })
     }
 }

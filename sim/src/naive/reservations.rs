@@ -56,7 +56,7 @@ impl NaiveReservations {
         &self,
         free: &[NodeAvailability],
         members: u32,
-        room: &dyn Fn(Option<NodeId>) -> u32,
+        capacity: &dyn Fn(Option<NodeId>) -> u32,
         time: Millis,
     ) -> Option<NaiveReservation> {
         let ends = self.0.iter().map(|reservation| reservation.to);
@@ -78,7 +78,7 @@ impl NaiveReservations {
             }
             let enough = |nodes: &[Option<NodeId>]| {
                 (1..=nodes.len())
-                    .find(|count| nodes[..*count].iter().map(|node| room(*node)).sum::<u32>() >= members)
+                    .find(|count| nodes[..*count].iter().map(|node| capacity(*node)).sum::<u32>() >= members)
             };
             if enough(&open).is_none() {
                 continue;

@@ -26,13 +26,13 @@ struct GangReservation {
 impl NaiveRunningLimit {
     pub(crate) fn of(state: &State, workspace: WorkspaceId, context: &PassContext<'_>) -> NaiveRunningLimit {
         let all = runs::running_allowance(state, workspace);
-        let most = state.workspace_of(workspace).and_then(|workspace| workspace.limits.max_running);
-        let kept = most.and_then(|most| {
+        let max = state.workspace_of(workspace).and_then(|workspace| workspace.limits.max_running);
+        let kept = max.and_then(|max| {
             let gangs: Vec<(RunId, &Run)> = state
                 .runs()
                 .iter()
                 .filter(|(_, run)| run.workspace == workspace && is_gang(run) && startable(run) > 0)
-                .filter(|(_, run)| (2..=most).contains(&run.elements.count()))
+                .filter(|(_, run)| (2..=max).contains(&run.elements.count()))
                 .collect();
             let place = |(id, run): &(RunId, &Run)| {
                 state.pool(run.pool).map(|pool| runs::queue_position(&pool.settings, *id, run))
@@ -44,11 +44,12 @@ impl NaiveRunningLimit {
             let is_first = |gang: &&(RunId, &Run)| {
                 !gangs.iter().any(|other| alike(gang.1, other.1) && place(other) < place(gang))
             };
-            let patient = |(_, run): &&(RunId, &Run)| run.queued.after(context.patience) <= context.now;
+            let is_overdue =
+                |(_, run): &&(RunId, &Run)| run.queued.after(context.reserve_after) <= context.now;
             let possible = |(_, run): &&(RunId, &Run)| {
                 run.gang_at() <= context.now && has_or_gets_nodes(state, run, context)
             };
-            let first = gangs.iter().filter(is_first).filter(patient).filter(possible);
+            let first = gangs.iter().filter(is_first).filter(is_overdue).filter(possible);
             first.min_by_key(|(id, run)| (Reverse(run.band as u8), run.queued, *id)).copied()
         });
         let kept =

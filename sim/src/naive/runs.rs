@@ -14,7 +14,7 @@ use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 
 /// How many elements of a run are in the queue, and how many are on a node.
-pub(crate) fn waiting_and_placed(run: &Run) -> (u32, u32) {
+pub(crate) fn count_elements(run: &Run) -> (u32, u32) {
     let mut waiting = 0;
     let mut placed = 0;
     for element in 0..run.elements.count() {
@@ -28,7 +28,7 @@ pub(crate) fn waiting_and_placed(run: &Run) -> (u32, u32) {
 }
 
 pub(crate) fn is_gang(run: &Run) -> bool {
-    run.terms.as_ref().is_some_and(|terms| terms.gang.is_some())
+    run.terms.as_ref().is_some_and(|settings| settings.gang.is_some())
 }
 
 /// How many elements of a run may start, by the run's own limits.
@@ -36,20 +36,20 @@ pub(crate) fn startable(run: &Run) -> u32 {
     if run.pending > 0 || run.ended.is_some() || run.elements.is_held() {
         return 0;
     }
-    let (waiting, placed) = waiting_and_placed(run);
+    let (waiting, placed) = count_elements(run);
     if is_gang(run) {
         // All members of a gang start at once.
         return if waiting == run.elements.count() { waiting } else { 0 };
     }
-    match run.terms.as_ref().and_then(|terms| terms.max_concurrent) {
-        Some(most) if most <= placed => 0,
-        Some(most) => waiting.min(most - placed),
+    match run.terms.as_ref().and_then(|settings| settings.max_concurrent) {
+        Some(max) if max <= placed => 0,
+        Some(max) => waiting.min(max - placed),
         None => waiting,
     }
 }
 
 /// How a run ended, by its elements; `None` while one of them has not ended.
-pub(crate) fn ending(run: &Run) -> Option<Ending> {
+pub(crate) fn compute_ending(run: &Run) -> Option<Ending> {
     let mut worst = Ending::Completed;
     for element in 0..run.elements.count() {
         let Some(ElementState::Ended(ending)) = run.elements.state(element) else { return None };
@@ -63,7 +63,7 @@ pub(crate) fn ending(run: &Run) -> Option<Ending> {
 }
 
 /// How many elements of a workspace are on nodes.
-pub(crate) fn running(state: &State, workspace: WorkspaceId) -> u32 {
+pub(crate) fn count_running(state: &State, workspace: WorkspaceId) -> u32 {
     let relevant = |run: RunId| state.run(run).is_some_and(|run| run.workspace == workspace);
     state.attempts().filter(|(_, attempt)| relevant(attempt.slot.run)).count() as u32
 }
@@ -71,7 +71,7 @@ pub(crate) fn running(state: &State, workspace: WorkspaceId) -> u32 {
 /// How many more elements a workspace may run.
 pub(crate) fn running_allowance(state: &State, workspace: WorkspaceId) -> u32 {
     let limit = state.workspace_of(workspace).and_then(|workspace| workspace.limits.max_running);
-    limit.map_or(u32::MAX, |most| most.saturating_sub(running(state, workspace)))
+    limit.map_or(u32::MAX, |max| max.saturating_sub(count_running(state, workspace)))
 }
 
 /// How many more nodes a pool may request now.

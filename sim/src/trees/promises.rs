@@ -40,18 +40,22 @@ impl TreePromises {
         };
         match request {
             Some(ClientCommand::Cancel(which)) => {
-                self.mark(&which.run, |run| run.is_canceled |= run.ending.is_none())
+                self.update_subtree(&which.run, |run| run.is_canceled |= run.ending.is_none())
             }
-            Some(ClientCommand::Retry(which)) => self.mark(&which.run, |run| run.is_canceled = false),
-            Some(ClientCommand::Hold { run, held, .. }) => self.mark(run, |run| run.is_held = *held),
+            Some(ClientCommand::Retry(which)) => {
+                self.update_subtree(&which.run, |run| run.is_canceled = false)
+            }
+            Some(ClientCommand::Hold { run, held, .. }) => {
+                self.update_subtree(run, |run| run.is_held = *held)
+            }
             _ => {}
         }
         for event in &changes.events {
             let broken = match &event.what {
-                What::Submitted { run, submit, .. } => self.submitted(*run, &submit.name, request, graphs),
-                What::Started { slot, .. } => self.started(slot.run),
-                What::Concluded { run, ending, .. } => self.concluded(*run, *ending, graphs),
-                What::RunEnded { run, ending } => self.ended(*run, *ending, graphs),
+                What::Submitted { run, submit, .. } => self.check_submit(*run, &submit.name, request, graphs),
+                What::Started { slot, .. } => self.check_start(slot.run),
+                What::Concluded { run, ending, .. } => self.check_conclusion(*run, *ending, graphs),
+                What::RunEnded { run, ending } => self.check_end(*run, *ending, graphs),
                 What::Retried { run, .. } => self.runs.get_mut(run).and_then(|run| {
                     let was_step = run.position.is_some() && graphs.contains_key(&run.name);
                     (run.ending.take() == Some(Ending::Completed) && was_step)
@@ -87,7 +91,7 @@ impl TreePromises {
     }
 
     /// Changes a run and all below it. Children have higher numbers than their parents.
-    fn mark(&mut self, name: &str, change: impl Fn(&mut ModelledRun)) {
+    fn update_subtree(&mut self, name: &str, change: impl Fn(&mut ModelledRun)) {
         let mut marked = Vec::new();
         for (id, run) in &mut self.runs {
             if run.name == name || run.parent.is_some_and(|parent| marked.contains(&parent)) {
@@ -97,7 +101,7 @@ impl TreePromises {
         }
     }
 
-    fn submitted(
+    fn check_submit(
         &mut self,
         id: RunId,
         name: &str,
@@ -136,13 +140,13 @@ impl TreePromises {
         broken
     }
 
-    fn started(&self, id: RunId) -> Option<&'static str> {
+    fn check_start(&self, id: RunId) -> Option<&'static str> {
         let run = self.runs.get(&id)?;
         let canceled = run.is_canceled.then_some("T3 nothing starts after a cancel");
         canceled.or(run.is_held.then_some("T6 nothing starts below a hold"))
     }
 
-    fn concluded(
+    fn check_conclusion(
         &self,
         id: RunId,
         ending: Ending,
@@ -161,7 +165,7 @@ impl TreePromises {
             .then_some("T8 no step is forgotten")
     }
 
-    fn ended(
+    fn check_end(
         &mut self,
         id: RunId,
         ending: Ending,

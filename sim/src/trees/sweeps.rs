@@ -99,7 +99,7 @@ impl SweepWorld {
         one_node().into_iter().for_each(|command| world.apply(command));
         let mut sweep = job("sweep".to_owned());
         sweep.settings.tree.has_steps = true;
-        world.ask(ClientCommand::SubmitJob(sweep));
+        world.request(ClientCommand::SubmitJob(sweep));
         world
     }
 
@@ -141,12 +141,12 @@ impl SweepWorld {
         );
     }
 
-    fn ask(&mut self, command: ClientCommand) {
+    fn request(&mut self, command: ClientCommand) {
         self.apply(Command::Client { key: None, command });
     }
 
     fn send(&mut self, command: TreeCommand) {
-        self.ask(ClientCommand::Tree(Box::new(command)));
+        self.request(ClientCommand::Tree(Box::new(command)));
     }
 
     fn make_move(&mut self) {
@@ -154,12 +154,12 @@ impl SweepWorld {
             RunSelector { workspace: DEFAULT_WORKSPACE.to_owned(), run: "sweep".to_owned(), element: None };
         let running = Vec::from_iter(self.state.attempts().map(|(fence, attempt)| (fence, attempt.slot.run)));
         match (self.random.below(200), self.random.pick(&running).copied()) {
-            (0, _) => self.ask(ClientCommand::Cancel(which)),
+            (0, _) => self.request(ClientCommand::Cancel(which)),
             (1..5, _) => {
                 // The leader's own decisions that are under way count as stale ones.
                 self.may_exceed_concurrency |= !self.decided.is_empty();
                 self.was_retried = true;
-                self.ask(ClientCommand::Retry(which));
+                self.request(ClientCommand::Retry(which));
             }
             (5..7, _) => {
                 self.state = State::decode(&self.state.encode()).expect("a snapshot can be read");
@@ -195,8 +195,8 @@ impl SweepWorld {
             self.reports.iter().map(|values| Curve::new(self.rules.goal, values.clone())).collect();
         let elapsed = self.state.now().since(self.state.run(SWEEP).map_or(Millis(0), |run| run.waits_since));
         let cost = self.reports.iter().map(|values| values.len() as u64).sum();
-        let is_over = self.rules.max_cost.is_some_and(|most| cost >= most)
-            || self.rules.timeout.is_some_and(|most| elapsed >= most);
+        let is_over = self.rules.max_cost.is_some_and(|max| cost >= max)
+            || self.rules.timeout.is_some_and(|max| elapsed >= max);
         let parent = SWEEP;
         let facts = SweepFacts { phases: &phases, curves: &curves, is_misnamed: false, elapsed, cost };
         match self.rules.next(&facts) {
@@ -253,34 +253,30 @@ impl SweepWorld {
         let losses = |all: &[f64]| {
             Vec::from_iter(all.iter().filter(|value| !value.is_nan()).map(|value| goal.loss(*value)))
         };
-        let least = |all: &[f64]| losses(all).into_iter().fold(f64::INFINITY, f64::min);
+        let min = |all: &[f64]| losses(all).into_iter().fold(f64::INFINITY, f64::min);
         let peers: Vec<&[f64]> = self.reports.iter().filter_map(|all| all.get(..reports)).collect();
         let own = self.reports[position].get(..reports)?;
-        let best = peers.iter().map(|peer| least(peer)).fold(f64::INFINITY, f64::min);
+        let best = peers.iter().map(|peer| min(peer)).fold(f64::INFINITY, f64::min);
         let is_poor = match policy.rule {
-            StoppingRule::SlackAmount(amount) => least(own) > best + amount,
+            StoppingRule::SlackAmount(amount) => min(own) > best + amount,
             StoppingRule::SlackFactor(factor) => {
-                least(own) > (best * (1.0 + factor)).max(best / (1.0 + factor))
+                min(own) > (best * (1.0 + factor)).max(best / (1.0 + factor))
             }
             StoppingRule::Median => {
                 let valued = peers.iter().map(|peer| losses(peer)).filter(|peer| !peer.is_empty());
                 let mut means: Vec<f64> =
                     valued.map(|values| values.iter().sum::<f64>() / values.len() as f64).collect();
                 means.sort_by(f64::total_cmp);
-                least(own) > (means.get(means.len() / 2)? + means[(means.len() - 1) / 2]) / 2.0
+                min(own) > (means.get(means.len() / 2)? + means[(means.len() - 1) / 2]) / 2.0
             }
             StoppingRule::Truncation(percent) => {
-                let last = |all: &[f64]| least(&all[reports - 1..]);
+                let last = |all: &[f64]| min(&all[reports - 1..]);
                 let no_better = peers.iter().filter(|peer| last(peer) >= last(own)).count();
                 no_better <= peers.len() * percent as usize / 100 || last(own).is_infinite()
             }
         };
         let is_due = reports >= policy.delay as usize && reports.is_multiple_of(policy.interval as usize);
-        Some(
-            is_poor
-                && is_due
-                && self.reports.iter().any(|other| least(other) < least(&self.reports[position])),
-        )
+        Some(is_poor && is_due && self.reports.iter().any(|other| min(other) < min(&self.reports[position])))
     }
 
     fn start(&mut self) {

@@ -69,12 +69,12 @@ fn size(vcpu: u32, gpu_milli: u32, family: u64) -> VmSize {
 impl Draw<'_> {
     fn set_up(&mut self) {
         for pool in 0..self.mix.pools {
-            let settings = self.pool(pool);
-            self.command(Micros(pool * 100_000), ClientCommand::ApplyPool(Box::new(settings)));
+            let settings = self.draw_pool(pool);
+            self.push_command(Micros(pool * 100_000), ClientCommand::ApplyPool(Box::new(settings)));
         }
         if self.mix.quotas > 0 {
-            let command = self.quota();
-            self.command(Micros::millis(500), command);
+            let command = self.draw_quota();
+            self.push_command(Micros::millis(500), command);
         }
     }
 
@@ -96,14 +96,14 @@ impl Draw<'_> {
             // Often at the moment of a submission, so that both may land in one entry.
             let picked = self.random.below(self.runs.len().max(1) as u64 * 2) as usize;
             let at = self.runs.get(picked).map_or(at, |(_, submitted)| *submitted);
-            let command = self.quota();
-            self.command(at, command);
+            let command = self.draw_quota();
+            self.push_command(at, command);
         } else if is(mix.run_limits) {
             let command = self.run_limits();
-            self.command(at, command);
+            self.push_command(at, command);
         } else if is(mix.pool_changes) {
-            let command = self.pool_change();
-            self.command(at, command);
+            let command = self.draw_pool_change();
+            self.push_command(at, command);
         } else if is(mix.cancels) {
             self.cancel_or_retry(at);
         } else if is(mix.nonsense) {
@@ -111,7 +111,7 @@ impl Draw<'_> {
         } else if is(mix.reads) {
             self.push(at, ClientAction::Read);
         } else if is(mix.membership) {
-            self.membership(at);
+            self.draw_membership(at);
         } else {
             let submit = self.submit();
             self.submit_run(at, submit);
@@ -123,10 +123,10 @@ impl Draw<'_> {
         self.planned.push(PlannedRequest { number: 0, at, client, action });
     }
 
-    fn command(&mut self, at: Micros, command: ClientCommand) {
+    fn push_command(&mut self, at: Micros, command: ClientCommand) {
         let mut key = [0; 16];
-        key[..8].copy_from_slice(&self.random.bits().to_be_bytes());
-        key[8..].copy_from_slice(&self.random.bits().to_be_bytes());
+        key[..8].copy_from_slice(&self.random.next_u64().to_be_bytes());
+        key[8..].copy_from_slice(&self.random.next_u64().to_be_bytes());
         let action = ClientAction::Command { key: RequestKey(key), command };
         if self.random.chance(self.mix.again) {
             // Repeated at once by another client, or much later.
@@ -167,14 +167,14 @@ impl Draw<'_> {
         let need = self.need(pool.unwrap_or(0));
         let mut count =
             if self.random.flip() { 1 } else { self.random.scale(1..=self.mix.elements_max) as u32 };
-        let mut scheduling = self.scheduling();
+        let mut scheduling = self.draw_scheduling();
         if count > 1 && self.random.chance(self.mix.gangs) {
             count = count.min(2 + self.random.below(4) as u32);
-            scheduling.gang = Some(self.gang());
+            scheduling.gang = Some(self.draw_gang());
             scheduling.max_concurrent = None;
         }
         if pool.is_none() && count <= 8 && self.sizes.chance(self.mix.serverless) {
-            scheduling.serverless = Some(Box::new(self.serverless()));
+            scheduling.serverless = Some(Box::new(self.draw_serverless()));
         }
         if (count == 1 || scheduling.gang.is_some()) && self.mix.low_priority_pools > 0 && self.sizes.flip() {
             let times = self.sizes.between(1..=6);
@@ -190,7 +190,7 @@ impl Draw<'_> {
             pool,
             count,
             need,
-            priority: self.priority(),
+            priority: self.draw_priority(),
             scheduling,
             retries: self.random.below(3) as u16,
             on_disconnect: if self.random.below(4) == 0 {
@@ -214,7 +214,7 @@ impl Draw<'_> {
         }
         self.runs.push((submit.clone(), at));
         // Some clients use the older command, as releases are mixed.
-        self.command(
+        self.push_command(
             at,
             match number / 4 % 3 {
                 0 => ClientCommand::Submit(Box::new(submit)),
@@ -231,7 +231,7 @@ impl Draw<'_> {
         }
     }
 
-    fn pool(&mut self, number: u64) -> PoolSettings {
+    fn draw_pool(&mut self, number: u64) -> PoolSettings {
         let vcpu = VCPU[number as usize % VCPU.len()];
         // One, two or four GPUs.
         let gpu_milli = if self.mix.gpu_pools >> number & 1 == 1 { vcpu * 500 } else { 0 };
@@ -246,15 +246,15 @@ impl Draw<'_> {
             max_instances: max as u32,
             idle_time_before_scale_down: Millis(self.random.scale(1000..=200_000)),
             order: self.order(),
-            policy: self.policy(number),
+            policy: self.draw_policy(number),
             team: self.team_of_pool(),
             provider: Vec::new(),
         }
     }
 
-    fn pool_change(&mut self) -> ClientCommand {
+    fn draw_pool_change(&mut self) -> ClientCommand {
         let number = self.random.below(self.mix.pools);
-        let mut settings = self.pool(number);
+        let mut settings = self.draw_pool(number);
         match self.random.below(8) {
             0 => ClientCommand::DeletePool {
                 workspace: settings.workspace,
@@ -288,8 +288,8 @@ impl Draw<'_> {
         let element = self.random.flip().then(|| self.random.below(u64::from(submit.count)) as u32);
         let which = RunSelector { workspace: submit.workspace, run: submit.name, element };
         match self.random.below(3) {
-            0 => self.command(at, ClientCommand::Retry(which)),
-            _ => self.command(at, ClientCommand::Cancel(which)),
+            0 => self.push_command(at, ClientCommand::Retry(which)),
+            _ => self.push_command(at, ClientCommand::Cancel(which)),
         }
     }
 
@@ -330,7 +330,7 @@ impl Draw<'_> {
                 ClientCommand::Submit(Box::new(Submit { scheduling, ..submit }))
             }
             _ => {
-                let mut settings = self.pool(0);
+                let mut settings = self.draw_pool(0);
                 settings.min_instances = u32::MAX;
                 settings.max_instances = u32::MAX;
                 match self.random.below(4) {
@@ -351,7 +351,7 @@ impl Draw<'_> {
                 ClientCommand::ApplyPool(Box::new(settings))
             }
         };
-        self.command(at, command);
+        self.push_command(at, command);
     }
 
     fn invalid_request(&mut self, at: Micros) {
@@ -365,37 +365,38 @@ impl Draw<'_> {
                 submit.need = Need::Part(Resources { vcpu, memory_mib: 0, gpu_milli: 1000 });
                 self.submit_run(at, submit);
             }
-            1 => self.command(at, ClientCommand::Submit(Box::new(Submit { name: "../x".into(), ..submit }))),
+            1 => self
+                .push_command(at, ClientCommand::Submit(Box::new(Submit { name: "../x".into(), ..submit }))),
             2 => {
                 let pool = Some("nowhere".into());
-                self.command(at, ClientCommand::Submit(Box::new(Submit { pool, ..submit })));
+                self.push_command(at, ClientCommand::Submit(Box::new(Submit { pool, ..submit })));
             }
             3 => {
                 let which =
                     RunSelector { workspace: "nobody".into(), run: "no-such-run".into(), element: Some(7) };
-                self.command(at, ClientCommand::Cancel(which));
+                self.push_command(at, ClientCommand::Cancel(which));
             }
             _ => {
                 // Another run with a name that is taken.
                 let digest = ContentId([0xee; 32]);
                 let picked = self.random.below(self.runs.len().max(1) as u64) as usize;
                 if let Some((known, _)) = self.runs.get(picked).cloned() {
-                    self.command(at, ClientCommand::Submit(Box::new(Submit { digest, ..known })));
+                    self.push_command(at, ClientCommand::Submit(Box::new(Submit { digest, ..known })));
                 }
             }
         }
     }
 
-    fn membership(&mut self, at: Micros) {
+    fn draw_membership(&mut self, at: Micros) {
         match self.random.below(5) {
-            0 => self.command(at, ClientCommand::AddController { voter: true, replaces: None }),
-            1 => self.command(at, ClientCommand::AddController { voter: false, replaces: None }),
+            0 => self.push_command(at, ClientCommand::AddController { voter: true, replaces: None }),
+            1 => self.push_command(at, ClientCommand::AddController { voter: false, replaces: None }),
             2 => {
-                let dice = self.random.bits();
+                let dice = self.random.next_u64();
                 self.push(at, ClientAction::Remove { dice });
             }
             _ => {
-                let dice = self.random.bits();
+                let dice = self.random.next_u64();
                 self.push(at, ClientAction::Transfer { dice });
             }
         }

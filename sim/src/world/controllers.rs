@@ -45,7 +45,7 @@ impl SimulatedWorld {
     pub(crate) fn start(&mut self, id: u64) {
         let now = self.now();
         let Some(controller) = self.controllers.get_mut(&id) else { return };
-        let limits = Limits { machine_version: controller.release, ..self.swarm.limits_of(id) };
+        let limits = Limits { machine_version: controller.release, ..self.swarm.draw_limits(id) };
         let back = match controller.disk.read_back() {
             Ok(back) => back,
             Err(unusable) => return self.refuse_disk(id, unusable),
@@ -81,7 +81,7 @@ impl SimulatedWorld {
         }
         self.compare_state(id);
         self.follow_effects(id);
-        let card = self.card_of(id);
+        let card = self.build_card(id);
         self.step(id, Input::PeerSaid { peer: ControllerId(id), card });
         if self.controllers.get(&id).is_some_and(|controller| controller.disk_full) {
             self.step(id, Input::Storage { pressure: Some("the disk is full".into()) });
@@ -170,16 +170,18 @@ impl SimulatedWorld {
                 self.crash(to, "because a sync returned an error", Some(pause));
             }
             ToController::Synced { life } if life == alive => {
-                let (number, next) = controller.disk.synced(&mut controller.random);
+                let (number, next) = controller.disk.finish_sync(&mut controller.random);
                 self.schedule_sync(to, next);
                 if let Some(number) = number {
                     self.step(to, Input::Persisted { number });
                 }
             }
-            ToController::SnapshotWritten { life } if life == alive => self.snapshot_written(to),
+            ToController::SnapshotWritten { life } if life == alive => self.on_snapshot_written(to),
             ToController::Input { life, input } if life == alive => self.step(to, *input),
             ToController::Look { life } if life == alive => self.run_provider(to),
-            ToController::SnapshotStored { life, stream } if life == alive => self.snapshot_stored(*stream),
+            ToController::SnapshotStored { life, stream } if life == alive => {
+                self.on_snapshot_stored(*stream)
+            }
             ToController::Wake { .. }
             | ToController::Synced { .. }
             | ToController::SnapshotWritten { .. }
@@ -187,13 +189,13 @@ impl SimulatedWorld {
             | ToController::Look { .. } => {}
             ToController::SnapshotStored { stream, .. } => self.snapshot_failed(&stream),
             ToController::Peer { message } => self.step(to, Input::Peer { message }),
-            ToController::SnapshotStream { stream } => self.snapshot_arrives(*stream),
+            ToController::SnapshotStream { stream } => self.on_snapshot_received(*stream),
             ToController::LinkUp { node, vm, link } => self.link_up(to, node, vm, link),
             ToController::LinkDown { node, vm, link } => self.link_down(to, node, vm, link),
             ToController::Worker { node, vm, link, message } => {
                 if controller.links.get(&node) == Some(&(vm, link)) {
                     if controller.leads() {
-                        self.silence.heard(to, node, self.engine.now());
+                        self.silence.record_seen(to, node, self.engine.now());
                     }
                     let ended = matches!(*message, FromWorker::Ended(_));
                     self.step(to, Input::Worker { node, message: *message });
@@ -202,8 +204,8 @@ impl SimulatedWorld {
                     }
                 }
             }
-            ToController::Ask { call } => self.answer_call(to, *call),
-            ToController::Answered { call, answer } => self.reply(to, *call, *answer),
+            ToController::Request { call } => self.handle_call(to, *call),
+            ToController::Response { call, response } => self.reply(to, *call, *response),
         }
     }
 
@@ -281,7 +283,7 @@ impl SimulatedWorld {
             return;
         }
         controller.armed = None;
-        let due = controller.core.as_ref().and_then(Core::next_wakeup).map(|at| controller.clock.when(at));
+        let due = controller.core.as_ref().and_then(Core::next_wakeup).map(|at| controller.clock.time_at(at));
         match due {
             Some(due) if due <= now => self.step(id, Input::Wake),
             _ => self.schedule_wakeup(id),
@@ -293,7 +295,7 @@ impl SimulatedWorld {
         let now = self.now();
         let Some(controller) = self.controllers.get_mut(&id) else { return };
         let Some(at) = controller.core.as_ref().and_then(Core::next_wakeup) else { return };
-        let at = controller.clock.when(at).max(now.after(Micros::millis(1)));
+        let at = controller.clock.time_at(at).max(now.after(Micros::millis(1)));
         if controller.armed.is_none_or(|armed| armed > at || armed < now) {
             controller.armed = Some(at);
             let what = ToController::Wake { life: controller.life };
@@ -369,7 +371,7 @@ impl SimulatedWorld {
     }
 
     /// The others follow rules that this release does not know: the controller stops, and the operator upgrades it.
-    pub(super) fn too_old(&mut self, id: u64, why: &Unsupported) {
+    pub(super) fn stop_outdated(&mut self, id: u64, why: &Unsupported) {
         self.coverage.mark(Mark::ReleaseTooOld);
         self.log_line(|| format!("controller {id} stops: {why}"));
         self.upgrade(id);
@@ -434,7 +436,7 @@ impl SimulatedWorld {
             && there
             && let Some(life) = life
         {
-            let input = Box::new(Input::PeerSaid { peer: ControllerId(from), card: self.card_of(from) });
+            let input = Box::new(Input::PeerSaid { peer: ControllerId(from), card: self.build_card(from) });
             let what = ToController::Input { life, input };
             self.engine.after(Micros::millis(3), ClusterEvent::Controller { to, what });
         }
@@ -446,13 +448,13 @@ impl SimulatedWorld {
         let ids: Vec<u64> = self.controllers.keys().copied().collect();
         let state = self.reference.state();
         let is_outdated = |id: &u64| {
-            state.controller(ControllerId(*id)).is_some_and(|known| known.card != self.card_of(*id))
+            state.controller(ControllerId(*id)).is_some_and(|known| known.card != self.build_card(*id))
         };
         let unknown: Vec<u64> = ids.into_iter().filter(is_outdated).collect();
         unknown.into_iter().filter(|id| *id != leader).for_each(|id| self.send_card(id, leader));
     }
 
-    fn card_of(&self, id: u64) -> ControllerCard {
+    fn build_card(&self, id: u64) -> ControllerCard {
         ControllerCard {
             address: format!("10.0.0.{id}:7400"),
             http: format!("http://10.0.0.{id}:7380"),

@@ -15,7 +15,7 @@ use tidegate_sim_base::Micros;
 /// Interval at which a provider compares orders with the cloud.
 const LOOK_EVERY: Micros = Micros::seconds(1);
 /// Mean time until the cloud answers a call.
-const ANSWER: Micros = Micros::millis(200);
+const RESPONSE_TIME: Micros = Micros::millis(200);
 /// How many old messages are kept to be sent again.
 const OLD_MESSAGES: usize = 64;
 /// Pause before a provider looks after a change.
@@ -43,8 +43,8 @@ impl SimulatedWorld {
                 self.coverage.mark(Mark::SnapshotInstalled);
                 self.log_line(|| format!("controller {id} installs a snapshot up to entry {index}"));
             }
-            Effect::Removed => self.removed(id),
-            Effect::Unsupported(why) => self.too_old(id, &why),
+            Effect::Removed => self.handle_removal(id),
+            Effect::Unsupported(why) => self.stop_outdated(id, &why),
             Effect::Unreadable { index, reason } => {
                 self.problems.push(format!(
                     "entries are readable: controller {id} cannot read entry {index}: {reason}"
@@ -54,12 +54,12 @@ impl SimulatedWorld {
             Effect::SendWorker { node, message } => {
                 if let ToWorker::Acknowledge { fence } = message {
                     let settled = self.reference.settled();
-                    promises_are_durable::acknowledgement(id, fence, settled, &mut self.problems);
+                    promises_are_durable::check_acknowledgement(id, fence, settled, &mut self.problems);
                 }
                 self.send_worker(id, node, message);
             }
             Effect::Provision { .. } | Effect::Release { .. } => self.run_provider_soon(id),
-            Effect::Reply { token, result } => self.replied(id, token, result),
+            Effect::Reply { token, result } => self.handle_reply(id, token, result),
             // Checked in `observe`, against the events of the other controllers.
             Effect::Record(_) => {}
             Effect::Snapshot { point, state } => self.save_snapshot(id, point, &state),
@@ -74,7 +74,7 @@ impl SimulatedWorld {
     fn send_peer(&mut self, from: u64, to: u64, message: Box<PeerMessage>) {
         let now = self.now();
         if let Some(sender) = self.controllers.get(&from) {
-            promises_are_durable::message(sender, &message, &mut self.problems);
+            promises_are_durable::check_message(sender, &message, &mut self.problems);
         }
         self.remember_message(&message);
         self.note_unreachable(from, to);
@@ -139,8 +139,8 @@ impl SimulatedWorld {
         let (Some(provider), Some(core)) = (&mut controller.provider, &controller.core) else { return };
         let events =
             provider.reconcile(now, core, self.reference.state(), &mut self.cloud, &mut self.problems);
-        let pause = if provider.has_answers() {
-            Micros(LOOK_SOON.0 + self.random.exponential(ANSWER.0))
+        let pause = if provider.has_responses() {
+            Micros(LOOK_SOON.0 + self.random.exponential(RESPONSE_TIME.0))
         } else {
             LOOK_EVERY
         };
@@ -154,7 +154,7 @@ impl SimulatedWorld {
     }
 
     /// The driver stops a little later: until then, inputs still reach the core.
-    fn removed(&mut self, id: u64) {
+    fn handle_removal(&mut self, id: u64) {
         self.coverage.mark(Mark::Removed);
         let pause = Micros(self.random.exponential(500_000));
         let Some(controller) = self.controllers.get_mut(&id) else { return };

@@ -281,7 +281,7 @@ impl SimulatedWorld {
                 if !free {
                     return None;
                 }
-                self.ask_to_replace(id, true);
+                self.request_replacement(id, true);
                 Some(format!("controller {id}"))
             }
             _ => None,
@@ -341,7 +341,7 @@ impl SimulatedWorld {
             FaultKind::FolderRemade => {
                 self.drop_links(id);
                 let vm = self.vms.get_mut(&id)?;
-                vm.agent = SimulatedAgent::new(vm.agent.node(), random.bits(), now);
+                vm.agent = SimulatedAgent::new(vm.agent.node(), random.next_u64(), now);
             }
             FaultKind::MachinePause => {
                 if fault.span > Micros::seconds(4) {

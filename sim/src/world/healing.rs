@@ -93,15 +93,15 @@ impl SimulatedWorld {
             state.workspaces().map(|workspace| workspace.name.to_string()).collect();
         self.end_holds_and_drains();
         for settings in pools {
-            let most = settings.max_instances.max(2);
-            let settings = PoolSettings { min_instances: 0, max_instances: most, ..settings };
-            self.ask_as_operator(ClientCommand::ApplyPool(Box::new(settings)));
+            let max = settings.max_instances.max(2);
+            let settings = PoolSettings { min_instances: 0, max_instances: max, ..settings };
+            self.send_as_operator(ClientCommand::ApplyPool(Box::new(settings)));
         }
         for key in keys {
-            self.ask_as_operator(ClientCommand::SetQuota { key, allowance: None });
+            self.send_as_operator(ClientCommand::SetQuota { key, allowance: None });
         }
         for workspace in workspaces {
-            self.ask_as_operator(ClientCommand::SetWorkspace { workspace, limits: RunLimits::default() });
+            self.send_as_operator(ClientCommand::SetWorkspace { workspace, limits: RunLimits::default() });
         }
     }
 
@@ -123,7 +123,7 @@ impl SimulatedWorld {
             held: false,
         });
         let commands: Vec<ClientCommand> = pools.chain(nodes).chain(runs).collect();
-        commands.into_iter().for_each(|command| self.ask_as_operator(command));
+        commands.into_iter().for_each(|command| self.send_as_operator(command));
     }
 
     /// Tells every controller to release all nodes, as when a cluster is stopped.
@@ -141,7 +141,7 @@ impl SimulatedWorld {
     pub(crate) fn compare_all(&mut self) {
         let quorum = self.healed_quorum.clone();
         quorum.into_iter().for_each(|id| self.compare_state(id));
-        self.reference.at_rest(&mut self.problems);
+        self.reference.check_at_rest(&mut self.problems);
     }
 
     /// Every controller outside of the quorum fails for ever: dead, paused, deaf, mute or cut off. If only

@@ -16,7 +16,7 @@ impl SimulatedWorld {
             let input = self.invalid_input(random);
             if let Input::Worker { node, .. } = &input {
                 let now = self.now();
-                self.silence.heard(leader, *node, now);
+                self.silence.record_seen(leader, *node, now);
             }
             self.step(leader, input);
         }

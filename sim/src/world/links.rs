@@ -11,7 +11,7 @@ use tidegate_scheduler::message::{FromWorker, ToWorker};
 use tidegate_sim_base::Micros;
 
 /// A link breaks after this many seconds without a way through.
-const PATIENCE: u32 = 3;
+const TIMEOUT_SECS: u32 = 3;
 /// Pause before messages are sent again on a closed path.
 const AGAIN: Micros = Micros::millis(200);
 
@@ -30,7 +30,7 @@ impl SimulatedWorld {
             match (known, life) {
                 (Some(link), Some(life)) if link.life == life => {
                     link.missed = if open { 0 } else { link.missed + 1 };
-                    if link.missed >= PATIENCE {
+                    if link.missed >= TIMEOUT_SECS {
                         self.lose_link(id, controller);
                     }
                 }

@@ -14,7 +14,7 @@ use tidegate_sim_base::Random;
 /// The operator's client.
 const OPERATOR: u64 = 99;
 /// The cluster has at most this many controllers.
-const MOST: usize = 7;
+const MAX_CONTROLLERS: usize = 7;
 /// A removed controller that does not know of its removal is stopped by hand after this time.
 const STOPPED_AFTER: Micros = Micros::seconds(60);
 
@@ -23,7 +23,7 @@ impl SimulatedWorld {
     pub(super) fn maintain_membership(&mut self) {
         let now = self.now();
         let state = self.reference.state();
-        let mut asks = Vec::new();
+        let mut requests = Vec::new();
         for (id, controller) in &mut self.controllers {
             let known = state.controller(ControllerId(*id));
             let left = known.is_none() && !self.members.contains(*id);
@@ -31,7 +31,7 @@ impl SimulatedWorld {
                 Status::Refuses(_) if !controller.replacing && known.is_some() => {
                     controller.replacing = true;
                     let voter = known.is_some_and(|known| known.wish == DesiredRole::Voter);
-                    asks.push((*id, voter));
+                    requests.push((*id, voter));
                 }
                 Status::Up if left && state.has_left(ControllerId(*id)) => {
                     let since = *controller.left_since.get_or_insert(now);
@@ -43,20 +43,20 @@ impl SimulatedWorld {
                 _ => {}
             }
         }
-        for (id, voter) in asks {
-            self.ask_to_replace(id, voter);
+        for (id, voter) in requests {
+            self.request_replacement(id, voter);
         }
     }
 
-    pub(super) fn ask_to_replace(&mut self, id: u64, voter: bool) {
+    pub(super) fn request_replacement(&mut self, id: u64, voter: bool) {
         let command = ClientCommand::AddController { voter, replaces: Some(ControllerId(id)) };
         let what = CallKind::Command { key: self.draw_key(), command: Box::new(command) };
-        self.ask(OPERATOR, what, Some(id));
+        self.start_request(OPERATOR, what, Some(id));
     }
 
-    pub(super) fn ask_as_operator(&mut self, command: ClientCommand) {
+    pub(super) fn send_as_operator(&mut self, command: ClientCommand) {
         let what = CallKind::Command { key: self.draw_key(), command: Box::new(command) };
-        self.ask(OPERATOR, what, None);
+        self.start_request(OPERATOR, what, None);
     }
 
     /// A new controller may join: starts it with an empty disk.
@@ -77,7 +77,7 @@ impl SimulatedWorld {
     }
 
     /// Chooses a controller that a client may remove without endangering the cluster.
-    pub(super) fn controller_to_remove(&mut self, dice: u64) -> Option<ClientCommand> {
+    pub(super) fn pick_removal(&mut self, dice: u64) -> Option<ClientCommand> {
         let state = self.reference.state();
         let voters = state.controllers().filter(|(_, known)| known.wish == DesiredRole::Voter).count();
         let may_leave = |(id, known): &(ControllerId, &tidegate_scheduler::controllers::Controller)| {
@@ -100,7 +100,7 @@ impl SimulatedWorld {
 
     /// Whether one more controller may be added.
     pub(super) fn may_add(&self) -> bool {
-        self.reference.state().controllers().count() < MOST
+        self.reference.state().controllers().count() < MAX_CONTROLLERS
     }
 
     /// Whether a controller still has all data that it acknowledged.

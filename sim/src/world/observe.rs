@@ -44,9 +44,9 @@ impl SimulatedWorld {
             }
         }
         let problems = &mut self.problems;
-        replicas_agree::terms(id, applied.iter().copied(), &self.reference, problems);
+        replicas_agree::compare_terms(id, applied.iter().copied(), &self.reference, problems);
         let indexes = applied.iter().map(|(index, _)| *index);
-        replicas_agree::events(id, effects, indexes, &self.reference, problems);
+        replicas_agree::compare_events(id, effects, indexes, &self.reference, problems);
         if installed.is_some() || replicas_agree::is_due(from, to) {
             self.compare_state(id);
         }
@@ -66,13 +66,13 @@ impl SimulatedWorld {
             }
             for entry in &persist.entries {
                 controller.terms.insert(entry.index, entry.term);
-                self.reference.wrote(entry, &mut self.problems);
+                self.reference.record_write(entry, &mut self.problems);
                 if let Some(core) = leading.filter(|core| core.term() == entry.term) {
                     let limits = &self.swarm.limits;
                     let now = self.engine.now();
                     self.silence.check_proposal(id, entry, limits, now, &mut self.problems);
                     if !core.is_draining() {
-                        self.reference.planned(entry.index, entry.term, core.watch().silent());
+                        self.reference.record_plan(entry.index, entry.term, core.watch().silent());
                     }
                 }
             }
@@ -84,7 +84,7 @@ impl SimulatedWorld {
         let Some(core) = self.controllers.get(&id).and_then(|controller| controller.core.as_ref()) else {
             return;
         };
-        replicas_agree::states(core, &self.reference, &mut self.problems);
+        replicas_agree::compare_states(core, &self.reference, &mut self.problems);
         compare_index(core, &mut self.problems);
     }
 

@@ -5,7 +5,7 @@ use crate::checkers::replication::acknowledged_is_visible::{self, is_undecided};
 use crate::client_request::ClientRequest;
 use crate::controller::{SimulatedController, Status};
 use crate::coverage::Mark;
-use crate::events::{Call, CallKind, ClusterEvent, CommandAnswer, RequestStep, ToController};
+use crate::events::{Call, CallKind, ClusterEvent, CommandResponse, RequestStep, ToController};
 use crate::faults::FaultKind;
 use crate::network::SimulatedHost;
 use crate::workload::ClientAction;
@@ -15,14 +15,14 @@ use tidegate_scheduler::{Input, Outcome, Refusal};
 use tidegate_sim_base::Micros;
 
 /// How long a client waits for an answer before it repeats the request.
-const PATIENCE: Micros = Micros::millis(2500);
+const TIMEOUT: Micros = Micros::millis(2500);
 
 /// The client that reads all the time.
 const WATCHER: u64 = 98;
 
 impl SimulatedWorld {
     /// Makes the next planned request.
-    pub(super) fn ask_planned(&mut self, at: usize) {
+    pub(super) fn send_planned(&mut self, at: usize) {
         if let Some(next) = self.planned.get(at + 1) {
             self.engine.at(next.at, ClusterEvent::Planned { at: at + 1 });
         }
@@ -43,25 +43,25 @@ impl SimulatedWorld {
             ClientAction::Command { key, command } => CallKind::Command { key, command: Box::new(command) },
             ClientAction::Read => CallKind::Read,
             ClientAction::Transfer { dice } => CallKind::Transfer { dice },
-            ClientAction::Remove { dice } => match self.controller_to_remove(dice) {
+            ClientAction::Remove { dice } => match self.pick_removal(dice) {
                 Some(command) => CallKind::Command { key: self.draw_key(), command: Box::new(command) },
                 None => CallKind::Transfer { dice },
             },
         };
-        self.ask(planned.client, what, None);
+        self.start_request(planned.client, what, None);
     }
 
     pub(super) fn draw_key(&mut self) -> tidegate_scheduler::ids::RequestKey {
         let mut key = [0; 16];
-        key[..8].copy_from_slice(&self.random.bits().to_be_bytes());
-        key[8..].copy_from_slice(&self.random.bits().to_be_bytes());
+        key[..8].copy_from_slice(&self.random.next_u64().to_be_bytes());
+        key[8..].copy_from_slice(&self.random.next_u64().to_be_bytes());
         tidegate_scheduler::ids::RequestKey(key)
     }
 
-    pub(super) fn ask(&mut self, client: u64, what: CallKind, replaces: Option<u64>) {
+    pub(super) fn start_request(&mut self, client: u64, what: CallKind, replaces: Option<u64>) {
         let number = self.requests.len();
         self.log_line(|| format!("client {client} sends request {number}: {what:?}"));
-        self.requests.push(ClientRequest { client, what, attempt: 0, answered: false, replaces });
+        self.requests.push(ClientRequest { client, what, attempt: 0, has_response: false, replaces });
         self.step_request(number, RequestStep::Try { attempt: 1 });
     }
 
@@ -70,35 +70,37 @@ impl SimulatedWorld {
             RequestStep::Try { attempt } => self.try_request(number, attempt),
             RequestStep::TimeOut { attempt } => {
                 let request = &self.requests[number];
-                if !request.answered && request.attempt == attempt {
+                if !request.has_response && request.attempt == attempt {
                     self.preferred.remove(&SimulatedHost::Client(request.client));
                     self.try_request(number, attempt + 1);
                 }
             }
-            RequestStep::Answer { attempt, answer, by } => self.answered(number, attempt, *answer, by),
+            RequestStep::Response { attempt, response, by } => {
+                self.receive_response(number, attempt, *response, by)
+            }
         }
     }
 
     fn try_request(&mut self, number: usize, attempt: u32) {
         let now = self.now();
         let request = &mut self.requests[number];
-        if request.answered || attempt <= request.attempt {
+        if request.has_response || attempt <= request.attempt {
             return;
         }
         request.attempt = attempt;
         let client = SimulatedHost::Client(request.client);
         let call = Call { request: number, attempt, client, via: None, what: request.what.clone() };
-        let to = self.controller_to_ask(client);
+        let to = self.pick_controller(client);
         let time_out = RequestStep::TimeOut { attempt };
-        self.engine.after(PATIENCE, ClusterEvent::Request { number, step: time_out });
+        self.engine.after(TIMEOUT, ClusterEvent::Request { number, step: time_out });
         for at in self.network.toss(now, client, SimulatedHost::Controller(to)).into_iter().flatten() {
-            let what = ToController::Ask { call: Box::new(call.clone()) };
+            let what = ToController::Request { call: Box::new(call.clone()) };
             self.engine.at(at, ClusterEvent::Controller { to, what });
         }
     }
 
     /// Chooses the controller to ask: the one that answered last, until it does not answer.
-    fn controller_to_ask(&mut self, client: SimulatedHost) -> u64 {
+    fn pick_controller(&mut self, client: SimulatedHost) -> u64 {
         let is_known = |controller: &SimulatedController| {
             !matches!(controller.status, Status::Gone | Status::Refuses(_))
         };
@@ -113,16 +115,16 @@ impl SimulatedWorld {
 
     pub(super) fn watch(&mut self) {
         if !self.healed && self.swarm.mix.watch_every > Micros(0) {
-            if self.watched.is_none_or(|number| self.requests[number].answered) {
+            if self.watched.is_none_or(|number| self.requests[number].has_response) {
                 self.watched = Some(self.requests.len());
-                self.ask(WATCHER, CallKind::Read, None);
+                self.start_request(WATCHER, CallKind::Read, None);
             }
             self.engine.after(self.swarm.mix.watch_every, ClusterEvent::Watch);
         }
     }
 
     /// A controller receives a request: it answers, or passes the request on to the leader.
-    pub(super) fn answer_call(&mut self, id: u64, call: Call) {
+    pub(super) fn handle_call(&mut self, id: u64, call: Call) {
         let now = self.now();
         let Some(core) = self.controllers.get(&id).and_then(|controller| controller.core.as_ref()) else {
             return;
@@ -156,7 +158,7 @@ impl SimulatedWorld {
                             .into_iter()
                             .flatten()
                         {
-                            let what = ToController::Ask { call: call.clone() };
+                            let what = ToController::Request { call: call.clone() };
                             self.engine.at(at, ClusterEvent::Controller { to: leader, what });
                         }
                     }
@@ -178,10 +180,10 @@ impl SimulatedWorld {
         token
     }
 
-    pub(super) fn replied(&mut self, id: u64, token: ClientToken, answer: CommandAnswer) {
+    pub(super) fn handle_reply(&mut self, id: u64, token: ClientToken, response: CommandResponse) {
         if let Some((call, _)) = self.calls.remove(&token) {
             let core = self.controllers.get(&id).and_then(|controller| controller.core.as_ref());
-            if matches!(answer, Err(Refusal::Unavailable(_)))
+            if matches!(response, Err(Refusal::Unavailable(_)))
                 && core.is_some_and(|core| core.pressure().is_some())
             {
                 self.coverage.mark(Mark::FullDisk);
@@ -189,10 +191,13 @@ impl SimulatedWorld {
             }
             // This refusal is in no log, and holds only now: another copy of the request may arrive after the upgrade.
             let request = &self.requests[call.request];
-            if answer == Err(Refusal::NotUpgraded) && !request.answered && request.attempt == call.attempt {
-                self.check_answer(&call.what, &answer);
+            if response == Err(Refusal::NotUpgraded)
+                && !request.has_response
+                && request.attempt == call.attempt
+            {
+                self.check_response(&call.what, &response);
             }
-            self.reply(id, call, answer);
+            self.reply(id, call, response);
         }
     }
 
@@ -211,34 +216,35 @@ impl SimulatedWorld {
     }
 
     /// Sends an answer from a controller: to the one that passed the request on, or to the client.
-    pub(super) fn reply(&mut self, id: u64, call: Call, answer: CommandAnswer) {
+    pub(super) fn reply(&mut self, id: u64, call: Call, response: CommandResponse) {
         let now = self.now();
         if let Some(via) = call.via.filter(|via| *via != id) {
             let call = Box::new(Call { via: None, ..call });
             let [first, _] =
                 self.network.toss(now, SimulatedHost::Controller(id), SimulatedHost::Controller(via));
             if let Some(at) = first {
-                let what = ToController::Answered { call, answer: Box::new(answer) };
+                let what = ToController::Response { call, response: Box::new(response) };
                 self.engine.at(at, ClusterEvent::Controller { to: via, what });
             }
             return;
         }
-        let step = |answer| RequestStep::Answer { attempt: call.attempt, answer: Box::new(answer), by: id };
+        let step =
+            |response| RequestStep::Response { attempt: call.attempt, response: Box::new(response), by: id };
         for at in self.network.toss(now, SimulatedHost::Controller(id), call.client).into_iter().flatten() {
-            self.engine.at(at, ClusterEvent::Request { number: call.request, step: step(answer.clone()) });
+            self.engine.at(at, ClusterEvent::Request { number: call.request, step: step(response.clone()) });
         }
     }
 
     /// An answer arrives at the client.
-    fn answered(&mut self, number: usize, attempt: u32, answer: CommandAnswer, by: u64) {
+    fn receive_response(&mut self, number: usize, attempt: u32, response: CommandResponse, by: u64) {
         let request = &mut self.requests[number];
         let client = SimulatedHost::Client(request.client);
-        if is_undecided(&answer) {
+        if is_undecided(&response) {
             self.preferred.remove(&client);
-            if matches!(answer, Err(Refusal::Uncertain)) {
+            if matches!(response, Err(Refusal::Uncertain)) {
                 self.coverage.mark(Mark::Uncertain);
             }
-            if !request.answered && request.attempt == attempt {
+            if !request.has_response && request.attempt == attempt {
                 let pause = Micros::millis(50).after(Micros(self.random.below(400_000)));
                 let again = RequestStep::Try { attempt: attempt + 1 };
                 self.engine.after(pause, ClusterEvent::Request { number, step: again });
@@ -246,34 +252,40 @@ impl SimulatedWorld {
             return;
         }
         // This refusal is in no log, so a later attempt may succeed. A real client has closed the earlier one's connection.
-        if answer == Err(Refusal::NotUpgraded) && request.attempt != attempt {
+        if response == Err(Refusal::NotUpgraded) && request.attempt != attempt {
             return;
         }
         self.preferred.insert(client, by);
-        let is_new = !std::mem::replace(&mut request.answered, true);
+        let is_new = !std::mem::replace(&mut request.has_response, true);
         let what = request.what.clone();
         let replaces = request.replaces;
-        self.log.mix(&[number as u64, u64::from(attempt), u64::from(answer.is_ok())]);
-        self.log_line(|| format!("client gets from controller {by} for request {number}: {answer:?}"));
-        if answer != Err(Refusal::NotUpgraded) {
-            self.check_answer(&what, &answer);
+        self.log.mix(&[number as u64, u64::from(attempt), u64::from(response.is_ok())]);
+        self.log_line(|| format!("client gets from controller {by} for request {number}: {response:?}"));
+        if response != Err(Refusal::NotUpgraded) {
+            self.check_response(&what, &response);
         }
         if let CallKind::Command { command, .. } = what {
-            self.note_answer(&command, &answer);
-            if is_new && let Ok(Outcome::Controller { id }) = answer {
+            self.record_response(&command, &response);
+            if is_new && let Ok(Outcome::Controller { id }) = response {
                 self.start_new_controller(id.0, replaces);
             }
         }
     }
 
-    fn check_answer(&mut self, what: &CallKind, answer: &CommandAnswer) {
+    fn check_response(&mut self, what: &CallKind, response: &CommandResponse) {
         if let CallKind::Command { key, command } = what {
-            acknowledged_is_visible::check_answer(*key, command, answer, &self.reference, &mut self.problems);
+            acknowledged_is_visible::check_reply(
+                *key,
+                command,
+                response,
+                &self.reference,
+                &mut self.problems,
+            );
         }
     }
 
-    fn note_answer(&mut self, command: &ClientCommand, answer: &CommandAnswer) {
-        match (command, answer) {
+    fn record_response(&mut self, command: &ClientCommand, response: &CommandResponse) {
+        match (command, response) {
             (ClientCommand::Cancel(_), Err(Refusal::AlreadyEnded(_))) => {
                 self.coverage.mark(Mark::CancelTooLate)
             }

@@ -22,7 +22,7 @@ impl SimulatedWorld {
             .after(pause, ClusterEvent::Controller { to: id, what: ToController::SnapshotWritten { life } });
     }
 
-    pub(super) fn snapshot_written(&mut self, id: u64) {
+    pub(super) fn on_snapshot_written(&mut self, id: u64) {
         let Some(controller) = self.controllers.get_mut(&id) else { return };
         let Some((point, image)) = controller.saving.pop_front() else { return };
         if controller.disk_full {
@@ -39,7 +39,7 @@ impl SimulatedWorld {
         let life = controller.life;
         let saved = message.snapshot.as_ref().and_then(|point| controller.disk.image(point.index));
         let Some(saved) = saved else {
-            return self.tell_sender(from, life, to, false, Micros::millis(1));
+            return self.notify_sender(from, life, to, false, Micros::millis(1));
         };
         let point = saved.point.clone();
         let image = saved.image.clone();
@@ -47,7 +47,7 @@ impl SimulatedWorld {
         let stream = Box::new(SnapshotTransfer { from, from_life: life, to, message, point, image });
         let open = self.network.is_open(SimulatedHost::Controller(from), SimulatedHost::Controller(to));
         if !open {
-            return self.tell_sender(from, life, to, false, GIVEN_UP);
+            return self.notify_sender(from, life, to, false, GIVEN_UP);
         }
         let mut last = Micros(0);
         let at = self.network.carry(
@@ -60,7 +60,7 @@ impl SimulatedWorld {
     }
 
     /// A snapshot has arrived, if the path stayed open. It is synced before the sender is told.
-    pub(super) fn snapshot_arrives(&mut self, stream: SnapshotTransfer) {
+    pub(super) fn on_snapshot_received(&mut self, stream: SnapshotTransfer) {
         let from = SimulatedHost::Controller(stream.from);
         let to = SimulatedHost::Controller(stream.to);
         let broken = !self.network.is_open(from, to) || !self.network.is_open(to, from);
@@ -74,7 +74,7 @@ impl SimulatedWorld {
         self.engine.after(pause, ClusterEvent::Controller { to: receiver, what });
     }
 
-    pub(super) fn snapshot_stored(&mut self, stream: SnapshotTransfer) {
+    pub(super) fn on_snapshot_stored(&mut self, stream: SnapshotTransfer) {
         let SnapshotTransfer { from, from_life, to, message, point, image } = stream;
         let loaded = match Loaded::decode(&image) {
             Ok(loaded) => Box::new(loaded),
@@ -86,15 +86,15 @@ impl SimulatedWorld {
         };
         let Some(controller) = self.controllers.get_mut(&to) else { return };
         controller.disk.save(point, image);
-        self.tell_sender(from, from_life, to, true, Micros::millis(1));
+        self.notify_sender(from, from_life, to, true, Micros::millis(1));
         self.step(to, Input::SnapshotArrived { message: Box::new(message), loaded });
     }
 
     pub(super) fn snapshot_failed(&mut self, stream: &SnapshotTransfer) {
-        self.tell_sender(stream.from, stream.from_life, stream.to, false, GIVEN_UP);
+        self.notify_sender(stream.from, stream.from_life, stream.to, false, GIVEN_UP);
     }
 
-    fn tell_sender(&mut self, sender: u64, life: u32, to: u64, delivered: bool, pause: Micros) {
+    fn notify_sender(&mut self, sender: u64, life: u32, to: u64, delivered: bool, pause: Micros) {
         let input = Box::new(Input::SnapshotSent { to, delivered });
         let what = ToController::Input { life, input };
         self.engine.after(pause, ClusterEvent::Controller { to: sender, what });

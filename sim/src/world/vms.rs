@@ -52,7 +52,7 @@ impl SimulatedWorld {
     fn boot(&mut self, id: u64, node: NodeId) {
         let now = self.now();
         self.log_line(|| format!("VM {id} for {node} is up"));
-        let agent = SimulatedAgent::new(node, self.random.bits(), now);
+        let agent = SimulatedAgent::new(node, self.random.next_u64(), now);
         let vm = RunningVm {
             agent,
             on: true,
@@ -97,7 +97,7 @@ impl SimulatedWorld {
                 let actions = vm.agent.wake(now, fence);
                 self.act(id, actions);
             }
-            ToVm::Message { controller, link, message } => self.hear(id, controller, link, *message),
+            ToVm::Message { controller, link, message } => self.receive_on_vm(id, controller, link, *message),
             ToVm::Pump { controller, link, to_controller } => self.pump(id, controller, link, to_controller),
             ToVm::Back | ToVm::Resume => {}
         }
@@ -119,7 +119,13 @@ impl SimulatedWorld {
         self.act(id, actions);
     }
 
-    fn hear(&mut self, id: u64, controller: u64, link: u64, message: tidegate_scheduler::message::ToWorker) {
+    fn receive_on_vm(
+        &mut self,
+        id: u64,
+        controller: u64,
+        link: u64,
+        message: tidegate_scheduler::message::ToWorker,
+    ) {
         let now = self.now();
         let Some(vm) = self.vms.get_mut(&id) else { return };
         if vm.links.get(&controller).is_none_or(|known| known.number != link) {

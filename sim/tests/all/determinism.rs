@@ -33,7 +33,7 @@ fn a_seed_gives_the_same_simulation_in_every_process() {
         .output()
         .expect("the child process starts");
     let here = format!("trace {:016x}", first.trace_hash);
-    let said = String::from_utf8_lossy(&child.stdout);
-    assert!(said.contains(&here), "this process has {here}, the child process printed {said}");
+    let output = String::from_utf8_lossy(&child.stdout);
+    assert!(output.contains(&here), "this process has {here}, the child process printed {output}");
     assert_ne!(hash(SEED + 1), here);
 }

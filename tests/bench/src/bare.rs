@@ -31,24 +31,24 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title("The machine without a scheduler, running /bin/true");
     for threads in [1, 2] {
         let name = format!("bare_spawn_{threads}_thread{}", if threads == 1 { "" } else { "s" });
-        let (figures, machine) = MachineSpeed::around(|| timed(&name, || spawn_all(threads, RUNS)))?;
+        let (figures, machine) = MachineSpeed::around(|| measure_time(&name, || spawn_all(threads, RUNS)))?;
         report.add(&name, figures, Some(&machine))?;
     }
     // Once with new folders for each command, and once with reused ones, as in our agent.
     for (name, reuse) in [("bare_loop", false), ("bare_loop_reusing", true)] {
         let folder = tempfile::Builder::new().prefix("tidegate-bench-").tempdir()?;
         let work = || loop_all(2, RUNS, folder.path(), reuse);
-        let (figures, machine) = MachineSpeed::around(|| timed(name, work))?;
+        let (figures, machine) = MachineSpeed::around(|| measure_time(name, work))?;
         report.add(name, figures, Some(&machine))?;
     }
     Ok(())
 }
 
-fn timed(name: &str, work: impl FnOnce() -> io::Result<()>) -> Result<Vec<BenchFigure>> {
-    let began = Instant::now();
+fn measure_time(name: &str, work: impl FnOnce() -> io::Result<()>) -> Result<Vec<BenchFigure>> {
+    let started = Instant::now();
     let cpu = cpu::own_micros() + cpu::children_micros();
     work()?;
-    let elapsed = began.elapsed();
+    let elapsed = started.elapsed();
     let cpu = cpu::own_micros() + cpu::children_micros() - cpu;
     Ok(vec![
         BenchFigure::new(name, RUNS as f64 / elapsed.as_secs_f64(), "runs/s"),

@@ -41,10 +41,10 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let workload = region::workload(jobs, nodes, percent);
         let scenario = region::scenario(nodes);
         let before = own_micros();
-        let most = std::sync::atomic::AtomicU64::new(0);
+        let max = std::sync::atomic::AtomicU64::new(0);
         let outcome = simulate(&workload, &scenario, 1, &|_| {
             let resident = resident_bytes(std::process::id() as i32).unwrap_or(0);
-            most.fetch_max(resident, std::sync::atomic::Ordering::Relaxed);
+            max.fetch_max(resident, std::sync::atomic::Ordering::Relaxed);
             ControlFlow::Continue(())
         })?;
         let seconds = (own_micros() - before) as f64 / 1e6;
@@ -53,7 +53,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let first = *first.get_or_insert(rate);
         let took = BenchFigure::new(format!("{name}_cpu"), seconds, "s");
         let memory =
-            BenchFigure::new(format!("{name}_memory"), most.into_inner() as f64 / (1u64 << 30) as f64, "GiB");
+            BenchFigure::new(format!("{name}_memory"), max.into_inner() as f64 / (1u64 << 30) as f64, "GiB");
         let (took, memory) = match jobs {
             1_000_000 => (took.target(FigureBound::Below(SECONDS)), memory.target(FigureBound::Below(GIB))),
             _ => (took, memory),

@@ -62,12 +62,12 @@ impl Connection {
     }
 }
 
-fn read(path: &str, answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<Value> {
-    let mut answer = answer.with_context(|| format!("no response to {path}"))?;
+fn read(path: &str, response: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<Value> {
+    let mut response = response.with_context(|| format!("no response to {path}"))?;
     // Responses to batches can have a few MiB.
-    let body = answer.body_mut().with_config().limit(64 << 20).read_to_vec()?;
-    if !answer.status().is_success() {
-        bail!("{path} returned {}: {}", answer.status(), String::from_utf8_lossy(&body));
+    let body = response.body_mut().with_config().limit(64 << 20).read_to_vec()?;
+    if !response.status().is_success() {
+        bail!("{path} returned {}: {}", response.status(), String::from_utf8_lossy(&body));
     }
     serde_json::from_slice(&body).with_context(|| format!("{path} did not return JSON"))
 }

@@ -6,12 +6,12 @@ use anyhow::{Context, Result, ensure};
 
 /// CPU time of this process so far, in microseconds.
 pub(crate) fn own_micros() -> u64 {
-    used(libc::RUSAGE_SELF)
+    read_usage(libc::RUSAGE_SELF)
 }
 
 /// CPU time of the children that this process has waited for, in microseconds.
 pub(crate) fn children_micros() -> u64 {
-    used(libc::RUSAGE_CHILDREN)
+    read_usage(libc::RUSAGE_CHILDREN)
 }
 
 /// CPU time of another process so far, without the rounding to hundredths of a second that [`ProcessCpu`] has.
@@ -26,7 +26,7 @@ pub(crate) fn exact_time(pid: i32) -> Result<Duration> {
     Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
-fn used(who: libc::c_int) -> u64 {
+fn read_usage(who: libc::c_int) -> u64 {
     // SAFETY: this plain structure may be all zeros, and the pointer to it is valid during the call.
     let usage = unsafe {
         let mut usage: libc::rusage = std::mem::zeroed();

@@ -39,15 +39,15 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         write_files(&local, files, kilobytes)?;
         let local = local.display().to_string();
         store.rclone(&["move", "--transfers=16", "--no-check-dest", &local, &remote])?;
-        let began = Instant::now();
+        let started = Instant::now();
         store.rclone(&["copy", &remote, &local])?;
-        let by_hand = began.elapsed().as_secs_f64();
+        let by_hand = started.elapsed().as_secs_f64();
         fs::remove_dir_all(&local)?;
-        let before = written(&cluster)?;
+        let before = read_bytes_written(&cluster)?;
         let first = download(&cluster, set, "two", "fetched from")?;
         let again = download(&cluster, set, "two", "from the cache")?;
         let other_node = download(&cluster, set, "other", "from the cache")?;
-        let share = (written(&cluster)? - before) as f64 / (files * kilobytes * 1000) as f64;
+        let share = (read_bytes_written(&cluster)? - before) as f64 / (files * kilobytes * 1000) as f64;
         figures.extend([
             BenchFigure::new(format!("{set}_by_hand"), by_hand, "s"),
             BenchFigure::new(format!("{set}_first_to_by_hand"), first / by_hand, "x")
@@ -77,16 +77,16 @@ fn write_files(folder: &Path, files: usize, kilobytes: usize) -> Result<()> {
 }
 
 /// Seconds from the submission to the end of a run, whose log must say where its input came from.
-fn download(cluster: &TestCluster, set: &str, pool: &str, says: &str) -> Result<f64> {
+fn download(cluster: &TestCluster, set: &str, pool: &str, expected: &str) -> Result<f64> {
     let input = format!("{{path: 'azureml://datastores/s3/paths/{set}', mode: download}}");
     let job = cluster.job(&format!("command: 'true'\ncompute: {pool}\ninputs: {{set: {input}}}"))?;
-    let began = Instant::now();
+    let started = Instant::now();
     let ended = cluster.command().args(["submit", &job, "--stream"]).output()?;
-    ensure!(ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains(says), "{ended:?}");
-    Ok(began.elapsed().as_secs_f64())
+    ensure!(ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains(expected), "{ended:?}");
+    Ok(started.elapsed().as_secs_f64())
 }
 
-fn written(cluster: &TestCluster) -> Result<u64> {
+fn read_bytes_written(cluster: &TestCluster) -> Result<u64> {
     let counters =
         fs::read_to_string(format!("/proc/{}/io", cluster.server_pid().context("the server has ended")?))?;
     Ok(counters.split_whitespace().nth(3).context("the counters are incomplete")?.parse()?)

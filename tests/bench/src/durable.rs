@@ -39,7 +39,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     };
     let starts = one_after_the_other(&server)?;
     let calls = tracer.detach()?;
-    let acknowledged = acknowledged(&calls);
+    let acknowledged = find_acknowledged(&calls);
     let unsynced = acknowledged.iter().filter(|(from, to)| !is_synced(&calls, *from, *to)).count();
     let results = results(&calls);
     ensure!(
@@ -54,10 +54,10 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     let tracer = Tracer::attach(server.pid()?, &trace)?;
     all_at_once(&server)?;
     let calls = tracer.detach()?;
-    let at_once = self::acknowledged(&calls);
+    let at_once = find_acknowledged(&calls);
     let unsynced = unsynced + at_once.iter().filter(|(from, to)| !is_synced(&calls, *from, *to)).count();
     let between = |from: f64, to: f64| {
-        let within = |calls: &&TracedCall| matches!(calls, TracedCall::Synced { from: began, to: ended } if *began >= from && *ended <= to);
+        let within = |calls: &&TracedCall| matches!(calls, TracedCall::Synced { from: started, to: ended } if *started >= from && *ended <= to);
         calls.iter().filter(within).count() as f64
     };
     let (first, last) = at_once
@@ -87,7 +87,7 @@ fn one_after_the_other(server: &MeasuredServer) -> Result<Vec<f64>> {
     for number in 0..RUNS {
         let name = format!("durable-{number}");
         connection.post("/runs", &json!({ "name": name, "job": job::smallest(&command) }))?;
-        latency::ended_well(&connection, &name)?;
+        latency::ensure_completed(&connection, &name)?;
     }
     let bytes = fs::read(&stamps).context("the commands have written no start times")?;
     let ahead = clocks_apart()?;
@@ -122,9 +122,9 @@ fn all_at_once(server: &MeasuredServer) -> Result<()> {
 }
 
 /// For each acknowledged submission: when its last part was received, and when the response was sent.
-fn acknowledged(calls: &[TracedCall]) -> Vec<(f64, f64)> {
+fn find_acknowledged(calls: &[TracedCall]) -> Vec<(f64, f64)> {
     let of = |(at, one): (usize, &TracedCall)| match one {
-        TracedCall::Answered { fd, at: to, text } if text.contains("HTTP/1.1 201") => {
+        TracedCall::Responded { fd, at: to, text } if text.contains("HTTP/1.1 201") => {
             let received = calls[..at].iter().rev().find_map(|earlier| match earlier {
                 TracedCall::Received { fd: on, at: from } if on == fd => Some(*from),
                 _ => None,
@@ -140,7 +140,7 @@ fn acknowledged(calls: &[TracedCall]) -> Vec<(f64, f64)> {
 /// When the result of each run was sent to a client.
 fn results(calls: &[TracedCall]) -> Vec<f64> {
     let of = |one: &TracedCall| match one {
-        TracedCall::Answered { at, text, .. } if text.contains(r#"\"state\":\"Completed\""#) => Some(*at),
+        TracedCall::Responded { at, text, .. } if text.contains(r#"\"state\":\"Completed\""#) => Some(*at),
         _ => None,
     };
     calls.iter().filter_map(of).collect()
@@ -149,7 +149,7 @@ fn results(calls: &[TracedCall]) -> Vec<f64> {
 /// Whether a sync began and ended between two times.
 fn is_synced(calls: &[TracedCall], from: f64, to: f64) -> bool {
     calls.iter().any(
-        |one| matches!(one, TracedCall::Synced { from: began, to: ended } if *began >= from && *ended <= to),
+        |one| matches!(one, TracedCall::Synced { from: started, to: ended } if *started >= from && *ended <= to),
     )
 }
 
@@ -159,15 +159,15 @@ mod tests {
 
     #[test]
     fn a_sync_counts_only_between_request_and_response() {
-        let answered = |fd, at| TracedCall::Answered { fd, at, text: "HTTP/1.1 201".to_owned() };
+        let responded = |fd, at| TracedCall::Responded { fd, at, text: "HTTP/1.1 201".to_owned() };
         let calls = [
             TracedCall::Received { fd: 1, at: 1.0 },
             TracedCall::Received { fd: 2, at: 2.0 },
             TracedCall::Synced { from: 1.5, to: 2.5 },
-            answered(1, 3.0),
-            answered(2, 3.0),
+            responded(1, 3.0),
+            responded(2, 3.0),
         ];
-        let all = acknowledged(&calls);
+        let all = find_acknowledged(&calls);
         assert_eq!(all, [(1.0, 3.0), (2.0, 3.0)]);
         assert!(is_synced(&calls, 1.0, 3.0));
         assert!(!is_synced(&calls, 2.0, 3.0));

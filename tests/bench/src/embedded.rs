@@ -38,7 +38,7 @@ async fn call(scheduler: &Scheduler) -> Result<()> {
 async fn figures(name: &str, builder: SchedulerBuilder) -> Result<Vec<BenchFigure>> {
     let scheduler = builder.function("empty", |(): (), _| async { Ok(()) }).limit(LIMIT).start().await?;
     let calls = CALLERS * CALLS_OF_EACH;
-    let began = Instant::now();
+    let started = Instant::now();
     let mut callers = JoinSet::new();
     for scheduler in std::iter::repeat_n(scheduler.clone(), CALLERS as usize) {
         callers.spawn(async move {
@@ -49,19 +49,19 @@ async fn figures(name: &str, builder: SchedulerBuilder) -> Result<Vec<BenchFigur
         });
     }
     callers.join_all().await.into_iter().collect::<Result<()>>()?;
-    let singles = f64::from(calls) / began.elapsed().as_secs_f64();
+    let singles = f64::from(calls) / started.elapsed().as_secs_f64();
 
-    let began = Instant::now();
+    let started = Instant::now();
     let results =
         scheduler.wait_all::<()>(&scheduler.submit(Work::new("empty", ()).array(calls)).await?).await?;
-    let array = f64::from(calls) / began.elapsed().as_secs_f64();
+    let array = f64::from(calls) / started.elapsed().as_secs_f64();
     ensure!(results.iter().all(Result::is_ok), "an empty function has failed");
 
     let mut times = Vec::new();
     for _ in 0..LONE_CALLS {
-        let began = Instant::now();
+        let started = Instant::now();
         call(&scheduler).await?;
-        times.push(began.elapsed());
+        times.push(started.elapsed());
     }
     times.sort();
     scheduler.shutdown().await?;

@@ -100,12 +100,12 @@ fn by_hand(author: &Podman, registry: &TestRegistry, image: &str, python: &Path)
 
 /// Seconds until a command prints a line that begins with `hello`.
 fn seconds_to_hello(command: &mut Command) -> Result<f64> {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut lines =
         BufReader::new(child.stdout.take().context("its output is no pipe")?).lines().map_while(Result::ok);
     let has_greeted = lines.any(|line| line.starts_with("hello"));
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     let ended = child.wait_with_output()?;
     ensure!(has_greeted && ended.status.success(), "{command:?}: {}", String::from_utf8_lossy(&ended.stderr));
     Ok(seconds)

@@ -34,7 +34,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
             Replicas::in_hosts(hosts, CONTROLLERS)?,
             &[LeaderFault::Kill, LeaderFault::Stop, LeaderFault::Cut][..],
         ),
-        None => (Replicas::found(CONTROLLERS)?, &[LeaderFault::Kill, LeaderFault::Stop][..]),
+        None => (Replicas::create(CONTROLLERS)?, &[LeaderFault::Kill, LeaderFault::Stop][..]),
     };
     replicas.start_all()?;
     let mut backlog = Backlog::queue(&replicas, RUNS, u32::try_from(NODES)?)?;

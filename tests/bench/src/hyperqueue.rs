@@ -92,7 +92,7 @@ fn run(python: &Path) -> Result<(f64, f64)> {
     ensure!(output.status.success(), "HyperQueue failed: {error}");
     let text = fs::read_to_string(work.join("result"))
         .with_context(|| format!("HyperQueue wrote no result: {error}"))?;
-    let numbers: Vec<f64> = text.split(' ').filter_map(|word| word.parse().ok()).collect();
+    let numbers: Vec<f64> = text.split(' ').filter_map(|field| field.parse().ok()).collect();
     let [seconds, cpu] = numbers[..] else { anyhow::bail!("unexpected result of HyperQueue: {text:?}") };
     Ok((seconds, cpu))
 }

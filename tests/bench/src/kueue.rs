@@ -95,13 +95,9 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let took = makespan(load);
         let cpu = (own_micros() - before) as f64 / 1e6;
         let took = BenchFigure::new(load.name, took, "virtual s").with("kueue_s", load.kueue);
-        let least = BenchFigure::new(format!("{}_bound", load.name), load.bound(), "virtual s");
+        let min = BenchFigure::new(format!("{}_bound", load.name), load.bound(), "virtual s");
         let cpu = BenchFigure::new(format!("{}_cpu", load.name), cpu, "s of CPU");
-        report.add(
-            load.name,
-            vec![took.target(FigureBound::Below(load.bound() * 1.25)), least, cpu],
-            None,
-        )?;
+        report.add(load.name, vec![took.target(FigureBound::Below(load.bound() * 1.25)), min, cpu], None)?;
     }
     Ok(())
 }

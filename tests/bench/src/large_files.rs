@@ -45,7 +45,7 @@ pub(crate) fn hops(report: &mut BenchReport) -> Result<()> {
     report.add("large_hops", figures, None)
 }
 
-pub(crate) fn scaling(report: &mut BenchReport) -> Result<()> {
+pub(crate) fn measure_scaling(report: &mut BenchReport) -> Result<()> {
     let mib = size_mib()?;
     report.title(&format!("Each hop of {} MiB, relative to four times that of {mib} MiB", 4 * mib));
     // The small file goes before and after the large one, so that a drift of the machine's speed cancels out.
@@ -81,14 +81,15 @@ fn round(mib: u64) -> Result<HopTimes> {
     let stored = seconds_since(&home.path().join("written"))?;
 
     let input = "inputs: {model: {path: 'azureml://jobs/write/outputs/model'}}";
-    let began = Instant::now();
+    let started = Instant::now();
     run(&cluster, "read", &format!("command: test -s ${{{{inputs.model}}}}/model\n{input}"))?;
-    let staged = began.elapsed().as_secs_f64();
+    let staged = started.elapsed().as_secs_f64();
     // The node deletes the staged copy in the background.
     let left = format!("test -z \"$(find {} -name model -type f)\" && sync -f .", cluster.data().display());
     tidegate_tests::wait::until("the staged copy to be deleted", || Ok(shell(&home, &left).ok()))?;
 
-    let downloaded = timed(&cluster, &["run", "download", "write", "--all", "--out", &here.to_string()])?;
+    let downloaded =
+        time_command(&cluster, &["run", "download", "write", "--all", "--out", &here.to_string()])?;
     let pids = cluster.agents()?.into_iter().map(|agent| agent.pid).chain(cluster.server_pid());
     let memory_mib = pids.map(peak_mib).sum::<Result<f64>>()?;
     drop(cluster);
@@ -96,7 +97,7 @@ fn round(mib: u64) -> Result<HopTimes> {
 
     let cluster = TestCluster::up()?;
     let job = cluster.job(&format!("command: ls\ninputs: {{model: {{path: {here}/named/model}}}}"))?;
-    let uploaded = timed(&cluster, &["submit", &job, "--hold"])?;
+    let uploaded = time_command(&cluster, &["submit", &job, "--hold"])?;
     Ok(HopTimes { copy, hash, hops: [stored, staged, downloaded, uploaded], memory_mib })
 }
 
@@ -113,25 +114,25 @@ fn write_random(home: &TestHome, name: &str, mib: u64) -> Result<()> {
 }
 
 fn run(cluster: &TestCluster, name: &str, yaml: &str) -> Result<()> {
-    timed(cluster, &["submit", &cluster.job(yaml)?, "--name", name, "--wait"]).map(drop)
+    time_command(cluster, &["submit", &cluster.job(yaml)?, "--name", name, "--wait"]).map(drop)
 }
 
 /// The seconds that a `tidegate` command takes.
-fn timed(cluster: &TestCluster, arguments: &[&str]) -> Result<f64> {
-    let began = Instant::now();
+fn time_command(cluster: &TestCluster, arguments: &[&str]) -> Result<f64> {
+    let started = Instant::now();
     cluster.tidegate(arguments)?.succeeded()?;
-    Ok(began.elapsed().as_secs_f64())
+    Ok(started.elapsed().as_secs_f64())
 }
 
 /// The seconds that a script takes.
 fn shell(home: &TestHome, script: &str) -> Result<f64> {
-    let began = Instant::now();
+    let started = Instant::now();
     CommandResult::run(home.command(Path::new("sh")).args(["-c", script]))?.succeeded()?;
-    Ok(began.elapsed().as_secs_f64())
+    Ok(started.elapsed().as_secs_f64())
 }
 
-fn seconds_since(mark: &Path) -> Result<f64> {
-    Ok(mark.metadata()?.modified()?.elapsed()?.as_secs_f64())
+fn seconds_since(marker: &Path) -> Result<f64> {
+    Ok(marker.metadata()?.modified()?.elapsed()?.as_secs_f64())
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {
@@ -140,7 +141,10 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 
 fn peak_mib(pid: i32) -> Result<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let kib =
-        status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).context("no peak of memory")?;
+    let kib = status
+        .split_whitespace()
+        .skip_while(|field| *field != "VmHWM:")
+        .nth(1)
+        .context("no peak of memory")?;
     Ok(kib.parse::<f64>()? / 1024.0)
 }

@@ -43,11 +43,11 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         samples(&stamps, |number| {
             let name = format!("connection-{number}");
             let run = json!({ "name": name, "job": distinct(&command, number) });
-            let began = now();
+            let started = now();
             connection.post("/runs", &run)?;
             thread::sleep(PAUSE);
-            ended_well(&connection, &name)?;
-            Ok(began)
+            ensure_completed(&connection, &name)?;
+            Ok(started)
         })
     })?;
     let name = "submit_to_start_connection";
@@ -60,7 +60,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
             fs::write(&file, distinct(&command, number).to_string())?;
             let mut submit = server.cluster.command();
             submit.args(["submit", "--name", &name]).arg(&file);
-            let began = now();
+            let started = now();
             let output = submit.output().context("cannot start tidegate")?;
             ensure!(
                 output.status.success(),
@@ -68,8 +68,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
                 String::from_utf8_lossy(&output.stderr)
             );
             thread::sleep(PAUSE);
-            ended_well(&connection, &name)?;
-            Ok(began)
+            ensure_completed(&connection, &name)?;
+            Ok(started)
         })
     })?;
     report.add("submit_to_start_cli", figures("submit_to_start_cli", by_cli, Some(5.0)), Some(&machine))
@@ -82,7 +82,7 @@ fn distinct(command: &str, number: u64) -> Value {
     job
 }
 
-pub(crate) fn ended_well(connection: &Connection, name: &str) -> Result<()> {
+pub(crate) fn ensure_completed(connection: &Connection, name: &str) -> Result<()> {
     let ended = connection.wait_for_end(name)?;
     ensure!(ended["state"] == "Completed", "the run did not complete: {ended}");
     Ok(())
@@ -96,12 +96,12 @@ fn samples(stamps: &Path, mut submit: impl FnMut(u64) -> Result<u64>) -> Result<
     for number in 0..SAMPLES {
         thread::sleep(PAUSE);
         let before = known();
-        let began = submit(number)?;
+        let started = submit(number)?;
         let bytes = fs::read(stamps).context("the command has written no start time")?;
         let [stamp] = bytes[before..].as_chunks::<8>().0 else {
             anyhow::bail!("expected one start time of eight bytes, got {:?}", &bytes[before..])
         };
-        all.push((u64::from_le_bytes(*stamp) - began) as f64 / 1e6);
+        all.push((u64::from_le_bytes(*stamp) - started) as f64 / 1e6);
     }
     Ok(all)
 }
@@ -110,9 +110,9 @@ fn samples(stamps: &Path, mut submit: impl FnMut(u64) -> Result<u64>) -> Result<
 fn spawn(stamp: &Path, stamps: &Path) -> Result<u64> {
     let mut command = Command::new(stamp);
     command.arg(stamps);
-    let began = now();
+    let started = now();
     ensure!(command.status()?.success(), "the command that writes its start time failed");
-    Ok(began)
+    Ok(started)
 }
 
 fn figures(name: &str, mut samples: Vec<f64>, target: Option<f64>) -> Vec<BenchFigure> {
@@ -123,7 +123,7 @@ fn figures(name: &str, mut samples: Vec<f64>, target: Option<f64>) -> Vec<BenchF
     let median = figure(50, &mut samples);
     let tail = figure(99, &mut samples);
     let median = match target {
-        Some(most) => median.target(FigureBound::Below(most)),
+        Some(max) => median.target(FigureBound::Below(max)),
         None => median,
     };
     vec![median, tail]

@@ -25,7 +25,7 @@ const WEEK: u64 = 7 * 24 * 3600;
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title("Short runs, one after another, behind queued runs that differ in memory and time limit");
-    let server = occupied_server()?;
+    let server = start_busy_server()?;
     let connection = server.connect();
     queue(&connection, 0..10_000)?;
     let short = controller_micros(&server, 10_000)?;
@@ -40,7 +40,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
 }
 
 /// A server whose only node executes a long run.
-fn occupied_server() -> Result<MeasuredServer> {
+fn start_busy_server() -> Result<MeasuredServer> {
     let server = MeasuredServer::start()?;
     server.warm_node()?;
     let connection = server.connect();
@@ -75,14 +75,14 @@ fn controller_micros(server: &MeasuredServer, queued: u64) -> Result<f64> {
     let connection = server.connect();
     let mut turns = Vec::new();
     for turn in 0..TURNS {
-        let before = server.used()?;
+        let before = server.read_cpu_usage()?;
         for number in 0..RUNS_PER_TURN {
             let name = format!("short-{queued}-{turn}-{number}");
             connection.post("/runs", &run(name.clone(), "/bin/true", (1, 64 + number), 60 + number))?;
             let ended = connection.wait_for_end(&name)?;
             ensure!(ended["state"] == "Completed", "a short run did not complete: {ended}");
         }
-        turns.push(server.used()?.since(before).controller as f64 / RUNS_PER_TURN as f64);
+        turns.push(server.read_cpu_usage()?.since(before).controller as f64 / RUNS_PER_TURN as f64);
     }
     Ok(percentile(&mut turns, 50))
 }

@@ -40,8 +40,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         lab.wait_for_attempt(run, 0, 1)?;
     }
     let client = lab.client()?;
-    let processors = std::thread::available_parallelism()?.get();
-    for _ in 0..processors {
+    let cpus = std::thread::available_parallelism()?.get();
+    for _ in 0..cpus {
         client.spawn("while :; do :; done")?;
     }
     let (took, machine) = MachineSpeed::around(|| {
@@ -99,7 +99,7 @@ fn lose_some(lab: &Lab, first: usize) -> Result<Vec<Duration>> {
         ensure!(next.name() != machine.name(), "{name} started again on the lost machine");
         let attempts = lab.journal().attempts(name, 0)?;
         let second = attempts.iter().find(|attempt| attempt.attempt == 2).context("it has begun")?;
-        took.push(Duration::from_secs_f64((second.began - lost_at).max(0.0)));
+        took.push(Duration::from_secs_f64((second.started_at - lost_at).max(0.0)));
     }
     lab.journal().release(&format!("after-{first}"))?;
     for (machine, _) in lost {

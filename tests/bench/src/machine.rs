@@ -32,8 +32,8 @@ impl MachineSpeed {
 
     /// Text to print after a figure.
     pub(crate) fn line(&self) -> String {
-        let word = if self.is_quiet() { "quiet" } else { "NOISY" };
-        format!("[{word}: {:.0}, {:.0} spawns/s before, after]", self.before, self.after)
+        let label = if self.is_quiet() { "quiet" } else { "NOISY" };
+        format!("[{label}: {:.0}, {:.0} spawns/s before, after]", self.before, self.after)
     }
 
     /// Data to store with a figure.
@@ -53,9 +53,9 @@ impl MachineSpeed {
 }
 
 fn spawn_rate() -> Result<f64> {
-    let began = Instant::now();
+    let started = Instant::now();
     bare::spawn_all(1, PROBES)?;
-    Ok(PROBES as f64 / began.elapsed().as_secs_f64())
+    Ok(PROBES as f64 / started.elapsed().as_secs_f64())
 }
 
 /// The system's load average of the last minute.

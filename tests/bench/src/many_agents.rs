@@ -33,9 +33,9 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     let (figures, machine) = MachineSpeed::around(|| {
         let machines = JoinedMachines::join(&server.cluster, POOL, AGENTS)?;
         let agents = LightAgents::start(machines)?;
-        let began = Instant::now();
+        let started = Instant::now();
         wait_for_ready(&server, "idle")?;
-        let connected = began.elapsed();
+        let connected = started.elapsed();
         let idle = heartbeats(&server)?;
         let resident = resident_bytes(server.pid()?)?;
 
@@ -48,14 +48,14 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let busy = heartbeats(&server)?;
 
         server.cluster.kill_controller()?;
-        let began = Instant::now();
+        let started = Instant::now();
         server.cluster.restart()?;
         server.enter()?;
         wait::until_within(CONNECTED, "all agents to connect again", || {
             Ok((agents.links() >= 2 * AGENTS).then_some(()))
         })?;
         wait_for_ready(&server, "running")?;
-        let again = began.elapsed();
+        let again = started.elapsed();
         // Long enough for a machine that was wrongly given up to get its run a second time.
         thread::sleep(SPAN);
         wait_for_ready(&server, "running")?;
@@ -90,10 +90,10 @@ fn wait_for_ready(server: &MeasuredServer, state: &str) -> Result<()> {
 
 /// The CPU time of the controller while nothing happens but heartbeats, in percent of a core.
 fn heartbeats(server: &MeasuredServer) -> Result<f64> {
-    let began = Instant::now();
+    let started = Instant::now();
     let before = ProcessCpu::read(server.pid()?)?.own;
     thread::sleep(SPAN);
     let used = ProcessCpu::read(server.pid()?)?.own - before;
-    ensure!(began.elapsed() >= SPAN, "the clock jumped");
-    Ok(used as f64 / began.elapsed().as_micros() as f64 * 100.0)
+    ensure!(started.elapsed() >= SPAN, "the clock jumped");
+    Ok(used as f64 / started.elapsed().as_micros() as f64 * 100.0)
 }

@@ -33,20 +33,20 @@ pub(crate) fn singles(report: &mut BenchReport) -> Result<()> {
     let mut server = MeasuredServer::start()?;
     server.make_pool_without_quota()?;
     let connection = server.connect();
-    let before = settled(&server)?;
+    let before = wait_for_stable_rss(&server)?;
     let mut bytes = 0;
-    let began = Instant::now();
+    let started = Instant::now();
     for first in (0..SINGLES).step_by(BATCH as usize) {
         let run = |number| json!({ "name": format!("trial-{number:06}"), "job": job::realistic(number) });
         let runs: Vec<Value> = (first..first + BATCH).map(run).collect();
         bytes += runs.iter().map(|run| run["job"].to_string().len() as u64).sum::<u64>();
-        let answer = connection.post("/runs:batch", &json!({ "runs": runs }))?;
+        let response = connection.post("/runs:batch", &json!({ "runs": runs }))?;
         let refused =
-            answer["runs"].as_array().and_then(|runs| runs.iter().find(|run| run.get("problem").is_some()));
+            response["runs"].as_array().and_then(|runs| runs.iter().find(|run| run.get("problem").is_some()));
         ensure!(refused.is_none(), "a run in a batch was refused: {refused:?}");
     }
-    let rate = SINGLES as f64 / began.elapsed().as_secs_f64();
-    let after = settled(&server)?;
+    let rate = SINGLES as f64 / started.elapsed().as_secs_f64();
+    let after = wait_for_stable_rss(&server)?;
     let queued = connection.get("/status")?["queued_elements"].clone();
     ensure!(queued == SINGLES, "{queued} runs are queued instead of {SINGLES}");
     let each = (after - before.min(after)) as f64 / SINGLES as f64;
@@ -62,7 +62,7 @@ pub(crate) fn singles(report: &mut BenchReport) -> Result<()> {
     let (restart, machine) = MachineSpeed::around(|| restart(&mut server))?;
     let queued = server.connect().get("/status")?["queued_elements"].clone();
     ensure!(queued == SINGLES, "{queued} runs are queued after the restart instead of {SINGLES}");
-    let resident = settled(&server)?;
+    let resident = wait_for_stable_rss(&server)?;
     let figure = BenchFigure::new("restart_100000", restart.as_secs_f64() * 1000.0, "ms")
         .with("measured", "from the restart after a SIGKILL until /readyz returns 200")
         .with("resident_after", resident);
@@ -77,12 +77,12 @@ pub(crate) fn array(report: &mut BenchReport) -> Result<()> {
     let connection = server.connect();
     // The first submission allocates memory that does not belong to the array.
     connection.post("/runs", &json!({ "name": "one", "job": job::realistic(0) }))?;
-    let before = settled(&server)?;
+    let before = wait_for_stable_rss(&server)?;
     let run = json!({ "name": "million", "job": job::realistic(1), "count": ELEMENTS });
-    let began = Instant::now();
+    let started = Instant::now();
     connection.post("/runs", &run)?;
-    let took = began.elapsed();
-    let after = settled(&server)?;
+    let took = started.elapsed();
+    let after = wait_for_stable_rss(&server)?;
     let queued = connection.get("/status")?["queued_elements"].clone();
     ensure!(queued == ELEMENTS + 1, "{queued} elements are queued instead of {}", ELEMENTS + 1);
     let more = after as f64 - before as f64;
@@ -98,7 +98,7 @@ pub(crate) fn array(report: &mut BenchReport) -> Result<()> {
 }
 
 /// The server's resident memory, once it is stable.
-fn settled(server: &MeasuredServer) -> Result<u64> {
+fn wait_for_stable_rss(server: &MeasuredServer) -> Result<u64> {
     let pid = server.pid()?;
     let mut value = resident_bytes(pid)?;
     let mut since = Instant::now();
@@ -117,22 +117,22 @@ fn settled(server: &MeasuredServer) -> Result<u64> {
 fn restart(server: &mut MeasuredServer) -> Result<Duration> {
     server.cluster.kill_controller()?;
     let host = server.cluster.address().to_string();
-    let began = Instant::now();
+    let started = Instant::now();
     server.cluster.launch()?;
     loop {
         // Requests fail until the server listens.
-        let answer = server.cluster.request("GET /readyz", &[("Host", &host)], b"");
-        if answer.is_ok_and(|answer| answer.status == 200) {
+        let response = server.cluster.request("GET /readyz", &[("Host", &host)], b"");
+        if response.is_ok_and(|response| response.status == 200) {
             break;
         }
         ensure!(
-            began.elapsed() < STILL * 60,
+            started.elapsed() < STILL * 60,
             "the server does not become ready; its log:\n{}",
             server.cluster.log_tail()
         );
         thread::sleep(Duration::from_millis(1));
     }
-    let took = began.elapsed();
+    let took = started.elapsed();
     server.enter()?;
     Ok(took)
 }

@@ -41,11 +41,11 @@ pub(crate) fn chain(report: &mut BenchReport) -> Result<()> {
     server.warm_node()?;
     let connection = server.connect();
     let seconds = |name: String, job: Value| {
-        let began = Instant::now();
+        let started = Instant::now();
         connection.post("/runs", &json!({"name": name, "job": job}))?;
         let ended = connection.wait_for_end(&name)?;
         ensure!(ended["state"] == "Completed", "{ended}");
-        Ok(began.elapsed())
+        Ok(started.elapsed())
     };
     let ((mut chains, mut singles), machine) = MachineSpeed::around(|| {
         let mut chains = Vec::new();
@@ -74,7 +74,7 @@ pub(crate) fn chain(report: &mut BenchReport) -> Result<()> {
 
 pub(crate) fn failover(report: &mut BenchReport) -> Result<()> {
     report.title("1,000 steps of width 100 on three controllers, whose leader is killed three times");
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     let pool = json!({"type": "amlcompute", "size": "Standard_F64s_v2", "max_instances": 2});
     replicas.caller(0).apply_pool(POOL, &pool)?;
@@ -82,15 +82,15 @@ pub(crate) fn failover(report: &mut BenchReport) -> Result<()> {
     let mut step = job::smallest(&ExecutionTally::counted("true"));
     step["environment_variables"] = json!({"TALLY": tally.folder()});
     let (took, machine) = MachineSpeed::around(|| {
-        let began = Instant::now();
-        let answer = replicas
+        let started = Instant::now();
+        let response = replicas
             .caller(0)
             .post("/runs", &json!({"name": "p", "job": pipeline(STEPS, WIDTH, "", &step)}))?;
-        ensure!(answer.status == 201, "{answer:?}");
+        ensure!(response.status == 201, "{response:?}");
         for kill in 0..KILLS {
-            let begun = format!("p-s{}", WIDTH / 2 + kill * STEPS / KILLS);
+            let step = format!("p-s{}", WIDTH / 2 + kill * STEPS / KILLS);
             wait::until_within(wait::DEADLINE * 5, "a step to begin", || {
-                Ok(tally.of(&begun, 0)?.started.first().copied())
+                Ok(tally.of(&step, 0)?.started.first().copied())
             })?;
             let leader = replicas.leader()?.at;
             replicas.kill(leader)?;
@@ -100,7 +100,7 @@ pub(crate) fn failover(report: &mut BenchReport) -> Result<()> {
         let ended: Value =
             replicas.caller(replicas.leader()?.at).get("/runs/p/wait?timeout_s=300")?.json()?;
         ensure!(ended["state"] == "Completed", "{ended}");
-        Ok(began.elapsed())
+        Ok(started.elapsed())
     })?;
     let caller = replicas.caller(replicas.leader()?.at);
     ensure!(

@@ -39,11 +39,11 @@ pub(crate) fn uniform(report: &mut BenchReport) -> Result<()> {
     measure(report, "uniform", Shapes::Uniform)
 }
 
-pub(crate) fn mixed(report: &mut BenchReport) -> Result<()> {
+pub(crate) fn measure_mixed(report: &mut BenchReport) -> Result<()> {
     measure(report, "mixed", Shapes::Mixed)
 }
 
-pub(crate) fn blocked(report: &mut BenchReport) -> Result<()> {
+pub(crate) fn measure_blocked(report: &mut BenchReport) -> Result<()> {
     measure(report, "blocked", Shapes::Blocked)
 }
 
@@ -69,7 +69,7 @@ fn measure(report: &mut BenchReport, name: &str, shapes: Shapes) -> Result<()> {
                 measurement.rates.iter().zip(&shortest).map(|(rate, shortest)| rate / shortest).collect();
             let flat = BenchFigure::new(format!("{whole}_flat"), percentile(&mut ratios, 50), "x of 1,000")
                 .target(FigureBound::AtLeast(FLAT));
-            let mut figures = figures_of(&whole, measurement, nodes == 10_000 && is_longest);
+            let mut figures = build_figures(&whole, measurement, nodes == 10_000 && is_longest);
             figures.extend(is_longest.then_some(flat));
             report.add(&whole, figures, None)?;
         }
@@ -78,7 +78,7 @@ fn measure(report: &mut BenchReport, name: &str, shapes: Shapes) -> Result<()> {
 }
 
 /// The figures of one cluster. Only the largest one with the longest queue has targets.
-fn figures_of(name: &str, mut measurement: ChurnMeasurement, largest: bool) -> Vec<BenchFigure> {
+fn build_figures(name: &str, mut measurement: ChurnMeasurement, largest: bool) -> Vec<BenchFigure> {
     let mut passes: Vec<f64> =
         measurement.cluster.into_passes().iter().map(|pass| pass.as_secs_f64() * 1e6).collect();
     let mut pass =

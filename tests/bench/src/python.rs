@@ -20,14 +20,14 @@ pub(crate) fn install(packages: &[&str], module: &str) -> Result<PathBuf> {
         return Ok(python);
     }
     let package = &packages.join(" and ");
-    succeed(Command::new("python3").args(["-m", "venv"]).arg(&folder), package)?;
+    run_checked(Command::new("python3").args(["-m", "venv"]).arg(&folder), package)?;
     let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-    succeed(Command::new(&python).args(install).args(packages), package)?;
+    run_checked(Command::new(&python).args(install).args(packages), package)?;
     ensure!(is_installed(), "{package} was installed but cannot be imported");
     Ok(python)
 }
 
-fn succeed(command: &mut Command, package: &str) -> Result<()> {
+fn run_checked(command: &mut Command, package: &str) -> Result<()> {
     let output = command.output().with_context(|| format!("cannot start {:?}", command.get_program()))?;
     ensure!(
         output.status.success(),

@@ -49,7 +49,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     let mut all = Vec::new();
     let mut last = None;
     for size in SIZES {
-        let mut replicas = Replicas::found(size)?;
+        let mut replicas = Replicas::create(size)?;
         replicas.start_all()?;
         let cluster = LeaderUnderTest::of(&replicas)?;
         let (figures, machine) = MachineSpeed::around(|| cluster.figures(size, replicas.home().path()))?;
@@ -94,11 +94,11 @@ impl LeaderUnderTest {
             .with("controllers", size)
         };
         let disk = syncs_per_second(home)?;
-        let one = timed(|| self.one_at_a_time(0..ONE_AT_A_TIME))?;
-        let many = timed(|| self.at_once("once"))?;
-        let before = self.applied()?;
-        let batched = timed(|| self.batched())?;
-        let entries = self.applied()? - before;
+        let one = measure_time(|| self.one_at_a_time(0..ONE_AT_A_TIME))?;
+        let many = measure_time(|| self.at_once("once"))?;
+        let before = self.fetch_applied()?;
+        let batched = measure_time(|| self.submit_batches())?;
+        let entries = self.fetch_applied()? - before;
         Ok(vec![
             BenchFigure::new(format!("quorum_{size}_disk_fdatasync"), disk, "syncs/s").with("bytes", ENTRY),
             rate("one_at_a_time", ONE_AT_A_TIME, one),
@@ -127,9 +127,9 @@ impl LeaderUnderTest {
                 return Ok(None);
             }
         };
-        let before = self.applied()?;
+        let before = self.fetch_applied()?;
         self.at_once("traced")?;
-        let entries = self.applied()? - before;
+        let entries = self.fetch_applied()? - before;
         detach(tracer)?;
         let text = std::fs::read_to_string(&trace).context("strace has written nothing")?;
         let log = format!("{}/log/", self.data);
@@ -167,11 +167,11 @@ impl LeaderUnderTest {
         })
     }
 
-    fn batched(&self) -> Result<()> {
+    fn submit_batches(&self) -> Result<()> {
         for batch in 0..BATCHES {
             let runs: Vec<Value> = (0..BATCH).map(|number| run(&format!("batch-{batch}-{number}"))).collect();
-            let answer = self.connection.post("/runs:batch", &json!({ "runs": runs }))?;
-            let items = answer["runs"].as_array().context("the response to a batch has no `runs`")?;
+            let response = self.connection.post("/runs:batch", &json!({ "runs": runs }))?;
+            let items = response["runs"].as_array().context("the response to a batch has no `runs`")?;
             let refused = items.iter().find(|run| run.get("problem").is_some());
             ensure!(refused.is_none(), "a run in a batch was refused: {refused:?}");
         }
@@ -179,7 +179,7 @@ impl LeaderUnderTest {
     }
 
     /// Index of the last applied log entry.
-    fn applied(&self) -> Result<u64> {
+    fn fetch_applied(&self) -> Result<u64> {
         let status = self.connection.get("/status")?;
         status["applied"].as_u64().with_context(|| format!("no `applied` in {status}"))
     }
@@ -189,10 +189,10 @@ fn run(name: &str) -> Value {
     json!({ "name": name, "job": job::smallest("/bin/true") })
 }
 
-fn timed(work: impl FnOnce() -> Result<()>) -> Result<Duration> {
-    let began = Instant::now();
+fn measure_time(work: impl FnOnce() -> Result<()>) -> Result<Duration> {
+    let started = Instant::now();
     work()?;
-    Ok(began.elapsed())
+    Ok(started.elapsed())
 }
 
 /// Measures the disk's syncs per second after small writes to preallocated space, as in the log.
@@ -201,9 +201,9 @@ fn syncs_per_second(folder: &Path) -> Result<f64> {
     let mut file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
     file.write_all(&vec![0; ENTRY * ENTRIES])?;
     file.sync_all()?;
-    let began = Instant::now();
+    let started = Instant::now();
     let mut count = 0;
-    while began.elapsed() < DISK {
+    while started.elapsed() < DISK {
         if count % ENTRIES == 0 {
             file.rewind()?;
         }
@@ -211,7 +211,7 @@ fn syncs_per_second(folder: &Path) -> Result<f64> {
         file.sync_data()?;
         count += 1;
     }
-    Ok(count as f64 / began.elapsed().as_secs_f64())
+    Ok(count as f64 / started.elapsed().as_secs_f64())
 }
 
 /// Attaches `strace`, which records each sync with the name of the file.

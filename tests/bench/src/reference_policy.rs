@@ -9,21 +9,21 @@ use anyhow::{Context, Result, bail, ensure};
 use tidegate_planner::Micros;
 use tidegate_planner::policies::{Policy, PolicyOptions, replay};
 use tidegate_planner::workload::{TraceOptions, Workload, WorkloadJob, read};
-use tidegate_tests::shared_folder;
+use tidegate_tests::find_shared_folder;
 
 use crate::cpu::own_micros;
 use crate::python;
 use crate::report::{BenchFigure, BenchReport, FigureBound};
 
 const PACKAGE: &str = "accasim==1.1.3";
-const PROCESSORS: u32 = 100;
+const CPUS: u32 = 100;
 /// How often the log is read and replayed; once is too short to measure.
 const TIMES: usize = 20;
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title("KTH-SP2, a log of 28,481 jobs on 100 processors, replayed on one core");
     let name = "policy_easy";
-    let Some(log) = shared_folder(name, "data/swf/kth_sp2_raw.swf.gz") else { return Ok(()) };
+    let Some(log) = find_shared_folder(name, "data/swf/kth_sp2_raw.swf.gz") else { return Ok(()) };
     let workload = read_log(&log)?;
     let jobs = &workload.jobs;
     let whole = rate(jobs.len(), || {
@@ -61,7 +61,7 @@ fn read_log(path: &Path) -> Result<Workload> {
 }
 
 fn simulate(jobs: &[WorkloadJob], policy: Policy) {
-    let options = PolicyOptions { processors: PROCESSORS, warm_up: Micros(0), until: None };
+    let options = PolicyOptions { cpus: CPUS, warm_up: Micros(0), until: None };
     std::hint::black_box(replay(jobs, policy, &options).figures(jobs));
 }
 
@@ -83,13 +83,9 @@ fn accasim(jobs: &[WorkloadJob]) -> Result<f64> {
         let seconds = |time: Micros| time.0 / 1_000_000;
         let submitted = seconds(job.submitted);
         let runs = seconds(job.runs);
-        let processors = job.processors();
+        let cpus = job.cpus();
         let limit = job.requested.map_or(-1, |limit| seconds(limit) as i64);
-        writeln!(
-            text,
-            "{} {submitted} -1 {runs} {processors} -1 -1 {processors} {limit} -1 1 1 1 1 1 -1 -1 -1",
-            at + 1
-        )?;
+        writeln!(text, "{} {submitted} -1 {runs} {cpus} -1 -1 {cpus} {limit} -1 1 1 1 1 1 -1 -1 -1", at + 1)?;
     }
     let log = folder.path().join("log.swf");
     fs::write(&log, text)?;

@@ -25,11 +25,11 @@ pub(crate) enum FigureBound {
 
 impl FigureBound {
     fn verdict(self, value: f64) -> String {
-        let (met, words, bound) = match self {
-            FigureBound::AtLeast(least) => (value >= least, "at least", least),
-            FigureBound::Below(most) => (value < most, "below", most),
+        let (met, label, bound) = match self {
+            FigureBound::AtLeast(min) => (value >= min, "at least", min),
+            FigureBound::Below(max) => (value < max, "below", max),
         };
-        format!("{} (target: {words} {bound})", if met { "met" } else { "MISSED" })
+        format!("{} (target: {label} {bound})", if met { "met" } else { "MISSED" })
     }
 }
 

@@ -45,9 +45,9 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     for (name, query, expected, target) in PAGES {
         let mut fastest = f64::MAX;
         for _ in 0..REQUESTS {
-            let began = Instant::now();
+            let started = Instant::now();
             let page = connection.get(&format!("/runs?{query}"))?;
-            fastest = fastest.min(began.elapsed().as_secs_f64() * 1000.0);
+            fastest = fastest.min(started.elapsed().as_secs_f64() * 1000.0);
             let found = page["items"].as_array().map_or(0, Vec::len);
             ensure!(found == expected, "{query} returned {found} runs instead of {expected}");
         }

@@ -88,14 +88,14 @@ impl MeasuredServer {
         Ok(())
     }
 
-    fn make_pool(&self, least: u32) -> Result<()> {
-        let pool = json!({ "type": "amlcompute", "size": SIZE, "min_instances": least, "max_instances": 1 });
+    fn make_pool(&self, min: u32) -> Result<()> {
+        let pool = json!({ "type": "amlcompute", "size": SIZE, "min_instances": min, "max_instances": 1 });
         self.connect().put(&format!("/pools/{POOL}"), &pool)?;
         Ok(())
     }
 
     /// The CPU time used so far.
-    pub(crate) fn used(&self) -> Result<CpuUsage> {
+    pub(crate) fn read_cpu_usage(&self) -> Result<CpuUsage> {
         let controller = ProcessCpu::read(self.pid()?)?.own;
         let of = |processes: Vec<tidegate_tests::NodeProcess>| {
             processes.iter().try_fold(ProcessCpu::default(), |sum, process| {

@@ -26,22 +26,22 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     let mut all = Vec::new();
     let mut last = None;
     type Submit = fn(&MeasuredServer) -> Result<()>;
-    let ways: [(&str, Submit); 2] = [("batched", batched), ("one_by_one", one_by_one)];
+    let ways: [(&str, Submit); 2] = [("batched", submit_batches), ("one_by_one", one_by_one)];
     for (way, submit) in ways {
         let server = MeasuredServer::start()?;
         server.warm_node()?;
         let connection = server.connect();
-        let before_all = ended(&connection)?;
+        let before_all = count_ended(&connection)?;
         let ((accepted, elapsed, used), machine) = MachineSpeed::around(|| {
-            let began = Instant::now();
-            let before = server.used()?;
+            let started = Instant::now();
+            let before = server.read_cpu_usage()?;
             submit(&server)?;
-            let accepted = began.elapsed();
+            let accepted = started.elapsed();
             wait::until_within(wait::DEADLINE * 5, "all runs to end", || {
-                Ok((ended(&connection)? == before_all + RUNS).then_some(()))
+                Ok((count_ended(&connection)? == before_all + RUNS).then_some(()))
             })?;
-            let elapsed = began.elapsed();
-            Ok((accepted, elapsed, server.used()?.since(before)))
+            let elapsed = started.elapsed();
+            Ok((accepted, elapsed, server.read_cpu_usage()?.since(before)))
         })?;
         let failed = connection.get("/runs?state=Failed&limit=1")?;
         ensure!(failed["items"] == json!([]), "some runs failed: {failed}");
@@ -58,7 +58,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.add("singles_10000", all, last.as_ref())
 }
 
-fn ended(connection: &Connection) -> Result<u64> {
+fn count_ended(connection: &Connection) -> Result<u64> {
     let status = connection.get("/status")?;
     status["ended_runs"].as_u64().with_context(|| format!("no `ended_runs` in {status}"))
 }
@@ -67,13 +67,13 @@ fn run(number: u64) -> Value {
     json!({ "name": format!("single-{number}"), "job": job::smallest("/bin/true") })
 }
 
-fn batched(server: &MeasuredServer) -> Result<()> {
+fn submit_batches(server: &MeasuredServer) -> Result<()> {
     let connection = server.connect();
     for first in (0..RUNS).step_by(BATCH as usize) {
         let runs: Vec<Value> = (first..first + BATCH).map(run).collect();
-        let answer = connection.post("/runs:batch", &json!({ "runs": runs }))?;
+        let response = connection.post("/runs:batch", &json!({ "runs": runs }))?;
         let refused =
-            answer["runs"].as_array().and_then(|runs| runs.iter().find(|run| run.get("problem").is_some()));
+            response["runs"].as_array().and_then(|runs| runs.iter().find(|run| run.get("problem").is_some()));
         ensure!(refused.is_none(), "a run in a batch was refused: {refused:?}");
     }
     Ok(())

@@ -28,9 +28,9 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         fs::write(folder.join(format!("{number}.txt")), format!("sample {number}\n").repeat(50))?;
     }
     let submit = |name: &str| -> Result<f64> {
-        let began = Instant::now();
+        let started = Instant::now();
         server.cluster.tidegate(["submit", &file, "--name", name])?.succeeded()?;
-        Ok(began.elapsed().as_secs_f64())
+        Ok(started.elapsed().as_secs_f64())
     };
     let (new, machine) = MachineSpeed::around(|| submit("new"))?;
     let figures = vec![

@@ -19,11 +19,11 @@ pub(crate) fn grid(report: &mut BenchReport) -> Result<()> {
     server.warm_node()?;
     let connection = server.connect();
     let rate = |name: &str, request: Value| {
-        let began = Instant::now();
+        let started = Instant::now();
         connection.post("/runs", &request)?;
         let ended = connection.wait_for_end(name)?;
         ensure!(ended["state"] == "Completed", "{ended}");
-        Ok(RUNS as f64 / began.elapsed().as_secs_f64())
+        Ok(RUNS as f64 / started.elapsed().as_secs_f64())
     };
     let mut sweep = job::smallest("/bin/true");
     sweep["trial"] = json!({"command": sweep.as_object_mut().and_then(|job| job.remove("command"))});

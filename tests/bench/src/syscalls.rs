@@ -34,12 +34,12 @@ impl Tracer {
             .stderr(Stdio::piped())
             .spawn()
             .context("cannot start strace")?;
-        let mut said = String::new();
+        let mut stderr = String::new();
         let mut messages = BufReader::new(child.stderr.take().context("strace has no standard error")?);
-        messages.read_line(&mut said)?;
-        if !said.contains("attached") {
+        messages.read_line(&mut stderr)?;
+        if !stderr.contains("attached") {
             child.wait()?;
-            bail!("strace cannot attach: {}", said.trim());
+            bail!("strace cannot attach: {}", stderr.trim());
         }
         Ok(Tracer { child, output: output.to_owned(), _messages: messages })
     }
@@ -70,7 +70,7 @@ pub(crate) enum TracedCall {
         to: f64,
     },
     /// Began to send a response; `text` has its first bytes.
-    Answered {
+    Responded {
         fd: u32,
         at: f64,
         text: String,
@@ -88,25 +88,25 @@ fn parse(text: &str) -> Vec<TracedCall> {
         let Ok(time) = time.parse::<f64>() else { continue };
         if let Some(first) = call.strip_suffix(" <unfinished ...>") {
             // The time of a response is its beginning: the client may have it before the call returns.
-            seen.extend(answer(first, time));
+            seen.extend(parse_response(first, time));
             unfinished.insert(thread, (time, first));
         } else if call.starts_with("<... ") {
             if let Some((from, first)) = unfinished.remove(thread) {
                 seen.extend(complete(first, call, from, time));
             }
         } else {
-            seen.extend(answer(call, time));
+            seen.extend(parse_response(call, time));
             seen.extend(complete(call, call, time, time));
         }
     }
     seen
 }
 
-fn answer(call: &str, at: f64) -> Option<TracedCall> {
+fn parse_response(call: &str, at: f64) -> Option<TracedCall> {
     let (name, arguments) = call.split_once('(')?;
-    let is_answer = matches!(name, "sendto" | "write" | "writev") && arguments.contains("\"HTTP/1.1 ");
+    let is_response = matches!(name, "sendto" | "write" | "writev") && arguments.contains("\"HTTP/1.1 ");
     let fd = arguments.split([',', ')']).next()?.parse().ok()?;
-    is_answer.then(|| TracedCall::Answered { fd, at, text: arguments.to_owned() })
+    is_response.then(|| TracedCall::Responded { fd, at, text: arguments.to_owned() })
 }
 
 /// `first` contains the call's name and file descriptor, `last` its result. They are the same line unless the
@@ -141,7 +141,7 @@ mod tests {
         let [
             TracedCall::Received { fd: 9, at },
             TracedCall::Synced { from, to },
-            TracedCall::Answered { fd: 9, text, .. },
+            TracedCall::Responded { fd: 9, text, .. },
         ] = &seen[..]
         else {
             panic!("{seen:?}")

@@ -26,12 +26,12 @@ pub(crate) fn array(report: &mut BenchReport) -> Result<()> {
 /// The duration of `tidegate submit --count 10000 --wait`, and the server's CPU time for it.
 pub(crate) fn run_array(server: &MeasuredServer) -> Result<(Duration, CpuUsage)> {
     let file = server.cluster.job(&job::smallest("/bin/true").to_string())?;
-    let before = server.used()?;
-    let began = Instant::now();
+    let before = server.read_cpu_usage()?;
+    let started = Instant::now();
     let submit = ["submit", &file, "--name", "array", "--count", &RUNS.to_string(), "--wait"];
     server.cluster.tidegate(submit)?.succeeded()?;
-    let elapsed = began.elapsed();
-    let used = server.used()?.since(before);
+    let elapsed = started.elapsed();
+    let used = server.read_cpu_usage()?.since(before);
     let ended = server.connect().wait_for_end("array")?;
     ensure!(ended["elements"]["completed"] == RUNS, "not all runs completed: {ended}");
     Ok((elapsed, used))

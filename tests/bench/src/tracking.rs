@@ -52,16 +52,16 @@ pub(crate) fn beside_array(report: &mut BenchReport) -> Result<()> {
     let mlflow = server.connect().for_mlflow();
     let run = mlflow.post("/runs/create", &json!({}))?["run"]["info"]["run_id"].take();
     let array = |name: &str| {
-        let began = Instant::now();
+        let started = Instant::now();
         connection.post("/runs", &json!({"name": name, "job": job::smallest("/bin/true"), "count": RUNS}))?;
         let ended = connection.wait_for_end(name)?;
         ensure!(ended["elements"]["completed"] == RUNS, "not all runs completed: {ended}");
-        Ok(began.elapsed().as_secs_f64())
+        Ok(started.elapsed().as_secs_f64())
     };
     let before = array("before")?;
     let mut points = 0;
     let loaded = thread::scope(|scope| {
-        let began = Instant::now();
+        let started = Instant::now();
         let arrays = scope.spawn(|| anyhow::Ok(array("under-1")? + array("under-2")?));
         while !arrays.is_finished() {
             let point =
@@ -69,7 +69,7 @@ pub(crate) fn beside_array(report: &mut BenchReport) -> Result<()> {
             let metrics: Value = (points..points + 1000).map(point).collect();
             mlflow.post("/runs/log-batch", &json!({"run_id": run, "metrics": metrics}))?;
             points += 1000;
-            thread::sleep(Duration::from_micros(100 * points).saturating_sub(began.elapsed()));
+            thread::sleep(Duration::from_micros(100 * points).saturating_sub(started.elapsed()));
         }
         arrays.join().expect("the thread does not panic")
     })?;

@@ -47,10 +47,10 @@ impl FloodRequest {
         let mut stream = TcpStream::connect(server)?;
         write!(stream, "{} HTTP/1.1\r\nHost: {server}\r\nAuthorization: Bearer {token}\r\n", self.line)?;
         write!(stream, "Content-Type: application/json\r\nContent-Length: {}\r\n\r\n", self.body.len())?;
-        let (most, last) = self.body.split_at(self.body.len().saturating_sub(1));
-        let sent = most.chunks(64 << 10).try_for_each(|piece| {
+        let (head, last) = self.body.split_at(self.body.len().saturating_sub(1));
+        let sent = head.chunks(64 << 10).try_for_each(|chunk| {
             stream.set_write_timeout(Some(left()))?;
-            stream.write_all(piece)
+            stream.write_all(chunk)
         });
         // A server that refuses may close the connection while the body is still sent. Its status tells why.
         if sent.is_ok() {
@@ -165,10 +165,10 @@ fn submit_until(user: &TestCaller, end: Instant) -> Result<[f64; 3]> {
     let run = json!({"job": {"command": "true", "compute": "none", "description": "x".repeat(20_000)}});
     let mut latencies = Vec::new();
     while Instant::now() < end {
-        let began = Instant::now();
-        let answer = user.post_to("/api/v1/runs", &run)?;
-        ensure!(answer.status == 201, "{answer:?}");
-        latencies.push(began.elapsed().as_secs_f64() * 1000.0);
+        let started = Instant::now();
+        let response = user.post_to("/api/v1/runs", &run)?;
+        ensure!(response.status == 201, "{response:?}");
+        latencies.push(started.elapsed().as_secs_f64() * 1000.0);
         thread::sleep(Duration::from_millis(100));
     }
     println!("all {} submissions were accepted", latencies.len());

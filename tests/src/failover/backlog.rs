@@ -42,9 +42,9 @@ impl Backlog {
         for first in (0..runs).step_by(BATCH) {
             let batch = first..runs.min(first + BATCH);
             let batch: Vec<Value> = batch.map(|at| json!({"name": name(at), "job": job})).collect();
-            let answer = caller.post("/runs:batch", &json!({"runs": batch}))?;
-            ensure!(answer.status == 200, "a batch of runs was refused: {answer:?}");
-            let items: Value = answer.json()?;
+            let response = caller.post("/runs:batch", &json!({"runs": batch}))?;
+            ensure!(response.status == 200, "a batch of runs was refused: {response:?}");
+            let items: Value = response.json()?;
             let items = items["runs"].as_array().context("the response to a batch has no `runs`")?;
             if let Some(refused) = items.iter().find(|item| item.get("problem").is_some()) {
                 bail!("a run was refused: {refused}");

@@ -97,7 +97,7 @@ impl StartRecords {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path();
-            if index_of(&path)? >= index {
+            if parse_index(&path)? >= index {
                 found.push(path);
             }
         }
@@ -105,7 +105,7 @@ impl StartRecords {
     }
 }
 
-fn index_of(path: &Path) -> Result<u64> {
+fn parse_index(path: &Path) -> Result<u64> {
     let fence = path.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse::<u64>().ok());
     Ok(fence.with_context(|| format!("the file name {} is not a fencing number", path.display()))?
         >> POSITION_BITS)
@@ -116,7 +116,7 @@ fn read(path: &Path) -> Result<Vec<StartRecord>> {
     let doing = || format!("cannot read {}", path.display());
     let text = fs::read_to_string(path).with_context(doing)?;
     let at = fs::metadata(path).and_then(|metadata| metadata.modified()).with_context(doing)?;
-    let index = index_of(path)?;
+    let index = parse_index(path)?;
     let stamp = |line: &str| {
         let Some((run, attempt)) = line.split_once(' ') else {
             bail!("invalid record in {}: {line:?}", path.display())

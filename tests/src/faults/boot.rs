@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use super::requirements::{has, succeed};
+use super::requirements::{has, run_checked};
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Mounts the file in the first argument over the boot id, then replaces itself with the program in
@@ -33,11 +33,11 @@ impl OtherBoot {
         fs::write(&file, OTHER_BOOT_ID).with_context(|| format!("cannot write {}", file.display()))?;
         let boot = OtherBoot(file);
         let (program, arguments) = boot.launcher();
-        match succeed(Command::new(program).args(arguments).args(["cat", BOOT_ID]), "") {
+        match run_checked(Command::new(program).args(arguments).args(["cat", BOOT_ID]), "") {
             Ok(seen) => ensure!(seen == OTHER_BOOT_ID, "the boot id is {seen:?}, not {OTHER_BOOT_ID:?}"),
             // Root in a container may not be allowed to mount.
             Err(error) => {
-                tidegate_skip::skipped(test, &format!("{error:#}"));
+                tidegate_skip::report_skipped(test, &format!("{error:#}"));
                 return Ok(None);
             }
         }
@@ -47,8 +47,8 @@ impl OtherBoot {
     /// The launcher and its arguments, which come before the command to start. The command gets the
     /// launcher's process id.
     pub(crate) fn launcher(&self) -> (&'static str, Vec<OsString>) {
-        let words = ["--mount", "--propagation", "private", "sh", "-c", MOUNT_AND_EXEC, "sh"];
-        let words = words.into_iter().map(OsString::from);
-        ("unshare", words.chain([self.0.clone().into_os_string()]).collect())
+        let args = ["--mount", "--propagation", "private", "sh", "-c", MOUNT_AND_EXEC, "sh"];
+        let args = args.into_iter().map(OsString::from);
+        ("unshare", args.chain([self.0.clone().into_os_string()]).collect())
     }
 }

@@ -29,9 +29,9 @@ pub struct ClientModel {
     pause: Duration,
     give_up: Duration,
     keys: u128,
-    began: Instant,
+    started_at: Instant,
     next: AtomicUsize,
-    asked: Mutex<Vec<ClientSubmission>>,
+    submissions: Mutex<Vec<ClientSubmission>>,
     wrong: Mutex<Vec<String>>,
 }
 
@@ -54,7 +54,7 @@ pub struct SubmitAttempt {
     pub at: Duration,
     /// When the response or the failure arrived, since the model's start.
     pub until: Duration,
-    pub said: SubmitResponse,
+    pub response: SubmitResponse,
 }
 
 /// A server's response to a submission.
@@ -76,7 +76,7 @@ pub enum SubmitResponse {
 impl ClientSubmission {
     /// When the run was acknowledged, since the model's start.
     pub fn acknowledged(&self) -> Option<Duration> {
-        let by = self.tries.iter().find(|one| matches!(one.said, SubmitResponse::Acknowledged { .. }))?;
+        let by = self.tries.iter().find(|one| matches!(one.response, SubmitResponse::Acknowledged { .. }))?;
         Some(by.until)
     }
 
@@ -110,9 +110,9 @@ impl ClientModel {
             pause: Duration::ZERO,
             give_up: wait::DEADLINE,
             keys: rand::random(),
-            began: Instant::now(),
+            started_at: Instant::now(),
             next: AtomicUsize::new(0),
-            asked: Mutex::default(),
+            submissions: Mutex::default(),
             wrong: Mutex::default(),
         }
     }
@@ -221,8 +221,8 @@ impl ClientModel {
     }
 
     /// The start time to which all times in [`SubmitAttempt`] refer.
-    pub fn began(&self) -> Instant {
-        self.began
+    pub fn started_at(&self) -> Instant {
+        self.started_at
     }
 
     /// Problems that the clients have found.
@@ -235,7 +235,7 @@ impl ClientModel {
     }
 
     fn memory(&self) -> MutexGuard<'_, Vec<ClientSubmission>> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.submissions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn add_problem(&self, what: String) {
@@ -253,10 +253,10 @@ impl ClientModel {
         let body = body.to_string();
         let key = format!("{:032x}", self.keys.wrapping_add(number as u128));
         let mut submission = ClientSubmission { name, elements: self.elements, tries: Vec::new() };
-        let begun = Instant::now();
+        let started = Instant::now();
         for server in (number..).map(|at| at % self.servers.len()) {
-            let said = self.ask(&mut submission, server, &body, &key);
-            match said {
+            let response = self.try_submit(&mut submission, server, &body, &key);
+            match response {
                 SubmitResponse::Acknowledged { .. } => {
                     self.check_is_known(&submission, (server + 1) % self.servers.len());
                     break;
@@ -265,7 +265,7 @@ impl ClientModel {
                     self.add_problem(format!("{} was refused: {why}", submission.name));
                     break;
                 }
-                SubmitResponse::Later(_) | SubmitResponse::Nothing(_) if begun.elapsed() > self.give_up => {
+                SubmitResponse::Later(_) | SubmitResponse::Nothing(_) if started.elapsed() > self.give_up => {
                     self.add_problem(format!(
                         "{} was neither acknowledged nor refused: {:?}",
                         submission.name, submission.tries
@@ -278,35 +278,46 @@ impl ClientModel {
         self.memory().push(submission);
     }
 
-    fn ask(&self, submission: &mut ClientSubmission, server: usize, body: &str, key: &str) -> SubmitResponse {
-        let at = self.began.elapsed();
+    fn try_submit(
+        &self,
+        submission: &mut ClientSubmission,
+        server: usize,
+        body: &str,
+        key: &str,
+    ) -> SubmitResponse {
+        let at = self.started_at.elapsed();
         let headers = [("Idempotency-Key", key), ("Content-Type", "application/json")];
-        let said = match self.servers[server].send_with("POST /api/v1/runs", &headers, body.as_bytes()) {
-            Ok(answer) => match answer.status {
+        let response = match self.servers[server].send_with("POST /api/v1/runs", &headers, body.as_bytes()) {
+            Ok(response) => match response.status {
                 201 => SubmitResponse::Acknowledged { known: false },
                 200 => SubmitResponse::Acknowledged { known: true },
-                408 | 429 | 502..=504 => SubmitResponse::Later(answer.status),
-                status => SubmitResponse::Refused(format!("{status} {}", answer.body)),
+                408 | 429 | 502..=504 => SubmitResponse::Later(response.status),
+                status => SubmitResponse::Refused(format!("{status} {}", response.body)),
             },
             Err(error) => SubmitResponse::Nothing(format!("{error:#}")),
         };
-        submission.tries.push(SubmitAttempt { server, at, until: self.began.elapsed(), said: said.clone() });
-        said
+        submission.tries.push(SubmitAttempt {
+            server,
+            at,
+            until: self.started_at.elapsed(),
+            response: response.clone(),
+        });
+        response
     }
 
     /// Checks that another server knows a run as soon as it is acknowledged.
     fn check_is_known(&self, submission: &ClientSubmission, server: usize) {
         match self.servers[server].send(&format!("GET /api/v1/runs/{}", submission.name), b"") {
-            Ok(answer) if answer.status == 404 => {
+            Ok(response) if response.status == 404 => {
                 self.add_problem(format!(
                     "{} was acknowledged, but server {server} does not know it: {}",
-                    submission.name, answer.body
+                    submission.name, response.body
                 ));
             }
-            Ok(answer) if matches!(answer.status, 200 | 408 | 429 | 502..=504) => {}
-            Ok(answer) => {
+            Ok(response) if matches!(response.status, 200 | 408 | 429 | 502..=504) => {}
+            Ok(response) => {
                 self.add_problem(format!(
-                    "{} cannot be read from server {server}: {answer:?}",
+                    "{} cannot be read from server {server}: {response:?}",
                     submission.name
                 ));
             }

@@ -47,7 +47,7 @@ impl FakeClock {
         let Some(library) =
             FOLDERS.iter().map(|folder| Path::new(folder).join(LIBRARY)).find(|at| at.is_file())
         else {
-            tidegate_skip::skipped(test, "needs the package faketime");
+            tidegate_skip::report_skipped(test, "needs the package faketime");
             return Ok(None);
         };
         // A process that gets the id of a killed one would find its leftovers and refuse to start.

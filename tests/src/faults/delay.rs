@@ -98,7 +98,7 @@ impl Delay {
             command.args(["--wait", change, "OUTPUT", "--out-interface", INTERFACE, "--jump", "NFQUEUE"]);
             // With this option packets pass if the thread does not run.
             command.args(["--queue-num", &number, "--queue-bypass"]);
-            host.succeed(&mut command, "")?;
+            host.run_checked(&mut command, "")?;
         }
         Ok(())
     }

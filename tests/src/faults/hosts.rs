@@ -71,7 +71,7 @@ impl NetworkHosts {
             Ok(namespaces) => namespaces,
             Err(error) => {
                 // Root in a container may not be allowed to create namespaces.
-                tidegate_skip::skipped(test, &format!("{error:#}"));
+                tidegate_skip::report_skipped(test, &format!("{error:#}"));
                 return Ok(None);
             }
         };
@@ -121,7 +121,7 @@ impl NetworkHosts {
 
     /// Changes the rules of the bridge in one transaction.
     pub(super) fn nft(&self, script: &str) -> Result<()> {
-        self.bridge.succeed(Command::new("nft").args(["-f", "-"]), script).map(drop)
+        self.bridge.run_checked(Command::new("nft").args(["-f", "-"]), script).map(drop)
     }
 }
 

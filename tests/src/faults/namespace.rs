@@ -14,7 +14,7 @@ use rustix::{
     thread::{LinkNameSpaceType, move_into_link_name_space},
 };
 
-use super::requirements::succeed;
+use super::requirements::run_checked;
 use crate::{
     handle::{self, ProcessHandle},
     wait,
@@ -44,7 +44,7 @@ impl Namespace {
     /// Creates namespaces with these names.
     pub(super) fn add(names: &[String]) -> Result<Vec<Namespace>> {
         let script: String = names.iter().map(|name| format!("netns add {name}\n")).collect();
-        succeed(Command::new("ip").args(["-batch", "-"]), &script)?;
+        run_checked(Command::new("ip").args(["-batch", "-"]), &script)?;
         let open_namespace =
             |name: &String| Ok(Namespace { name: name.clone(), file: open(&Path::new(FOLDER).join(name))? });
         names.iter().map(open_namespace).collect()
@@ -69,12 +69,12 @@ impl Namespace {
 
     /// Runs `ip` commands in the namespace.
     pub(super) fn ip(&self, script: &str) -> Result<()> {
-        succeed(Command::new("ip").args(["-n", &self.name, "-batch", "-"]), script).map(drop)
+        run_checked(Command::new("ip").args(["-n", &self.name, "-batch", "-"]), script).map(drop)
     }
 
     /// Runs a program in the namespace, which must succeed.
-    pub(super) fn succeed(&self, command: &mut Command, input: &str) -> Result<String> {
-        self.inside(|| succeed(command, input))?
+    pub(super) fn run_checked(&self, command: &mut Command, input: &str) -> Result<String> {
+        self.inside(|| run_checked(command, input))?
     }
 }
 
@@ -95,7 +95,7 @@ fn remove(name: &str, file: &File) -> Result<()> {
         left.iter().try_for_each(|process| process.signal(Signal::KILL))?;
         Ok(left.is_empty().then_some(()))
     })?;
-    succeed(Command::new("ip").args(["netns", "delete", name]), "").map(drop)
+    run_checked(Command::new("ip").args(["netns", "delete", name]), "").map(drop)
 }
 
 /// The processes in the namespace with this inode, except this one.
@@ -115,7 +115,7 @@ fn processes_in(inode: u64) -> Result<Vec<ProcessHandle>> {
 
 /// Removes the namespaces of dead test processes, with all processes in them.
 pub(super) fn sweep() -> Result<()> {
-    for path in left_behind()? {
+    for path in find_leftovers()? {
         let name = path
             .file_name()
             .and_then(|name| name.to_str())
@@ -134,7 +134,7 @@ fn open(path: &Path) -> Result<File> {
     File::open(path).with_context(|| format!("cannot open {}", path.display()))
 }
 
-fn left_behind() -> Result<Vec<PathBuf>> {
+fn find_leftovers() -> Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(FOLDER) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use tidegate_skip::skipped;
+use tidegate_skip::report_skipped;
 
 /// Whether this process is root and these programs exist; if not, reports the test as skipped.
 pub fn has(test: &str, programs: &[&str], packages: &str) -> Result<bool> {
@@ -22,7 +22,7 @@ pub fn has(test: &str, programs: &[&str], packages: &str) -> Result<bool> {
     } else {
         "the tests do not run as root".to_owned()
     };
-    skipped(test, &format!("needs root, {packages}; {problem}"));
+    report_skipped(test, &format!("needs root, {packages}; {problem}"));
     Ok(false)
 }
 
@@ -34,7 +34,7 @@ fn is_there(program: &str) -> bool {
 
 /// Runs a program with `input` on its standard input. The program must succeed; if not, the error shows
 /// its error output.
-pub(crate) fn succeed(command: &mut Command, input: &str) -> Result<String> {
+pub(crate) fn run_checked(command: &mut Command, input: &str) -> Result<String> {
     let describe = |what: &str, command: &Command| format!("{what} {command:?}");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().with_context(|| describe("cannot start", command))?;
@@ -43,8 +43,8 @@ pub(crate) fn succeed(command: &mut Command, input: &str) -> Result<String> {
     let written = child.stdin.take().context("standard input is not a pipe")?.write_all(input.as_bytes());
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{}: {}: {}\n{input}", describe("ran", command), output.status, said.trim_end());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("{}: {}: {}\n{input}", describe("ran", command), output.status, stderr.trim_end());
     }
     written.with_context(|| describe("cannot write to", command))?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 
 use super::{
     namespace::{Namespace, owner_is_dead},
-    requirements::{has, succeed},
+    requirements::{has, run_checked},
 };
 
 /// File that takes all free space.
@@ -34,10 +34,10 @@ impl SmallDisk {
         let options = format!("size={mib}m,mode=700");
         let source = Namespace::new_name("disk")?;
         let mounted =
-            succeed(Command::new("mount").args(["-t", "tmpfs", "-o", &options, &source]).arg(at), "");
+            run_checked(Command::new("mount").args(["-t", "tmpfs", "-o", &options, &source]).arg(at), "");
         if let Err(error) = mounted {
             // Root in a container may not be allowed to mount.
-            tidegate_skip::skipped(test, &format!("{error:#}"));
+            tidegate_skip::report_skipped(test, &format!("{error:#}"));
             return Ok(None);
         }
         Ok(Some(SmallDisk(at.to_owned())))
@@ -50,7 +50,7 @@ impl SmallDisk {
     /// Changes the size; fails if more than that is in use.
     pub fn resize(&self, mib: u32) -> Result<()> {
         let options = format!("remount,size={mib}m");
-        succeed(Command::new("mount").args(["-o", &options]).arg(&self.0), "").map(drop)
+        run_checked(Command::new("mount").args(["-o", &options]).arg(&self.0), "").map(drop)
     }
 
     /// Fills all free space with one file.
@@ -90,14 +90,14 @@ impl Drop for SmallDisk {
 }
 
 fn unmount(at: &Path) -> Result<()> {
-    succeed(Command::new("umount").arg(at), "").map(drop)
+    run_checked(Command::new("umount").arg(at), "").map(drop)
 }
 
 /// Unmounts the disks of dead test processes.
 fn sweep() -> Result<()> {
     for at in mounts_of_dead_tests()? {
         // Processes of the dead test that still use the disk see it until they end.
-        let unmounted = succeed(Command::new("umount").args(["--lazy", &at]), "");
+        let unmounted = run_checked(Command::new("umount").args(["--lazy", &at]), "");
         // Another test process may have unmounted it first.
         if mounts_of_dead_tests()?.contains(&at) {
             unmounted?;

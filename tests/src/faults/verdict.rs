@@ -189,16 +189,16 @@ fn is_over(state: &str) -> bool {
 
 /// The longest time in which at least one client was waiting and no run was acknowledged.
 fn longest_silence(submissions: &[ClientSubmission]) -> Duration {
-    let mut asked: Vec<(Duration, Duration, bool)> = submissions
+    let mut requests: Vec<(Duration, Duration, bool)> = submissions
         .iter()
         .filter_map(|one| {
             Some((one.tries.last()?.until, one.tries.first()?.at, one.acknowledged().is_some()))
         })
         .collect();
-    asked.sort();
+    requests.sort();
     // Each submission gets the earliest start of all submissions that ended at the same time or later.
     let mut first = Duration::MAX;
-    for (_, from, _) in asked.iter_mut().rev() {
+    for (_, from, _) in requests.iter_mut().rev() {
         first = first.min(*from);
         *from = first;
     }
@@ -206,7 +206,7 @@ fn longest_silence(submissions: &[ClientSubmission]) -> Duration {
     let mut last = Duration::ZERO;
     // Start and end of the period in which clients waited and then gave up.
     let mut given_up: Option<(Duration, Duration)> = None;
-    for (until, from, acknowledged) in asked {
+    for (until, from, acknowledged) in requests {
         let since = match given_up {
             Some((since, gave_up)) if from <= gave_up => since,
             _ => last.max(from),

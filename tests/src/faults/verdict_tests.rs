@@ -8,16 +8,16 @@ fn at(seconds: u64) -> Duration {
 }
 
 /// A submission whose requests lasted from `from` until `until`.
-fn asked(from: u64, until: u64, acknowledged: bool) -> ClientSubmission {
+fn submission(from: u64, until: u64, acknowledged: bool) -> ClientSubmission {
     let nothing = SubmitAttempt {
         server: 0,
         at: at(from),
         until: at(from),
-        said: SubmitResponse::Nothing("cut".to_owned()),
+        response: SubmitResponse::Nothing("cut".to_owned()),
     };
-    let said =
+    let response =
         if acknowledged { SubmitResponse::Acknowledged { known: false } } else { SubmitResponse::Later(503) };
-    let last = SubmitAttempt { server: 1, at: at(until), until: at(until), said };
+    let last = SubmitAttempt { server: 1, at: at(until), until: at(until), response };
     ClientSubmission { name: "it-0".to_owned(), elements: 1, tries: vec![nothing, last] }
 }
 
@@ -25,27 +25,27 @@ fn asked(from: u64, until: u64, acknowledged: bool) -> ClientSubmission {
 fn silence_counts_only_while_a_client_waits() {
     assert_eq!(longest_silence(&[]), at(0));
     // No client waits from 2 to 10.
-    assert_eq!(longest_silence(&[asked(0, 2, true), asked(10, 11, true)]), at(2));
+    assert_eq!(longest_silence(&[submission(0, 2, true), submission(10, 11, true)]), at(2));
     // The second client has waited since 1; the first was acknowledged at 2.
-    assert_eq!(longest_silence(&[asked(0, 2, true), asked(1, 7, true)]), at(5));
+    assert_eq!(longest_silence(&[submission(0, 2, true), submission(1, 7, true)]), at(5));
     // A submission that is given up does not end a silence.
-    assert_eq!(longest_silence(&[asked(0, 9, false), asked(8, 12, true)]), at(12));
+    assert_eq!(longest_silence(&[submission(0, 9, false), submission(8, 12, true)]), at(12));
     // A client that starts later does not shorten it.
-    assert_eq!(longest_silence(&[asked(0, 9, true), asked(8, 10, true)]), at(9));
+    assert_eq!(longest_silence(&[submission(0, 9, true), submission(8, 10, true)]), at(9));
 }
 
 #[test]
 fn waiting_ends_with_the_acknowledgement() {
-    assert_eq!(asked(3, 8, true).waited(), at(5));
-    assert_eq!(asked(3, 8, true).acknowledged(), Some(at(8)));
-    assert_eq!(asked(3, 9, false).waited(), at(6));
-    assert_eq!(asked(3, 9, false).acknowledged(), None);
+    assert_eq!(submission(3, 8, true).waited(), at(5));
+    assert_eq!(submission(3, 8, true).acknowledged(), Some(at(8)));
+    assert_eq!(submission(3, 9, false).waited(), at(6));
+    assert_eq!(submission(3, 9, false).acknowledged(), None);
 }
 
 #[test]
 fn acknowledged_runs_must_exist_and_be_completed() {
-    let acknowledged = asked(0, 1, true);
-    let unknown = asked(0, 1, false);
+    let acknowledged = submission(0, 1, true);
+    let unknown = submission(0, 1, false);
     assert_eq!(wrong_state(&acknowledged, Some("Completed")), None);
     for state in [None, Some("Failed"), Some("Running")] {
         assert!(wrong_state(&acknowledged, state).is_some(), "{state:?}");

@@ -101,8 +101,8 @@ impl TestMachine {
         let mut launcher = started.with_context(|| format!("cannot start {}", self.name))?;
         let first = wait::until(&format!("{} to boot", self.name), || {
             if let Some(status) = launcher.try_wait()? {
-                let said = fs::read_to_string(&log).unwrap_or_default();
-                return Ok(Some(Err(anyhow::anyhow!("{} did not boot: {status}: {said}", self.name))));
+                let output = fs::read_to_string(&log).unwrap_or_default();
+                return Ok(Some(Err(anyhow::anyhow!("{} did not boot: {status}: {output}", self.name))));
             }
             Ok(first_process(launcher.id().cast_signed())?.map(Ok))
         });
@@ -164,24 +164,25 @@ impl TestMachine {
         let output = self.output(line)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         if !output.status.success() {
-            let said = text(&output.stdout);
+            let stdout = text(&output.stdout);
             let errors = text(&output.stderr);
-            bail!("`{line}` on {}: {}\n{said}{errors}", self.name, output.status);
+            bail!("`{line}` on {}: {}\n{stdout}{errors}", self.name, output.status);
         }
         Ok(text(&output.stdout))
     }
 
     /// Runs `tidegate -o json LINE`, which must succeed, and parses its output.
     pub fn tidegate<T: DeserializeOwned>(&self, line: &str) -> Result<T> {
-        let said = self.run(&format!("tidegate -o json {line}"))?;
-        serde_json::from_str(&said).with_context(|| format!("unexpected JSON from `tidegate {line}`: {said}"))
+        let output = self.run(&format!("tidegate -o json {line}"))?;
+        serde_json::from_str(&output)
+            .with_context(|| format!("unexpected JSON from `tidegate {line}`: {output}"))
     }
 
     /// The running processes whose command contains `part`.
     pub fn processes(&self, part: &str) -> Result<Vec<MachineProcess>> {
         let running = self.running();
         let Some(RunningMachine { first, .. }) = &*running else { return Ok(Vec::new()) };
-        let mut all = process::of_machine(*first)?;
+        let mut all = process::list_on_machine(*first)?;
         all.retain(|process| process.command.contains(part));
         Ok(all)
     }

@@ -38,7 +38,7 @@ impl TestMachines {
     }
 
     /// As [`TestMachines::empty`], with the program under test in `/usr/bin` and its units.
-    pub fn installed(test: &str, names: &[&str]) -> Result<Option<TestMachines>> {
+    pub fn start_installed(test: &str, names: &[&str]) -> Result<Option<TestMachines>> {
         TestMachines::start(test, names, true)
     }
 
@@ -65,7 +65,7 @@ impl TestMachines {
             match machine.boot() {
                 // Root in a container may not be allowed to mount.
                 Err(error) if at == 0 => {
-                    tidegate_skip::skipped(test, &format!("{error:#}"));
+                    tidegate_skip::report_skipped(test, &format!("{error:#}"));
                     return Ok(None);
                 }
                 booted => booted?,

@@ -37,15 +37,15 @@ impl MachineProcess {
 }
 
 /// All running processes that belong to the same machine as `first`, in the order of their ids.
-pub(super) fn of_machine(first: ProcessHandle) -> Result<Vec<MachineProcess>> {
+pub(super) fn list_on_machine(first: ProcessHandle) -> Result<Vec<MachineProcess>> {
     let machine = namespace(first.pid).context("the machine is not running")?;
     let mut found = Vec::new();
     for pid in handle::all()?.into_iter().filter(|pid| namespace(*pid) == Some(machine)) {
         let Some(handle) = ProcessHandle::of(pid) else { continue };
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let words: Vec<_> =
-            line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned()).collect();
-        found.push(MachineProcess { handle, command: words.join(" ").trim_end().to_owned() });
+        let args: Vec<_> =
+            line.split(|byte| *byte == 0).map(|arg| String::from_utf8_lossy(arg).into_owned()).collect();
+        found.push(MachineProcess { handle, command: args.join(" ").trim_end().to_owned() });
     }
     found.sort_by_key(MachineProcess::pid);
     Ok(found)

@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
 use anyhow::{Context, Result};
 
-use crate::{binary::tidegate_binary, faults::requirements::succeed};
+use crate::{binary::tidegate_binary, faults::requirements::run_checked};
 
 /// Takes the place of systemd, which must be the first process of a machine.
 const SYSTEMCTL: &str = include_str!("systemctl.sh");
@@ -23,5 +23,5 @@ pub(super) fn install_tidegate(system: &Path) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/install.sh");
     let mut install = Command::new(script);
     install.arg("/usr").arg(tidegate_binary()?).env("DESTDIR", system);
-    succeed(&mut install, "").map(drop)
+    run_checked(&mut install, "").map(drop)
 }

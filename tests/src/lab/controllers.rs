@@ -13,7 +13,7 @@ impl Lab {
     pub fn leader(&self) -> Result<String> {
         wait::until("a leader", || {
             let leader = self.controllers()?.into_iter().find(|known| known["leader"] == true);
-            leader.map(|leader| self.machine_of(&leader)).transpose()
+            leader.map(|leader| self.find_machine(&leader)).transpose()
         })
     }
 
@@ -25,7 +25,7 @@ impl Lab {
     /// The number of the controller on a machine.
     pub(super) fn controller_id(&self, machine: &str) -> Result<u64> {
         for controller in self.controllers()? {
-            if self.machine_of(&controller)? == machine {
+            if self.find_machine(&controller)? == machine {
                 return controller["id"].as_u64().context("a controller without a number");
             }
         }
@@ -53,7 +53,7 @@ impl Lab {
         items.cloned().with_context(|| format!("no list of controllers in {all}"))
     }
 
-    fn machine_of(&self, controller: &Value) -> Result<String> {
+    fn find_machine(&self, controller: &Value) -> Result<String> {
         let address = controller["address"].as_str().and_then(|address| address.parse().ok());
         let address: SocketAddr = address.with_context(|| format!("no address in {controller}"))?;
         let found = self.machines.all().iter().find(|machine| IpAddr::V4(machine.address()) == address.ip());

@@ -50,16 +50,16 @@ impl Lab {
             "tidegate submit /tmp/{name}/job.json --name {name} --wait ||
              {{ tidegate run show {name}; tidegate run logs {name}; false; }}"
         ))?;
-        let said =
+        let output =
             client.run(&format!("for rank in 0 1 2 3; do tidegate run logs {name} --rank $rank; done"))?;
-        let ranks: Vec<Vec<&str>> = said.lines().map(|line| line.split(' ').collect()).collect();
-        ensure!(ranks.len() == 4 && ranks.iter().all(|rank| rank.len() == 3), "{name}: {said}");
+        let ranks: Vec<Vec<&str>> = output.lines().map(|line| line.split(' ').collect()).collect();
+        ensure!(ranks.len() == 4 && ranks.iter().all(|rank| rank.len() == 3), "{name}: {output}");
         let addresses: BTreeSet<&str> = ranks[0][0].split(',').collect();
-        ensure!(addresses.len() == hosts, "{name} is not on {hosts} hosts: {said}");
+        ensure!(addresses.len() == hosts, "{name} is not on {hosts} hosts: {output}");
         // The machines are chroots, in which the workers' user can make no namespace.
         let log = client.run(&format!("tidegate run logs {name} --instance 1 2>&1"))?;
         let is_warned = hosts == 1 && log.contains("MPI_COMM_TYPE_SHARED will give wrong groups");
-        ensure!(is_warned || ranks.iter().all(|rank| rank[2] == "2"), "{name} has wrong groups: {said}");
+        ensure!(is_warned || ranks.iter().all(|rank| rank[2] == "2"), "{name} has wrong groups: {output}");
         Ok(ranks[0][1].to_owned())
     }
 }

@@ -105,9 +105,9 @@ END"
     pub fn worker_install_command(&self) -> Result<String> {
         let created =
             self.client()?.output(&format!("tidegate token create --for worker --pool {POOL} --install"))?;
-        let said = String::from_utf8_lossy(&created.stderr);
-        let line = said.lines().find(|line| line.starts_with("curl "));
-        Ok(line.with_context(|| format!("no command for empty machines in: {said}"))?.to_owned())
+        let stderr = String::from_utf8_lossy(&created.stderr);
+        let line = stderr.lines().find(|line| line.starts_with("curl "));
+        Ok(line.with_context(|| format!("no command for empty machines in: {stderr}"))?.to_owned())
     }
 
     fn token(&self, options: &str) -> Result<String> {

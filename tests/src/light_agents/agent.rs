@@ -61,7 +61,7 @@ impl LightAgent {
         let mut attached = false;
         loop {
             tokio::select! {
-                _ = heartbeat.tick(), if attached => say(link, FromWorker::Heartbeat).await?,
+                _ = heartbeat.tick(), if attached => send_message(link, FromWorker::Heartbeat).await?,
                 message = link.recv::<ToNode>(MessageClass::Control) => match message {
                     Ok(ToNode::Say(ToWorker::Attach { .. })) => {
                         self.attach(link).await?;
@@ -73,7 +73,7 @@ impl LightAgent {
                             self.counts.attempts.fetch_add(1, Ordering::Relaxed);
                             now()
                         });
-                        say(link, FromWorker::Phase { fence, phase: Phase::Running, at }).await?;
+                        send_message(link, FromWorker::Phase { fence, phase: Phase::Running, at }).await?;
                     }
                     Ok(_) => {}
                     Err(_) => return Ok(()),
@@ -84,12 +84,12 @@ impl LightAgent {
 
     async fn attach(&self, link: &Link) -> Result<(), LinkSendError> {
         let attempts = self.running.iter().map(|(fence, at)| (*fence, Phase::Running, *at)).collect();
-        say(link, FromWorker::Reachable { address: "127.0.0.1".to_owned() }).await?;
-        say(link, FromWorker::Attach { incarnation: self.node, attempts }).await
+        send_message(link, FromWorker::Reachable { address: "127.0.0.1".to_owned() }).await?;
+        send_message(link, FromWorker::Attach { incarnation: self.node, attempts }).await
     }
 }
 
-async fn say(link: &Link, message: FromWorker) -> Result<(), LinkSendError> {
+async fn send_message(link: &Link, message: FromWorker) -> Result<(), LinkSendError> {
     link.send(MessageClass::Control, &FromNode::Say(message)).await
 }
 

@@ -47,8 +47,8 @@ impl JoinedMachines {
                     "has": {"vcpu": nodes, "memory_mib": nodes * MEMORY},
                 },
             });
-            let answer: JoinAnswer = post(&caller, "/join", &request)?;
-            let member = answer.machine.context("the answer is not for a machine")?;
+            let response: JoinAnswer = post(&caller, "/join", &request)?;
+            let member = response.machine.context("the answer is not for a machine")?;
             ensure!(member.nodes.len() == nodes, "{name} is {} nodes instead of {nodes}", member.nodes.len());
             let joined = match &mut joined {
                 Some(joined) => joined,
@@ -62,7 +62,7 @@ impl JoinedMachines {
                 }
             };
             for node in member.nodes {
-                let identity = key.identity(&node.certificate)?;
+                let identity = key.to_identity(&node.certificate)?;
                 joined.nodes.push(LightNode { number: node.node, identity });
             }
         }
@@ -78,7 +78,7 @@ impl JoinedMachines {
 
 /// Posts a request that must succeed.
 fn post<T: DeserializeOwned>(caller: &TestCaller, path: &str, body: &Value) -> Result<T> {
-    let answer = caller.post(path, body)?;
-    ensure!(matches!(answer.status, 200 | 201), "POST {path}: {answer:?}");
-    answer.json()
+    let response = caller.post(path, body)?;
+    ensure!(matches!(response.status, 200 | 201), "POST {path}: {response:?}");
+    response.json()
 }

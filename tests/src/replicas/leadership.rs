@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::{ANSWER, Replicas};
+use super::{REQUEST_TIMEOUT, Replicas};
 use crate::wait;
 
 /// Interval between checks of the logs.
@@ -61,7 +61,7 @@ impl Replicas {
 
     /// The cluster's status, as controller `at` returns it.
     pub fn status(&self, at: usize) -> Result<Value> {
-        self.caller(at).patience(ANSWER).get("/status")?.json()
+        self.caller(at).timeout(REQUEST_TIMEOUT).get("/status")?.json()
     }
 
     /// The start of every term that is logged, sorted by term.
@@ -136,8 +136,8 @@ impl Replicas {
 /// Parses `TIME INFO MODULE: this controller leads term=3 index=17`.
 fn lead(line: &str, at: usize) -> Result<TermStart> {
     let number = |key: &str| {
-        let word = line.split(' ').find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
-        word.and_then(|number| number.parse().ok()).with_context(|| format!("no {key}"))
+        let field = line.split(' ').find_map(|field| field.strip_prefix(key)?.strip_prefix('='));
+        field.and_then(|number| number.parse().ok()).with_context(|| format!("no {key}"))
     };
     let time = line.split(' ').next().context("no time")?;
     let when = OffsetDateTime::parse(time, &Rfc3339).with_context(|| format!("no time in {time}"))?;

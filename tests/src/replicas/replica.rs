@@ -81,7 +81,7 @@ impl ReplicaProcess {
     }
 
     /// The exit status if the process has ended.
-    pub(super) fn ended(&mut self) -> Result<Option<ExitStatus>> {
+    pub(super) fn try_wait(&mut self) -> Result<Option<ExitStatus>> {
         let child = self.child.as_mut().with_context(|| format!("controller c{} is not running", self.id))?;
         Ok(child.try_wait()?)
     }

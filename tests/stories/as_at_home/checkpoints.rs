@@ -31,8 +31,11 @@ fn run_out_of_time(cluster: &TestCluster, name: &str, more: &[&str], elements: &
 fn the_checkpoint_of_a_run_out_of_time_is_not_lost() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    let told = run_out_of_time(&cluster, "slow", &[], &["0"])?;
-    assert!(told.contains("limits.timeout") && told.contains("`tidegate run set slow time=TIME`"), "{told}");
+    let output = run_out_of_time(&cluster, "slow", &[], &["0"])?;
+    assert!(
+        output.contains("limits.timeout") && output.contains("`tidegate run set slow time=TIME`"),
+        "{output}"
+    );
 
     let all = cluster.tidegate(["run", "download", "slow", "--all"])?.succeeded()?;
     assert!(all.stderr.contains("`tidegate run download slow --checkpoint`"), "{all}");

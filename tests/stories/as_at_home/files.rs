@@ -33,16 +33,16 @@ fn files_beside_the_outputs_are_kept_or_named() -> Result<()> {
     assert_eq!([fetched("again", "train.sh"), fetched("again", "__pycache__/a.pyc")], [None, None]);
 
     let small = ["--like", "typed", "--name", "small", "--set", "tidegate.keep_files=1Ki", "--wait"];
-    let told = submit_in_project(&cluster, &small)?.succeeded()?;
+    let output = submit_in_project(&cluster, &small)?.succeeded()?;
     assert!(
-        told.stderr.contains("not kept: `data.csv` (42.9 KiB): ") && told.stderr.contains("1.0 KiB"),
-        "{told}"
+        output.stderr.contains("not kept: `data.csv` (42.9 KiB): ") && output.stderr.contains("1.0 KiB"),
+        "{output}"
     );
     cluster.tidegate(["run", "download", "small"])?.succeeded()?;
     assert!(fetched("small", "model.pt").is_some() && fetched("small", "data.csv").is_none());
 
     cluster.home().write("project/job.yml", "{command: sh train.sh, code: .}")?;
-    let told = submit_in_project(&cluster, &["job.yml", "--name", "file", "--wait"])?.succeeded()?;
+    let output = submit_in_project(&cluster, &["job.yml", "--name", "file", "--wait"])?.succeeded()?;
     for part in [
         "`model.pt` (8 B)",
         "`runs/` (2 files",
@@ -50,7 +50,7 @@ fn files_beside_the_outputs_are_kept_or_named() -> Result<()> {
         "as an artifact",
         "`outputs/best` was not kept",
     ] {
-        assert!(told.stderr.contains(part), "{told}");
+        assert!(output.stderr.contains(part), "{output}");
     }
     cluster.tidegate(["run", "download", "file"])?.succeeded()?;
     assert!(fetched("file", "outputs/o").is_some() && fetched("file", "model.pt").is_none());

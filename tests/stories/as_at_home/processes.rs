@@ -43,16 +43,16 @@ fn a_preparation_that_hangs_and_a_child_out_of_memory_are_told() -> Result<()> {
 
     let shown = cluster.tidegate(["run", "show", "hungry"])?.succeeded()?;
     if !shown.stdout.contains("memory are enforced") {
-        tidegate_skip::skipped(
+        tidegate_skip::report_skipped(
             "a_preparation_that_hangs_and_a_child_out_of_memory_are_told",
             "memory is not limited here",
         );
         return Ok(());
     }
-    for told in [hungry.stderr, shown.stdout] {
+    for output in [hungry.stderr, shown.stdout] {
         assert!(
-            told.contains("was killed because it was out of memory") && told.contains("50 MiB"),
-            "{told}"
+            output.contains("was killed because it was out of memory") && output.contains("50 MiB"),
+            "{output}"
         );
     }
     Ok(())

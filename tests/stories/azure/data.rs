@@ -6,10 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::{fs, thread};
 
 use anyhow::{Context, Result};
-use tidegate_tests::{TestCluster, shared_folder};
+use tidegate_tests::{TestCluster, find_shared_folder};
 
 use crate::azure::stand_ins;
-use crate::data::{OWN, configured, printed};
+use crate::data::{OWN, run_stdout, start_with_config};
 
 /// A mock of `python`: prints the files among its arguments, and writes a file into `--output_data`.
 const PYTHON: &str = r#"#!/bin/sh
@@ -59,8 +59,8 @@ fn register(cluster: &TestCluster, rows: &[Vec<&str>]) -> Result<()> {
     for file in ["iris.csv", "mltable-sample/MLTable"] {
         home.write(&format!("sample/{file}"), "from a directory\n")?;
     }
-    printed(cluster, &format!("data cp sample {OWN}/example-data"))?;
-    printed(cluster, &format!("data cp sample {OWN}/azureml"))?;
+    run_stdout(cluster, &format!("data cp sample {OWN}/example-data"))?;
+    run_stdout(cluster, &format!("data cp sample {OWN}/azureml"))?;
     for row in rows.iter().filter(|row| row[1].starts_with("data.")) {
         let keys = tidegate_spec::read_keys(&home.path().join(row[0]))?;
         let name = keys["name"].as_str().unwrap_or_default();
@@ -71,21 +71,23 @@ fn register(cluster: &TestCluster, rows: &[Vec<&str>]) -> Result<()> {
                 "paths: []",
             )?;
         }
-        assert_eq!(printed(cluster, &format!("data apply {}", row[0]))?, format!("{name}:1\n"));
+        assert_eq!(run_stdout(cluster, &format!("data apply {}", row[0]))?, format!("{name}:1\n"));
         assert_eq!(cluster.json(["data", "show", name])?["definition"]["type"], keys["type"]);
     }
-    printed(cluster, "data register sampledata sample")?;
-    printed(cluster, "model register heart-classifier sample")?;
-    printed(cluster, "model register heart-classifier-transforms sample")?;
-    printed(cluster, &format!("environment apply {SCORING}/environment/xgboost-sklearn-py38.yml"))?;
+    run_stdout(cluster, "data register sampledata sample")?;
+    run_stdout(cluster, "model register heart-classifier sample")?;
+    run_stdout(cluster, "model register heart-classifier-transforms sample")?;
+    run_stdout(cluster, &format!("environment apply {SCORING}/environment/xgboost-sklearn-py38.yml"))?;
     let prepare = format!("{SCORING}/components/prepare/prepare.yml");
     stand_ins::make(&home.path().join(&prepare), home.path())?;
-    printed(cluster, &format!("component apply {prepare}")).map(drop)
+    run_stdout(cluster, &format!("component apply {prepare}")).map(drop)
 }
 
 #[test]
 fn public_jobs_with_data_run_unchanged() -> Result<()> {
-    let Some(shared) = shared_folder("public_jobs_with_data_run_unchanged", "azureml") else { return Ok(()) };
+    let Some(shared) = find_shared_folder("public_jobs_with_data_run_unchanged", "azureml") else {
+        return Ok(());
+    };
     let table = fs::read_to_string(shared.join("dev.tsv"))?;
     let web = web_server()?;
     let programs = tempfile::tempdir()?;
@@ -122,14 +124,14 @@ fn public_jobs_with_data_run_unchanged() -> Result<()> {
         stand_ins::make(&root.join(file), root)?;
         // That file leaves its input to the submission.
         let input = if file.starts_with(SCORING) { " --input input_data=azureml:sampledata:1" } else { "" };
-        printed(&cluster, &format!("submit {file} --name j{number}{input}"))?;
+        run_stdout(&cluster, &format!("submit {file} --name j{number}{input}"))?;
     }
     for (number, file) in files.iter().enumerate() {
         let (_, step, prints) =
             EXPECTED.iter().find(|(ending, ..)| file.ends_with(*ending)).context(file.to_string())?;
         let name = format!("j{number}");
         assert_eq!(cluster.wait_for_end_of(&name)?, "Completed", "{file}: {}", cluster.run(&name)?);
-        let log = printed(&cluster, &format!("run logs {name}{step}"))?;
+        let log = run_stdout(&cluster, &format!("run logs {name}{step}"))?;
         assert!(log.contains(prints), "{file}: {log}");
     }
     Ok(())
@@ -138,11 +140,11 @@ fn public_jobs_with_data_run_unchanged() -> Result<()> {
 /// Adding a datastore connects to nothing.
 #[test]
 fn public_datastores_are_added_with_their_keys_as_secrets() -> Result<()> {
-    let Some(shared) = shared_folder("public_datastores_are_added", "azureml") else { return Ok(()) };
-    let (cluster, _folder) = configured("[[datastores.allow]]\nhosts = ['*.core.windows.net']\n")?;
+    let Some(shared) = find_shared_folder("public_datastores_are_added", "azureml") else { return Ok(()) };
+    let (cluster, _folder) = start_with_config("[[datastores.allow]]\nhosts = ['*.core.windows.net']\n")?;
     let folder = shared.join("examples/cli/resources/datastore");
-    let said = printed(&cluster, &format!("apply {}", folder.display()))?;
-    assert_eq!(said.lines().filter(|line| line.ends_with(" created")).count(), 6, "{said}");
+    let output = run_stdout(&cluster, &format!("apply {}", folder.display()))?;
+    assert_eq!(output.lines().filter(|line| line.ends_with(" created")).count(), 6, "{output}");
     assert_eq!(cluster.json(["secret", "list"])?["items"].as_array().map(Vec::len), Some(5));
     assert!(!cluster.json(["datastore", "list"])?.to_string().to_lowercase().contains("xxxx"));
     Ok(())

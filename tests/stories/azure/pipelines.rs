@@ -4,15 +4,15 @@ use std::{fs, os::unix::fs::PermissionsExt};
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use tidegate_tests::{TestCluster, shared_folder};
+use tidegate_tests::{TestCluster, find_shared_folder};
 
-use crate::{azure::stand_ins, data::typed};
+use crate::{azure::stand_ins, data::run_line};
 
 const POOL: &str = "{name: cpu-cluster, type: amlcompute, size: Standard_D4s_v3, max_instances: 4}";
 
 #[test]
 fn public_pipelines_run_unchanged() -> Result<()> {
-    let Some(shared) = shared_folder("public_pipelines_run_unchanged", "azureml") else { return Ok(()) };
+    let Some(shared) = find_shared_folder("public_pipelines_run_unchanged", "azureml") else { return Ok(()) };
     let table = fs::read_to_string(shared.join("dev.tsv"))?;
     let rows: Vec<Vec<&str>> = table.lines().skip(1).map(|line| line.split('\t').collect()).collect();
     // A host need not have `python`, and the programs of the files are stand-ins too.
@@ -28,7 +28,7 @@ fn public_pipelines_run_unchanged() -> Result<()> {
     }
     for row in rows.iter().filter(|row| row[0].contains("registered_components") && row[2] == "parse") {
         stand_ins::make(&root.join(row[0]), root)?;
-        typed(&cluster, &format!("component apply {}", row[0]))?.succeeded()?;
+        run_line(&cluster, &format!("component apply {}", row[0]))?.succeeded()?;
     }
     let is_plain = |row: &&Vec<&str>| ["R0", "R0+registered", "R1"].contains(&row[2]) && row[4] != "parallel";
     let files: Vec<&str> =
@@ -36,7 +36,9 @@ fn public_pipelines_run_unchanged() -> Result<()> {
     assert!(files.len() > 20, "{files:?}");
     for (number, file) in files.iter().enumerate() {
         stand_ins::make(&root.join(file), root)?;
-        typed(&cluster, &format!("submit {file} --name p{number}"))?.succeeded().context(file.to_string())?;
+        run_line(&cluster, &format!("submit {file} --name p{number}"))?
+            .succeeded()
+            .context(file.to_string())?;
     }
     for (number, file) in files.iter().enumerate() {
         let name = format!("p{number}");
@@ -60,29 +62,29 @@ fn a_pipeline_keeps_the_component_that_was_the_latest_at_its_submission() -> Res
         "name: p\ntidegate: {hold: true}\njobs:\n  a: {component: 'azureml:say@latest'}\n",
     )?;
     assert_eq!(
-        typed(&cluster, "apply lab")?.succeeded()?.stdout,
+        run_line(&cluster, "apply lab")?.succeeded()?.stdout,
         "component say:1 created\nrun p submitted\n"
     );
     home.write("lib/word", "two")?;
     assert_eq!(
-        typed(&cluster, "apply lab")?.succeeded()?.stdout,
+        run_line(&cluster, "apply lab")?.succeeded()?.stdout,
         "component say:2 created\nrun p unchanged\n"
     );
-    let again = typed(&cluster, "component apply lab/say.yml")?.succeeded()?;
+    let again = run_line(&cluster, "component apply lab/say.yml")?.succeeded()?;
     assert!(again.stderr.contains("component say:2 is unchanged"), "{again}");
-    assert!(typed(&cluster, "component show say")?.succeeded()?.stdout.contains("\nauthor: "));
-    typed(&cluster, "component delete say:1")?.succeeded()?;
-    typed(&cluster, "run release p")?.succeeded()?;
-    typed(&cluster, "submit lab/p.yml --name q --set tidegate.hold=false --priority 70 --after p")?
+    assert!(run_line(&cluster, "component show say")?.succeeded()?.stdout.contains("\nauthor: "));
+    run_line(&cluster, "component delete say:1")?.succeeded()?;
+    run_line(&cluster, "run release p")?.succeeded()?;
+    run_line(&cluster, "submit lab/p.yml --name q --set tidegate.hold=false --priority 70 --after p")?
         .succeeded()?;
     assert_eq!([cluster.wait_for_end_of("p")?, cluster.wait_for_end_of("q")?], ["Completed"; 2]);
     let printed =
-        |run| Ok::<_, anyhow::Error>(typed(&cluster, &format!("run logs {run}"))?.succeeded()?.stdout);
+        |run| Ok::<_, anyhow::Error>(run_line(&cluster, &format!("run logs {run}"))?.succeeded()?.stdout);
     assert_eq!([printed("p-a")?, printed("q-a")?], ["one!", "two!"]);
     assert_eq!(cluster.run("q-a")?["priority"], 70);
-    typed(&cluster, "submit lab/p.yml --set properties={\"azureml.git.commit\":\"a\"} --dry-run")?
+    run_line(&cluster, "submit lab/p.yml --set properties={\"azureml.git.commit\":\"a\"} --dry-run")?
         .succeeded()?;
-    let taken = typed(&cluster, "submit lab/p.yml --set jobs.a.limits.timeout=5")?.ended_with(3)?;
+    let taken = run_line(&cluster, "submit lab/p.yml --set jobs.a.limits.timeout=5")?.ended_with(3)?;
     assert!(taken.stderr.contains("exists"), "{taken}");
     Ok(())
 }
@@ -91,7 +93,7 @@ fn a_pipeline_keeps_the_component_that_was_the_latest_at_its_submission() -> Res
 fn what_the_server_refuses_in_a_step_has_the_file_and_line_from_which_it_comes() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("c.yml", "command: x\nenvironment_variables:\n  A: ${{secrets.none}}\n")?;
-    for (step, place, words) in [
+    for (step, place, expected) in [
         ("{command: x, compute: none}", "p.yml:2:19: ", "no pool named none"),
         ("{command: x, resources: {cpus: 9999}}", "p.yml:2:3: ", "9999"),
         ("{component: ./c.yml}", "c.yml:2:1: ", "tidegate secret set"),
@@ -102,14 +104,14 @@ fn what_the_server_refuses_in_a_step_has_the_file_and_line_from_which_it_comes()
     ] {
         cluster.home().write("p.yml", format!("jobs:\n  a: {step}\n"))?;
         for more in ["", " --dry-run"] {
-            let said = typed(&cluster, &format!("submit p.yml{more}"))?.stderr;
-            assert!(said.contains(place) && said.contains(words), "{step}{more}: {said}");
+            let output = run_line(&cluster, &format!("submit p.yml{more}"))?.stderr;
+            assert!(output.contains(place) && output.contains(expected), "{step}{more}: {output}");
         }
     }
     let steps = "  fit: {command: x, inputs: {rate: 1}}\n  b: {component: {command: x}}\n  c: {component: {jobs: {d: {command: x}}}}";
     cluster.home().write("p.yml", format!("inputs: {{rate: 1}}\njobs:\n{steps}\n"))?;
-    assert!(typed(&cluster, "component apply p.yml --name p")?.stderr.contains("this is a job"));
-    for (option, words) in [
+    assert!(run_line(&cluster, "component apply p.yml --name p")?.stderr.contains("this is a job"));
+    for (option, expected) in [
         ("--gpus 1", "`--set jobs.STEP.resources.gpus=1`"),
         ("--set inputs.rat=2", "existing inputs: rate"),
         ("--set jobs.fitt.inputs.rate=2", "no step `fitt`; did you mean `fit`?"),
@@ -117,8 +119,8 @@ fn what_the_server_refuses_in_a_step_has_the_file_and_line_from_which_it_comes()
         ("--set jobs.b.inputs.epochs=2", "the component has no such input"),
         ("--set jobs.c.jobs.e.limits.timeout=2", "no step `e`"),
     ] {
-        let said = typed(&cluster, &format!("submit p.yml {option}"))?.ended_with(2)?.stderr;
-        assert!(said.contains(words), "{said}");
+        let output = run_line(&cluster, &format!("submit p.yml {option}"))?.ended_with(2)?.stderr;
+        assert!(output.contains(expected), "{output}");
     }
     let job = json!({"jobs": {"a": {"command": "x", "code": "src"}}});
     let problem: Value = cluster.caller()?.post("/runs", &json!({"job": job}))?.json()?;
@@ -141,11 +143,14 @@ jobs:
   d: {command: 'echo ${{name}}'}
 ";
     cluster.home().write("p.yml", maker)?;
-    let printed = |run| anyhow::Ok(typed(&cluster, &format!("run logs {run}"))?.succeeded()?.stdout);
-    typed(&cluster, "submit p.yml --name p --wait --env A=1 --set jobs.b.jobs.c.environment_variables.B=2")?
-        .succeeded()?;
+    let printed = |run| anyhow::Ok(run_line(&cluster, &format!("run logs {run}"))?.succeeded()?.stdout);
+    run_line(
+        &cluster,
+        "submit p.yml --name p --wait --env A=1 --set jobs.b.jobs.c.environment_variables.B=2",
+    )?
+    .succeeded()?;
     assert_eq!(printed("p-b-c")?, "1 2\n");
-    let again = typed(&cluster, "submit p.yml --name q --wait --env A=1")?;
+    let again = run_line(&cluster, "submit p.yml --name q --wait --env A=1")?;
     assert!(again.stderr.contains("warning: model m:1 exists"), "{again}");
     assert_eq!(printed("q-d")?, "q-d\n");
 
@@ -153,11 +158,11 @@ jobs:
     cluster.home().write("job.yml", reads("', inputs: {i: {path: 'azureml://jobs/p/outputs/m/paths/f'"))?;
     let step = reads("/f', inputs: {i: {path: 'azureml://jobs/p/outputs/m'");
     cluster.home().write("next.yml", format!("jobs:\n  a: {step}"))?;
-    typed(&cluster, "submit job.yml --name job --wait")?.succeeded()?;
-    typed(&cluster, "submit next.yml --name next --wait")?.succeeded()?;
+    run_line(&cluster, "submit job.yml --name job --wait")?.succeeded()?;
+    run_line(&cluster, "submit next.yml --name next --wait")?.succeeded()?;
     assert_eq!([printed("job")?, printed("next-a")?], ["p p-a 1\n"; 2]);
-    let said =
-        typed(&cluster, "submit next.yml --set jobs.a.inputs.i.path=azureml://jobs/p/outputs/x")?.stderr;
-    assert!(said.contains("next.yml:2:") && said.contains("run p has no files at `x/`"), "{said}");
+    let output =
+        run_line(&cluster, "submit next.yml --set jobs.a.inputs.i.path=azureml://jobs/p/outputs/x")?.stderr;
+    assert!(output.contains("next.yml:2:") && output.contains("run p has no files at `x/`"), "{output}");
     Ok(())
 }

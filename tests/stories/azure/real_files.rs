@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use tidegate_tests::{TestCluster, shared_folder};
+use tidegate_tests::{TestCluster, find_shared_folder};
 
 use crate::azure::stand_ins;
 
@@ -39,7 +39,7 @@ fn plain_jobs(table: &str) -> Vec<PathBuf> {
 
 #[test]
 fn public_azure_ml_examples_run_unchanged() -> Result<()> {
-    let Some(shared) = shared_folder("public_azure_ml_examples_run_unchanged", "azureml") else {
+    let Some(shared) = find_shared_folder("public_azure_ml_examples_run_unchanged", "azureml") else {
         return Ok(());
     };
     let files = plain_jobs(&fs::read_to_string(shared.join("dev.tsv"))?);

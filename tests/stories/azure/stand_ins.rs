@@ -17,7 +17,7 @@ pub(crate) fn make(job: &Path, root: &Path) -> Result<()> {
             for part in document.parts() {
                 make_for(&part.job, job, root)?;
                 let code = part.job.code.as_ref().and_then(|code| code.resolve(folder));
-                let program = part.job.command.split_whitespace().find(|word| word.ends_with(".py"));
+                let program = part.job.command.split_whitespace().find(|arg| arg.ends_with(".py"));
                 if let Some((code, program)) = code.zip(program) {
                     fs::write(code.join(program), PROGRAM)?;
                 }

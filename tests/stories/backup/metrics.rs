@@ -9,16 +9,16 @@ use tidegate_tests::{TestCaller, TestCluster, wait};
 fn post(caller: &TestCaller, route: &str, body: &Value) -> Result<Value> {
     let line = format!("POST /api/2.0/mlflow/{route}");
     let json = [("Content-Type", "application/json")];
-    let answer = caller.send_with(&line, &json, body.to_string().as_bytes())?;
-    ensure!(answer.status == 200, "{answer:?}");
-    answer.json()
+    let response = caller.send_with(&line, &json, body.to_string().as_bytes())?;
+    ensure!(response.status == 200, "{response:?}");
+    response.json()
 }
 
 #[test]
 fn answered_points_and_artifacts_survive_a_kill_and_a_restore() -> Result<()> {
     let mut cluster = TestCluster::up()?;
     let caller = cluster.caller()?;
-    let answered = AtomicU64::new(0);
+    let completed = AtomicU64::new(0);
     let run = post(&caller, "runs/create", &json!({}))?;
     let run = run["run"]["info"]["run_id"].as_str().context("no id")?;
     let file = format!("/api/2.0/mlflow-artifacts/artifacts/0/{run}/artifacts/notes");
@@ -27,11 +27,11 @@ fn answered_points_and_artifacts_survive_a_kill_and_a_restore() -> Result<()> {
         scope.spawn(|| {
             let point =
                 |step| json!({"run_id": run, "key": "loss", "value": 1, "timestamp": 1, "step": step});
-            while post(&caller, "runs/log-metric", &point(answered.load(Ordering::SeqCst))).is_ok() {
-                answered.fetch_add(1, Ordering::SeqCst);
+            while post(&caller, "runs/log-metric", &point(completed.load(Ordering::SeqCst))).is_ok() {
+                completed.fetch_add(1, Ordering::SeqCst);
             }
         });
-        let waited = wait::until("points", || Ok((answered.load(Ordering::SeqCst) > 100).then_some(())));
+        let waited = wait::until("points", || Ok((completed.load(Ordering::SeqCst) > 100).then_some(())));
         cluster.kill_controller().and(waited)
     })?;
     cluster.restart()?;
@@ -51,8 +51,8 @@ fn answered_points_and_artifacts_survive_a_kill_and_a_restore() -> Result<()> {
         let found: Value = caller.get(&format!("/tracked-runs/{run}/metrics"))?.json()?;
         let steps =
             found["metrics"]["loss"].as_array().context("no points")?.iter().map(|point| &point["step"]);
-        let answered = answered.load(Ordering::SeqCst);
-        ensure!(steps.zip(0..answered).filter(|(step, wanted)| *step == wanted).count() as u64 == answered);
+        let completed = completed.load(Ordering::SeqCst);
+        ensure!(steps.zip(0..completed).filter(|(step, wanted)| *step == wanted).count() as u64 == completed);
         ensure!(caller.send(&format!("GET {file}"), b"")?.body == "kept");
     }
     Ok(())

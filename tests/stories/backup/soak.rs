@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tidegate_tests::{CommandResult, TestHome, reserve_port, tidegate_binary, wait};
 
-use super::{copy_folder, says};
+use super::{copy_folder, ensure_output};
 
 /// One controller with the folder `c1`, and machines, all on loopback.
 struct LoopbackSite {
@@ -21,7 +21,7 @@ struct LoopbackSite {
 }
 
 impl LoopbackSite {
-    fn found() -> Result<LoopbackSite> {
+    fn create() -> Result<LoopbackSite> {
         let home = TestHome::new()?;
         let program = tidegate_binary()?;
         let mut site =
@@ -124,12 +124,12 @@ impl LoopbackSite {
     }
 
     /// How often the log of a machine has this text.
-    fn logged(&self, machine: &str, text: &str) -> Result<usize> {
+    fn count_in_log(&self, machine: &str, text: &str) -> Result<usize> {
         Ok(fs::read_to_string(self.path(&format!("{machine}.log")))?.matches(text).count())
     }
 
     fn wait_for_more(&self, machine: &str, text: &str, than: usize) -> Result<()> {
-        wait::until_value(text, || self.logged(machine, text), |count| *count > than).map(drop)
+        wait::until_value(text, || self.count_in_log(machine, text), |count| *count > than).map(drop)
     }
 
     /// A machine that the restored controller does not know leaves, and its node number is not given again.
@@ -176,22 +176,26 @@ impl LoopbackSite {
         fs::rename(self.path("c1"), self.path("deposed"))?;
         self.json("backup restore nightly --data c1")?;
 
-        let connected = [self.logged("w1", ": connected")?, self.logged("w2", ": connected")?];
-        let followed = self.logged("w1", "following a new leader")?;
+        let connected = [self.count_in_log("w1", ": connected")?, self.count_in_log("w2", ": connected")?];
+        let followed = self.count_in_log("w1", "following a new leader")?;
         self.start()?;
         self.wait_for_more("w1", ": connected", connected[0])?;
         self.wait_for_more("w2", ": connected", connected[1])?;
         self.submit("next", "w1", "true")?;
-        says(&self.run("run explain long")?, &["--take-over"])?;
+        ensure_output(&self.run("run explain long")?, &["--take-over"])?;
         ensure!(
-            self.logged("w1", "following a new leader")? == followed && self.path("w2/machine.toml").exists()
+            self.count_in_log("w1", "following a new leader")? == followed
+                && self.path("w2/machine.toml").exists()
         );
 
         self.run("backup restore --take-over")?.succeeded()?;
         self.wait_until_left("w2")?;
-        says(&self.run("backup create newer")?.ended_with(2)?, &["changes that this cluster lacks"])?;
+        ensure_output(
+            &self.run("backup create newer")?.ended_with(2)?,
+            &["changes that this cluster lacks"],
+        )?;
         copy_folder(&self.path("nightly"), &self.path("continued"))?;
-        says(&self.run("backup create continued")?.succeeded()?, &["replaces the backup as of"])?;
+        ensure_output(&self.run("backup create continued")?.succeeded()?, &["replaces the backup as of"])?;
         self.home.write("end", "")?;
         let long = self.wait_for("long", "Completed")?;
         ensure!(long["attempts"].as_array().map(Vec::len) == Some(1), "{long}");
@@ -202,13 +206,16 @@ impl LoopbackSite {
         self.kill()?;
         fs::remove_dir_all(self.path("c1"))?;
         fs::rename(self.path("deposed"), self.path("c1"))?;
-        let ignored = self.logged("w1", "led in an earlier term")?;
+        let ignored = self.count_in_log("w1", "led in an earlier term")?;
         self.controller = Some(self.spawn("controller run --config c1.toml", "c1.log")?);
         self.wait_for_more("w1", "led in an earlier term", ignored)?;
-        let is_refused = |said: &String| said.contains("was replaced by a restored cluster");
+        let is_refused = |output: &String| output.contains("was replaced by a restored cluster");
         wait::until_value("a refusal", || Ok(self.run("run list")?.stderr), is_refused)?;
         self.log_in()?;
-        says(&self.run("backup create continued")?.ended_with(2)?, &["changes that this cluster lacks"])
+        ensure_output(
+            &self.run("backup create continued")?.ended_with(2)?,
+            &["changes that this cluster lacks"],
+        )
     }
 
     /// A second restore of the same backup must start at a higher term than the first.
@@ -227,7 +234,7 @@ impl LoopbackSite {
         self.json("backup create latest")?;
         let listen = UdpSocket::bind("127.0.0.1:0")?;
         self.kill()?;
-        says(&self.run("worker status --data w1")?, &["not connected"])?;
+        ensure_output(&self.run("worker status --data w1")?, &["not connected"])?;
         fs::remove_dir_all(self.path("c1"))?;
         self.json("backup restore latest --data c1 --take-over")?;
         self.configure(listen.local_addr()?)?;
@@ -253,7 +260,7 @@ impl Drop for LoopbackSite {
 
 #[test]
 fn workers_follow_a_restored_controller_and_not_the_deposed_one() -> Result<()> {
-    let mut site = LoopbackSite::found()?;
+    let mut site = LoopbackSite::create()?;
     let mut story = || {
         site.add_machine("w1")?;
         site.completes("before", "w1")?;

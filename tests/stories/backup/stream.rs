@@ -45,11 +45,11 @@ fn stream(store: &BlobStore, entry: u64, folder: &Path) -> Result<Vec<u8>> {
 }
 
 /// Reads all files. Returns the entry, the blobs, and how many are lost.
-fn checked(folder: &Path) -> Result<(u64, Vec<Digest>, u64)> {
+fn verify_backup(folder: &Path) -> Result<(u64, Vec<Digest>, u64)> {
     let backup = StoredBackup::open(folder)?;
-    let files: Vec<Digest> = backup.files()?.into_iter().map(|(digest, _)| digest).collect();
+    let files: Vec<Digest> = backup.list_files()?.into_iter().map(|(digest, _)| digest).collect();
     backup.read(&files, &mut io::sink())?;
-    Ok((backup.manifest.subject.entry, backup.blobs()?, backup.manifest.lost))
+    Ok((backup.manifest.subject.entry, backup.read_blob_list()?, backup.manifest.lost))
 }
 
 #[test]
@@ -66,10 +66,10 @@ fn a_backup_that_breaks_off_leaves_the_last_one_whole() -> Result<()> {
     let second = stream(&store, 2, &folder)?;
     for length in (0..second.len()).step_by(7).chain([second.len() - 1]) {
         ensure!(matches!(receive(&second[..length]), Err(BackupError::Interrupted(_))), "at byte {length}");
-        ensure!(checked(&folder)? == (1, vec![old], 0), "at byte {length}");
+        ensure!(verify_backup(&folder)? == (1, vec![old], 0), "at byte {length}");
     }
     ensure!(receive(&stream(&store, 2, &folder)?)?.copied == 0, "what had arrived is kept");
-    ensure!(checked(&folder)? == (2, vec![new], 0));
+    ensure!(verify_backup(&folder)? == (2, vec![new], 0));
     ensure!(StoredBackup::open(&folder)?.open_unchecked(&old).is_err(), "unused content is removed");
 
     // A blob that is damaged on the controller is counted, and keeps nothing else out.
@@ -81,7 +81,7 @@ fn a_backup_that_breaks_off_leaves_the_last_one_whole() -> Result<()> {
     std::fs::remove_file(&place)?;
     std::fs::write(place, vec![2; 600_000])?;
     receive(&stream(&store, 3, &folder)?)?;
-    ensure!(checked(&folder)? == (3, vec![new], 1));
+    ensure!(verify_backup(&folder)? == (3, vec![new], 1));
     ensure!(matches!(receive(&stream(&store, 2, &folder)?), Err(BackupError::Newer(_))));
     Ok(())
 }

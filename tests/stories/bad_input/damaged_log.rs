@@ -10,10 +10,10 @@ use std::{
 use anyhow::{Context, Result};
 use tidegate_tests::TestCluster;
 
-use crate::bad_input::says;
+use crate::bad_input::assert_contains;
 
 /// Starts a server, submits `count` runs that quota keeps from starting, and kills the server.
-fn killed_with_runs(count: usize) -> Result<TestCluster> {
+fn kill_with_runs(count: usize) -> Result<TestCluster> {
     let mut cluster = TestCluster::up()?;
     cluster.apply("{name: small, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}")?;
     let family = cluster.json(["pool", "show", "small"])?["family"]
@@ -63,7 +63,7 @@ fn contents(folder: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
 #[test]
 fn an_incomplete_last_write_is_dropped_and_reported() -> Result<()> {
     for garbled in [false, true] {
-        let mut cluster = killed_with_runs(5)?;
+        let mut cluster = kill_with_runs(5)?;
         let (file, mut bytes, end) = newest_file(&cluster)?;
         if garbled {
             bytes[end - 6..end].fill(0xA5);
@@ -72,7 +72,7 @@ fn an_incomplete_last_write_is_dropped_and_reported() -> Result<()> {
             fs::write(&file, &bytes[..end - 3])?
         }
         cluster.restart()?;
-        says(
+        assert_contains(
             &cluster.log(),
             &["last write was cut short by a crash", "are dropped", &file.display().to_string()],
         );
@@ -92,7 +92,7 @@ fn an_incomplete_last_write_is_dropped_and_reported() -> Result<()> {
 
 #[test]
 fn damaged_acknowledged_data_is_refused_and_not_changed() -> Result<()> {
-    let mut cluster = killed_with_runs(8)?;
+    let mut cluster = kill_with_runs(8)?;
     let (file, whole, end) = newest_file(&cluster)?;
     for position in [end / 3, end / 2] {
         let mut bytes = whole.clone();
@@ -104,10 +104,10 @@ fn damaged_acknowledged_data_is_refused_and_not_changed() -> Result<()> {
         cluster.launch()?;
         let status = cluster.wait_for_end()?;
         assert_eq!(status.code(), Some(2), "{}", cluster.log());
-        let words =
+        let expected =
             ["the log is damaged", &file.display().to_string(), "a valid one follows", "nothing was deleted"];
-        says(&cluster.log(), &words);
-        says(&cluster.log(), &["Restore the data directory from a backup"]);
+        assert_contains(&cluster.log(), &expected);
+        assert_contains(&cluster.log(), &["Restore the data directory from a backup"]);
         let after = contents(cluster.data())?;
         let changed: Vec<_> = before
             .iter()

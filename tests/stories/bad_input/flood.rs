@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result};
 use tidegate_tests::TestCluster;
 
-use crate::bad_input::{POOL, says};
+use crate::bad_input::{POOL, assert_contains};
 
 const MIB: u64 = 1 << 20;
 /// The configured limit for each log.
@@ -44,7 +44,7 @@ fn a_huge_log_is_limited_to_its_first_and_last_parts() -> Result<()> {
     let memory = thread::scope(|scope| -> Result<Vec<(String, u64)>> {
         scope.spawn(|| {
             while !over.load(Ordering::Acquire) {
-                peak.fetch_max(disk_of(cluster.data()), Ordering::AcqRel);
+                peak.fetch_max(disk_usage(cluster.data()), Ordering::AcqRel);
                 thread::sleep(Duration::from_millis(20));
             }
         });
@@ -64,10 +64,10 @@ fn a_huge_log_is_limited_to_its_first_and_last_parts() -> Result<()> {
     println!("peak of disk {} MiB, of memory {memory:?}", peak / MIB);
     assert!(peak > LIMIT && peak < DISK, "the peak of disk use was {} MiB", peak / MIB);
     assert_eq!(memory.len(), 3, "{memory:?}");
-    assert!(memory.iter().all(|(_, most)| *most < MEMORY), "{memory:?}");
+    assert!(memory.iter().all(|(_, max)| *max < MEMORY), "{memory:?}");
 
     let notes = cluster.run("flood")?["notes"].to_string();
-    says(&notes, &["standard output grew to 953 MiB", "first and last parts", "64 MiB"]);
+    assert_contains(&notes, &["standard output grew to 953 MiB", "first and last parts", "64 MiB"]);
     let log = cluster.command().args(["run", "logs", "flood"]).output()?;
     assert!(log.status.success());
     let length = log.stdout.len() as u64;
@@ -80,10 +80,10 @@ fn a_huge_log_is_limited_to_its_first_and_last_parts() -> Result<()> {
 }
 
 /// The disk space that a folder uses; holes in files do not count.
-fn disk_of(folder: &Path) -> u64 {
+fn disk_usage(folder: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let of = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => disk_of(&entry.path()),
+        Ok(metadata) if metadata.is_dir() => disk_usage(&entry.path()),
         Ok(metadata) => metadata.blocks() * 512,
         Err(_) => 0,
     };

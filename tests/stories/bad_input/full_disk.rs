@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use tidegate_tests::{TestCluster, faults::SmallDisk, wait};
 
-use crate::bad_input::{POOL, says};
+use crate::bad_input::{POOL, assert_contains};
 
 fn job(cluster: &TestCluster, command: &str) -> Result<String> {
     cluster.job(&format!("command: {command}\nenvironment: azureml:any\ncompute: small\n"))
@@ -30,15 +30,15 @@ fn a_run_that_fills_the_disk_fails_and_the_server_keeps_working() -> Result<()> 
     // The run's log has used the space that storing it needs, so the server reports this and accepts no new runs.
     let status = || Ok(cluster.json(["status"])?["refusing"].to_string());
     let refusing = wait::until_value("new work to be refused", status, |reason| reason.contains("no space"))?;
-    says(&refusing, &["no space left in", "must stay free", "free some space"]);
+    assert_contains(&refusing, &["no space left in", "must stay free", "free some space"]);
     let next = job(&cluster, "echo next")?;
     let refused = cluster.tidegate(["submit", &next])?.ended_with(3)?;
-    says(&refused.stderr, &["no space left in", "free some space"]);
+    assert_contains(&refused.stderr, &["no space left in", "free some space"]);
     wait::until_value("the command to end", || cluster.state("flood"), |state| state == "Finalizing")?;
     disk.resize(700)?;
     assert_eq!(cluster.wait_for_end_of("flood")?, "Failed");
     let run = cluster.run("flood")?;
-    says(&run["notes"].to_string(), &["disk", "full", "may be incomplete"]);
+    assert_contains(&run["notes"].to_string(), &["disk", "full", "may be incomplete"]);
     let log = cluster.tidegate(["run", "logs", "flood"])?.succeeded()?;
     assert!(log.stdout.starts_with("some line\n"), "{}", log.stdout.len());
 
@@ -80,12 +80,12 @@ fn a_server_on_a_full_disk_refuses_runs_until_there_is_space() -> Result<()> {
         Ok((ended.code == Some(3)).then_some(ended))
     })?;
     let next = job(&cluster, "echo next")?;
-    says(
+    assert_contains(
         &refused.stderr,
         &["no new work is accepted", "no space left in", "must stay free", "free some space"],
     );
     let status = cluster.json(["status"])?;
-    says(&status["refusing"].to_string(), &["no space left in", "free some space"]);
+    assert_contains(&status["refusing"].to_string(), &["no space left in", "free some space"]);
     // The server can be restarted on the full disk and still answers.
     cluster.kill_controller()?;
     cluster.restart()?;
@@ -123,8 +123,8 @@ fn results_wait_until_there_is_disk_space() -> Result<()> {
     let notes = wait::until_value("a note that the run waits for disk space", notes, |notes| {
         notes.contains("once there is enough disk space")
     })?;
-    says(&notes, &["no space left in", "free some space"]);
-    says(&cluster.log(), &["results or uploads cannot be stored"]);
+    assert_contains(&notes, &["no space left in", "free some space"]);
+    assert_contains(&cluster.log(), &["results or uploads cannot be stored"]);
     assert_eq!(cluster.state("waits")?, "Finalizing");
     assert!(
         !cluster.log().contains("the results of a run could not be stored"),

@@ -9,7 +9,7 @@ use std::{
 use anyhow::Result;
 use tidegate_tests::TestCluster;
 
-use crate::bad_input::{POOL, says};
+use crate::bad_input::{POOL, assert_contains};
 
 #[test]
 fn errors_in_job_files_name_line_and_column() -> Result<()> {
@@ -32,19 +32,19 @@ fn errors_in_job_files_name_line_and_column() -> Result<()> {
         ("command: echo ${{inputs.x}}\nenvironment: azureml:any\n", &["job.yml:1:", "inputs.x"]),
         ("type: import\ncode: .\n", &["job.yml", "import"]),
     ];
-    for (text, words) in cases {
+    for (text, expected) in cases {
         let refused = cluster.tidegate(["submit", &cluster.job(text)?])?.ended_with(2)?;
-        says(&refused.stderr, words);
+        assert_contains(&refused.stderr, expected);
         assert_eq!(refused.stdout, "");
         let refused = cluster.tidegate(["spec", &cluster.job(text)?])?.ended_with(2)?;
-        says(&refused.stderr, words);
+        assert_contains(&refused.stderr, expected);
     }
     let pool = cluster.job("type: amlcompute\nname: x\nsize: Standard_D2s_v3\nmax_instances: many\n")?;
     let refused = cluster.tidegate(["pool", "apply", &pool])?.ended_with(2)?;
-    says(&refused.stderr, &["job.yml:4:16", "max_instances", "many"]);
+    assert_contains(&refused.stderr, &["job.yml:4:16", "max_instances", "many"]);
     let unknown = cluster.job("type: amlcompute\nname: x\nsize: Standard_D2s_v33\n")?;
     let refused = cluster.tidegate(["pool", "apply", &unknown])?.ended_with(3)?;
-    says(&refused.stderr, &["Standard_D2s_v33"]);
+    assert_contains(&refused.stderr, &["Standard_D2s_v33"]);
     assert_eq!(cluster.json(["status"])?["open_runs"], 0);
     Ok(())
 }
@@ -62,7 +62,7 @@ fn job_files_that_are_too_large_or_not_text_are_refused() -> Result<()> {
     drop(file);
     assert!(std::fs::metadata(&path)?.len() > 50 << 20);
     let refused = cluster.tidegate(["submit", &path])?.ended_with(2)?;
-    says(&refused.stderr, &["job.yml", "too large", "limit"]);
+    assert_contains(&refused.stderr, &["job.yml", "too large", "limit"]);
 
     // A small file that expands to an enormous one.
     let mut bomb = "a0: &a0 [x,x,x,x,x,x,x,x,x,x]\n".to_owned();
@@ -71,18 +71,18 @@ fn job_files_that_are_too_large_or_not_text_are_refused() -> Result<()> {
         bomb.push_str(&format!("a{level}: &a{level} [{before}]\n"));
     }
     let refused = cluster.tidegate(["submit", &cluster.job(&bomb)?])?.ended_with(2)?;
-    says(&refused.stderr, &["job.yml"]);
+    assert_contains(&refused.stderr, &["job.yml"]);
 
     std::fs::write(&path, b"command: \xff\xfe\n")?;
     let refused = cluster.tidegate(["submit", &path])?.ended_with(2)?;
-    says(&refused.stderr, &["job.yml", "UTF-8"]);
+    assert_contains(&refused.stderr, &["job.yml", "UTF-8"]);
     let folder =
         std::path::Path::new(&path).parent().map(|folder| folder.display().to_string()).unwrap_or_default();
     let refused = cluster.tidegate(["submit", &folder])?.ended_with(2)?;
-    says(&refused.stderr, &["directory", "not a file"]);
+    assert_contains(&refused.stderr, &["directory", "not a file"]);
 
     let body = format!("command: \"{}\"\nenvironment: azureml:any\n", "x".repeat(70_000));
     let refused = cluster.tidegate(["submit", &cluster.job(&body)?])?.ended_with(3)?;
-    says(&refused.stderr, &["too long", "65536", "code"]);
+    assert_contains(&refused.stderr, &["too long", "65536", "code"]);
     Ok(())
 }

@@ -10,17 +10,17 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use tidegate_tests::{ApiResponse, TestCluster};
 
-use crate::bad_input::{POOL, says};
+use crate::bad_input::{POOL, assert_contains};
 
 /// Checks that the response is a problem document with this status and these words.
-fn problem(answer: &ApiResponse, status: u16, words: &[&str]) -> Result<()> {
-    assert_eq!(answer.status, status, "{answer:?}");
-    says(&answer.head.to_lowercase(), &["content-type: application/problem+json"]);
-    let problem: Value = answer.json()?;
+fn problem(response: &ApiResponse, status: u16, expected: &[&str]) -> Result<()> {
+    assert_eq!(response.status, status, "{response:?}");
+    assert_contains(&response.head.to_lowercase(), &["content-type: application/problem+json"]);
+    let problem: Value = response.json()?;
     assert_eq!(problem["status"], status, "{problem}");
-    says(problem["type"].as_str().unwrap_or_default(), &["urn:tidegate:problem:"]);
+    assert_contains(problem["type"].as_str().unwrap_or_default(), &["urn:tidegate:problem:"]);
     assert!(problem["title"].is_string(), "{problem}");
-    says(problem["detail"].as_str().unwrap_or_default(), words);
+    assert_contains(problem["detail"].as_str().unwrap_or_default(), expected);
     Ok(())
 }
 
@@ -29,25 +29,29 @@ fn unauthorised_requests_are_refused_with_the_reason() -> Result<()> {
     let cluster = TestCluster::up()?;
     let host = cluster.address().to_string();
     let bearer = format!("Bearer {}", cluster.token()?);
-    let ask = |headers: &[(&str, &str)]| cluster.request("GET /api/v1/runs", headers, b"");
+    let request = |headers: &[(&str, &str)]| cluster.request("GET /api/v1/runs", headers, b"");
     let ours = ("Host", host.as_str());
     let token = ("Authorization", bearer.as_str());
-    assert_eq!(ask(&[ours, token])?.status, 200);
+    assert_eq!(request(&[ours, token])?.status, 200);
 
-    problem(&ask(&[ours])?, 401, &["no header `Authorization: Bearer TOKEN`", "file `token`"])?;
-    problem(&ask(&[ours, ("Authorization", "Bearer wrong")])?, 401, &["the token is wrong"])?;
-    problem(&ask(&[ours, ("Authorization", "Basic dDp0")])?, 401, &["must have the form `Bearer TOKEN`"])?;
+    problem(&request(&[ours])?, 401, &["no header `Authorization: Bearer TOKEN`", "file `token`"])?;
+    problem(&request(&[ours, ("Authorization", "Bearer wrong")])?, 401, &["the token is wrong"])?;
     problem(
-        &ask(&[ours, token, ("Origin", "https://evil.example")])?,
+        &request(&[ours, ("Authorization", "Basic dDp0")])?,
+        401,
+        &["must have the form `Bearer TOKEN`"],
+    )?;
+    problem(
+        &request(&[ours, token, ("Origin", "https://evil.example")])?,
         403,
         &["evil.example", "use a program"],
     )?;
-    problem(&ask(&[ours, token, ("Origin", "null")])?, 403, &["`null`"])?;
+    problem(&request(&[ours, token, ("Origin", "null")])?, 403, &["`null`"])?;
     let same = format!("http://{host}");
-    assert_eq!(ask(&[ours, token, ("Origin", &same)])?.status, 200);
-    problem(&ask(&[("Host", "evil.example"), token])?, 421, &["evil.example", &host, "http.names"])?;
-    problem(&ask(&[ours, token, token])?, 400, &["authorization", "twice"])?;
-    assert_eq!(ask(&[token])?.status, 400, "a request without `Host` must be refused");
+    assert_eq!(request(&[ours, token, ("Origin", &same)])?.status, 200);
+    problem(&request(&[("Host", "evil.example"), token])?, 421, &["evil.example", &host, "http.names"])?;
+    problem(&request(&[ours, token, token])?, 400, &["authorization", "twice"])?;
+    assert_eq!(request(&[token])?.status, 400, "a request without `Host` must be refused");
 
     // Requests that change something and the OpenAPI document need the token too.
     for line in
@@ -66,14 +70,14 @@ fn the_command_line_explains_wrong_and_missing_tokens() -> Result<()> {
     let cluster = TestCluster::up()?;
     let wrong = cluster.command().env("TIDEGATE_TOKEN", "wrong").arg("status").output()?;
     assert_eq!(wrong.status.code(), Some(3));
-    says(&String::from_utf8_lossy(&wrong.stderr), &["the token is wrong", "tidegate login"]);
+    assert_contains(&String::from_utf8_lossy(&wrong.stderr), &["the token is wrong", "tidegate login"]);
     let none = cluster
         .command()
         .env("XDG_CONFIG_HOME", cluster.home().path().join("empty"))
         .arg("status")
         .output()?;
     assert_eq!(none.status.code(), Some(3));
-    says(&String::from_utf8_lossy(&none.stderr), &["TIDEGATE_TOKEN", "`token`", &cluster.url()]);
+    assert_contains(&String::from_utf8_lossy(&none.stderr), &["TIDEGATE_TOKEN", "`token`", &cluster.url()]);
     Ok(())
 }
 
@@ -96,19 +100,19 @@ fn invalid_requests_are_refused_with_the_reason_and_the_place() -> Result<()> {
     problem(&send("POST /api/v1/runs", deep.as_bytes())?, 400, &["recursion"])?;
 
     let submit = |job: Value| caller.post("/runs", &json!({"job": job}));
-    let answer = submit(json!({"command": ["x"], "environment": "azureml:any"}))?;
-    problem(&answer, 422, &["command"])?;
-    let answer = submit(json!({"comand": "x", "environment": "azureml:any"}))?;
-    problem(&answer, 422, &["did you mean `command`"])?;
-    assert_eq!(answer.json::<Value>()?["key"], "job.comand", "{answer:?}");
-    let answer = submit(json!({"command": "x", "environment": "azureml:any", "compute": "azureml:gone"}))?;
-    problem(&answer, 404, &["gone", "tidegate pool"])?;
-    let answer = caller
+    let response = submit(json!({"command": ["x"], "environment": "azureml:any"}))?;
+    problem(&response, 422, &["command"])?;
+    let response = submit(json!({"comand": "x", "environment": "azureml:any"}))?;
+    problem(&response, 422, &["did you mean `command`"])?;
+    assert_eq!(response.json::<Value>()?["key"], "job.comand", "{response:?}");
+    let response = submit(json!({"command": "x", "environment": "azureml:any", "compute": "azureml:gone"}))?;
+    problem(&response, 404, &["gone", "tidegate pool"])?;
+    let response = caller
         .post("/runs", &json!({"name": "../x", "job": {"command": "x", "environment": "azureml:any"}}))?;
-    problem(&answer, 422, &["../x"])?;
-    let answer =
+    problem(&response, 422, &["../x"])?;
+    let response =
         caller.post("/runs", &json!({"count": 0, "job": {"command": "x", "environment": "azureml:any"}}))?;
-    assert_eq!(answer.status, 422, "{answer:?}");
+    assert_eq!(response.status, 422, "{response:?}");
     assert_eq!(cluster.json(["status"])?["open_runs"], 0);
     Ok(())
 }
@@ -120,8 +124,8 @@ fn too_large_bodies_and_garbage_do_no_harm() -> Result<()> {
     let large = vec![b' '; (1 << 20) + 1];
     problem(&caller.send("POST /api/v1/runs", &large)?, 413, &["at most 1048576 bytes"])?;
     let digests: Vec<String> = (0..5000).map(|at| format!("sha256-{at:064}")).collect();
-    let answer = caller.post("/blobs:missing", &json!({"digests": digests}))?;
-    problem(&answer, 413, &["4096"])?;
+    let response = caller.post("/blobs:missing", &json!({"digests": digests}))?;
+    problem(&response, 413, &["4096"])?;
 
     for garbage in [&b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..], b"GET\r\n\r\n", &[b'A'; 200_000]] {
         let mut stream = TcpStream::connect(cluster.address())?;
@@ -129,9 +133,9 @@ fn too_large_bodies_and_garbage_do_no_harm() -> Result<()> {
         // The server may close the connection at any moment.
         drop(stream.write_all(garbage));
         drop(stream.shutdown(std::net::Shutdown::Write));
-        let mut answer = Vec::new();
-        drop(stream.read_to_end(&mut answer));
-        assert!(!answer.starts_with(b"HTTP/1.1 2"), "{}", String::from_utf8_lossy(&answer));
+        let mut response = Vec::new();
+        drop(stream.read_to_end(&mut response));
+        assert!(!response.starts_with(b"HTTP/1.1 2"), "{}", String::from_utf8_lossy(&response));
     }
     // An incomplete request must not delay others.
     let mut silent = TcpStream::connect(cluster.address())?;

@@ -73,7 +73,7 @@ fn what_cannot_start_fails_once(cluster: &TestCluster) -> Result<()> {
         ("orphan", b"#!/no/such/shell\n", "/no/such/shell"),
         ("other", &other, "built for"),
     ];
-    for (name, content, told) in programs {
+    for (name, content, expected) in programs {
         let program = cluster.home().write(&format!("{name}/program"), content)?;
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
         let code = program.parent().context("the path has no parent directory")?.display().to_string();
@@ -82,7 +82,7 @@ fn what_cannot_start_fails_once(cluster: &TestCluster) -> Result<()> {
         let run = cluster.run(name)?;
         assert_eq!(run["attempts"].as_array().map(Vec::len), Some(1), "{run}");
         assert!([126, 127].map(Some).contains(&run["exit_code"].as_i64()), "{run}");
-        assert!(run["notes"].to_string().contains(told), "{run}");
+        assert!(run["notes"].to_string().contains(expected), "{run}");
     }
     let zero = cluster.job("command: \"tr ' ' '\\0'\"\nenvironment: azureml:any\ncompute: small\n")?;
     let refused = cluster.tidegate(["submit", &zero])?.ended_with(2)?;
@@ -158,9 +158,9 @@ fn a_data_folder_may_have_any_name() -> Result<()> {
         "cat ${{inputs.a}} && cp ${{inputs.a}} ${{outputs.copy}}/ && cd $(pwd)/outputs && echo $PWD";
     let file = cluster.job(&job(command, &more))?;
     let seen = cluster.tidegate(["submit", &file, "--name", "blanks", "--stream"])?.succeeded()?;
-    let told = seen.stdout.strip_prefix("a b\n").with_context(|| seen.to_string())?;
+    let output = seen.stdout.strip_prefix("a b\n").with_context(|| seen.to_string())?;
     drop(cluster);
     // The server keeps the link `/var/tmp/NAME` for later starts with this folder, but there will be none.
-    let link: PathBuf = Path::new(told).components().take(4).collect();
+    let link: PathBuf = Path::new(output).components().take(4).collect();
     fs::remove_file(&link).with_context(|| link.display().to_string())
 }

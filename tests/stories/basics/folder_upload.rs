@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tidegate_tests::TestCluster;
 
-use crate::basics::{POOL, authorized};
+use crate::basics::{POOL, send_authorized};
 
 #[test]
 fn code_from_a_tar_file_is_executed() -> Result<()> {
@@ -21,12 +21,12 @@ fn code_from_a_tar_file_is_executed() -> Result<()> {
     let packed = Command::new("tar").arg("-C").arg(&folder).args(["-cz", "."]).output()?;
     ensure!(packed.status.success(), "{packed:?}");
 
-    let uploaded = authorized(&cluster, "POST /api/v1/folders", &[], &packed.stdout)?;
+    let uploaded = send_authorized(&cluster, "POST /api/v1/folders", &[], &packed.stdout)?;
     ensure!(uploaded.status == 201, "{uploaded:?}");
     let code = uploaded.json::<Value>()?["path"].clone();
     let job = json!({"command": "./main", "environment": "azureml:any", "compute": "small", "code": code});
     let run = json!({"name": "packed", "job": job}).to_string();
-    let submitted = authorized(&cluster, "POST /api/v1/runs", &[], run.as_bytes())?;
+    let submitted = send_authorized(&cluster, "POST /api/v1/runs", &[], run.as_bytes())?;
     ensure!(submitted.status == 201, "{submitted:?}");
     assert_eq!(cluster.wait_for_end_of("packed")?, "Completed");
     let log = cluster.tidegate(["run", "logs", "packed"])?.succeeded()?;

@@ -16,8 +16,8 @@ fn values_that_look_like_numbers_are_not_changed() -> Result<()> {
     for typed in ["6063e25", "12345678901234567890", "0012345", "3.10"] {
         let sets = ["environment_variables.COMMIT", "inputs.build", "tags.commit"];
         let sets = sets.iter().flat_map(|key| ["--set".to_owned(), format!("{key}={typed}")]);
-        let words = ["submit".to_owned(), file.clone(), "--stream".to_owned()];
-        let ran = cluster.tidegate(words.into_iter().chain(sets))?.succeeded()?;
+        let args = ["submit".to_owned(), file.clone(), "--stream".to_owned()];
+        let ran = cluster.tidegate(args.into_iter().chain(sets))?.succeeded()?;
         assert_eq!(ran.stdout, format!("{typed} {typed}\n"));
     }
     Ok(())

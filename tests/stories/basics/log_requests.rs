@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use tidegate_tests::{TestCluster, wait};
 
-use crate::basics::{POOL, authorized, job};
+use crate::basics::{POOL, job, send_authorized};
 
 const LINES: usize = 30_000;
 
@@ -15,9 +15,9 @@ fn lines(from: usize, to: usize) -> String {
 }
 
 fn text(cluster: &TestCluster, query: &str) -> Result<String> {
-    let answer = authorized(cluster, &format!("GET /api/v1/runs/talker/logs?{query}"), &[], b"")?;
-    ensure!(answer.status == 200, "{answer:?}");
-    Ok(answer.body)
+    let response = send_authorized(cluster, &format!("GET /api/v1/runs/talker/logs?{query}"), &[], b"")?;
+    ensure!(response.status == 200, "{response:?}");
+    Ok(response.body)
 }
 
 /// A server-sent event: its id, kind and data.
@@ -26,13 +26,13 @@ type LogEvent = (String, String, Value);
 fn events(cluster: &TestCluster, query: &str, last: &str) -> Result<Vec<LogEvent>> {
     let headers = [("Accept", "text/event-stream"), ("Last-Event-ID", last)];
     let line = format!("GET /api/v1/runs/talker/logs?{query}");
-    let answer = authorized(cluster, &line, &headers, b"")?;
-    ensure!(answer.status == 200, "{answer:?}");
+    let response = send_authorized(cluster, &line, &headers, b"")?;
+    ensure!(response.status == 200, "{response:?}");
     let field = |event: &str, name: &str| {
         let value = event.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
         value.map(str::to_owned).with_context(|| format!("no {name} in {event}"))
     };
-    let events = answer.body.split("\n\n").filter(|event| !event.is_empty() && !event.starts_with(':'));
+    let events = response.body.split("\n\n").filter(|event| !event.is_empty() && !event.starts_with(':'));
     let parse = |event| Ok((field(event, "id")?, field(event, "event")?, field(event, "data")?.parse()?));
     events.map(parse).collect()
 }
@@ -74,7 +74,7 @@ fn parts_of_a_log_can_be_requested_during_and_after_the_run() -> Result<()> {
     assert!(before.clone() + &stdout(&rest) == all, "{} + {}", before.len(), stdout(&rest).len());
     let (end, kind, _) = rest.last().context("there are events")?;
     assert_eq!(kind, "end");
-    let again = authorized(&cluster, "GET /api/v1/runs/talker/logs", &[("Last-Event-ID", end)], b"")?;
+    let again = send_authorized(&cluster, "GET /api/v1/runs/talker/logs", &[("Last-Event-ID", end)], b"")?;
     assert_eq!(again.status, 204, "{again:?}");
 
     assert_eq!(cluster.wait_for_end_of("talker")?, "Completed");
@@ -98,11 +98,11 @@ fn begin(cluster: &TestCluster, path: &str, token: &str) -> Result<BufReader<Tcp
         stream,
         "GET /api/v1{path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n"
     )?;
-    let mut answer = BufReader::new(stream);
+    let mut response = BufReader::new(stream);
     let mut status = String::new();
-    answer.read_line(&mut status)?;
+    response.read_line(&mut status)?;
     ensure!(status.contains(" 200 "), "{status}");
-    Ok(answer)
+    Ok(response)
 }
 
 #[test]
@@ -126,9 +126,9 @@ fn an_offset_is_not_applied_to_the_next_attempt_and_a_download_ends_with_its_use
     let mut received = 0;
     // A slow client: the whole file would take many times as long as the server may need to notice.
     wait::until("the end of the download", || {
-        let piece = download.by_ref().take(256 << 10).read_to_end(&mut Vec::new()).unwrap_or(0);
-        received += piece;
-        Ok((piece == 0).then_some(()))
+        let bytes_read = download.by_ref().take(256 << 10).read_to_end(&mut Vec::new()).unwrap_or(0);
+        received += bytes_read;
+        Ok((bytes_read == 0).then_some(()))
     })?;
     assert!(received < SIZE, "{received}");
     Ok(())

@@ -14,8 +14,8 @@ for burst in 1 2 3 4 5; do
 done
 printf 'no end of line'";
 
-fn expected(word: &str, count: u32, rest: &str) -> String {
-    let line = |burst, line| format!("{word} {burst}.{line}{rest}\n");
+fn expected(prefix: &str, count: u32, rest: &str) -> String {
+    let line = |burst, line| format!("{prefix} {burst}.{line}{rest}\n");
     (1..=5).flat_map(|burst| (1..=count).map(move |number| line(burst, number))).collect()
 }
 

@@ -42,11 +42,12 @@ fn runs_share_a_node_up_to_its_capacity() -> Result<()> {
 fn runs_that_fit_on_no_node_are_refused() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply("{name: small, type: amlcompute, size: Standard_D4s_v3, max_instances: 1}")?;
-    for (resources, word) in [("cpus: 5", "4"), ("cpus: 1, memory: 17Gi", "16"), ("cpus: 1, gpus: 1", "GPU")]
+    for (resources, expected) in
+        [("cpus: 5", "4"), ("cpus: 1, memory: 17Gi", "16"), ("cpus: 1, gpus: 1", "GPU")]
     {
         let file = cluster.job(&job("true", &format!("resources: {{{resources}}}\n")))?;
         let refused = cluster.tidegate(["submit", &file])?.ended_with(3)?;
-        assert!(refused.stderr.contains(word) && refused.stderr.contains("small"), "{refused}");
+        assert!(refused.stderr.contains(expected) && refused.stderr.contains("small"), "{refused}");
     }
     Ok(())
 }

@@ -4,14 +4,14 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tidegate_tests::TestCluster;
 
-use crate::basics::{authorized, job};
+use crate::basics::{job, send_authorized};
 
 /// More than a server could look through one by one for each page.
 const QUEUED: usize = 8000;
 
 fn list(cluster: &TestCluster, query: &str) -> Result<(Vec<String>, Value)> {
-    let answer = authorized(cluster, &format!("GET /api/v1/runs?{query}"), &[], b"")?;
-    let page: Value = answer.json()?;
+    let response = send_authorized(cluster, &format!("GET /api/v1/runs?{query}"), &[], b"")?;
+    let page: Value = response.json()?;
     let runs = page["items"].as_array().into_iter().flatten();
     Ok((runs.filter_map(|run| Some(run["name"].as_str()?.to_owned())).collect(), page["next_cursor"].clone()))
 }
@@ -29,8 +29,8 @@ fn old_running_runs_are_listed_before_many_newer_queued_runs() -> Result<()> {
     let runs: Vec<Value> =
         (0..QUEUED).map(|number| json!({"name": format!("queued-{number}"), "job": job})).collect();
     let batch = json!({ "runs": runs }).to_string();
-    let answer = authorized(&cluster, "POST /api/v1/runs:batch", &[], batch.as_bytes())?;
-    ensure!(answer.status == 200, "{answer:?}");
+    let response = send_authorized(&cluster, "POST /api/v1/runs:batch", &[], batch.as_bytes())?;
+    ensure!(response.status == 200, "{response:?}");
 
     let both = vec!["second".to_owned(), "first".to_owned()];
     for query in ["state=Running", "state=Running&experiment=old&pool=small", "experiment=old"] {

@@ -90,9 +90,9 @@ fn plain_runs_share_one_node_and_only_a_gang_brings_imitated_ones() -> Result<()
     let cluster = TestCluster::up()?;
     let gate = cluster.home().path().join("gate");
     let hold = format!("command: echo $GOMAXPROCS; until test -e {}; do sleep 0.05; done", gate.display());
-    let said =
+    let output =
         cluster.tidegate(["submit", &cluster.job(&hold)?, "--name", "plain", "--count", "5"])?.succeeded()?;
-    assert!(!said.stderr.contains("overbooked"), "{said}");
+    assert!(!output.stderr.contains("overbooked"), "{output}");
     let running = || Ok(cluster.run("plain")?["elements"]["running"].clone());
     wait::until_value("four runs without `resources`", running, |running| *running == 4)?;
     assert_eq!(cluster.run("plain")?["elements"]["queued"], 1);

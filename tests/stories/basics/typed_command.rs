@@ -16,8 +16,8 @@ fn in_project(cluster: &TestCluster, arguments: &[&str]) -> Result<CommandResult
 #[test]
 fn a_typed_command_gets_its_words_in_a_copy_of_the_folder() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let words = ["two  words", "it's", "$HOME", "", "*", "--wait"];
-    let arguments = [&["submit", "--name", "typed", "--stream", "--", "sh", "words.sh"][..], &words].concat();
+    let args = ["two  words", "it's", "$HOME", "", "*", "--wait"];
+    let arguments = [&["submit", "--name", "typed", "--stream", "--", "sh", "words.sh"][..], &args].concat();
     let printed = in_project(&cluster, &arguments)?.succeeded()?;
     assert_eq!(printed.stdout, "<two  words>\n<it's>\n<$HOME>\n<>\n<*>\n<--wait>\n");
 

@@ -13,8 +13,8 @@ use crate::basics::{POOL, job};
 
 const CONFIG: &str = "[environments]\nsklearn = { venv = \"/nonexistent\" }\n";
 
-fn says(result: &CommandResult, words: &[&str]) {
-    let missing: Vec<_> = words.iter().filter(|word| !result.stderr.contains(**word)).collect();
+fn assert_stderr(result: &CommandResult, expected: &[&str]) {
+    let missing: Vec<_> = expected.iter().filter(|part| !result.stderr.contains(**part)).collect();
     assert!(missing.is_empty(), "missing {missing:?} in {result}");
 }
 
@@ -30,7 +30,7 @@ fn submit_warns_about_what_users_do_not_expect() -> Result<()> {
     let file = cluster.job(misspelt)?;
     for how in ["--dry-run", "--wait", "--stream"] {
         let warned = cluster.tidegate(["submit", &file, how])?.succeeded()?;
-        says(&warned, &["azureml:sklern@latest", "did you mean `azureml:sklearn`"]);
+        assert_stderr(&warned, &["azureml:sklern@latest", "did you mean `azureml:sklearn`"]);
     }
     let bare = cluster.job("command: echo bare\ntags: {lr: 0.2}\ncompute: small\n")?;
     let streamed = cluster.tidegate(["submit", &bare, "--stream", "--name", "bare"])?.succeeded()?;
@@ -38,16 +38,16 @@ fn submit_warns_about_what_users_do_not_expect() -> Result<()> {
     assert_eq!(cluster.run("bare")?["tags"]["lr"], "0.2");
 
     let typo = cluster.tidegate(["submit", &file, "--set", "inputs.rat=2"])?.ended_with(2)?;
-    says(&typo, &["inputs.rat", "existing inputs: rate"]);
+    assert_stderr(&typo, &["inputs.rat", "existing inputs: rate"]);
     let script = cluster.home().write("train.py", "def main():\n    print({\"a\": 1})\nmain()\n")?;
     let refused = cluster.tidegate(["submit".into(), script.into_os_string()])?.ended_with(2)?;
-    says(&refused, &["this is a script, not a job file", "`command: python train.py`"]);
+    assert_stderr(&refused, &["this is a script, not a job file", "`command: python train.py`"]);
     let gpu = cluster.job("command: echo\ncompute: small\nresources: {gpus: 1}\n")?;
     let refused = cluster.tidegate(["submit", &gpu])?.ended_with(3)?;
-    says(&refused, &["the run needs 1 GPU; nodes of pool small have none"]);
+    assert_stderr(&refused, &["the run needs 1 GPU; nodes of pool small have none"]);
 
     assert_eq!(cluster.caller()?.post("/drain", &json!({"force": false}))?.status, 202);
-    says(&cluster.tidegate(["submit", &bare])?.succeeded()?, &["draining"]);
+    assert_stderr(&cluster.tidegate(["submit", &bare])?.succeeded()?, &["draining"]);
     Ok(())
 }
 

@@ -8,11 +8,11 @@ use crate::basics::{POOL, job};
 #[test]
 fn suggested_commands_name_the_workspace() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let lab = |words: &[&str]| cluster.tidegate([words, &["--workspace", "lab"]].concat());
-    let suggests = |words: &[&str], command: &str| -> Result<()> {
-        let said = lab(words)?;
+    let lab = |args: &[&str]| cluster.tidegate([args, &["--workspace", "lab"]].concat());
+    let suggests = |args: &[&str], command: &str| -> Result<()> {
+        let output = lab(args)?;
         let command = format!("`tidegate {command} --workspace lab`");
-        assert!(said.stdout.contains(&command) || said.stderr.contains(&command), "{command}: {said}");
+        assert!(output.stdout.contains(&command) || output.stderr.contains(&command), "{command}: {output}");
         Ok(())
     };
     lab(&["pool", "apply", &cluster.job(POOL)?])?.succeeded()?;

@@ -24,11 +24,12 @@ fn plan_write_produces_applicable_pool_and_quota_files() -> Result<()> {
     let prices = cluster.home().write("prices.yml", "Standard_D4s_v5: {owned: 0.05}")?;
     let folder = trace.with_file_name("bought");
     let page = trace.with_file_name("plan.html");
-    let ask =
+    let query =
         ["plan", "what should we buy", "--seeds", "2", "--trace", text(&trace)?, "--prices", text(&prices)?];
-    let report = cluster.json([&ask[..], &["--write", text(&folder)?, "--report", text(&page)?]].concat())?;
-    let answer = &report["answers"][0];
-    let sentence = answer["sentence"].as_str().context("a sentence")?;
+    let report =
+        cluster.json([&query[..], &["--write", text(&folder)?, "--report", text(&page)?]].concat())?;
+    let result = &report["answers"][0];
+    let sentence = result["sentence"].as_str().context("a sentence")?;
     assert!(sentence.contains(" x D4s_v5 owned + 1 x ND"), "{sentence}");
     let page = fs::read_to_string(page)?;
     let first =
@@ -45,7 +46,7 @@ fn plan_write_produces_applicable_pool_and_quota_files() -> Result<()> {
     let quotas = cluster.json(["quota", "list"])?;
     let is_set = |quota: &Value| quota["family"] == gpu["family"] && quota["limit"] == gpu["vcpu"];
     assert!(quotas["items"].as_array().context("a list of quotas")?.iter().any(is_set), "{quotas}");
-    cluster.tidegate([&ask[..], &["--write", text(&folder)?]].concat())?.ended_with(2)?;
+    cluster.tidegate([&query[..], &["--write", text(&folder)?]].concat())?.ended_with(2)?;
     Ok(())
 }
 
@@ -53,9 +54,9 @@ fn plan_write_produces_applicable_pool_and_quota_files() -> Result<()> {
 fn the_commands_of_an_answer_about_a_trace_need_no_pool_to_exist() -> Result<()> {
     let cluster = TestCluster::up()?;
     let trace = cluster.home().write("jobs.csv", jobs())?;
-    let ask =
+    let query =
         ["plan", "p90 wait < 1h", "--seeds", "1", "--nodes", "1", "--size", "Standard_D4s_v5", "--trace"];
-    let report = cluster.json([&ask[..], &[text(&trace)?]].concat())?;
+    let report = cluster.json([&query[..], &[text(&trace)?]].concat())?;
     let best = &report["answers"][0]["best"];
     for command in best["commands"].as_array().context("a list of commands")? {
         let command = command.as_str().context("a command")?;
@@ -82,11 +83,11 @@ fn an_answer_keeps_the_gpu_model_that_runs_had_and_names_sizes_that_it_guessed()
     let jobs = "submit_time,duration,vm_size\n0,600,Standard_NC24ads_A100_v4\n9000,600,unheard_of\n";
     let trace = cluster.home().write("jobs.csv", jobs)?;
     let report = cluster.json(["plan", "what should we buy", "--seeds", "1", "--trace", text(&trace)?])?;
-    let answer = &report["answers"][0];
-    assert!(answer["sentence"].to_string().contains("_A100_"), "{answer}");
+    let result = &report["answers"][0];
+    assert!(result["sentence"].to_string().contains("_A100_"), "{result}");
     assert!(
-        answer["caveats"][0].to_string().contains("1 of 2 runs had nodes of an unknown size"),
-        "{answer}"
+        result["caveats"][0].to_string().contains("1 of 2 runs had nodes of an unknown size"),
+        "{result}"
     );
     Ok(())
 }

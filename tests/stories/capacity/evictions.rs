@@ -21,7 +21,7 @@ compute: cheap
 code: CODE
 ";
 
-fn training(cluster: &TestCluster, attempts: u32) -> Result<String> {
+fn write_training_job(cluster: &TestCluster, attempts: u32) -> Result<String> {
     let code = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/checkpoint").canonicalize()?;
     let job = TRAINING.replace("ATTEMPTS", &attempts.to_string());
     cluster.job(&job.replace("CODE", &code.display().to_string()))
@@ -72,8 +72,10 @@ fn model(cluster: &TestCluster, run: &str) -> Result<Vec<u8>> {
 fn training_that_is_evicted_twice_ends_with_the_same_model() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    cluster.tidegate(["submit", &training(&cluster, 0)?, "--name", "calm", "--wait"])?.succeeded()?;
-    cluster.tidegate(["submit", &training(&cluster, 3)?, "--name", "lasting"])?.succeeded()?;
+    cluster
+        .tidegate(["submit", &write_training_job(&cluster, 0)?, "--name", "calm", "--wait"])?
+        .succeeded()?;
+    cluster.tidegate(["submit", &write_training_job(&cluster, 3)?, "--name", "lasting"])?.succeeded()?;
 
     // An eviction with notice: the attempt finishes its epoch and saves another checkpoint.
     fs::write(wait_for_checkpoint_of(&cluster, "lasting", 1)?.join("evict"), "20")?;
@@ -94,7 +96,7 @@ fn training_that_is_evicted_twice_ends_with_the_same_model() -> Result<()> {
 fn runs_resume_after_the_eviction_of_a_whole_pool() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    let file = training(&cluster, 2)?;
+    let file = write_training_job(&cluster, 2)?;
     for run in ["one", "two"] {
         // Each run gets a whole node.
         cluster.tidegate(["submit", &file, "--name", run])?.succeeded()?;

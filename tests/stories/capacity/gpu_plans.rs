@@ -19,18 +19,18 @@ fn sacct(allocations: &[&str]) -> String {
 }
 
 /// Plans in a directory that has these files.
-fn plan_with(files: &[(&str, &str)], words: &[&str]) -> Result<CommandResult> {
+fn plan_with(files: &[(&str, &str)], args: &[&str]) -> Result<CommandResult> {
     let home = TestHome::new()?;
     let mut command = home.command(&tidegate_binary()?);
     for (name, text) in files {
         command.current_dir(home.write(name, text)?.parent().context("a directory")?);
     }
-    CommandResult::run(command.args(["plan", "--seeds", "1"]).args(words))
+    CommandResult::run(command.args(["plan", "--seeds", "1"]).args(args))
 }
 
-fn plan(trace: &str, words: &[&str]) -> Result<String> {
+fn plan(trace: &str, args: &[&str]) -> Result<String> {
     let files = [("jobs.txt", trace), ("prices.yml", "H100:8: {owned: 10}")];
-    Ok(plan_with(&files, &[&["--trace", "jobs.txt"], words].concat())?.succeeded()?.stdout)
+    Ok(plan_with(&files, &[&["--trace", "jobs.txt"], args].concat())?.succeeded()?.stdout)
 }
 
 #[track_caller]
@@ -43,13 +43,13 @@ fn assert_has(text: &str, parts: &[&str]) {
 #[test]
 fn h100_jobs_get_h100s_for_all_their_hours_at_the_price_of_those_hours() -> Result<()> {
     let trace = sacct(&[SERVER]);
-    let said = plan(&trace, &[BUY])?;
+    let output = plan(&trace, &[BUY])?;
     assert_has(
-        &said,
+        &output,
         &["1 x ND96isr_H100_v5", "from 128 vCPU and 800 GiB to 96 vCPU", "largest runs, with 8 GPUs"],
     );
-    assert_has(&said, &["GPU hours: 1,600 recorded, 1,600 simulated"]);
-    assert!(!said.contains("a week") && !said.contains("tidegate pool apply"), "{said}");
+    assert_has(&output, &["GPU hours: 1,600 recorded, 1,600 simulated"]);
+    assert!(!output.contains("a week") && !output.contains("tidegate pool apply"), "{output}");
     let report: Value = serde_json::from_str(&plan(&trace, &[BUY, "-o", "json"])?)?;
     let week = report["answers"][0]["best"]["figures"]["cost"]["p50"].as_f64().context("a cost")?;
     // Each day a VM boots for 1 to 4 minutes, works for 20 hours, and is idle for a little over 2 minutes.
@@ -62,9 +62,9 @@ fn h100_jobs_get_h100s_for_all_their_hours_at_the_price_of_those_hours() -> Resu
 #[test]
 fn each_job_keeps_its_model_or_the_answer_says_that_it_does_not() -> Result<()> {
     let trace = sacct(&["cpu=64,gres/gpu:h100=1", "cpu=4,gres/gpu:t4=1", "cpu=4,gres/gpu:l40s=1"]);
-    let said = plan(&trace, &[BUY])?;
-    assert!(said.starts_with("1 x NC4as_T4_v3 + 1 x g6e.xlarge + 1 x NC40ads_H100_v5,"), "{said}");
-    assert!(!said.contains("far off"), "{said}");
+    let output = plan(&trace, &[BUY])?;
+    assert!(output.starts_with("1 x NC4as_T4_v3 + 1 x g6e.xlarge + 1 x NC40ads_H100_v5,"), "{output}");
+    assert!(!output.contains("far off"), "{output}");
     assert_has(&plan(&trace, &[BUY, "--sizes", "H100"])?, &["20 runs had L40S or T4, but get H100-80GB"]);
     Ok(())
 }
@@ -100,10 +100,10 @@ fn sizes_are_named_by_model_by_cloud_and_as_servers_of_ones_own() -> Result<()> 
 #[test]
 fn a_plan_that_omits_most_jobs_shows_no_price() -> Result<()> {
     let trace = sacct(&[SERVER, "cpu=4,gres/gpu=1"]);
-    for words in [[BUY, "--sizes", "T4"], ["--nodes=1", "--size", "T4"]] {
-        let said = plan(&trace, &words)?;
-        assert_has(&said, &["no price, since it would leave out", "1,800 recorded, 200 simulated"]);
-        assert!(!said.contains('$'), "{said}");
+    for args in [[BUY, "--sizes", "T4"], ["--nodes=1", "--size", "T4"]] {
+        let output = plan(&trace, &args)?;
+        assert_has(&output, &["no price, since it would leave out", "1,800 recorded, 200 simulated"]);
+        assert!(!output.contains('$'), "{output}");
     }
     Ok(())
 }
@@ -112,8 +112,9 @@ fn a_plan_that_omits_most_jobs_shows_no_price() -> Result<()> {
 fn a_scenario_that_ends_before_its_work_is_overloaded_and_has_only_a_least_cost() -> Result<()> {
     let jobs = format!("submit_time,duration,cpus\n{}", "0,3600,4\n".repeat(10));
     let scenario = "{workload: {trace: jobs.csv}, length: 3h, pools: [{name: a, size: Standard_D4s_v5, max_instances: 1}]}";
-    let said = plan_with(&[("jobs.csv", &jobs), ("plan.yml", scenario)], &["plan.yml"])?.succeeded()?.stdout;
-    assert_has(&said, &["at least $0.5", "overloaded", "at least $32."]);
+    let output =
+        plan_with(&[("jobs.csv", &jobs), ("plan.yml", scenario)], &["plan.yml"])?.succeeded()?.stdout;
+    assert_has(&output, &["at least $0.5", "overloaded", "at least $32."]);
     Ok(())
 }
 
@@ -126,15 +127,15 @@ fn no_point_of_the_curve_beats_the_answer() -> Result<()> {
     let trace = format!("submit_time,duration,gpus\n{}", (0..100).map(row).collect::<String>());
     let report: Value =
         serde_json::from_str(&plan(&trace, &["p90 wait < 6h", "--size", "H100:8", "-o", "json"])?)?;
-    let answer = &report["answers"][0];
-    let curve = answer["curve"].as_array().context("a curve")?;
+    let result = &report["answers"][0];
+    let curve = result["curve"].as_array().context("a curve")?;
     let advised = curve.iter().find(|point| point["is_answer"] == true).context("the answer")?;
     let is_better = |point: &Value| {
         ["cost_per_month", "wait_seconds"].iter().all(|key| point[key].as_f64() < advised[key].as_f64())
     };
     assert!(curve.len() > 3 && !curve.iter().any(is_better), "{curve:?}");
-    assert_has(&answer["notes"].to_string(), &["would keep the target too, but cost more"]);
-    assert_eq!(answer["best"]["figures"]["largest_runs"]["from"], 32);
+    assert_has(&result["notes"].to_string(), &["would keep the target too, but cost more"]);
+    assert_eq!(result["best"]["figures"]["largest_runs"]["from"], 32);
     Ok(())
 }
 
@@ -144,7 +145,7 @@ fn pbs_queue_start_and_array_records_cause_no_warning() -> Result<()> {
     let records = [("Q", "7[]"), ("S", "7[1]"), ("E", "7[1]"), ("E", "7[]")];
     let trace =
         records.map(|(kind, id)| format!("04/16/2026 10:19:48;{kind};{id}.server;{values}\n")).concat();
-    let said = plan(&trace, &["--nodes", "1"])?;
-    assert!(!said.contains("doubtful") && !said.contains("rows were left out"), "{said}");
+    let output = plan(&trace, &["--nodes", "1"])?;
+    assert!(!output.contains("doubtful") && !output.contains("rows were left out"), "{output}");
     Ok(())
 }

@@ -23,11 +23,11 @@ fn runs_that_still_run_or_wait_are_planned_for_and_named_first() -> Result<()> {
     let backlog = &report["jobs"]["read"]["backlog"];
     assert_eq!([&report["jobs"]["jobs"], &backlog["running"], &backlog["waiting"]], [2, 1, 1], "{report}");
     let jobs = format!("{file}-jobs.csv");
-    let said = cluster
+    let output = cluster
         .tidegate(["plan", "--from-cluster", "1h", "--seeds", "1", "--report", &jobs])?
         .succeeded()?
         .stdout;
-    assert!(said.starts_with("Backlog: when the jobs were listed, 1 still waited"), "{said}");
+    assert!(output.starts_with("Backlog: when the jobs were listed, 1 still waited"), "{output}");
     let jobs = fs::read_to_string(jobs)?;
     assert_eq!(jobs.matches(",nlp,").count(), 2, "runs count for the team of their pool: {jobs}");
     Ok(())
@@ -65,13 +65,13 @@ fn this_machine_is_paid_for_and_fixed(cluster: &TestCluster) -> Result<()> {
     let prices = cluster.home().write("prices.yml", "this-machine: {dedicated: 0}")?;
     let prices = prices.to_str().context("the path is text")?;
     let plan = ["plan", "--from-cluster", "30d", "--details", "--seeds", "1"];
-    for (words, expected) in [
+    for (args, expected) in [
         (&["p90 wait < 1h"][..], "from the last 30d of"),
         (&["p90 wait < 1h for pool this-machine"], "nothing has to change"),
         (&["+2 nodes for pool this-machine", "--prices", prices], "there is only one"),
     ] {
-        let said = cluster.tidegate([&plan[..], words].concat())?.succeeded()?.stdout;
-        assert!(said.contains(expected) && !said.contains("unknown cost"), "{said}");
+        let output = cluster.tidegate([&plan[..], args].concat())?.succeeded()?.stdout;
+        assert!(output.contains(expected) && !output.contains("unknown cost"), "{output}");
     }
     Ok(())
 }

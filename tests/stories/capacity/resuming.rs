@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use tidegate_tests::{TestCluster, wait};
 
 use super::evictions::{POOL, node_folder};
-use crate::data::configured;
+use crate::data::start_with_config;
 
 /// `stored PATH` waits until the instance has stored a save with this path.
 const PRELUDE: &str = r#"set -e; ledger=$PWD/../checkpoint.ledger; cd $TIDEGATE_CHECKPOINT_DIR
 stored() { until grep -qsF "$1" $ledger; do sleep 0.05; done; }
 "#;
 
-fn printed(cluster: &TestCluster, line: &str) -> Result<String> {
+fn run_stdout(cluster: &TestCluster, line: &str) -> Result<String> {
     Ok(cluster.tidegate(line.split(' '))?.succeeded()?.stdout)
 }
 
@@ -23,7 +23,7 @@ fn submit(cluster: &TestCluster, script: &str, mut job: Value) -> Result<()> {
     job["command"] = format!("{PRELUDE}{script}").into();
     job["compute"] = "cheap".into();
     cluster.home().write("train.yml", job.to_string())?;
-    printed(cluster, "submit train.yml --name train").map(drop)
+    run_stdout(cluster, "submit train.yml --name train").map(drop)
 }
 
 fn cluster_with(script: &str, job: Value) -> Result<TestCluster> {
@@ -88,13 +88,13 @@ stored checkpoint-3/rng; echo paused; sleep 1000"#;
     evict(&cluster, "0")?;
     for rank in 0..2 {
         assert_eq!(
-            printed(&cluster, &format!("run logs train --instance {rank}"))?,
+            run_stdout(&cluster, &format!("run logs train --instance {rank}"))?,
             "checkpoint-2/rng_state_0.pth checkpoint-2/rng_state_1.pth checkpoint-2/trainer_state.json\n"
         );
     }
     let notes = cluster.run("train")?["notes"].to_string();
     assert!(notes.contains("`checkpoint-3` is incomplete"), "{notes}");
-    printed(&cluster, "model register tuned model.safetensors --run train --output-name checkpoint")?;
+    run_stdout(&cluster, "model register tuned model.safetensors --run train --output-name checkpoint")?;
     wait_for_stored(&cluster, "model.safetensors", "trained")
 }
 
@@ -110,7 +110,7 @@ echo paused; wait"#;
     let cluster = cluster_with(script, json!({}))?;
     wait_for_line(&cluster, "paused")?;
     evict(&cluster, "20")?;
-    assert_eq!(printed(&cluster, "run logs train")?, "one\nloss\n");
+    assert_eq!(run_stdout(&cluster, "run logs train")?, "one\nloss\n");
     Ok(())
 }
 
@@ -126,7 +126,7 @@ save 200 "__0_0.distcp .metadata second"; stored second; echo paused; sleep 1000
     wait_for_line(&cluster, "paused")?;
     wait_for_stored(&cluster, "__1_0.distcp", "100")?;
     evict(&cluster, "0")?;
-    assert_eq!(printed(&cluster, "run logs train --instance 1")?, "100 100 100\n");
+    assert_eq!(run_stdout(&cluster, "run logs train --instance 1")?, "100 100 100\n");
     Ok(())
 }
 
@@ -143,9 +143,9 @@ exit 1"#;
     let refused = cluster.tidegate(["run", "retry", "train", "--checkpoint", "previous"])?;
     assert!(refused.stderr.contains("has no previous checkpoint"), "{refused}");
     let retry = |choice: &str| {
-        printed(&cluster, &format!("run retry train --checkpoint {choice}"))?;
+        run_stdout(&cluster, &format!("run retry train --checkpoint {choice}"))?;
         cluster.wait_for_end_of("train")?;
-        printed(&cluster, "run logs train")
+        run_stdout(&cluster, "run logs train")
     };
     retry("latest")?;
     assert_eq!(retry("latest")?, "2 1 2\n");
@@ -188,11 +188,11 @@ fn the_controllers_keep_the_last_two_checkpoints() -> Result<()> {
 
 #[test]
 fn the_checkpoints_of_a_pool_go_to_its_datastore() -> Result<()> {
-    let (cluster, folder) = configured("[[datastores.allow]]\nfolders = ['FOLDER/files']\n")?;
+    let (cluster, folder) = start_with_config("[[datastores.allow]]\nfolders = ['FOLDER/files']\n")?;
     let files = folder.path().join("files");
     fs::create_dir(&files)?;
     cluster.home().write("disk.yml", format!("{{name: disk, type: folder, path: {}}}", files.display()))?;
-    printed(&cluster, "apply disk.yml")?;
+    run_stdout(&cluster, "apply disk.yml")?;
     cluster.apply(
         &POOL.replace('}', ", tidegate: {checkpoint_store: 'azureml://datastores/disk/paths/saved'}}"),
     )?;
@@ -202,13 +202,13 @@ fn the_checkpoints_of_a_pool_go_to_its_datastore() -> Result<()> {
     let senders: String = names_below(&files)?.iter().map(|name| &name[..1]).collect();
     assert_eq!(senders, "134");
     wait_for_stored(&cluster, "state", "4")?;
-    printed(
+    run_stdout(
         &cluster,
         "submit train.yml --name more --from-checkpoint train --set tidegate.retries=0 --wait",
     )?;
     assert_eq!(names_below(&files)?.len(), 5, "the new run has its own copy of the unchanged file");
     assert!(names_below(&cluster.data().join("store/blobs/blobs"))?.is_empty());
-    printed(&cluster, "model register tuned state --run more --output-name checkpoint")?;
+    run_stdout(&cluster, "model register tuned state --run more --output-name checkpoint")?;
     assert_eq!(names_below(&cluster.data().join("store/blobs/blobs"))?.len(), 1);
 
     let there = files.display();

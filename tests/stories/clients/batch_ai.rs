@@ -133,7 +133,10 @@ fn toolkits_start_their_processes_on_prepared_nodes() -> Result<()> {
     // Nodes are prepared again if the server of another test has their port.
     assert_eq!(pair.lines("torch", "stdout-job_prep-1.txt")?[0], "1");
     if Command::new("mpirun").arg("--version").output().is_err() {
-        tidegate_skip::skipped("toolkits_start_their_processes_on_prepared_nodes", "Open MPI is missing");
+        tidegate_skip::report_skipped(
+            "toolkits_start_their_processes_on_prepared_nodes",
+            "Open MPI is missing",
+        );
         return Ok(());
     }
     pair.submit("horovod", job("horovodSettings"))?.succeeded()?;
@@ -193,9 +196,9 @@ pub(crate) fn ranks_find_their_script_on_each_host(lab: &Lab) -> Result<()> {
             toolkit: {"commandLine": line},
         }});
         fs::write(client.disk().join("tmp/batch-ai.json"), job.to_string())?;
-        let said = client.run(&format!("tidegate submit /tmp/batch-ai.json --pool {POOL} --stream"))?;
+        let output = client.run(&format!("tidegate submit /tmp/batch-ai.json --pool {POOL} --stream"))?;
         // Each rank prints both addresses.
-        assert_eq!(said.matches(',').count(), 2, "{toolkit}: {said}");
+        assert_eq!(output.matches(',').count(), 2, "{toolkit}: {output}");
     }
     Ok(())
 }

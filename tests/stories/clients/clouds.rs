@@ -18,8 +18,8 @@ struct RentingCluster {
 
 impl RentingCluster {
     fn json(&self, line: &str) -> Result<Value> {
-        let words: Vec<&str> = ["-o", "json"].into_iter().chain(line.split(' ')).collect();
-        self.cluster.tidegate(self.cluster.running()[0], &words)?.succeeded()?.json()
+        let args: Vec<&str> = ["-o", "json"].into_iter().chain(line.split(' ')).collect();
+        self.cluster.tidegate(self.cluster.running()[0], &args)?.succeeded()?.json()
     }
 
     fn pool(&self, name: &str, size: &str, mut settings: Value) -> Result<()> {
@@ -76,7 +76,7 @@ impl RentingCluster {
         self.cloud.set(json!({"empty_lists": false, "leave_disk": 1})).map(drop)
     }
 
-    fn survives_lost_answers(&self) -> Result<()> {
+    fn survives_lost_responses(&self) -> Result<()> {
         // The listing shows the VM only after the request was repeated.
         let before =
             self.cloud.set(json!({"lose_answers": 1, "forget_tokens": true, "empty_lists": true}))?.vms.len();
@@ -146,7 +146,7 @@ impl RentingCluster {
         Ok(())
     }
 
-    fn tells_why_no_vm_comes(&self) -> Result<()> {
+    fn reports_why_no_vm_comes(&self) -> Result<()> {
         self.pool(
             "broken",
             self.sizes[1],
@@ -156,9 +156,9 @@ impl RentingCluster {
         self.wait_for("run explain never", |why| why.to_string().contains("no such package for root"))?;
         let failure = self.json("pool show broken")?["last_failure"].to_string();
         let command = failure.split('`').nth(1).context("no command prints the whole log")?;
-        let words: Vec<&str> = command.split(' ').skip(1).collect();
+        let args: Vec<&str> = command.split(' ').skip(1).collect();
         for controller in self.cluster.running() {
-            let log = self.cluster.tidegate(controller, &words)?.succeeded()?.stdout;
+            let log = self.cluster.tidegate(controller, &args)?.succeeded()?.stdout;
             ensure!(
                 log.contains("starting the installation\n") && log.contains("reboot: Power down"),
                 "{log}"
@@ -174,7 +174,7 @@ impl RentingCluster {
 
 fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static str; 2]) -> Result<()> {
     let Some(cloud) = StandInCloud::start(&format!("a pool on {kind}"), kind)? else { return Ok(()) };
-    let mut cluster = Replicas::found(3)?;
+    let mut cluster = Replicas::create(3)?;
     cluster.configure(&cloud.account())?;
     cluster.start_all()?;
     let mut renting = RentingCluster { cluster, cloud, sizes, zones };
@@ -186,17 +186,17 @@ fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static
     // The fallback is added only now: throttling can fail the first nodes, whose runs would then move to it.
     renting.pool("spot", sizes[0], json!({"fallbacks": ["other"]}))?;
     renting.survives_its_leaders().context("leaders")?;
-    renting.survives_lost_answers().context("lost answers")?;
+    renting.survives_lost_responses().context("lost answers")?;
     renting.goes_on_after_an_eviction().context("eviction")?;
     renting.moves_on_from_stock_outs().context("stock-outs")?;
-    renting.tells_why_no_vm_comes().context("failures")?;
+    renting.reports_why_no_vm_comes().context("failures")?;
     renting.cluster.finish()
 }
 
 #[test]
 fn a_pipeline_costs_what_its_steps_do_and_a_sweep_stops_at_its_limit() -> Result<()> {
     let Some(cloud) = StandInCloud::start("the cost of a pipeline", "ec2")? else { return Ok(()) };
-    let mut cluster = Replicas::found(1)?;
+    let mut cluster = Replicas::create(1)?;
     cluster.configure(&cloud.account())?;
     cluster.start_all()?;
     let renting = RentingCluster { cluster, cloud, sizes: ["m5.large"; 2], zones: [""; 2] };
@@ -227,7 +227,7 @@ fn a_pipeline_costs_what_its_steps_do_and_a_sweep_stops_at_its_limit() -> Result
 #[test]
 fn a_restored_cluster_leaves_vms_alone_until_it_takes_over() -> Result<()> {
     let Some(cloud) = StandInCloud::start("a restored cluster", "ec2")? else { return Ok(()) };
-    let mut cluster = Replicas::found(1)?;
+    let mut cluster = Replicas::create(1)?;
     cluster.configure(&cloud.account())?;
     cluster.start_all()?;
     let mut renting = RentingCluster { cluster, cloud, sizes: ["m5.large"; 2], zones: [""; 2] };

@@ -18,18 +18,18 @@ print('training for', sys.argv[1], 'epochs')
 open(sys.argv[2] + '/model.txt', 'w').write('a model')
 ";
 
-fn succeed(command: &mut Command) -> Result<()> {
+fn run_checked(command: &mut Command) -> Result<()> {
     let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
-    let said =
+    let combined =
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(output.status.success(), "{command:?}: {}: {said}", output.status);
+    ensure!(output.status.success(), "{command:?}: {}: {combined}", output.status);
     Ok(())
 }
 
 fn document(cluster: &TestCluster) -> Result<String> {
-    let answer = cluster.caller()?.send("GET /openapi.json", b"")?;
-    ensure!(answer.status == 200, "{answer:?}");
-    Ok(answer.body)
+    let response = cluster.caller()?.send("GET /openapi.json", b"")?;
+    ensure!(response.status == 200, "{response:?}");
+    Ok(response.body)
 }
 
 /// Writes the program and the list of its folder to files that are named by their digests. Returns the address
@@ -55,12 +55,12 @@ fn a_generated_client_submits_code_and_gets_its_results() -> Result<()> {
     let work = tempfile::tempdir()?;
     let file = work.path().join("openapi.json");
     fs::write(&file, document(&cluster)?)?;
-    succeed(Command::new(validator).arg(&file))?;
+    run_checked(Command::new(validator).arg(&file))?;
 
     // The hooks would only format the client.
     let settings = work.path().join("settings.yml");
     fs::write(&settings, "post_hooks: []\n")?;
-    succeed(
+    run_checked(
         Command::new(generator)
             .args(["generate", "--fail-on-warning", "--meta", "none"])
             .arg("--config")
@@ -74,7 +74,7 @@ fn a_generated_client_submits_code_and_gets_its_results() -> Result<()> {
     let code = write_blobs(&work.path().join("blobs"))?;
     let script = work.path().join("life_of_a_run.py");
     fs::write(&script, include_str!("rest_client/life_of_a_run.py"))?;
-    succeed(Command::new(python).current_dir(work.path()).arg(&script).args([
+    run_checked(Command::new(python).current_dir(work.path()).arg(&script).args([
         cluster.url(),
         cluster.token()?,
         code,

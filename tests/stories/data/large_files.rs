@@ -13,7 +13,7 @@ use anyhow::Result;
 use tidegate_store::Digest;
 use tidegate_tests::{CommandResult, FolderMachine, Replicas, TestCluster, wait};
 
-use super::{printed, refused, typed};
+use super::{assert_refused, run_line, run_stdout};
 
 const SIZE: usize = 6_000_000;
 const WRITE: &str = "command: yes | head -c 6000000 > ${{outputs.m}}/w\noutputs: {m: {type: uri_folder}}\n";
@@ -39,29 +39,29 @@ fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() 
     let cluster = TestCluster::up()?;
     cluster.home().write("write.yml", WRITE)?;
     cluster.home().write("read.yml", READ)?;
-    printed(&cluster, "submit write.yml --name write --wait")?;
+    run_stdout(&cluster, "submit write.yml --name write --wait")?;
     damage(cluster.data())?;
-    refused(&cluster, "run download write", "check and repair its copy")?;
-    refused(&cluster, "run download write", "is damaged")?;
-    refused(&cluster, "run download write", "named/m/w")?;
+    assert_refused(&cluster, "run download write", "check and repair its copy")?;
+    assert_refused(&cluster, "run download write", "is damaged")?;
+    assert_refused(&cluster, "run download write", "named/m/w")?;
     assert_eq!(fs::read_dir(cluster.home().path().join("write/named/m"))?.count(), 0, "no part is left");
-    refused(&cluster, "submit read.yml", "the file `w` is damaged")?;
-    assert!(typed(&cluster, "doctor")?.stdout.contains("has 1 damaged file"));
+    assert_refused(&cluster, "submit read.yml", "the file `w` is damaged")?;
+    assert!(run_line(&cluster, "doctor")?.stdout.contains("has 1 damaged file"));
 
     let _machine = FolderMachine::join(&cluster, "machine", (2, 0), &[])?;
     for pool in ["default", "lab"] {
-        printed(&cluster, &format!("submit write.yml --pool {pool} --wait"))?;
+        run_stdout(&cluster, &format!("submit write.yml --pool {pool} --wait"))?;
         damage(cluster.data())?;
-        printed(&cluster, &format!("submit read.yml --pool {pool} --name {pool}"))?;
+        run_stdout(&cluster, &format!("submit read.yml --pool {pool} --name {pool}"))?;
         let shown = || Ok(cluster.run(pool)?.to_string());
         wait::until_value("the damage to be named", shown, |run| {
             run.contains("is damaged on the controller's disk") && run.contains("`w` of `inputs.m`")
         })?;
-        printed(&cluster, &format!("submit write.yml --pool {pool} --wait"))?;
-        printed(&cluster, &format!("submit read.yml --pool {pool} --wait"))?;
+        run_stdout(&cluster, &format!("submit write.yml --pool {pool} --wait"))?;
+        run_stdout(&cluster, &format!("submit read.yml --pool {pool} --wait"))?;
     }
-    printed(&cluster, "run download write")?;
-    assert!(!typed(&cluster, "doctor")?.stdout.contains("damaged file"));
+    run_stdout(&cluster, "run download write")?;
+    assert!(!run_line(&cluster, "doctor")?.stdout.contains("damaged file"));
     assert!(fs::read(cluster.home().path().join("write/named/m/w"))? == content());
     let incoming = || Ok(fs::read_dir(cluster.data().join("store/blobs/incoming"))?.count());
     wait::until_value("unused parts to be dropped", incoming, |files| *files == 0).map(drop)
@@ -75,24 +75,24 @@ fn a_damaged_data_asset_fails_its_run_at_once_and_registering_it_again_repairs_i
     cluster
         .home()
         .write("read.yml", "command: wc -c ${{inputs.f}}\ninputs: {f: {path: 'azureml:fix:1'}}\n")?;
-    printed(&cluster, "data register fix w")?;
+    run_stdout(&cluster, "data register fix w")?;
     damage(cluster.data())?;
-    assert!(typed(&cluster, "submit read.yml --pool lab --name read --wait")?.succeeded().is_err());
+    assert!(run_line(&cluster, "submit read.yml --pool lab --name read --wait")?.succeeded().is_err());
     let run = cluster.run("read")?.to_string();
     assert!(run.contains("could not start: cannot fetch `w` of `inputs.f`"), "{run}");
     assert!(run.contains("is damaged") && !run.contains("does not have blob"), "{run}");
-    refused(&cluster, "submit read.yml --pool lab", "the file `w` is damaged")?;
-    assert!(typed(&cluster, "doctor")?.stdout.contains(&Digest::of(&content()).hex()));
-    for words in ["repaired the latest version", "has these files already"] {
-        let said = typed(&cluster, "data register fix w")?.succeeded()?;
-        assert!(said.stderr.contains(words), "{said}");
+    assert_refused(&cluster, "submit read.yml --pool lab", "the file `w` is damaged")?;
+    assert!(run_line(&cluster, "doctor")?.stdout.contains(&Digest::of(&content()).hex()));
+    for expected in ["repaired the latest version", "has these files already"] {
+        let output = run_line(&cluster, "data register fix w")?.succeeded()?;
+        assert!(output.stderr.contains(expected), "{output}");
     }
-    printed(&cluster, "submit read.yml --pool lab --wait").map(drop)
+    run_stdout(&cluster, "submit read.yml --pool lab --wait").map(drop)
 }
 
 #[test]
 fn a_damaged_copy_is_replaced_from_another_controller() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     replicas.caller(0).apply_pool("one", &serde_json::json!({"type": "amlcompute", "max_instances": 1}))?;
     replicas.home().write("write.yml", WRITE)?;
@@ -121,9 +121,9 @@ fn an_upload_arrives_although_no_connection_carries_the_whole_file() -> Result<(
         loop {
             let (client, _) = proxy.accept()?;
             let server = TcpStream::connect(address)?;
-            let mut answers = server.try_clone()?;
+            let mut responses = server.try_clone()?;
             let mut back = client.try_clone()?;
-            thread::spawn(move || io::copy(&mut answers, &mut back));
+            thread::spawn(move || io::copy(&mut responses, &mut back));
             thread::spawn(move || {
                 io::copy(&mut (&client).take(SIZE as u64 / 2), &mut &server)?;
                 client.shutdown(Shutdown::Both).and(server.shutdown(Shutdown::Both))
@@ -149,7 +149,7 @@ fn a_local_output_is_read_once_and_linked_unless_a_checkpoint_has_it() -> Result
     cluster
         .home()
         .write("linked.yml", "command: yes | head -c 6000000 > outputs/w; stat -c %i outputs/w\n")?;
-    let inode = printed(&cluster, "submit linked.yml --stream")?;
+    let inode = run_stdout(&cluster, "submit linked.yml --stream")?;
     assert_eq!(inode.trim(), stored_file(cluster.data()).metadata()?.ino().to_string());
 
     let pids: Vec<i32> =
@@ -167,7 +167,7 @@ fn a_local_output_is_read_once_and_linked_unless_a_checkpoint_has_it() -> Result
         "saved.yml",
         WRITE.replace("yes", "yes n").replace("/w", "/w; date > $TIDEGATE_CHECKPOINT_DIR/step"),
     )?;
-    printed(&cluster, "submit saved.yml --wait")?;
+    run_stdout(&cluster, "submit saved.yml --wait")?;
     assert_eq!((read()? - before) / SIZE, 1);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use tidegate_tests::TestCluster;
 
-use super::{OWN, printed, refused, typed};
+use super::{OWN, assert_refused, run_line, run_stdout};
 
 #[test]
 fn the_outputs_of_completed_runs_are_published_once_and_in_order() -> Result<()> {
@@ -18,38 +18,38 @@ outputs:
     );
     cluster.home().write("job.yml", job)?;
     for (run, code) in [("one", 0), ("two", 0), ("bad", 1)] {
-        typed(&cluster, &format!("submit job.yml --name {run} --env A={run} --wait"))?.ended_with(code)?;
+        run_line(&cluster, &format!("submit job.yml --name {run} --env A={run} --wait"))?.ended_with(code)?;
     }
-    assert_eq!(printed(&cluster, &format!("data cp {OWN}/same/f -"))?, "two\n");
-    assert_eq!(printed(&cluster, &format!("data cp {OWN}/one/f.txt -"))?, "one\n");
-    assert!(printed(&cluster, "data show made:1")?.contains("run: one\n"));
-    assert!(printed(&cluster, "model show net")?.contains("run: two\n"));
-    refused(&cluster, "submit job.yml --set outputs.o.version=2", "made:2 exists")?;
-    refused(&cluster, "submit job.yml --count 2", "each element")?;
+    assert_eq!(run_stdout(&cluster, &format!("data cp {OWN}/same/f -"))?, "two\n");
+    assert_eq!(run_stdout(&cluster, &format!("data cp {OWN}/one/f.txt -"))?, "one\n");
+    assert!(run_stdout(&cluster, "data show made:1")?.contains("run: one\n"));
+    assert!(run_stdout(&cluster, "model show net")?.contains("run: two\n"));
+    assert_refused(&cluster, "submit job.yml --set outputs.o.version=2", "made:2 exists")?;
+    assert_refused(&cluster, "submit job.yml --count 2", "each element")?;
 
     // Neither a change of an old run nor another leader writes its files again.
-    printed(&cluster, "data rm workspaceblobstore/same")?;
-    printed(&cluster, "run keep one")?;
+    run_stdout(&cluster, "data rm workspaceblobstore/same")?;
+    run_stdout(&cluster, "run keep one")?;
     cluster.kill_controller()?;
     cluster.restart()?;
-    refused(&cluster, "data ls workspaceblobstore/same", "has no file")?;
+    assert_refused(&cluster, "data ls workspaceblobstore/same", "has no file")?;
     assert_eq!(cluster.json(["data", "list"])?["items"].as_array().map(Vec::len), Some(2));
 
     // A file is in the way of one output.
-    printed(&cluster, &format!("data cp job.yml {OWN}/same"))?;
-    typed(&cluster, "submit job.yml --name late --env A=late --wait")?.ended_with(1)?;
-    assert!(printed(&cluster, "run show late")?.contains("output `o` cannot be published"));
-    refused(&cluster, "data ls workspaceblobstore/late", "has no file")?;
-    assert_eq!(printed(&cluster, "data cp azureml://jobs/late/outputs/o/paths/f -")?, "late\n");
+    run_stdout(&cluster, &format!("data cp job.yml {OWN}/same"))?;
+    run_line(&cluster, "submit job.yml --name late --env A=late --wait")?.ended_with(1)?;
+    assert!(run_stdout(&cluster, "run show late")?.contains("output `o` cannot be published"));
+    assert_refused(&cluster, "data ls workspaceblobstore/late", "has no file")?;
+    assert_eq!(run_stdout(&cluster, "data cp azureml://jobs/late/outputs/o/paths/f -")?, "late\n");
 
     // A version is taken while the command runs, and others have nothing that could become one.
     let job = "command: echo > ${{outputs.taken}}/f; echo > ${{outputs.table}}/f
 outputs: {taken: {name: made, version: '7'}, empty: {name: none}, table: {name: table, type: mltable}}";
     cluster.home().write("job.yml", job)?;
-    printed(&cluster, "submit job.yml --name unfit --hold")?;
+    run_stdout(&cluster, "submit job.yml --name unfit --hold")?;
     cluster.home().write("data.yml", "{name: made, version: '7', path: job.yml}")?;
-    printed(&cluster, "data apply data.yml")?;
-    printed(&cluster, "run release unfit")?;
+    run_stdout(&cluster, "data apply data.yml")?;
+    run_stdout(&cluster, "run release unfit")?;
     assert_eq!(cluster.wait_for_end_of("unfit")?, "Failed");
     let shown = cluster.run("unfit")?.to_string();
     for part in ["made:7 exists", "written no file", "no file `MLTable`"] {
@@ -71,12 +71,12 @@ jobs:
 "
     );
     cluster.home().write("p.yml", pipeline)?;
-    printed(&cluster, "submit p.yml --dry-run")?;
+    run_stdout(&cluster, "submit p.yml --dry-run")?;
     for (run, value) in [("p", "1"), ("q", "2"), ("r", "1")] {
-        printed(&cluster, &format!("submit p.yml --name {run} --env A={value} --wait"))?;
-        assert_eq!(printed(&cluster, &format!("run logs {run}-b"))?, format!("{value}\n"));
+        run_stdout(&cluster, &format!("submit p.yml --name {run} --env A={value} --wait"))?;
+        assert_eq!(run_stdout(&cluster, &format!("run logs {run}-b"))?, format!("{value}\n"));
     }
     assert!(cluster.run("r")?.to_string().contains("all steps were reused"));
-    assert!(printed(&cluster, "data show made:2")?.contains("run: q-a\n"));
+    assert!(run_stdout(&cluster, "data show made:2")?.contains("run: q-a\n"));
     Ok(())
 }

@@ -67,33 +67,34 @@ pub(super) fn run(test: &str, page: &str) -> Result<Option<String>> {
     for machine in machines.all() {
         machine.run(&format!("cp /shared/{package} /root"))?;
     }
-    let mut said = String::new();
+    let mut output = String::new();
     for block in blocks {
         // Copied once for all machines of the block.
-        let text = with_copied_lines(&block.text, &said)?;
+        let text = with_copied_lines(&block.text, &output)?;
         for name in &block.machines {
             let printed = run_block(&block, &text, machines.get(name)?)
                 .with_context(|| format!("the block in line {} on {name}", block.line))?;
-            said.push_str(&printed);
+            output.push_str(&printed);
         }
     }
     machines.finish();
-    Ok(Some(said))
+    Ok(Some(output))
 }
 
 /// Puts printed lines in the places where a reader would.
-fn with_copied_lines(text: &str, said: &str) -> Result<String> {
+fn with_copied_lines(text: &str, output: &str) -> Result<String> {
     let paste = |line: &str| {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        if !words.iter().any(|word| COPIED.contains(word)) {
+        let args: Vec<&str> = line.split_whitespace().collect();
+        if !args.iter().any(|arg| COPIED.contains(arg)) {
             return Ok(line.to_owned());
         }
         let fits = |printed: &&str| {
             let printed: Vec<&str> = printed.split_whitespace().collect();
-            printed.len() == words.len()
-                && words.iter().zip(printed).all(|(word, printed)| *word == printed || COPIED.contains(word))
+            printed.len() == args.len()
+                && args.iter().zip(printed).all(|(arg, printed)| *arg == printed || COPIED.contains(arg))
         };
-        said.lines()
+        output
+            .lines()
             .rfind(fits)
             .map(str::to_owned)
             .with_context(|| format!("no command has printed `{line}`"))
@@ -144,11 +145,11 @@ fn blocks_name_their_machines() -> Result<()> {
 
 #[test]
 fn readers_copy_the_last_line_of_each_form() -> Result<()> {
-    let said = "worker join old\n  worker join new\ncontroller join other\n";
+    let output = "worker join old\n  worker join new\ncontroller join other\n";
     assert_eq!(
-        with_copied_lines("worker join TOKEN\necho A_TOKEN", said)?,
+        with_copied_lines("worker join TOKEN\necho A_TOKEN", output)?,
         "  worker join new\necho A_TOKEN"
     );
-    assert!(with_copied_lines("worker join TOKEN --install", said).is_err(), "it was not printed");
+    assert!(with_copied_lines("worker join TOKEN --install", output).is_err(), "it was not printed");
     Ok(())
 }

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use std::fs;
 use tidegate_spec::read_keys;
-use tidegate_tests::{TestCluster, shared_folder};
+use tidegate_tests::{TestCluster, find_shared_folder};
 
 /// The reason for each expected refusal, and parts of the paths of the files that get it.
 const NEEDS: [(&str, &[&str]); 2] = [
@@ -27,22 +27,23 @@ fn stand_in(cluster: &TestCluster, folder: &str, keys: &Value) -> Result<()> {
 
 #[test]
 fn public_files_of_endpoints_are_accepted_or_refused_by_name() -> Result<()> {
-    let Some(shared) = shared_folder("public_files_of_endpoints_are_accepted_or_refused_by_name", "azureml")
+    let Some(shared) =
+        find_shared_folder("public_files_of_endpoints_are_accepted_or_refused_by_name", "azureml")
     else {
         return Ok(());
     };
     let cluster = TestCluster::up()?;
     let table = fs::read_to_string(shared.join("dev.tsv"))?;
-    let said = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
+    let run = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
     for (name, version) in
         [("my-model", "1"), ("my-model", "2"), ("azureml-infschema", "1"), ("basic-chat-model", "1")]
     {
-        said(&format!("model register {name} {}", cluster.home().write("model", version)?.display()))?;
+        run(&format!("model register {name} {}", cluster.home().write("model", version)?.display()))?;
     }
-    said(&format!("environment apply {}", cluster.job("{name: my-env, image: python}")?))?;
-    said(&format!("endpoint apply {}", cluster.job("name: e")?))?;
+    run(&format!("environment apply {}", cluster.job("{name: my-env, image: python}")?))?;
+    run(&format!("endpoint apply {}", cluster.job("name: e")?))?;
     // No instance is to start.
-    said("drain")?;
+    run("drain")?;
     let mut accepted = 0;
     let mut refused = 0;
     for (number, row) in table.lines().map(|line| line.split('\t').collect::<Vec<_>>()).enumerate() {
@@ -61,8 +62,8 @@ fn public_files_of_endpoints_are_accepted_or_refused_by_name() -> Result<()> {
         let result = cluster.tidegate([&[kind, "apply", &file, "--name", &name], more].concat())?;
         match NEEDS.iter().find(|(_, files)| files.iter().any(|part| row[0].contains(part))) {
             Some((need, _)) => {
-                let words = result.stderr.replace('│', " ").split_whitespace().collect::<Vec<_>>().join(" ");
-                assert!(words.contains(need), "{}: {result}", row[0]);
+                let text = result.stderr.replace('│', " ").split_whitespace().collect::<Vec<_>>().join(" ");
+                assert!(text.contains(need), "{}: {result}", row[0]);
                 refused += 1;
             }
             None => {

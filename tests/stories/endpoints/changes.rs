@@ -1,6 +1,6 @@
 //! Under load, no change of the endpoint or of the cluster fails a request.
 
-use super::rig::{EndpointCaller, POOL, deployment, served};
+use super::rig::{EndpointCaller, POOL, deploy, deployment};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::sync::Mutex;
@@ -11,20 +11,20 @@ const TWO: &str = "instance_count: 2\nrequest_settings: {request_timeout_ms: 600
 
 #[test]
 fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leader() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     let leader = replicas.leader()?.at;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
-    let said = |replicas: &Replicas, line: &str| {
+    let run = |replicas: &Replicas, line: &str| {
         replicas.tidegate(others[0], &Vec::from_iter(line.split(' ')))?.succeeded()
     };
     let apply = |replicas: &Replicas, name, colour| {
-        said(replicas, &format!("deployment apply {}", deployment(replicas.home(), name, colour, TWO)?))
+        run(replicas, &format!("deployment apply {}", deployment(replicas.home(), name, colour, TWO)?))
     };
     for (name, keys) in [("pool.yml", POOL), ("e.yml", "{name: e, auth_mode: key}")] {
-        said(&replicas, &format!("apply {}", replicas.home().write(name, keys)?.display()))?;
+        run(&replicas, &format!("apply {}", replicas.home().write(name, keys)?.display()))?;
     }
-    let key = said(&replicas, "endpoint key e")?.stdout;
+    let key = run(&replicas, "endpoint key e")?.stdout;
     apply(&replicas, "blue", "blue")?;
     apply(&replicas, "green", "green")?;
     let callers = others.map(|at| EndpointCaller::new(replicas.caller(at).address(), key.trim()));
@@ -32,16 +32,16 @@ fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leade
     let last = [(); 2].map(|()| Mutex::new(Value::Null));
     let load = |at: usize| {
         while !is_over.load(Ordering::Relaxed) {
-            let answer = callers[at].ask(json!({}))?;
-            ensure!(answer.status == 200, "{answer:?}");
-            *last[at].lock().unwrap() = answer.body;
+            let response = callers[at].call(json!({}))?;
+            ensure!(response.status == 200, "{response:?}");
+            *last[at].lock().unwrap() = response.body;
             // Leaves the processor to other tests.
             std::thread::park_timeout(std::time::Duration::from_millis(10));
         }
         Ok(())
     };
     // Waits for a new answer of each controller.
-    let answered = |colour: &str| {
+    let served_by = |colour: &str| {
         last.iter().try_for_each(|last| {
             last.lock().unwrap().take();
             wait::until_value(colour, || Ok(last.lock().unwrap().clone()), |body| body["colour"] == colour)
@@ -51,32 +51,32 @@ fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leade
     let mut story = || {
         for (traffic, colour) in [("green=100", "green"), ("blue=50 green=50", "blue"), ("blue=100", "blue")]
         {
-            said(&replicas, &format!("endpoint traffic e {traffic}"))?;
-            answered(colour)?;
+            run(&replicas, &format!("endpoint traffic e {traffic}"))?;
+            served_by(colour)?;
         }
-        said(&replicas, "deployment delete e.green")?;
+        run(&replicas, "deployment delete e.green")?;
         apply(&replicas, "blue", "navy")?;
-        answered("navy")?;
-        let node = format!("n{}", callers[0].ask(json!({}))?.body["node"].as_str().unwrap_or_default());
-        said(&replicas, &format!("node drain {node}"))?;
+        served_by("navy")?;
+        let node = format!("n{}", callers[0].call(json!({}))?.body["node"].as_str().unwrap_or_default());
+        run(&replicas, &format!("node drain {node}"))?;
         let runs =
             || Ok(replicas.caller(others[0]).get(&format!("/nodes/{node}"))?.json::<Value>()?["runs"].take());
         wait::until_value("the node to be empty", runs, |runs| *runs == json!([]))?;
         replicas.kill(leader)?;
-        answered("navy")?;
+        served_by("navy")?;
         apply(&replicas, "blue", "teal")?;
-        answered("teal")?;
+        served_by("teal")?;
         Ok(())
     };
     std::thread::scope(|scope| {
         let threads = [0, 0, 1, 1].map(|at| scope.spawn(move || load(at)));
-        let told = story();
+        let result = story();
         is_over.store(true, Ordering::Relaxed);
-        threads.into_iter().try_for_each(|thread| thread.join().unwrap()).and(told)
+        threads.into_iter().try_for_each(|thread| thread.join().unwrap()).and(result)
     })?;
     replicas.kill(others[0])?;
     wait_until_leaderless(&replicas, others[1])?;
-    assert_eq!(callers[1].ask(json!({}))?.body["colour"], "teal");
+    assert_eq!(callers[1].call(json!({}))?.body["colour"], "teal");
     Ok(())
 }
 
@@ -89,10 +89,10 @@ fn wait_until_leaderless(replicas: &Replicas, at: usize) -> Result<()> {
 #[test]
 fn a_killed_instance_fails_only_its_own_request_and_is_replaced() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let caller = served(&cluster, TWO)?;
+    let caller = deploy(&cluster, TWO)?;
     let gate = cluster.home().path().join("gate");
     std::thread::scope(|scope| {
-        let held = scope.spawn(|| caller.ask(json!({"until": gate})));
+        let held = scope.spawn(|| caller.call(json!({"until": gate})));
         let pid = || {
             Ok(std::fs::read_to_string(gate.with_extension("pid"))
                 .ok()
@@ -101,7 +101,7 @@ fn a_killed_instance_fails_only_its_own_request_and_is_replaced() -> Result<()> 
         let pid = wait::until("the request to arrive", pid)?;
         // While one instance is busy, requests go to the free one.
         for _ in 0..10 {
-            assert_eq!(caller.ask(json!({}))?.status, 200);
+            assert_eq!(caller.call(json!({}))?.status, 200);
         }
         cluster
             .run_processes()?
@@ -112,7 +112,7 @@ fn a_killed_instance_fails_only_its_own_request_and_is_replaced() -> Result<()> 
         anyhow::Ok(())
     })?;
     let shown = || {
-        assert_eq!(caller.ask(json!({}))?.status, 200);
+        assert_eq!(caller.call(json!({}))?.status, 200);
         Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][0].take())
     };
     wait::until_value("a new instance", shown, |status| {
@@ -123,14 +123,14 @@ fn a_killed_instance_fails_only_its_own_request_and_is_replaced() -> Result<()> 
 
 #[test]
 fn an_endpoint_url_names_only_one_of_three_controllers() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
-    let said = |line: &str| replicas.tidegate(0, &Vec::from_iter(line.split(' ')))?.succeeded();
+    let run = |line: &str| replicas.tidegate(0, &Vec::from_iter(line.split(' ')))?.succeeded();
     let script = replicas.home().write("src/score.py", "def init(): pass\ndef run(text): return 7")?;
-    said(&format!("apply {}", replicas.home().write("pool.yml", "{name: p, type: amlcompute}")?.display()))?;
+    run(&format!("apply {}", replicas.home().write("pool.yml", "{name: p, type: amlcompute}")?.display()))?;
     for line in [&format!("deploy {0} --script {0} --name e --pool p", script.display()), "endpoint show e"] {
-        assert_eq!(said(line)?.stdout.matches("://").count(), 1, "{line}");
+        assert_eq!(run(line)?.stdout.matches("://").count(), 1, "{line}");
     }
-    assert_eq!(said("endpoint invoke e --data {}")?.stdout.trim(), "7");
+    assert_eq!(run("endpoint invoke e --data {}")?.stdout.trim(), "7");
     Ok(())
 }

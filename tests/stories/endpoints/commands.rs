@@ -16,15 +16,15 @@ fn deploy(cluster: &TestCluster, options: &str) -> Result<String> {
     Ok(made.succeeded()?.json::<Value>()?["key"].as_str().context("no key")?.to_owned())
 }
 
-fn said(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
+fn run_ok(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
     cluster.tidegate(line.split(' '))?.succeeded()
 }
 
-fn shown(cluster: &TestCluster) -> Result<Value> {
+fn show_deployment(cluster: &TestCluster) -> Result<Value> {
     Ok(cluster.json(["endpoint", "show", "chat"])?["deployments"][0].take())
 }
 
-fn wait_for_mark(cluster: &TestCluster, name: &str) -> Result<()> {
+fn wait_for_marker(cluster: &TestCluster, name: &str) -> Result<()> {
     wait::until(name, || Ok(cluster.home().path().join(name).exists().then_some(())))
 }
 
@@ -101,9 +101,9 @@ fn the_proxy_passes_on_addresses_redirects_a_callers_leaving_and_websockets() ->
     assert!(send("POST chat/a", "\norigin: https://page.example")?.head()?.contains(allowed));
 
     let leaving = send("GET chat/until-left", "")?;
-    wait_for_mark(&cluster, "begun")?;
+    wait_for_marker(&cluster, "begun")?;
     drop(leaving);
-    wait_for_mark(&cluster, "left")?;
+    wait_for_marker(&cluster, "left")?;
 
     // Each of these needs the only slot.
     let upgrade = "\nupgrade: websocket";
@@ -115,7 +115,7 @@ fn the_proxy_passes_on_addresses_redirects_a_callers_leaving_and_websockets() ->
     assert_eq!(socket.rest()?, "ONE\nTWO\n");
     let mut socket = send("GET chat/v1/realtime", upgrade)?;
     assert!(socket.head()?.starts_with("HTTP/1.1 101"));
-    said(&cluster, &format!("endpoint revoke chat {}", &key[4..12]))?;
+    run_ok(&cluster, &format!("endpoint revoke chat {}", &key[4..12]))?;
     assert_eq!(socket.rest()?, "");
     Ok(())
 }
@@ -124,13 +124,13 @@ fn the_proxy_passes_on_addresses_redirects_a_callers_leaving_and_websockets() ->
 fn the_shared_address_lists_what_a_key_may_call_and_wakes_the_chosen_model() -> Result<()> {
     let cluster = TestCluster::up()?;
     let key = deploy(&cluster, "chat --idle-time 1s")?;
-    said(&cluster, &format!("endpoint apply {}", cluster.job("{name: other}")?))?;
+    run_ok(&cluster, &format!("endpoint apply {}", cluster.job("{name: other}")?))?;
     let token = cluster.token()?;
-    let ask = |secret: &str, line, body| {
+    let request = |secret: &str, line, body| {
         OpenRequest::send(&cluster, line, &format!("api-key: {secret}"), body)?.json()
     };
     for (secret, names) in [(&key, &["chat"][..]), (&token, &["chat", "other"])] {
-        let list = ask(secret, "GET v1/models", "")?;
+        let list = request(secret, "GET v1/models", "")?;
         let ids: Vec<_> = list["data"]
             .as_array()
             .context("no list")?
@@ -139,18 +139,24 @@ fn the_shared_address_lists_what_a_key_may_call_and_wakes_the_chosen_model() -> 
             .collect();
         assert_eq!(ids, names);
     }
-    let reader = said(&cluster, "user create ann --role reader")?.stdout;
+    let reader = run_ok(&cluster, "user create ann --role reader")?.stdout;
     for (secret, body, code) in [
         (key.as_str(), r#"{"model": "other"}"#, "model_not_found"),
         (&token, r#"{"model": "other"}"#, "no_traffic"),
         (&token, "{}", "bad_request"),
         (reader.trim(), r#"{"model": "chat"}"#, "not_allowed"),
     ] {
-        assert_eq!(ask(secret, "POST v1/completions", body)?["error"]["code"], code);
+        assert_eq!(request(secret, "POST v1/completions", body)?["error"]["code"], code);
     }
-    assert!(ask(&format!("{key}0"), "GET v1/models", "")?["error"].to_string().contains("the key is wrong"));
-    wait::until_value("no instance", || shown(&cluster), |status| status["instances"] == json!([]))?;
-    assert_eq!(ask(&token, "POST v1/completions", r#"{"model": "chat"}"#)?["path"], "/v1/completions");
+    assert!(
+        request(&format!("{key}0"), "GET v1/models", "")?["error"].to_string().contains("the key is wrong")
+    );
+    wait::until_value(
+        "no instance",
+        || show_deployment(&cluster),
+        |status| status["instances"] == json!([]),
+    )?;
+    assert_eq!(request(&token, "POST v1/completions", r#"{"model": "chat"}"#)?["path"], "/v1/completions");
     Ok(())
 }
 
@@ -159,7 +165,7 @@ fn deploying_again_keeps_the_settings_and_a_rollback_undoes_it() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply("{name: one, type: amlcompute, size: Standard_D4s_v3, max_instances: 1}")?;
     let register = |text| {
-        said(&cluster, &format!("model register chat {}", cluster.home().write("w.txt", text)?.display()))
+        run_ok(&cluster, &format!("model register chat {}", cluster.home().write("w.txt", text)?.display()))
     };
     let model = || anyhow::Ok(cluster.json(["endpoint", "invoke", "chat", "--body", "{}"])?["model"].take());
     register("one")?;
@@ -169,21 +175,21 @@ fn deploying_again_keeps_the_settings_and_a_rollback_undoes_it() -> Result<()> {
     assert!(other_size.stderr.contains("size is Standard_D4s_v3"), "{other_size}");
 
     register("two")?;
-    let again = said(&cluster, "deploy chat")?.stderr;
+    let again = run_ok(&cluster, "deploy chat")?.stderr;
     assert!(
         again.contains("changed model: azureml:chat:1 -> azureml:chat:2") && again.contains("share node"),
         "{again}"
     );
     assert_eq!(again.matches("changed").count(), 1, "{again}");
-    assert!(shown(&cluster)?["min_instances"] == 2 && model()? == "two");
+    assert!(show_deployment(&cluster)?["min_instances"] == 2 && model()? == "two");
     // Neither a repeated command, nor scaling, nor a version that fails takes the place of the former one.
-    assert!(!said(&cluster, "deploy chat")?.stderr.contains("changed"));
-    said(&cluster, "deploy chat --instances 2-4")?;
-    said(&cluster, "endpoint rollback chat")?;
+    assert!(!run_ok(&cluster, "deploy chat")?.stderr.contains("changed"));
+    run_ok(&cluster, "deploy chat --instances 2-4")?;
+    run_ok(&cluster, "endpoint rollback chat")?;
     assert_eq!(model()?, "one");
     cluster.tidegate(["deploy", "chat", "--", "false"])?.ended_with(1)?;
-    assert!(said(&cluster, "endpoint rollback chat")?.stderr.contains("false -> python3 server.py"));
-    assert!(!said(&cluster, "deploy chat --instances 1 --no-key")?.stdout.contains("tgk_"));
+    assert!(run_ok(&cluster, "endpoint rollback chat")?.stderr.contains("false -> python3 server.py"));
+    assert!(!run_ok(&cluster, "deploy chat --instances 1 --no-key")?.stdout.contains("tgk_"));
     assert_eq!(model()?, "one");
     assert_eq!(cluster.json(["endpoint", "invoke", "chat", "--path", "/a", "--body", "{}"])?["path"], "/a");
     Ok(())
@@ -199,17 +205,21 @@ fn instances_have_their_own_nodes_and_finish_their_requests_at_an_eviction() -> 
     let held = [(); 2].map(|()| OpenRequest::send(&cluster, "GET chat/until-released", &key, ""));
     let nodes = cluster.nodes("spot", None)?;
     assert_eq!(nodes.len(), 2);
-    nodes.iter().try_for_each(|node| wait_for_mark(&cluster, &node.replace('n', "node-")))?;
+    nodes.iter().try_for_each(|node| wait_for_marker(&cluster, &node.replace('n', "node-")))?;
     let eviction = cluster.caller()?.post(&format!("/nodes/{}/evict", nodes[0]), &json!({"notice_s": 60}))?;
     assert_eq!(eviction.status, 202, "{eviction:?}");
-    wait_for_mark(&cluster, "noticed")?;
-    wait::until_value("a successor", || shown(&cluster), |status| status["instances"][2].is_object())?;
+    wait_for_marker(&cluster, "noticed")?;
+    wait::until_value(
+        "a successor",
+        || show_deployment(&cluster),
+        |status| status["instances"][2].is_object(),
+    )?;
     cluster.home().write("released", "")?;
     for request in held {
         assert!(request?.head()?.starts_with("HTTP/1.1 200"));
     }
-    said(&cluster, "deployment wait chat.default")?;
-    assert_eq!(shown(&cluster)?["warnings"], Value::Null);
+    run_ok(&cluster, "deployment wait chat.default")?;
+    assert_eq!(show_deployment(&cluster)?["warnings"], Value::Null);
     Ok(())
 }
 
@@ -219,14 +229,17 @@ fn failures_of_instances_that_have_served_do_not_add_up() -> Result<()> {
     let key = format!("x-api-key: {}", deploy(&cluster, "chat --instances 1")?);
     for _ in 0..3 {
         let pid = OpenRequest::send(&cluster, "POST chat/a", &key, "")?.json()?["pid"].take();
-        let run = shown(&cluster)?["instances"][0]["run"].take();
+        let run = show_deployment(&cluster)?["instances"][0]["run"].take();
         cluster
             .run_processes()?
             .iter()
             .filter(|process| pid == process.pid)
             .try_for_each(|process| process.kill())?;
-        let failed =
-            wait::until_value("its failure", || shown(&cluster), |status| status["failure"]["run"] == run)?;
+        let failed = wait::until_value(
+            "its failure",
+            || show_deployment(&cluster),
+            |status| status["failure"]["run"] == run,
+        )?;
         assert_ne!(failed["state"], "Failed");
     }
     Ok(())
@@ -240,12 +253,12 @@ fn a_local_file_keeps_its_name_for_a_command_and_for_the_script_that_replaces_it
     assert_eq!(invoke()?["model"], "one");
     let script = "import os\ndef init(): pass\ndef run(text): return open(os.environ['AZUREML_MODEL_DIR'] + '/w.txt').read()";
     let line = format!("deploy chat --script {}", cluster.home().write("src/score.py", script)?.display());
-    assert!(said(&cluster, &line)?.stderr.contains("per_instance: 64 -> (not set)"));
+    assert!(run_ok(&cluster, &line)?.stderr.contains("per_instance: 64 -> (not set)"));
     assert_eq!(invoke()?, "one");
 
     // A client repeats a rollback whose answer it has not got.
-    said(&cluster, "deploy chat --env EXTRA=1")?;
-    let deployment = shown(&cluster)?["name"].take();
+    run_ok(&cluster, "deploy chat --env EXTRA=1")?;
+    let deployment = show_deployment(&cluster)?["name"].take();
     let rollback =
         format!("POST /api/v1/deployments/chat.{}/rollback", deployment.as_str().unwrap_or_default());
     for _ in 0..2 {

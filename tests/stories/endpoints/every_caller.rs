@@ -57,9 +57,9 @@ impl KindOfCaller {
             body.len()
         )?;
         let mut stream = BufReader::new(stream);
-        let mut answer = String::new();
-        while !answer.contains("first") {
-            ensure!(stream.read_line(&mut answer).context(self.name)? > 0, "{}: {answer}", self.name);
+        let mut response = String::new();
+        while !response.contains("first") {
+            ensure!(stream.read_line(&mut response).context(self.name)? > 0, "{}: {response}", self.name);
         }
         Ok(stream)
     }
@@ -73,14 +73,15 @@ fn set_up(cluster: &TestCluster) -> Result<(String, SocketAddr, String)> {
     let upload = format!("PUT /api/v1/blobs/{}?workspace=clinic", Digest::of(PATIENTS));
     assert_eq!(cluster.caller()?.send(&upload, PATIENTS)?.status, 201);
     cluster.apply(POOL)?;
-    let ann = |words: &[&str]| {
-        CommandResult::run(cluster.command().env("TIDEGATE_TOKEN", &token).args(words))?.succeeded()
+    let ann = |args: &[&str]| {
+        CommandResult::run(cluster.command().env("TIDEGATE_TOKEN", &token).args(args))?.succeeded()
     };
-    let patient = "request_settings: {request_timeout_ms: 170000, max_concurrent_requests_per_instance: 8}";
+    let long_timeout =
+        "request_settings: {request_timeout_ms: 170000, max_concurrent_requests_per_instance: 8}";
     ann(&[
         "apply",
         &cluster.job("{name: e, auth_mode: key}")?,
-        &deployment(cluster.home(), "blue", "blue", patient)?,
+        &deployment(cluster.home(), "blue", "blue", long_timeout)?,
     ])?;
     ann(&["apply", &cluster.job("{name: second, auth_mode: key}")?])?;
     let others = ["--workspace", "others", "apply", &cluster.job("{name: e, auth_mode: key}")?];
@@ -104,8 +105,8 @@ fn set_up(cluster: &TestCluster) -> Result<(String, SocketAddr, String)> {
 fn all_kinds(cluster: &TestCluster) -> Result<Vec<KindOfCaller>> {
     let (token, agent, of_run) = set_up(cluster)?;
     let made = |path: &str, body: Value, key: &str| -> Result<String> {
-        let answer: Value = TestCaller::new(cluster.address(), &token).post_to(path, &body)?.json()?;
-        Ok(answer[key].as_str().with_context(|| format!("{path}: {answer}"))?.to_owned())
+        let response: Value = TestCaller::new(cluster.address(), &token).post_to(path, &body)?.json()?;
+        Ok(response[key].as_str().with_context(|| format!("{path}: {response}"))?.to_owned())
     };
     let session = |read_only: bool| made("/api/v1/sessions", json!({"read_only": read_only}), "key");
     let ticket =
@@ -169,8 +170,8 @@ fn variants(source: &str) -> BTreeSet<&str> {
         .lines()
         .skip_while(|line| !line.contains("enum CallerCredential"))
         .take_while(|line| *line != "}");
-    let words = lines.filter_map(|line| line.trim().split(['(', ' ', ',']).next());
-    words.filter(|word| word.starts_with(char::is_uppercase)).collect()
+    let tokens = lines.filter_map(|line| line.trim().split(['(', ' ', ',']).next());
+    tokens.filter(|token| token.starts_with(char::is_uppercase)).collect()
 }
 
 #[test]

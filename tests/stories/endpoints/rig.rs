@@ -52,7 +52,7 @@ pub(super) fn deployment(home: &TestHome, name: &str, colour: &str, more: &str) 
 pub(super) const POOL: &str = "{name: four, type: amlcompute, size: Standard_D4s_v3, max_instances: 2}";
 
 /// Applies the pool, the endpoint and its deployment `blue` at once.
-pub(super) fn served(cluster: &TestCluster, more: &str) -> Result<EndpointCaller> {
+pub(super) fn deploy(cluster: &TestCluster, more: &str) -> Result<EndpointCaller> {
     let files = [
         deployment(cluster.home(), "blue", "blue", more)?,
         cluster.job("{name: e, auth_mode: key}")?,
@@ -73,7 +73,7 @@ pub(super) struct EndpointCaller {
 }
 
 #[derive(Debug)]
-pub(super) struct ModelAnswer {
+pub(super) struct ModelResponse {
     pub(super) status: u16,
     pub(super) deployment: String,
     pub(super) body: Value,
@@ -93,11 +93,12 @@ impl EndpointCaller {
             .send_json(body)?)
     }
 
-    pub(super) fn ask(&self, body: Value) -> Result<ModelAnswer> {
-        let mut answer = self.send(&body)?;
-        let named = answer.headers().get("azureml-model-deployment").map(|name| name.to_str()).transpose()?;
-        let status = answer.status().as_u16();
+    pub(super) fn call(&self, body: Value) -> Result<ModelResponse> {
+        let mut response = self.send(&body)?;
+        let named =
+            response.headers().get("azureml-model-deployment").map(|name| name.to_str()).transpose()?;
+        let status = response.status().as_u16();
         let deployment = named.unwrap_or_default().to_owned();
-        Ok(ModelAnswer { status, deployment, body: answer.body_mut().read_json()? })
+        Ok(ModelResponse { status, deployment, body: response.body_mut().read_json()? })
     }
 }

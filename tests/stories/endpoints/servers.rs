@@ -37,7 +37,7 @@ fn a_server_that_closes_its_connections_fails_no_request_and_a_failed_probe_is_e
     );
     let caller = apply(&cluster, &keys)?;
     for _ in 0..20 {
-        assert_eq!(caller.ask(json!({}))?.body, json!([1, 2]));
+        assert_eq!(caller.call(json!({}))?.body, json!([1, 2]));
     }
     assert!(cluster.tidegate(["endpoint", "key", "e"])?.stderr.contains("takes the tokens of users"));
 

@@ -80,11 +80,11 @@ impl MachineWithDevices {
         Ok(())
     }
 
-    /// Four runs each lock their device, so one fails if it gets a device in use. Returns the distinct expansions of `told`.
-    fn share(&self, told: &str) -> Result<Vec<String>> {
+    /// Four runs each lock their device, so one fails if it gets a device in use. Returns the distinct expansions of `variables`.
+    fn share(&self, variables: &str) -> Result<Vec<String>> {
         let folder = self.folder.path().display();
         let command = format!(
-            "cd {folder}; lock=lock-$(echo {told} | tr -dc 0-9); mkdir $lock || exit 1; echo {told} >>told; \
+            "cd {folder}; lock=lock-$(echo {variables} | tr -dc 0-9); mkdir $lock || exit 1; echo {variables} >>told; \
              until [ -e end ]; do sleep 0.05; done; rmdir $lock"
         );
         let job = json!({"command": command, "compute": "lab", "resources": {"gpus": 1, "cpus": 1, "memory": "64Mi"}});
@@ -94,16 +94,16 @@ impl MachineWithDevices {
         for name in ["a", "b", "c", "d"] {
             self.cluster.tidegate(["submit", &job, "--name", name])?.succeeded()?;
         }
-        wait::until_value("two runs at once", lines, |told| told.len() == 2)?;
+        wait::until_value("two runs at once", lines, |output| output.len() == 2)?;
         assert_eq!([self.cluster.state("c")?, self.cluster.state("d")?], ["Queued", "Queued"]);
         self.folder.write("end", "")?;
         for name in ["a", "b", "c", "d"] {
             assert_eq!(self.cluster.wait_for_end_of(name)?, "Completed");
         }
-        let mut told = lines()?;
-        told.sort();
-        told.dedup();
-        Ok(told)
+        let mut output = lines()?;
+        output.sort();
+        output.dedup();
+        Ok(output)
     }
 
     fn wait_until_shown(&self, text: &str) -> Result<()> {
@@ -131,8 +131,8 @@ impl Drop for MachineWithDevices {
 #[test]
 fn four_runs_share_two_gpus_of_amd() -> Result<()> {
     let Some(mut machine) = MachineWithDevices::join(TestCluster::options(), "amd")? else { return Ok(()) };
-    let told = machine.share("$ROCR_VISIBLE_DEVICES $HIP_VISIBLE_DEVICES $TIDEGATE_DEVICES")?;
-    assert_eq!(told, ["0 0 /dev/dri/renderD136", "1 0 /dev/dri/renderD128"]);
+    let output = machine.share("$ROCR_VISIBLE_DEVICES $HIP_VISIBLE_DEVICES $TIDEGATE_DEVICES")?;
+    assert_eq!(output, ["0 0 /dev/dri/renderD136", "1 0 /dev/dri/renderD128"]);
     machine.wait_until_shown(":65521")?;
     machine.lose("/dev/kfd", "/dev/kfd cannot be used")
 }

@@ -35,7 +35,7 @@ fn expressions_in_variables_are_filled_in_and_mistakes_are_explained() -> Result
         (&["up", "--config", &server], ["late.toml:3: `outside`", "to the top"]),
     ] {
         let refused = cluster.tidegate(command)?;
-        ensure!(expected.iter().all(|words| refused.stderr.contains(words)), "{refused}");
+        ensure!(expected.iter().all(|part| refused.stderr.contains(part)), "{refused}");
     }
     Ok(())
 }

@@ -99,8 +99,8 @@ fn typed_packages_are_installed_without_a_setting_or_refused_with_the_remedy() -
         anyhow::ensure!(refused.stderr.contains(remedy), "{refused}");
         Ok(())
     };
-    let lacking = cluster.job("command: python3 -c 'import not_installed'")?;
-    let failed = cluster.tidegate(["submit", &lacking, "--stream"])?.ended_with(1)?;
+    let missing = cluster.job("command: python3 -c 'import not_installed'")?;
+    let failed = cluster.tidegate(["submit", &missing, "--stream"])?.ended_with(1)?;
     assert!(failed.stderr.contains("--environment requirements.txt"), "{failed}");
     refuses(&list, "pip install uv")?;
     let deployed = cluster.tidegate(["deploy", "model", "--environment", &list])?.ended_with(3)?;

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use tidegate_tests::{CommandResult, TestCluster, tidegate_binary, wait};
 
-use super::{Gate, RunStates, listed, submit};
+use super::{Gate, RunStates, list_runs, submit};
 
 /// Runs a command at a terminal and types a line there, in Python. Arguments: the line, the program and its arguments.
 const TERMINAL: &str = r#"
@@ -28,10 +28,10 @@ pub(super) fn names_and_filters_select_runs(cluster: &TestCluster) -> Result<()>
 
     let refused = cluster.tidegate(["run", "cancel", "--experiment", "mnist"])?.ended_with(2)?;
     assert!(refused.stderr.contains("100 runs") && refused.stderr.contains("--yes"), "{refused}");
-    assert_eq!(listed(cluster, &["--experiment", "mnist", "--state", "Queued"])?.len(), 100);
+    assert_eq!(list_runs(cluster, &["--experiment", "mnist", "--state", "Queued"])?.len(), 100);
     cancel(cluster, &["--experiment", "mnist", "--yes"], |name| name.starts_with("mnist-"))?;
     cancel(cluster, &["--state", "Queued", "--tag", "owner=lin", "-y"], |name| name.contains("-by-lin-"))?;
-    a_filter_asks_at_a_terminal(cluster)?;
+    a_filter_prompts_at_a_terminal(cluster)?;
 
     let file = cluster.job("command: echo part\ncompute: later\n")?;
     cluster.tidegate(["submit", &file, "--name", "parts", "--count", "3"])?.succeeded()?;
@@ -45,16 +45,16 @@ pub(super) fn names_and_filters_select_runs(cluster: &TestCluster) -> Result<()>
 }
 
 /// Only the 50 runs of the experiment `cifar` with the owner `ada` are left to be cancelled.
-fn a_filter_asks_at_a_terminal(cluster: &TestCluster) -> Result<()> {
+fn a_filter_prompts_at_a_terminal(cluster: &TestCluster) -> Result<()> {
     let is_queued = ["--experiment", "cifar", "--state", "Queued"];
-    for (answer, left) in [("n", 50), ("y", 0)] {
+    for (response, left) in [("n", 50), ("y", 0)] {
         let program = tidegate_binary()?;
         let mut terminal = cluster.home().command("python3".as_ref());
-        terminal.env("TIDEGATE_SERVER", cluster.url()).args(["-c", TERMINAL, answer]).arg(program);
+        terminal.env("TIDEGATE_SERVER", cluster.url()).args(["-c", TERMINAL, response]).arg(program);
         terminal.args(["run", "cancel", "--pool", "later", "--experiment", "cifar"]);
         let shown = CommandResult::run(&mut terminal)?.succeeded()?;
         assert!(shown.stdout.contains("Cancel 50 runs (cifar-by-ada-"), "{shown}");
-        assert_eq!(listed(cluster, &is_queued)?.len(), left, "{shown}");
+        assert_eq!(list_runs(cluster, &is_queued)?.len(), left, "{shown}");
     }
     Ok(())
 }
@@ -70,7 +70,7 @@ pub(super) fn all_open_runs_are_cancelled(cluster: &TestCluster) -> Result<()> {
 /// Cancels runs, and waits until all open runs with these names are cancelled. All others must stay as they are.
 fn cancel(cluster: &TestCluster, options: &[&str], is_named: impl Fn(&str) -> bool) -> Result<()> {
     let is_over = |state: &str| ["Completed", "Failed", "Canceled"].contains(&state);
-    let before = listed(cluster, &[])?.into_iter();
+    let before = list_runs(cluster, &[])?.into_iter();
     let expected: RunStates =
         before
             .map(|(name, state)| {
@@ -83,7 +83,7 @@ fn cancel(cluster: &TestCluster, options: &[&str], is_named: impl Fn(&str) -> bo
             .collect();
     cluster.tidegate([&["run", "cancel"][..], options].concat())?.succeeded()?;
     let wrong = || {
-        let mut now = listed(cluster, &[])?;
+        let mut now = list_runs(cluster, &[])?;
         now.retain(|name, state| expected.get(name) != Some(&*state));
         Ok(now)
     };

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use serde_json::json;
 use tidegate_tests::{TestCluster, wait};
 
-use super::{Gate, running, submit};
+use super::{Gate, count_running, submit};
 
 pub(super) fn a_drained_node_takes_no_new_run(cluster: &TestCluster) -> Result<()> {
     cluster.tidegate(["pool", "apply", "--name", "small", "--set", "min_instances=2"])?.succeeded()?;
@@ -40,7 +40,7 @@ pub(super) fn a_drained_node_takes_no_new_run(cluster: &TestCluster) -> Result<(
     cluster.tidegate(["node", "resume", node])?.succeeded()?;
     let both = Gate::new(cluster, "both");
     submit(cluster, "both", &both.command(), &["--count", "2"])?;
-    wait::until_value("a run on each node", || running(cluster, "both"), |count| *count == 2)?;
+    wait::until_value("a run on each node", || count_running(cluster, "both"), |count| *count == 2)?;
     both.open()?;
     assert_eq!(cluster.wait_for_end_of("both")?, "Completed");
     Ok(())

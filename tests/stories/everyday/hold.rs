@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::json;
 use tidegate_tests::{TestCluster, wait};
 
-use super::{Gate, running, submit};
+use super::{Gate, count_running, submit};
 
 /// Of the runs in the drained pool, five and `late` are still queued.
 pub(super) fn held_runs_do_not_start(cluster: &TestCluster) -> Result<()> {
@@ -56,9 +56,9 @@ pub(super) fn the_number_of_running_elements_is_limited(cluster: &TestCluster) -
     cluster.wait_for_state("pair", "Running")?;
     // The pool's other node is free for a later run.
     submit(cluster, "beside", "true", &["--wait"])?;
-    assert_eq!(running(cluster, "pair")?, 1);
+    assert_eq!(count_running(cluster, "pair")?, 1);
     cluster.tidegate(["run", "set", "pair", "max_concurrent=none"])?.succeeded()?;
-    wait::until_value("both elements to run", || running(cluster, "pair"), |count| *count == 2)?;
+    wait::until_value("both elements to run", || count_running(cluster, "pair"), |count| *count == 2)?;
     gate.open()?;
     assert_eq!(cluster.wait_for_end_of("pair")?, "Completed");
     Ok(())

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use tidegate_tests::TestCluster;
 
-use super::{listed, submit};
+use super::{list_runs, submit};
 use crate::basics::job;
 
 pub(super) fn show_and_logs_select_elements_and_attempts(cluster: &TestCluster) -> Result<()> {
@@ -33,12 +33,12 @@ pub(super) fn show_and_logs_select_elements_and_attempts(cluster: &TestCluster) 
 }
 
 pub(super) fn deleted_runs_are_gone(cluster: &TestCluster) -> Result<()> {
-    let mut expected = listed(cluster, &[])?;
+    let mut expected = list_runs(cluster, &[])?;
     cluster.tidegate(["run", "delete", "twice", "three"])?.succeeded()?;
     for name in ["twice", "three"] {
         cluster.tidegate(["run", "show", name])?.ended_with(3)?;
         assert!(expected.remove(name).is_some());
     }
-    assert_eq!(listed(cluster, &[])?, expected);
+    assert_eq!(list_runs(cluster, &[])?, expected);
     Ok(())
 }

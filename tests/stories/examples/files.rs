@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use tidegate_spec::{Document, read_file, read_plan, unsupported};
+use tidegate_spec::{Document, find_unsupported, read_file, read_plan};
 
 pub(crate) fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples")
@@ -57,7 +57,7 @@ fn every_example_can_be_run() {
                 for local in job.local_paths(path.parent().expect("the path has a parent directory")) {
                     job.check_local_path(&local).unwrap_or_else(|error| panic!("{error}"));
                 }
-                unsupported(&job)
+                find_unsupported(&job)
             }
             other => other.findings(),
         };

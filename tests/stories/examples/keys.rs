@@ -55,7 +55,7 @@ pub(crate) fn of_jobs(place: &str) -> BTreeSet<String> {
 }
 
 /// All keys that the examples use at a place.
-fn used(documents: &[Value], place: &str) -> BTreeSet<String> {
+fn collect_keys(documents: &[Value], place: &str) -> BTreeSet<String> {
     let maps = documents.iter().filter_map(|document| match place {
         "" => Some(vec![document]),
         // The keys of these maps are names chosen by the user.
@@ -79,7 +79,7 @@ fn the_examples_use_every_key_of_jobs() {
     let documents = documents(false);
     let mut missing = Vec::new();
     for (place, _) in JOB_PLACES {
-        let used = used(&documents, place);
+        let used = collect_keys(&documents, place);
         for key in of_jobs(place) {
             if !refused::is_refused(place, &key)
                 && !used.contains(&key)
@@ -96,7 +96,7 @@ fn the_examples_use_every_key_of_jobs() {
 
 #[test]
 fn the_examples_use_every_key_of_pools() {
-    let used = used(&documents(true), "");
+    let used = collect_keys(&documents(true), "");
     let known = known("type: amlcompute\nname: p\nPROBE: 1\n");
     let missing: Vec<&String> = known
         .iter()
@@ -104,7 +104,7 @@ fn the_examples_use_every_key_of_pools() {
         .collect();
     assert!(missing.is_empty(), "no pool file in examples/ uses {missing:?}");
     // Of the map `tidegate`, only the pool's own keys are checked; the others belong to the provider.
-    let used = self::used(&documents(true), "tidegate");
+    let used = collect_keys(&documents(true), "tidegate");
     let missing: Vec<&str> = POOL_SETTINGS
         .into_iter()
         .filter(|key| !used.contains(*key) && !OF_DATASTORES.contains(key))

@@ -1,7 +1,9 @@
 //! Keys that can be read but are refused or have no effect, so the examples cannot use them. The test fails as soon as one of
 //! them is supported, and then an example must be added.
 
-use tidegate_spec::{Document, ignored, ignored_pool, read_str, unsupported, unsupported_pool};
+use tidegate_spec::{
+    Document, find_ignored_in_pool, find_unsupported, find_unsupported_in_pool, ignored, read_str,
+};
 
 /// Place, key, and a part of a job that is refused or warned of only because of this key.
 pub(crate) const JOB: [(&str, &str, &str); 7] = [
@@ -37,11 +39,13 @@ pub(crate) fn is_refused(place: &str, key: &str) -> bool {
 fn findings(text: &str) -> Vec<String> {
     match read_str(text, "f.yml", "/").unwrap_or_else(|error| panic!("{text}: {error}")) {
         Document::Command(job) => {
-            [unsupported(&job), ignored(&job)].concat().iter().map(ToString::to_string).collect()
+            [find_unsupported(&job), ignored(&job)].concat().iter().map(ToString::to_string).collect()
         }
-        Document::Pool(pool) => {
-            [unsupported_pool(&pool), ignored_pool(&pool)].concat().iter().map(ToString::to_string).collect()
-        }
+        Document::Pool(pool) => [find_unsupported_in_pool(&pool), find_ignored_in_pool(&pool)]
+            .concat()
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         other => other.findings().iter().map(ToString::to_string).collect(),
     }
 }

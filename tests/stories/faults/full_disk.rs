@@ -13,7 +13,7 @@ const TEST_NAME: &str = "leadership_moves_away_from_full_disks";
 const MIB: u32 = 224;
 
 /// The reason why the leader accepts no new runs, if there is one.
-fn refusing(replicas: &Replicas) -> Result<Option<String>> {
+fn fetch_refusal(replicas: &Replicas) -> Result<Option<String>> {
     let status: Value = replicas.status(replicas.leader()?.at)?;
     Ok(status["refusing"].as_str().map(str::to_owned))
 }
@@ -32,7 +32,7 @@ fn leadership_moves_away_from_full_disks() -> Result<()> {
         let follower = (before.at + 1) % CONTROLLERS;
         replicas.disk(follower)?.fill()?;
         model.wait_for_more(60).context("while the disk of a follower is full")?;
-        assert_eq!(refusing(&replicas)?, None);
+        assert_eq!(fetch_refusal(&replicas)?, None);
         replicas.disk(follower)?.empty()?;
         let leader = replicas.wait_for_all()?;
 
@@ -56,7 +56,7 @@ fn leadership_moves_away_from_full_disks() -> Result<()> {
 
         // All disks are full: the leader stays the same and gives the reason why it accepts no new runs.
         replicas.disk(last)?.fill()?;
-        let reason = wait::until("the leader to refuse new runs", || refusing(&replicas))?;
+        let reason = wait::until("the leader to refuse new runs", || fetch_refusal(&replicas))?;
         println!("the leader refuses: {reason}");
         assert!(reason.contains("no space left") || reason.contains("is full"), "{reason}");
         assert_eq!(replicas.leader()?.at, last);
@@ -66,7 +66,7 @@ fn leadership_moves_away_from_full_disks() -> Result<()> {
         let id = replicas.id(leader.at).to_string();
         replicas.wait_for_all()?;
         replicas.tidegate(leader.at, &["controller", "lead", &id])?.succeeded()?;
-        wait::until_value("new runs to be accepted", || refusing(&replicas), Option::is_none)?;
+        wait::until_value("new runs to be accepted", || fetch_refusal(&replicas), Option::is_none)?;
         model.wait_for_more(30).context("after disk space was freed")
     })?;
     demand_all(&replicas, &model, ExpectedExecutions::Once)?;

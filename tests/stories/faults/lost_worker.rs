@@ -1,4 +1,4 @@
-//! A node is cut off for longer than its lease and `lost_after`: it is released, and its runs are
+//! A node is cut off for longer than its lease and `set_lost_after`: it is released, and its runs are
 //! queued again elsewhere.
 
 use anyhow::{Context, Result};
@@ -19,7 +19,7 @@ const LOST_AFTER: u64 = 15;
 const LASTS: &str = "while [ ! -e $TALLY/release ]; do sleep 0.1; done";
 
 /// Names of the runs whose commands were started `times` times.
-fn started(model: &ClientModel, times: usize) -> Result<Vec<String>> {
+fn find_started(model: &ClientModel, times: usize) -> Result<Vec<String>> {
     let names = model.submissions().into_iter().map(|one| one.name);
     let mut found = Vec::new();
     for name in names {
@@ -35,10 +35,10 @@ fn runs_of_a_lost_node_are_repeated_and_have_one_result() -> Result<()> {
     let Some(mut replicas) = controllers("runs_of_a_lost_node_are_repeated_and_have_one_result")? else {
         return Ok(());
     };
-    replicas.lost_after(LOST_AFTER)?;
+    replicas.set_lost_after(LOST_AFTER)?;
     let model = start(&mut replicas)?.body(LASTS);
     model.submit(RUNS, 2)?;
-    wait::until_value("all commands to start", || started(&model, 1), |runs| runs.len() == RUNS)?;
+    wait::until_value("all commands to start", || find_started(&model, 1), |runs| runs.len() == RUNS)?;
 
     let worker = CONTROLLERS + NODES - 1;
     let hosts = replicas.hosts().context("the controllers do not run in hosts")?;
@@ -52,15 +52,15 @@ fn runs_of_a_lost_node_are_repeated_and_have_one_result() -> Result<()> {
     replicas.wait_for_all()?;
     wait::until_value(
         "the node's two runs to be started again",
-        || started(&model, 2),
+        || find_started(&model, 2),
         |runs| runs.len() == 2,
     )?;
     // The provider can still reach the node and removes it with all its processes.
-    wait::until_value("the first attempts to end", || running_commands(&replicas), |count| *count == RUNS)?;
+    wait::until_value("the first attempts to end", || count_commands(&replicas), |count| *count == RUNS)?;
     replicas.hosts().context("the controllers do not run in hosts")?.heal()?;
     model.tally().release()?;
     demand_all(&replicas, &model, ExpectedExecutions::OneResult)?;
-    for name in started(&model, 2)? {
+    for name in find_started(&model, 2)? {
         let ended = model.tally().of(&name, 0)?.ended;
         assert_eq!(ended, [2], "{name}: only the second attempt may end");
     }
@@ -68,7 +68,7 @@ fn runs_of_a_lost_node_are_repeated_and_have_one_result() -> Result<()> {
 }
 
 /// Number of running commands. It counts only their shells, not child processes.
-fn running_commands(replicas: &Replicas) -> Result<usize> {
+fn count_commands(replicas: &Replicas) -> Result<usize> {
     let processes = replicas.processes(NodeProcessRole::Run)?;
     let shells = processes.iter().filter(|process| {
         let line = std::fs::read_to_string(format!("/proc/{}/cmdline", process.pid)).unwrap_or_default();

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use tidegate_tests::TestCluster;
 
-use super::{printed, says, sh};
+use super::{assert_contains, run_stdout, sh};
 
 const REPOSITORY: &str = r#"
 git init -q -b main . && git config user.name ann && git config user.email ann@example.org
@@ -26,29 +26,29 @@ const FILES: &str = r"tidegate submit --stream -- find . -type f -printf '%P\n' 
 fn a_typed_command_takes_the_files_that_git_lists() -> Result<()> {
     let cluster = TestCluster::up()?;
     if !sh(&cluster, "git --version")?.stdout.starts_with("git") {
-        tidegate_skip::skipped("a_typed_command_takes_the_files_that_git_lists", "there is no git");
+        tidegate_skip::report_skipped("a_typed_command_takes_the_files_that_git_lists", "there is no git");
         return Ok(());
     }
-    let of_git = printed(&cluster, &format!("{REPOSITORY} git ls-files -co --exclude-standard | sort"))?;
+    let of_git = run_stdout(&cluster, &format!("{REPOSITORY} git ls-files -co --exclude-standard | sort"))?;
     let taken = sh(&cluster, &format!("cd app; {FILES}"))?.succeeded()?;
     assert_eq!(taken.stdout, of_git);
     assert!(of_git.contains("tracked.csv") && !of_git.contains(".env"), "{of_git}");
-    says(&taken.stderr, &[&format!("code: {} files, 38 B", of_git.lines().count())]);
-    let commit = printed(&cluster, "git rev-parse HEAD")?;
-    says(
-        &printed(&cluster, "tidegate show last")?,
+    assert_contains(&taken.stderr, &[&format!("code: {} files, 38 B", of_git.lines().count())]);
+    let commit = run_stdout(&cluster, "git rev-parse HEAD")?;
+    assert_contains(
+        &run_stdout(&cluster, "tidegate show last")?,
         &[&format!("{} on main, with uncommitted", commit.trim())],
     );
 
     let named = "cd app; tidegate submit --name same -- true";
     let again =
         sh(&cluster, &format!("({named}); git add .; git commit -qm second; {named}"))?.succeeded()?;
-    says(&again.stderr, &["accepted before"]);
+    assert_contains(&again.stderr, &["accepted before"]);
     let other = sh(&cluster, &format!("echo 1 > app/train.py; {named} x"))?.ended_with(3)?;
-    says(&other.stderr, &["What differs: code (train.py), command"]);
+    assert_contains(&other.stderr, &["What differs: code (train.py), command"]);
 
     // Without a repository, the files within the folder still count.
-    let plain = printed(&cluster, &format!("rm -rf .git; cd app; {FILES}"))?;
+    let plain = run_stdout(&cluster, &format!("rm -rf .git; cd app; {FILES}"))?;
     assert!(
         plain.contains("data/small.csv") && !plain.contains("big.csv") && plain.contains(".env"),
         "{plain}"
@@ -61,9 +61,9 @@ fn a_download_is_uploaded_only_for_a_command_that_names_it() -> Result<()> {
     let cluster = TestCluster::up()?;
     let submit = "tidegate submit --name first --wait -- 'echo 7 > outputs/model'";
     let again = sh(&cluster, &format!("{submit}; tidegate download first; {submit}"))?.succeeded()?;
-    says(&again.stderr, &["accepted before"]);
+    assert_contains(&again.stderr, &["accepted before"]);
     assert!(!again.stderr.contains("first/;"), "{again}");
-    assert_eq!(printed(&cluster, "tidegate submit --stream -- cat first/outputs/model")?, "7\n");
+    assert_eq!(run_stdout(&cluster, "tidegate submit --stream -- cat first/outputs/model")?, "7\n");
     Ok(())
 }
 
@@ -80,9 +80,9 @@ fn the_home_directory_is_never_code() -> Result<()> {
         "tidegate submit --wait job.sh",
         "cd /; tidegate submit --wait -- test ! -e etc",
     ] {
-        says(&at_home(line)?.succeeded()?.stderr, &["the run gets no code", "submit from there"]);
+        assert_contains(&at_home(line)?.succeeded()?.stderr, &["the run gets no code", "submit from there"]);
     }
-    says(&printed(&cluster, "tidegate download typed >&2; find typed")?, &["result"]);
+    assert_contains(&run_stdout(&cluster, "tidegate download typed >&2; find typed")?, &["result"]);
     for line in
         ["tidegate submit job.yml", "tidegate submit --dry-run job.yml", "tidegate data register all ."]
     {
@@ -111,16 +111,16 @@ fn credentials_stay_behind_unless_the_user_insists() -> Result<()> {
     let copy = "cd app; ln -s ../.ssh/work linked; cp -r $XDG_CONFIG_HOME/tidegate .; tidegate user create zoe > zoe.token";
     let taken = sh(&cluster, &format!("{copy}; {FILES}"))?.succeeded()?;
     assert_eq!(taken.stdout, "ca.pem\nsettings.env\n");
-    says(
+    assert_contains(
         &taken.stderr,
         &["credentials are not uploaded: .aws/credentials, .env, linked, tidegate/contexts/"],
     );
 
     let as_input = "tidegate submit --input all=app --stream -- 'cd ${{inputs.all}}; ls *.pem'";
     cluster.home().write("project/app/.gitignore", "!*.pem\n")?;
-    assert_eq!(printed(&cluster, as_input)?, "ca.pem\n");
+    assert_eq!(run_stdout(&cluster, as_input)?, "ca.pem\n");
     cluster.home().write("project/app/.gitignore", "!vm.pem\n")?;
-    assert_eq!(printed(&cluster, as_input)?, "ca.pem\nvm.pem\n");
-    says(&printed(&cluster, &format!("cd app; {FILES}"))?, &["vm.pem"]);
+    assert_eq!(run_stdout(&cluster, as_input)?, "ca.pem\nvm.pem\n");
+    assert_contains(&run_stdout(&cluster, &format!("cd app; {FILES}"))?, &["vm.pem"]);
     Ok(())
 }

@@ -3,12 +3,12 @@
 use anyhow::Result;
 use tidegate_tests::TestCluster;
 
-use super::{printed, says, sh};
+use super::{assert_contains, run_stdout, sh};
 
 #[test]
 fn a_command_is_executed_as_it_is_meant() -> Result<()> {
     let cluster = TestCluster::up()?;
-    printed(
+    run_stdout(
         &cluster,
         r"echo 'echo plain $1' > plain.sh; printf '#!/bin/sh\necho tool\n' > tool; chmod +x tool; echo 'print(1)' > a.py
           printf 'BEGIN\nkey\n' | tidegate secret set lines; echo word | tidegate secret set line",
@@ -34,17 +34,17 @@ fn a_command_is_executed_as_it_is_meant() -> Result<()> {
     // An array of one can be repeated with more elements.
     let more = "tidegate submit --count 1 --name one -- echo '$TIDEGATE_ARRAY_INDEX' >&2
                 tidegate submit --like one --count 2 --wait >&2; tidegate logs last --all";
-    assert_eq!(printed(&cluster, more)?, "0\n1\n");
+    assert_eq!(run_stdout(&cluster, more)?, "0\n1\n");
     Ok(())
 }
 
 #[test]
 fn submit_warns_about_likely_mistakes_in_commands_and_options() -> Result<()> {
     let cluster = TestCluster::up()?;
-    printed(&cluster, r"printf '#!/bin/bash\n#SBATCH --qos=long\necho\n' > job.sh")?;
+    run_stdout(&cluster, r"printf '#!/bin/bash\n#SBATCH --qos=long\necho\n' > job.sh")?;
     let unexported =
         sh(&cluster, "RATE=1 tidegate sbatch --test-only --export=NONE --wrap 'echo RATE=$RATE'")?;
-    says(&unexported.stderr, &["does not get $RATE"]);
+    assert_contains(&unexported.stderr, &["does not get $RATE"]);
     for (typed, warning) in [
         ("--count 2 -- echo '$TIDEGATE_ARRAY_IDX'", "did you mean TIDEGATE_ARRAY_INDEX?"),
         ("-- echo '$TIDEGATE_ARRAY_INDEX'", "make the run an array"),
@@ -58,7 +58,7 @@ fn submit_warns_about_likely_mistakes_in_commands_and_options() -> Result<()> {
         ("--array 5-1 -- true", "--array: tidegate.array: expected indices"),
         ("--time soon -- true", "such as 90m"),
     ] {
-        says(&sh(&cluster, &format!("tidegate submit --dry-run {typed}"))?.stderr, &[warning]);
+        assert_contains(&sh(&cluster, &format!("tidegate submit --dry-run {typed}"))?.stderr, &[warning]);
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use tidegate_tests::TestCluster;
 
-use super::{printed, says, sh};
+use super::{assert_contains, run_stdout, sh};
 
 #[test]
 fn a_failure_is_shown_with_its_last_lines() -> Result<()> {
@@ -22,13 +22,13 @@ fn a_failure_is_shown_with_its_last_lines() -> Result<()> {
         ("steps", "steps.yml", ["stdout:\n  | on stdout\n", "`tidegate logs steps-only`"]),
     ] {
         let submit = format!("tidegate submit --wait --tag a.b=c --name {name} {job}");
-        says(&sh(&cluster, &submit)?.ended_with(1)?.stderr, &wanted);
-        says(&sh(&cluster, &format!("tidegate wait {name}"))?.ended_with(1)?.stderr, &wanted);
-        says(&printed(&cluster, &format!("tidegate show {name}"))?, &wanted);
+        assert_contains(&sh(&cluster, &submit)?.ended_with(1)?.stderr, &wanted);
+        assert_contains(&sh(&cluster, &format!("tidegate wait {name}"))?.ended_with(1)?.stderr, &wanted);
+        assert_contains(&run_stdout(&cluster, &format!("tidegate show {name}"))?, &wanted);
         assert_eq!(cluster.run(name)?["tags"]["a.b"], "c");
     }
     let again = sh(&cluster, "tidegate submit --wait --tag a.b=c --name one -- sh fail.sh")?.ended_with(1)?;
-    says(again.stderr.lines().last().unwrap_or_default(), &["`tidegate retry one`"]);
+    assert_contains(again.stderr.lines().last().unwrap_or_default(), &["`tidegate retry one`"]);
     let streamed = sh(&cluster, "tidegate submit --stream -- sh fail.sh")?.ended_with(1)?;
     assert_eq!(streamed.stderr.matches("line30.").count(), 1, "{streamed}");
     Ok(())
@@ -45,19 +45,19 @@ fn a_guess_works_or_names_the_command_that_does() -> Result<()> {
         ("launch -c dev task.yaml", "`tidegate submit --gpus A100:1 -- 'python train.py'`"),
         ("help squeue", "`tidegate list`"),
     ] {
-        says(&sh(&cluster, &format!("tidegate {guess}"))?.ended_with(2)?.stderr, &[wanted]);
+        assert_contains(&sh(&cluster, &format!("tidegate {guess}"))?.ended_with(2)?.stderr, &[wanted]);
     }
-    printed(&cluster, "tidegate submit --hold -n held -- true; tidegate cancel -u nobody -y")?;
-    assert_eq!(printed(&cluster, "tidegate ls -q --state R,PENDING --since 1-00:00:00")?, "held\n");
+    run_stdout(&cluster, "tidegate submit --hold -n held -- true; tidegate cancel -u nobody -y")?;
+    assert_eq!(run_stdout(&cluster, "tidegate ls -q --state R,PENDING --since 1-00:00:00")?, "held\n");
     for (line, wanted) in [
         ("logs held", "`tidegate explain held`"),
         ("list -u root", "you are logged in as admin"),
         ("sbatch --hold -J nice --wrap true", "`tidegate logs -f "),
         ("show nice", "`nice` is run "),
     ] {
-        says(&sh(&cluster, &format!("tidegate {line}"))?.succeeded()?.stderr, &[wanted]);
+        assert_contains(&sh(&cluster, &format!("tidegate {line}"))?.succeeded()?.stderr, &[wanted]);
     }
-    printed(&cluster, "tidegate cancel --me -y")?;
+    run_stdout(&cluster, "tidegate cancel --me -y")?;
     assert_eq!(cluster.state("held")?, "Canceled");
     Ok(())
 }

@@ -7,18 +7,24 @@ use anyhow::{Context, Result};
 use rustix::process::Signal;
 use tidegate_tests::{TestCluster, wait};
 
-use super::{at_terminal, printed, says, sh};
+use super::{assert_contains, at_terminal, run_stdout, sh};
 
 #[test]
 fn a_short_name_changes_a_run_only_after_a_question() -> Result<()> {
     let cluster = TestCluster::up()?;
-    printed(&cluster, "for name in train train-long test; do tidegate submit --hold -n $name -- true; done")?;
+    run_stdout(
+        &cluster,
+        "for name in train train-long test; do tidegate submit --hold -n $name -- true; done",
+    )?;
     for (short, whole) in [("train", "train"), ("train-", "train-long"), ("last", "test")] {
         assert_eq!(cluster.run(short)?["name"], whole);
     }
-    says(&sh(&cluster, "tidegate show t")?.ended_with(3)?.stderr, &["test, train-long, train"]);
-    says(&sh(&cluster, "tidegate cancel te")?.ended_with(3)?.stderr, &["needs the whole name: test"]);
-    says(&at_terminal(&cluster, "tidegate cancel te", "n\n")?, &["is run test. Go on?"]);
+    assert_contains(&sh(&cluster, "tidegate show t")?.ended_with(3)?.stderr, &["test, train-long, train"]);
+    assert_contains(
+        &sh(&cluster, "tidegate cancel te")?.ended_with(3)?.stderr,
+        &["needs the whole name: test"],
+    );
+    assert_contains(&at_terminal(&cluster, "tidegate cancel te", "n\n")?, &["is run test. Go on?"]);
     assert_eq!(cluster.state("test")?, "Queued");
     at_terminal(&cluster, "tidegate cancel te", "y\n")?;
     let unknown = at_terminal(&cluster, "tidegate endpoint delete nope", "n\n")?;
@@ -27,7 +33,7 @@ fn a_short_name_changes_a_run_only_after_a_question() -> Result<()> {
 
     let complete = "source <(tidegate completions bash); COMP_WORDS=(tidegate run logs tr); COMP_CWORD=3
                     _tidegate_with_runs tidegate tr logs || true; echo ${COMPREPLY[*]}";
-    assert_eq!(printed(&cluster, complete)?, "train-long train\n");
+    assert_eq!(run_stdout(&cluster, complete)?, "train-long train\n");
     Ok(())
 }
 
@@ -44,10 +50,10 @@ fn a_terminal_gets_logs_in_the_order_of_printing() -> Result<()> {
         gate.display()
     );
     cluster.home().write("project/talk.sh", script)?;
-    printed(&cluster, "tidegate submit -n talk -- talk.sh")?;
+    run_stdout(&cluster, "tidegate submit -n talk -- talk.sh")?;
     wait::until_value(
         "the last line",
-        || printed(&cluster, "tidegate logs talk"),
+        || run_stdout(&cluster, "tidegate logs talk"),
         |log| log.contains("four"),
     )?;
     let shown = |options| at_terminal(&cluster, &format!("tidegate logs talk {options}"), "");
@@ -66,15 +72,18 @@ fn a_terminal_gets_logs_in_the_order_of_printing() -> Result<()> {
 fn long_commands_notice_that_reader_or_server_has_gone() -> Result<()> {
     let cluster = TestCluster::up()?;
     for line in ["drill evict --pool default --rate 1%/h", "sim fuzz --minutes 60 --threads 1"] {
-        assert_eq!(printed(&cluster, &format!("tidegate {line} | true; echo ${{PIPESTATUS[0]}}"))?, "141\n");
+        assert_eq!(
+            run_stdout(&cluster, &format!("tidegate {line} | true; echo ${{PIPESTATUS[0]}}"))?,
+            "141\n"
+        );
     }
-    printed(&cluster, "tidegate submit -n one --wait -- 'echo 1 > outputs/a'")?;
+    run_stdout(&cluster, "tidegate submit -n one --wait -- 'echo 1 > outputs/a'")?;
     cluster.signal(Signal::STOP)?;
     let mut download = cluster.command().args(["download", "one"]).stderr(Stdio::piped()).spawn()?;
-    let mut said = BufReader::new(download.stderr.take().context("standard error is piped")?).lines();
-    let first = said.next();
+    let mut output = BufReader::new(download.stderr.take().context("standard error is piped")?).lines();
+    let first = output.next();
     cluster.signal(Signal::CONT)?;
-    says(&first.context("a line")??, &["does not answer"]);
+    assert_contains(&first.context("a line")??, &["does not answer"]);
     assert!(download.wait()?.success());
     Ok(())
 }

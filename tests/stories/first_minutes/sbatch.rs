@@ -3,7 +3,7 @@
 use anyhow::Result;
 use tidegate_tests::TestCluster;
 
-use super::{printed, says, sh};
+use super::{assert_contains, run_stdout, sh};
 
 const LINKS: &str = r#"mkdir -p ../bin; PATH=$PWD/../bin:$PATH
     for name in sbatch squeue sacct scancel sinfo srun; do ln -sf "$(command -v tidegate)" ../bin/$name; done"#;
@@ -24,15 +24,15 @@ fn a_script_works_in_place_with_the_shell_that_only_its_owner_can_use() -> Resul
         export TIDEGATE_TOKEN=$ben
         tidegate submit --like $job --wait >&2; cat outputs/seen
         tidegate submit --env TIDEGATE_SHELL=$(grep -o 'blob:[^"]*' shown) --wait -- true >&2 || echo refused"#;
-    let said = sh(&cluster, lines)?.succeeded()?;
+    let output = sh(&cluster, lines)?.succeeded()?;
     let seen = "private-42 none none";
     assert_eq!(
-        said.stdout,
+        output.stdout,
         format!("loaded cuda\n{seen}\n{seen}\n0\nnone none\nnone none\nrefused\n"),
-        "{said}"
+        "{output}"
     );
-    says(
-        &said.stderr,
+    assert_contains(
+        &output.stderr,
         &["$COPY, which contains your token", "shell variables of ann", "belong to another user"],
     );
     Ok(())
@@ -60,7 +60,7 @@ fn a_schedule_passes_no_shell_from_one_user_to_another() -> Result<()> {
         schedule written "command: env, environment_variables: {TIDEGATE_SHELL: '$address'}"
         export TIDEGATE_TOKEN=$ann
         trigger written"#;
-    assert_eq!(printed(&cluster, lines)?, "own has it\ncopied lacks it\nwritten lacks it\n");
+    assert_eq!(run_stdout(&cluster, lines)?, "own has it\ncopied lacks it\nwritten lacks it\n");
     Ok(())
 }
 
@@ -73,7 +73,7 @@ fn a_pool_of_other_machines_has_only_the_directories_that_it_declares() -> Resul
         for directory in shared/below shared-not; do
           tidegate show $(cd $directory; tidegate sbatch --parsable -p lab --wrap true) -o json | grep -oE '"(code|chdir)":'
         done"#;
-    assert_eq!(printed(&cluster, lines)?, "\"chdir\":\n\"code\":\n");
+    assert_eq!(run_stdout(&cluster, lines)?, "\"chdir\":\n\"code\":\n");
     Ok(())
 }
 
@@ -96,7 +96,7 @@ fn a_copy_lasts_through_requeues_and_collects_the_files_of_all_nodes() -> Result
     cluster.home().write("project/job.sh", REQUEUES)?;
     let lines = "echo code > step; tidegate submit job.sh -n again --wait >&2; tidegate download again >&2
         cat again/history again/shard-*";
-    assert_eq!(printed(&cluster, lines)?, "0: code\n1: 0 0.0 1.0 lock\n2: 1 0.1 1.1\n0.2\n1.2\n");
+    assert_eq!(run_stdout(&cluster, lines)?, "0: code\n1: 0 0.0 1.0 lock\n2: 1 0.1 1.1\n0.2\n1.2\n");
     Ok(())
 }
 
@@ -110,7 +110,7 @@ fn the_signal_follows_the_time_limit_and_reaches_the_script_or_its_tasks() -> Re
         job=$(tidegate sbatch --parsable -t 60 --signal=B:USR1@600 task.sh); read -u 3; finish
         job=$(tidegate sbatch --parsable -t 60 --signal=SIGUSR1@600 -N2 --wrap 'srun sh task.sh; echo end')
         read -u 3; read -u 3; finish"#;
-    assert_eq!(printed(&cluster, lines)?, "signal\nsignal\nsignal\nend\n");
+    assert_eq!(run_stdout(&cluster, lines)?, "signal\nsignal\nsignal\nend\n");
     Ok(())
 }
 
@@ -128,12 +128,12 @@ fn links_answer_what_submitit_and_snakemake_ask_and_refuse_the_rest() -> Result<
     let flow = "F|FAILED\nA_3|PENDING\nA_5|CANCELLED\n";
     let tasks = "JobID|State|NodeList\nA_3|PENDING|None assigned\nA_5|CANCELLED|None assigned\n";
     let expected = format!("{tasks}{flow}{flow}  flow PD\n flow2 PD\n3:0\nPARTITION\ndefault*\n");
-    says(&printed(&cluster, &format!("{LINKS}\n{lines}"))?, &[&expected]);
+    assert_contains(&run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, &[&expected]);
     let lines = "tidegate submit -n other --set tidegate.hold=true -- true >&2; scancel -u admin -n flow2
         squeue -ho '%j %R'; scancel --me; squeue -ho %j; SBATCH_QOS=long sbatch --test-only --wrap true >&2";
-    let said = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
-    assert_eq!(said.stdout, "flow (JobHeldUser)\nother (JobHeldUser)\nother\n");
-    says(&said.stderr, &["other is no batch script", "$SBATCH_QOS has no effect"]);
+    let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(output.stdout, "flow (JobHeldUser)\nother (JobHeldUser)\nother\n");
+    assert_contains(&output.stderr, &["other is no batch script", "$SBATCH_QOS has no effect"]);
     for (line, named) in [
         ("squeue --start", "`--start`"),
         ("squeue -o %Q", "`%Q`"),
@@ -141,7 +141,7 @@ fn links_answer_what_submitit_and_snakemake_ask_and_refuse_the_rest() -> Result<
         ("scancel 1 --signal USR1", "`--signal`"),
         ("srun true", "only within a batch script"),
     ] {
-        says(&sh(&cluster, &format!("{LINKS}\n{line}"))?.ended_with(2)?.stderr, &[named]);
+        assert_contains(&sh(&cluster, &format!("{LINKS}\n{line}"))?.ended_with(2)?.stderr, &[named]);
     }
     Ok(())
 }

@@ -55,8 +55,11 @@ fn a_superseded_attempt_cannot_write() -> Result<()> {
     wait::until_value("the next attempt", || caller.attempts("train", 0), |attempts| attempts.len() == 2)?;
 
     late.write_all(body.as_bytes())?;
-    let answer = io::read_to_string(late)?;
-    assert!(answer.starts_with("HTTP/1.1 401") && answer.contains("replaced by a later one"), "{answer}");
+    let response = io::read_to_string(late)?;
+    assert!(
+        response.starts_with("HTTP/1.1 401") && response.contains("replaced by a later one"),
+        "{response}"
+    );
     assert_eq!(first.log(&first.id, "loss", 9.0, 1)?, 401);
     assert_eq!(values(&caller, "train")?, json!({"loss": [1.0]}));
     Ok(())

@@ -123,7 +123,7 @@ fn autolog_is_complete_although_the_leader_is_killed() -> Result<()> {
     else {
         return Ok(());
     };
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     let pool = json!({"type": "amlcompute", "size": "Standard_D2s_v3", "max_instances": 1});
     replicas.caller(0).apply_pool("one", &pool)?;
@@ -179,9 +179,12 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
         "--reload_interval=1",
     ]);
     let programs = program.parent().context("a program is in a directory")?;
-    let told = cluster.home().path().join("board.err");
-    let mut board =
-        command.env("PATH", programs).stdout(Stdio::null()).stderr(fs::File::create(&told)?).spawn()?;
+    let stderr_path = cluster.home().path().join("board.err");
+    let mut board = command
+        .env("PATH", programs)
+        .stdout(Stdio::null())
+        .stderr(fs::File::create(&stderr_path)?)
+        .spawn()?;
 
     let real = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/seeds/event_file/file");
     let points: Vec<u8> = (0..1400).flat_map(|step| scalar("loss", step, 0.5)).collect();
@@ -211,8 +214,8 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
     })();
     kill_process(Pid::from_child(&board), Signal::TERM)?;
     assert!(board.wait()?.success());
-    let told = fs::read_to_string(told)?;
-    assert!(!told.contains("the command in run"), "{told}");
+    let stderr = fs::read_to_string(stderr_path)?;
+    assert!(!stderr.contains("the command in run"), "{stderr}");
     seen.map(drop)
 }
 

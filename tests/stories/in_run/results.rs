@@ -56,8 +56,11 @@ fn submit_names_the_variables_of_libraries_that_stay_in_the_shell() -> Result<()
     let mut submit = cluster.command();
     submit.args(["submit", "--dry-run", "--env", "HF_HOME", "--", "true"]);
     let output = submit.env("HF_HOME", "/cache").env("HF_TOKEN", "not-to-be-shown").output()?;
-    let said = String::from_utf8(output.stderr)?;
-    assert!(said.contains("does not take HF_TOKEN from") && said.contains("${{secrets.hf_token}}"), "{said}");
-    assert!(!said.contains("not-to-be-shown"), "{said}");
+    let stderr = String::from_utf8(output.stderr)?;
+    assert!(
+        stderr.contains("does not take HF_TOKEN from") && stderr.contains("${{secrets.hf_token}}"),
+        "{stderr}"
+    );
+    assert!(!stderr.contains("not-to-be-shown"), "{stderr}");
     Ok(())
 }

@@ -68,8 +68,8 @@ impl PersonAtClient<'_> {
     fn output(&self, program: &str, arguments: &[&str], code: i32) -> Result<Output> {
         let output =
             self.command(program, arguments).output().with_context(|| format!("cannot start {program}"))?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.code() == Some(code), "{program} {arguments:?}: {}: {said}", output.status);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.code() == Some(code), "{program} {arguments:?}: {}: {stderr}", output.status);
         Ok(output)
     }
 
@@ -167,7 +167,7 @@ fn ssh_behaves_as_with_sshd(person: &PersonAtClient<'_>) -> Result<()> {
 
 #[test]
 fn people_enter_a_run_over_any_controller_and_after_the_leader_is_lost() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     start_run(&replicas)?;
     let leader = replicas.leader()?;
@@ -188,9 +188,9 @@ fn people_enter_a_run_over_any_controller_and_after_the_leader_is_lost() -> Resu
     })?;
     replicas.kill(leader.at)?;
     let cut = cut.wait_with_output()?;
-    let said = String::from_utf8_lossy(&cut.stderr);
-    assert_eq!(cut.status.code(), Some(BROKEN), "{said}");
-    assert!(said.contains("the connection to run inside broke"), "{said}");
+    let stderr = String::from_utf8_lossy(&cut.stderr);
+    assert_eq!(cut.status.code(), Some(BROKEN), "{stderr}");
+    assert!(stderr.contains("the connection to run inside broke"), "{stderr}");
     let process = Path::new("/proc").join(process);
     wait::until("the command to be ended with its connection", || Ok((!process.exists()).then_some(())))?;
 

@@ -32,8 +32,8 @@ fn a_session_ends_with_the_right_that_opened_it() -> Result<()> {
     for (mut session, _output, reason) in sessions {
         wait::until("the session to end", || Ok(session.try_wait()?))?;
         let ended = session.wait_with_output()?;
-        let said = String::from_utf8_lossy(&ended.stderr);
-        ensure!(ended.status.code() == Some(255) && said.contains(reason), "{ended:?}");
+        let stderr = String::from_utf8_lossy(&ended.stderr);
+        ensure!(ended.status.code() == Some(255) && stderr.contains(reason), "{ended:?}");
     }
     assert_eq!(cluster.state("theirs")?, "Running");
     Ok(())

@@ -39,8 +39,8 @@ fn a_port_of_a_run_is_open_to_its_owner_until_the_run_ends() -> Result<()> {
     start(&cluster, &job)?;
     ensure!(cluster.tidegate(["show", "web"])?.succeeded()?.stdout.contains("files; `tidegate run open web"));
     let (child, local, _) = open(&cluster, "files")?;
-    let answer = wait::until("the run to listen", || Ok(local.send("GET /long", b"").ok()))?;
-    ensure!(answer.body == (1..=500_000).map(|number| format!("{number}\n")).collect::<String>());
+    let response = wait::until("the run to listen", || Ok(local.send("GET /long", b"").ok()))?;
+    ensure!(response.body == (1..=500_000).map(|number| format!("{number}\n")).collect::<String>());
 
     let refusal = |service: &str, token: Option<&str>| -> Result<String> {
         let mut command = cluster.command();
@@ -57,7 +57,7 @@ fn a_port_of_a_run_is_open_to_its_owner_until_the_run_ends() -> Result<()> {
     assert!(refusal("files", Some(other.trim()))?.contains("admin"));
 
     cluster.tidegate(["cancel", "web"])?.succeeded()?;
-    let said = String::from_utf8(child.wait_with_output()?.stderr)?;
-    assert!(said.contains("ended"), "{said}");
+    let stderr = String::from_utf8(child.wait_with_output()?.stderr)?;
+    assert!(stderr.contains("ended"), "{stderr}");
     Ok(())
 }

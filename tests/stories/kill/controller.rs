@@ -115,22 +115,22 @@ fn killing_the_controller_twenty_times_under_load_loses_or_repeats_no_run() -> R
             .collect();
         let killed = kill_and_restart(&shared, &numbers, &tally, &mut chance);
         numbers.allow(RUNS);
-        let submitted: Vec<Result<()>> = submitters.into_iter().map(joined).collect();
+        let submitted: Vec<Result<()>> = submitters.into_iter().map(join_thread).collect();
         let ended = tally.release().and_then(|()| verdict::wait_for_all(&caller, &runs));
         stop.store(true, Ordering::Release);
-        let watched = joined(watcher);
+        let watched = join_thread(watcher);
         killed?;
         submitted.into_iter().collect::<Result<()>>()?;
         ended?;
         watched?;
-        joined(waiting)
+        join_thread(waiting)
     })?;
 
     verdict::each_ran_once(&caller, &tally, &runs)?;
-    verdict::nothing_ran_again(&caller, &tally, &seen.into_runs(), &runs)
+    verdict::ensure_no_reruns(&caller, &tally, &seen.into_runs(), &runs)
 }
 
-fn joined(thread: thread::ScopedJoinHandle<'_, Result<()>>) -> Result<()> {
+fn join_thread(thread: thread::ScopedJoinHandle<'_, Result<()>>) -> Result<()> {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
@@ -167,8 +167,8 @@ fn wait_until_ready(shared: &SharedCluster) -> Result<()> {
         (cluster.url(), cluster.address().to_string())
     };
     let ready = wait::until(&format!("the server at {url} to be ready"), || {
-        let answer = shared.lock().request("GET /readyz", &[("Host", &address)], b"")?;
-        Ok((answer.status == 200).then_some(()))
+        let response = shared.lock().request("GET /readyz", &[("Host", &address)], b"")?;
+        Ok((response.status == 200).then_some(()))
     });
     ready.with_context(|| format!("its log:\n{}", shared.lock().log_tail()))
 }

@@ -26,10 +26,10 @@ const POLL: Duration = Duration::from_millis(150);
 pub(crate) fn submit(caller: &TestCaller, tally: &ExecutionTally, run: &LoadRun) -> Result<()> {
     let body = run.request(tally);
     wait::until(&format!("{} to be acknowledged", run.name), || match caller.post("/runs", &body) {
-        Ok(answer) if answer.status == 201 || answer.status == 200 => Ok(Some(Ok(()))),
+        Ok(response) if response.status == 201 || response.status == 200 => Ok(Some(Ok(()))),
         // A temporary refusal: the server does not lead yet, or is stopping.
-        Ok(answer) if answer.status == 503 => Ok(None),
-        Ok(answer) => Ok(Some(Err(anyhow::anyhow!("{}: {answer:?}", run.name)))),
+        Ok(response) if response.status == 503 => Ok(None),
+        Ok(response) => Ok(Some(Err(anyhow::anyhow!("{}: {response:?}", run.name)))),
         // Without a response it is unknown whether the run was accepted.
         Err(_) => {
             thread::sleep(RETRY);

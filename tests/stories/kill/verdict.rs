@@ -46,7 +46,7 @@ pub(crate) fn each_ran_once(caller: &TestCaller, tally: &ExecutionTally, runs: &
 }
 
 /// Checks that no run was executed again after it was seen as completed, and that no unknown run exists.
-pub(crate) fn nothing_ran_again(
+pub(crate) fn ensure_no_reruns(
     caller: &TestCaller,
     tally: &ExecutionTally,
     seen: &BTreeMap<String, Vec<Executions>>,

@@ -24,9 +24,9 @@ fn writers(lab: &Lab, run: &str) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-fn wait_for_keeper(lab: &Lab, machine: &str, says: &str) -> Result<()> {
-    let search = format!("find /var/lib/tidegate-worker -name keeper.log | xargs grep -q '{says}'");
-    wait::until(says, || Ok(lab.machines().get(machine)?.output(&search)?.status.success().then_some(())))
+fn wait_for_keeper(lab: &Lab, machine: &str, expected: &str) -> Result<()> {
+    let search = format!("find /var/lib/tidegate-worker -name keeper.log | xargs grep -q '{expected}'");
+    wait::until(expected, || Ok(lab.machines().get(machine)?.output(&search)?.status.success().then_some(())))
 }
 
 #[test]

@@ -18,14 +18,14 @@ struct Prometheus {
     address: SocketAddr,
 }
 
-fn shipped(path: &str) -> Result<String> {
+fn read_shipped(path: &str) -> Result<String> {
     Ok(fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path))?)
 }
 
 impl Prometheus {
     /// Starts Prometheus with the shipped rules, without their `for:` delays, so that alerts fire at once.
     fn start(cluster: &Replicas, token: &str) -> Result<Prometheus> {
-        let rules = shipped("packaging/monitoring/alerts.yml")?;
+        let rules = read_shipped("packaging/monitoring/alerts.yml")?;
         let rules: Vec<&str> = rules.lines().filter(|line| !line.trim_start().starts_with("for:")).collect();
         let targets: Vec<String> =
             cluster.callers().iter().map(|caller| caller.address().to_string()).collect();
@@ -48,15 +48,15 @@ impl Prometheus {
     /// Waits until a query has a result.
     fn wait_for(&self, query: &str) -> Result<()> {
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        let ask = || {
-            let answer = TestCaller::new(self.address, "none")
+        let fetch = || {
+            let response = TestCaller::new(self.address, "none")
                 .send(&format!("GET /api/v1/query?query={encoded}"), b"");
             // It may not listen yet.
-            Ok(answer
-                .and_then(|answer| answer.json::<Value>())
+            Ok(response
+                .and_then(|response| response.json::<Value>())
                 .unwrap_or_else(|error| error.to_string().into()))
         };
-        wait::until_value(query, ask, |answer| answer["data"]["result"][0].is_object()).map(drop)
+        wait::until_value(query, fetch, |response| response["data"]["result"][0].is_object()).map(drop)
     }
 
     fn wait_for_alert(&self, name: &str) -> Result<()> {
@@ -77,7 +77,7 @@ fn prometheus_answers_the_dashboard_and_fires_alerts() -> Result<()> {
     if !has_programs("prometheus_answers_the_dashboard_and_fires_alerts", &["prometheus"], "prometheus")? {
         return Ok(());
     }
-    let mut cluster = Replicas::found(3)?;
+    let mut cluster = Replicas::create(3)?;
     cluster.configure(BROKEN_PROVIDER)?;
     cluster.start_all()?;
     let user: Value = cluster
@@ -92,7 +92,7 @@ fn prometheus_answers_the_dashboard_and_fires_alerts() -> Result<()> {
     prometheus.wait_for_alert("TidegateProviderFails")?;
     prometheus.wait_for("count(tidegate_events_total{kind='run_failed'} == 0) == 3")?;
 
-    let dashboard = shipped("packaging/monitoring/dashboard.json")?;
+    let dashboard = read_shipped("packaging/monitoring/dashboard.json")?;
     let panels: Value = serde_json::from_str(&dashboard)?;
     for panel in panels["panels"].as_array().context("panels")? {
         for target in panel["targets"].as_array().context("queries")? {
@@ -100,18 +100,15 @@ fn prometheus_answers_the_dashboard_and_fires_alerts() -> Result<()> {
         }
     }
     let served = cluster.caller(0).send("GET /metrics", b"")?.body;
-    let manual = shipped("docs/reference/monitoring.md")?;
+    let manual = read_shipped("docs/reference/monitoring.md")?;
     let names: Vec<&str> =
         served.lines().filter_map(|line| line.strip_prefix("# TYPE tidegate_")?.split(' ').next()).collect();
     ensure!(
         !names.is_empty() && names.iter().all(|name| manual.contains(&format!("`{name}`"))),
         "the manual lacks one of {names:?}"
     );
-    for rest in shipped("packaging/monitoring/alerts.yml")?.split("tidegate_").skip(1) {
-        let name = rest
-            .split(|letter: char| !letter.is_ascii_lowercase() && letter != '_')
-            .next()
-            .unwrap_or_default();
+    for rest in read_shipped("packaging/monitoring/alerts.yml")?.split("tidegate_").skip(1) {
+        let name = rest.split(|c: char| !c.is_ascii_lowercase() && c != '_').next().unwrap_or_default();
         ensure!(names.contains(&name), "a rule asks for tidegate_{name}");
     }
 

@@ -12,8 +12,8 @@ fn get(cluster: &TestCluster, path: &str) -> Result<Value> {
     cluster.caller()?.send(&format!("GET /api/v1{path}"), b"")?.json()
 }
 
-fn tidegate(cluster: &TestCluster, words: &str, command: &[&str]) -> Result<String> {
-    Ok(cluster.tidegate(words.split(' ').chain(command.iter().copied()))?.succeeded()?.stderr)
+fn tidegate(cluster: &TestCluster, args: &str, command: &[&str]) -> Result<String> {
+    Ok(cluster.tidegate(args.split(' ').chain(command.iter().copied()))?.succeeded()?.stderr)
 }
 
 fn column(list: &Value, key: &str) -> Value {
@@ -23,16 +23,16 @@ fn column(list: &Value, key: &str) -> Value {
 /// Sends a request without a token, as a browser does.
 fn request(cluster: &TestCluster, line: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<ApiResponse> {
     let host = cluster.address().to_string();
-    let usual = [("Host", host.as_str()), ("Content-Type", "application/json")];
-    cluster.request(line, &[&usual, headers].concat(), body)
+    let default_headers = [("Host", host.as_str()), ("Content-Type", "application/json")];
+    cluster.request(line, &[&default_headers, headers].concat(), body)
 }
 
 #[test]
 fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
     let cluster = TestCluster::up()?;
     let script = "mkdir -p outputs; echo '<script>alert(1)</script>' | tee outputs/a.html";
-    let said = tidegate(&cluster, "submit --name page --wait --", &[script])?;
-    assert!(said.contains(&format!("{}/runs/page\n", cluster.url())), "{said}");
+    let output = tidegate(&cluster, "submit --name page --wait --", &[script])?;
+    assert!(output.contains(&format!("{}/runs/page\n", cluster.url())), "{output}");
     assert!(cluster.log().contains(&format!("the portal is at {}/", cluster.url())), "{}", cluster.log());
 
     let page = request(&cluster, "GET /runs/page", &[HTML], b"")?;
@@ -52,12 +52,12 @@ fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
         let download =
             request(&cluster, &format!("GET {}", ticket["url"].as_str().context("a URL")?), &[HTML], b"")?;
         assert!(download.head.contains("content-disposition: attachment"), "{download:?}");
-        for answer in [download, caller.send_with(&format!("GET {path}"), &[HTML], b"")?] {
-            let is_data =
-                answer.head.contains("content-security-policy: sandbox") && answer.head.contains("nosniff");
+        for response in [download, caller.send_with(&format!("GET {path}"), &[HTML], b"")?] {
+            let is_data = response.head.contains("content-security-policy: sandbox")
+                && response.head.contains("nosniff");
             assert!(
-                is_data && !answer.head.contains("text/html") && answer.body.contains("<script>"),
-                "{answer:?}"
+                is_data && !response.head.contains("text/html") && response.body.contains("<script>"),
+                "{response:?}"
             );
         }
     }
@@ -156,10 +156,10 @@ fn the_api_serves_the_timelines_and_events_of_runs_and_nodes() -> Result<()> {
     assert_eq!(get(&cluster, "/interruptions?workspace=other")?["items"], json!([]));
     let events = get(&cluster, &format!("/events?node={node}&kind=requested,ready,evicted"))?;
     assert_eq!(column(&events["items"], "kind"), json!(["evicted", "ready", "requested"]));
-    failures_are_grouped_and_the_planner_answers(&cluster)
+    failures_are_grouped_and_the_planner_responds(&cluster)
 }
 
-fn failures_are_grouped_and_the_planner_answers(cluster: &TestCluster) -> Result<()> {
+fn failures_are_grouped_and_the_planner_responds(cluster: &TestCluster) -> Result<()> {
     tidegate(
         cluster,
         "submit --pool one --cpus 1 --name some --count 5 --",
@@ -173,8 +173,8 @@ fn failures_are_grouped_and_the_planner_answers(cluster: &TestCluster) -> Result
     );
     assert_eq!(column(&get(cluster, "/runs/some/elements")?["items"], "exit_code"), json!([0, 1, 2, 0, 1]));
 
-    let answer = get(cluster, "/plan?question=p90+wait+%3C+1h")?;
-    assert!(answer["sentence"].as_str().is_some_and(|text| text.contains("D4s_v5")), "{answer}");
+    let response = get(cluster, "/plan?question=p90+wait+%3C+1h")?;
+    assert!(response["sentence"].as_str().is_some_and(|text| text.contains("D4s_v5")), "{response}");
     // A question is never taken for a file of the server.
     let file = cluster.home().write("scenario.yml", "private: 1")?;
     let refused = get(cluster, &format!("/plan?question={}", file.display()))?;

@@ -10,7 +10,7 @@ use super::{files_below, output, repository};
 #[test]
 fn the_debian_package_has_a_program_that_runs_and_the_libraries_that_it_needs() -> Result<()> {
     if Command::new("dpkg-shlibdeps").arg("--version").output().is_err() {
-        tidegate_skip::skipped("the_debian_package", "dpkg-shlibdeps is missing");
+        tidegate_skip::report_skipped("the_debian_package", "dpkg-shlibdeps is missing");
         return Ok(());
     }
     let home = TestHome::new()?;

@@ -29,13 +29,13 @@ fn jobs_keep_their_digests_and_steps_their_marks_for_reuse() -> Result<()> {
     let expected = fs::read_to_string(files.join("expected.txt"))?;
     // The leader submits trials and instances in its own time.
     let has_all = |lines: &Vec<String>| lines.len() >= expected.lines().count();
-    let found = wait::until_value("all runs", || stored_digests(&cluster), has_all)?.join("\n");
+    let found = wait::until_value("all runs", || read_stored_digests(&cluster), has_all)?.join("\n");
     assert!(found == expected.trim_end(), "the digests differ from expected.txt:\n{found}");
     Ok(())
 }
 
 /// A line for each run, with its name, its digest and its marks. No route shows these, but a backup has them.
-fn stored_digests(cluster: &TestCluster) -> Result<Vec<String>> {
+fn read_stored_digests(cluster: &TestCluster) -> Result<Vec<String>> {
     cluster.tidegate(["backup", "create", "backup"])?.succeeded()?;
     let backup = StoredBackup::open(&cluster.home().path().join("backup"))?;
     let mut image = Vec::new();
@@ -44,9 +44,9 @@ fn stored_digests(cluster: &TestCluster) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     for (id, run) in state.runs().iter() {
         let name = RANDOM_NAMES.into_iter().find(|start| run.name.starts_with(start)).unwrap_or(&run.name);
-        let mut words = vec![name.to_owned(), run.digest.to_string()];
-        words.extend(state.trees().step(id).iter().flat_map(|step| &step.marks).map(ToString::to_string));
-        lines.push(words.join(" "));
+        let mut fields = vec![name.to_owned(), run.digest.to_string()];
+        fields.extend(state.trees().step(id).iter().flat_map(|step| &step.marks).map(ToString::to_string));
+        lines.push(fields.join(" "));
     }
     lines.sort();
     Ok(lines)

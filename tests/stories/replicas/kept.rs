@@ -65,23 +65,23 @@ pub(super) fn wait_for_end(caller: &TestCaller, run: &str) -> Result<()> {
 /// All that a controller returns about an ended run, by path.
 pub(super) fn responses(caller: &TestCaller, run: &str) -> Result<BTreeMap<String, String>> {
     let mut responses = BTreeMap::new();
-    let mut ask = |path: String| -> Result<String> {
-        let answer = caller.get(&format!("/runs/{run}{path}"))?;
-        responses.insert(path, answer.body.clone());
-        Ok(answer.body)
+    let mut fetch = |path: String| -> Result<String> {
+        let response = caller.get(&format!("/runs/{run}{path}"))?;
+        responses.insert(path, response.body.clone());
+        Ok(response.body)
     };
     for path in ["?element=0", "/elements", "/logs?stream=stdout", "/logs?stream=stderr"] {
-        ask(path.to_owned())?;
+        fetch(path.to_owned())?;
     }
-    let outputs: Value = serde_json::from_str(&ask("/outputs".to_owned())?)?;
+    let outputs: Value = serde_json::from_str(&fetch("/outputs".to_owned())?)?;
     let outputs = outputs["items"].as_array().context("the response has no list of outputs")?;
     ensure!(outputs.len() == 2, "{run} has unexpected outputs: {outputs:?}");
     for output in outputs {
         let name = output["name"].as_str().context("an output has no name")?;
-        let files: Vec<Value> = serde_json::from_str(&ask(format!("/outputs/{name}"))?)?;
+        let files: Vec<Value> = serde_json::from_str(&fetch(format!("/outputs/{name}"))?)?;
         let files = files.iter().filter(|entry| entry["kind"]["file"].is_object());
         for path in files.filter_map(|file| file["path"].as_str()) {
-            ask(format!("/outputs/{name}/{path}"))?;
+            fetch(format!("/outputs/{name}/{path}"))?;
         }
     }
     Ok(responses)
@@ -90,8 +90,8 @@ pub(super) fn responses(caller: &TestCaller, run: &str) -> Result<BTreeMap<Strin
 /// Uploads a blob and returns its path.
 pub(super) fn upload(caller: &TestCaller, content: &str) -> Result<String> {
     let path = format!("/blobs/{}", Digest::of(content.as_bytes()));
-    let answer = caller.send(&format!("PUT /api/v1{path}"), content.as_bytes())?;
-    ensure!(answer.status == 201, "{answer:?}");
+    let response = caller.send(&format!("PUT /api/v1{path}"), content.as_bytes())?;
+    ensure!(response.status == 201, "{response:?}");
     Ok(path)
 }
 

@@ -30,14 +30,14 @@ fn replace(replicas: &mut Replicas, model: &ClientModel, lost: usize, voters: &m
 }
 
 /// Starts a controller that must refuse to run, with this exit code and these words in its log.
-fn refuses(replicas: &mut Replicas, at: usize, code: i32, words: &[&str]) -> Result<()> {
+fn refuses(replicas: &mut Replicas, at: usize, code: i32, expected: &[&str]) -> Result<()> {
     let before = replicas.log(at).len();
     replicas.start(at)?;
     let status = replicas.wait_for_end(at)?;
-    let said = replicas.log(at)[before..].to_owned();
-    assert_eq!(status.code(), Some(code), "{said}");
-    for word in words {
-        assert!(said.contains(word), "missing `{word}` in: {said}");
+    let output = replicas.log(at)[before..].to_owned();
+    assert_eq!(status.code(), Some(code), "{output}");
+    for part in expected {
+        assert!(output.contains(part), "missing `{part}` in: {output}");
     }
     Ok(())
 }
@@ -70,10 +70,10 @@ fn a_controller_with_a_lost_or_damaged_folder_can_only_join_as_a_new_one() -> Re
         replicas.kill(leader.at)?;
         let (file, bytes) = flip_a_bit(replicas.data(leader.at))?;
         let place = file.display().to_string();
-        let words =
+        let expected =
             ["must not be started on this directory again", "controller add --replaces", place.as_str()];
-        refuses(&mut replicas, leader.at, 1, &words)?;
-        refuses(&mut replicas, leader.at, 1, &words)?;
+        refuses(&mut replicas, leader.at, 1, &expected)?;
+        refuses(&mut replicas, leader.at, 1, &expected)?;
         replace(&mut replicas, &model, leader.at, &mut voters)?;
         // Repairing the file afterwards does not help.
         fs::write(&file, bytes)?;

@@ -10,7 +10,7 @@ use crate::replicas::clients;
 
 /// Replaces the leader of so many controllers. Returns after all that was stored has been read from the new one.
 fn replace_the_leader(controllers: usize) -> Result<()> {
-    let mut replicas = Replicas::found(controllers)?;
+    let mut replicas = Replicas::create(controllers)?;
     replicas.start_all()?;
     let old = replicas.wait_for_all()?.at;
     // Invited first, so that the clients know it. It starts later.

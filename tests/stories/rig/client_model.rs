@@ -35,11 +35,13 @@ fn an_unreliable_but_correct_cluster_passes() -> Result<()> {
         assert_eq!((verdict.submitted, verdict.acknowledged, verdict.executions), (60, 60, 60));
         assert!(verdict.longest_wait >= verdict.longest_silence / 2, "{verdict:?}");
         let tries: Vec<SubmitResponse> =
-            model.submissions().iter().flat_map(|one| one.tries.clone()).map(|one| one.said).collect();
-        let again = tries.iter().filter(|said| matches!(said, SubmitResponse::Nothing(_))).count();
-        let later = tries.iter().filter(|said| **said == SubmitResponse::Later(503)).count();
-        let known =
-            tries.iter().filter(|said| **said == SubmitResponse::Acknowledged { known: true }).count();
+            model.submissions().iter().flat_map(|one| one.tries.clone()).map(|one| one.response).collect();
+        let again = tries.iter().filter(|response| matches!(response, SubmitResponse::Nothing(_))).count();
+        let later = tries.iter().filter(|response| **response == SubmitResponse::Later(503)).count();
+        let known = tries
+            .iter()
+            .filter(|response| **response == SubmitResponse::Acknowledged { known: true })
+            .count();
         assert_eq!(again > 0 && later > 0 && known > 0, bug == Bug::HardToReach, "{again} {later} {known}");
     }
     Ok(())
@@ -59,10 +61,10 @@ fn the_verdict_finds_every_bug() -> Result<()> {
         (Bug::RefusesAgain, "was refused: 409"),
         (Bug::NeverAccepts, "it-5 was neither acknowledged nor refused"),
     ];
-    for (bug, words) in bugs {
+    for (bug, expected) in bugs {
         let (_, verdict) = verdict(bug, 12, ExpectedExecutions::OneResult)?;
         let error = verdict.holds(LONG).expect_err("the verdict must find the bug").to_string();
-        assert!(error.contains(words), "{bug:?}: {error}");
+        assert!(error.contains(expected), "{bug:?}: {error}");
     }
     Ok(())
 }

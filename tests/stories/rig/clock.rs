@@ -23,10 +23,10 @@ const ROUNDING: f64 = 0.002;
 /// A child process that reports its clocks on request.
 struct ClockReporter {
     child: Child,
-    ask: ChildStdin,
-    answers: Lines<BufReader<ChildStdout>>,
+    stdin: ChildStdin,
+    stdout: Lines<BufReader<ChildStdout>>,
     /// A time before the child's start.
-    begun: Instant,
+    started_at: Instant,
 }
 
 /// The clocks of the child process.
@@ -40,21 +40,21 @@ struct ClockReport {
 
 impl ClockReporter {
     fn start(clock: &FakeClock) -> Result<ClockReporter> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut child = clock.apply(&mut ignored_test("rig::clock::reports_its_clocks")?).spawn()?;
-        let ask = child.stdin.take().context("standard input is not a pipe")?;
-        let answers = BufReader::new(child.stdout.take().context("standard output is not a pipe")?).lines();
-        Ok(ClockReporter { child, ask, answers, begun })
+        let stdin = child.stdin.take().context("standard input is not a pipe")?;
+        let stdout = BufReader::new(child.stdout.take().context("standard output is not a pipe")?).lines();
+        Ok(ClockReporter { child, stdin, stdout, started_at })
     }
 
     /// Lets the child sleep for this many seconds by its own clock, then returns its clocks.
     fn report(&mut self, sleep: f64) -> Result<ClockReport> {
         let before = wall()?;
-        writeln!(self.ask, "{sleep}")?;
-        let reported = self.answers.by_ref().find_map(|line| {
+        writeln!(self.stdin, "{sleep}")?;
+        let reported = self.stdout.by_ref().find_map(|line| {
             let line = line.ok()?;
-            let words = line.split_once("clocks: ")?.1;
-            let (wall, elapsed) = words.split_once(' ')?;
+            let fields = line.split_once("clocks: ")?.1;
+            let (wall, elapsed) = fields.split_once(' ')?;
             Some((wall.parse::<f64>().ok()?, elapsed.parse::<f64>().ok()?))
         });
         let (wall_there, elapsed) = reported.context("the child process did not report its clocks")?;
@@ -66,7 +66,7 @@ impl ClockReporter {
 
     /// Seconds since before the child's start, by the right clock.
     fn elapsed(&self) -> f64 {
-        self.begun.elapsed().as_secs_f64()
+        self.started_at.elapsed().as_secs_f64()
     }
 }
 
@@ -125,10 +125,10 @@ fn all_clocks_can_jump_and_run_fast() -> Result<()> {
     // At this rate, the child's sleep of 30 s takes 0.3 s.
     clock.set_rate(0.0, 100.0)?;
     let before = child.report(0.0)?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let after = child.report(30.0)?;
     assert!(after.elapsed - before.elapsed >= 30.0, "{before:?} {after:?}");
-    assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", begun.elapsed());
+    assert!(started_at.elapsed() < Duration::from_secs(30), "{:?}", started_at.elapsed());
     Ok(())
 }
 
@@ -157,7 +157,7 @@ fn leftovers_of_killed_processes_with_a_fake_clock_are_removed() -> Result<()> {
 #[test]
 fn processes_can_see_another_uptime() -> Result<()> {
     if !rustix::process::geteuid().is_root() {
-        tidegate_skip::skipped("processes_can_see_another_uptime", "needs root");
+        tidegate_skip::report_skipped("processes_can_see_another_uptime", "needs root");
         return Ok(());
     }
     let monotonic = || {
@@ -182,10 +182,10 @@ fn processes_can_see_another_uptime() -> Result<()> {
 #[test]
 #[ignore = "started by the other tests of this file"]
 fn reports_its_clocks() -> Result<()> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     for line in std::io::stdin().lines() {
         thread::sleep(Duration::from_secs_f64(line?.trim().parse()?));
-        println!("clocks: {:.6} {:.6}", wall()?, begun.elapsed().as_secs_f64());
+        println!("clocks: {:.6} {:.6}", wall()?, started_at.elapsed().as_secs_f64());
     }
     Ok(())
 }

@@ -120,15 +120,15 @@ fn serve(
         let number = requests.fetch_add(1, Ordering::AcqRel);
         let hard = cluster.bug == Bug::HardToReach && is_submission;
         let lost_after = cluster.bug == Bug::RefusesAgain && is_submission && number.is_multiple_of(3);
-        let (status, answer) = match number % 5 {
+        let (status, response) = match number % 5 {
             0 if hard => continue,
             1 if hard => (503, json!({"title": "This controller does not lead"})),
-            _ => cluster.answer(server, &line, &key, &body)?,
+            _ => cluster.respond(server, &line, &key, &body)?,
         };
         if hard && number % 5 == 2 || lost_after {
             continue;
         }
-        let text = answer.to_string();
+        let text = response.to_string();
         let head = format!("HTTP/1.1 {status} So\r\nContent-Length: {}\r\n\r\n", text.len());
         // The client may have closed the connection.
         drop((&stream).write_all(format!("{head}{text}").as_bytes()));
@@ -153,7 +153,7 @@ fn read(stream: &TcpStream) -> Result<(String, String, Value)> {
 }
 
 impl FakeCluster {
-    fn answer(&mut self, server: usize, line: &str, key: &str, body: &Value) -> Result<(u16, Value)> {
+    fn respond(&mut self, server: usize, line: &str, key: &str, body: &Value) -> Result<(u16, Value)> {
         let path = line.split(' ').nth(1).unwrap_or_default();
         let name = path.strip_prefix("/api/v1/runs/").map(|rest| rest.split('?').next().unwrap_or_default());
         if line.starts_with("POST /api/v1/runs ") {

@@ -17,11 +17,11 @@ use crate::rig::ignored_test;
 
 #[test]
 fn hosts_reach_each_other_and_have_their_own_ports() -> Result<()> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let Some(hosts) = NetworkHosts::new("hosts_reach_each_other_and_have_their_own_ports", 5)? else {
         return Ok(());
     };
-    println!("created 5 hosts in {:?}", begun.elapsed());
+    println!("created 5 hosts in {:?}", started.elapsed());
     let listen = |host: usize| hosts.host(host).inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)));
     let listeners =
         (0..5).map(|host| listen(host)?.context("the port is in use")).collect::<Result<Vec<_>>>()?;
@@ -76,8 +76,8 @@ fn the_next_test_removes_the_hosts_of_a_killed_one() -> Result<()> {
     let mut test = ignored_test("rig::hosts::makes_hosts_and_is_killed")?.spawn()?;
     let lines = BufReader::new(test.stdout.take().context("standard output is not a pipe")?).lines();
     let printed = lines.map_while(Result::ok).find_map(|line| {
-        let words = line.split_once("left: ")?.1.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        Some(words)
+        let fields = line.split_once("left: ")?.1.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        Some(fields)
     });
     let printed = printed.context("the other test did not create hosts")?;
     let (process, names) = printed.split_first().context("the other test printed no process id")?;

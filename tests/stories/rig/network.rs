@@ -67,8 +67,8 @@ impl HostSockets {
             let mut lasts = 1;
             while lasts < self.sockets.len() {
                 let packet = self.next(at)?;
-                let (word, from) = packet.split_once(' ').context("a packet must have two words")?;
-                match word {
+                let (label, from) = packet.split_once(' ').context("a packet must have two words")?;
+                match label {
                     "early" => open.push((from.parse()?, at)),
                     _ => lasts += 1,
                 }
@@ -144,12 +144,12 @@ fn packets_are_delayed_as_requested_and_stay_in_order() -> Result<()> {
     let round_trip = || -> Result<Duration> {
         let mut best = Duration::MAX;
         for _ in 0..5 {
-            let begun = Instant::now();
+            let started = Instant::now();
             net.send(0, 1, "ping")?;
             ensure!(net.next(1)? == "ping");
             net.send(1, 0, "pong")?;
             ensure!(net.next(0)? == "pong");
-            best = best.min(begun.elapsed());
+            best = best.min(started.elapsed());
         }
         Ok(best)
     };

@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use tidegate_tests::{TestCluster, python_tool, wait};
 
-use super::{stall_of, submit};
+use super::{fetch_stall, submit};
 
 /// Only rank 0 prints. The others are quiet from the start, and reach their last lines later.
 const TRAINING: &str = r#"python3 -c 'import os, time
@@ -44,7 +44,7 @@ fn the_odd_rank_comes_first_during_a_stall_and_after_the_end() -> Result<()> {
         );
         Ok(printed.stderr)
     };
-    wait::until_value("the stall", || stall_of(&cluster, "train"), Value::is_object)?;
+    wait::until_value("the stall", || fetch_stall(&cluster, "train"), Value::is_object)?;
     check()?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Failed");
     assert!(check()?.contains("when attempt 1 stalled"));

@@ -18,7 +18,7 @@ fn a_crashing_server_passes_the_verdict_of_the_client_model() -> Result<()> {
     cluster.apply(POOL)?;
     let tally = ExecutionTally::new(&cluster.home().path().join("tally"))?;
     let caller = cluster.caller()?;
-    let model = ClientModel::new(vec![caller.clone().patience(Duration::from_secs(2))], tally, "it")
+    let model = ClientModel::new(vec![caller.clone().timeout(Duration::from_secs(2))], tally, "it")
         .arrays_of(2)
         .pause(Duration::from_millis(20));
     model.submit_during(2, || {

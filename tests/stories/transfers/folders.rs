@@ -104,10 +104,11 @@ fn a_run_names_the_files_that_changed_below_its_mount() -> Result<()> {
     let lab = lab("")?;
     lab.home.write("allowed/set/deep/b", "old\n")?;
     let change = "echo new > HOME/allowed/set/deep/b";
-    let says = "input `in` changed while the command ran, so the result may mix old and new data: `deep/b`";
-    lab.run("mounted", change, &input("share/paths/set", ""), &[says])?;
-    let told = lab.run("copied", change, &input("share/paths/set", "mode: download"), &[])?;
-    ensure!(!told.contains("changed while"), "{told}");
+    let expected =
+        "input `in` changed while the command ran, so the result may mix old and new data: `deep/b`";
+    lab.run("mounted", change, &input("share/paths/set", ""), &[expected])?;
+    let output = lab.run("copied", change, &input("share/paths/set", "mode: download"), &[])?;
+    ensure!(!output.contains("changed while"), "{output}");
     Ok(())
 }
 
@@ -118,10 +119,11 @@ fn a_run_that_would_overwrite_a_version_is_told() -> Result<()> {
     let is_warned = |name: &str, path: &str| {
         let job = "command: date > ${{outputs.out}}/day\ncompute: two\nexperiment_name: nights\n".to_owned()
             + &output(path, "name: nightly");
-        let said = lab.cluster.tidegate(["submit", &lab.cluster.job(&job)?, "--name", name])?.succeeded()?;
-        let told = lab.expect(name, "Completed", &[])?;
-        assert_eq!(said.stderr.contains(warning), told.contains(warning), "{said}{told}");
-        anyhow::Ok(told.contains(warning))
+        let output =
+            lab.cluster.tidegate(["submit", &lab.cluster.job(&job)?, "--name", name])?.succeeded()?;
+        let report = lab.expect(name, "Completed", &[])?;
+        assert_eq!(output.stderr.contains(warning), report.contains(warning), "{output}{report}");
+        anyhow::Ok(report.contains(warning))
     };
     assert!(!is_warned("monday", "share/paths/night")?);
     assert!(!is_warned("monday", "share/paths/night")?, "the same request is the same run");

@@ -9,27 +9,27 @@ use serde_json::{Value, json};
 
 use super::{DataLab, folders};
 
-fn typed(lab: &DataLab, line: &str) -> Result<String> {
+fn run_stdout(lab: &DataLab, line: &str) -> Result<String> {
     Ok(lab.cluster.tidegate(line.split(' '))?.succeeded()?.stdout)
 }
 
 /// Runs a job to its end, and returns what `run explain` says, on one line.
 fn complete(lab: &DataLab, name: &str, job: &Value) -> Result<String> {
     let file = lab.home.write("job.yml", job.to_string())?;
-    typed(lab, &format!("submit {} --name {name} --wait", file.display()))?;
-    Ok(typed(lab, &format!("run explain {name}"))?.split_whitespace().collect::<Vec<_>>().join(" "))
+    run_stdout(lab, &format!("submit {} --name {name} --wait", file.display()))?;
+    Ok(run_stdout(lab, &format!("run explain {name}"))?.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
 fn explains(lab: &DataLab, name: &str, job: &Value, reason: &str) -> Result<()> {
-    let said = complete(lab, name, job)?;
-    ensure!(said.contains(reason), "expected `{reason}` in: {said}");
+    let output = complete(lab, name, job)?;
+    ensure!(output.contains(reason), "expected `{reason}` in: {output}");
     Ok(())
 }
 
 #[test]
 fn a_step_says_that_its_data_has_changed_or_cannot_be_checked() -> Result<()> {
     let lab = folders::lab("")?;
-    typed(&lab, "data register rows azureml://datastores/share/paths/set")?;
+    run_stdout(&lab, "data register rows azureml://datastores/share/paths/set")?;
     let set = lab.home.path().join("allowed/set");
     let command = format!("cd {}; test -e late || touch late", set.display());
     let step = json!({"command": command, "compute": "two", "inputs": {"rows": {"path": "azureml:rows:1"}}});
@@ -51,7 +51,7 @@ fn a_step_says_that_its_data_has_changed_or_cannot_be_checked() -> Result<()> {
 #[test]
 fn a_trial_runs_again_once_its_data_has_changed() -> Result<()> {
     let lab = folders::lab("")?;
-    typed(&lab, "data register rows azureml://datastores/share/paths/set")?;
+    run_stdout(&lab, "data register rows azureml://datastores/share/paths/set")?;
     let job = json!({
         "type": "sweep",
         "compute": "two",

@@ -9,7 +9,7 @@ use tidegate_tests::{ExecutionTally, Replicas, wait};
 fn each_step_runs_once_although_the_leader_is_killed() -> Result<()> {
     const WIDTH: usize = 4;
     const STEPS: usize = 24;
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     replicas
         .caller(0)
@@ -24,10 +24,10 @@ fn each_step_runs_once_although_the_leader_is_killed() -> Result<()> {
         one["environment_variables"] = json!({"TALLY": tally.folder()});
         job["jobs"][format!("s{number}")] = one;
     }
-    let answer = replicas.caller(0).post("/runs", &json!({"name": "p", "job": job}))?;
-    assert_eq!(answer.status, 201, "{answer:?}");
-    for begun in ["p-s0", "p-s8"] {
-        wait::until("a step to begin", || Ok((!tally.of(begun, 0)?.started.is_empty()).then_some(())))?;
+    let response = replicas.caller(0).post("/runs", &json!({"name": "p", "job": job}))?;
+    assert_eq!(response.status, 201, "{response:?}");
+    for step in ["p-s0", "p-s8"] {
+        wait::until("a step to begin", || Ok((!tally.of(step, 0)?.started.is_empty()).then_some(())))?;
         let leader = replicas.leader()?.at;
         replicas.kill(leader)?;
         replicas.start(leader)?;

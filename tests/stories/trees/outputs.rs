@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tidegate_tests::{CommandResult, TestCluster, wait};
 
 use super::submit;
-use crate::data::{configured, printed, typed};
+use crate::data::{run_line, run_stdout, start_with_config};
 
 /// Prints `PATH:CONTENT` for each file of the current directory, and nothing for a link.
 const LIST: &str = "grep -r . | LC_ALL=C sort | xargs";
@@ -23,19 +23,19 @@ fn reader(input: Value) -> Value {
 }
 
 /// Runs a pipeline, and returns what its second step has found in the output `o` of the first.
-fn passed_on(cluster: &TestCluster, name: &str, write: &Value) -> Result<String> {
+fn run_handoff(cluster: &TestCluster, name: &str, write: &Value) -> Result<String> {
     submit(
         cluster,
         name,
         json!({"jobs": {"write": write, "read": reader("${{parent.jobs.write.outputs.o}}".into())}}),
     )?;
     assert_eq!(cluster.wait_for_end_of(name)?, "Completed", "{}", cluster.run(name)?);
-    printed(cluster, &format!("run logs {name}-read"))
+    run_stdout(cluster, &format!("run logs {name}-read"))
 }
 
 fn at_address(cluster: &TestCluster, run: &str) -> Result<CommandResult> {
     let job = reader(json!({"path": format!("azureml://jobs/{run}/outputs/o")}));
-    typed(cluster, &format!("submit {} --stream", cluster.job(&job.to_string())?))
+    run_line(cluster, &format!("submit {} --stream", cluster.job(&job.to_string())?))
 }
 
 #[test]
@@ -48,29 +48,29 @@ fn every_way_to_an_output_has_the_files_of_all_instances() -> Result<()> {
     });
     let whole = "part0:0 part1:1 rows.instance-1:1 rows:0 same:s\n";
     for name in ["fresh", "reused"] {
-        assert_eq!(passed_on(&cluster, name, &write)?, whole);
+        assert_eq!(run_handoff(&cluster, name, &write)?, whole);
         let notes = cluster.run(name)?["notes"].to_string();
         assert!(
             notes.contains("`rows.instance-1`") && notes.contains("step write: output `one` is one file"),
             "{notes}"
         );
-        printed(&cluster, &format!("run download {name} --all"))?;
+        run_stdout(&cluster, &format!("run download {name} --all"))?;
         assert_eq!(files(&cluster, &format!("{name}/steps/write/named/o"))?, whole);
         assert_eq!(files(&cluster, &format!("{name}/steps/write/named/one"))?, "one:0\n");
     }
     assert_eq!(files(&cluster, "fresh/steps/write/instance-1/named/o")?, "part1:1 rows:1 same:s\n");
     assert_eq!(at_address(&cluster, "fresh-write")?.succeeded()?.stdout, whole);
-    let registered = typed(&cluster, "model register m --run fresh-write --output-name o")?.succeeded()?;
+    let registered = run_line(&cluster, "model register m --run fresh-write --output-name o")?.succeeded()?;
     assert!(registered.stderr.contains("`rows.instance-1`"), "{registered}");
     for (line, directory) in [
         ("model download m --out model", "model"),
         ("data cp azureml://jobs/fresh-write/outputs/o copy", "copy"),
         ("run download fresh-write --attempt 1 --out attempt", "attempt/named/o"),
     ] {
-        printed(&cluster, line)?;
+        run_stdout(&cluster, line)?;
         assert_eq!(files(&cluster, directory)?, whole, "{line}");
     }
-    let second = typed(&cluster, "run download fresh-write --instance 1 --out second")?.succeeded()?;
+    let second = run_line(&cluster, "run download fresh-write --instance 1 --out second")?.succeeded()?;
     assert!(second.stderr.contains("`rows.instance-1`"), "{second}");
     assert_eq!(files(&cluster, "second/named")?, "o/part1:1 o/rows:1 o/same:s one/one:1\n");
     Ok(())
@@ -87,20 +87,20 @@ fn the_output_of_an_array_has_a_directory_for_each_element() -> Result<()> {
         })
     };
     for name in ["fresh", "reused"] {
-        assert_eq!(passed_on(&cluster, name, &array("3,7"))?, "3/o:3 7/o:7\n");
-        printed(&cluster, &format!("run download {name}-write --out {name}"))?;
+        assert_eq!(run_handoff(&cluster, name, &array("3,7"))?, "3/o:3 7/o:7\n");
+        run_stdout(&cluster, &format!("run download {name}-write --out {name}"))?;
         assert_eq!(files(&cluster, name)?, "named/o/3/o:3 named/o/7/o:7\n");
         assert_eq!(at_address(&cluster, &format!("{name}-write"))?.succeeded()?.stdout, "3/o:3 7/o:7\n");
         assert_eq!(at_address(&cluster, &format!("{name}-write[7]"))?.succeeded()?.stdout, "o:7\n");
     }
     assert_eq!(cluster.run("reused")?["result"], "all steps were reused");
-    assert_eq!(passed_on(&cluster, "single", &array("5"))?, "5/o:5\n");
+    assert_eq!(run_handoff(&cluster, "single", &array("5"))?, "5/o:5\n");
     assert!(at_address(&cluster, "fresh-write[1]")?.stderr.contains("its indices are 3,7"));
 
-    printed(&cluster, &format!("submit {} --name alone --wait", cluster.job(&array("5").to_string())?))?;
+    run_stdout(&cluster, &format!("submit {} --name alone --wait", cluster.job(&array("5").to_string())?))?;
     assert_eq!(at_address(&cluster, "alone")?.succeeded()?.stdout, "o:5\n");
 
-    typed(&cluster, &format!("submit {} --name half --wait", cluster.job(&array("8-9").to_string())?))?
+    run_line(&cluster, &format!("submit {} --name half --wait", cluster.job(&array("8-9").to_string())?))?
         .ended_with(1)?;
     let refused = at_address(&cluster, "half")?;
     assert!(refused.stderr.contains("only 1 of the 2 elements"), "{refused}");
@@ -109,7 +109,7 @@ fn the_output_of_an_array_has_a_directory_for_each_element() -> Result<()> {
 
 #[test]
 fn links_into_inputs_are_stored_as_files_and_the_pipeline_names_the_others() -> Result<()> {
-    let (cluster, shared) = configured("[[datastores.allow]]\nfolders = ['FOLDER']")?;
+    let (cluster, shared) = start_with_config("[[datastores.allow]]\nfolders = ['FOLDER']")?;
     std::fs::create_dir(shared.path().join("set"))?;
     std::fs::write(shared.path().join("set/b"), "2")?;
     cluster.apply_datastore(&json!({"name": "lab", "type": "folder", "path": shared.path()}).to_string())?;
@@ -119,14 +119,14 @@ fn links_into_inputs_are_stored_as_files_and_the_pipeline_names_the_others() -> 
         "inputs": {"a": {"type": "uri_file", "path": local}},
         "outputs": {"o": {"type": "uri_folder"}},
     });
-    assert_eq!(passed_on(&cluster, "uploaded", &write)?, "a:1\n");
+    assert_eq!(run_handoff(&cluster, "uploaded", &write)?, "a:1\n");
     let notes = cluster.run("uploaded")?["notes"].to_string();
     assert!(notes.contains("step write: `o/elsewhere` was not kept"), "{notes}");
 
     write["inputs"]["a"] = json!({"type": "uri_folder", "path": "azureml://datastores/lab/paths/set"});
-    assert_eq!(passed_on(&cluster, "mounted", &write)?, "a/b:2\n");
+    assert_eq!(run_handoff(&cluster, "mounted", &write)?, "a/b:2\n");
     write["outputs"]["o"] = json!({"mode": "upload", "path": "azureml://datastores/lab/paths/split"});
-    assert_eq!(passed_on(&cluster, "sent", &write)?, "a/b:2\n");
+    assert_eq!(run_handoff(&cluster, "sent", &write)?, "a/b:2\n");
     Ok(())
 }
 
@@ -158,8 +158,8 @@ fn an_incomplete_output_keeps_no_other_from_being_published() -> Result<()> {
         "outputs": {"broken": {"type": "uri_folder"}, "whole": {"type": "uri_folder", "name": "rows"}},
         "resources": {"instance_count": 2},
     });
-    printed(&cluster, &format!("submit {} --wait", cluster.job(&job.to_string())?))?;
-    let store = || printed(&cluster, "datastore show workspaceblobstore -o json");
+    run_stdout(&cluster, &format!("submit {} --wait", cluster.job(&job.to_string())?))?;
+    let store = || run_stdout(&cluster, "datastore show workspaceblobstore -o json");
     wait::until_value("the incomplete output to be noted", store, |shown| shown.contains("be combined"))?;
-    printed(&cluster, "data show rows:1").map(drop)
+    run_stdout(&cluster, "data show rows:1").map(drop)
 }

@@ -4,9 +4,9 @@ use std::fs;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use tidegate_tests::{Replicas, TestCluster, shared_folder, wait};
+use tidegate_tests::{Replicas, TestCluster, find_shared_folder, wait};
 
-use crate::{azure::stand_ins, data::typed};
+use crate::{azure::stand_ins, data::run_line};
 
 /// Notes each file that it begins. It waits before the last quarter of them, until the file `go` exists.
 const SQUARES: &str = "
@@ -24,7 +24,7 @@ def run(paths):
 
 #[test]
 fn rows_are_whole_and_in_order_after_an_eviction_and_a_killed_leader() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     replicas
         .caller(0)
@@ -44,14 +44,14 @@ fn rows_are_whole_and_in_order_after_an_eviction_and_a_killed_leader() -> Result
     });
     let file = replicas.home().write("job.yml", job.to_string())?.display().to_string();
     replicas.tidegate(0, &["submit", &file, "--name", "p"])?.succeeded()?;
-    let begun = || fs::read_to_string(home.join("begun")).unwrap_or_default();
-    wait::until("all shards to wait", || Ok((begun().lines().count() == 153).then_some(())))?;
+    let started = || fs::read_to_string(home.join("begun")).unwrap_or_default();
+    wait::until("all shards to wait", || Ok((started().lines().count() == 153).then_some(())))?;
     let node = replicas.caller(0).attempts("p-shards", 1)?[0]["node"].as_str().context("no node")?.to_owned();
     assert_eq!(
         replicas.caller(0).post(&format!("/nodes/{node}/evict"), &json!({"notice_s": 20}))?.status,
         202
     );
-    wait::until("the shard to begin again", || Ok((begun().lines().count() > 153).then_some(())))?;
+    wait::until("the shard to begin again", || Ok((started().lines().count() > 153).then_some(())))?;
     let leader = replicas.leader()?.at;
     replicas.kill(leader)?;
     fs::write(home.join("go"), "")?;
@@ -67,7 +67,7 @@ fn rows_are_whole_and_in_order_after_an_eviction_and_a_killed_leader() -> Result
     assert!(fs::read_to_string(home.join("got/named/squares/squares"))? == squares);
     assert_eq!(fs::read_dir(home.join("got/named/notes"))?.count(), 200);
     // Only the mini-batch that the eviction has interrupted began twice.
-    assert_eq!((begun().lines().count(), begun().matches("151").count()), (201, 2));
+    assert_eq!((started().lines().count(), started().matches("151").count()), (201, 2));
     replicas.finish()
 }
 
@@ -96,10 +96,10 @@ def run(paths):
 fn a_batch_endpoint_scores_with_what_its_deployment_had_when_it_was_applied() -> Result<()> {
     let cluster = TestCluster::up()?;
     let home = cluster.home();
-    let said = |line: &str| anyhow::Ok(typed(&cluster, line)?.succeeded()?.stdout);
-    let refused = |line: &str, words: &str| {
-        let ended = typed(&cluster, line)?;
-        assert!(ended.stderr.contains(words) && ended.clone().succeeded().is_err(), "{ended}");
+    let run_stdout = |line: &str| anyhow::Ok(run_line(&cluster, line)?.succeeded()?.stdout);
+    let refused = |line: &str, expected: &str| {
+        let ended = run_line(&cluster, line)?;
+        assert!(ended.stderr.contains(expected) && ended.clone().succeeded().is_err(), "{ended}");
         anyhow::Ok(())
     };
     let deployment = "{endpoint_name: e, name: one, type: model, model: 'azureml:m@latest',
@@ -121,37 +121,37 @@ fn a_batch_endpoint_scores_with_what_its_deployment_had_when_it_was_applied() ->
     }
     refused("batch-deployment apply lab/d.yml", "there is no batch endpoint e")?;
     assert_eq!(
-        said("apply lab")?,
+        run_stdout("apply lab")?,
         "model m:1 created\nbatch-endpoint e created\nbatch-deployment e.one created\n"
     );
-    assert_eq!(said("apply lab")?.matches("unchanged").count(), 3);
+    assert_eq!(run_stdout("apply lab")?.matches("unchanged").count(), 3);
     refused("batch-deployment apply bad.yml", "bad.yml:5:3")?;
     home.write("m/word", "new ")?;
-    said("model apply lab/m.yml")?;
-    said("batch-deployment apply lab/d.yml --name two")?;
-    said("batch-deployment apply p.yml")?;
-    said("endpoint invoke e --input in --run-name first")?;
-    said("batch-endpoint invoke e --deployment steps --input in/a --input n=7 --run-name third")?;
+    run_stdout("model apply lab/m.yml")?;
+    run_stdout("batch-deployment apply lab/d.yml --name two")?;
+    run_stdout("batch-deployment apply p.yml")?;
+    run_stdout("endpoint invoke e --input in --run-name first")?;
+    run_stdout("batch-endpoint invoke e --deployment steps --input in/a --input n=7 --run-name third")?;
     refused("batch-endpoint invoke e --deployment steps --input in/a --input m=7", "it has: d, n")?;
     refused("endpoint show e", "e is a batch endpoint")?;
     refused("batch-endpoint default e none", "it has: one, steps, two")?;
     refused("batch-deployment delete e.one", "is the default")?;
-    said("batch-endpoint default e two")?;
+    run_stdout("batch-endpoint default e two")?;
     let data = cluster.run("first")?["job"]["inputs"]["data"].take();
     let invocation = json!({"name": "second", "inputs": {"data": data}});
     for known in [false, true] {
-        let answer: Value = cluster.caller()?.post("/batch-endpoints/e/invoke", &invocation)?.json()?;
-        assert_eq!(answer["known"], known, "{answer}");
+        let response: Value = cluster.caller()?.post("/batch-endpoints/e/invoke", &invocation)?.json()?;
+        assert_eq!(response["known"], known, "{response}");
     }
-    said("batch-endpoint delete e")?;
+    run_stdout("batch-endpoint delete e")?;
     assert_eq!(cluster.json(["batch-deployment", "list"])?["items"], json!([]));
     for (run, file, text) in [
         ("first", "score/out.txt", "old a\n"),
         ("second", "score/out.txt", "new a\n"),
         ("third", "o/f", "a7\n"),
     ] {
-        said(&format!("run wait {run}"))?;
-        said(&format!("run download {run}"))?;
+        run_stdout(&format!("run wait {run}"))?;
+        run_stdout(&format!("run download {run}"))?;
         assert_eq!(fs::read_to_string(home.path().join(run).join("named").join(file))?, text);
     }
     Ok(())
@@ -159,7 +159,8 @@ fn a_batch_endpoint_scores_with_what_its_deployment_had_when_it_was_applied() ->
 
 #[test]
 fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
-    let Some(shared) = shared_folder("public_batch_endpoints_and_deployments_are_accepted", "azureml") else {
+    let Some(shared) = find_shared_folder("public_batch_endpoints_and_deployments_are_accepted", "azureml")
+    else {
         return Ok(());
     };
     let cluster = TestCluster::up()?;
@@ -178,15 +179,15 @@ fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
     home.write("model/MLmodel", "flavors: {}")?;
     home.write("model/conda.yaml", "dependencies: [python]")?;
     for model in ["bart-text-summarization", "imagenet-classifier", "text-embedding-ada-002"] {
-        typed(&cluster, &format!("model register {model} model"))?.succeeded()?;
+        run_line(&cluster, &format!("model register {model} model"))?.succeeded()?;
     }
     let files = |kind: &'static str| {
         table.lines().filter(move |row| row.contains(kind)).filter_map(|row| row.split('\t').next())
     };
     for file in files("\tendpoint.batch") {
-        typed(&cluster, &format!("batch-endpoint apply {file}"))?.succeeded()?;
+        run_line(&cluster, &format!("batch-endpoint apply {file}"))?.succeeded()?;
     }
-    typed(&cluster, "batch-endpoint apply --name e")?.succeeded()?;
+    run_line(&cluster, "batch-endpoint apply --name e")?.succeeded()?;
     let steps = "cli/endpoints/batch/deploy-pipelines/batch-scoring-with-preprocessing";
     stand_ins::make(&home.path().join(steps).join("components/score/score.yml"), home.path())?;
     for file in files("\tdeployment.batch") {
@@ -197,14 +198,14 @@ fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
         let apply = format!("batch-deployment apply {file} --endpoint e --name d");
         // Their scripts give these files a model of Azure's catalogue.
         if file.contains("foundation-models") {
-            let ended = typed(
+            let ended = run_line(
                 &cluster,
                 &format!("{apply} --model azureml://registries/azureml/models/m/versions/1"),
             )?;
             assert!(ended.stderr.contains("Azure's catalogue"), "{ended}");
-            typed(&cluster, &format!("{apply} --model azureml:imagenet-classifier:1"))?.succeeded()?;
+            run_line(&cluster, &format!("{apply} --model azureml:imagenet-classifier:1"))?.succeeded()?;
         } else {
-            typed(&cluster, &apply)?.succeeded()?;
+            run_line(&cluster, &apply)?.succeeded()?;
         }
     }
     assert_eq!(files("\tdeployment.batch").count(), 16);

@@ -1,6 +1,6 @@
 //! Only the steps that have changed run again.
 
-use super::{said, server, step, submit};
+use super::{run_stdout, server, step, submit};
 use anyhow::Result;
 use serde_json::{Value, json};
 use tidegate_tests::{CommandResult, TestCluster, tidegate_binary};
@@ -17,18 +17,18 @@ fn run_project(cluster: &TestCluster, name: &str, script_of_b: &str) -> Result<V
     let steps = [("a", &[][..]), ("b", &["a"]), ("c", &["a"]), ("d", &["b"]), ("e", &["c"])];
     let mut pipeline = json!({"type": "pipeline", "name": name, "display_name": name});
     for (key, needs) in steps {
-        let usual = format!("echo I am {key}; {} metric loss=0.5", tidegate_binary()?.display());
+        let default_script = format!("echo I am {key}; {} metric loss=0.5", tidegate_binary()?.display());
         cluster
             .home()
-            .write(&format!("{name}/{key}/run.sh"), if key == "b" { script_of_b } else { &usual })?;
+            .write(&format!("{name}/{key}/run.sh"), if key == "b" { script_of_b } else { &default_script })?;
         pipeline["jobs"][key] = step("sh run.sh", needs);
         pipeline["jobs"][key]["code"] = key.into();
     }
     let file = cluster.home().write(&format!("{name}/pipeline.yml"), pipeline.to_string())?;
-    said(cluster, &format!("submit {}", file.display()))?;
+    run_stdout(cluster, &format!("submit {}", file.display()))?;
     cluster.wait_for_end_of(name)?;
-    let begun = steps.iter().filter(|(key, _)| *key != "d" || script_of_b != "false");
-    begun.map(|(key, _)| reuse(cluster, &format!("{name}-{key}"))).collect()
+    let started = steps.iter().filter(|(key, _)| *key != "d" || script_of_b != "false");
+    started.map(|(key, _)| reuse(cluster, &format!("{name}-{key}"))).collect()
 }
 
 #[test]
@@ -53,15 +53,15 @@ fn a_changed_step_and_those_behind_it_run_and_a_copy_of_the_project_runs_nothing
     let originals = ["one-a", "changed-b", "one-c", "changed-d", "one-e"];
     assert_eq!(run_project(&cluster, "copy", "echo")?, originals.map(from));
 
-    said(&cluster, "run delete one")?;
-    assert_eq!(said(&cluster, "run logs copy-e")?, "I am e\n");
+    run_stdout(&cluster, "run delete one")?;
+    assert_eq!(run_stdout(&cluster, "run logs copy-e")?, "I am e\n");
     let caller = cluster.caller()?;
     assert_eq!(
         caller.get("/tracked-runs/copy-e/metrics")?.json::<Value>()?["metrics"]["loss"][0]["value"],
         0.5
     );
     assert!(caller.list("/tracked-runs?filter=metrics.loss%3D0.5")?.iter().any(|run| run["job"] == "copy-e"));
-    assert!(said(&cluster, "run compare mended copy")?.contains("metrics.e.loss"));
+    assert!(run_stdout(&cluster, "run compare mended copy")?.contains("metrics.e.loss"));
     assert_eq!(cluster.run("copy")?["result"], "all steps were reused");
     Ok(())
 }
@@ -77,7 +77,7 @@ fn the_output_of_a_distributed_step_has_the_files_of_all_instances_also_when_it_
         let reader = step(&format!("{list} ${{{{inputs.shards}}}}/"), &["shards"]);
         submit(&cluster, name, json!({"jobs": {"shards": shards, "reader": reader}}))?;
         assert_eq!(cluster.wait_for_end_of(name)?, "Completed");
-        assert_eq!(said(&cluster, &format!("run logs {name}-reader"))?, "by\nr0\nr1\n");
+        assert_eq!(run_stdout(&cluster, &format!("run logs {name}-reader"))?, "by\nr0\nr1\n");
     }
     assert_eq!(reuse(&cluster, "q-shards")?, "reused from run p-shards");
     Ok(())

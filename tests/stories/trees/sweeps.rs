@@ -1,10 +1,10 @@
 //! Sweeps: their trials, policies and limits, alone and as steps.
 
-use super::{said, server};
+use super::{run_stdout, server};
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::fs;
-use tidegate_tests::{ExecutionTally, Replicas, TestCluster, shared_folder, wait};
+use tidegate_tests::{ExecutionTally, Replicas, TestCluster, find_shared_folder, wait};
 
 /// A grid over `$AZUREML_SWEEP_x` that minimises `loss`.
 fn grid(command: &str, values: &[u32]) -> Value {
@@ -20,11 +20,11 @@ fn grid(command: &str, values: &[u32]) -> Value {
 }
 
 fn submit(cluster: &TestCluster, name: &str, job: &Value) -> Result<()> {
-    said(cluster, &format!("submit {} --name {name}", cluster.job(&job.to_string())?)).map(drop)
+    run_stdout(cluster, &format!("submit {} --name {name}", cluster.job(&job.to_string())?)).map(drop)
 }
 
 /// The sweep with its trials by number, once it has ended in this state.
-fn ended(cluster: &TestCluster, name: &str, state: &str) -> Result<Value> {
+fn wait_for_sweep(cluster: &TestCluster, name: &str, state: &str) -> Result<Value> {
     assert_eq!(cluster.wait_for_end_of(name)?, state, "{}", cluster.run(name)?);
     cluster.caller()?.get(&format!("/runs/{name}/trials?order=number"))?.json()
 }
@@ -33,9 +33,9 @@ fn column(sweep: &Value, key: &str) -> Value {
     sweep["items"].as_array().into_iter().flatten().map(|trial| trial[key].clone()).collect()
 }
 
-fn assert_says(cluster: &TestCluster, run: &str, words: &str) -> Result<()> {
+fn assert_result_contains(cluster: &TestCluster, run: &str, expected: &str) -> Result<()> {
     let result = cluster.run(run)?["result"].to_string();
-    assert!(result.contains(words), "{result}");
+    assert!(result.contains(expected), "{result}");
     Ok(())
 }
 
@@ -52,7 +52,7 @@ fn poor_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result<()> {
     job["early_termination"] = json!({"type": "bandit", "slack_amount": 3.5});
     job["limits"] = json!({"max_concurrent_trials": 2});
     submit(&cluster, "s", &job)?;
-    let sweep = ended(&cluster, "s", "Completed")?;
+    let sweep = wait_for_sweep(&cluster, "s", "Completed")?;
     assert_eq!(column(&sweep, "state"), json!(["Completed", "Stopped", "Failed", "Stopped"]));
     assert_eq!(
         [&sweep["best"]["value"], &sweep["best"]["step"]],
@@ -61,24 +61,28 @@ fn poor_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result<()> {
     );
     let why = sweep["items"][1]["result"].to_string();
     assert!(why.contains("its best loss was 9; it needed at most 7.5"), "{why}");
-    assert!(said(&cluster, "run show s-2")?.contains("stopped early"));
+    assert!(run_stdout(&cluster, "run show s-2")?.contains("stopped early"));
 
     fs::write(mended, "")?;
-    said(&cluster, "run retry s")?;
-    let sweep = ended(&cluster, "s", "Completed")?;
+    run_stdout(&cluster, "run retry s")?;
+    let sweep = wait_for_sweep(&cluster, "s", "Completed")?;
     assert_eq!(column(&sweep, "state"), json!(["Completed", "Stopped", "Completed", "Stopped"]));
-    assert_says(&cluster, "s", "the best trial is s-3 with loss 1; trials: 2 completed, 2 stopped")?;
-    assert_says(&cluster, "s", "s-3 ended with loss 99")?;
+    assert_result_contains(
+        &cluster,
+        "s",
+        "the best trial is s-3 with loss 1; trials: 2 completed, 2 stopped",
+    )?;
+    assert_result_contains(&cluster, "s", "s-3 ended with loss 99")?;
     for (run, written) in [("s", "1\n"), ("s-2", "9\n")] {
         let folder = cluster.home().path().join(run);
-        said(&cluster, &format!("run download {run} --path {}", folder.display()))?;
+        run_stdout(&cluster, &format!("run download {run} --path {}", folder.display()))?;
         assert_eq!(fs::read_to_string(folder.join("outputs/x"))?, written);
     }
 
     job["search_space"]["x"]["values"] = json!([0, 1, 4, 9]);
     submit(&cluster, "wide", &job)?;
     assert_eq!(
-        column(&ended(&cluster, "wide", "Completed")?, "reused_from"),
+        column(&wait_for_sweep(&cluster, "wide", "Completed")?, "reused_from"),
         json!([null, "s-3", "s-1", "s-2"])
     );
     let page: Value = cluster.caller()?.get("/runs/wide/trials?state=Completed&limit=1&cursor=1")?.json()?;
@@ -100,15 +104,15 @@ fn a_sweep_ends_at_its_limits_and_says_which_metrics_were_logged() -> Result<()>
     run("nan", "tidegate metric loss=nan", json!({"max_total_trials": 1}))?;
     run("silent", "true", json!({"max_total_trials": 1}))?;
     run("target", "tidegate metric loss=$x", json!({"max_concurrent_trials": 1, "target": 48}))?;
-    assert_eq!(column(&ended(&cluster, "typo", "Failed")?, "number"), json!([1, 2, 3]));
-    assert_says(&cluster, "typo", "no trial has logged `loss`; trials have logged `los`")?;
-    assert!(ended(&cluster, "nan", "Failed")?["notes"].to_string().contains("is NaN"));
-    assert!(ended(&cluster, "silent", "Failed")?["notes"].to_string().contains("mlflow.log_metric"));
-    assert_eq!(column(&ended(&cluster, "target", "Completed")?, "value"), json!([49.0, 48.0]));
+    assert_eq!(column(&wait_for_sweep(&cluster, "typo", "Failed")?, "number"), json!([1, 2, 3]));
+    assert_result_contains(&cluster, "typo", "no trial has logged `loss`; trials have logged `los`")?;
+    assert!(wait_for_sweep(&cluster, "nan", "Failed")?["notes"].to_string().contains("is NaN"));
+    assert!(wait_for_sweep(&cluster, "silent", "Failed")?["notes"].to_string().contains("mlflow.log_metric"));
+    assert_eq!(column(&wait_for_sweep(&cluster, "target", "Completed")?, "value"), json!([49.0, 48.0]));
 
     run("slow", "exec sleep 600", json!({"max_concurrent_trials": 1, "timeout": 1}))?;
-    assert_eq!(column(&ended(&cluster, "slow", "Failed")?, "state"), json!(["Stopped"]));
-    assert_says(&cluster, "slow", "reached its time limit")?;
+    assert_eq!(column(&wait_for_sweep(&cluster, "slow", "Failed")?, "state"), json!(["Stopped"]));
+    assert_result_contains(&cluster, "slow", "reached its time limit")?;
 
     // The first trial fails with the best value. The second reaches the target once the sweep is held.
     let gate = cluster.home().path().join("gate");
@@ -123,11 +127,11 @@ fn a_sweep_ends_at_its_limits_and_says_which_metrics_were_logged() -> Result<()>
         column(sweep, "value") == json!([2.0, 3.0, 1.0])
     })?;
     assert_eq!(sweep()?["best"]["number"], 2);
-    said(&cluster, "run hold held")?;
+    run_stdout(&cluster, "run hold held")?;
     fs::write(gate, "")?;
     wait::until_value("a held sweep to stop its trial", sweep, |sweep| sweep["counts"]["stopped"] == 1)?;
-    said(&cluster, "run release held")?;
-    ended(&cluster, "held", "Completed").map(drop)
+    run_stdout(&cluster, "run release held")?;
+    wait_for_sweep(&cluster, "held", "Completed").map(drop)
 }
 
 #[test]
@@ -146,7 +150,7 @@ fn a_trial_that_loses_its_node_goes_on_from_its_checkpoint_and_counts_once() -> 
     submit(&cluster, "s", &job)?;
     let best = || Ok(cluster.caller()?.get("/runs/s/trials")?.json::<Value>()?["best"].take());
     wait::until_value("two reports", best, |best| best["reports"] == 2)?;
-    let explained = said(&cluster, "run explain s")?;
+    let explained = run_stdout(&cluster, "run explain s")?;
     assert!(
         explained.contains("its trial s-1") && explained.contains("max_concurrent_trials` is 1"),
         "{explained}"
@@ -156,7 +160,7 @@ fn a_trial_that_loses_its_node_goes_on_from_its_checkpoint_and_counts_once() -> 
         cluster.caller()?.post(&format!("/nodes/{node}/evict"), &json!({"notice_s": 20}))?.status,
         202
     );
-    let sweep = ended(&cluster, "s", "Completed")?;
+    let sweep = wait_for_sweep(&cluster, "s", "Completed")?;
     assert_eq!([column(&sweep, "value"), column(&sweep, "reports")], [json!([5.0]), json!([2])]);
     Ok(())
 }
@@ -189,19 +193,19 @@ fn a_later_step_gets_the_output_of_the_best_trial_and_more_trials_repeat_none() 
         },
     });
     let file = cluster.job(&job.to_string())?;
-    said(&cluster, &format!("submit {file} --name p --wait"))?;
-    let best = &ended(&cluster, "p-tune", "Completed")?["best"];
-    assert_eq!(said(&cluster, "run logs p-show")?, format!("best\n{}\n", best["values"]["x"]));
-    assert_says(&cluster, "p", "registered as model m:1")?;
-    said(&cluster, &format!("submit {file} --name q --wait --set inputs.trials=13"))?;
-    let counts = &ended(&cluster, "q-tune", "Completed")?["counts"];
+    run_stdout(&cluster, &format!("submit {file} --name p --wait"))?;
+    let best = &wait_for_sweep(&cluster, "p-tune", "Completed")?["best"];
+    assert_eq!(run_stdout(&cluster, "run logs p-show")?, format!("best\n{}\n", best["values"]["x"]));
+    assert_result_contains(&cluster, "p", "registered as model m:1")?;
+    run_stdout(&cluster, &format!("submit {file} --name q --wait --set inputs.trials=13"))?;
+    let counts = &wait_for_sweep(&cluster, "q-tune", "Completed")?["counts"];
     assert_eq!([&counts["completed"], &counts["reused"]], [13, 10]);
     Ok(())
 }
 
 #[test]
 fn each_point_of_a_grid_runs_once_although_the_leader_is_killed() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     replicas
         .caller(0)
@@ -212,10 +216,10 @@ fn each_point_of_a_grid_runs_once_although_the_leader_is_killed() -> Result<()> 
     job["objective"] = Value::Null;
     job["limits"] = json!({"max_concurrent_trials": 4, "max_total_trials": 99});
     job["environment_variables"] = json!({"TALLY": tally.folder()});
-    let answer = replicas.caller(0).post("/runs", &json!({"name": "s", "job": job}))?;
-    assert_eq!(answer.status, 201, "{answer:?}");
-    for begun in ["s-1", "s-12"] {
-        wait::until("a trial to begin", || Ok(tally.of(begun, 0)?.started.first().copied()))?;
+    let response = replicas.caller(0).post("/runs", &json!({"name": "s", "job": job}))?;
+    assert_eq!(response.status, 201, "{response:?}");
+    for trial in ["s-1", "s-12"] {
+        wait::until("a trial to begin", || Ok(tally.of(trial, 0)?.started.first().copied()))?;
         let leader = replicas.leader()?.at;
         replicas.kill(leader)?;
         replicas.start(leader)?;
@@ -233,7 +237,7 @@ fn each_point_of_a_grid_runs_once_although_the_leader_is_killed() -> Result<()> 
 
 #[test]
 fn the_example_and_public_sweeps_run_unchanged() -> Result<()> {
-    let Some(shared) = shared_folder("the_example_and_public_sweeps_run_unchanged", "azureml") else {
+    let Some(shared) = find_shared_folder("the_example_and_public_sweeps_run_unchanged", "azureml") else {
         return Ok(());
     };
     // The stand-in for `python` and the programs logs the last number among its arguments.
@@ -258,8 +262,8 @@ fn the_example_and_public_sweeps_run_unchanged() -> Result<()> {
         } else {
             String::new()
         };
-        said(&cluster, &format!("submit {} --name s{number}{local}", copy.display()))?;
-        let sweep = ended(&cluster, &format!("s{number}"), "Completed")?;
+        run_stdout(&cluster, &format!("submit {} --name s{number}{local}", copy.display()))?;
+        let sweep = wait_for_sweep(&cluster, &format!("s{number}"), "Completed")?;
         assert_eq!(sweep["counts"]["completed"], sweep["planned"], "{sweep}");
     }
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/sweep/sweep.yml");
@@ -273,9 +277,9 @@ fn the_example_and_public_sweeps_run_unchanged() -> Result<()> {
         "--set",
         "limits.max_total_trials=3",
     ];
-    let told = cluster.tidegate(["submit", example].into_iter().chain(options))?.succeeded()?.stderr;
-    assert!(told.contains("rate ranges from 0.0001234 to 1"), "{told}");
-    assert_eq!(ended(&cluster, "tune", "Completed")?["best"]["reports"], 12);
+    let stderr = cluster.tidegate(["submit", example].into_iter().chain(options))?.succeeded()?.stderr;
+    assert!(stderr.contains("rate ranges from 0.0001234 to 1"), "{stderr}");
+    assert_eq!(wait_for_sweep(&cluster, "tune", "Completed")?["best"]["reports"], 12);
     Ok(())
 }
 
@@ -293,14 +297,14 @@ fn the_end_of_a_sweep_names_a_stopped_trial_that_was_better() -> Result<()> {
         Ok((cluster.json(["run", "trials", "s"])?["best"]["value"] == 1.0).then_some(()))
     })?;
     fs::write(gate, "")?;
-    assert_eq!(ended(&cluster, "s", "Completed")?["best"]["name"], "s-2");
-    assert_says(&cluster, "s", "the stopped trial s-1 was better, with loss 1")
+    assert_eq!(wait_for_sweep(&cluster, "s", "Completed")?["best"]["name"], "s-2");
+    assert_result_contains(&cluster, "s", "the stopped trial s-1 was better, with loss 1")
 }
 
 #[test]
 fn a_sweep_without_a_value_quotes_its_first_failed_trial() -> Result<()> {
     let cluster = server()?;
     submit(&cluster, "s", &grid("echo column $x is ambiguous >&2; exit 1", &[1, 2]))?;
-    ended(&cluster, "s", "Failed")?;
-    assert_says(&cluster, "s", "it ended with: column 1 is ambiguous")
+    wait_for_sweep(&cluster, "s", "Failed")?;
+    assert_result_contains(&cluster, "s", "it ended with: column 1 is ambiguous")
 }

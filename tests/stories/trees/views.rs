@@ -1,6 +1,6 @@
 //! What lists, trees, explanations, streams and dry runs say about a pipeline.
 
-use super::{said, server, step, submit};
+use super::{run_stdout, server, step, submit};
 use anyhow::Result;
 use serde_json::{Value, json};
 use tidegate_tests::wait;
@@ -18,14 +18,14 @@ fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
     train["resources"]["cpus"] = 4.into();
     let jobs = json!({"prep": step("true", &[]), "side": step("sleep 600", &[]), "train": train, "eval": step("true", &["train"])});
     submit(&cluster, "p", json!({"jobs": jobs, "tidegate": {"hold": true}}))?;
-    let listed = |options: &str| said(&cluster, &format!("run list -q {options}"));
+    let listed = |options: &str| run_stdout(&cluster, &format!("run list -q {options}"));
     assert_eq!([listed("--state Queued")?, listed("--state Running")?], ["p\n", ""]);
     assert_eq!(
         cluster.json(["run", "explain", "p"])?["reasons"][0]["details"],
         json!({"reason": "held", "run": "p"})
     );
 
-    said(&cluster, "run release p")?;
+    run_stdout(&cluster, "run release p")?;
     let states = json!(["Completed", "Running", "Queued", null]);
     wait::until_value(
         "the steps to go on",
@@ -34,15 +34,15 @@ fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
     )?;
     assert_eq!([listed("--state Queued")?, listed("--state Running")?], ["", "p\n"]);
     assert_eq!([listed("--state Queued --steps")?, listed("--name side")?], ["p-train\n", "p-side\n"]);
-    let list = said(&cluster, "run list")?;
+    let list = run_stdout(&cluster, "run list")?;
     assert!(list.lines().count() == 2 && list.contains("1/4 steps") && list.contains("capacity"), "{list}");
-    let told = said(&cluster, "run explain p")?;
+    let output = run_stdout(&cluster, "run explain p")?;
     assert!(
-        told.starts_with("p waits for step train (run p-train), which holds up step eval and is queued:"),
-        "{told}"
+        output.starts_with("p waits for step train (run p-train), which holds up step eval and is queued:"),
+        "{output}"
     );
-    assert!(told.contains("max_instances=2"), "{told}");
-    let shown = said(&cluster, "run show p")?;
+    assert!(output.contains("max_instances=2"), "{output}");
+    let shown = run_stdout(&cluster, "run show p")?;
     assert!(shown.lines().any(|line| line.starts_with("eval ") && line.ends_with("needs train")), "{shown}");
     let page: Value = cluster.caller()?.get("/runs/p/tree?limit=2&cursor=1")?.json()?;
     assert_eq!(
@@ -56,9 +56,9 @@ fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
     wait::until("its step", || Ok(super::exists(&cluster, "behind-large")?.then_some(())))?;
     assert_eq!(listed("--state Queued")?, "behind\n", "no step has started");
 
-    said(&cluster, "run set p priority=70")?;
+    run_stdout(&cluster, "run set p priority=70")?;
     assert_eq!(cluster.run("p-train")?["priority"], 70);
-    said(&cluster, "run cancel p")?;
+    run_stdout(&cluster, "run cancel p")?;
     let waited = cluster.tidegate(["run", "wait", "p"])?.stderr;
     assert!(waited.contains("step side Canceled") && waited.contains("run p Canceled"), "{waited}");
     Ok(())
@@ -104,15 +104,16 @@ fn a_dry_run_predicts_the_times_price_and_reuse_of_steps() -> Result<()> {
         "{second:?}"
     );
     assert!(second.stderr.contains("`tidegate run logs q` also prints"), "{second:?}");
-    assert_eq!(said(&cluster, "run logs q")?, "a: one\na: two\nc: four\n");
+    assert_eq!(run_stdout(&cluster, "run logs q")?, "a: one\na: two\nc: four\n");
     assert!(
-        said(&cluster, "run explain q-c")?.ends_with("not reused: it differs from run p-c in `command`\n")
+        run_stdout(&cluster, "run explain q-c")?
+            .ends_with("not reused: it differs from run p-c in `command`\n")
     );
     assert!(
-        said(&cluster, &format!("submit {mended} --dry-run"))?
+        run_stdout(&cluster, &format!("submit {mended} --dry-run"))?
             .ends_with("No step would run, so it costs nothing.\n")
     );
-    let plan = said(&cluster, "plan --from-cluster 1d --seeds 1")?;
+    let plan = run_stdout(&cluster, "plan --from-cluster 1d --seeds 1")?;
     assert!(plan.starts_with("4 jobs over") && !plan.contains("left out"), "{plan}");
     Ok(())
 }

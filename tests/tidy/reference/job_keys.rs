@@ -8,7 +8,7 @@ use crate::tree;
 const MARKER: &str = "<!-- `make reference` generates this table: ";
 
 /// The map at a path such as `job.resources`.
-pub(super) fn declared(place: &str) -> &'static KeyMap {
+pub(super) fn find_key_map(place: &str) -> &'static KeyMap {
     let (kind, path) = place.split_once('.').unwrap_or((place, ""));
     let root = match kind {
         "job" => JOB_KEYS,
@@ -47,7 +47,7 @@ fn regenerated(paragraph: &str) -> String {
     let Some((subject, _)) = paragraph.strip_prefix(MARKER).and_then(|rest| rest.split_once(" -->")) else {
         return paragraph.to_owned();
     };
-    let table = if subject == "effects" { table_of_effects() } else { table_of_keys(declared(subject)) };
+    let table = if subject == "effects" { table_of_effects() } else { table_of_keys(find_key_map(subject)) };
     format!("{MARKER}{subject} -->\n{table}")
 }
 

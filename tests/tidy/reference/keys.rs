@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::job_keys::declared;
+use super::job_keys::find_key_map;
 use crate::tree;
 
 /// Headings, and lines of the form `place = module:CONSTANT...`. A map of a job is given by its path, as in `job.limits`.
@@ -18,7 +18,7 @@ fn strings_in_constant(module: &str, name: &str) -> Vec<String> {
 fn known_keys(constant: &str) -> Vec<String> {
     let names = match constant.split_once(':') {
         Some((module, name)) => strings_in_constant(module, name),
-        None => declared(constant).names().into_iter().map(str::to_owned).collect(),
+        None => find_key_map(constant).names().into_iter().map(str::to_owned).collect(),
     };
     let keys = names.iter().filter(|key| !key.starts_with(['$', '_']));
     let keys: Vec<String> = keys.map(|key| format!("`{key}`")).collect();

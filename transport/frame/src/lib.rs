@@ -197,7 +197,7 @@ impl Decoder {
         let Some((header, rest)) = self.buffer[self.start..].split_first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
         };
-        let len = body_len(*header, self.max)?;
+        let len = parse_body_len(*header, self.max)?;
         let Some(body) = rest.get(..len) else {
             return Ok(None);
         };
@@ -219,7 +219,7 @@ impl Decoder {
 }
 
 /// Returns the length in a header if it is at most `max`.
-pub fn body_len(header: [u8; HEADER_BYTES], max: usize) -> Result<usize, FrameError> {
+pub fn parse_body_len(header: [u8; HEADER_BYTES], max: usize) -> Result<usize, FrameError> {
     let claimed = u32::from_be_bytes(header);
     match usize::try_from(claimed) {
         Ok(len) if len <= max => Ok(len),
@@ -245,7 +245,7 @@ pub fn read_frame<T: DeserializeOwned>(mut input: impl Read, max: usize) -> Resu
             Err(error) => return Err(error.into()),
         }
     }
-    let len = body_len(header, max)?;
+    let len = parse_body_len(header, max)?;
     // Memory grows with the bytes that arrive, not with the claimed length.
     let mut body = Vec::with_capacity(len.min(KEEP_BYTES));
     input.take(len as u64).read_to_end(&mut body)?;

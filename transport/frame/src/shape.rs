@@ -61,7 +61,7 @@ pub fn check(body: &[u8]) -> Result<(), ShapeError> {
         }
         open[depth] -= 1;
         let start = at;
-        let (head, item) = item(body, at)?;
+        let (head, item) = read_item(body, at)?;
         let left = body.len().checked_sub(at + head).ok_or(ShapeError::CutOff { at: start })?;
         at += head;
         match item {
@@ -80,7 +80,7 @@ pub fn check(body: &[u8]) -> Result<(), ShapeError> {
 }
 
 /// Reads the marker at `at` with its length field. Returns their size in bytes, and what follows.
-fn item(body: &[u8], at: usize) -> Result<(usize, MarkerPayload), ShapeError> {
+fn read_item(body: &[u8], at: usize) -> Result<(usize, MarkerPayload), ShapeError> {
     let marker = *body.get(at).ok_or(ShapeError::CutOff { at })?;
     let len = |bytes: usize| -> Result<usize, ShapeError> {
         let field = body.get(at + 1..at + 1 + bytes).ok_or(ShapeError::CutOff { at })?;

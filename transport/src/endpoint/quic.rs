@@ -51,8 +51,8 @@ fn idle_timeout(timeout: Duration) -> IdleTimeout {
 /// Derives connection ids and reset tokens from the identity. A killed and restarted process can then tell its peers at
 /// once that it has forgotten their connections (a stateless reset); otherwise they would wait for the idle timeout.
 pub(super) fn endpoint(identity: &Identity, settings: &Config) -> EndpointConfig {
-    let mut config = EndpointConfig::new(Arc::new(identity.derived_key(b"quic reset tokens")));
-    let ids = ring::hmac::sign(&identity.derived_key(b"quic connection ids"), b"key");
+    let mut config = EndpointConfig::new(Arc::new(identity.derive_key(b"quic reset tokens")));
+    let ids = ring::hmac::sign(&identity.derive_key(b"quic connection ids"), b"key");
     let id_key = ids.as_ref().iter().take(8).fold(0, |key, &byte| key << 8 | u64::from(byte));
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
     // The receive buffer grows with the packets, which only pays where the results of many nodes arrive.
@@ -62,7 +62,7 @@ pub(super) fn endpoint(identity: &Identity, settings: &Config) -> EndpointConfig
     config
 }
 
-pub(super) fn server(
+pub(super) fn build_server_config(
     tls: Arc<rustls::ServerConfig>,
     transport: &Arc<TransportConfig>,
     config: &Config,
@@ -74,7 +74,7 @@ pub(super) fn server(
     Ok(server)
 }
 
-pub(super) fn client(
+pub(super) fn build_client_config(
     tls: Arc<rustls::ClientConfig>,
     transport: &Arc<TransportConfig>,
 ) -> Result<ClientConfig, NoInitialCipherSuite> {

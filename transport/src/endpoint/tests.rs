@@ -32,7 +32,7 @@ impl RawClient {
         let server = Endpoint::bind(loopback(), &identity, ca.cert(), config).unwrap();
         let identity = ca.issue(PeerRole::Worker, "w", HOUR).unwrap();
         let tls = TlsConfigs::new(&identity, &ca.trusted(), &[]).unwrap();
-        let tls = quic::client(tls.client(PeerRole::Controller), &transport).unwrap();
+        let tls = quic::build_client_config(tls.client(PeerRole::Controller), &transport).unwrap();
         Self { server, client: quinn::Endpoint::client(loopback()).unwrap(), tls, ca }
     }
 
@@ -146,7 +146,7 @@ async fn a_dialer_waits_for_a_busy_peer_that_has_answered() {
     let config = Config { idle_timeout: HOUR, ..config_with_long_handshake() };
     let raw = RawClient::new(config.clone());
     let EndpointState { shared, tls, .. } = &*raw.server.0;
-    let server = shared.server(&tls.read().unwrap()).unwrap().unwrap();
+    let server = shared.server_config(&tls.read().unwrap()).unwrap().unwrap();
     let busy = quinn::Endpoint::server(server, loopback()).unwrap();
     let address = busy.local_addr().unwrap();
     let identity = raw.ca.issue(PeerRole::Worker, "w", HOUR).unwrap();

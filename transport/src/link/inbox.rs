@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Maximum number of chunks read at once, which saves taking a lock for each packet.
-const PIECES: usize = 32;
+const MAX_CHUNKS: usize = 32;
 
 pub(super) struct Inbox(Mutex<InboxReader>);
 
@@ -56,9 +56,9 @@ impl InboxReader {
             if let Some(value) = self.decoder.next()? {
                 return Ok(value);
             }
-            let mut pieces: [_; PIECES] = std::array::from_fn(|_| Default::default());
-            match self.stream.read_chunks(&mut pieces).await {
-                Ok(Some(count)) => pieces.iter().take(count).for_each(|piece| self.decoder.push(piece)),
+            let mut chunks: [_; MAX_CHUNKS] = std::array::from_fn(|_| Default::default());
+            match self.stream.read_chunks(&mut chunks).await {
+                Ok(Some(count)) => chunks.iter().take(count).for_each(|chunk| self.decoder.push(chunk)),
                 Ok(None) if self.decoder.pending() > 0 => return Err(FrameError::CutOff.into()),
                 Ok(None) => return Err(LinkRecvError::Finished),
                 Err(quinn::ReadError::ConnectionLost(error)) => {

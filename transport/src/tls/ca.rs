@@ -40,7 +40,7 @@ pub struct Validity {
 
 impl Validity {
     /// From one day ago, for clocks that are behind, until `duration` from now, at most twenty years.
-    pub fn lasting(duration: Duration) -> Self {
+    pub fn from_duration(duration: Duration) -> Self {
         let now = SystemTime::now();
         Self { not_before: now - CLOCK_SKEW, not_after: now + duration.min(YEAR * CA_YEARS) }
     }
@@ -141,7 +141,7 @@ pub struct ClusterCa {
     pub(super) cert: CaCert,
     pub(super) key: KeyPair,
     /// The previous CA, kept until the renewal has ended.
-    pub(super) former: Option<Former>,
+    pub(super) previous: Option<PreviousCa>,
 }
 
 impl fmt::Debug for ClusterCa {
@@ -152,13 +152,13 @@ impl fmt::Debug for ClusterCa {
 
 /// The CA that was renewed.
 #[derive(Clone)]
-pub(super) struct Former {
+pub(super) struct PreviousCa {
     pub(super) cert: CaCert,
     /// The certificate in PEM format by which it confirms its successor.
     pub(super) proof: String,
 }
 
-impl Former {
+impl PreviousCa {
     /// Reads it from a text of [`ClusterCa::certificates`]; `None` if the renewal has ended.
     fn read(certificates: &str) -> Result<Option<Self>, TlsError> {
         let mut texts = certificate_texts(certificates).skip(1);
@@ -176,8 +176,8 @@ impl ClusterCa {
     pub fn create(cluster: &str) -> Result<Self, TlsError> {
         check_name(cluster)?;
         let key = KeyPair::generate()?;
-        let cert = CaCert::from_pem(&ca_params(cluster)?.self_signed(&key)?.pem())?;
-        Ok(Self { cert, key, former: None })
+        let cert = CaCert::from_pem(&build_ca_params(cluster)?.self_signed(&key)?.pem())?;
+        Ok(Self { cert, key, previous: None })
     }
 
     /// Reads the files that [`ClusterCa::save`] wrote.
@@ -218,7 +218,7 @@ impl ClusterCa {
         if super::identity::public_key(cert.der())? != key.subject_public_key_info() {
             return Err(do_not_match());
         }
-        Ok(Self { cert, key, former: Former::read(certificates)? })
+        Ok(Self { cert, key, previous: PreviousCa::read(certificates)? })
     }
 
     /// The private key in PEM format. Keep it secret: with it, anyone can issue a certificate for a controller.
@@ -258,7 +258,7 @@ impl ClusterCa {
     ///
     /// The encryption fails.
     pub fn wrap_key(&self, key: &SealingKey) -> Result<Vec<u8>, SealError> {
-        key.wrapped(&self.wrapping_key())
+        key.wrap_key(&self.wrapping_key())
     }
 
     /// Reads a key that [`ClusterCa::wrap_key`] has encrypted.
@@ -267,7 +267,7 @@ impl ClusterCa {
     ///
     /// Another CA has encrypted it, or it is damaged.
     pub fn unwrap_key(&self, wrapped: &[u8]) -> Result<SealingKey, SealError> {
-        SealingKey::unwrapped(wrapped, &self.wrapping_key())
+        SealingKey::unwrap_key(wrapped, &self.wrapping_key())
     }
 
     /// The key that the members of a gang share from one start to the next. All who have the CA's key derive the same.
@@ -305,7 +305,7 @@ impl ClusterCa {
     ///
     /// The name is not valid, or the system provides no random numbers.
     pub fn issue(&self, role: PeerRole, name: &str, valid_for: Duration) -> Result<Identity, TlsError> {
-        self.issue_within(role, name, Validity::lasting(valid_for))
+        self.issue_within(role, name, Validity::from_duration(valid_for))
     }
 
     /// As [`ClusterCa::issue`], with an explicit start and end.
@@ -329,12 +329,12 @@ impl ClusterCa {
         key: &impl PublicKeyData,
     ) -> Result<String, TlsError> {
         let id = PeerId::new(&self.cert.cluster, role, name)?;
-        let mut params = params(&format!("{role} {name}"), &id.to_string(), validity)?;
+        let mut params = build_params(&format!("{role} {name}"), &id.to_string(), validity)?;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let proof = self.former.as_ref().map_or("", |former| former.proof.as_str());
+        let proof = self.previous.as_ref().map_or("", |previous| previous.proof.as_str());
         Ok(format!("{}{proof}", self.sign(&params, key)?.pem()))
     }
 
@@ -356,9 +356,9 @@ fn do_not_match() -> TlsError {
 }
 
 /// What the certificate of a cluster's CA says.
-pub(super) fn ca_params(cluster: &str) -> Result<CertificateParams, TlsError> {
-    let validity = Validity::lasting(YEAR * CA_YEARS);
-    let mut params = params(&format!("Tidegate cluster {cluster}"), &ca_uri(cluster), validity)?;
+pub(super) fn build_ca_params(cluster: &str) -> Result<CertificateParams, TlsError> {
+    let validity = Validity::from_duration(YEAR * CA_YEARS);
+    let mut params = build_params(&format!("Tidegate cluster {cluster}"), &ca_uri(cluster), validity)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
@@ -370,7 +370,7 @@ pub(super) fn certificate_texts(pem: &str) -> impl Iterator<Item = String> + '_ 
     pem.split_inclusive(END_CERTIFICATE).filter_map(part)
 }
 
-pub(super) fn params(
+pub(super) fn build_params(
     common_name: &str,
     uri: &str,
     validity: Validity,

@@ -109,7 +109,7 @@ impl Identity {
     }
 
     /// Derives a secret for `purpose`, which stays the same across restarts as long as the identity does.
-    pub(crate) fn derived_key(&self, purpose: &[u8]) -> ring::hmac::Key {
+    pub(crate) fn derive_key(&self, purpose: &[u8]) -> ring::hmac::Key {
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, self.key.secret_der());
         ring::hmac::Key::new(ring::hmac::HMAC_SHA256, ring::hmac::sign(&key, purpose).as_ref())
     }
@@ -192,8 +192,8 @@ mod tests {
         let left = again.not_after().duration_since(SystemTime::now()).unwrap();
         assert!(left > Duration::from_secs(3500) && left <= Duration::from_secs(3600), "{left:?}");
         assert_eq!(format!("{again:?}"), "Identity(tidegate://c1/worker/w-1)");
-        assert_eq!(again.derived_key(b"x").sign_bytes(), identity.derived_key(b"x").sign_bytes());
-        assert_ne!(again.derived_key(b"x").sign_bytes(), identity.derived_key(b"y").sign_bytes());
+        assert_eq!(again.derive_key(b"x").sign_bytes(), identity.derive_key(b"x").sign_bytes());
+        assert_ne!(again.derive_key(b"x").sign_bytes(), identity.derive_key(b"y").sign_bytes());
     }
 
     trait SignBytes {

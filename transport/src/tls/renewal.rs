@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use super::{
     CaCert, ClusterCa,
-    ca::{Former, ca_params},
+    ca::{PreviousCa, build_ca_params},
 };
 use crate::error::{SealError, TlsError};
 
@@ -20,19 +20,19 @@ impl ClusterCa {
     /// # Errors
     ///
     /// The system provides no random numbers.
-    pub fn successor(&self) -> Result<Self, TlsError> {
+    pub fn create_successor(&self) -> Result<Self, TlsError> {
         let key = KeyPair::generate()?;
-        let mut params = ca_params(self.cert.cluster())?;
+        let mut params = build_ca_params(self.cert.cluster())?;
         let cert = CaCert::from_pem(&params.self_signed(&key)?.pem())?;
         // Both certificates over the new key have the same name, so that either is found as the issuer of another one.
         params.use_authority_key_identifier_extension = true;
         let proof = self.sign(&params, &key)?.pem();
-        Ok(Self { cert, key, former: Some(Former { cert: self.cert.clone(), proof }) })
+        Ok(Self { cert, key, previous: Some(PreviousCa { cert: self.cert.clone(), proof }) })
     }
 
     /// The CA that this one replaces, until the renewal has ended.
-    pub fn former(&self) -> Option<&CaCert> {
-        self.former.as_ref().map(|former| &former.cert)
+    pub fn previous(&self) -> Option<&CaCert> {
+        self.previous.as_ref().map(|previous| &previous.cert)
     }
 
     /// This CA alone, as after the end of the renewal.
@@ -40,19 +40,20 @@ impl ClusterCa {
     /// # Errors
     ///
     /// The key cannot be copied.
-    pub fn without_former(&self) -> Result<Self, TlsError> {
-        Ok(Self { cert: self.cert.clone(), key: KeyPair::from_pem(&self.key_pem())?, former: None })
+    pub fn without_previous(&self) -> Result<Self, TlsError> {
+        Ok(Self { cert: self.cert.clone(), key: KeyPair::from_pem(&self.key_pem())?, previous: None })
     }
 
     /// The CAs whose certificates are accepted, this one first.
     pub fn trusted(&self) -> Vec<CaCert> {
-        [Some(&self.cert), self.former()].into_iter().flatten().cloned().collect()
+        [Some(&self.cert), self.previous()].into_iter().flatten().cloned().collect()
     }
 
     /// The CA's certificate in PEM format, followed by the proof and the former CA until the renewal has ended.
     pub fn certificates(&self) -> String {
-        let former = self.former.as_ref().map(|former| format!("{}{}", former.proof, former.cert.pem()));
-        format!("{}{}", self.cert.pem(), former.unwrap_or_default())
+        let previous =
+            self.previous.as_ref().map(|previous| format!("{}{}", previous.proof, previous.cert.pem()));
+        format!("{}{}", self.cert.pem(), previous.unwrap_or_default())
     }
 
     /// Encrypts the CA that replaces this one, for all who have this one's key.
@@ -78,9 +79,9 @@ impl ClusterCa {
 
     /// What an HTTPS server sends after its own certificate. The CA itself comes last. While it is renewed, the former
     /// one is there too, for clients that know nothing but its fingerprint.
-    pub(super) fn presented(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    pub(super) fn build_chain(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let mut chain = Vec::new();
-        if let Some(Former { cert, proof }) = &self.former {
+        if let Some(PreviousCa { cert, proof }) = &self.previous {
             let proof = CertificateDer::from_pem_slice(proof.as_bytes());
             chain.push(proof.map_err(|error| TlsError::Certificate { reason: error.to_string() })?);
             chain.push(cert.der().clone());
@@ -100,18 +101,18 @@ mod tests {
     const DAY: Duration = Duration::from_secs(86_400);
 
     #[test]
-    fn only_those_with_the_former_key_can_read_the_successor() {
+    fn only_those_with_the_previous_key_can_read_the_successor() {
         let old = ClusterCa::create("sea").unwrap();
         let stranger = ClusterCa::create("sea").unwrap();
-        let new = old.successor().unwrap();
+        let new = old.create_successor().unwrap();
         let sealed = old.seal_successor(&new).unwrap();
         assert!(!sealed.windows(8).any(|part| part == b"-----BEG"));
         assert!(matches!(stranger.open_successor(&sealed), Err(TlsError::Successor)));
         assert!(matches!(new.open_successor(&sealed), Err(TlsError::Successor)));
         let read = old.open_successor(&sealed).unwrap();
         assert_eq!((read.key_pem(), read.certificates()), (new.key_pem(), new.certificates()));
-        assert_eq!(read.former(), Some(old.cert()));
-        assert_eq!(read.without_former().unwrap().trusted(), [new.cert().clone()]);
+        assert_eq!(read.previous(), Some(old.cert()));
+        assert_eq!(read.without_previous().unwrap().trusted(), [new.cert().clone()]);
         // The key of secrets is encrypted anew.
         let key = SealingKey::generate().unwrap();
         assert!(new.unwrap_key(&old.wrap_key(&key).unwrap()).is_err());
@@ -121,15 +122,15 @@ mod tests {
     #[test]
     fn the_proof_goes_with_each_certificate_until_the_end() {
         let old = ClusterCa::create("sea").unwrap();
-        let new = old.successor().unwrap();
+        let new = old.create_successor().unwrap();
         let machine = MachineKey::generate().unwrap();
         let signed = new.sign_request(&machine.request("m").unwrap(), PeerRole::Worker, "n1", DAY).unwrap();
         let issued = new.issue(PeerRole::Worker, "n1", DAY).unwrap();
-        for identity in [machine.identity(&signed.pem).unwrap(), issued] {
+        for identity in [machine.to_identity(&signed.pem).unwrap(), issued] {
             assert_eq!(identity.chain().len(), 2);
             assert!(identity.is_from(new.cert()) && !identity.is_from(old.cert()));
         }
-        let after = new.without_former().unwrap().issue(PeerRole::Worker, "n1", DAY).unwrap();
+        let after = new.without_previous().unwrap().issue(PeerRole::Worker, "n1", DAY).unwrap();
         assert_eq!(after.chain().len(), 1);
     }
 
@@ -140,14 +141,14 @@ mod tests {
         let old = ClusterCa::create("sea").unwrap();
         old.save(dir.path()).unwrap();
         let before = fs::read(&copy).unwrap();
-        let new = old.successor().unwrap();
+        let new = old.create_successor().unwrap();
         new.save(dir.path()).unwrap();
         fs::write(&copy, before).unwrap();
         let read = ClusterCa::load(dir.path()).unwrap();
-        assert_eq!((read.fingerprint(), read.former()), (new.fingerprint(), Some(old.cert())));
+        assert_eq!((read.fingerprint(), read.previous()), (new.fingerprint(), Some(old.cert())));
         read.complete(dir.path()).unwrap();
         assert_eq!(&CaCert::load(&copy).unwrap(), new.cert());
-        read.without_former().unwrap().save(dir.path()).unwrap();
+        read.without_previous().unwrap().save(dir.path()).unwrap();
         assert_eq!(ClusterCa::load(dir.path()).unwrap().trusted(), [new.cert().clone()]);
         // A new folder, before the copy was written.
         fs::remove_file(&copy).unwrap();

@@ -69,7 +69,7 @@ impl MachineKey {
     /// # Errors
     ///
     /// The certificate is for another key, or does not belong to a Tidegate cluster.
-    pub fn identity(&self, certificate: &str) -> Result<Identity, TlsError> {
+    pub fn to_identity(&self, certificate: &str) -> Result<Identity, TlsError> {
         let invalid = |reason: String| TlsError::Certificate { reason };
         let leaf = CertificateDer::from_pem_slice(certificate.as_bytes());
         let leaf = leaf.map_err(|error| invalid(error.to_string()))?;
@@ -104,7 +104,7 @@ impl ClusterCa {
         valid_for: Duration,
     ) -> Result<SignedCertificate, TlsError> {
         let request = read(request)?;
-        let pem = self.certify(role, name, Validity::lasting(valid_for), &request.public_key)?;
+        let pem = self.certify(role, name, Validity::from_duration(valid_for), &request.public_key)?;
         Ok(SignedCertificate { pem, key: digest(&request) })
     }
 }
@@ -160,7 +160,7 @@ mod tests {
 
         let ca = ClusterCa::create("sea").unwrap();
         let first = ca.sign_request(&request, PeerRole::Worker, "n5", DAY).unwrap();
-        let identity = key.identity(&first.pem).unwrap();
+        let identity = key.to_identity(&first.pem).unwrap();
         assert_eq!(identity.id(), &PeerId::new("sea", PeerRole::Worker, "n5").unwrap());
         assert_eq!(first.key, request_key(&request).unwrap());
         let renewed = ca.sign_request(&key.request("").unwrap(), PeerRole::Worker, "n5", DAY).unwrap();
@@ -168,7 +168,7 @@ mod tests {
 
         let other = MachineKey::generate().unwrap();
         assert_ne!(request_key(&other.request("c1").unwrap()).unwrap(), first.key);
-        assert!(other.identity(&first.pem).unwrap_err().to_string().contains("another machine"));
+        assert!(other.to_identity(&first.pem).unwrap_err().to_string().contains("another machine"));
         assert_eq!(format!("{key:?}"), "MachineKey");
     }
 

@@ -90,11 +90,11 @@ impl SealingKey {
     }
 
     /// This key, encrypted with another one.
-    pub(super) fn wrapped(&self, with: &SealingKey) -> Result<Vec<u8>, SealError> {
+    pub(super) fn wrap_key(&self, with: &SealingKey) -> Result<Vec<u8>, SealError> {
         with.seal(b"sealing key", &self.0)
     }
 
-    pub(super) fn unwrapped(sealed: &[u8], with: &SealingKey) -> Result<Self, SealError> {
+    pub(super) fn unwrap_key(sealed: &[u8], with: &SealingKey) -> Result<Self, SealError> {
         let bytes = with.open(b"sealing key", sealed)?;
         bytes.try_into().map(Self).map_err(|_| SealError::Unreadable)
     }

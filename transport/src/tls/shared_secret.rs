@@ -2,7 +2,7 @@
 
 use rcgen::{KeyPair, PKCS_ED25519};
 
-use super::{CaCert, ClusterCa, ca::ca_params, name::check_name};
+use super::{CaCert, ClusterCa, ca::build_ca_params, name::check_name};
 use crate::error::TlsError;
 
 /// What precedes the seed of an Ed25519 key in PKCS #8 (RFC 8410).
@@ -15,13 +15,13 @@ impl ClusterCa {
     /// # Errors
     ///
     /// The cluster's name is not valid.
-    pub fn of_secret(cluster: &str, secret: &[u8]) -> Result<Self, TlsError> {
+    pub fn from_secret(cluster: &str, secret: &[u8]) -> Result<Self, TlsError> {
         check_name(cluster)?;
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, secret);
         let seed = ring::hmac::sign(&key, b"tidegate authority");
         let der = [BEFORE_SEED.as_slice(), seed.as_ref()].concat();
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&der.into(), &PKCS_ED25519)?;
-        let cert = CaCert::from_pem(&ca_params(cluster)?.self_signed(&key)?.pem())?;
-        Ok(Self { cert, key, former: None })
+        let cert = CaCert::from_pem(&build_ca_params(cluster)?.self_signed(&key)?.pem())?;
+        Ok(Self { cert, key, previous: None })
     }
 }

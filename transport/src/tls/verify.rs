@@ -58,11 +58,11 @@ impl TlsConfigs {
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let roots = Arc::new(roots);
-        let client = |role| client(identity, &roots, &provider, role).map(Arc::new);
+        let client = |role| build_client_config(identity, &roots, &provider, role).map(Arc::new);
         Ok(Self {
             to_controller: client(PeerRole::Controller)?,
             to_worker: client(PeerRole::Worker)?,
-            server: Arc::new(server(identity, roots.clone(), provider.clone(), accept)?),
+            server: Arc::new(build_server_config(identity, roots.clone(), provider.clone(), accept)?),
         })
     }
 
@@ -98,7 +98,7 @@ pub(crate) fn identify(chain: &[CertificateDer<'_>], trusted: &[CaCert]) -> Resu
     Ok(VerifiedPeer { id: peer_id(leaf)?, authority: authority.fingerprint() })
 }
 
-fn client(
+fn build_client_config(
     identity: &Identity,
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
@@ -117,7 +117,7 @@ fn client(
     Ok(config)
 }
 
-fn server(
+fn build_server_config(
     identity: &Identity,
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,

@@ -8,7 +8,7 @@ mod client;
 mod http_connector;
 
 pub use acceptor::{Accepted, WebAcceptor, WebServerStream};
-pub use client::{WebClient, WebClientDuplex, WebClientStream, WebTrust, presented_authority};
+pub use client::{WebClient, WebClientDuplex, WebClientStream, WebTrust, fetch_authority};
 pub use http_connector::{HttpsConnector, HttpsTransport, LearnAuthority};
 
 use std::{
@@ -27,7 +27,7 @@ use rustls::{
 
 use super::{
     ClusterCa, Validity,
-    ca::params,
+    ca::build_params,
     name::{check_name, web_uri},
     private_file,
 };
@@ -61,7 +61,7 @@ impl ClusterCa {
     ///
     /// One of the names is not valid, or the system provides no random numbers.
     pub fn issue_web(&self, names: &[String]) -> Result<WebIdentity, TlsError> {
-        self.issue_web_within(names, Validity::lasting(VALID))
+        self.issue_web_within(names, Validity::from_duration(VALID))
     }
 
     /// As [`ClusterCa::issue_web`], with an explicit start and end.
@@ -71,7 +71,7 @@ impl ClusterCa {
     /// As [`ClusterCa::issue_web`].
     pub fn issue_web_within(&self, names: &[String], validity: Validity) -> Result<WebIdentity, TlsError> {
         let cluster = self.cert().cluster();
-        let mut params = params(&format!("web server of {cluster}"), &web_uri(cluster), validity)?;
+        let mut params = build_params(&format!("web server of {cluster}"), &web_uri(cluster), validity)?;
         for name in names {
             params.subject_alt_names.push(match name.parse::<IpAddr>() {
                 Ok(address) => SanType::IpAddress(address),
@@ -86,9 +86,9 @@ impl ClusterCa {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         let key = KeyPair::generate()?;
         let mut chain = vec![self.sign(&params, &key)?.der().clone()];
-        chain.extend(self.presented()?);
+        chain.extend(self.build_chain()?);
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
-        Ok(WebIdentity { key: certified(chain, key)?, issued: Some(validity) })
+        Ok(WebIdentity { key: build_certified_key(chain, key)?, issued: Some(validity) })
     }
 }
 
@@ -111,7 +111,7 @@ impl WebIdentity {
             .map_err(invalid(certificate))?;
         let key_text = private_file::read_service_key(key)?;
         let read_key = PrivateKeyDer::from_pem_slice(key_text.as_bytes()).map_err(invalid(key))?;
-        let key = certified(chain, read_key).map_err(|error| TlsError::Certificate {
+        let key = build_certified_key(chain, read_key).map_err(|error| TlsError::Certificate {
             reason: format!("{} with {}: {error}", certificate.display(), key.display()),
         })?;
         Ok(Self { key, issued: None })
@@ -128,12 +128,13 @@ impl WebIdentity {
         let Some(Validity { not_before, not_after }) = self.issued else { return false };
         let whole = not_after.duration_since(not_before).unwrap_or_default();
         let left = not_after.duration_since(now).unwrap_or_default();
-        let is_from = || authority.presented().is_ok_and(|chain| self.key.cert.get(1..) == Some(&chain[..]));
+        let is_from =
+            || authority.build_chain().is_ok_and(|chain| self.key.cert.get(1..) == Some(&chain[..]));
         now < not_before || left <= whole / 3 || !is_from()
     }
 }
 
-fn certified(
+fn build_certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<Arc<CertifiedKey>, TlsError> {

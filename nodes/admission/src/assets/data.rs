@@ -2,7 +2,7 @@
 
 use super::CheckedDefinition;
 use crate::error::{AdmissionError, AdmissionFault};
-use crate::reference::reference;
+use crate::reference::parse_reference;
 use serde_json::Value;
 use tidegate_api::DataDefinition;
 use tidegate_spec::{DataAddress, DataPath, DatastoreSpec};
@@ -20,7 +20,7 @@ pub fn check_data(definition: &Value) -> Result<CheckedDefinition, AdmissionErro
     let data = read_data(definition)?;
     let references = match DataAddress::parse(&data.path) {
         Some(_) => Vec::new(),
-        None => vec![reference("definition.path".to_owned(), &DataPath::parse(&data.path))?],
+        None => vec![parse_reference("definition.path".to_owned(), &DataPath::parse(&data.path))?],
     };
     CheckedDefinition::new(&data, references)
 }

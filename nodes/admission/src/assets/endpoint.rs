@@ -32,7 +32,7 @@ impl Submissions<'_> {
             None => {
                 self.check_files(spec, &mut job).await?;
                 job.inputs.insert(PROGRAMS_INPUT.0.to_owned(), JobInput::from_text(PROGRAMS_INPUT.1));
-                scoring_server(spec, &settings, &job)
+                build_scoring_command(spec, &settings, &job)
             }
         };
         job.set_command(&format!("exec tidegate inside serve -- {server}"));
@@ -70,7 +70,7 @@ impl Submissions<'_> {
     /// Checks that the scoring server has something to serve. An MLflow model brings its environment, if the file names none.
     async fn check_files(&self, spec: &DeploymentSpec, job: &mut CommandJob) -> Result<(), AdmissionError> {
         if let Some(script) = &spec.script {
-            let code = self.folder(job.code.as_ref()).await?;
+            let code = self.load_folder(job.code.as_ref()).await?;
             if code.is_some_and(|code| code.get(script.trim_start_matches("./")).is_none()) {
                 return Err(refuse(
                     "code_configuration.scoring_script",
@@ -84,7 +84,7 @@ impl Submissions<'_> {
             ));
         }
         let address = job.data_input("model").map(|model| &model.path);
-        let Some(model) = self.folder(address).await? else { return Ok(()) };
+        let Some(model) = self.load_folder(address).await? else { return Ok(()) };
         let Some(folder) = model.directory_with("MLmodel") else {
             let why = "this is no MLflow model, since it has no file `MLmodel`; give it a scoring script with `init()` and `run()`, by `--script` or `code_configuration`, or a server, by `-- COMMAND` or `tidegate.command`";
             return if spec.script.is_some() { Ok(()) } else { Err(refuse("model", why)) };
@@ -101,12 +101,12 @@ impl Submissions<'_> {
     }
 
     /// `None` for an address outside of the store, and in a dry run before the upload.
-    async fn folder(&self, address: Option<&DataPath>) -> Result<Option<FolderTree>, AdmissionError> {
+    async fn load_folder(&self, address: Option<&DataPath>) -> Result<Option<FolderTree>, AdmissionError> {
         let Some(digest) = address.and_then(|path| path.as_str().strip_prefix("tree:")?.parse().ok()) else {
             return Ok(None);
         };
         if self.purpose == SubmitPurpose::DryRun
-            && !self.admission.foreign(self.user, &[digest]).await?.is_empty()
+            && !self.admission.find_unreadable(self.user, &[digest]).await?.is_empty()
         {
             return Ok(None);
         }
@@ -114,7 +114,7 @@ impl Submissions<'_> {
     }
 }
 
-fn scoring_server(spec: &DeploymentSpec, settings: &InstanceSettings, job: &CommandJob) -> String {
+fn build_scoring_command(spec: &DeploymentSpec, settings: &InstanceSettings, job: &CommandJob) -> String {
     let mut line = format!(
         "python3 -u ${{{{inputs.{}}}}}/tidegate_serve.py --port 0 --port-file \"$TMPDIR/tidegate-port\" --concurrency {} --max-body {}",
         PROGRAMS_INPUT.0, spec.limits.concurrency, spec.limits.body_bytes
@@ -132,10 +132,10 @@ fn scoring_server(spec: &DeploymentSpec, settings: &InstanceSettings, job: &Comm
 fn instance_settings(spec: &DeploymentSpec, job: &CommandJob) -> InstanceSettings {
     let routes = job.environment.definition().and_then(|definition| definition.inference_config.as_ref());
     let routes = routes.unwrap_or(&Value::Null);
-    let route = |key: &str, usual: &str| {
+    let route = |key: &str, default: &str| {
         let port = &routes[key]["port"];
         let port = port.as_u64().or_else(|| port.as_str()?.trim().parse().ok()).unwrap_or(0);
-        ServerRoute { port: port as u16, path: routes[key]["path"].as_str().unwrap_or(usual).to_owned() }
+        ServerRoute { port: port as u16, path: routes[key]["path"].as_str().unwrap_or(default).to_owned() }
     };
     let probe = |key, ProbeSpec { period, timeout, failure_threshold, success_threshold, .. }| ServerProbe {
         route: route(key, &spec.health_path),

@@ -2,7 +2,7 @@
 
 use super::CheckedDefinition;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
-use crate::reference::{environment_contents, reference};
+use crate::reference::{environment_contents, parse_reference};
 use serde_json::{Value, json};
 use tidegate_spec::{CommandJob, CondaFile, DataPath, EnvironmentRef, InlineEnvironment};
 
@@ -23,11 +23,11 @@ pub fn check_environment(definition: &Value) -> Result<CheckedDefinition, Admiss
         ));
     }
     if let Some(path @ DataPath::Local(_)) = job.build_path() {
-        reference("definition.build.path".to_owned(), path)?;
+        parse_reference("definition.build.path".to_owned(), path)?;
     }
     let references = environment_contents(&job, "definition");
     let references =
-        references.iter().map(|(key, path)| reference(key.clone(), path)).collect::<Result<_, _>>()?;
+        references.iter().map(|(key, path)| parse_reference(key.clone(), path)).collect::<Result<_, _>>()?;
     let nameless = InlineEnvironment { name: None, version: None, ..environment.as_ref().clone() };
     CheckedDefinition::new(&nameless, references)
 }
@@ -46,14 +46,14 @@ mod tests {
         let named =
             json!({"version": "3", "image": "python:3.12", "name": "py", "conda_file": {"name": "x"}});
         assert_eq!(text(named).unwrap(), r#"{"image":"python:3.12","conda_file":{"name":"x"}}"#);
-        for (wrong, words, key) in [
+        for (wrong, expected, key) in [
             (json!({"image": "i", "conda_file": "conda.yml"}), "is a path", "definition.conda_file"),
             (json!({"build": {"path": "image"}}), "is a local path", "definition.build.path"),
             (json!({"imagee": "i"}), "imagee", "definition"),
             (json!("azureml:other"), "is an object", "definition"),
         ] {
-            let (said, at) = text(wrong).unwrap_err();
-            assert!(said.contains(words) && at == key, "{at}: {said}");
+            let (message, at) = text(wrong).unwrap_err();
+            assert!(message.contains(expected) && at == key, "{at}: {message}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::CheckedDefinition;
 use crate::error::{AdmissionError, AdmissionFault};
-use crate::reference::reference;
+use crate::reference::parse_reference;
 use serde::Deserialize;
 use serde_json::Value;
 use tidegate_api::ModelDefinition;
@@ -32,14 +32,14 @@ pub fn check_model(definition: &Value) -> Result<CheckedDefinition, AdmissionErr
     }
     let mut references = Vec::new();
     if let Some(path) = &model.path {
-        references.push(reference("definition.path".to_owned(), &DataPath::parse(path))?);
+        references.push(parse_reference("definition.path".to_owned(), &DataPath::parse(path))?);
         if !references[0].tree {
             let why = "a model is a directory, `tree:sha256-…`; for one file upload a directory with it, and set `is_file`";
             return Err(wrong(".path", why.to_owned()));
         }
     }
     if let Some(code) = model.lineage.as_ref().and_then(|lineage| lineage.code.as_ref()) {
-        references.push(reference("definition.lineage.code".to_owned(), &DataPath::parse(code))?);
+        references.push(parse_reference("definition.lineage.code".to_owned(), &DataPath::parse(code))?);
     }
     CheckedDefinition::new(&model, references)
 }
@@ -53,7 +53,7 @@ pub fn read(definition: &Value) -> Result<ModelDefinition, AdmissionError> {
 }
 
 /// The definition of a stored version.
-pub fn stored(version: &AssetVersion) -> Result<ModelDefinition, AdmissionError> {
+pub fn parse_definition(version: &AssetVersion) -> Result<ModelDefinition, AdmissionError> {
     serde_json::from_slice(&version.definition).map_err(AdmissionError::internal)
 }
 

@@ -5,8 +5,8 @@ use crate::admission::Admission;
 use crate::earlier_job::EarlierJob;
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::local_inputs;
+use crate::once_cache::OnceCache;
 use crate::request::CommandRequest;
-use crate::shared_answers::SharedAnswers;
 use crate::target_pool::target_pool;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
@@ -81,7 +81,7 @@ pub(crate) async fn pin(
     }
     let submitted = find_run(admission, workspace.clone(), request.name.clone()).await?;
     let earlier = earlier.of(admission, submitted).await?;
-    let places = admission.data_places(workspace).await?;
+    let places = admission.load_data_places(workspace).await?;
     let remote = RemoteData { allowed: places.allowed.clone(), ..RemoteData::default() };
     let is_name_taken = submitted.is_some();
     let mut pinner =
@@ -105,7 +105,7 @@ pub(crate) async fn pin(
             .map_err(at(format!("outputs.{name}.{key}")))?;
     }
     for (name, wanted) in &job.tidegate.mounts {
-        let mount = named_command(admission, &pinner.places, wanted)
+        let mount = resolve_mount_command(admission, &pinner.places, wanted)
             .and_then(|wanted| mount(admission, &pinner.places, &wanted))
             .map_err(at(format!("tidegate.mounts.{name}")))?;
         pinner.remote.mounts.insert(name.clone(), mount);
@@ -163,7 +163,7 @@ impl DataPinner<'_> {
             let is_copy = |address: &str| {
                 path.starts_with("tree:") && self.admission.config.outside.mirror(address).is_some()
             };
-            match pinned.and_then(split_version).map(|(name, version)| self.places.data(name, version)) {
+            match pinned.and_then(split_version).map(|(name, version)| self.places.find_data(name, version)) {
                 Some(Ok((_, data))) => data.path == path || is_copy(&data.path),
                 Some(Err(_)) | None => path.starts_with("tree:"),
             }
@@ -188,7 +188,7 @@ impl DataPinner<'_> {
             Some((was, then)) if was == name && version == LATEST => then,
             _ => &version,
         };
-        let (version, data) = self.places.data(&name, version)?;
+        let (version, data) = self.places.find_data(&name, version)?;
         if let Some(kind) = &data.kind {
             set_kind(job, input, kind == DataKind::UriFile.name())?;
         }
@@ -215,8 +215,8 @@ impl DataPinner<'_> {
         let place = is_address.then(|| self.places.place(mirror.as_deref().unwrap_or(address), is_folder));
         match place.transpose()? {
             Some(DataPlace::Remote(mut path)) => {
-                let version =
-                    version_in(job, name).and_then(|(name, version)| self.places.data(name, version).ok());
+                let version = version_in(job, name)
+                    .and_then(|(name, version)| self.places.find_data(name, version).ok());
                 path.listing = version.and_then(|(_, data)| data.origin?.listing);
                 self.remote.inputs.insert(name.to_owned(), *path);
                 return Ok(());
@@ -248,7 +248,7 @@ impl DataPinner<'_> {
         {
             job.inputs.insert(name.to_owned(), pinned.clone());
         } else {
-            let (tree, is_file) = match self.admission.own_files(&self.places, path).await {
+            let (tree, is_file) = match self.admission.load_own_files(&self.places, path).await {
                 Err(error) if self.is_step && matches!(*error.cause, AdmissionFault::NoData(_)) => {
                     self.warnings.push(format!(
                         "{OWN_DATASTORE} has no file at `{path}` now; an earlier step must write it"
@@ -359,7 +359,7 @@ impl DataPinner<'_> {
 }
 
 /// The agent executes a mount command, so a job can only repeat one of the controller's file.
-fn named_command(
+fn resolve_mount_command(
     admission: &Admission,
     places: &DataPlaces,
     wanted: &MountRequest,
@@ -406,7 +406,7 @@ fn mount(
     } else {
         let mut address = wanted.path.clone().unwrap_or_default();
         if let Some(DataAddress::Asset { name, version }) = DataAddress::parse(&address) {
-            address = places.data(&name, &version)?.1.path;
+            address = places.find_data(&name, &version)?.1.path;
         }
         match (!address.starts_with("tree:")).then(|| places.place(&address, true)).transpose()? {
             Some(DataPlace::Remote(path)) => *path,
@@ -456,10 +456,10 @@ pub(crate) struct PoolData {
 }
 
 /// Caches [`PoolData`] by workspace and pool name.
-pub(crate) type KnownPoolMounts = SharedAnswers<(String, Option<String>), Option<PoolData>>;
+pub(crate) type KnownPoolMounts = OnceCache<(String, Option<String>), Option<PoolData>>;
 
 /// The mounts and the checkpoint store of a run's pool, or `None` if the pool has neither.
-pub(crate) async fn pool_data(
+pub(crate) async fn resolve_pool_data(
     admission: &Admission,
     known: &KnownPoolMounts,
     submit: &Submit,
@@ -488,7 +488,7 @@ pub(crate) async fn add_pool_mounts(
     submit: &mut Submit,
     job: &mut CommandJob,
 ) -> Result<(), AdmissionError> {
-    let places = admission.data_places(&submit.workspace).await?;
+    let places = admission.load_data_places(&submit.workspace).await?;
     let remote = job.tidegate.data.get_or_insert_default();
     remote.allowed = places.allowed.clone();
     if let Some(address) = checkpoints.filter(|_| remote.checkpoints.is_none()) {
@@ -521,11 +521,11 @@ impl Admission {
     /// Refuses a mount or a checkpoint store with which the pool would refuse every run.
     pub async fn check_pool_mounts(&self, workspace: &str, pool: &PoolSpec) -> Result<(), AdmissionError> {
         if let Some(address) = pool.checkpoint_store() {
-            let found = checkpoint_store(self, &self.data_places(workspace).await?, address).await;
+            let found = checkpoint_store(self, &self.load_data_places(workspace).await?, address).await;
             found.map_err(|error| error.at("tidegate.checkpoint_store"))?;
         }
         for (name, wanted) in pool.mounts() {
-            let found = mount(self, &self.data_places(workspace).await?, wanted);
+            let found = mount(self, &self.load_data_places(workspace).await?, wanted);
             found.map_err(|error| error.at(format!("tidegate.mounts.{name}")))?;
         }
         Ok(())

@@ -2,7 +2,7 @@
 //! version, so a folder appears whole or not at all.
 
 use super::places::{DataPlaces, wrong};
-use crate::admission::{Admission, blocking};
+use crate::admission::{Admission, run_blocking};
 use crate::error::{AdmissionError, AdmissionFault};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Admission {
         Ok(tree.digest())
     }
 
-    async fn own_tree(&self, store: &OwnDatastore) -> Result<FolderTree, AdmissionError> {
+    async fn load_own_tree(&self, store: &OwnDatastore) -> Result<FolderTree, AdmissionError> {
         match store.tree {
             Some(digest) => self.whole_tree(digest).await,
             None => Ok(FolderTree::default()),
@@ -60,14 +60,14 @@ impl Admission {
     }
 
     /// The folder at `path`, or a folder with the file at `path` and `true`. Only the top may be empty.
-    pub async fn own_files(
+    pub async fn load_own_files(
         &self,
         places: &DataPlaces,
         path: &str,
     ) -> Result<(FolderTree, bool), AdmissionError> {
-        let whole = self.own_tree(&OwnDatastore::of(places)?).await?;
+        let whole = self.load_own_tree(&OwnDatastore::of(places)?).await?;
         let part = whole
-            .part(path)
+            .extract_part(path)
             .map_err(|error| wrong(format!("`{path}` cannot be used on its own: {error}")))?;
         part.or_else(|| path.is_empty().then_some((whole, false))).ok_or_else(|| {
             AdmissionFault::NoData(format!(
@@ -90,10 +90,10 @@ impl Admission {
             ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }))
         };
         loop {
-            let places = self.data_places(workspace).await?;
+            let places = self.load_data_places(workspace).await?;
             let known = places.asset(key.kind, OWN_DATASTORE);
             let mut store = OwnDatastore::of(&places)?;
-            let before = self.own_tree(&store).await?;
+            let before = self.load_own_tree(&store).await?;
             let bytes = change(&mut store, before)?.encode();
             if bytes.len() > MAX_TREE_BYTES {
                 return Err(wrong(format!(
@@ -112,13 +112,13 @@ impl Admission {
             let put =
                 AssetChange::Put { version: None, definition, blobs: vec![KeptBlob::Folder(tree.into())] };
             let put = command(Some(expected), put).requested_by(by.clone());
-            match self.controller.ask_leader(None, put).await {
+            match self.controller.execute_on_leader(None, put).await {
                 Err(Refusal::AssetChanged { .. }) => continue,
                 done => drop(done?),
             }
             for earlier in known.iter().filter(|_| !is_same).flat_map(|known| known.versions()) {
                 let delete = AssetChange::Delete { version: Some(earlier.version.clone()) };
-                match self.controller.ask_leader(None, command(None, delete)).await {
+                match self.controller.execute_on_leader(None, command(None, delete)).await {
                     Ok(_) | Err(Refusal::UnknownAsset { .. }) => {}
                     Err(refusal) => return Err(refusal.into()),
                 }
@@ -129,10 +129,10 @@ impl Admission {
 
     /// The next run whose outputs are to be published, with the log index at which it ended.
     pub async fn next_to_publish(&self, workspace: &str) -> Result<Option<(u64, RunId)>, AdmissionError> {
-        let (index, run) = OwnDatastore::of(&self.data_places(workspace).await?)?.published;
+        let (index, run) = OwnDatastore::of(&self.load_data_places(workspace).await?)?.published;
         let history = self.controller.complete_history().await?;
         let workspace = workspace.to_owned();
-        blocking(move || Ok(history.next_to_publish(&workspace, (index, RunId(run)))?)).await
+        run_blocking(move || Ok(history.next_to_publish(&workspace, (index, RunId(run)))?)).await
     }
 
     /// Waits until the outputs of the runs that have completed by now are published. So a user who has seen a run complete finds

@@ -35,12 +35,12 @@ pub(crate) fn wrong(why: impl Into<String>) -> AdmissionError {
 }
 
 impl Admission {
-    pub async fn data_places(&self, workspace: &str) -> Result<DataPlaces, AdmissionError> {
+    pub async fn load_data_places(&self, workspace: &str) -> Result<DataPlaces, AdmissionError> {
         let assets = self.controller.read(|core| core.state().assets().clone()).await?;
         Ok(DataPlaces {
             workspace: workspace.to_owned(),
             assets,
-            allowed: self.config.data.allowed(workspace),
+            allowed: self.config.data.collect_allowed(workspace),
         })
     }
 }
@@ -51,7 +51,7 @@ impl DataPlaces {
     }
 
     /// The number and the definition of a version of a data asset.
-    pub fn data(&self, name: &str, version: &str) -> Result<(String, DataDefinition), AdmissionError> {
+    pub fn find_data(&self, name: &str, version: &str) -> Result<(String, DataDefinition), AdmissionError> {
         let Some(found) = self.asset(AssetKind::DATA, name).and_then(|asset| asset.version(version)) else {
             let key = AssetKey::new(&self.workspace, AssetKind::DATA, name);
             return Err(Refusal::unknown_asset(&key, (version != LATEST).then_some(version)).into());
@@ -99,10 +99,10 @@ impl DataPlaces {
     pub fn place(&self, address: &str, is_folder: bool) -> Result<DataPlace, AdmissionError> {
         let (store, path) = match DataAddress::parse(address) {
             Some(DataAddress::Datastore { name, path }) if name == OWN_DATASTORE => {
-                return Ok(DataPlace::Own(checked(path)?));
+                return Ok(DataPlace::Own(validate_path(path)?));
             }
             Some(DataAddress::Datastore { name, path }) => {
-                let DatastoreSpec { store, prefix } = self.datastore(&name)?;
+                let DatastoreSpec { store, prefix } = self.find_datastore(&name)?;
                 (store, format!("{prefix}/{path}").trim_matches('/').to_owned())
             }
             Some(DataAddress::Bucket { store, path }) => {
@@ -117,7 +117,7 @@ impl DataPlaces {
             }
         };
         self.permit(&store)?;
-        let path = checked(path)?;
+        let path = validate_path(path)?;
         Ok(DataPlace::Remote(Box::new(RemotePath {
             address: address.to_owned(),
             store,
@@ -151,7 +151,7 @@ impl DataPlaces {
         })
     }
 
-    fn datastore(&self, name: &str) -> Result<DatastoreSpec, AdmissionError> {
+    fn find_datastore(&self, name: &str) -> Result<DatastoreSpec, AdmissionError> {
         self.datastores().find(|(known, _)| *known == name).map(|(_, spec)| spec).ok_or_else(|| {
             let near = nearest(name, self.datastores().map(|(name, _)| name).chain([OWN_DATASTORE]));
             let advice = near.map_or_else(
@@ -215,7 +215,7 @@ impl DataPlaces {
 }
 
 /// No path leads out of its datastore.
-fn checked(path: String) -> Result<String, AdmissionError> {
+fn validate_path(path: String) -> Result<String, AdmissionError> {
     if !path.is_empty()
         && path.split('/').any(|part| ["", ".", ".."].contains(&part) || part.contains(char::is_control))
     {

@@ -66,7 +66,7 @@ impl DataRules {
         *self == DataRules::default()
     }
 
-    pub(crate) fn allowed(&self, workspace: &str) -> AllowedPlaces {
+    pub(crate) fn collect_allowed(&self, workspace: &str) -> AllowedPlaces {
         let rules = || self.allow.iter().filter(|rule| covers(rule.workspaces.as_ref(), workspace));
         AllowedPlaces {
             hosts: rules().flat_map(|rule| rule.hosts.entries()).map(str::to_owned).collect(),
@@ -94,8 +94,8 @@ impl DataRules {
 pub(crate) fn forbidden(allowed: &AllowedPlaces, store: &RemoteStore) -> Option<(&'static str, String)> {
     let of_url = |url: &str| {
         let uri = url.parse::<ureq::http::Uri>().unwrap_or_default();
-        let usual = if url.starts_with("http:") { 80 } else { 443 };
-        (uri.host().unwrap_or_default().to_owned(), uri.port_u16().unwrap_or(usual))
+        let default_port = if url.starts_with("http:") { 80 } else { 443 };
+        (uri.host().unwrap_or_default().to_owned(), uri.port_u16().unwrap_or(default_port))
     };
     let (host, port) = match store {
         RemoteStore::Command { .. } => return None,

@@ -21,7 +21,7 @@ pub static ARCHIVES: SharedBudget = SharedBudget::new("memory for unpacking arch
 /// The lists of files of stored directories, while they are decoded and used.
 pub static TREES: SharedBudget = SharedBudget::new("memory for lists of files", 192 * MIB, 384 * MIB);
 /// Long answers, until their clients have read them.
-pub static ANSWERS: SharedBudget = SharedBudget::new("memory for unread answers", 128 * MIB, 384 * MIB);
+pub static RESPONSES: SharedBudget = SharedBudget::new("memory for unread answers", 128 * MIB, 384 * MIB);
 /// A workspace holds this share, since the keys of an endpoint have no user.
 pub static ENDPOINT_BODIES: SharedBudget =
     SharedBudget::new("memory for requests to endpoints", 256 * MIB, 512 * MIB);

@@ -15,7 +15,7 @@ async fn a_user_who_waits_for_more_than_a_share_holds_up_nobody_else() {
     static BUDGET: SharedBudget = SharedBudget::new("memory", 10, 20);
     let take = |name, amount| BUDGET.take_for(user(name), amount, Duration::ZERO);
     let mut first = take("ann", 1000).await.unwrap();
-    let waiting = tokio::spawn(BUDGET.take_for(user("ann"), 6, PATIENCE));
+    let waiting = tokio::spawn(BUDGET.take_for(user("ann"), 6, WAIT_TIMEOUT));
     assert_eq!(
         take("ann", 1).await.unwrap_err(),
         ShareRefusal::OverShare { holder: user("ann"), resource: "memory" }
@@ -31,15 +31,15 @@ async fn a_user_who_waits_for_more_than_a_share_holds_up_nobody_else() {
 #[tokio::test]
 async fn a_search_ends_and_frees_its_thread_when_its_caller_leaves() {
     static THREADS: SharedBudget = SharedBudget::new("threads", 1, 2);
-    let (begun, has_begun) = oneshot::channel();
+    let (started, has_started) = oneshot::channel();
     let endless = erase(move || {
         let filter = SearchFilter::parse("name LIKE '%a'", &RUN_SCHEMA).unwrap();
-        begun.send(()).unwrap();
+        started.send(()).unwrap();
         while filter.matches(&|_| Some(SearchValue::Text("a".to_owned()))) {}
     });
     let scope = RequestScope { user: Some("ann".to_owned()), run_workspace: None, only_reads: true };
     let caller = tokio::spawn(scope.clone().enter(on_thread(&THREADS, endless)));
-    has_begun.await.unwrap();
+    has_started.await.unwrap();
     assert!(THREADS.take_for(user("ann"), 1, Duration::ZERO).await.is_err());
     caller.abort();
     let next = scope.enter(on_thread(&THREADS, erase(is_cancelled))).await.unwrap();

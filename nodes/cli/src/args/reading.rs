@@ -1,7 +1,7 @@
 //! Reads the command line. It accepts the usual synonyms of verbs, and a verb without its noun.
 
 use super::{Cli, tips};
-use crate::commands::plan::mark_questions;
+use crate::commands::plan::escape_questions;
 use crate::commands::slurm_tools::SlurmToolArgs;
 use crate::commands::submit::SbatchArgs;
 use crate::error::CliError;
@@ -22,18 +22,18 @@ const SYNONYMS: [(&str, &[&str]); 4] = [
 /// All commands, with the conventions that they share.
 pub(crate) fn program() -> Command {
     Cli::command().mut_subcommands(|noun| {
-        let is_free = |word: &&str| noun.find_subcommand(word).is_none();
-        let synonyms =
-            SYNONYMS.map(|(verb, words)| (verb, words.iter().copied().filter(is_free).collect::<Vec<_>>()));
+        let is_free = |alias: &&str| noun.find_subcommand(alias).is_none();
+        let synonyms = SYNONYMS
+            .map(|(verb, aliases)| (verb, aliases.iter().copied().filter(is_free).collect::<Vec<_>>()));
         noun.mut_subcommands(|verb| {
             let own = synonyms.iter().find(|(name, _)| *name == verb.get_name());
-            accepting_yes(verb.aliases(own.map(|(_, words)| words.clone()).unwrap_or_default()))
+            add_yes_flag(verb.aliases(own.map(|(_, aliases)| aliases.clone()).unwrap_or_default()))
         })
     })
 }
 
 /// A script may give `--yes` to every command that deletes, also to those that never ask.
-fn accepting_yes(verb: Command) -> Command {
+fn add_yes_flag(verb: Command) -> Command {
     let deletes = ["delete", "delete-vms", "remove", "revoke", "rm"].contains(&verb.get_name());
     if !deletes || verb.get_arguments().any(|arg| arg.get_id() == "yes") {
         return verb;
@@ -64,77 +64,76 @@ pub(crate) struct TypedLine<'a> {
 }
 
 impl<'a> TypedLine<'a> {
-    /// `words` are those after the name of the program.
-    pub(crate) fn read(program: &'a Command, words: &'a [String]) -> TypedLine<'a> {
+    /// `args` are those after the name of the program.
+    pub(crate) fn read(program: &'a Command, args: &'a [String]) -> TypedLine<'a> {
         let mut command = program;
         let mut globals = Vec::new();
         let mut path = Vec::new();
-        let mut words = words.iter().map(String::as_str).peekable();
-        while let Some(&word) = words.peek().filter(|_| command.has_subcommands()) {
+        let mut args = args.iter().map(String::as_str).peekable();
+        while let Some(&subcommand) = args.peek().filter(|_| command.has_subcommands()) {
             let length = program
                 .get_arguments()
                 .filter(|arg| arg.is_global_set())
-                .find_map(|arg| length_of(arg, word));
+                .find_map(|arg| count_option_args(arg, subcommand));
             if let Some(length) = length {
-                globals.extend(words.by_ref().take(length));
-            } else if let Some(below) = command.find_subcommand(word) {
+                globals.extend(args.by_ref().take(length));
+            } else if let Some(below) = command.find_subcommand(subcommand) {
                 command = below;
-                path.extend(words.next());
+                path.extend(args.next());
             } else {
                 break;
             }
         }
-        TypedLine { program, command, globals, path, rest: words.collect() }
+        TypedLine { program, command, globals, path, rest: args.collect() }
     }
 }
 
-/// If `word` begins this option, the number of words that the option takes with its value.
-fn length_of(option: &Arg, word: &str) -> Option<usize> {
-    let after_long = || word.strip_prefix("--")?.strip_prefix(option.get_long()?);
-    let after_short = || word.strip_prefix('-')?.strip_prefix(option.get_short()?);
+/// If `arg` begins this option, the number of words that the option takes with its value.
+fn count_option_args(option: &Arg, arg: &str) -> Option<usize> {
+    let after_long = || arg.strip_prefix("--")?.strip_prefix(option.get_long()?);
+    let after_short = || arg.strip_prefix('-')?.strip_prefix(option.get_short()?);
     let value =
         after_long().filter(|value| value.is_empty() || value.starts_with('=')).or_else(after_short)?;
     Some(if value.is_empty() { 2 } else { 1 })
 }
 
 /// The index of the command among the arguments of the process. Global options may come before it, each with a value.
-pub(crate) fn command_position(words: &[OsString]) -> usize {
+pub(crate) fn command_position(args: &[OsString]) -> usize {
     let mut at = 1;
-    while let Some(option) = words.get(at).and_then(|word| word.to_str()).filter(|word| word.starts_with('-'))
-    {
+    while let Some(option) = args.get(at).and_then(|arg| arg.to_str()).filter(|arg| arg.starts_with('-')) {
         let value_follows = option.len() == 2 || (option.starts_with("--") && !option.contains('='));
         at += if value_follows { 2 } else { 1 };
     }
     at
 }
 
-fn after_program(words: &[OsString]) -> Vec<String> {
-    words.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect()
+fn after_program(args: &[OsString]) -> Vec<String> {
+    args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect()
 }
 
 /// Adds the noun of a short form, and turns `NOUN help` into `help NOUN`.
-pub(crate) fn completed(program: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
-    let typed = after_program(&words);
+pub(crate) fn expand_args(program: &Command, mut args: Vec<OsString>) -> Vec<OsString> {
+    let typed = after_program(&args);
     let line = TypedLine::read(program, &typed);
-    let Some(&unknown) = line.rest.first().filter(|_| line.command.has_subcommands()) else { return words };
-    let at = words.len() - line.rest.len();
+    let Some(&unknown) = line.rest.first().filter(|_| line.command.has_subcommands()) else { return args };
+    let at = args.len() - line.rest.len();
     let is_meant =
         |verb: &Command| verb.get_name() == unknown || verb.get_all_aliases().any(|alias| alias == unknown);
     if unknown == "help" {
-        words[1..=at].rotate_right(1);
+        args[1..=at].rotate_right(1);
     } else if line.path.is_empty()
         && let Some((noun, _)) = short_forms(program).find(|(_, verb)| is_meant(verb))
     {
-        words.insert(at, noun.into());
+        args.insert(at, noun.into());
     }
-    words
+    args
 }
 
 /// Reads the arguments of this process. `None` if they asked for the help, which is then printed.
 pub(crate) fn read() -> Result<Option<Cli>, CliError> {
-    let words = mark_questions(SbatchArgs::mark(SlurmToolArgs::mark(std::env::args_os())));
+    let args = escape_questions(SbatchArgs::prepare_args(SlurmToolArgs::prepare_args(std::env::args_os())));
     let mut parser = program();
-    let parsed = parser.try_get_matches_from_mut(completed(&parser, words.clone())).and_then(|mut found| {
+    let parsed = parser.try_get_matches_from_mut(expand_args(&parser, args.clone())).and_then(|mut found| {
         Cli::from_arg_matches_mut(&mut found).map_err(|error| error.format(&mut parser))
     });
     let error = match parsed {
@@ -142,8 +141,8 @@ pub(crate) fn read() -> Result<Option<Cli>, CliError> {
         Err(error) if error.kind() == ErrorKind::DisplayVersion => error.exit(),
         Err(error) => error,
     };
-    let documented = help::documented();
-    let typed = after_program(&words);
+    let documented = help::build_documented();
+    let typed = after_program(&args);
     let line = TypedLine::read(&documented, &typed);
     match error.kind() {
         ErrorKind::DisplayHelp => help::print(&help::text(line.command, HelpDetail::Brief)).map(|()| None),

@@ -5,8 +5,8 @@ use clap::FromArgMatches;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     let parser = program();
-    let words = completed(&parser, line.split_whitespace().map(Into::into).collect());
-    Cli::from_arg_matches(&parser.try_get_matches_from(words)?)
+    let args = expand_args(&parser, line.split_whitespace().map(Into::into).collect());
+    Cli::from_arg_matches(&parser.try_get_matches_from(args)?)
 }
 
 #[test]

@@ -28,8 +28,8 @@ fn tip(error: &clap::Error, line: &TypedLine<'_>) -> Option<String> {
     if line.command.has_subcommands() && !line.rest.is_empty() && error.kind() != ErrorKind::InvalidValue {
         return Some(for_unknown_command(line));
     }
-    if let Some(words) = line.with_separator(&line.path, &line.rest) {
-        return Some(format!("put `--` before the command to run: `{}`", line.written(&words)));
+    if let Some(args) = line.with_separator(&line.path, &line.rest) {
+        return Some(format!("put `--` before the command to run: `{}`", line.format_command(&args)));
     }
     let refused = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     let refused = refused.split([' ', '=']).next().unwrap_or_default();
@@ -38,7 +38,7 @@ fn tip(error: &clap::Error, line: &TypedLine<'_>) -> Option<String> {
         ErrorKind::UnknownArgument if refused.starts_with('-') => {
             Some(for_unknown_option(line.command, refused))
         }
-        ErrorKind::UnknownArgument => line.meant(&line.words()).map(did_you_mean).or_else(example),
+        ErrorKind::UnknownArgument => line.guess_command(&line.args()).map(did_you_mean).or_else(example),
         ErrorKind::MissingRequiredArgument => example(),
         ErrorKind::InvalidValue | ErrorKind::ValueValidation => advice_for(line.command, refused),
         _ => None,
@@ -76,13 +76,13 @@ fn for_unknown_option(command: &Command, option: &str) -> String {
 }
 
 /// Short words are similar to many others, so the first letter must be right.
-fn misspelt<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    nearest(word, known.filter(|name| name.chars().next() == word.chars().next()))
+fn misspelt<'a>(arg: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    nearest(arg, known.filter(|name| name.chars().next() == arg.chars().next()))
 }
 
 pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
     let unknown = line.rest.first().copied().unwrap_or_default();
-    if let Some(tip) = line.rest.iter().find_map(|word| for_skypilot_task(line, word)) {
+    if let Some(tip) = line.rest.iter().find_map(|arg| for_skypilot_task(line, arg)) {
         return tip;
     }
     let similar = || {
@@ -95,8 +95,8 @@ pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
         let names: Vec<String> = verbs.take(3).map(|verb| format!("`{}`", full_name(verb))).collect();
         (!names.is_empty()).then(|| format!("put the kind of resource first, as in {}", names.join(" or ")))
     };
-    line.meant(&line.words())
-        .or_else(|| line.with_arguments(&["run"], &line.words()).filter(|_| line.path.is_empty()))
+    line.guess_command(&line.args())
+        .or_else(|| line.with_arguments(&["run"], &line.args()).filter(|_| line.path.is_empty()))
         .map(did_you_mean)
         .or_else(with_nouns)
         .or_else(|| line.as_submission().or_else(similar).map(did_you_mean))
@@ -114,54 +114,54 @@ fn for_skypilot_task(line: &TypedLine<'_>, file: &str) -> Option<String> {
     let task = serde_json::Value::from(read_keys(Path::new(file)).ok()?);
     let run = task["run"].as_str().filter(|_| task["service"].is_null())?;
     let nodes = task["num_nodes"].as_u64().map(|nodes| nodes.to_string());
-    let mut words = vec!["submit"];
-    words.extend(task["resources"]["accelerators"].as_str().into_iter().flat_map(|gpus| ["--gpus", gpus]));
-    words.extend(nodes.iter().flat_map(|nodes| ["--nodes", nodes.as_str()]));
-    words.extend(["--", run.trim()]);
+    let mut args = vec!["submit"];
+    args.extend(task["resources"]["accelerators"].as_str().into_iter().flat_map(|gpus| ["--gpus", gpus]));
+    args.extend(nodes.iter().flat_map(|nodes| ["--nodes", nodes.as_str()]));
+    args.extend(["--", run.trim()]);
     Some(format!(
         "Tidegate cannot run SkyPilot's task files. Submit the command with `{}`, and give the other settings as options, \
          such as `--environment requirements.txt` for `setup`",
-        line.written(&words)
+        line.format_command(&args)
     ))
 }
 
 /// Whether an argument of another tool's command can be passed on to ours.
-fn means_the_same(word: &str) -> bool {
+fn means_the_same(arg: &str) -> bool {
     // `-n` counts tasks in Slurm, and is the name here.
-    let is_other_letter = word.starts_with('-')
-        && !word.starts_with("--")
-        && !["-c", "-f", "-G", "-J", "-N", "-p", "-u"].contains(&word);
-    let is_slurm_setting = word.starts_with(char::is_uppercase) && word.contains('=');
-    let is_other_file = is_document(word) && read_file(Path::new(word)).is_err();
-    !is_other_letter && !is_slurm_setting && !is_other_file
+    let is_other_short_flag = arg.starts_with('-')
+        && !arg.starts_with("--")
+        && !["-c", "-f", "-G", "-J", "-N", "-p", "-u"].contains(&arg);
+    let is_slurm_setting = arg.starts_with(char::is_uppercase) && arg.contains('=');
+    let is_other_file = is_document(arg) && read_file(Path::new(arg)).is_err();
+    !is_other_short_flag && !is_slurm_setting && !is_other_file
 }
 
-fn is_document(word: &str) -> bool {
-    Path::new(word).extension().is_some_and(|ending| ending == "yml" || ending == "yaml" || ending == "json")
+fn is_document(arg: &str) -> bool {
+    Path::new(arg).extension().is_some_and(|ending| ending == "yml" || ending == "yaml" || ending == "json")
 }
 
 impl<'a> TypedLine<'a> {
-    fn words(&self) -> Vec<&'a str> {
+    fn args(&self) -> Vec<&'a str> {
         [&self.path[..], &self.rest].concat()
     }
 
-    fn accepts(&self, words: &[&str]) -> bool {
-        self.program.clone().try_get_matches_from(["tidegate"].iter().chain(words)).is_ok()
+    fn accepts(&self, args: &[&str]) -> bool {
+        self.program.clone().try_get_matches_from(["tidegate"].iter().chain(args)).is_ok()
     }
 
     /// A line to paste into a shell, with the global options that were typed. A token is not repeated.
-    fn written(&self, words: &[&str]) -> String {
-        let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=,+@%".contains(letter);
+    fn format_command(&self, args: &[&str]) -> String {
+        let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,+@%".contains(c);
         let mut line = "tidegate".to_owned();
-        for word in self.globals.iter().chain(words) {
+        for arg in self.globals.iter().chain(args) {
             line += &if line.ends_with(" --token") {
                 " TOKEN".to_owned()
-            } else if word.starts_with("--token=") {
+            } else if arg.starts_with("--token=") {
                 " --token=TOKEN".to_owned()
-            } else if !word.is_empty() && word.chars().all(is_plain) {
-                format!(" {word}")
+            } else if !arg.is_empty() && arg.chars().all(is_plain) {
+                format!(" {arg}")
             } else {
-                format!(" '{}'", word.replace('\'', r"'\''"))
+                format!(" '{}'", arg.replace('\'', r"'\''"))
             };
         }
         line
@@ -173,19 +173,19 @@ impl<'a> TypedLine<'a> {
             return None;
         }
         let split_at = |at: usize| [command, &rest[..at], &["--"], &rest[at..]].concat();
-        let is_word = |at: &usize| rest.get(*at).is_some_and(|word| !word.starts_with('-'));
-        let first = (0..rest.len()).filter(is_word).find(|at| self.accepts(&split_at(*at)))?;
+        let is_positional = |at: &usize| rest.get(*at).is_some_and(|arg| !arg.starts_with('-'));
+        let first = (0..rest.len()).filter(is_positional).find(|at| self.accepts(&split_at(*at)))?;
         if is_document(rest[first]) {
             return None;
         }
         // A script for Slurm is a job file, and what follows are its arguments.
-        Some(first + usize::from(is_batch_script(Path::new(rest[first])))).filter(is_word).map(split_at)
+        Some(first + usize::from(is_batch_script(Path::new(rest[first])))).filter(is_positional).map(split_at)
     }
 
     /// Our command with the arguments that were typed, if it accepts them.
     fn with_arguments(&self, command: &[&'a str], rest: &[&'a str]) -> Option<String> {
-        let words = self.with_separator(command, rest).unwrap_or_else(|| [command, rest].concat());
-        self.accepts(&words).then(|| self.written(&words))
+        let args = self.with_separator(command, rest).unwrap_or_else(|| [command, rest].concat());
+        self.accepts(&args).then(|| self.format_command(&args))
     }
 
     /// `tidegate run python3 train.py`, `tidegate run --gpus 1 -- make` or `tidegate train.py`.
@@ -196,16 +196,16 @@ impl<'a> TypedLine<'a> {
         self.with_arguments(&["submit"], &self.rest).filter(|_| can_run)
     }
 
-    fn meant(&self, words: &[&'a str]) -> Option<String> {
-        self.translated(words, 2)
-            .or_else(|| self.without_prefix(words))
-            .or_else(|| self.reordered(words))
-            .or_else(|| self.translated(words, 1))
+    fn guess_command(&self, args: &[&'a str]) -> Option<String> {
+        self.translate(args, 2)
+            .or_else(|| self.without_prefix(args))
+            .or_else(|| self.reorder(args))
+            .or_else(|| self.translate(args, 1))
     }
 
     /// `jobs logs NAME`, `scontrol hold NAME` or `sky launch`.
-    fn without_prefix(&self, words: &[&'a str]) -> Option<String> {
-        let [prefix, verb, rest @ ..] = words else { return None };
+    fn without_prefix(&self, args: &[&'a str]) -> Option<String> {
+        let [prefix, verb, rest @ ..] = args else { return None };
         if !PREFIXES.contains(prefix) {
             return None;
         }
@@ -214,32 +214,34 @@ impl<'a> TypedLine<'a> {
             Some(format!("{}{}", full_name(command), if command.get_name() == "list" { "" } else { " NAME" }))
         };
         let is_listed = listed_commands(self.program).any(|command| command.get_name() == *verb);
-        self.meant(&words[1..])
+        self.guess_command(&args[1..])
             .or_else(|| self.with_arguments(&["run", *verb], rest))
             .or_else(|| self.with_arguments(&[*verb], rest).filter(|_| is_listed))
             .or_else(without_arguments)
     }
 
     /// Our counterpart of another tool's command, which consists of the first `length` words.
-    fn translated(&self, words: &[&'a str], length: usize) -> Option<String> {
-        let (typed, rest) = words.split_at_checked(length)?;
+    fn translate(&self, args: &[&'a str], length: usize) -> Option<String> {
+        let (typed, rest) = args.split_at_checked(length)?;
         let typed = typed.join(" ");
-        let (_, ours, usual) =
+        let (_, ours, default_args) =
             COMMANDS.iter().find(|(theirs, ..)| theirs.split(", ").any(|known| known == typed))?;
         let ours: Vec<&str> = ours.split(' ').collect();
-        let keeps_arguments = rest.iter().all(|word| means_the_same(word)) && !ours.contains(&"--");
+        let keeps_arguments = rest.iter().all(|arg| means_the_same(arg)) && !ours.contains(&"--");
         let exact = self.with_arguments(&ours, rest).filter(|_| keeps_arguments);
-        Some(exact.unwrap_or_else(|| format!("{} {usual}", self.written(&ours)).trim_end().to_owned()))
+        Some(exact.unwrap_or_else(|| {
+            format!("{} {default_args}", self.format_command(&ours)).trim_end().to_owned()
+        }))
     }
 
     /// A noun in the plural, or after its verb: `pools`, `list pools`, `delete pool small`.
-    fn reordered(&self, words: &[&'a str]) -> Option<String> {
-        let noun = |word: &str| {
+    fn reorder(&self, args: &[&'a str]) -> Option<String> {
+        let noun = |arg: &str| {
             let mut names =
                 listed_commands(self.program).filter(|noun| noun.has_subcommands()).map(Command::get_name);
-            names.find(|name| *name == word || word.strip_suffix('s') == Some(name))
+            names.find(|name| *name == arg || arg.strip_suffix('s') == Some(name))
         };
-        let (noun, verb, rest) = match words {
+        let (noun, verb, rest) = match args {
             [first] => (noun(first)?, "list", &[][..]),
             [first, second, rest @ ..] => match noun(first) {
                 Some(noun) => (noun, *second, rest),
@@ -259,11 +261,11 @@ impl<'a> TypedLine<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::help::documented;
+    use crate::help::build_documented;
 
     #[test]
     fn a_guess_is_answered_with_the_command_that_works() {
-        let program = documented();
+        let program = build_documented();
         for (typed, wanted) in [
             (
                 "submit --gpus 1 python3 train.py --lr 1",
@@ -291,18 +293,18 @@ mod tests {
             ("sumbit", "`tidegate submit`"),
             ("transfers", "`tidegate help`"),
         ] {
-            let words: Vec<String> = typed.split(' ').map(str::to_owned).collect();
-            let error = program.clone().no_binary_name(true).try_get_matches_from(&words).unwrap_err();
-            let said = with_tip(error, &TypedLine::read(&program, &words)).to_string();
-            assert!(said.contains(wanted) && said.matches("tip:").count() == 1, "{typed}: {said}");
+            let args: Vec<String> = typed.split(' ').map(str::to_owned).collect();
+            let error = program.clone().no_binary_name(true).try_get_matches_from(&args).unwrap_err();
+            let message = with_tip(error, &TypedLine::read(&program, &args)).to_string();
+            assert!(message.contains(wanted) && message.matches("tip:").count() == 1, "{typed}: {message}");
         }
     }
 
     #[test]
     fn the_counterparts_of_other_tools_commands_exist() {
-        let mut program = documented();
-        for (_, ours, usual) in COMMANDS {
-            let line = format!("tidegate {ours} {usual}");
+        let mut program = build_documented();
+        for (_, ours, default_args) in COMMANDS {
+            let line = format!("tidegate {ours} {default_args}");
             let error = program.try_get_matches_from_mut(line.split_whitespace()).err();
             assert!(error.is_none_or(|error| error.kind() == ErrorKind::DisplayVersion), "{line}");
         }

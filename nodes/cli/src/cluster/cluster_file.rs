@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use tidegate_client::new_key;
-use tidegate_controller::{JoinBundle, found, stored_authority};
+use tidegate_controller::{JoinBundle, create_cluster, load_stored_authority};
 use tidegate_gateway::{GatewaySocket, local_url};
 use tidegate_server::CLUSTER;
 use tidegate_transport::tls::CaCert;
@@ -104,7 +104,7 @@ impl ClusterFile {
     pub(super) fn create(folder: &Path, count: usize, http: SocketAddr) -> Result<ClusterFile, CliError> {
         let seats = choose_slots(count, http)?;
         let addresses: Vec<String> = seats.iter().map(|slot| slot.listen.to_string()).collect();
-        let bundles = found(CLUSTER, &addresses).map_err(anyhow::Error::from)?;
+        let bundles = create_cluster(CLUSTER, &addresses).map_err(anyhow::Error::from)?;
         for (slot, bundle) in seats.iter().zip(bundles) {
             let path = slot.bundle(folder);
             match fs::remove_file(&path) {
@@ -123,9 +123,9 @@ impl ClusterFile {
     }
 
     /// The certificate of the cluster's CA, from any controller's data or bundle.
-    pub(super) fn authority(&self, folder: &Path) -> anyhow::Result<CaCert> {
+    pub(super) fn load_authority(&self, folder: &Path) -> anyhow::Result<CaCert> {
         for slot in self.active_slots() {
-            if let Some(authority) = stored_authority(&slot.data(folder))? {
+            if let Some(authority) = load_stored_authority(&slot.data(folder))? {
                 return Ok(authority.cert().clone());
             }
             let bundle = slot.bundle(folder);

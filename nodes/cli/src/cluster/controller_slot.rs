@@ -3,7 +3,7 @@
 use super::cluster_file::ControllerSlot;
 use super::process;
 use super::process_end::ProcessEnd;
-use super::supervisor::{Supervisor, ask};
+use super::supervisor::{Supervisor, call_blocking};
 use crate::error::CliError;
 use crate::output::note;
 use crate::server::REMOVED;
@@ -31,18 +31,18 @@ pub(super) async fn supervise(supervisor: Rc<Supervisor>, number: u32) -> Result
     loop {
         tokio::select! {
             ready = make_ready(&supervisor, number) => ready?,
-            () = supervisor.stopped() => return Ok(()),
+            () = supervisor.wait_for_stop() => return Ok(()),
         }
-        let slot = supervisor.slot(number)?;
-        let begun = Instant::now();
-        let program = process::program(number, restarts.exits())?;
+        let slot = supervisor.find_slot(number)?;
+        let started_at = Instant::now();
+        let program = process::choose_program(number, restarts.exits())?;
         let mut child = process::start(&supervisor, &slot, &program)?;
         let status = tokio::select! {
             status = process::wait_for_exit(&mut child) => status?,
-            () = supervisor.stopped() => return Ok(process::stop(child, number).await?),
+            () = supervisor.wait_for_stop() => return Ok(process::stop(child, number).await?),
         };
         let end = ProcessEnd::of(status);
-        let pause = restarts.pause_after(begun.elapsed(), &RESTARTS);
+        let pause = restarts.pause_after(started_at.elapsed(), &RESTARTS);
         let last_line = process::last_log_line(&slot.log(supervisor.path()));
         supervisor.record_exit(number, restarts.exits(), last_line.clone());
         match end {
@@ -66,7 +66,7 @@ pub(super) async fn supervise(supervisor: Rc<Supervisor>, number: u32) -> Result
         }
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            () = supervisor.stopped() => return Ok(()),
+            () = supervisor.wait_for_stop() => return Ok(()),
         }
     }
 }
@@ -87,13 +87,13 @@ async fn was_removed(supervisor: &Supervisor, slot: &ControllerSlot) -> bool {
     if slot.data(supervisor.path()).join(REMOVED).exists() {
         return true;
     }
-    let listed = ask(supervisor.client(), |client| client.controllers()).await;
+    let listed = call_blocking(supervisor.client(), |client| client.controllers()).await;
     listed.is_ok_and(|list| !list.items.iter().any(|controller| controller.id == slot.id))
 }
 
 /// Makes sure that the data folder belongs to a controller: the current one, or a new one that replaces it.
 async fn make_ready(supervisor: &Supervisor, number: u32) -> Result<(), CliError> {
-    let slot = supervisor.slot(number)?;
+    let slot = supervisor.find_slot(number)?;
     let data = slot.data(supervisor.path());
     let bundle = slot.bundle(supervisor.path());
     let known = membership(&data).map_err(anyhow::Error::from)?;
@@ -141,9 +141,10 @@ async fn invite(supervisor: &Supervisor, number: u32) -> Result<(), CliError> {
     loop {
         let key = key.clone();
         let wanted = Invite { voter: true, replaces: Some(slot.id) };
-        let asked =
-            ask(supervisor.client(), move |client| client.add_controller::<JoinBundle>(&key, &wanted));
-        match asked.await {
+        let request = call_blocking(supervisor.client(), move |client| {
+            client.add_controller::<JoinBundle>(&key, &wanted)
+        });
+        match request.await {
             Ok(bundle) => return Ok(bundle.save(&path).map_err(anyhow::Error::from)?),
             Err(failure) if failure.is_transient() => tokio::time::sleep(RETRY_PAUSE).await,
             Err(failure) => return Err(failure),

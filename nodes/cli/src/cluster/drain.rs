@@ -1,6 +1,6 @@
 //! Drains a cluster through the HTTP API.
 
-use super::supervisor::{Supervisor, ask};
+use super::supervisor::{Supervisor, call_blocking};
 use crate::error::CliError;
 use crate::server::{self, Signals, StopOptions, StopSignal};
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub(super) async fn drain(
     options: &StopOptions,
     signals: &mut Signals,
 ) -> Result<(), CliError> {
-    let status = ask(supervisor.client(), |client| client.status()).await;
+    let status = call_blocking(supervisor.client(), |client| client.status()).await;
     let active = status.map_or(0, |status| status.running_elements);
     let drain = async |force| wait_until_empty(supervisor, force).await;
     server::stop_runs(signal, options, signals, active, drain).await
@@ -23,13 +23,16 @@ pub(super) async fn drain(
 
 /// Requests the drain and waits until no node is left. After a change of leader the drain is requested again.
 async fn wait_until_empty(supervisor: &Supervisor, force: bool) -> Result<(), CliError> {
-    let mut asked = false;
+    let mut drain_requested = false;
     loop {
-        let nodes =
-            if asked { remaining_nodes(supervisor).await } else { start_drain(supervisor, force).await };
+        let nodes = if drain_requested {
+            count_remaining_nodes(supervisor).await
+        } else {
+            start_drain(supervisor, force).await
+        };
         match nodes {
             Ok(Some(0)) => return Ok(()),
-            Ok(left) => asked = left.is_some(),
+            Ok(left) => drain_requested = left.is_some(),
             Err(failure) if failure.is_transient() => {}
             Err(failure) => return Err(failure),
         }
@@ -39,13 +42,13 @@ async fn wait_until_empty(supervisor: &Supervisor, force: bool) -> Result<(), Cl
 
 async fn start_drain(supervisor: &Supervisor, force: bool) -> Result<Option<u64>, CliError> {
     let wanted = Drain { force, until: None };
-    let started = ask(supervisor.client(), move |client| client.drain(&wanted));
+    let started = call_blocking(supervisor.client(), move |client| client.drain(&wanted));
     started.await.map(|view| Some(view.nodes))
 }
 
 /// The number of nodes left, or `None` if the current leader is not draining.
-async fn remaining_nodes(supervisor: &Supervisor) -> Result<Option<u64>, CliError> {
-    let status = ask(supervisor.client(), |client| client.status()).await?;
+async fn count_remaining_nodes(supervisor: &Supervisor) -> Result<Option<u64>, CliError> {
+    let status = call_blocking(supervisor.client(), |client| client.status()).await?;
     let nodes = &status.nodes;
     let left = [nodes.coming, nodes.idle, nodes.running, nodes.drained, nodes.unusable, nodes.leaving];
     let left: u64 = left.into_iter().map(u64::from).sum();

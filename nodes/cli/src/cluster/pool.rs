@@ -1,6 +1,6 @@
 //! Creates the default pools of a new cluster through the HTTP API.
 
-use super::supervisor::{Supervisor, ask};
+use super::supervisor::{Supervisor, call_blocking};
 use crate::error::CliError;
 use crate::output::note;
 use crate::table::mib;
@@ -22,9 +22,10 @@ pub(super) async fn ensure(supervisor: &Supervisor) -> Result<String, CliError> 
     }
     if let Ok(size) = catalogue.find(THIS_MACHINE) {
         let name = if machine_as_default(&pools).is_some() { default_pool::NAME } else { THIS_MACHINE };
-        let existing = existing(&pools, name, is_new);
+        let existing = find_existing(&pools, name, is_new);
         let file = find(&pools, name).map_or_else(|| new_file(THIS_MACHINE, 1), PoolView::file);
-        let delete = async || ask(supervisor.client(), move |client| client.delete_pool(name, false)).await;
+        let delete =
+            async || call_blocking(supervisor.client(), move |client| client.delete_pool(name, false)).await;
         let create = async || {
             pools.retain(|pool| pool.name != name);
             create(supervisor, name, file).await.map(|pool| pools.push(pool))
@@ -44,7 +45,7 @@ fn machine_as_default(pools: &[PoolView]) -> Option<&PoolView> {
     find(pools, default_pool::NAME).filter(|pool| pool.size == THIS_MACHINE)
 }
 
-fn existing(pools: &[PoolView], name: &str, is_new: bool) -> ExistingPools {
+fn find_existing(pools: &[PoolView], name: &str, is_new: bool) -> ExistingPools {
     let machine = find(pools, name).map(|pool| {
         let nodes = &pool.nodes;
         let nodes =
@@ -60,7 +61,7 @@ fn existing(pools: &[PoolView], name: &str, is_new: bool) -> ExistingPools {
 }
 
 async fn pools(supervisor: &Supervisor) -> Result<Vec<PoolView>, CliError> {
-    Ok(ask(supervisor.client(), |client| client.pools()).await?.items)
+    Ok(call_blocking(supervisor.client(), |client| client.pools()).await?.items)
 }
 
 fn find<'a>(pools: &'a [PoolView], name: &str) -> Option<&'a PoolView> {
@@ -77,7 +78,7 @@ fn new_file(size: &str, max_instances: u32) -> Value {
 }
 
 async fn create(supervisor: &Supervisor, name: &'static str, file: Value) -> Result<PoolView, CliError> {
-    ask(supervisor.client(), move |client| client.apply_pool(name, &file)).await
+    call_blocking(supervisor.client(), move |client| client.apply_pool(name, &file)).await
 }
 
 fn capacity(pool: &PoolView) -> Resources {

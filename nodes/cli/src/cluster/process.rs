@@ -59,9 +59,9 @@ pub(super) fn start(supervisor: &Supervisor, slot: &ControllerSlot, program: &Pa
 
 /// The program for the next start. This is the installed program, which may be newer than this process. If that one
 /// has failed twice in quick succession, it is the program of this process.
-pub(super) fn program(number: u32, quick_exits: u32) -> anyhow::Result<PathBuf> {
-    let installed =
-        program::installed_program().context("cannot find the `tidegate` program to start a controller")?;
+pub(super) fn choose_program(number: u32, quick_exits: u32) -> anyhow::Result<PathBuf> {
+    let installed = program::find_installed_program()
+        .context("cannot find the `tidegate` program to start a controller")?;
     match installed {
         Some(new) if program::is_replaced() && quick_exits < 2 => {
             note(format_args!("the program was replaced: c{number} now runs the new {}", new.display()));

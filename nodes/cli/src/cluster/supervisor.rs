@@ -38,7 +38,7 @@ impl Supervisor {
     ) -> Result<Supervisor, CliError> {
         let urls = cluster_file.active_slots().map(|slot| slot.url(config.http.tls)).collect();
         let servers = Servers::new(urls)?;
-        let authority = servers.has_https().then(|| cluster_file.authority(&folder)).transpose()?;
+        let authority = servers.has_https().then(|| cluster_file.load_authority(&folder)).transpose()?;
         let fingerprint = authority.as_ref().map(CaCert::fingerprint);
         let mut client = Client::of(servers, Some(token)).without_retries();
         if let Some(authority) = authority {
@@ -62,7 +62,7 @@ impl Supervisor {
             return client;
         }
         // The CA can have been renewed. If it cannot be read now, the known one may still do.
-        let Ok(authority) = self.cluster_file.borrow().authority(&self.folder) else { return client };
+        let Ok(authority) = self.cluster_file.borrow().load_authority(&self.folder) else { return client };
         if self.fingerprint.replace(Some(authority.fingerprint())) == Some(authority.fingerprint()) {
             return client;
         }
@@ -79,7 +79,7 @@ impl Supervisor {
         self.fingerprint.get()
     }
 
-    pub(super) fn slot(&self, number: u32) -> anyhow::Result<ControllerSlot> {
+    pub(super) fn find_slot(&self, number: u32) -> anyhow::Result<ControllerSlot> {
         let found = self.cluster_file.borrow_mut().slot(number).cloned();
         found.ok_or_else(|| anyhow!("there is no controller c{number} in this data directory"))
     }
@@ -144,7 +144,7 @@ impl Supervisor {
     }
 
     /// If so many controllers fail at their start that no leader can be elected: the last lines of their logs.
-    pub(super) fn failing_starts(&self, exits: u32) -> Option<String> {
+    pub(super) fn describe_failing_starts(&self, exits: u32) -> Option<String> {
         let recorded = self.exits.borrow();
         let failing: Vec<String> = recorded
             .iter()
@@ -159,7 +159,7 @@ impl Supervisor {
         self.stopping.send_replace(true);
     }
 
-    pub(super) async fn stopped(&self) {
+    pub(super) async fn wait_for_stop(&self) {
         // `wait_for` cannot fail, since this value holds the sender.
         drop(self.stopping.subscribe().wait_for(|stopping| *stopping).await);
     }
@@ -170,11 +170,11 @@ impl Supervisor {
 }
 
 /// Sends a blocking request from another thread.
-pub(super) async fn ask<T: Send + 'static>(
+pub(super) async fn call_blocking<T: Send + 'static>(
     client: Client,
     question: impl FnOnce(&Client) -> Result<T, ClientError> + Send + 'static,
 ) -> Result<T, CliError> {
-    let asked = tokio::task::spawn_blocking(move || question(&client)).await;
-    Ok(asked
+    let result = tokio::task::spawn_blocking(move || question(&client)).await;
+    Ok(result
         .map_err(|error| anyhow::Error::from(error).context("a request to the controllers was aborted"))??)
 }

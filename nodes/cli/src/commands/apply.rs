@@ -65,7 +65,7 @@ impl ApplyArgs {
             let text = "no file of a pool, an environment or a job was found; `--recursive` also looks into directories within";
             return Err(CliError::Usage(text.to_owned()));
         }
-        let items = order::by_dependencies(items)?;
+        let items = order::sort_by_dependencies(items)?;
         let client = global.client()?;
         let coming: Vec<(AssetKind, &str)> = items.iter().filter_map(ApplyItem::asset).collect();
         let mut changes = NOTHING_CHANGED;

@@ -16,7 +16,7 @@ pub(super) fn store_needs(
     client: &Client,
     is_dry_run: bool,
 ) -> Result<bool, CliError> {
-    let BatchAiNeeds { secrets, login, datastores } = BatchAiNeeds::of_file(file)?;
+    let BatchAiNeeds { secrets, login, datastores } = BatchAiNeeds::from_file(file)?;
     let done = if is_dry_run { "is not stored by a dry run, so the check may miss it" } else { "is stored" };
     let store = |(name, value): (String, String)| -> Result<(), CliError> {
         if !is_dry_run {

@@ -18,7 +18,7 @@ impl CompletionsArgs {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, command, "tidegate", &mut script);
         let script = with_run_names(self.shell, &String::from_utf8_lossy(&script));
-        output::bytes(script.as_bytes(), &mut std::io::stdout().lock())
+        output::write_bytes(script.as_bytes(), &mut std::io::stdout().lock())
     }
 }
 

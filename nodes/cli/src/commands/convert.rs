@@ -6,7 +6,7 @@ use crate::output::{self, OutputFormat, note};
 use crate::printable;
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tidegate_spec::{Converted, SpecError, file_kind, read_file, read_keys};
+use tidegate_spec::{Converted, SpecError, detect_file_kind, read_file, read_keys};
 
 #[derive(Debug, Args)]
 pub(crate) struct ConvertArgs {
@@ -16,17 +16,17 @@ pub(crate) struct ConvertArgs {
 
 impl ConvertArgs {
     /// What would be refused or have no effect, as far as that needs no server.
-    fn findings(&self, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
-        match file_kind(&self.file)?.as_ref().and_then(kind_of_file) {
-            Some(kind) => kind.findings(&self.file, converted),
-            None => document_findings(&self.file, converted),
+    fn collect_findings(&self, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+        match detect_file_kind(&self.file)?.as_ref().and_then(kind_of_file) {
+            Some(kind) => kind.collect_findings(&self.file, converted),
+            None => check_document(&self.file, converted),
         }
     }
 
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
         let name = self.file.display().to_string();
         let converted = Converted::from_file(&self.file)?;
-        let found = self.findings(converted.as_ref())?;
+        let found = self.collect_findings(converted.as_ref())?;
         let Converted { keys, mut notes } = match converted {
             Some(converted) => converted,
             None => {
@@ -45,14 +45,14 @@ impl ConvertArgs {
             return format.print(&keys, |_| String::new());
         }
         for text in notes.iter().map(ToString::to_string) {
-            printable::lines(&text).lines().try_for_each(|line| output::line(&format!("# {line}")))?;
+            printable::lines(&text).lines().try_for_each(|line| output::print_line(&format!("# {line}")))?;
         }
         OutputFormat::Yaml.print(&keys, |_| String::new())
     }
 }
 
 /// The findings in the file of a job, a component or a pool.
-pub(super) fn document_findings(
+pub(super) fn check_document(
     file: &Path,
     converted: Option<&Converted>,
 ) -> Result<Vec<SpecError>, SpecError> {

@@ -30,6 +30,7 @@ impl ManArgs {
 /// Writes the pages of a command and of all commands below it that the help lists.
 fn write(command: &Command, folder: &Path) -> anyhow::Result<()> {
     let path = folder.join(format!("{}.1", page::name(command)));
-    fs::write(&path, page::text(command)?).with_context(|| format!("cannot write {}", path.display()))?;
+    fs::write(&path, page::render_page(command)?)
+        .with_context(|| format!("cannot write {}", path.display()))?;
     crate::help::listed_commands(command).try_for_each(|below| write(below, folder))
 }

@@ -26,8 +26,7 @@ pub(crate) struct MetricArgs {
 
 impl MetricArgs {
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
-        let batch =
-            json!({"metrics": self.points()?, "params": pairs(&self.param)?, "tags": pairs(&self.tag)?});
+        let batch = json!({"metrics": self.parse_points()?, "params": parse_pairs(&self.param)?, "tags": parse_pairs(&self.tag)?});
         let (Ok(url), Ok(token)) = (std::env::var(TIDEGATE_RUN_API), std::env::var(TIDEGATE_RUN_TOKEN))
         else {
             return Err(CliError::Usage(format!(
@@ -41,13 +40,13 @@ impl MetricArgs {
         }
     }
 
-    fn points(&self) -> Result<Vec<Value>, CliError> {
+    fn parse_points(&self) -> Result<Vec<Value>, CliError> {
         let now = tidegate_controller::wall().0 / 1000;
-        let mut words = self.metrics.iter();
+        let mut args = self.metrics.iter();
         let mut points = Vec::new();
-        while let Some(word) = words.next() {
+        while let Some(arg) = args.next() {
             let (key, text) =
-                word.split_once('=').unwrap_or_else(|| (word, words.next().map_or("", String::as_str)));
+                arg.split_once('=').unwrap_or_else(|| (arg, args.next().map_or("", String::as_str)));
             let number: f64 = text.trim().parse().map_err(|_| {
                 CliError::Usage(format!(
                     "the metric `{key}` needs a number, not `{text}`; for a text use --param or --tag"
@@ -60,7 +59,7 @@ impl MetricArgs {
     }
 }
 
-fn pairs(given: &[String]) -> Result<Vec<Value>, CliError> {
+fn parse_pairs(given: &[String]) -> Result<Vec<Value>, CliError> {
     let pair = |text: &String| match text.split_once('=') {
         Some((key, value)) => Ok(json!({"key": key, "value": value})),
         None => Err(CliError::Usage(format!(

@@ -1,23 +1,23 @@
 //! `tidegate plan` simulates a workload in virtual time, and says what it would need, wait and cost.
 
-mod answer_files;
-mod ask;
 pub(crate) mod for_server;
 mod nodes;
-mod printed;
+mod operands;
 mod progress;
 mod reports;
+mod result_files;
 mod simulation;
+mod text_report;
 mod trace;
 
-use crate::duration::duration;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
-use ask::Asked;
-pub(crate) use ask::mark_questions;
 use clap::Args;
 use nodes::NodeArgs;
+use operands::PlanOperands;
+pub(crate) use operands::escape_questions;
 use progress::PlanProgressBar;
 use reports::ReportArgs;
 use simulation::StudyArgs;
@@ -25,11 +25,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidegate_planner::policies::Policy;
 use tidegate_planner::question::Question;
-use tidegate_study::{ReportDepth, Sizes, Study, named_files};
+use tidegate_study::{ReportDepth, Sizes, Study, list_named_files};
 use trace::TraceArgs;
 
 #[derive(Debug, Args)]
-#[command(after_help = ask::help())]
+#[command(after_help = operands::help())]
 pub(crate) struct PlanArgs {
     /// Scenario file (.yml), and questions such as `p90 wait < 1h`; `tidegate help plan` lists them all
     #[arg(value_name = "FILE|QUESTION")]
@@ -39,13 +39,13 @@ pub(crate) struct PlanArgs {
     #[command(flatten)]
     nodes: NodeArgs,
     /// Simulate this much of the cluster's history, such as `30d`, with its current pools, quotas and policies
-    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with_all = ["trace", "nodes", "against"])]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg, conflicts_with_all = ["trace", "nodes", "against"])]
     from_cluster: Option<Duration>,
     /// Pool file to evaluate before you apply it; compares waits, cost and interruptions by team
     #[arg(long, value_name = "FILE", requires = "against")]
     policy: Option<PathBuf>,
     /// Evaluate the policy against this much of the cluster's history, such as `7d`
-    #[arg(long, value_name = "TIME", value_parser = duration, requires = "policy", conflicts_with_all = ["trace", "nodes"])]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg, requires = "policy", conflicts_with_all = ["trace", "nodes"])]
     against: Option<Duration>,
     /// File with prices that replace those of the catalogue: a line such as `Standard_D4s_v5: 0.15` for each size, or
     /// `Standard_D4s_v5: {low_priority: 0.02, reserved: 0.12, owned: 0.07}`, in dollars an hour
@@ -68,28 +68,28 @@ pub(crate) struct PlanArgs {
 
 impl PlanArgs {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
-        let Asked { scenario, questions } = Asked::read(&self.asked)?;
-        let mut inputs = scenario.as_deref().map(named_files).transpose()?.unwrap_or_default();
+        let PlanOperands { scenario, questions } = PlanOperands::read(&self.asked)?;
+        let mut inputs = scenario.as_deref().map(list_named_files).transpose()?.unwrap_or_default();
         inputs.extend(
             [&scenario, &self.trace.trace, &self.prices, &self.policy].into_iter().flatten().cloned(),
         );
         self.reports.check(&inputs)?;
-        self.write.iter().try_for_each(|folder| answer_files::check(folder, questions.len()))?;
+        self.write.iter().try_for_each(|folder| result_files::check(folder, questions.len()))?;
         let mut study = self.study(scenario.as_deref(), &questions, global)?;
         for policy in &self.compare_with {
             study.compare_with(*policy);
         }
         let progress = PlanProgressBar::begin()?;
         let settings = self.simulation.settings(&progress);
-        let answers = study.answer(&questions, &settings)?;
-        let report = study.report(answers, self.depth(&questions), &settings)?;
+        let results = study.solve_questions(&questions, &settings)?;
+        let report = study.report(results, self.depth(&questions), &settings)?;
         self.reports.write(&report, |to| Ok(study.write_jobs(to, &settings)?))?;
-        for (folder, answer) in self.write.iter().zip(&report.answers) {
-            answer_files::write(folder, answer, global)?;
+        for (folder, result) in self.write.iter().zip(&report.answers) {
+            result_files::write(folder, result, global)?;
         }
-        let headlines: String = report.answers.iter().map(|answer| answer.headline() + "\n").collect();
+        let headlines: String = report.answers.iter().map(|result| result.headline() + "\n").collect();
         let is_brief = !self.details && !questions.is_empty() && self.compare_with.is_empty();
-        let rest = if is_brief { printed::brief } else { printed::summary };
+        let rest = if is_brief { text_report::brief } else { text_report::summary };
         format.print(&report, |report| format!("{headlines}{}", rest(report)))?;
         if report.is_complete { Ok(()) } else { Err(CliError::Interrupted) }
     }
@@ -101,7 +101,7 @@ impl PlanArgs {
         } else if questions.is_empty() || !self.compare_with.is_empty() {
             ReportDepth::Plans
         } else {
-            ReportDepth::Answers
+            ReportDepth::Recommendations
         }
     }
 
@@ -122,7 +122,7 @@ impl PlanArgs {
                 let what = "a scenario file says itself which jobs and pools there are; leave out --trace, --from-cluster, --nodes, --size, --spot and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
-            return Ok(Study::of_file(path, sizes)?);
+            return Ok(Study::from_file(path, sizes)?);
         }
         if let Some(span) = self.span() {
             if self.nodes.are_given() {
@@ -130,12 +130,12 @@ impl PlanArgs {
                     "the cluster says itself which pools there are; leave out --size, --spot and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
-            return Ok(Study::of_cluster(&global.client()?, span, self.policy.as_deref(), sizes)?);
+            return Ok(Study::from_cluster(&global.client()?, span, self.policy.as_deref(), sizes)?);
         }
         let Some(trace) = &self.trace.trace else {
             let what = "say what to plan for: --from-cluster 30d, --trace FILE, or a scenario file";
             return Err(CliError::Usage(what.to_owned()));
         };
-        Ok(Study::of_trace(trace, &self.trace.options(), self.nodes.pool(), questions, sizes)?)
+        Ok(Study::from_trace(trace, &self.trace.options(), self.nodes.pool(), questions, sizes)?)
     }
 }

@@ -48,8 +48,8 @@ mod tests {
     fn progress_is_written_and_wrong_values_are_refused() {
         let temp = tempfile::tempdir().unwrap();
         let file = temp.path().join("progress");
-        let report = |done: &str, words: &[&str]| {
-            let message = words.iter().map(|word| (*word).to_owned()).collect();
+        let report = |done: &str, args: &[&str]| {
+            let message = args.iter().map(|arg| (*arg).to_owned()).collect();
             ProgressArgs { done: done.to_owned(), message }.report(&file)
         };
         report("40%", &["epoch", "4"]).unwrap();

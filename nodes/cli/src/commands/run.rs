@@ -95,7 +95,7 @@ pub(crate) enum RunCommand {
 
 impl RunCommand {
     /// The names of runs among the arguments, and what the command does with them.
-    fn names(&mut self) -> (&mut [String], NameUse) {
+    fn names_mut(&mut self) -> (&mut [String], NameUse) {
         match self {
             RunCommand::Cp(_) => (&mut [], NameUse::Read),
             RunCommand::List(list) => (list.job(), NameUse::Read),
@@ -136,7 +136,7 @@ impl RunCommand {
                 | Self::Delete(_)
         );
         let resolve = if takes_tracked { resolve_tracked_name } else { resolve_name };
-        let (names, purpose) = self.names();
+        let (names, purpose) = self.names_mut();
         names.iter_mut().try_for_each(|name| resolve(client, name, purpose))?;
         match self {
             RunCommand::List(list) => list.run(format, client),

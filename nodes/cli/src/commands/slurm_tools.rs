@@ -5,7 +5,7 @@
 mod columns;
 mod jobs;
 
-use crate::array_index::element_at;
+use crate::array_index::resolve_element;
 use crate::commands::run::names::in_one_workspace;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -85,7 +85,7 @@ struct SacctArgs {
     state: Vec<String>,
     #[arg(short, long)]
     allusers: bool,
-    #[arg(short = 'S', long, value_parser = moment)]
+    #[arg(short = 'S', long, value_parser = parse_timestamp)]
     starttime: Option<Timestamp>,
     #[arg(short = 'E', long = "endtime", value_name = "TIME", value_parser = ["now"])]
     _endtime: Option<String>,
@@ -125,25 +125,25 @@ struct SinfoArgs {
 
 impl SlurmToolArgs {
     /// Prepares the arguments of this process, if a link with the name of a tool has started it.
-    pub(crate) fn mark(words: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
-        let mut words: Vec<OsString> = words.collect();
-        let is_called = |name: &str| words.first().is_some_and(|program| Path::new(program).ends_with(name));
+    pub(crate) fn prepare_args(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
+        let mut args: Vec<OsString> = args.collect();
+        let is_called = |name: &str| args.first().is_some_and(|program| Path::new(program).ends_with(name));
         if let Some((name, _)) = TOOLS.into_iter().find(|(name, _)| is_called(name)) {
-            words.splice(..1, ["tidegate", "as-slurm", "--", name].map(OsString::from));
+            args.splice(..1, ["tidegate", "as-slurm", "--", name].map(OsString::from));
         }
-        words.into_iter()
+        args.into_iter()
     }
 
     pub(crate) fn run(&self, global: &GlobalOptions) -> Result<(), CliError> {
         let name = self.words[0].as_str();
         if name == "srun" {
-            return srun(&self.words[1..]);
+            return run_srun(&self.words[1..]);
         }
         let tool = SlurmTool::try_parse_from(&self.words).map_err(|error| {
             let own = TOOLS.iter().find(|(known, _)| *known == name);
             match (error.kind(), error.get(ContextKind::InvalidArg), own) {
-                (ErrorKind::UnknownArgument, Some(word), Some((_, own))) => CliError::Usage(format!(
-                    "{name}: `{word}` has no counterpart in Tidegate; see `tidegate {own} --help`"
+                (ErrorKind::UnknownArgument, Some(arg), Some((_, own))) => CliError::Usage(format!(
+                    "{name}: `{arg}` has no counterpart in Tidegate; see `tidegate {own} --help`"
                 )),
                 _ => error.exit(),
             }
@@ -159,9 +159,9 @@ impl SlurmToolArgs {
 }
 
 /// Outside a job, submitit only checks that the name exists. Within one, a script may have put the link first in its `PATH`.
-fn srun(words: &[String]) -> Result<(), CliError> {
+fn run_srun(args: &[String]) -> Result<(), CliError> {
     if std::env::var_os(TIDEGATE_RANKS_FOLDER).is_some() {
-        run_slurm_part("srun", words).repeat()
+        run_slurm_part("srun", args).repeat()
     } else {
         Err(CliError::Usage(
             "srun works only within a batch script; use `sbatch --wait --wrap 'srun COMMAND'` or `tidegate submit --stream -- \
@@ -172,14 +172,14 @@ fn srun(words: &[String]) -> Result<(), CliError> {
 }
 
 /// Reads `YYYY-MM-DD[THH:MM[:SS]]` as UTC.
-fn moment(text: &str) -> Result<Timestamp, &'static str> {
+fn parse_timestamp(text: &str) -> Result<Timestamp, &'static str> {
     let moment = Timestamp(format!("{text}{}", "YYYY-MM-DDT00:00:00Z".get(text.len()..).unwrap_or_default()));
     moment.micros().map(|_| moment).ok_or("expected a time such as 2027-03-31 or 2027-03-31T18:00")
 }
 
 impl SqueueArgs {
     fn run(self, client: &Client) -> Result<(), CliError> {
-        let columns = SlurmColumns::of_squeue(&self.format)?;
+        let columns = SlurmColumns::parse_squeue(&self.format)?;
         let since = Timestamp::ago(RECENT_MILLIS).filter(|_| !self.states.is_empty());
         let listing =
             SlurmListing { names: &self.name, is_only_own: self.me, since, has_nodes: columns.has_nodes() };
@@ -193,7 +193,7 @@ impl SqueueArgs {
 
 impl SacctArgs {
     fn run(self, client: &Client) -> Result<(), CliError> {
-        let columns = SlurmColumns::of_sacct(&self.format, self.parsable2)?;
+        let columns = SlurmColumns::parse_sacct(&self.format, self.parsable2)?;
         let since = self.starttime.or_else(|| Timestamp::ago(RECENT_MILLIS));
         let listing = SlurmListing {
             names: &self.name,
@@ -212,12 +212,12 @@ impl ScancelArgs {
     fn run(self, client: &Client) -> Result<(), CliError> {
         let cancel = |SlurmJobId { run, index }| -> Result<(), CliError> {
             if !client.run_status(&run)?.state.is_over() {
-                client.cancel_run(&run, element_at(client, &run, index)?)?;
+                client.cancel_run(&run, resolve_element(client, &run, index)?)?;
             }
             Ok(())
         };
         let mut result = Ok(());
-        let jobs = if self.jobs.is_empty() { self.matching_scripts(client)? } else { self.jobs };
+        let jobs = if self.jobs.is_empty() { self.find_matching_scripts(client)? } else { self.jobs };
         for job in &jobs {
             if let Err(error) = cancel(SlurmJobId::read(job)) {
                 note(format_args!("scancel: job {job} was not cancelled"));
@@ -228,7 +228,7 @@ impl ScancelArgs {
     }
 
     /// A filter spares the runs that Slurm would not have, such as a notebook or a pipeline.
-    fn matching_scripts(&self, client: &Client) -> Result<Vec<String>, CliError> {
+    fn find_matching_scripts(&self, client: &Client) -> Result<Vec<String>, CliError> {
         let listing = SlurmListing { names: &self.name, is_only_own: true, since: None, has_nodes: false };
         let user = self.user.clone().filter(|_| !self.me);
         let mut jobs = SlurmJobFilter::of_user(user).find(client, &listing)?;
@@ -251,10 +251,10 @@ impl SinfoArgs {
     fn run(self, client: &Client) -> Result<(), CliError> {
         let pools = client.pools()?.items;
         if !self.noheader {
-            output::line("PARTITION")?;
+            output::print_line("PARTITION")?;
         }
         pools.iter().try_for_each(|pool| {
-            output::line(&format!("{}{}", pool.name, if pool.is_default { "*" } else { "" }))
+            output::print_line(&format!("{}{}", pool.name, if pool.is_default { "*" } else { "" }))
         })
     }
 }

@@ -6,7 +6,7 @@ use crate::output::{OutputFormat, note};
 use clap::Args;
 use std::path::PathBuf;
 use tidegate_spec::{
-    Converted, Document, PipelineDocument, SpecError, SpecProblem, file_kind, read_file, rest_body,
+    Converted, Document, PipelineDocument, SpecError, SpecProblem, detect_file_kind, read_file, rest_body,
 };
 
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ impl SpecArgs {
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
         let format = if format == OutputFormat::Yaml { format } else { OutputFormat::Json };
         // The readers below report what is wrong with a file of no known kind.
-        if let Ok(Some(detected)) = file_kind(&self.file)
+        if let Ok(Some(detected)) = detect_file_kind(&self.file)
             && let Some(kind) = kind_of_file(&detected)
             && let Some(body) = kind.rest_body(&self.file)?
         {

@@ -4,7 +4,7 @@
 mod real_host;
 
 use super::run::exec::exit_with;
-use crate::array_index::element_at;
+use crate::array_index::resolve_element;
 use crate::error::CliError;
 use crate::exec::{CommandStreams, EnteredRun, LocalSignals, exec};
 use crate::global_options::GlobalOptions;
@@ -56,8 +56,8 @@ impl SshConfigArgs {
         let folder = path.parent().unwrap_or(Path::new("/"));
         std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let program = std::env::current_exe().context("cannot find out where this program is")?;
-        check_word(&path.to_string_lossy())?;
-        write_private(&path, configuration(&program, global)?.as_bytes())?;
+        check_config_value(&path.to_string_lossy())?;
+        write_private(&path, build_config(&program, global)?.as_bytes())?;
         let include = format!("Include {}", in_ssh(&path.to_string_lossy()));
         note(format_args!(
             "written; let ssh find it with this line at the top of ~/.ssh/config, or use `ssh -F {}`",
@@ -68,29 +68,29 @@ impl SshConfigArgs {
 }
 
 /// Quotes a word for a line of `ssh_config`.
-fn in_ssh(word: &str) -> String {
-    if word.contains([' ', '#']) { format!("\"{word}\"") } else { word.to_owned() }
+fn in_ssh(arg: &str) -> String {
+    if arg.contains([' ', '#']) { format!("\"{arg}\"") } else { arg.to_owned() }
 }
 
 /// Refuses a word that `ssh_config` cannot quote: a line break would begin another setting.
-fn check_word(word: &str) -> Result<(), CliError> {
-    match one_line(word) {
-        shown if shown == word => Ok(()),
+fn check_config_value(arg: &str) -> Result<(), CliError> {
+    match one_line(arg) {
+        shown if shown == arg => Ok(()),
         shown => Err(CliError::Usage(format!(
             "`{shown}` has a control character, which a configuration of ssh cannot hold; use another name"
         ))),
     }
 }
 
-fn configuration(program: &Path, global: &GlobalOptions) -> Result<String, CliError> {
-    check_word(&program.to_string_lossy())?;
+fn build_config(program: &Path, global: &GlobalOptions) -> Result<String, CliError> {
+    check_config_value(&program.to_string_lossy())?;
     let mut command = quoted(&program.to_string_lossy()).into_owned();
     // The token stays where it is: ssh passes it on in the environment, or it is in the context.
     for (option, value) in
         [("context", &global.context), ("server", &global.server), ("workspace", &global.workspace)]
     {
         if let Some(value) = value {
-            check_word(value)?;
+            check_config_value(value)?;
             command.push_str(&format!(" --{option} {}", quoted(value)));
         }
     }
@@ -133,7 +133,7 @@ impl SshProxyArgs {
         {
             return Err(CliError::Command(1));
         }
-        let run = entered(&self.host)?;
+        let run = parse_host(&self.host)?;
         let client = &global.client()?;
         if self.check {
             let host = one_line(&self.host);
@@ -142,14 +142,14 @@ impl SshProxyArgs {
             };
             return Ok(client.run(run.name, None).inspect_err(no_run).map(drop)?);
         }
-        let run = EnteredRun { element: element_at(client, run.name, run.element)?, ..run };
+        let run = EnteredRun { element: resolve_element(client, run.name, run.element)?, ..run };
         let command = vec!["inside".to_owned(), "ssh".to_owned()];
         let start = ExecStart { command, tidegate: true, terminal: None };
         exit_with(exec(client, &run, start, CommandStreams::own(), LocalSignals::KeepConnection)?)
     }
 }
 
-fn entered(host: &str) -> Result<EnteredRun<'_>, CliError> {
+fn parse_host(host: &str) -> Result<EnteredRun<'_>, CliError> {
     let name = host.strip_prefix(PREFIX).unwrap_or(host);
     // Names of runs have no `+`.
     let Some((name, element)) = name.split_once('+') else { return Ok(EnteredRun { name, element: None }) };
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_host_names_a_run_and_perhaps_an_element() {
-        let read = |host| entered(host).map(|run| (run.name.to_owned(), run.element)).ok();
+        let read = |host| parse_host(host).map(|run| (run.name.to_owned(), run.element)).ok();
         assert_eq!(read("tidegate-train.2"), Some(("train.2".to_owned(), None)));
         assert_eq!(read("tidegate-rates+17"), Some(("rates".to_owned(), Some(17))));
         assert_eq!(read("tidegate-rates+x"), None);
@@ -180,13 +180,13 @@ mod tests {
             context: Some("my lab".into()),
             workspace: None,
         };
-        let text = configuration(Path::new("/opt/100%/tidegate"), &global).unwrap();
+        let text = build_config(Path::new("/opt/100%/tidegate"), &global).unwrap();
         assert!(
             text.contains("    ProxyCommand '/opt/100%%/tidegate' --context 'my lab' ssh-proxy -- '%n'\n"),
             "{text}"
         );
         assert!(!text.contains("secret"));
         let global = GlobalOptions { workspace: Some("a\nHost *".into()), ..global };
-        assert!(configuration(Path::new("tidegate"), &global).is_err());
+        assert!(build_config(Path::new("tidegate"), &global).is_err());
     }
 }

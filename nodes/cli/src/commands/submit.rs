@@ -26,11 +26,11 @@ use after::AfterArg;
 pub(crate) use automl::AutoMlArgs;
 pub(super) use build::EnvironmentBuildArgs;
 pub(super) use buildable::require as require_environment;
-pub(super) use change::{set_all, variable};
+pub(super) use change::{parse_variable, set_all};
 use change::{with_changes, with_labels, with_variables};
 pub(super) use command_line::{command_line, is_shell_line, variable_as_text};
-pub(super) use environment::named as named_environment;
-pub(super) use git_commit::commit_of;
+pub(super) use environment::parse_environment as named_environment;
+pub(super) use git_commit::describe_commit;
 pub(super) use invoke::BatchInvokeOptions;
 pub(super) use job_file::JobFile;
 pub(crate) use sbatch::SbatchArgs;
@@ -51,8 +51,8 @@ use clap::Args;
 use std::path::{Path, PathBuf};
 use tidegate_api::{ChildView, JobCopy, SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_spec::{
-    CommandJob, PipelineDocument, SbatchCall, SpecError, ignored, inputs_from_addresses, is_batch_script,
-    unsupported,
+    CommandJob, PipelineDocument, SbatchCall, SpecError, find_unsupported, ignored, inputs_from_addresses,
+    is_batch_script,
 };
 
 const NO_JOB: &str = "give a job file, a command after `--`, or the name of an earlier run with --like";
@@ -192,15 +192,17 @@ impl SubmitArgs {
         // Errors in the job are reported without a server.
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let (job, count) = match (source, &self.like) {
-            (Some(source), _) => (source.read_with(data_inputs::declared(&self.input, &self.set))?, None),
-            (None, Some(run)) => job_from_run(run, &global.client()?)?,
+            (Some(source), _) => {
+                (source.read_with(data_inputs::collect_declared(&self.input, &self.set))?, None)
+            }
+            (None, Some(run)) => fetch_run_job(run, &global.client()?)?,
             (None, None) => return Err(CliError::Usage(NO_JOB.to_owned())),
         };
         let CheckedJob { mut job, without_effect } = match job {
             SourceJob::Pipeline(document) => return self.submit_pipeline(*document, folder, format, global),
             SourceJob::Command(job) => self.with_options(*job)?,
         };
-        let client = client_for(&job, global)?;
+        let client = build_client(&job, global)?;
         let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         if let Some(run) = &self.from_checkpoint {
             crate::checkpoint::begin_from(&client, run, &mut job, count)?;
@@ -213,10 +215,10 @@ impl SubmitArgs {
             buildable::require(&client, &job, self.dry_run)?;
         }
         run_warnings::warn_about_keys(&client, &job, without_effect);
-        let words = source.map_or(&[][..], JobSource::words);
-        let is_typed = matches!(source, Some(JobSource::Words(_) | JobSource::Script(_)));
+        let args = source.map_or(&[][..], JobSource::args);
+        let is_typed = matches!(source, Some(JobSource::Args(_) | JobSource::Script(_)));
         let is_array = count.is_some() || job.tidegate.array.is_some();
-        let warnings = command_warnings::command_warnings(&job, folder, words, is_array);
+        let warnings = command_warnings::command_warnings(&job, folder, args, is_array);
         warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         for after in job.tidegate.after.iter_mut().rev().take(self.after.len()) {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
@@ -236,9 +238,10 @@ impl SubmitArgs {
         if self.dry_run {
             return dry_run::run(format, &client, &request).map(|()| run_warnings::warn(&client, &job));
         }
-        let answer = send(&client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
-        answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-        self.finish(format, &client, &answer, &job)
+        let response =
+            send(&client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
+        response.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        self.finish(format, &client, &response, &job)
     }
 
     fn request(
@@ -261,7 +264,7 @@ impl SubmitArgs {
     /// Applies the options to the job.
     fn with_options(&self, mut job: CommandJob) -> Result<CheckedJob, CliError> {
         if let Some(named) = &self.environment {
-            job.environment = environment::named(named)?;
+            job.environment = environment::parse_environment(named)?;
         }
         let without_effect = ignored(&job);
         let job = with_labels(with_variables(self.keys.apply(job)?, &self.env)?, &self.require)?;
@@ -273,31 +276,31 @@ impl SubmitArgs {
         }
         job.tidegate.team = self.team.clone().or(job.tidegate.team);
         job.tidegate.max_concurrent = self.max_concurrent.or(job.tidegate.max_concurrent);
-        let wrong = unsupported(&job);
+        let wrong = find_unsupported(&job);
         if wrong.len() > inputs_from_addresses(&job).len() {
             return Err(CliError::Spec(wrong));
         }
         Ok(CheckedJob { without_effect: run_warnings::keys_without_effect(&without_effect, &job), job })
     }
 
-    fn warn(&self, client: &Client, answer: &SubmitAnswer, job: &CommandJob) {
+    fn warn(&self, client: &Client, response: &SubmitAnswer, job: &CommandJob) {
         run_warnings::warn(client, job);
-        run_warnings::note_imitated_nodes(client, &answer.name, job);
+        run_warnings::note_imitated_nodes(client, &response.name, job);
         // A command that waits prints the reasons as they change.
         if !self.wait && !self.stream {
-            run_warnings::warn_about_gang(client, &answer.name, job);
+            run_warnings::warn_about_gang(client, &response.name, job);
         }
-        if job.tidegate.hold == Some(true) && !answer.known {
-            let name = &answer.name;
+        if job.tidegate.hold == Some(true) && !response.known {
+            let name = &response.name;
             let workspace = client.workspace_option();
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
         }
         if job.tidegate.slurm.is_some() && !self.stream {
-            let logs = format!("tidegate logs -f {}{}", answer.name, client.workspace_option());
+            let logs = format!("tidegate logs -f {}{}", response.name, client.workspace_option());
             note(format_args!("for its output: `{logs}`"));
         }
         if let Some(team) = &job.tidegate.team {
-            let run = client.run(&answer.name, None).ok();
+            let run = client.run(&response.name, None).ok();
             ClusterNames::warn(client, |known| {
                 let unknown = self.team.as_ref().and_then(|team| known.about_team(team));
                 unknown
@@ -312,24 +315,24 @@ impl SubmitArgs {
         &self,
         format: OutputFormat,
         client: &Client,
-        answer: &SubmitAnswer,
+        response: &SubmitAnswer,
         job: &CommandJob,
     ) -> Result<(), CliError> {
-        let name = &answer.name;
+        let name = &response.name;
         let workspace_option = client.workspace_option();
-        if answer.known {
+        if response.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
         note_page(format, client, name, job);
         if !self.wait && !self.stream {
-            format.print(answer, |_| format!("{}{name}", self.before_name))?;
-            self.warn(client, answer, job);
+            format.print(response, |_| format!("{}{name}", self.before_name))?;
+            self.warn(client, response, job);
             return Ok(());
         }
         if !self.stream && format == OutputFormat::Table {
-            output::line(&format!("{}{name}", self.before_name))?;
+            output::print_line(&format!("{}{name}", self.before_name))?;
         }
-        self.warn(client, answer, job);
+        self.warn(client, response, job);
         interrupt::detach_with(format!(
             "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \
              `tidegate run cancel {name}{workspace_option}`"
@@ -371,12 +374,12 @@ impl SubmitArgs {
         if self.wait && format != OutputFormat::Table {
             format.print(&client.run(name, None)?, |_| String::new())?;
         }
-        self.conclude(client, answer, &status)
+        self.conclude(client, response, &status)
     }
 
     /// Prints the output of a command job until it ends.
     fn stream_log(&self, client: &Client, target: LogTarget<'_>, job: &CommandJob) -> Result<(), CliError> {
-        let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
+        let target = self.rank.map_or(Ok(target), |rank| log::resolve_rank_log(client, target, rank))?;
         if self.count.is_some_and(|count| count > 1) || job.tidegate.array.is_some() {
             log::note_other_logs(client, target)?;
         }
@@ -387,14 +390,14 @@ impl SubmitArgs {
     fn conclude(
         &self,
         client: &Client,
-        answer: &SubmitAnswer,
+        response: &SubmitAnswer,
         status: &tidegate_api::RunStatus,
     ) -> Result<(), CliError> {
         let code = status.exit_code.and_then(|code| u8::try_from(code).ok());
         let code = code.filter(|code| self.repeats_exit_code && *code > 0);
         let result = follow::conclude(client, status, !self.stream);
-        if answer.known && result.is_err() {
-            let retry = format!("tidegate retry {}{}", answer.name, client.workspace_option());
+        if response.known && result.is_err() {
+            let retry = format!("tidegate retry {}{}", response.name, client.workspace_option());
             note(format_args!(
                 "this is the result of the earlier submission; to run it again, use `{retry}` or another name"
             ));
@@ -417,7 +420,7 @@ fn note_page(format: OutputFormat, client: &Client, name: &str, job: &CommandJob
     }
 }
 
-fn client_for(job: &CommandJob, global: &GlobalOptions) -> Result<Client, CliError> {
+fn build_client(job: &CommandJob, global: &GlobalOptions) -> Result<Client, CliError> {
     let parent = job.parent_job_name.as_deref();
     global.client_for_child_of(parent).map_err(|error| outside_inputs::or_without_server(error, job))
 }
@@ -433,12 +436,12 @@ fn send(
         Err(CliError::Refused(problem)) if environment::is_unknown_form(&problem) => {
             Err(environment::older_server(problem))
         }
-        answer => answer,
+        response => response,
     }
 }
 
 /// The job of a run, and the number of its elements if it is an array.
-fn job_from_run(name: &str, client: &Client) -> Result<(SourceJob, Option<u32>), CliError> {
+fn fetch_run_job(name: &str, client: &Client) -> Result<(SourceJob, Option<u32>), CliError> {
     let mut name = name.to_owned();
     resolve_name(client, &mut name, NameUse::Read)?;
     let JobCopy { job, count, warnings } = client.job_copy(&name)?;

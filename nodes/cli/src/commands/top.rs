@@ -1,14 +1,14 @@
 //! `tidegate top` shows what runs and nodes use, again and again.
 
-use crate::array_index::indices_of;
+use crate::array_index::fetch_indices;
 use crate::commands::run::list::all_pages;
 use crate::commands::run::names::{NameUse, resolve_name};
-use crate::duration::duration;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat};
 use crate::printable;
 use crate::table::{between, table};
-use crate::use_text::{UNKNOWN, gpu_cells, memory_of, node_cells};
+use crate::use_text::{UNKNOWN, format_memory, gpu_cells, node_cells};
 use clap::Args;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +48,7 @@ struct TopScreen {
 }
 
 fn interval(text: &str) -> Result<Duration, &'static str> {
-    duration(text).and_then(|span| if span.is_zero() { Err("give at least 1s") } else { Ok(span) })
+    parse_duration_arg(text).and_then(|span| if span.is_zero() { Err("give at least 1s") } else { Ok(span) })
 }
 
 impl TopArgs {
@@ -74,7 +74,7 @@ impl TopArgs {
                 }
                 Err(error) => return Err(error.into()),
             };
-            output::line(&format!("{CLEAR}{}", printable::lines(&text)))?;
+            output::print_line(&format!("{CLEAR}{}", printable::lines(&text)))?;
             std::thread::sleep(self.interval);
             fetched = self.fetch(&client);
         }
@@ -93,7 +93,7 @@ impl TopArgs {
         let arrays = runs.iter().filter(|item| item.element.is_some());
         let mut indices = BTreeMap::new();
         for (workspace, run) in arrays.map(|item| (&item.workspace, &item.run)).collect::<BTreeSet<_>>() {
-            let found = indices_of(&client.in_workspace(Some(workspace.clone())), run)?;
+            let found = fetch_indices(&client.in_workspace(Some(workspace.clone())), run)?;
             indices.insert((workspace.clone(), run.clone()), found);
         }
         Ok(TopScreen { nodes, runs, indices })
@@ -156,7 +156,7 @@ fn run_row(item: &TopItem, indices: Option<&ArrayIndices>) -> [String; 8] {
     let cpu = usage
         .and_then(|usage| usage.vcpu.now)
         .map_or_else(|| UNKNOWN.to_owned(), |now| format!("{now:.1}{of_vcpu}"));
-    let memory = memory_of(usage.and_then(|usage| usage.memory_mib.now), Some(reserved.memory_mib));
+    let memory = format_memory(usage.and_then(|usage| usage.memory_mib.now), Some(reserved.memory_mib));
     let now = |gauge: Option<GaugeView>| gauge?.now;
     let gpus = usage.iter().flat_map(|usage| &usage.gpus);
     let [load, gpu_memory] =

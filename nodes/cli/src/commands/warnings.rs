@@ -16,14 +16,14 @@ pub(crate) struct ClusterNames {
 impl ClusterNames {
     /// Prints warnings about an accepted request.
     pub(crate) fn warn(client: &Client, warnings: impl FnOnce(&ClusterNames) -> Vec<String>) {
-        match ClusterNames::ask(&client.in_workspace(None)) {
+        match ClusterNames::fetch(&client.in_workspace(None)) {
             Ok(known) => warnings(&known).into_iter().for_each(note),
             // The request was accepted, so this is not an error.
             Err(error) => note(format_args!("cannot check the names in the request: {error}")),
         }
     }
 
-    fn ask(client: &Client) -> Result<ClusterNames, CliError> {
+    fn fetch(client: &Client) -> Result<ClusterNames, CliError> {
         Ok(ClusterNames {
             workspaces: client.workspaces()?.items,
             pools: client.pools()?.items,
@@ -36,7 +36,7 @@ impl ClusterNames {
         let mut warnings = Vec::new();
         let workspace = set.workspace.as_deref();
         if let Some(name) = workspace.filter(|name| self.workspaces.iter().all(|known| known.name != *name)) {
-            let known = listed(self.workspaces.iter().map(|known| known.name.as_str()));
+            let known = format_names(self.workspaces.iter().map(|known| known.name.as_str()));
             warnings.push(format!("there is no workspace `{name}` yet; existing workspaces: {known}"));
         } else if let Some(team) = &set.team
             && self
@@ -50,7 +50,7 @@ impl ClusterNames {
             ));
         }
         if !self.pools.is_empty() && self.pools.iter().all(|pool| pool.location != now.region) {
-            let known = listed(self.pools.iter().map(|pool| pool.location.as_str()));
+            let known = format_names(self.pools.iter().map(|pool| pool.location.as_str()));
             warnings
                 .push(format!("there is no pool in region `{}`; regions with pools: {known}", now.region));
         }
@@ -102,7 +102,7 @@ impl ClusterNames {
         });
         let regions: BTreeSet<&str> = granted.map(|quota| quota.region.as_str()).collect();
         if pool.rental.is_none() && !regions.is_empty() && !regions.contains(pool.location.as_str()) {
-            let known = listed(regions.into_iter());
+            let known = format_names(regions.into_iter());
             warnings.push(format!(
                 "{} has no quota in region `{}` of this pool; regions with quota: {known}",
                 pool.family, pool.location
@@ -136,14 +136,14 @@ impl ClusterNames {
         let teams: BTreeSet<&str> =
             of_pools.chain(self.quotas.iter().filter_map(|quota| quota.team.as_deref())).collect();
         (!teams.is_empty() && !teams.contains(team)).then(|| {
-            let known = listed(teams.into_iter());
+            let known = format_names(teams.into_iter());
             format!("team `{team}` has no pool and no quota; existing teams: {known}")
         })
     }
 }
 
 /// Up to five different names.
-fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
+fn format_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names: BTreeSet<&str> = names.collect();
     let some: Vec<&str> = names.iter().copied().take(5).collect();
     let more = if names.len() > some.len() { ", and others" } else { "" };
@@ -177,7 +177,7 @@ mod tests {
         serde_json::from_value(pool).expect("a pool")
     }
 
-    fn known() -> ClusterNames {
+    fn sample_names() -> ClusterNames {
         let workspaces = ["default", "lab"].map(|name| json!({"name": name, "running": 0, "open": 0}));
         ClusterNames {
             workspaces: workspaces.map(|view| serde_json::from_value(view).expect("a workspace")).into(),
@@ -197,14 +197,14 @@ mod tests {
             limit: None,
             allowance: now.allowance,
         };
-        known().about_quota(&set, &now).join("\n")
+        sample_names().about_quota(&set, &now).join("\n")
     }
 
     /// A region's own limit is compared with nothing.
     #[test]
     fn a_limit_without_workspace_is_not_overcommitted() {
         let raised = quota(None, None, 640);
-        assert_eq!(known().overcommitment(&raised), None);
+        assert_eq!(sample_names().overcommitment(&raised), None);
     }
 
     #[test]
@@ -227,10 +227,10 @@ mod tests {
 
     #[test]
     fn unknown_fallbacks_and_unlimited_regions_are_warned_about() {
-        assert_eq!(known().about_pool(&pool("main", None)), Vec::<String>::new());
+        assert_eq!(sample_names().about_pool(&pool("main", None)), Vec::<String>::new());
         let pool = PoolView { fallbacks: vec!["man".into()], location: "esatus".into(), ..pool("x", None) };
         assert_eq!(
-            known().about_pool(&pool).join("\n"),
+            sample_names().about_pool(&pool).join("\n"),
             "the fallback pool `man` does not exist yet\n\
              f has no quota in region `esatus` of this pool; regions with quota: local"
         );
@@ -238,9 +238,11 @@ mod tests {
 
     #[test]
     fn an_unknown_team_is_warned_about_if_there_are_teams() {
-        assert_eq!(known().about_team("nlp"), None);
-        assert!(known().about_team("nlq").is_some_and(|warning| warning.ends_with("existing teams: nlp")));
-        let none = ClusterNames { pools: Vec::new(), ..known() };
+        assert_eq!(sample_names().about_team("nlp"), None);
+        assert!(
+            sample_names().about_team("nlq").is_some_and(|warning| warning.ends_with("existing teams: nlp"))
+        );
+        let none = ClusterNames { pools: Vec::new(), ..sample_names() };
         assert_eq!(none.about_team("nlq"), None);
     }
 }

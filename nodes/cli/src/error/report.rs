@@ -12,10 +12,10 @@ use tidegate_spec::{SpecError, SpecProblem};
 pub(crate) fn write(error: &CliError) {
     let Some(path) = std::env::var_os(env_vars::TIDEGATE_ERROR_FILE) else { return };
     let findings: Vec<Value> = match error {
-        CliError::Spec(errors) => errors.iter().map(finding).collect(),
+        CliError::Spec(errors) => errors.iter().map(to_finding).collect(),
         CliError::RefusedAt { problem, located } => {
             let others = problem.findings.iter().skip(1).map(|other| json!({"what": other.detail}));
-            std::iter::once(finding(located)).chain(others).collect()
+            std::iter::once(to_finding(located)).chain(others).collect()
         }
         _ => Vec::new(),
     };
@@ -30,7 +30,7 @@ pub(crate) fn write(error: &CliError) {
 }
 
 /// Advice on how to write a file is of no use to a caller who has written none, so `needs` takes its place.
-fn finding(error: &SpecError) -> Value {
+fn to_finding(error: &SpecError) -> Value {
     let (what, needs) = match error.problem() {
         SpecProblem::NeedsData { what } => (what.clone(), Some("data")),
         SpecProblem::NeedsLiteral { what } => (what.clone(), Some("literal")),

@@ -1,7 +1,7 @@
 //! What this program and the server say to each other about a command, until it has ended.
 
 use super::LocalSignals;
-use super::streams::PIECE_BYTES;
+use super::streams::CHUNK_BYTES;
 use super::terminal::terminal_size;
 use crate::error::CliError;
 use crate::output::note;
@@ -23,11 +23,11 @@ pub(super) struct Conversation<'a> {
     run: &'a str,
     stdout: mpsc::Sender<Vec<u8>>,
     stderr: mpsc::Sender<Vec<u8>>,
-    tells_end: bool,
+    reports_end: bool,
     was_started: Cell<bool>,
     /// How many bytes of input the server still takes.
-    room: Cell<u64>,
-    has_room: Notify,
+    capacity: Cell<u64>,
+    has_capacity: Notify,
 }
 
 impl Conversation<'_> {
@@ -35,11 +35,11 @@ impl Conversation<'_> {
         run: &str,
         stdout: mpsc::Sender<Vec<u8>>,
         stderr: mpsc::Sender<Vec<u8>>,
-        tells_end: bool,
+        reports_end: bool,
     ) -> Conversation<'_> {
         let was_started = Cell::new(false);
-        let room = Cell::new(0);
-        Conversation { run, stdout, stderr, tells_end, was_started, room, has_room: Notify::new() }
+        let capacity = Cell::new(0);
+        Conversation { run, stdout, stderr, reports_end, was_started, capacity, has_capacity: Notify::new() }
     }
 
     /// Starts the command, and returns its exit code.
@@ -53,16 +53,16 @@ impl Conversation<'_> {
     ) -> Result<i32, CliError> {
         let has_terminal = start.terminal.is_some();
         if let Err(error) = to.json(&ExecRequest::Start(start)).await {
-            return Err(self.broken(&error));
+            return Err(self.broken_error(&error));
         }
         let signals = ExecSignals::listen(signals, has_terminal).map_err(anyhow::Error::from)?;
         tokio::select! {
             ended = self.receive_output(&mut from) => ended,
-            interrupted = send_input(to, input, signals, &self.room, &self.has_room) => Err(interrupted),
+            interrupted = send_input(to, input, signals, &self.capacity, &self.has_capacity) => Err(interrupted),
         }
     }
 
-    fn broken(&self, why: &dyn std::fmt::Display) -> CliError {
+    fn broken_error(&self, why: &dyn std::fmt::Display) -> CliError {
         let run = self.run;
         if self.was_started.get() {
             CliError::Broken(format!(
@@ -77,8 +77,8 @@ impl Conversation<'_> {
         loop {
             let message = timeout(MAX_SILENCE, from.next()).await;
             let message = message.unwrap_or_else(|_| Err(io::Error::other("the server is silent")));
-            match message.map_err(|error| self.broken(&error))? {
-                None => return Err(self.broken(&"the server has closed it")),
+            match message.map_err(|error| self.broken_error(&error))? {
+                None => return Err(self.broken_error(&"the server has closed it")),
                 Some(ServerMessage::Alive) => {}
                 Some(ServerMessage::Binary(bytes)) => {
                     let Some((stream, text)) = bytes.split_first() else { continue };
@@ -89,7 +89,7 @@ impl Conversation<'_> {
                     }
                 }
                 Some(ServerMessage::Text(text)) => {
-                    let event = serde_json::from_slice(&text).map_err(|error| self.broken(&error))?;
+                    let event = serde_json::from_slice(&text).map_err(|error| self.broken_error(&error))?;
                     if let Some(code) = self.on_event(event)? {
                         return Ok(code);
                     }
@@ -103,20 +103,20 @@ impl Conversation<'_> {
         match event {
             ExecEvent::Started { input_window } => {
                 self.was_started.set(true);
-                self.room.set(input_window);
-                self.has_room.notify_one();
+                self.capacity.set(input_window);
+                self.has_capacity.notify_one();
             }
             ExecEvent::Taken { bytes } => {
-                self.room.set(self.room.get() + bytes);
-                self.has_room.notify_one();
+                self.capacity.set(self.capacity.get() + bytes);
+                self.has_capacity.notify_one();
             }
             ExecEvent::Ended { exit_code, note: why } => {
-                if let Some(why) = why.filter(|_| self.tells_end) {
+                if let Some(why) = why.filter(|_| self.reports_end) {
                     note(format_args!("the command in run {} has ended: {why}", self.run));
                 }
                 return Ok(Some(exit_code));
             }
-            ExecEvent::Failed { detail, was_started: true } => return Err(self.broken(&detail)),
+            ExecEvent::Failed { detail, was_started: true } => return Err(self.broken_error(&detail)),
             ExecEvent::Failed { detail, was_started: false } => {
                 let title = "The command was not started";
                 return Err(Problem::new(409, "not-entered", title, detail).into());
@@ -131,25 +131,25 @@ async fn send_input(
     mut to: SocketWriter,
     mut input: mpsc::Receiver<Vec<u8>>,
     mut signals: ExecSignals,
-    room: &Cell<u64>,
-    has_room: &Notify,
+    capacity: &Cell<u64>,
+    has_capacity: &Notify,
 ) -> CliError {
     let mut has_input = true;
     let mut was_interrupted = false;
     let mut beat = interval(HEARTBEAT_INTERVAL);
     loop {
         let sent = tokio::select! {
-            piece = input.recv(), if has_input && room.get() >= PIECE_BYTES as u64 => match piece {
-                Some(piece) => {
-                    room.set(room.get() - piece.len() as u64);
-                    to.binary(piece).await
+            chunk = input.recv(), if has_input && capacity.get() >= CHUNK_BYTES as u64 => match chunk {
+                Some(chunk) => {
+                    capacity.set(capacity.get() - chunk.len() as u64);
+                    to.binary(chunk).await
                 }
                 None => {
                     has_input = false;
                     to.json(&ExecRequest::EndOfInput {}).await
                 }
             },
-            () = has_room.notified() => Ok(()),
+            () = has_capacity.notified() => Ok(()),
             () = next(&mut signals.interrupt) => {
                 if std::mem::replace(&mut was_interrupted, true) {
                     return CliError::Interrupted;

@@ -1,9 +1,9 @@
 //! The options that choose the part of a run in which a command is started.
 
 use super::EnteredRun;
-use crate::array_index::element_at;
+use crate::array_index::resolve_element;
 use crate::error::CliError;
-use crate::log::instance_of_rank;
+use crate::log::find_rank_instance;
 use clap::Args;
 use tidegate_client::Client;
 
@@ -20,8 +20,8 @@ pub(crate) struct PartOptions {
 impl PartOptions {
     pub(crate) fn of<'a>(&self, client: &Client, name: &'a str) -> Result<EnteredRun<'a>, CliError> {
         let element = match self.rank {
-            Some(rank) => Some(instance_of_rank(client, name, rank)?.0),
-            None => element_at(client, name, self.element)?,
+            Some(rank) => Some(find_rank_instance(client, name, rank)?.0),
+            None => resolve_element(client, name, self.element)?,
         };
         Ok(EnteredRun { name, element })
     }

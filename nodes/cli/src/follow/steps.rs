@@ -31,7 +31,7 @@ pub(crate) fn kind_and_parts(client: &Client, name: &str) -> Option<(&'static st
 }
 
 /// The steps that have begun, each with the name of its run. Empty for a run that is no pipeline.
-pub(crate) fn begun(client: &Client, name: &str) -> Result<Vec<(String, String)>, CliError> {
+pub(crate) fn list_started(client: &Client, name: &str) -> Result<Vec<(String, String)>, CliError> {
     let tree = if is_pipeline(client, name) { client.run_tree(name)? } else { Vec::new() };
     Ok(tree
         .into_iter()
@@ -113,7 +113,7 @@ impl FollowedSteps<'_, '_> {
                 }
                 note(format_args!(
                     "{kind} {label} {}",
-                    ending(child, state, self.logs.is_none().then_some(client))
+                    describe_ending(child, state, self.logs.is_none().then_some(client))
                 ));
                 // Files that were not kept are missing in the next step.
                 let status = child.pool.as_ref().and_then(|_| client.run_status(run).ok());
@@ -138,7 +138,7 @@ impl FollowedSteps<'_, '_> {
 }
 
 /// With a client, a failure names the command that prints its log.
-fn ending(child: &ChildView, state: RunState, client: Option<&Client>) -> String {
+fn describe_ending(child: &ChildView, state: RunState, client: Option<&Client>) -> String {
     if let Some(run) = &child.reused_from {
         return format!("reused from run {run}");
     }

@@ -20,8 +20,8 @@ pub(super) fn find(client: &Client, sweep: &SweepView) -> Option<String> {
     let mut log = Vec::new();
     let mut reader =
         RunLogReader::new(client, (&trial.name, None), LogAttempts::Latest, RunOutputStream::Stdout);
-    let read = reader.read_present::<ClientError>(None, |_, piece| {
-        log.extend(piece);
+    let read = reader.read_present::<ClientError>(None, |_, chunk| {
+        log.extend(chunk);
         log.truncate(LOG_BYTES);
         Ok(())
     });

@@ -1,7 +1,7 @@
 //! Shows the trials of a sweep: as a table, and live while a command waits for it.
 
 use super::table_report;
-use crate::commands::capacity::cost::of_run;
+use crate::commands::capacity::cost::format_run_cost;
 use crate::error::CliError;
 use crate::log::{LogTarget, print_log};
 use crate::output::note;
@@ -50,8 +50,8 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
         sender.send(waiter.wait(&run, |text| notes.suspend(|| note(format_args!("run {run}: {text}")))))
     });
     let quiet = client.clone().without_retries().notifying(drop);
-    let mut told = 0;
-    let mut has_told_failure = false;
+    let mut reported = 0;
+    let mut has_reported_failure = false;
     let mut status = None;
     let mut awaits_report = table_report::is_expected(&quiet, name);
     loop {
@@ -64,9 +64,9 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
                 awaits_report = false;
                 screen.suspend(|| note(report));
             }
-            if sweep.counts.failed > 0 && !has_told_failure {
-                has_told_failure = true;
-                screen.suspend(|| tell_failure(&quiet, name))?;
+            if sweep.counts.failed > 0 && !has_reported_failure {
+                has_reported_failure = true;
+                screen.suspend(|| report_failure(&quiet, name))?;
             }
             if !screen.is_hidden() {
                 // Those that run are shown although they are not among the best.
@@ -78,8 +78,8 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
                 sweep.items.truncate(rows - running.len());
                 sweep.items.extend(running);
                 screen.set_message(printable::lines(&table(&sweep)).into_owned());
-            } else if status.is_none() && ended_trials(&sweep) != told {
-                told = ended_trials(&sweep);
+            } else if status.is_none() && count_ended_trials(&sweep) != reported {
+                reported = count_ended_trials(&sweep);
                 note(summary(&sweep));
             }
         }
@@ -95,7 +95,7 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
 }
 
 /// Trials often fail for one reason, which the first of them shows.
-fn tell_failure(client: &Client, sweep: &str) -> Result<(), CliError> {
+fn report_failure(client: &Client, sweep: &str) -> Result<(), CliError> {
     let Some(trial) = in_state(client, sweep, TrialState::Failed, 1).pop() else { return Ok(()) };
     let name = &trial.name;
     let workspace = client.workspace_option();
@@ -114,7 +114,7 @@ fn tell_failure(client: &Client, sweep: &str) -> Result<(), CliError> {
     }
 }
 
-fn ended_trials(sweep: &SweepView) -> u32 {
+fn count_ended_trials(sweep: &SweepView) -> u32 {
     let counts = &sweep.counts;
     counts.completed + counts.stopped + counts.failed + counts.canceled
 }
@@ -146,18 +146,18 @@ fn summary(sweep: &SweepView) -> String {
     // Only time limits a sweep with that many.
     let planned = if sweep.planned < TRIAL_LIMIT { format!(" of {}", sweep.planned) } else { String::new() };
     let parts = [
-        Some(format!("{}{planned} trials ended", ended_trials(sweep))),
+        Some(format!("{}{planned} trials ended", count_ended_trials(sweep))),
         (!ended.is_empty()).then(|| format!(" ({ended})")),
         (!open.is_empty()).then(|| format!(", {open}")),
         best,
-        unfinished_leader(sweep),
-        sweep.cost.as_ref().map(|cost| format!("; {}", of_run(cost))),
+        describe_unfinished_leader(sweep),
+        sweep.cost.as_ref().map(|cost| format!("; {}", format_run_cost(cost))),
     ];
     parts.into_iter().flatten().collect()
 }
 
 /// Completed trials come first, so the best value would seem to get worse when the first one completes.
-fn unfinished_leader(sweep: &SweepView) -> Option<String> {
+fn describe_unfinished_leader(sweep: &SweepView) -> Option<String> {
     let best = sweep.best.as_ref()?.value?;
     let leader = sweep.items.first().filter(|trial| trial.state == TrialState::Running)?;
     let value = leader.value?;

@@ -1,7 +1,7 @@
 //! Generates the manual's reference of commands from the help.
 
 use super::tests::with_descendants;
-use super::{about, documented, full_name, groups, own_arguments, pages};
+use super::{about, build_documented, full_name, groups, own_arguments, pages};
 use clap::{Arg, Command};
 
 const INTRODUCTION: &str = "\
@@ -57,7 +57,7 @@ fn section(command: &Command) -> String {
 
 #[test]
 fn the_reference_has_every_command() {
-    let program = documented();
+    let program = build_documented();
     let without_short_forms = crate::args::program();
     let mut index = "\n| Topic | Commands |\n|---|---|\n".to_owned();
     let mut sections = format!("\n## Global options\n{}", section(&program));

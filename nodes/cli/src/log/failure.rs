@@ -1,7 +1,7 @@
 //! Quotes the last lines that a failed run has printed, which usually say why it failed.
 
 use crate::error::CliError;
-use crate::failures::{failures_of, part_name};
+use crate::failures::{fetch_failures, part_name};
 use crate::follow::trials;
 use crate::output::note;
 use crate::table::cut;
@@ -50,12 +50,12 @@ pub(crate) fn note_cause(client: &Client, run: &RunDetails, quotes_log: bool) {
 fn quote(client: &Client, run: &RunDetails, element: Option<u32>) -> Result<Option<String>, CliError> {
     let name = &run.summary.name;
     if run.summary.steps.is_some() {
-        let Some(child) = failed_child(client, run)? else { return Ok(None) };
+        let Some(child) = find_failed_child(client, run)? else { return Ok(None) };
         return quote(client, &client.run(&child, None)?, None);
     }
     let element = match element {
         _ if run.summary.count == 1 => None,
-        None => failures_of(client, name)?.first().and_then(|group| group.elements.first().copied()),
+        None => fetch_failures(client, name)?.first().and_then(|group| group.elements.first().copied()),
         chosen => chosen,
     };
     // The result of a failed build has the last lines already.
@@ -68,12 +68,12 @@ fn quote(client: &Client, run: &RunDetails, element: Option<u32>) -> Result<Opti
     for (stream, label) in [(RunOutputStream::Stderr, "stderr"), (RunOutputStream::Stdout, "stdout")] {
         let mut end = Vec::new();
         let mut log = RunLogReader::new(client, (name, element), LogAttempts::Latest, stream);
-        log.read_present::<CliError>(Some(LINES), |_, piece| {
-            end.extend(piece);
+        log.read_present::<CliError>(Some(LINES), |_, chunk| {
+            end.extend(chunk);
             end.drain(..end.len().saturating_sub(KEPT_BYTES));
             Ok(())
         })?;
-        let lines = quoted(&String::from_utf8_lossy(&end));
+        let lines = quote_lines(&String::from_utf8_lossy(&end));
         if !lines.is_empty() {
             let logs = format!("tidegate logs {name}{part}{}", client.workspace_option());
             return Ok(Some(format!("last lines of {label}:\n{lines}for the full log: `{logs}`")));
@@ -82,7 +82,7 @@ fn quote(client: &Client, run: &RunDetails, element: Option<u32>) -> Result<Opti
     Ok(None)
 }
 
-fn failed_child(client: &Client, parent: &RunDetails) -> Result<Option<String>, CliError> {
+fn find_failed_child(client: &Client, parent: &RunDetails) -> Result<Option<String>, CliError> {
     let name = &parent.summary.name;
     if PipelineDocument::is_sweep(&parent.job) {
         return Ok(trials::in_state(client, name, TrialState::Failed, 1).pop().map(|trial| trial.name));
@@ -94,7 +94,7 @@ fn failed_child(client: &Client, parent: &RunDetails) -> Result<Option<String>, 
 }
 
 /// Each line as a terminal would leave it, behind a bar.
-fn quoted(text: &str) -> String {
+fn quote_lines(text: &str) -> String {
     let shown = text.trim_end().lines().filter_map(|line| line.trim_end().rsplit('\r').next());
     shown.map(|line| format!("  | {}\n", cut(&without_colours(line), LINE_WIDTH))).collect()
 }
@@ -102,9 +102,8 @@ fn quoted(text: &str) -> String {
 fn without_colours(line: &str) -> String {
     let mut parts = line.split("\x1b[");
     let first = parts.next();
-    let rest = parts.map(|part| {
-        part.split_once(|letter: char| letter.is_ascii_alphabetic()).map_or(part, |(_, text)| text)
-    });
+    let rest =
+        parts.map(|part| part.split_once(|c: char| c.is_ascii_alphabetic()).map_or(part, |(_, text)| text));
     first.into_iter().chain(rest).collect()
 }
 
@@ -114,7 +113,7 @@ mod tests {
 
     #[test]
     fn progress_bars_and_colours_are_left_out() {
-        assert_eq!(quoted("1%\r99%\r\n\x1b[1;31mKeyError\x1b[0m: x\n\n"), "  | 99%\n  | KeyError: x\n");
-        assert_eq!(quoted(" \n"), "");
+        assert_eq!(quote_lines("1%\r99%\r\n\x1b[1;31mKeyError\x1b[0m: x\n\n"), "  | 99%\n  | KeyError: x\n");
+        assert_eq!(quote_lines(" \n"), "");
     }
 }

@@ -27,7 +27,7 @@ struct PrintedLines<'a> {
     only: Option<RankFilter>,
     is_within_line: bool,
     /// The beginning of a labelled line. It waits for its end, since other logs may be printed meanwhile.
-    begun: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 /// The end of a log, and the offset of its first byte.
@@ -44,7 +44,13 @@ impl<'a> LogPrinter<'a> {
         };
         LogPrinter {
             log: RunLogReader::new(client, (target.name, target.element), target.attempts, stream),
-            lines: PrintedLines { target, stream, only: None, is_within_line: false, begun: Vec::new() },
+            lines: PrintedLines {
+                target,
+                stream,
+                only: None,
+                is_within_line: false,
+                partial_line: Vec::new(),
+            },
             is_at_terminal: is_terminal && target.attempts != LogAttempts::All,
             has_printed_present: false,
         }
@@ -61,26 +67,26 @@ impl<'a> LogPrinter<'a> {
             self.print_present(&present.bytes)?;
         }
         let lines = &mut self.lines;
-        let print = |offset, piece| {
-            let piece = lines.select(offset, piece);
-            lines.write(&piece)
+        let print = |offset, chunk| {
+            let chunk = lines.select(offset, chunk);
+            lines.write(&chunk)
         };
         if follow {
             self.log.follow(print)?;
         } else if !self.has_printed_present {
             self.log.read_present(tail, print)?;
         }
-        if label.is_some() && (lines.is_within_line || !lines.begun.is_empty()) {
+        if label.is_some() && (lines.is_within_line || !lines.partial_line.is_empty()) {
             lines.write(b"\n")
         } else {
             Ok(())
         }
     }
 
-    /// Reads what is there, and keeps the lines that are wanted. With `asked`, the server sends only that many.
-    fn read_present(&mut self, follow: bool, asked: Option<usize>) -> Result<LogEnd, CliError> {
+    /// Reads what is there, and keeps the lines that are wanted. With `requested`, the server sends only that many.
+    fn read_present(&mut self, follow: bool, requested: Option<usize>) -> Result<LogEnd, CliError> {
         let mut end = LogEnd { offset: 0, bytes: Vec::new() };
-        let mut most = TAIL_BUFFER;
+        let mut max = TAIL_BUFFER;
         let tail = self.lines.target.tail;
         let cut = |end: &mut LogEnd| {
             let start = tail.map_or(0, |lines| tail_start(&end.bytes, lines));
@@ -90,12 +96,12 @@ impl<'a> LogPrinter<'a> {
         if follow {
             self.log.pin_attempt()?;
         }
-        self.log.read_present::<CliError>(asked, |offset, piece| {
-            end.bytes.extend(self.lines.select(offset, piece));
+        self.log.read_present::<CliError>(requested, |offset, chunk| {
+            end.bytes.extend(self.lines.select(offset, chunk));
             // Cut now and then, so that a long log needs little memory and time.
-            if end.bytes.len() > most {
+            if end.bytes.len() > max {
                 cut(&mut end);
-                most = TAIL_BUFFER.max(2 * end.bytes.len());
+                max = TAIL_BUFFER.max(2 * end.bytes.len());
             }
             Ok(())
         })?;
@@ -110,35 +116,39 @@ impl<'a> LogPrinter<'a> {
 }
 
 impl PrintedLines<'_> {
-    fn select(&mut self, offset: u64, piece: Vec<u8>) -> Vec<u8> {
+    fn select(&mut self, offset: u64, chunk: Vec<u8>) -> Vec<u8> {
         if offset == 0 {
             self.only = self.target.rank.map(RankFilter::new);
         }
         match &mut self.only {
-            Some(only) => only.pass(&piece),
-            None => piece,
+            Some(only) => only.pass(&chunk),
+            None => chunk,
         }
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         let mut labelled = Vec::new();
         if let Some(label) = self.target.label {
-            self.begun.extend(bytes);
+            self.partial_line.extend(bytes);
+            let ended = self
+                .partial_line
+                .iter()
+                .rposition(|byte| matches!(byte, b'\n' | b'\r'))
+                .map_or(0, |at| at + 1);
             let ended =
-                self.begun.iter().rposition(|byte| matches!(byte, b'\n' | b'\r')).map_or(0, |at| at + 1);
-            let ended = if self.begun.len() - ended > LINE_BUFFER { self.begun.len() } else { ended };
-            for line in self.begun[..ended].split_inclusive(|byte| *byte == b'\n') {
+                if self.partial_line.len() - ended > LINE_BUFFER { self.partial_line.len() } else { ended };
+            for line in self.partial_line[..ended].split_inclusive(|byte| *byte == b'\n') {
                 if !std::mem::replace(&mut self.is_within_line, !line.ends_with(b"\n")) {
                     labelled.extend(format!("{label}: ").bytes());
                 }
                 labelled.extend(line);
             }
-            self.begun.drain(..ended);
+            self.partial_line.drain(..ended);
         }
         let bytes = if self.target.label.is_some() { &labelled } else { bytes };
         match self.stream {
-            RunOutputStream::Stdout => output::bytes(bytes, &mut io::stdout()),
-            RunOutputStream::Stderr => output::bytes(bytes, &mut io::stderr()),
+            RunOutputStream::Stdout => output::write_bytes(bytes, &mut io::stdout()),
+            RunOutputStream::Stderr => output::write_bytes(bytes, &mut io::stderr()),
         }
     }
 }

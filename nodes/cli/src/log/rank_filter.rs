@@ -26,9 +26,9 @@ impl RankFilter {
     }
 
     /// Takes the next piece of the log.
-    pub(super) fn pass(&mut self, piece: &[u8]) -> Vec<u8> {
+    pub(super) fn pass(&mut self, chunk: &[u8]) -> Vec<u8> {
         let mut wanted = Vec::new();
-        for byte in piece {
+        for byte in chunk {
             if self.returned && *byte != b'\n' {
                 self.line = LinePart::Label(0);
             }
@@ -61,7 +61,7 @@ mod tests {
         let log = b"[rank 1] a\n[rank 12] b\ntidegate: x\n\n[rank 1] \n[rank 1] 5%\r[rank 2] 7%\r[rank 1] 9%\r\n[rank 1] [rank 2] c\n";
         for size in 1..=log.len() {
             let mut filter = RankFilter::new(1);
-            let passed: Vec<u8> = log.chunks(size).flat_map(|piece| filter.pass(piece)).collect();
+            let passed: Vec<u8> = log.chunks(size).flat_map(|chunk| filter.pass(chunk)).collect();
             assert_eq!(
                 String::from_utf8(passed).unwrap(),
                 "a\n\n5%\r9%\r\n[rank 2] c\n",

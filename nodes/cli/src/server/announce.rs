@@ -20,7 +20,7 @@ struct ServerAnnouncement<'a> {
 }
 
 /// Reports the URLs of a server or cluster, its data folder, its pool and how long ended runs are kept.
-pub(crate) fn up(
+pub(crate) fn announce_up(
     format: OutputFormat,
     servers: &[String],
     data: &Path,
@@ -40,7 +40,7 @@ pub(crate) fn up(
         env!("BUILD_VERSION"),
         servers.join(", "),
         data.display(),
-        kept(retention),
+        describe_retention(retention),
         servers.first().map_or("", String::as_str)
     ));
     match format {
@@ -50,7 +50,7 @@ pub(crate) fn up(
             let up = ServerAnnouncement { server, servers, data, pid: std::process::id() };
             // On one line, so that a program can wait for this line.
             match format {
-                OutputFormat::Json => output::line(&serde_json::json!(up).to_string()),
+                OutputFormat::Json => output::print_line(&serde_json::json!(up).to_string()),
                 OutputFormat::Table | OutputFormat::Yaml => format.print(&up, |_| String::new()),
             }
         }
@@ -72,7 +72,7 @@ pub(crate) struct RetentionPeriods {
     pub(crate) outputs: Option<Millis>,
 }
 
-fn kept(RetentionPeriods { runs, outputs }: RetentionPeriods) -> String {
+fn describe_retention(RetentionPeriods { runs, outputs }: RetentionPeriods) -> String {
     let days = |span: Millis| count(usize::try_from(span.0 / 86_400_000).unwrap_or(usize::MAX), "day");
     let runs = days(runs);
     let kept = match outputs {
@@ -91,9 +91,9 @@ mod tests {
     #[test]
     fn the_retention_is_given_in_days() {
         let days = |days: u64| Millis::seconds(days * 86_400);
-        let same = kept(RetentionPeriods { runs: days(30), outputs: None });
+        let same = describe_retention(RetentionPeriods { runs: days(30), outputs: None });
         assert!(same.contains("logs and outputs for 30 days;"), "{same}");
-        let shorter = kept(RetentionPeriods { runs: days(30), outputs: Some(days(1)) });
+        let shorter = describe_retention(RetentionPeriods { runs: days(30), outputs: Some(days(1)) });
         assert!(shorter.contains("logs for 30 days, and their outputs for 1 day;"), "{shorter}");
     }
 }

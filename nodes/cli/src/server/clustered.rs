@@ -66,7 +66,7 @@ fn announce(
     match format {
         OutputFormat::Table => Ok(()),
         // On one line, so that a program can wait for this line.
-        OutputFormat::Json => output::line(&serde_json::json!(up).to_string()),
+        OutputFormat::Json => output::print_line(&serde_json::json!(up).to_string()),
         OutputFormat::Yaml => format.print(&up, |_| String::new()),
     }
 }
@@ -81,8 +81,8 @@ async fn serve_until_stopped(
 ) -> Result<(), CliError> {
     tokio::select! {
         _ = signals.next() => note(format_args!("c{id} stops; its nodes continue")),
-        () = supervisor_ended(supervised) => note(format_args!("c{id} stops, since its supervisor has ended; its nodes continue")),
-        () = server.running.removed.happened() => {
+        () = wait_for_supervisor_exit(supervised) => note(format_args!("c{id} stops, since its supervisor has ended; its nodes continue")),
+        () = server.running.removed.wait() => {
             note(format_args!(
                 "controller c{id} was removed from cluster {cluster} and stops; its data directory {} is no longer needed",
                 data.display()
@@ -97,7 +97,7 @@ async fn serve_until_stopped(
 }
 
 /// Waits for the end of standard input if `supervised`; otherwise never returns.
-async fn supervisor_ended(supervised: bool) {
+async fn wait_for_supervisor_exit(supervised: bool) {
     if !supervised {
         return std::future::pending().await;
     }

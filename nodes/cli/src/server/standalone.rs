@@ -57,7 +57,7 @@ async fn announce(
     }
     let look = |core: &Core| (core.limits().retention, core.state().is_standby());
     let (retention, is_standby) = controller.read(look).await.map_err(anyhow::Error::from)?;
-    announce::up(
+    announce::announce_up(
         format,
         &context.servers,
         data,

@@ -63,13 +63,13 @@ pub(super) fn widths(columns: &[TableColumn<'_>], terminal: usize) -> Vec<Option
     });
     for at in by_importance {
         let TableColumn { heading, width, .. } = columns[at];
-        let least = match heading {
+        let min = match heading {
             _ if NAMES.contains(&heading) => width,
             "COMMAND" => width.min(MIN_COMMAND),
             _ => width.min(MIN_CELL).max(heading.width()),
         };
-        if let Some(rest) = free.checked_sub(GAP + least) {
-            widths[at] = Some(least);
+        if let Some(rest) = free.checked_sub(GAP + min) {
+            widths[at] = Some(min);
             free = rest;
         }
     }

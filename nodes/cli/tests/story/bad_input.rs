@@ -3,11 +3,11 @@
 use crate::harness::{CliOutput, StoryHome};
 use std::fs::File;
 
-fn assert_refused(home: &StoryHome, line: &str, words: &[&str]) -> CliOutput {
+fn assert_refused(home: &StoryHome, line: &str, expected: &[&str]) -> CliOutput {
     let done = home.run(line);
     assert_eq!(done.code, 2, "{done:?}");
-    for word in words {
-        assert!(done.err.contains(word), "{word} is not in {done:?}");
+    for fragment in expected {
+        assert!(done.err.contains(fragment), "{fragment} is not in {done:?}");
     }
     done
 }

@@ -85,7 +85,7 @@ fn runs_survive_a_killed_leader() {
     let replaced = format!("the program was replaced: {old_leader} now runs the new");
     assert!(up.log().contains(&replaced), "{}", up.log());
     up.signal("INT");
-    assert_eq!(up.ended(), 0, "{}", up.log());
+    assert_eq!(up.wait_for_exit(), 0, "{}", up.log());
     for pid in pids.into_iter().chain(["c1", "c2", "c3"].map(|slot| pid(&up, slot))) {
         assert!(!is_alive(&pid), "controller {pid} still runs");
     }
@@ -126,8 +126,8 @@ fn controllers_share_a_context_and_a_token_and_their_count_stays() {
     let since = Instant::now();
     let nowhere = home.run("status");
     assert!(nowhere.code == 4 && since.elapsed() < DEADLINE / 3, "{nowhere:?}");
-    for words in ["all refuse connections; trying again\n", "start it again with `tidegate up --data"] {
-        assert!(nowhere.err.contains(words), "{nowhere:?}");
+    for expected in ["all refuse connections; trying again\n", "start it again with `tidegate up --data"] {
+        assert!(nowhere.err.contains(expected), "{nowhere:?}");
     }
     for other in ["1", "5"] {
         let refused = home.run(&format!("up --controllers {other} --data {}", data.display()));
@@ -166,7 +166,7 @@ fn a_controller_without_data_is_replaced() {
     home.until("controller list -o json", |list| voters(list) == [1, 3, 4] && is_replaced(list));
     assert!(up.log().contains("c4 in place of c2"), "{}", up.log());
     up.signal("INT");
-    assert_eq!(up.ended(), 0, "{}", up.log());
+    assert_eq!(up.wait_for_exit(), 0, "{}", up.log());
     damage(&up.data.join("c3/log"));
     let data = up.data.clone();
     drop(up);
@@ -193,7 +193,7 @@ fn controllers_stop_with_their_supervisor_and_runs_continue() {
     home.until("run show a -o json", |run| run["state"] == "Running");
     let pids = ["c1", "c2", "c3"].map(|slot| pid(&up, slot));
     up.signal("KILL");
-    assert_eq!(up.ended(), -1);
+    assert_eq!(up.wait_for_exit(), -1);
     until("the controllers stop", || !pids.iter().any(|pid| is_alive(pid)));
     assert!(fs::read_to_string(up.data.join("c1.log")).unwrap().contains("its supervisor has ended"));
     drop(up);
@@ -210,7 +210,7 @@ fn a_lost_majority_is_refused_at_start() {
     let home = StoryHome::new();
     let mut up = home.up("--controllers 3");
     up.signal("INT");
-    assert_eq!(up.ended(), 0, "{}", up.log());
+    assert_eq!(up.wait_for_exit(), 0, "{}", up.log());
     for slot in ["c1", "c3"] {
         fs::remove_dir_all(up.data.join(slot)).unwrap();
     }

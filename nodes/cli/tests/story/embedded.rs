@@ -22,8 +22,8 @@ fn a_program_starts_a_server_and_runs_a_job() {
     let run = client.submit(&request).unwrap().name;
     let mut log = Vec::new();
     let followed = RunLogReader::new(&client, (&run, None), LogAttempts::All, RunOutputStream::Stdout)
-        .follow(|_, piece| {
-            log.extend(piece);
+        .follow(|_, chunk| {
+            log.extend(chunk);
             Ok::<_, ClientError>(())
         });
     followed.unwrap();

@@ -148,7 +148,7 @@ impl StoryHome {
 }
 
 /// Waits for a process and returns its exit code. If it does not end in time, it is killed and the test fails.
-pub(crate) fn end_of(mut child: Child, what: impl Fn() -> String) -> i32 {
+pub(crate) fn wait_for_exit(mut child: Child, what: impl Fn() -> String) -> i32 {
     let since = Instant::now();
     loop {
         if let Some(status) = child.try_wait().unwrap() {
@@ -176,9 +176,9 @@ impl UpProcess<'_> {
         assert!(Command::new("kill").args([&format!("-{name}"), &pid]).status().unwrap().success());
     }
 
-    pub(crate) fn ended(&mut self) -> i32 {
+    pub(crate) fn wait_for_exit(&mut self) -> i32 {
         let child = self.child.take().unwrap();
-        end_of(child, || format!("the server does not stop: {}", self.log()))
+        wait_for_exit(child, || format!("the server does not stop: {}", self.log()))
     }
 
     pub(crate) fn log(&self) -> String {
@@ -193,7 +193,7 @@ impl Drop for UpProcess<'_> {
             self.signal("TERM");
             // A second panic would abort the test program.
             if !std::thread::panicking() {
-                self.ended();
+                self.wait_for_exit();
             }
         }
     }

@@ -41,11 +41,11 @@ fn sigterm_leaves_waits_for_or_stops_runs_as_its_option_says() {
     home.run("submit j.yml --name j").ok();
     let running = || home.until("run show j -o json", |run| run["state"] == "Running");
     running();
-    let stop = |mut up: UpProcess<'_>, words: &[&str]| {
+    let stop = |mut up: UpProcess<'_>, expected: &[&str]| {
         up.signal("TERM");
-        assert_eq!(up.ended(), 0, "{}", up.log());
+        assert_eq!(up.wait_for_exit(), 0, "{}", up.log());
         let log = up.log();
-        assert!(words.iter().all(|word| log.contains(word)), "{words:?}: {log}");
+        assert!(expected.iter().all(|fragment| log.contains(fragment)), "{expected:?}: {log}");
         log
     };
     let log = stop(up, &["the runs continue"]);
@@ -94,7 +94,7 @@ fn local_agents_restart_with_the_replaced_program_and_keep_their_runs() {
     home.until("run show j -o json", |run| run["state"] == "Running");
     home.install_program();
     up.signal("KILL");
-    assert_eq!(up.ended(), -1);
+    assert_eq!(up.wait_for_exit(), -1);
     drop(up);
     let again = home.up("");
     home.until("status -o json", |_| again.log().contains("the agent ended"));
@@ -113,7 +113,7 @@ fn ctrl_c_waits_for_runs_and_releases_all_nodes() {
     up.signal("INT");
     home.until("run list -o json", |_| up.log().contains("draining: waiting for 1 run"));
     fs::write(&gate, "").unwrap();
-    assert_eq!(up.ended(), 0, "{}", up.log());
+    assert_eq!(up.wait_for_exit(), 0, "{}", up.log());
     let nodes = up.data.join("nodes/p1");
     assert_eq!(fs::read_dir(nodes).map_or(0, Iterator::count), 0, "all nodes must be released");
     drop(up);
@@ -145,7 +145,7 @@ fn runs_continue_when_a_killed_server_is_restarted() {
     };
     home.until("status -o json", |_| has_connected(follow.id()) && has_connected(wait.id()));
     up.signal("KILL");
-    assert_eq!(up.ended(), -1);
+    assert_eq!(up.wait_for_exit(), -1);
     drop(up);
     assert_eq!(home.run("status").code, 4);
     let _again = home.up(&format!("--http {address}"));

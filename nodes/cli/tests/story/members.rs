@@ -1,6 +1,6 @@
 //! A cluster set up by hand with `tidegate controller init`, `run`, `add`, `remove`, `list` and `lead`.
 
-use crate::harness::{DEADLINE, StoryHome, end_of};
+use crate::harness::{DEADLINE, StoryHome, wait_for_exit};
 use crate::renewed_authority::MachineAgents;
 use serde_json::Value;
 use std::fs::{self, File};
@@ -82,9 +82,9 @@ impl<'a> MemberProcess<'a> {
         }
     }
 
-    fn ended(&mut self) -> i32 {
+    fn wait_for_exit(&mut self) -> i32 {
         let child = self.child.take().unwrap();
-        end_of(child, || format!("{} does not stop: {}", self.name, self.log()))
+        wait_for_exit(child, || format!("{} does not stop: {}", self.name, self.log()))
     }
 }
 
@@ -94,7 +94,7 @@ impl Drop for MemberProcess<'_> {
         match &mut self.child {
             // A second panic would abort the test program.
             Some(child) if std::thread::panicking() => drop(child.kill()),
-            Some(_) => drop(self.ended()),
+            Some(_) => drop(self.wait_for_exit()),
             None => {}
         }
     }
@@ -175,24 +175,24 @@ fn controllers_join_lead_and_leave() {
     let c5 = start("c5", at[4], "c5.join");
     let learner = (5, "learner".to_owned());
     home.until(&list, |list| reachable_roles(list).last() == Some(&learner));
-    let answered = home.run(&format!("status -o json --token {} --server {}", token.trim(), c5.server));
-    assert_eq!(answered.json()["controller"], 3, "every controller forwards requests to the leader");
+    let output = home.run(&format!("status -o json --token {} --server {}", token.trim(), c5.server));
+    assert_eq!(output.json()["controller"], 3, "every controller forwards requests to the leader");
 
     home.run(&format!("controller remove 1 {options}")).ok();
-    assert_eq!(c1.ended(), 0);
+    assert_eq!(c1.wait_for_exit(), 0);
     assert!(c1.log().contains("was removed from cluster sea"), "{}", c1.log());
     home.until(&list, |list| reachable_roles(list).starts_with(&voters(&[2, 3, 4])));
 
     // A restarted controller keeps its number and does not need its bundle.
     c2.terminate();
-    assert_eq!(c2.ended(), 0);
+    assert_eq!(c2.wait_for_exit(), 0);
     drop(c2);
     let c2 = start("c2", at[1], "b/c2.join");
     assert!(c2.log().contains("--join is not needed"), "{}", c2.log());
 
     // A controller that has lost its folder must not start with its old number.
     c4.terminate();
-    assert_eq!(c4.ended(), 0);
+    assert_eq!(c4.wait_for_exit(), 0);
     fs::remove_dir_all(home.path().join("c4")).unwrap();
     for join in ["", "--join c4.join"] {
         let lost = home.run(&format!("controller run --config c4.toml {join}"));
@@ -252,7 +252,7 @@ fn a_machine_can_leave_after_the_only_controller_was_replaced() {
         both.code == 0 && both.err.contains("c1, which c3 was to replace, will be removed too"),
         "{both:?}"
     );
-    assert_eq!(c1.ended(), 0);
+    assert_eq!(c1.wait_for_exit(), 0);
     login(&c2.server);
     home.run("submit job.yml --wait").ok();
     // Dropping the machine runs `worker leave`, which only c2 is left to accept.
@@ -327,8 +327,8 @@ fn a_controller_answers_503_while_it_reads_its_log() {
         std::thread::sleep(Duration::from_millis(20));
     }
     for path in ["/readyz", "/api/v1/status"] {
-        let answer = http_get(http, path);
-        assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("problem:starting"), "{answer}");
+        let response = http_get(http, path);
+        assert!(response.starts_with("HTTP/1.1 503") && response.contains("problem:starting"), "{response}");
     }
     let reading =
         std::thread::spawn(move || std::io::copy(&mut File::open(record).unwrap(), &mut std::io::sink()));
@@ -336,6 +336,6 @@ fn a_controller_answers_503_while_it_reads_its_log() {
     home.run(&format!("status --token {} --server {}", token.trim(), member.server)).ok();
     assert!(http_get(http, "/readyz").starts_with("HTTP/1.1 200"), "{}", member.log());
     member.terminate();
-    assert_eq!(member.ended(), 0);
+    assert_eq!(member.wait_for_exit(), 0);
     assert!(reading.join().unwrap().unwrap() > 0);
 }

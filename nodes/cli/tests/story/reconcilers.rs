@@ -97,8 +97,8 @@ impl BuggyServer {
     }
 
     /// Waits until `doctor` has exactly one finding about reconcilers and it contains `text`. Returns that finding.
-    fn finding(&self, text: &str) -> Value {
-        let began = Instant::now();
+    fn wait_for_finding(&self, text: &str) -> Value {
+        let started_at = Instant::now();
         loop {
             let report = self.home.run("doctor -o json").json();
             let items = report["items"].as_array().unwrap().iter();
@@ -108,7 +108,7 @@ impl BuggyServer {
             {
                 return only.clone();
             }
-            assert!(began.elapsed() < DEADLINE, "`doctor` does not say {text:?}: {report}");
+            assert!(started_at.elapsed() < DEADLINE, "`doctor` does not say {text:?}: {report}");
         }
     }
 
@@ -132,7 +132,7 @@ impl BuggyServer {
 fn a_loop_that_panics_is_named_and_comes_back_while_the_others_go_on() {
     BuggyServer::with_bug_in("pipelines", |server| {
         let home = &server.home;
-        let down = server.finding("the `pipelines` reconciler is down");
+        let down = server.wait_for_finding("the `pipelines` reconciler is down");
         assert_eq!(down["result"], "failed");
         assert!(down["text"].as_str().unwrap().ends_with("it panicked: a planted bug"), "{down}");
         home.run("submit job/pipeline.yml --name waits").ok();
@@ -149,7 +149,7 @@ fn a_loop_that_panics_is_named_and_comes_back_while_the_others_go_on() {
 
         server.remove_bug();
         server.wait_until_completed("waits");
-        assert_eq!(server.finding("the `pipelines` reconciler runs after")["result"], "warning");
+        assert_eq!(server.wait_for_finding("the `pipelines` reconciler runs after")["result"], "warning");
         assert_eq!(server.metric("up", "pipelines"), 1);
         assert!(server.metric("failures_total", "pipelines") > 0);
         assert_eq!(server.metric("failures_total", "publishing"), 0);
@@ -160,7 +160,10 @@ fn a_loop_that_panics_is_named_and_comes_back_while_the_others_go_on() {
 fn a_pipeline_that_causes_panics_holds_up_no_other() {
     BuggyServer::with_bug_in("poisonous", |server| {
         server.home.run("submit job/pipeline.yml --name poisonous").ok();
-        assert_eq!(server.finding("it panicked on run poisonous: a planted bug")["result"], "warning");
+        assert_eq!(
+            server.wait_for_finding("it panicked on run poisonous: a planted bug")["result"],
+            "warning"
+        );
         server.home.run("submit job/pipeline.yml --name healthy").ok();
         server.wait_until_completed("healthy");
         server.remove_bug();

@@ -1,7 +1,7 @@
 //! The key of the cluster's authority is replaced while runs go on, on three controllers and a machine that has joined.
 
 use crate::cluster::{kill, pid, until};
-use crate::harness::{StoryHome, UpProcess, end_of};
+use crate::harness::{StoryHome, UpProcess, wait_for_exit};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::Read;
@@ -42,16 +42,16 @@ impl Drop for MachineAgents<'_> {
             drop(agents.kill());
         } else {
             left.ok();
-            end_of(agents, || "the machine's agents do not end".to_owned());
+            wait_for_exit(agents, || "the machine's agents do not end".to_owned());
         }
     }
 }
 
 /// A client's home folder, logged in with the fingerprint of the former authority.
-fn laptop(up: &UpProcess<'_>, former: &ClusterCa) -> StoryHome {
+fn laptop(up: &UpProcess<'_>, previous: &ClusterCa) -> StoryHome {
     let client = StoryHome::new();
     let token = fs::read_to_string(up.data.join("token")).unwrap();
-    let mut login = client.command(&format!("login {} --fingerprint {}", up.server, former.fingerprint()));
+    let mut login = client.command(&format!("login {} --fingerprint {}", up.server, previous.fingerprint()));
     assert!(login.env("TIDEGATE_TOKEN", token.trim()).output().unwrap().status.success());
     client
 }
@@ -88,15 +88,15 @@ fn connect(issuer: &ClusterCa, known: &CaCert, role: PeerRole, to: SocketAddr) -
 }
 
 /// Asserts that every controller rejects node and controller certificates that the former key has signed.
-fn the_former_key_is_refused(home: &StoryHome, up: &UpProcess<'_>, former: &ClusterCa) {
+fn assert_previous_key_refused(home: &StoryHome, up: &UpProcess<'_>, previous: &ClusterCa) {
     let present = CaCert::load(&up.data.join("c1/tls/ca.pem")).unwrap();
     let list = home.run("controller list -o json").json();
     for controller in list["items"].as_array().unwrap() {
         let address: SocketAddr = controller["address"].as_str().unwrap().parse().unwrap();
         for role in [PeerRole::Worker, PeerRole::Controller] {
             // A follower learns of the end a moment later.
-            until("the former authority is refused", || connect(former, &present, role, address).is_err());
-            let refused = connect(former, &present, role, address).unwrap_err();
+            until("the former authority is refused", || connect(previous, &present, role, address).is_err());
+            let refused = connect(previous, &present, role, address).unwrap_err();
             assert!(refused.contains("does not accept our certificate"), "{refused}");
         }
     }
@@ -107,16 +107,16 @@ fn the_key_of_the_cluster_is_replaced_under_its_runs() {
     let home = StoryHome::new();
     home.write("tls.toml", "http.tls = true\nworkers.leave_after = 20\n");
     let up = home.up("--controllers 3 --config tls.toml");
-    let former = ClusterCa::load(&up.data.join("c1/tls")).unwrap();
-    let frequent = laptop(&up, &former);
-    let seldom = laptop(&up, &former);
+    let previous = ClusterCa::load(&up.data.join("c1/tls")).unwrap();
+    let frequent = laptop(&up, &previous);
+    let seldom = laptop(&up, &previous);
     let value = File::open(home.write("value", "hunter2")).unwrap();
     assert!(home.command("secret set service").stdin(value).status().unwrap().success());
     let machine = MachineAgents::join(&home);
     let gate = start_runs(&home);
 
     let renewed = home.run("controller renew-authority -o json").json();
-    assert_eq!(renewed["renewal"]["former"], former.fingerprint().to_string(), "{renewed}");
+    assert_eq!(renewed["renewal"]["former"], previous.fingerprint().to_string(), "{renewed}");
     assert_ne!(renewed["fingerprint"], renewed["renewal"]["former"]);
     let again = home.run("controller renew-authority -o json").json();
     assert_eq!(again["fingerprint"], renewed["fingerprint"], "one renewal at a time");
@@ -130,8 +130,8 @@ fn the_key_of_the_cluster_is_replaced_under_its_runs() {
 
     let ended = home.run("controller renew-authority --now -o json").json();
     assert_eq!((&ended["fingerprint"], &ended["renewal"]), (&renewed["fingerprint"], &Value::Null));
-    the_former_key_is_refused(&home, &up, &former);
-    until("the server has its last certificate", || !is_accepted(&up.server, &former));
+    assert_previous_key_refused(&home, &up, &previous);
+    until("the server has its last certificate", || !is_accepted(&up.server, &previous));
     frequent.run("run list").ok();
     let late = seldom.run("run list");
     assert!(late.code == 4 && late.err.contains("repeat `tidegate login"), "{late:?}");

@@ -114,8 +114,8 @@ fn a_run_over_quota_is_explained_and_starts_when_the_limit_is_lifted() {
     }
     let deleted = home.run("pool delete nope default -o json");
     assert!(deleted.code == 3 && deleted.err.contains("nope"), "{deleted:?}");
-    let answer: serde_json::Value = serde_json::from_str(&deleted.out).unwrap();
-    assert_eq!(answer, serde_json::json!({"deleted": ["default"]}));
+    let response: serde_json::Value = serde_json::from_str(&deleted.out).unwrap();
+    assert_eq!(response, serde_json::json!({"deleted": ["default"]}));
 }
 
 /// The first runs that the README shows.

@@ -10,7 +10,7 @@ fn commands_use_the_server_before_the_one_that_stopped() {
     let used = || home.run("status -o json").json()["data"].as_str().unwrap().to_owned();
     assert_eq!(used(), second.data.to_str().unwrap());
     second.signal("INT");
-    assert_eq!(second.ended(), 0, "{}", second.log());
+    assert_eq!(second.wait_for_exit(), 0, "{}", second.log());
     assert_eq!(used(), first.data.to_str().unwrap());
 
     // The next start continues the run, so commands must not look for it elsewhere.
@@ -19,15 +19,15 @@ fn commands_use_the_server_before_the_one_that_stopped() {
     home.run("pool apply --name default --set max_instances=0").ok();
     home.run("submit j.yml --name j").ok();
     third.signal("TERM");
-    assert_eq!(third.ended(), 0, "{}", third.log());
+    assert_eq!(third.wait_for_exit(), 0, "{}", third.log());
     let gone = home.run("status");
     assert_eq!(gone.code, 4, "{gone:?}");
-    for words in [
+    for expected in [
         third.server.as_str(),
         "start it again with `tidegate up --data",
         &format!("--server {}", first.server),
     ] {
-        assert!(gone.err.contains(words), "{words}: {gone:?}");
+        assert!(gone.err.contains(expected), "{expected}: {gone:?}");
     }
     // Of two other servers, none is suggested.
     let _fourth = home.up("--data fourth");

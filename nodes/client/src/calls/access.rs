@@ -115,7 +115,7 @@ impl Client {
     }
 
     pub fn set_secret(&self, name: &str, body: &SecretPut) -> Result<(), ClientError> {
-        self.put_without_answer(&format!("/secrets/{}", segment(name)), body)
+        self.put_discarding_body(&format!("/secrets/{}", segment(name)), body)
     }
 
     /// Stores the variables of a shell, encrypted, for the caller's own runs.

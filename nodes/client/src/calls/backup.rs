@@ -21,8 +21,9 @@ impl Client {
             RequestBody::bytes(present.len() as u64, move || Ok(Box::new(present) as Box<dyn Read + '_>));
         let request =
             ApiRequest { server_wait: PREPARE_TIMEOUT, ..ApiRequest::new(Method::POST, "/backup", &[]) };
-        let answer = self.sender.send(&request.with(body), |answer| Ok(answer.into_body().into_reader()))?;
-        Ok(BackupDownload { chunks: read_in_background(answer), chunk: Cursor::default() })
+        let response =
+            self.sender.send(&request.with(body), |response| Ok(response.into_body().into_reader()))?;
+        Ok(BackupDownload { chunks: read_in_background(response), chunk: Cursor::default() })
     }
 
     /// Lets a restored cluster take over its workers and VMs.

@@ -54,7 +54,7 @@ impl Client {
         if let Some(deployment) = deployment {
             request = request.header(DEPLOYMENT_HEADER, deployment);
         }
-        let answer = request.content_type(content_type).send(body).map_err(ureq::Error::into_io)?;
-        Ok((answer.status().as_u16(), answer.into_body().into_reader()))
+        let response = request.content_type(content_type).send(body).map_err(ureq::Error::into_io)?;
+        Ok((response.status().as_u16(), response.into_body().into_reader()))
     }
 }

@@ -97,7 +97,7 @@ impl Client {
                 (self.sender.notify)(warning.to_owned());
                 self.post(path, &[], &body)
             }
-            answer => answer,
+            result => result,
         }
     }
 
@@ -120,7 +120,7 @@ impl Client {
                 }
                 Ok(copy_from_details(run))
             }
-            answer => answer,
+            result => result,
         }
     }
 
@@ -134,7 +134,7 @@ impl Client {
         match self.get(&format!("/runs/{}/explain", segment(name)), &[("reasons_only", "true".to_owned())]) {
             // Servers of earlier releases refuse the parameter.
             Err(ClientError::Refused(problem)) if problem.status == 400 => self.explain_run(name),
-            answer => answer,
+            result => result,
         }
     }
 
@@ -204,7 +204,7 @@ impl Client {
                 query.retain(|(key, _)| *key != "details");
                 self.get("/runs", &query)
             }
-            answer => answer,
+            result => result,
         }
     }
 

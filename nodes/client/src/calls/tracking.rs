@@ -82,21 +82,18 @@ impl Client {
         key: &str,
         max_points: Option<usize>,
     ) -> Result<Vec<MetricPoint>, ClientError> {
-        self.points(
+        self.fetch_points(
             run,
-            &present([
-                ("key", Some(key.to_owned())),
-                ("max_points", max_points.map(|most| most.to_string())),
-            ]),
+            &present([("key", Some(key.to_owned())), ("max_points", max_points.map(|max| max.to_string()))]),
         )
     }
 
     /// All points of a metric by step, with those that a later attempt has replaced.
     pub fn points_of_all_attempts(&self, run: &str, key: &str) -> Result<Vec<MetricPoint>, ClientError> {
-        self.points(run, &[("key", key.to_owned()), ("replaced", true.to_string())])
+        self.fetch_points(run, &[("key", key.to_owned()), ("replaced", true.to_string())])
     }
 
-    fn points(&self, run: &str, query: &[(&str, String)]) -> Result<Vec<MetricPoint>, ClientError> {
+    fn fetch_points(&self, run: &str, query: &[(&str, String)]) -> Result<Vec<MetricPoint>, ClientError> {
         let found: MetricHistories = self.get(&format!("/tracked-runs/{}/metrics", segment(run)), query)?;
         Ok(found.metrics.into_values().flatten().collect())
     }

@@ -80,7 +80,7 @@ impl Upload {
         }
         let entries = entries.into_iter().map(|(path, kind)| TreeEntry { path, kind }).collect();
         part.job.code =
-            Some(DataPath::Blob(self.tree(&FolderTree::new(entries).map_err(UploadError::from)?)));
+            Some(DataPath::Blob(self.add_tree(&FolderTree::new(entries).map_err(UploadError::from)?)));
         Ok(())
     }
 

@@ -106,7 +106,7 @@ impl SingleUpload<'_> {
     }
 
     fn open(&self) -> Result<OpenedBody<'_>, ClientError> {
-        let resumed = self.ask_offset()?;
+        let resumed = self.fetch_offset()?;
         let offset = resumed.unwrap_or(0);
         let bytes: Box<dyn Read> = match self.source {
             UploadSource::Bytes(bytes) => Box::new(&bytes[offset as usize..]),
@@ -123,12 +123,12 @@ impl SingleUpload<'_> {
         };
         self.offset.set(offset);
         self.move_to(offset);
-        let count = move |piece: u64| self.move_to(self.position.get() + piece);
+        let count = move |bytes: u64| self.move_to(self.position.get() + bytes);
         Ok(OpenedBody { bytes: Box::new(CountingReader { bytes, count }), offset: resumed })
     }
 
     /// `None` if the blob is small, or the server is of a release that cannot resume.
-    fn ask_offset(&self) -> Result<Option<u64>, ClientError> {
+    fn fetch_offset(&self) -> Result<Option<u64>, ClientError> {
         if self.length < LARGE_FILE_BYTES {
             return Ok(None);
         }

@@ -61,7 +61,7 @@ fn retry_after(response: &CloudResponse) -> Option<Millis> {
     response.header("Retry-After")?.parse().ok().map(Millis::seconds)
 }
 
-pub(super) fn checked(response: CloudResponse) -> CloudResult<CloudResponse> {
+pub(super) fn check_response(response: CloudResponse) -> CloudResult<CloudResponse> {
     if response.is_ok() {
         return Ok(response);
     }
@@ -99,7 +99,7 @@ impl ArmApi {
     fn read_token(&self) -> CloudResult<String> {
         let mut found = match &self.settings.credentials {
             Some(Credentials::Keys(file)) => credentials::from_file(file)?,
-            Some(Credentials::Command(words)) => credentials::from_command(words)?,
+            Some(Credentials::Command(args)) => credentials::from_command(args)?,
             Some(Credentials::Machine) => {
                 let base = self.settings.service(None, METADATA);
                 let query = form(&[("api-version", "2018-02-01"), ("resource", &format!("{}/", self.base))]);
@@ -170,7 +170,7 @@ impl ArmApi {
         version: &str,
         body: &str,
     ) -> CloudResult<CloudResponse> {
-        checked(self.send(method, &self.url(path, version), body)?)
+        check_response(self.send(method, &self.url(path, version), body)?)
     }
 
     /// Reads an address that needs no token.
@@ -178,7 +178,7 @@ impl ArmApi {
         if !(url.starts_with("https://") || is_loopback(url) && is_loopback(&self.base)) {
             return Err(refused("Azure names no address with HTTPS"));
         }
-        checked(self.http.send("GET", url, &[], "")?)
+        check_response(self.http.send("GET", url, &[], "")?)
     }
 
     /// The items of all pages.
@@ -186,7 +186,7 @@ impl ArmApi {
         let mut all = Vec::new();
         let mut url = self.url(path, version);
         for _ in 0..MAX_PAGES {
-            let page = checked(self.send("GET", &url, "")?)?.json()?;
+            let page = check_response(self.send("GET", &url, "")?)?.json()?;
             all.extend_from_slice(items(
                 page.get("value").ok_or_else(|| uncertain(format!("the answer for {path} is no list")))?,
             ));
@@ -211,13 +211,13 @@ impl ArmApi {
         let result = response.header("Location").unwrap_or_default().to_owned();
         for _ in 0..VALIDATION_POLLS {
             if response.status != 202 {
-                let answer = response.json().unwrap_or_default();
-                return match answer["error"]["code"].as_str() {
+                let body = response.json().unwrap_or_default();
+                return match body["error"]["code"].as_str() {
                     Some("AuthorizationFailed") => Ok(CloudDryRun::Skipped(
                         "the role lacks Microsoft.Resources/deployments/validate/action".into(),
                     )),
-                    Some(_) => Err(failure(response.status, &answer["error"], Millis(0))),
-                    None => checked(response).map(|_| CloudDryRun::Passed),
+                    Some(_) => Err(failure(response.status, &body["error"], Millis(0))),
+                    None => check_response(response).map(|_| CloudDryRun::Passed),
                 };
             }
             thread::sleep(Duration::from_millis(self.settings.pacing().list_busy.0));
@@ -229,17 +229,19 @@ impl ArmApi {
     /// An answer of 201 means "accepted". Only the operation tells whether there was a host.
     pub(super) fn await_operation(&self, accepted: &CloudResponse) -> CloudResult<()> {
         let Some(url) = accepted.header("Azure-AsyncOperation") else { return Ok(()) };
-        let began = Instant::now();
-        let usual = self.settings.pacing().list_busy;
+        let started_at = Instant::now();
+        let default = self.settings.pacing().list_busy;
         let mut wait = retry_after(accepted);
-        while began.elapsed() < OPERATION {
-            thread::sleep(Duration::from_millis(wait.unwrap_or(usual).clamp(usual, Millis::seconds(60)).0));
+        while started_at.elapsed() < OPERATION {
+            thread::sleep(Duration::from_millis(
+                wait.unwrap_or(default).clamp(default, Millis::seconds(60)).0,
+            ));
             let response = self.send("GET", url, "").map_err(|failure| uncertain(failure.message))?;
             wait = retry_after(&response);
             if response.status == 429 {
                 continue;
             }
-            let operation = checked(response)
+            let operation = check_response(response)
                 .and_then(|response| response.json())
                 .map_err(|failure| uncertain(failure.message))?;
             match text(&operation["status"]) {

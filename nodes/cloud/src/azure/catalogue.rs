@@ -23,7 +23,7 @@ fn default_image(driver: ImageDriver) -> CloudResult<&'static str> {
 }
 
 /// The driver of an image of the marketplace, if it is known.
-fn driver_of(publisher: &str, offer: &str, sku: &str) -> Option<ImageDriver> {
+fn find_driver(publisher: &str, offer: &str, sku: &str) -> Option<ImageDriver> {
     match (publisher.to_lowercase().as_str(), offer, sku) {
         ("canonical" | "debian", ..) => Some(ImageDriver::NoGpu),
         (_, "ubuntu-hpc", "2204" | "2404") => Some(ImageDriver::Nvidia),
@@ -38,7 +38,7 @@ fn in_region(api: &ArmApi, path: &str) -> String {
 }
 
 /// From the Retail Prices API, which needs no login.
-pub(super) fn price(api: &ArmApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
+pub(super) fn fetch_prices(api: &ArmApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
     let settings = &api.settings;
     let filter = format!(
         "serviceName eq 'Virtual Machines' and priceType eq 'Consumption' and armRegionName eq '{}'",
@@ -78,8 +78,7 @@ fn is_image_id(id: &str) -> bool {
     let id = id.to_lowercase();
     let parts: Vec<&str> = id.trim_end_matches('/').split('/').skip(1).collect();
     let is_name = |part: &str| {
-        !matches!(part, "" | "." | "..")
-            && part.chars().all(|letter| letter.is_alphanumeric() || "-_.()".contains(letter))
+        !matches!(part, "" | "." | "..") && part.chars().all(|c| c.is_alphanumeric() || "-_.()".contains(c))
     };
     let ["subscriptions", _, "resourcegroups", _, "providers", "microsoft.compute", resource @ ..] =
         parts.as_slice()
@@ -93,7 +92,7 @@ fn is_image_id(id: &str) -> bool {
     is_image && parts.iter().copied().all(is_name)
 }
 
-pub(super) fn image(api: &ArmApi, named: &str, driver: ImageDriver) -> CloudResult<CloudImage> {
+pub(super) fn resolve_image(api: &ArmApi, named: &str, driver: ImageDriver) -> CloudResult<CloudImage> {
     let named = if named.is_empty() { default_image(driver)? } else { named };
     if named.starts_with("/subscriptions/") {
         if !is_image_id(named) {
@@ -127,13 +126,13 @@ pub(super) fn image(api: &ArmApi, named: &str, driver: ImageDriver) -> CloudResu
         newest.ok_or_else(|| refused(format!("region {} has no image {named}", api.settings.region())))?;
     Ok(CloudImage {
         id: format!("{publisher}:{offer}:{sku}:{newest}"),
-        driver: driver_of(publisher, offer, sku),
-        glibc: glibc::of_image(&format!("{offer}:{sku}")),
+        driver: find_driver(publisher, offer, sku),
+        glibc: glibc::infer_image_version(&format!("{offer}:{sku}")),
     })
 }
 
 /// `UsageOperations.list`. Low-priority VMs have one quota for all families.
-pub(super) fn limits(api: &ArmApi) -> CloudResult<Vec<CloudLimit>> {
+pub(super) fn fetch_limits(api: &ArmApi) -> CloudResult<Vec<CloudLimit>> {
     let limit = |usage: &Value| {
         let (family, tier) = match text(&usage["name"]["value"]) {
             "cores" => (None, Tier::Dedicated),

@@ -16,8 +16,8 @@ const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "Arm64" } else { "
 
 /// The sizes that the subscription lists, or those of the built-in catalogue if it lists none.
 pub(super) fn all(api: &ArmApi) -> CloudResult<Vec<SizeOffer>> {
-    match skus(api) {
-        Ok(skus) if !skus.is_empty() => Ok(skus.iter().filter_map(listed_offer).collect()),
+    match fetch_skus(api) {
+        Ok(skus) if !skus.is_empty() => Ok(skus.iter().filter_map(parse_offer).collect()),
         Err(failure) if failure.kind != FailureKind::Refused => Err(failure),
         // `provider check` warns of this. The catalogue's prices are those of one region on one day.
         _ => Ok(AZURE_SIZES
@@ -28,7 +28,7 @@ pub(super) fn all(api: &ArmApi) -> CloudResult<Vec<SizeOffer>> {
 }
 
 /// The VM sizes of `ResourceSkusOperations.list`.
-pub(super) fn skus(api: &ArmApi) -> CloudResult<Vec<Value>> {
+pub(super) fn fetch_skus(api: &ArmApi) -> CloudResult<Vec<Value>> {
     let filter = form(&[("$filter", format!("location eq '{}'", api.settings.region()))]).replace('+', "%20");
     let path = format!("{}/providers/Microsoft.Compute/skus", api.subscription());
     let mut all = api.all(&path, &format!("{SKUS}&{filter}"))?;
@@ -36,7 +36,7 @@ pub(super) fn skus(api: &ArmApi) -> CloudResult<Vec<Value>> {
     Ok(all)
 }
 
-fn listed_offer(sku: &Value) -> Option<SizeOffer> {
+fn parse_offer(sku: &Value) -> Option<SizeOffer> {
     let capability = |name: &str| {
         let found = items(&sku["capabilities"]).iter().find(|capability| capability["name"] == name);
         found.map(|capability| text(&capability["value"]))
@@ -85,8 +85,7 @@ pub(super) fn family(name: &str) -> String {
 /// Azure does not list the model, but newer sizes have it in their names, as in `Standard_NC40ads_H100_v5`.
 fn gpu_model(size: &str) -> Option<&str> {
     let is_model = |part: &&str| {
-        part.starts_with(|letter: char| letter.is_ascii_uppercase())
-            && part.contains(|letter: char| letter.is_ascii_digit())
+        part.starts_with(|c: char| c.is_ascii_uppercase()) && part.contains(|c: char| c.is_ascii_digit())
     };
     AZURE_SIZES.gpu_model(size).or_else(|| size.split('_').skip(2).find(is_model))
 }
@@ -108,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_gpus_with_the_usual_driver_are_chosen_for_a_run_that_names_no_model() {
+    fn only_gpus_with_the_default_driver_are_chosen_for_a_run_that_names_no_model() {
         let find = |name: &str| offer(AZURE_SIZES.find(&format!("Standard_{name}")).unwrap());
         for name in ["NV24s_v3", "ND40rs_v2", "NV36ads_A10_v5", "ND96isr_MI300X_v5"] {
             assert!(!find(name).is_general, "{name}");

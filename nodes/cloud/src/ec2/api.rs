@@ -104,14 +104,14 @@ impl AwsApi {
         let found = match &self.settings.credentials {
             Some(Credentials::Keys(file)) => credentials::from_file(file)?,
             Some(Credentials::Profile(name)) => credentials::from_profile(name)?,
-            Some(Credentials::Command(words)) => credentials::from_command(words)?,
+            Some(Credentials::Command(args)) => credentials::from_command(args)?,
             Some(Credentials::Machine) => {
                 let base = self.settings.service(None, METADATA);
-                let ask = |role: &str| {
+                let fetch = |role: &str| {
                     let found = self.http.ec2_metadata(&base, &format!("iam/security-credentials/{role}"))?;
                     found.ok_or_else(|| refused("the controller's VM has no instance profile"))
                 };
-                serde_json::from_str(&ask(ask("")?.trim())?).unwrap_or_default()
+                serde_json::from_str(&fetch(fetch("")?.trim())?).unwrap_or_default()
             }
             Some(Credentials::Kubeconfig(_) | Credentials::ServiceAccount) | None => Value::Null,
         };
@@ -199,14 +199,14 @@ impl AwsApi {
             "",
             &body,
         )?;
-        let answer = XmlNode::parse(&response.text);
+        let document = XmlNode::parse(&response.text);
         if response.is_ok() {
             // The page of a proxy must not pass for an empty listing.
-            let answer = answer.filter(|answer| answer.name == format!("{action}Response"));
-            return answer
+            let document = document.filter(|document| document.name == format!("{action}Response"));
+            return document
                 .ok_or_else(|| uncertain(format!("the answer to {action} is cut short, or not of EC2")));
         }
-        let error = answer.unwrap_or_default();
+        let error = document.unwrap_or_default();
         let code = error.text("Errors/Error/Code");
         if is_accepted(code) {
             return Ok(XmlNode::default());

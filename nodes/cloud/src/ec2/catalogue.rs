@@ -45,7 +45,7 @@ pub(super) fn driver(size: &str) -> ImageDriver {
 
 /// Adds what follows from the name of a size, such as the family of its quota.
 pub(super) fn offer(size: VmSize) -> SizeOffer {
-    let series = size.name.split(|letter: char| !letter.is_ascii_alphabetic()).next().unwrap_or_default();
+    let series = size.name.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
     let family =
         FAMILIES.iter().find(|(_, all, ..)| all.contains(&series)).map_or("standard", |(name, ..)| *name);
     let has_gpus = size.capacity.gpu_milli > 0;
@@ -68,7 +68,7 @@ fn gpu_model(gpu: &XmlNode) -> Option<String> {
     })
 }
 
-fn listed_offer(item: &XmlNode) -> Option<SizeOffer> {
+fn parse_offer(item: &XmlNode) -> Option<SizeOffer> {
     item.items("processorInfo/supportedArchitectures").find(|kind| kind.text("") == ARCHITECTURE)?;
     let nvidia = || item.items("gpuInfo/gpus").filter(|gpu| gpu.text("manufacturer") == "NVIDIA");
     let gpus: u32 = nvidia().filter_map(|gpu| gpu.text("count").parse::<u8>().ok()).map(u32::from).sum();
@@ -86,12 +86,12 @@ fn listed_offer(item: &XmlNode) -> Option<SizeOffer> {
     Some(offer)
 }
 
-pub(super) fn sizes(api: &AwsApi) -> CloudResult<Vec<SizeOffer>> {
+pub(super) fn fetch_sizes(api: &AwsApi) -> CloudResult<Vec<SizeOffer>> {
     let all = api.all("DescribeInstanceTypes", parameters(&[("MaxResults", "100")]), "instanceTypeSet")?;
-    Ok(all.iter().filter_map(listed_offer).collect())
+    Ok(all.iter().filter_map(parse_offer).collect())
 }
 
-pub(super) fn price(api: &AwsApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
+pub(super) fn fetch_prices(api: &AwsApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
     let settings = &api.settings;
     let url =
         settings.service(settings.prices_endpoint.as_ref(), "https://api.pricing.us-east-1.amazonaws.com");
@@ -139,7 +139,7 @@ pub(super) fn price(api: &AwsApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
     Ok(())
 }
 
-pub(super) fn limits(api: &AwsApi) -> CloudResult<Vec<CloudLimit>> {
+pub(super) fn fetch_limits(api: &AwsApi) -> CloudResult<Vec<CloudLimit>> {
     let region = api.settings.region();
     let url = api.settings.service(None, &format!("https://servicequotas.{region}.amazonaws.com"));
     let service = AwsService { name: "servicequotas", region, url };

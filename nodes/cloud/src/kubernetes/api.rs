@@ -70,10 +70,10 @@ impl KubernetesApi {
         if status["reason"] == expected {
             return Ok(None);
         }
-        let said = text(&status["message"]);
+        let message = text(&status["message"]);
         let kind = match response.status {
             // Kubernetes has no code of its own for this.
-            403 if said.contains("exceeded quota") => FailureKind::Quota,
+            403 if message.contains("exceeded quota") => FailureKind::Quota,
             // Requests that come together conflict on the counters of a quota.
             409 | 429 => {
                 let seconds = response.header("retry-after").and_then(|seconds| seconds.parse::<u32>().ok());
@@ -83,7 +83,10 @@ impl KubernetesApi {
             _ => FailureKind::Refused,
         };
         let advice = if response.status == 401 { "; the credentials are wrong or have expired" } else { "" };
-        Err(CallFailure { kind, message: format!("Kubernetes answers {}: {said}{advice}", response.status) })
+        Err(CallFailure {
+            kind,
+            message: format!("Kubernetes answers {}: {message}{advice}", response.status),
+        })
     }
 
     fn send(&self, method: &str, path: &str, body: &str) -> CloudResult<CloudResponse> {

@@ -1,7 +1,7 @@
 //! Finds the API server and the credentials for it: in a kubeconfig, or those of the Pod's service account.
 
 use crate::cloud::{CloudResult, refused};
-use crate::credentials::{check_private, printed_by, read_small};
+use crate::credentials::{check_private, read_small, run_for_json};
 use crate::http::{CloudHttp, items, text};
 use crate::settings::{AccountSettings, Credentials, is_loopback};
 use data_encoding::BASE64;
@@ -33,15 +33,15 @@ pub(super) struct ClusterLogin {
 impl ClusterLogin {
     pub(super) fn of(settings: &AccountSettings) -> CloudResult<ClusterLogin> {
         let Some(Credentials::Kubeconfig(path)) = &settings.credentials else {
-            return ClusterLogin::of_pod();
+            return ClusterLogin::from_pod();
         };
         read_small(path)?;
         check_private(path)?;
-        ClusterLogin::of_file(path, settings.context.as_deref())
+        ClusterLogin::from_file(path, settings.context.as_deref())
             .map_err(|failure| refused(format!("{}: {failure}", path.display())))
     }
 
-    fn of_pod() -> CloudResult<ClusterLogin> {
+    fn from_pod() -> CloudResult<ClusterLogin> {
         let [Ok(host), Ok(port)] =
             [env_vars::KUBERNETES_SERVICE_HOST, env_vars::KUBERNETES_SERVICE_PORT].map(std::env::var)
         else {
@@ -54,7 +54,7 @@ impl ClusterLogin {
         ClusterLogin::new(&cluster, &json!({"tokenFile": "token"}), Path::new(SERVICE_ACCOUNT))
     }
 
-    fn of_file(path: &Path, context: Option<&str>) -> CloudResult<ClusterLogin> {
+    fn from_file(path: &Path, context: Option<&str>) -> CloudResult<ClusterLogin> {
         // The parser's message could quote a secret.
         let file = tidegate_spec::read_keys(path)
             .map_err(|_| refused("it is no map in YAML; `kubectl config view` says why"));
@@ -99,7 +99,7 @@ impl ClusterLogin {
         let authority = content(cluster, "certificate-authority")?;
         let for_plugin = json!({"server": server, "certificate-authority-data": authority.as_ref().map(|pem| BASE64.encode(pem.as_bytes()))});
         let printed =
-            if is_set(&user["exec"]) { ask_plugin(&user["exec"], for_plugin, folder)? } else { Value::Null };
+            if is_set(&user["exec"]) { run_plugin(&user["exec"], for_plugin, folder)? } else { Value::Null };
         let of_plugin = |key: &str| printed["status"][key].as_str().map(str::to_owned);
         let token =
             content(user, "tokenFile")?.or(user["token"].as_str().map(str::to_owned)).or(of_plugin("token"));
@@ -119,12 +119,12 @@ impl ClusterLogin {
 }
 
 /// The `ExecCredential` that a plugin prints, as those of EKS, AKS and GKE do.
-fn ask_plugin(exec: &Value, cluster: Value, folder: &Path) -> CloudResult<Value> {
+fn run_plugin(exec: &Value, cluster: Value, folder: &Path) -> CloudResult<Value> {
     let program = text(&exec["command"]);
     let mut command = Command::new(if program.contains('/') { folder.join(program) } else { program.into() });
     let cluster = (exec["provideClusterInfo"] == true).then_some(cluster);
     let request = json!({"apiVersion": exec["apiVersion"], "kind": "ExecCredential", "spec": {"interactive": false, "cluster": cluster}});
     command.args(items(&exec["args"]).iter().map(text));
     command.envs(items(&exec["env"]).iter().map(|entry| (text(&entry["name"]), text(&entry["value"]))));
-    printed_by(command.env(env_vars::KUBERNETES_EXEC_INFO, request.to_string()))
+    run_for_json(command.env(env_vars::KUBERNETES_EXEC_INFO, request.to_string()))
 }

@@ -1,7 +1,7 @@
 //! Makes a node's Pod from the operator's template, and reads a Pod as a VM.
 
 use super::UNSCHEDULED;
-use crate::boot_log::MARK;
+use crate::boot_log::PREFIX;
 use crate::cloud::{CloudResult, OWNER_TAG, TaggedVm, VmOrder, refused};
 use crate::http::{items, text};
 use crate::offers::SizeOffer;
@@ -113,7 +113,7 @@ pub(super) fn secret_as_leftover(secret: &Value) -> Option<TaggedVm> {
 }
 
 /// The template is read for each Pod, so a change needs no restart.
-pub(super) fn manifest(settings: &AccountSettings, order: &VmOrder) -> CloudResult<Value> {
+pub(super) fn build_manifest(settings: &AccountSettings, order: &VmOrder) -> CloudResult<Value> {
     let path = settings.template.as_deref().unwrap_or(Path::new(""));
     let template =
         tidegate_spec::read_keys(path).map_err(|error| refused(format!("the template: {error}")))?;
@@ -144,7 +144,7 @@ fn fill(mut pod: Value, settings: &AccountSettings, order: &VmOrder) -> CloudRes
     if !order.image.is_empty() {
         first["image"] = json!(order.image);
     }
-    merge(first, container(size, order, grace)?, ".spec.containers[0]")?;
+    merge(first, build_container(size, order, grace)?, ".spec.containers[0]")?;
     let mut own = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata(order), "spec": {
         "restartPolicy": "Never",
         "nodeSelector": size.node_selector,
@@ -174,7 +174,7 @@ fn fill(mut pod: Value, settings: &AccountSettings, order: &VmOrder) -> CloudRes
     Ok(pod)
 }
 
-fn container(size: &PodSize, order: &VmOrder, grace: u64) -> CloudResult<Value> {
+fn build_container(size: &PodSize, order: &VmOrder, grace: u64) -> CloudResult<Value> {
     let memory = format!("{}Mi", size.offer(&order.size)?.size.capacity.memory_mib);
     let mut amounts = json!({"cpu": size.cpus, "memory": memory});
     let mut env = Vec::new();
@@ -215,7 +215,7 @@ pub(super) fn is_scheduled(pod: &Value) -> bool {
     !text(&pod["spec"]["nodeName"]).is_empty()
 }
 
-pub(super) fn why_unscheduled(pod: &Value) -> &str {
+pub(super) fn unscheduled_reason(pod: &Value) -> &str {
     let condition =
         items(&pod["status"]["conditions"]).iter().find(|condition| condition["type"] == "PodScheduled");
     condition.and_then(|condition| condition["message"].as_str()).unwrap_or("no scheduler has looked at it")
@@ -230,13 +230,14 @@ pub(super) fn troubles(pod: &Value) -> String {
     let states = containers(pod).flat_map(|container| {
         ["waiting", "terminated"].map(|state| (text(&container["name"]), &container["state"][state]))
     });
-    let told = states
+    let reported = states
         .chain([("Pod", &pod["status"])])
         .filter(|(_, state)| !["", "Completed"].contains(&text(&state["reason"])));
-    told.map(|(name, state)| {
-        format!("{MARK}{name}: {} {}\n", text(&state["reason"]), text(&state["message"]))
-    })
-    .collect()
+    reported
+        .map(|(name, state)| {
+            format!("{PREFIX}{name}: {} {}\n", text(&state["reason"]), text(&state["message"]))
+        })
+        .collect()
 }
 
 pub(super) fn as_vm(pod: &Value) -> Option<TaggedVm> {

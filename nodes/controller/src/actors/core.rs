@@ -56,13 +56,13 @@ impl CoreActor {
         if let Some(recorder) = &mut self.recorder {
             recorder.step(moment, &input);
         }
-        let began = Instant::now();
+        let started = Instant::now();
         self.core.step(moment, input);
         self.run_effects(ctx);
-        self.longest_step = self.longest_step.max(began.elapsed());
+        self.longest_step = self.longest_step.max(started.elapsed());
         if !self.core.state().is_standby() {
             for (node, (link, admit)) in std::mem::take(&mut self.held) {
-                self.node_connected(node, link, admit, ctx);
+                self.handle_node_connected(node, link, admit, ctx);
             }
         }
     }
@@ -102,7 +102,7 @@ impl CoreActor {
         if handles.settings.follow(self.core.state()) && self.core.is_leading() {
             let state = self.core.state();
             let links = &handles.node_links;
-            links.nodes().into_iter().for_each(|node| handles.settings.tell_node(node, state, links));
+            links.nodes().into_iter().for_each(|node| handles.settings.notify_node(node, state, links));
         }
         handles.users.send_if_modified(|known| {
             let users = self.core.state().users();
@@ -133,16 +133,16 @@ impl CoreActor {
         }
     }
 
-    fn input(&mut self, input: Input, ctx: &mut Context<CoreActor>) {
+    fn handle_input(&mut self, input: Input, ctx: &mut Context<CoreActor>) {
         let mut certified = None;
         if let Input::Worker { node, message: FromWorker::Attach { .. } } = &input {
             let state = self.core.state();
             let handles = self.effects.handles();
-            crate::trust::joining::tell_node(*node, state, &handles.node_links);
+            crate::trust::joining::notify_node(*node, state, &handles.node_links);
             if self.core.is_leading() {
-                handles.settings.tell_node(*node, state, &handles.node_links);
+                handles.settings.notify_node(*node, state, &handles.node_links);
             }
-            certified = ca_renewal::certified(*node, state, handles);
+            certified = ca_renewal::build_certified_input(*node, state, handles);
         }
         if let Input::Worker { message: FromWorker::Phase { .. } | FromWorker::Attach { .. }, .. } = &input {
             self.effects.handles().progress.send_modify(|count| *count += 1);
@@ -153,7 +153,7 @@ impl CoreActor {
         }
     }
 
-    fn node_connected(
+    fn handle_node_connected(
         &mut self,
         node: NodeId,
         link: NodeLink,
@@ -222,7 +222,7 @@ impl Handler<CoreMessage> for CoreActor {
 
     fn handle(&mut self, message: CoreMessage, ctx: &mut Context<CoreActor>) {
         match message {
-            CoreMessage::Input(input) => self.input(input, ctx),
+            CoreMessage::Input(input) => self.handle_input(input, ctx),
             CoreMessage::Command { key, command, reply } => {
                 let token = self.effects.replies.add_client(reply);
                 self.step(Input::Client { token, key, command }, ctx);
@@ -232,14 +232,14 @@ impl Handler<CoreMessage> for CoreActor {
                 let token = self.effects.replies.add_reader(readable);
                 self.step(Input::Read { token }, ctx);
             }
-            CoreMessage::LeaderSaid { view, readable } => {
+            CoreMessage::LeaderReported { view, readable } => {
                 let token = self.effects.replies.add_reader(readable);
                 self.step(Input::LeaderSaid { token, view }, ctx);
             }
             // The caller may have stopped waiting.
             CoreMessage::LongestStep(reply) => drop(reply.send(std::mem::take(&mut self.longest_step))),
             CoreMessage::NodeConnected { node, link, admit } => {
-                self.node_connected(node, link, admit, ctx);
+                self.handle_node_connected(node, link, admit, ctx);
             }
             CoreMessage::ControllerConnected { id, link } => self.controller_connected(id, &link),
             CoreMessage::Drain { force, drained } => {

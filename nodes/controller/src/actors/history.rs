@@ -95,7 +95,7 @@ impl HistoryActor {
         if self.pending.events().is_empty() || self.copying {
             return;
         }
-        let replaced = replaced_checkpoints::replaced_by(self.pending.events(), &self.history);
+        let replaced = replaced_checkpoints::find_replaced(self.pending.events(), &self.history);
         match replaced.and_then(|replaced| self.history.apply(self.pending.events()).map(|()| replaced)) {
             Ok(replaced) => {
                 if let Some(freeing) = &self.replaced {
@@ -247,7 +247,7 @@ impl Handler<FlushHistory> for HistoryActor {
             return Err(TransferError::EventsPending(self.pending.len()));
         }
         if let Some(index) = index {
-            self.history.mark(index)?;
+            self.history.mark_applied(index)?;
         }
         self.history.flush().map_err(TransferError::from)
     }

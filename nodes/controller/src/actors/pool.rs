@@ -107,7 +107,7 @@ impl Pools {
     pub(crate) fn lead(&mut self, state: &State) {
         self.leads = true;
         self.changed.extend(state.pools().map(|(id, _)| id));
-        self.changed.extend(self.providers.left_behind());
+        self.changed.extend(self.providers.find_leftover_pools());
     }
 
     /// Whether this controller leads.
@@ -116,7 +116,7 @@ impl Pools {
     }
 
     /// Marks the pool of a node as changed.
-    pub(crate) fn mark(&mut self, state: &State, node: NodeId) {
+    pub(crate) fn mark_changed(&mut self, state: &State, node: NodeId) {
         self.changed.extend(state.node(node).map(|node| node.pool));
     }
 
@@ -136,14 +136,19 @@ impl Pools {
         for id in
             std::mem::take(&mut self.changed).into_iter().filter(|id| state.rentals().pool(*id).is_none())
         {
-            let desired = desired_nodes(state, id);
-            if let Some(actor) = self.actor(id, state, &desired) {
+            let desired = collect_desired_nodes(state, id);
+            if let Some(actor) = self.get_or_start_actor(id, state, &desired) {
                 actor.do_send(desired);
             }
         }
     }
 
-    fn actor(&mut self, id: PoolId, state: &State, desired: &DesiredNodes) -> Option<Addr<PoolActor>> {
+    fn get_or_start_actor(
+        &mut self,
+        id: PoolId,
+        state: &State,
+        desired: &DesiredNodes,
+    ) -> Option<Addr<PoolActor>> {
         if let Some(actor) = self.actors.get(&id) {
             return Some(actor.clone());
         }
@@ -185,7 +190,7 @@ impl Pools {
 }
 
 /// The nodes of a pool as the state has them.
-fn desired_nodes(state: &State, pool: PoolId) -> DesiredNodes {
+fn collect_desired_nodes(state: &State, pool: PoolId) -> DesiredNodes {
     let mut desired = DesiredNodes { wanted: Vec::new(), released: Vec::new(), outdated: Vec::new() };
     let Some(settings) = state.pool(pool).map(|pool| Arc::new(pool.settings.clone())) else { return desired };
     for (node, entry) in state.nodes().filter(|(_, entry)| entry.pool == pool) {

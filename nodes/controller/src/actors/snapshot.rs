@@ -3,7 +3,7 @@
 use crate::core_handle::Stopping;
 use crate::handles::Handles;
 use crate::messages::FlushHistory;
-use crate::transfer_error::blocking;
+use crate::transfer_error::run_blocking;
 use std::sync::Arc;
 use tidegate_scheduler::consensus::SnapshotPoint;
 use tidegate_scheduler::{Input, State};
@@ -19,7 +19,7 @@ pub(crate) fn save(point: SnapshotPoint, state: State, handles: &Arc<Handles>) {
             Ok(()) => {
                 let store = handles.snapshots.clone();
                 let point = point.clone();
-                blocking(move || store.save(&point, state.encode().as_slice())).await
+                run_blocking(move || store.save(&point, state.encode().as_slice())).await
             }
             Err(error) => Err(error),
         };

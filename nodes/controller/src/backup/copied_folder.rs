@@ -27,7 +27,7 @@ const PENDING: &str = "pending";
 
 /// Skips the numbers that the original may have used, if this is a copy of the folder of the only controller. One of several
 /// controllers learns them from the others, and must stay below a leader that has followed it.
-pub(crate) fn go_on_if_copied(
+pub(crate) fn skip_ids_if_copied(
     folder: &DataFolder,
     member: &Membership,
     durable: &mut DurableState,
@@ -106,7 +106,7 @@ pub(super) fn skip_used_numbers(
 ) -> Result<SnapshotPoint, StartError> {
     let point = state.skip_used_numbers(id, term, clock::wall());
     folder.format().raise_to(state.version())?;
-    history.mark(point.index)?;
+    history.mark_applied(point.index)?;
     history.flush()?;
     SnapshotStore::of(folder).save(&point, state.encode().as_slice())?;
     Ok(point)

@@ -24,7 +24,7 @@ pub struct LostMajority {
 impl Controller {
     /// Waits for the first leader, for as long as an election may take. The only controller always becomes one.
     pub async fn expect_leader(&self) -> Result<(), LostMajority> {
-        if tokio::time::timeout(ELECTION_TIMEOUT, self.settled()).await.is_ok() {
+        if tokio::time::timeout(ELECTION_TIMEOUT, self.wait_until_settled()).await.is_ok() {
             return Ok(());
         }
         let others = |core: &Core| {

@@ -3,7 +3,7 @@
 use super::copied_folder::{begin_log, replay, skip_used_numbers};
 use super::{ClusterKeys, subject};
 use crate::disk::{DataFolder, DurableLog, LogOptions};
-use crate::links::network::{NetworkError, stored_authority};
+use crate::links::network::{NetworkError, load_stored_authority};
 use crate::membership::{self, Membership};
 use crate::start::durable_state;
 use crate::start::error::StartError;
@@ -75,7 +75,7 @@ enum RestoreOrigin {
 
 impl RestorableCluster {
     /// Reads the state and the keys of a backup.
-    pub fn of_backup(backup: StoredBackup) -> Result<RestorableCluster, RestoreError> {
+    pub fn from_backup(backup: StoredBackup) -> Result<RestorableCluster, RestoreError> {
         let mut keys = Vec::new();
         let mut image = Vec::new();
         backup.read(&backup.manifest.keys, &mut keys)?;
@@ -85,8 +85,8 @@ impl RestorableCluster {
         let mut state = State::decode(&image).map_err(failed)?;
         // This refuses the state of a later release.
         replay(&mut state, &[]).map_err(failed)?;
-        let listed = backup.blobs()?;
-        let mut blobs = backup.files()?;
+        let listed = backup.read_blob_list()?;
+        let mut blobs = backup.list_files()?;
         blobs.retain(|(digest, _)| listed.binary_search(digest).is_ok());
         let subject = backup.manifest.subject.clone();
         let origin = RestoreOrigin::Backup(Box::new(backup));
@@ -94,7 +94,7 @@ impl RestorableCluster {
     }
 
     /// Reads the data folder of a controller that is stopped. It stays a member of its cluster.
-    pub fn of_folder(path: &Path) -> Result<RestorableCluster, RestoreError> {
+    pub fn from_folder(path: &Path) -> Result<RestorableCluster, RestoreError> {
         let member = membership::read(path).map_err(failed)?.filter(|member| member.begun);
         let Some((member, ca)) = member.zip(authority(path)?) else {
             return Err(RestoreError::NoController(path.to_owned()));
@@ -159,7 +159,7 @@ impl RestorableCluster {
         let store = open_store(folder)?;
         self.copy_blobs(&store, copied)?;
         let history = self.copy_history(&folder.store().join(HISTORY), store)?;
-        let missing = history.missing_blobs().map_err(failed)?.len();
+        let missing = history.find_missing_blobs().map_err(failed)?.len();
         let point = skip_used_numbers(folder, &history, &mut self.state, id, self.term).map_err(failed)?;
         let (mut log, _) = DurableLog::open(folder, LogOptions::default()).map_err(failed)?;
         begin_log(&mut log, point).map_err(failed)?;
@@ -235,7 +235,7 @@ fn is_damaged_blob(error: &RestoreError) -> bool {
 }
 
 fn authority(data: &Path) -> Result<Option<ClusterCa>, RestoreError> {
-    stored_authority(data).map_err(|error| failed(NetworkError::from(error)))
+    load_stored_authority(data).map_err(|error| failed(NetworkError::from(error)))
 }
 
 fn open_store(folder: &DataFolder) -> Result<BlobStore, RestoreError> {

@@ -15,38 +15,38 @@ use tidegate_transport::error::BulkError;
 use tidegate_transport::link::Link;
 use tidegate_wire::artifacts::Artifacts;
 use tidegate_wire::bulk::{BulkRequest, LogStream};
-use tidegate_wire::log_copy::{CopiedPiece, LOG_MAY_LACK_END, LogPieces, PiecesTaken};
+use tidegate_wire::log_copy::{ChunksAccepted, CopiedChunk, LOG_MAY_BE_TRUNCATED, LogChunks};
 
 /// How often the copies of ended attempts are stored or removed.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after that has failed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     handles: &Arc<Handles>,
     work: impl FnOnce(&Handles) -> Result<T, HistoryError> + Send + 'static,
 ) -> Result<T, TransferError> {
     let handles = handles.clone();
-    transfer_error::blocking(move || work(&handles)).await
+    transfer_error::run_blocking(move || work(&handles)).await
 }
 
 /// Asks a node for pieces of its logs, and takes them until the link closes.
 pub(crate) async fn receive(node: NodeId, link: Link, handles: Arc<Handles>) {
     // An agent of an earlier release drops the request.
-    if let Err(error) = take_pieces(node, &link, &handles).await {
+    if let Err(error) = receive_chunks(node, &link, &handles).await {
         tracing::debug!(%node, %error, "logs are no longer copied on this link");
     }
 }
 
-async fn take_pieces(node: NodeId, link: &Link, handles: &Arc<Handles>) -> Result<(), BulkError> {
+async fn receive_chunks(node: NodeId, link: &Link, handles: &Arc<Handles>) -> Result<(), BulkError> {
     let mut stream = link.open_bulk(&BulkRequest::CopyLogs).await?;
     let mut has_warned = false;
     loop {
-        let LogPieces { limit, pieces } = stream.recv.message().await?;
-        let count = pieces.len();
-        let taken = blocking(handles, move |handles| {
-            let take = |piece| take(&handles.log_copies, &handles.history, node, piece, limit);
-            pieces.iter().map(take).collect()
+        let LogChunks { limit, pieces: chunks } = stream.recv.message().await?;
+        let count = chunks.len();
+        let taken = run_blocking(handles, move |handles| {
+            let take = |chunk| take(&handles.log_copies, &handles.history, node, chunk, limit);
+            chunks.iter().map(take).collect()
         });
         let ends = taken.await.unwrap_or_else(|error| {
             if !std::mem::replace(&mut has_warned, true) {
@@ -54,7 +54,7 @@ async fn take_pieces(node: NodeId, link: &Link, handles: &Arc<Handles>) -> Resul
             }
             vec![None; count]
         });
-        stream.send.message(&PiecesTaken { ends }).await?;
+        stream.send.send_message(&ChunksAccepted { ends }).await?;
     }
 }
 
@@ -63,12 +63,12 @@ fn take(
     copies: &LockedCopies,
     history: &RunHistory,
     node: NodeId,
-    piece: &CopiedPiece,
+    chunk: &CopiedChunk,
     limit: u64,
 ) -> Result<Option<u64>, HistoryError> {
-    copies.with(Fence(piece.fence), |copies| match history.attempt(Fence(piece.fence))? {
+    copies.with(Fence(chunk.fence), |copies| match history.attempt(Fence(chunk.fence))? {
         Some(attempt) if attempt.node == node && attempt.report.is_none() => {
-            Ok(Some(copies.append(piece, limit)?))
+            Ok(Some(copies.append(chunk, limit)?))
         }
         _ => Ok(None),
     })
@@ -86,7 +86,7 @@ pub(crate) async fn settle(handles: Arc<Handles>) {
 }
 
 async fn settle_once(handles: &Arc<Handles>) -> Result<(), TransferError> {
-    let mut fences = blocking(handles, |handles| Ok(handles.log_copies.copies.attempts()?)).await?;
+    let mut fences = run_blocking(handles, |handles| Ok(handles.log_copies.copies.list_attempts()?)).await?;
     if fences.is_empty() {
         return Ok(());
     }
@@ -111,13 +111,13 @@ async fn settle_once(handles: &Arc<Handles>) -> Result<(), TransferError> {
 
 /// A copy stays until history names logs that are at least as long, so that any later leader can store it.
 async fn settle_attempt(handles: &Arc<Handles>, fence: Fence, stores: bool) -> Result<(), TransferError> {
-    let salvaged = blocking(handles, move |handles| {
+    let salvaged = run_blocking(handles, move |handles| {
         handles.log_copies.with(fence, |copies| match handles.history.attempt(fence)? {
             None if handles.history.is_behind() => Ok(None),
             Some(attempt) if attempt.ended.is_none() => Ok(None),
-            Some(attempt) if adds_to(copies, &attempt)? => {
+            Some(attempt) if has_more_than_history(copies, &attempt)? => {
                 if stores {
-                    Ok(report_of(copies, fence)?.map(|report| (attempt.node, report)))
+                    Ok(build_report(copies, fence)?.map(|report| (attempt.node, report)))
                 } else {
                     Ok(None)
                 }
@@ -134,11 +134,11 @@ async fn settle_attempt(handles: &Arc<Handles>, fence: Fence, stores: bool) -> R
 }
 
 /// Whether the copy has more than history. A machine that has lost its power can report less than it had sent.
-fn adds_to(copies: &LogCopies, attempt: &AttemptRow) -> Result<bool, HistoryError> {
-    let Some(report) = &attempt.report else { return Ok(copies.started(attempt.fence)?.is_some()) };
+fn has_more_than_history(copies: &LogCopies, attempt: &AttemptRow) -> Result<bool, HistoryError> {
+    let Some(report) = &attempt.report else { return Ok(copies.started_at(attempt.fence)?.is_some()) };
     let Ok(Artifacts { stdout, stderr, .. }) = Artifacts::decode(&report.artifacts) else { return Ok(false) };
     for (stream, log) in [(LogStream::Stdout, stdout), (LogStream::Stderr, stderr)] {
-        if copies.written(attempt.fence, stream)? > log.map_or(0, |log| log.written) {
+        if copies.written_len(attempt.fence, stream)? > log.map_or(0, |log| log.written) {
             return Ok(true);
         }
     }
@@ -146,8 +146,8 @@ fn adds_to(copies: &LogCopies, attempt: &AttemptRow) -> Result<bool, HistoryErro
 }
 
 /// Stores the copy on this controller, and makes a report that has only its logs and its start time.
-fn report_of(copies: &LogCopies, fence: Fence) -> Result<Option<Report>, HistoryError> {
-    let Some(started) = copies.started(fence)? else { return Ok(None) };
+fn build_report(copies: &LogCopies, fence: Fence) -> Result<Option<Report>, HistoryError> {
+    let Some(started) = copies.started_at(fence)? else { return Ok(None) };
     let stdout = copies.store(fence, LogStream::Stdout)?;
     let stderr = copies.store(fence, LogStream::Stderr)?;
     Ok(Some(Report {
@@ -158,16 +158,16 @@ fn report_of(copies: &LogCopies, fence: Fence) -> Result<Option<Report>, History
         cpu_micros: 0,
         max_rss_kib: 0,
         artifacts: Artifacts { stdout, stderr, ..Artifacts::default() }.encode(),
-        notes: vec![LOG_MAY_LACK_END.to_owned()],
+        notes: vec![LOG_MAY_BE_TRUNCATED.to_owned()],
     }))
 }
 
 impl Controller {
     /// This controller's copy of an attempt's logs, as a report that names them in its store, and has the start time. `None` if
     /// there is no copy: the attempt was too short, or history has its logs.
-    pub async fn copied_logs(&self, fence: Fence) -> Result<Option<Report>, TransferError> {
-        blocking(&self.0.handles, move |handles| {
-            handles.log_copies.with(fence, |copies| report_of(copies, fence))
+    pub async fn load_copied_logs(&self, fence: Fence) -> Result<Option<Report>, TransferError> {
+        run_blocking(&self.0.handles, move |handles| {
+            handles.log_copies.with(fence, |copies| build_report(copies, fence))
         })
         .await
     }

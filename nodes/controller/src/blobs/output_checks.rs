@@ -46,7 +46,7 @@ impl Controller {
 }
 
 /// Returns the report, marked as failed if an output cannot be published. `None` if the check itself fails.
-pub(super) async fn checked(mut report: Box<Report>, handles: &Handles) -> Option<Box<Report>> {
+pub(super) async fn check_report(mut report: Box<Report>, handles: &Handles) -> Option<Box<Report>> {
     let Artifacts { named, stderr, .. } = Artifacts::decode(&report.artifacts).ok()?;
     // An output in a datastore is not stored, but has a line in the standard error. So most short runs cost the core nothing here.
     if report.end != End::Succeeded || named.is_empty() && stderr.is_none() {
@@ -75,9 +75,9 @@ pub(super) async fn checked(mut report: Box<Report>, handles: &Handles) -> Optio
     if !String::from_utf8_lossy(&job).contains(PUBLISHES_PROPERTY) {
         return Some(report);
     }
-    let (reasons, answer) = oneshot::channel();
+    let (reasons, receiver) = oneshot::channel();
     handles.output_checks.sender.send(OutputCheck { run, job, named, reasons }).ok()?;
-    let mut reasons = answer.await.ok()?;
+    let mut reasons = receiver.await.ok()?;
     if !reasons.is_empty() {
         report.end = End::Exited { code: UNPUBLISHED };
         reasons.push("the command itself has succeeded; no output was published".to_owned());

@@ -20,7 +20,7 @@ pub(crate) struct ReplacedCheckpoint {
 }
 
 /// The checkpoints that these events replace. Call it before they are written.
-pub(crate) fn replaced_by(
+pub(crate) fn find_replaced(
     events: &[Arc<Event>],
     history: &RunHistory,
 ) -> Result<Vec<ReplacedCheckpoint>, HistoryError> {
@@ -58,7 +58,7 @@ pub(crate) async fn free(
             }
         }
         let history = history.clone();
-        let began = Instant::now();
+        let started = Instant::now();
         let round = move || (free_once(&known, &mut candidates, &history), candidates);
         let Ok((freed, left)) = actix_rt::task::spawn_blocking(round).await else { return };
         candidates = left;
@@ -66,7 +66,7 @@ pub(crate) async fn free(
             Ok(freed) => blobs.forget(&freed),
             Err(error) => tracing::warn!(%error, "replaced checkpoints cannot be freed yet"),
         }
-        tokio::time::sleep(began.elapsed() * PAUSE_FACTOR).await;
+        tokio::time::sleep(started.elapsed() * PAUSE_FACTOR).await;
     }
 }
 
@@ -76,7 +76,7 @@ fn free_once(
     history: &RunHistory,
 ) -> Result<Vec<Digest>, HistoryError> {
     for ReplacedCheckpoint { old, new } in replaced {
-        candidates.extend(history.large_files_of(&[*old])?.difference(&history.large_files_of(&[*new])?));
+        candidates.extend(history.find_large_files(&[*old])?.difference(&history.find_large_files(&[*new])?));
     }
     history.free_blobs(candidates)
 }

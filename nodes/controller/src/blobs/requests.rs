@@ -1,9 +1,9 @@
 //! Answers requests on bulk streams: for blobs, from nodes and other controllers, and for secrets and the API, from nodes.
 
-use crate::blobs::pieces::{self, PiecesOf};
+use crate::blobs::chunks::{self, ChunkSource};
 use crate::handles::Handles;
 use crate::replicate::forward::RequestOrigin;
-use crate::transfer_error::{TransferError, blocking};
+use crate::transfer_error::{TransferError, run_blocking};
 use crate::{blobs::log_copies, links::samples, trust::secrets};
 use std::sync::Arc;
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -27,12 +27,12 @@ pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, han
             Ok((request, stream)) => {
                 let handles = handles.clone();
                 actix_rt::spawn(async move {
-                    let answered = if may_transfer {
-                        answer_node(node, request, stream, protocol, &handles).await
+                    let result = if may_transfer {
+                        handle_node_request(node, request, stream, protocol, &handles).await
                     } else {
                         refuse_released(stream).await
                     };
-                    if let Err(error) = answered {
+                    if let Err(error) = result {
                         tracing::debug!(%error, "a bulk request ended early");
                     }
                 });
@@ -44,13 +44,13 @@ pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, han
 }
 
 async fn refuse_released(mut stream: BulkStream) -> Result<(), BulkError> {
-    stream.send.message(&refused(TransferError::Protocol("this node was released"))).await?;
-    stream.send.delivered().await
+    stream.send.send_message(&refused(TransferError::Protocol("this node was released"))).await?;
+    stream.send.wait_delivered().await
 }
 
 /// Answers one request of a node. A blob that the node puts is acknowledged once a majority of the controllers has it; a
 /// blob that the node gets is first fetched from another controller if it is missing here.
-async fn answer_node(
+async fn handle_node_request(
     node: NodeId,
     request: BulkRequest,
     mut stream: BulkStream,
@@ -60,17 +60,20 @@ async fn answer_node(
     let blobs = &handles.blobs;
     match request {
         BulkRequest::GetSecrets { fence, names } => {
-            stream.send.message(&secrets::answer(node, Fence(fence), names, handles).await).await?;
-            return stream.send.delivered().await;
+            stream
+                .send
+                .send_message(&secrets::handle_request(node, Fence(fence), names, handles).await)
+                .await?;
+            return stream.send.wait_delivered().await;
         }
         BulkRequest::Api { fence, head } => {
             let from = RequestOrigin::Attempt { node, fence: Fence(fence) };
-            return handles.forwarder.answer(from, head, stream).await;
+            return handles.forwarder.respond(from, head, stream).await;
         }
         BulkRequest::GetBlob { digest, .. } => {
             if let Some(failure) = fetch_for_node(digest, protocol, handles).await {
-                stream.send.message(&failure).await?;
-                return stream.send.delivered().await;
+                stream.send.send_message(&failure).await?;
+                return stream.send.wait_delivered().await;
             }
         }
         BulkRequest::PutBlob { digest, len } => {
@@ -82,19 +85,19 @@ async fn answer_node(
             let stored = blobs.put_many(small).await.map_err(TransferError::from);
             let stored = stored.inspect_err(|error| blobs.not_stored(error, 0));
             let reply = stored.map_or_else(refused, |_| BulkReply::Stored);
-            stream.send.message(&reply).await?;
-            return stream.send.delivered().await;
+            stream.send.send_message(&reply).await?;
+            return stream.send.wait_delivered().await;
         }
         // This renews the blobs that are there, which writes to the store.
         BulkRequest::HasBlobs { digests } if digests.len() <= MAX_DIGESTS => {
             let local = blobs.local().clone();
-            let missing = blocking(move || local.hold(&digests)).await;
+            let missing = run_blocking(move || local.hold(&digests)).await;
             let missing = missing.inspect_err(|error| blobs.not_stored(error, 0));
             stream
                 .send
-                .message(&missing.map_or_else(refused, |digests| BulkReply::MissingBlobs { digests }))
+                .send_message(&missing.map_or_else(refused, |digests| BulkReply::MissingBlobs { digests }))
                 .await?;
-            return stream.send.delivered().await;
+            return stream.send.wait_delivered().await;
         }
         BulkRequest::HasBlobs { .. }
         | BulkRequest::DropPart { .. }
@@ -107,14 +110,14 @@ async fn answer_node(
         | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => {}
     }
-    answer_locally(request, stream, protocol, blobs.local().clone()).await
+    handle_locally(request, stream, protocol, blobs.local().clone()).await
 }
 
 /// Fetches a blob that is missing or damaged here. Returns the node's reply if the local store is not to answer it.
 async fn fetch_for_node(digest: Digest, protocol: u32, handles: &Handles) -> Option<BulkReply> {
     let blobs = &handles.blobs;
     let local = blobs.local().clone();
-    if !blocking(move || local.missing(&[digest])).await.is_ok_and(|missing| !missing.is_empty()) {
+    if !run_blocking(move || local.find_missing(&[digest])).await.is_ok_and(|missing| !missing.is_empty()) {
         return None;
     }
     // A controller that connects or disconnects during the fetch may not be asked.
@@ -151,12 +154,12 @@ async fn take_and_spread(
             refused(error)
         }
     };
-    stream.send.message(&reply).await?;
-    stream.send.delivered().await
+    stream.send.send_message(&reply).await?;
+    stream.send.wait_delivered().await
 }
 
 /// Answers one request from this controller's own store only. All requests of other controllers are answered like this.
-pub(crate) async fn answer_locally(
+pub(crate) async fn handle_locally(
     request: BulkRequest,
     mut stream: BulkStream,
     protocol: u32,
@@ -164,7 +167,7 @@ pub(crate) async fn answer_locally(
 ) -> Result<(), BulkError> {
     let reply = match request {
         BulkRequest::HasBlobs { digests } if digests.len() <= MAX_DIGESTS => {
-            let missing = blocking(move || blobs.hold(&digests)).await;
+            let missing = run_blocking(move || blobs.hold(&digests)).await;
             missing.map_or_else(refused, |digests| BulkReply::MissingBlobs { digests })
         }
         BulkRequest::HasBlobs { .. } => refused(TransferError::Protocol("too many digests in one request")),
@@ -183,18 +186,18 @@ pub(crate) async fn answer_locally(
             dropped.map_or_else(refused, |()| BulkReply::Missing)
         }
         BulkRequest::CheckBlob { digest } => {
-            let checked = blocking(move || blobs.check(&digest)).await;
+            let checked = run_blocking(move || blobs.check(&digest)).await;
             checked.map_or_else(
                 refused,
                 |is_whole| if is_whole { BulkReply::Stored } else { BulkReply::Missing },
             )
         }
         BulkRequest::LocateStore => {
-            blocking(move || blobs.location()).await.map_or_else(refused, BulkReply::Store)
+            run_blocking(move || blobs.location()).await.map_or_else(refused, BulkReply::Store)
         }
         BulkRequest::PutSmall { blobs: small } => {
             let small: Vec<Vec<u8>> = small.into_iter().map(|BlobData(bytes)| bytes).collect();
-            blocking(move || blobs.put_many(small)).await.map_or_else(refused, |_| BulkReply::Stored)
+            run_blocking(move || blobs.put_many(small)).await.map_or_else(refused, |_| BulkReply::Stored)
         }
         BulkRequest::ReadLog { .. } | BulkRequest::CopyLogs => {
             refused(TransferError::Protocol("a controller has no logs of attempts"))
@@ -206,8 +209,8 @@ pub(crate) async fn answer_locally(
         | BulkRequest::Samples
         | BulkRequest::Serve { .. } => refused(TransferError::Protocol("a controller has no attempts")),
     };
-    stream.send.message(&reply).await?;
-    stream.send.delivered().await
+    stream.send.send_message(&reply).await?;
+    stream.send.wait_delivered().await
 }
 
 fn refused(error: impl Into<TransferError>) -> BulkReply {
@@ -223,18 +226,19 @@ async fn send_blob(
     blobs: BlobStore,
     send: &mut BulkSend,
 ) -> Result<(), BulkError> {
-    match blocking(move || blobs.open_blob(&digest)).await {
+    match run_blocking(move || blobs.open_blob(&digest)).await {
         Ok(Some(reader)) => {
-            send.message(&BulkReply::Found { len: reader.len() }).await?;
-            let mut arriving = pieces::read(reader, offset, protocol);
-            while let Some(piece) = arriving.recv().await {
-                send.message(&piece.map_or_else(refused, |piece| BulkReply::Data(BlobData(piece)))).await?;
+            send.send_message(&BulkReply::Found { len: reader.len() }).await?;
+            let mut arriving = chunks::read(reader, offset, protocol);
+            while let Some(chunk) = arriving.recv().await {
+                send.send_message(&chunk.map_or_else(refused, |chunk| BulkReply::Data(BlobData(chunk))))
+                    .await?;
             }
         }
-        Ok(None) => send.message(&BulkReply::Missing).await?,
-        Err(error) => send.message(&refused(error)).await?,
+        Ok(None) => send.send_message(&BulkReply::Missing).await?,
+        Err(error) => send.send_message(&refused(error)).await?,
     }
-    send.delivered().await
+    send.wait_delivered().await
 }
 
 /// Receives a part. A sender that `resumes` waits to hear where; older releases send all of it at once.
@@ -245,21 +249,23 @@ async fn take_part(
     stream: &mut BulkStream,
 ) -> Result<(), TransferError> {
     let store = blobs.clone();
-    let Some(received) = blocking(move || first_missing_byte(&store, &part)).await? else { return Ok(()) };
+    let Some(received) = run_blocking(move || find_first_missing_byte(&store, &part)).await? else {
+        return Ok(());
+    };
     let offset = if resumes { received } else { 0 };
     if resumes {
-        stream.send.message(&BulkReply::Resume { offset }).await?;
+        stream.send.send_message(&BulkReply::Resume { offset }).await?;
     }
-    pieces::store(blobs, part, offset, &mut stream.recv, PiecesOf::Put).await
+    chunks::store(blobs, part, offset, &mut stream.recv, ChunkSource::Put).await
 }
 
 /// `None` if the blob is stored without a transfer.
-fn first_missing_byte(blobs: &BlobStore, part: &BlobPart) -> Result<Option<u64>, StoreError> {
+fn find_first_missing_byte(blobs: &BlobStore, part: &BlobPart) -> Result<Option<u64>, StoreError> {
     let is_held = |digest| blobs.hold(&[digest]).is_ok_and(|missing| missing.is_empty());
     if blobs.adopt(part)? || part.digest.is_some_and(is_held) {
         return Ok(None);
     }
-    let received = blobs.received(&part.name)?.min(part.len);
+    let received = blobs.received_len(&part.name)?.min(part.len);
     // A blob that does not fit is refused before it is sent, because its bytes would take the space of others.
     blobs.check_disk_space_for(part.len - received)?;
     Ok(Some(received))

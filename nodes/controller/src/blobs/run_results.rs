@@ -1,9 +1,9 @@
 //! Stores the results of an attempt before the core learns that the attempt has ended.
 
-use super::output_checks::checked;
+use super::output_checks::check_report;
 use crate::handles::Handles;
 use crate::replicate::blobs::ReplicatedBlobs;
-use crate::transfer_error::{TransferError, blocking};
+use crate::transfer_error::{TransferError, run_blocking};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(crate) fn store(
     }
     actix_rt::spawn(async move {
         match store_with_retries(node, &report, blobs, &link, &handles).await {
-            Ok(()) => match checked(report, &handles).await {
+            Ok(()) => match check_report(report, &handles).await {
                 Some(report) => {
                     handles.core.input(Input::Worker { node, message: FromWorker::Ended(report) })
                 }
@@ -83,7 +83,7 @@ async fn store_once(
 ) -> Result<(), TransferError> {
     if !blobs.is_empty() {
         let local = store.local().clone();
-        blocking(move || local.put_many(blobs)).await?;
+        run_blocking(move || local.put_many(blobs)).await?;
     }
     let artifacts = Artifacts::decode(&report.artifacts)?;
     let mut digests: Vec<Digest> = artifacts.digests().collect();
@@ -91,7 +91,7 @@ async fn store_once(
         return Ok(());
     }
     hold(store, &digests).await?;
-    let contents = folder_contents(store.local().clone(), artifacts).await?;
+    let contents = list_folder_blobs(store.local().clone(), artifacts).await?;
     hold(store, &contents).await?;
     digests.extend(contents);
     // Blobs that came with the report are only on this controller, and so may be those that the node has put before.
@@ -108,7 +108,7 @@ async fn hold(store: &ReplicatedBlobs, digests: &[Digest]) -> Result<(), Transfe
 }
 
 /// The blobs in the attempt's output folders.
-async fn folder_contents(blobs: BlobStore, artifacts: Artifacts) -> Result<Vec<Digest>, TransferError> {
+async fn list_folder_blobs(blobs: BlobStore, artifacts: Artifacts) -> Result<Vec<Digest>, TransferError> {
     let read = move || {
         let mut contents = BTreeSet::new();
         for tree in artifacts.default.iter().chain(artifacts.named.iter().map(|(_, tree)| tree)) {
@@ -118,5 +118,5 @@ async fn folder_contents(blobs: BlobStore, artifacts: Artifacts) -> Result<Vec<D
         }
         Ok::<_, TransferError>(contents.into_iter().collect())
     };
-    blocking(read).await
+    run_blocking(read).await
 }

@@ -4,7 +4,7 @@
 //! derived from the cluster's key: no user can make one, or tell its digest.
 
 use crate::controller::Controller;
-use crate::replicate::blobs::blocking;
+use crate::replicate::blobs::run_blocking;
 use crate::transfer_error::{BlobError, TransferError};
 use std::collections::HashSet;
 use tidegate_store::Digest;
@@ -36,7 +36,8 @@ impl Controller {
 
     /// Notes who has uploaded these blobs, and returns once a majority knows.
     pub async fn note_uploads(&self, uploader: Uploader, digests: Vec<Digest>) -> Result<(), BlobError> {
-        let receipts = blocking(move || Ok(digests.iter().map(|digest| uploader.receipt(digest)).collect()));
+        let receipts =
+            run_blocking(move || Ok(digests.iter().map(|digest| uploader.receipt(digest)).collect()));
         self.blobs().put_many(receipts.await?).await.map(drop)
     }
 
@@ -47,10 +48,10 @@ impl Controller {
         mut wanted: HashSet<Digest>,
     ) -> Result<HashSet<Digest>, BlobError> {
         let local = self.blobs().local().clone();
-        blocking(move || {
+        run_blocking(move || {
             for uploader in uploaders {
                 let (receipts, digests) = uploader.receipts(&wanted);
-                let missing: HashSet<Digest> = local.missing(&receipts)?.into_iter().collect();
+                let missing: HashSet<Digest> = local.find_missing(&receipts)?.into_iter().collect();
                 let found =
                     receipts.into_iter().zip(digests).filter(|(receipt, _)| !missing.contains(receipt));
                 let (receipts, digests): (Vec<_>, HashSet<_>) = found.unzip();
@@ -74,7 +75,7 @@ impl Controller {
         let peers = self.blobs().peers();
         let mut failure = None;
         for link in peers.ids().into_iter().filter_map(|peer| peers.link(peer)) {
-            let asked = async {
+            let request = async {
                 for uploader in uploaders {
                     let (receipts, digests) = uploader.receipts(&wanted);
                     for (receipts, digests) in receipts.chunks(MAX_DIGESTS).zip(digests.chunks(MAX_DIGESTS)) {
@@ -94,7 +95,7 @@ impl Controller {
                 }
                 Ok(())
             };
-            failure = asked.await.err().or(failure);
+            failure = request.await.err().or(failure);
         }
         match failure {
             Some(why) if !wanted.is_empty() => Err(BlobError::NotCopied(Box::new(why))),

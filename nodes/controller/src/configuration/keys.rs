@@ -123,7 +123,7 @@ pub(super) fn with_size(catalogue: Catalogue, name: &str, value: &Value) -> Resu
 }
 
 /// A size as files give it, with all keys.
-fn checked_size(key: &str, name: &str, value: &Value) -> Result<Value, InvalidConfig> {
+fn validate_size(key: &str, name: &str, value: &Value) -> Result<Value, InvalidConfig> {
     if name.eq_ignore_ascii_case(THIS_MACHINE) || !value.is_object() {
         let why = "write { family = \"own\", vcpu = 8, memory_mib = 32768 }; `this-machine` stays in the server's file";
         return Err(invalid(key, why));
@@ -144,23 +144,23 @@ fn is_environment(value: &Value) -> bool {
         || has_only(&["packages", "python"]) && packages && value.get("python").is_none_or(Value::is_string)
 }
 
-fn checked_value(key: &str, value: &Value) -> Result<Value, InvalidConfig> {
-    let (least, most) = match key {
+fn validate_value(key: &str, value: &Value) -> Result<Value, InvalidConfig> {
+    let (min, max) = match key {
         LOST_AFTER => (Limits::default().lease.0 / 1000, LOST_AFTER_MAX),
         // For other keys 0 means no limit. Here it would delete all ended runs at once.
         RETENTION_DAYS | RETENTION_RUNS => (1, NUMBER_MAX),
         _ => (0, NUMBER_MAX),
     };
     let (is_right, wanted) = if let Some(name) = key.strip_prefix(SIZES) {
-        return checked_size(key, name, value);
+        return validate_size(key, name, value);
     } else if key.starts_with(ENVIRONMENTS) {
         let wanted = "{ venv = \"/absolute/path\" } or { packages = [\"numpy\"], python = \"3.11\" }, with all passwords";
         (is_environment(value) && !tidegate_spec::has_hidden_password(value), wanted.to_owned())
     } else if default(key).is_boolean() {
         (value.is_boolean(), "true or false".to_owned())
     } else {
-        let is_right = value.as_u64().is_some_and(|number| (least..=most).contains(&number));
-        (is_right, format!("a whole number from {least} to {most}"))
+        let is_right = value.as_u64().is_some_and(|number| (min..=max).contains(&number));
+        (is_right, format!("a whole number from {min} to {max}"))
     };
     if is_right { Ok(value.clone()) } else { Err(invalid(key, format!("write {wanted}"))) }
 }
@@ -178,7 +178,7 @@ pub(super) fn check_change(
     if value.is_null() && name.is_some() && !values.contains_key(key) {
         return Err(InvalidConfig::NotSet(key.to_owned()));
     }
-    let new = (!value.is_null()).then(|| checked_value(key, value)).transpose()?;
+    let new = (!value.is_null()).then(|| validate_value(key, value)).transpose()?;
     let after =
         |of: &str| if of == key { new.as_ref() } else { values.get(of) }.cloned().unwrap_or(default(of));
     match after(OUTPUTS_DAYS).as_u64().zip(after(RETENTION_DAYS).as_u64()) {

@@ -33,13 +33,16 @@ pub fn config_view(settings: &ClusterSettings, state: &State) -> ConfigView {
     let lost_after = shared.limits(&Limits::default()).lost_after;
     ConfigView {
         items: all.into_iter().map(item).collect(),
-        differences: differences(state).into_iter().chain(remaining_local_pools(settings, state)).collect(),
+        differences: differences(state)
+            .into_iter()
+            .chain(find_remaining_local_pools(settings, state))
+            .collect(),
         longer_lease_s: (longest > lost_after).then_some(longest.0 / 1000),
     }
 }
 
 /// Pools that were created before local nodes were forbidden go on working, which the owner may not expect.
-fn remaining_local_pools(settings: &ClusterSettings, state: &State) -> Option<ConfigDifference> {
+fn find_remaining_local_pools(settings: &ClusterSettings, state: &State) -> Option<ConfigDifference> {
     let pools: Vec<String> = state
         .pools()
         .filter(|(id, pool)| {
@@ -68,7 +71,7 @@ fn value_of(shared: &Configuration, key: &str) -> Value {
 }
 
 /// The cluster's value, for people.
-pub(super) fn shown(shared: &Configuration, key: &str) -> String {
+pub(super) fn format_value(shared: &Configuration, key: &str) -> String {
     let value = without_passwords(value_of(shared, key));
     if value.is_null() { "none".to_owned() } else { value.to_string() }
 }
@@ -86,7 +89,7 @@ pub(super) fn differences(state: &State) -> Vec<ConfigDifference> {
             found.push(ConfigDifference {
                 key: key.clone(),
                 controllers: vec![*id],
-                text: format!("the file of c{id} has {key} = {own}, but the cluster uses {}", shown(shared, key)),
+                text: format!("the file of c{id} has {key} = {own}, but the cluster uses {}", format_value(shared, key)),
                 remedy: format!(
                     "to use the file's value: `tidegate config set {key} VALUE`. Else remove the key from the file, and restart \
                      c{id}"

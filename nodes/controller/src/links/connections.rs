@@ -45,7 +45,7 @@ pub(crate) async fn accept(endpoint: Endpoint, handles: Arc<Handles>) {
 }
 
 fn accept_node(link: Link, number: u64, handles: &Arc<Handles>) {
-    let Some(hello) = hello_of(&link) else {
+    let Some(hello) = parse_hello(&link) else {
         let reason = "the certificate does not name the node that the handshake names";
         handles.peers.refusals().report(link.peer(), reason);
         return link.close(CloseCode::Violation, reason);
@@ -59,7 +59,7 @@ fn accept_node(link: Link, number: u64, handles: &Arc<Handles>) {
 }
 
 /// The handshake of a node, if its certificate names the same node.
-fn hello_of(link: &Link) -> Option<MachineHello> {
+fn parse_hello(link: &Link) -> Option<MachineHello> {
     let hello: MachineHello = rmp_serde::from_slice(&link.hello().payload).ok()?;
     let peer = link.peer();
     (peer.role == PeerRole::Worker && peer.name == node_name(NodeId(hello.node))).then_some(hello)

@@ -20,7 +20,7 @@ pub enum LogUnavailable {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogPiece {
+pub enum LogChunk {
     Data(Vec<u8>),
     /// The end of the log so far.
     End {
@@ -47,30 +47,30 @@ impl LiveLog {
         offset: u64,
         follow: bool,
     ) -> Result<LiveLog, LogUnavailable> {
-        LiveLog::ask(link, &BulkRequest::ReadLog { fence: fence.0, stream, offset, follow }).await
+        LiveLog::request(link, &BulkRequest::ReadLog { fence: fence.0, stream, offset, follow }).await
     }
 
     /// Sends any request whose answer arrives as a stream of log pieces.
-    pub(super) async fn ask(link: &Link, request: &BulkRequest) -> Result<LiveLog, LogUnavailable> {
+    pub(super) async fn request(link: &Link, request: &BulkRequest) -> Result<LiveLog, LogUnavailable> {
         let stream = link.open_bulk(request).await;
         let stream = stream.map_err(|error| LogUnavailable::Failed(error.to_string()))?;
         Ok(LiveLog { stream, ended: false })
     }
 
-    /// The next piece, or `None` after `LogPiece::End`.
-    pub async fn next(&mut self) -> Option<Result<LogPiece, LogUnavailable>> {
+    /// The next piece, or `None` after `LogChunk::End`.
+    pub async fn next(&mut self) -> Option<Result<LogChunk, LogUnavailable>> {
         if self.ended {
             return None;
         }
-        let piece = match self.stream.recv.message::<BulkReply>().await {
-            Ok(BulkReply::Data(BlobData(bytes))) => return Some(Ok(LogPiece::Data(bytes))),
-            Ok(BulkReply::LogEnd { len, complete }) => Ok(LogPiece::End { len, complete }),
+        let chunk = match self.stream.recv.message::<BulkReply>().await {
+            Ok(BulkReply::Data(BlobData(bytes))) => return Some(Ok(LogChunk::Data(bytes))),
+            Ok(BulkReply::LogEnd { len, complete }) => Ok(LogChunk::End { len, complete }),
             Ok(BulkReply::Missing) => Err(LogUnavailable::Gone),
             Ok(BulkReply::Refused { reason }) => Err(LogUnavailable::Failed(reason.to_string())),
             Ok(other) => Err(LogUnavailable::Failed(format!("unexpected reply: {other:?}"))),
             Err(error) => Err(LogUnavailable::Failed(error.to_string())),
         };
         self.ended = true;
-        Some(piece)
+        Some(chunk)
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn other_boot(link: &NodeLink, boot: &str) -> Option<String> {
 }
 
 fn place(hello: &MachineHello, link: &NodeLink) -> String {
-    let host: String = hello.host.chars().filter(|letter| !letter.is_control()).take(64).collect();
+    let host: String = hello.host.chars().filter(|c| !c.is_control()).take(64).collect();
     format!("{host} ({})", link.link.remote_addr().ip())
 }
 

@@ -49,7 +49,7 @@ pub(crate) async fn open(
     member: &Membership,
     thread: &Arbiter,
 ) -> Result<Network, NetworkError> {
-    let authority = authority(&folder.tls(), &member.cluster)?;
+    let authority = load_or_create_authority(&folder.tls(), &member.cluster)?;
     let certificate = Certificate::open(&folder.tls(), &authority, member.id)?;
     let identity = certificate.identity();
     let controllers = ControllersFile::of(&config.nodes_folder(folder));
@@ -100,7 +100,7 @@ impl ControllersFile {
 }
 
 /// The CA of the cluster to which the controller with this data folder belongs. `None` before its first start.
-pub fn stored_authority(data: &Path) -> Result<Option<ClusterCa>, TlsError> {
+pub fn load_stored_authority(data: &Path) -> Result<Option<ClusterCa>, TlsError> {
     load_authority(&data.join(TLS_FOLDER))
 }
 
@@ -109,7 +109,7 @@ fn load_authority(folder: &Path) -> Result<Option<ClusterCa>, TlsError> {
     if is_empty { Ok(None) } else { ClusterCa::load(folder).map(Some) }
 }
 
-fn authority(folder: &Path, cluster: &str) -> Result<ClusterCa, NetworkError> {
+fn load_or_create_authority(folder: &Path, cluster: &str) -> Result<ClusterCa, NetworkError> {
     if let Some(ca) = load_authority(folder)? {
         ca.complete(folder)?;
         return Ok(ca);

@@ -62,9 +62,9 @@ mod tests {
     #[test]
     fn a_repeated_refusal_is_logged_once_a_minute_with_its_count() {
         let refusals = RefusalLog::default();
-        let begun = Instant::now();
-        let at = |seconds| begun + Duration::from_secs(seconds);
-        assert_eq!(refusals.count("c3", "removed", begun), Some(0));
+        let started = Instant::now();
+        let at = |seconds| started + Duration::from_secs(seconds);
+        assert_eq!(refusals.count("c3", "removed", started), Some(0));
         for second in 1..60 {
             assert_eq!(refusals.count("c3", "removed", at(second)), None);
         }
@@ -78,13 +78,13 @@ mod tests {
     #[test]
     fn refusals_beyond_the_limit_are_counted_together() {
         let refusals = RefusalLog::default();
-        let begun = Instant::now();
+        let started = Instant::now();
         let logged = |count: usize| {
             let strangers = (0..count).map(|at| format!("10.0.{}.{}", at / 256, at % 256));
-            strangers.filter(|peer| refusals.count(peer, "unknown", begun).is_some()).count()
+            strangers.filter(|peer| refusals.count(peer, "unknown", started).is_some()).count()
         };
         assert_eq!(logged(10 * MAX_PAIRS), MAX_PAIRS + 1);
         assert!(refusals.0.lock().unwrap().len() <= MAX_PAIRS + 1);
-        assert_eq!(refusals.count("new", "unknown", begun + PAUSE), Some(0), "old refusals are removed");
+        assert_eq!(refusals.count("new", "unknown", started + PAUSE), Some(0), "old refusals are removed");
     }
 }

@@ -1,6 +1,6 @@
 //! Fetches the Python stacks of an attempt, from its node or from the store.
 
-use super::live_log::{LiveLog, LogPiece, LogUnavailable};
+use super::live_log::{LiveLog, LogChunk, LogUnavailable};
 use crate::controller::Controller;
 use std::time::Duration;
 use thiserror::Error;
@@ -12,13 +12,13 @@ use tidegate_wire::bulk::BulkRequest;
 use tidegate_wire::node::STALLS_PROTOCOL;
 use tidegate_wire::stacks::{MAX_DUMP_BYTES, StackDump};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the stacks of an attempt cannot be shown.
 #[derive(Debug, Error)]
 pub enum StacksUnavailable {
     #[error("its node does not answer")]
-    NoAnswer,
+    NoResponse,
     #[error("its agent is too old to read stacks; upgrade it")]
     OldAgent,
     #[error("no stacks were kept")]
@@ -34,7 +34,7 @@ pub enum StacksUnavailable {
 impl From<LogUnavailable> for StacksUnavailable {
     fn from(error: LogUnavailable) -> Self {
         match error {
-            LogUnavailable::NotConnected(_) => Self::NoAnswer,
+            LogUnavailable::NotConnected(_) => Self::NoResponse,
             LogUnavailable::Gone => Self::NotKept,
             LogUnavailable::Failed(reason) => Self::Transfer(reason),
         }
@@ -43,22 +43,22 @@ impl From<LogUnavailable> for StacksUnavailable {
 
 impl Controller {
     /// The stacks of an attempt that is on its node: as they are now, or as they were at its last stall.
-    pub async fn stacks_on_node(
+    pub async fn fetch_node_stacks(
         &self,
         node: NodeId,
         fence: Fence,
         of_stall: bool,
     ) -> Result<StackDump, StacksUnavailable> {
-        let link = self.0.handles.node_links.link(node).ok_or(StacksUnavailable::NoAnswer)?;
+        let link = self.0.handles.node_links.link(node).ok_or(StacksUnavailable::NoResponse)?;
         if link.protocol() < STALLS_PROTOCOL {
             return Err(StacksUnavailable::OldAgent);
         }
         let fetching = fetch(&link, BulkRequest::Stacks { fence: fence.0, of_stall });
-        tokio::time::timeout(ANSWER_WITHIN, fetching).await.unwrap_or(Err(StacksUnavailable::NoAnswer))
+        tokio::time::timeout(RESPONSE_TIMEOUT, fetching).await.unwrap_or(Err(StacksUnavailable::NoResponse))
     }
 
     /// The stacks that an attempt has stored with its logs.
-    pub async fn stored_stacks(&self, stacks: &StoredLog) -> Result<StackDump, StacksUnavailable> {
+    pub async fn load_stored_stacks(&self, stacks: &StoredLog) -> Result<StackDump, StacksUnavailable> {
         if stacks.kept > MAX_DUMP_BYTES as u64 {
             return Err(StacksUnavailable::TooLarge);
         }
@@ -69,10 +69,10 @@ impl Controller {
 }
 
 async fn fetch(link: &Link, request: BulkRequest) -> Result<StackDump, StacksUnavailable> {
-    let mut pieces = LiveLog::ask(link, &request).await?;
+    let mut chunks = LiveLog::request(link, &request).await?;
     let mut bytes = Vec::new();
-    while let Some(LogPiece::Data(piece)) = pieces.next().await.transpose()? {
-        bytes.extend(piece);
+    while let Some(LogChunk::Data(chunk)) = chunks.next().await.transpose()? {
+        bytes.extend(chunk);
         if bytes.len() > MAX_DUMP_BYTES {
             return Err(StacksUnavailable::TooLarge);
         }

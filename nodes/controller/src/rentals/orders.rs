@@ -2,7 +2,7 @@
 
 use super::on_thread;
 use crate::controller::Controller;
-use crate::program_digest::program_digest;
+use crate::program_digest::compute_program_digest;
 use std::fmt::Display;
 use tidegate_api::JoinTokenText;
 use tidegate_cloud::{BootOrder, CloudAccount, VmOrder};
@@ -27,15 +27,15 @@ pub(super) async fn order(
         Some((state.pool(state.node(node)?.pool)?.settings.clone(), state.rentals().vm(node)?.image.clone()))
     };
     let found = controller.read(read).await.map_err(refused)?;
-    let secret = controller.vm_secret(node).await.map_err(refused)?;
+    let secret = controller.derive_vm_secret(node).await.map_err(refused)?;
     let ((pool, image), secret) = found.zip(secret).ok_or_else(|| refused("the node is gone"))?;
     let settings = RentedSettings::parse(&pool.provider).map_err(refused)?;
-    let servers = account.servers(controller.urls().await.map_err(refused)?)?;
+    let servers = account.resolve_servers(controller.list_urls().await.map_err(refused)?)?;
     let token =
         JoinTokenText { servers: servers.clone(), authority: controller.authority_fingerprint(), secret };
     let token = token.encode().map_err(refused)?;
     let program = controller.0.clouds.program.clone();
-    let program = on_thread(move || program_digest(&program))
+    let program = on_thread(move || compute_program_digest(&program))
         .await
         .map_err(|error| refused(format!("cannot read the controller's program: {error}")))?;
     let boot = BootOrder { node, token: &token, servers: &servers, program: &program.hex(), pool: &settings };
@@ -44,7 +44,7 @@ pub(super) async fn order(
 
 impl Controller {
     /// The URLs of all controllers.
-    pub async fn urls(&self) -> Result<Vec<String>, crate::Stopping> {
+    pub async fn list_urls(&self) -> Result<Vec<String>, crate::Stopping> {
         let listed = |core: &Core| {
             core.state().controllers().map(|(_, controller)| controller.card.http.clone()).collect()
         };

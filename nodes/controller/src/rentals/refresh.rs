@@ -24,7 +24,10 @@ pub(super) async fn keep_fresh(controller: Controller, name: String, account: Ar
         let changes = on_thread(move || {
             let prices = if round % PRICE_ROUNDS == 0 { of.refresh_offers(&catalogue) } else { Ok(()) };
             let changes = state.iter().flat_map(|state| {
-                [price_changes(state, &named, &of, &catalogue), quota_change(state, &named, &of)]
+                [
+                    compute_price_changes(state, &named, &of, &catalogue),
+                    fetch_quota_change(state, &named, &of),
+                ]
             });
             changes.chain([prices.map(|()| Vec::new())]).collect::<Vec<_>>()
         });
@@ -43,13 +46,13 @@ pub(super) async fn keep_fresh(controller: Controller, name: String, account: Ar
 }
 
 /// A price that is no longer known stays.
-fn price_changes(
+fn compute_price_changes(
     state: &State,
     name: &str,
     account: &CloudAccount,
     catalogue: &Catalogue,
 ) -> Result<Vec<RentalCommand>, CallFailure> {
-    let offers = account.offers(catalogue)?;
+    let offers = account.list_offers(catalogue)?;
     let pools = state
         .pools()
         .filter(|(id, pool)| pool.settings.region == name && state.rentals().pool(*id).is_some());
@@ -57,14 +60,14 @@ fn price_changes(
         let settings = &pool.settings;
         let extras = account.extras(&RentedSettings::parse(&pool.settings.provider).ok()?);
         let offer = offers.iter().find(|offer| offer.size.name == settings.size.name)?;
-        let price = offer.priced(settings.tier, extras).hourly_price_micros;
+        let price = offer.to_priced_size(settings.tier, extras).hourly_price_micros;
         (price != 0 && price != settings.size.hourly_price_micros)
             .then_some(RentalCommand::SetPrice { pool: id, price })
     });
     Ok(changes.collect())
 }
 
-fn quota_change(
+fn fetch_quota_change(
     state: &State,
     name: &str,
     account: &CloudAccount,

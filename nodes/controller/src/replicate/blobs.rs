@@ -1,7 +1,7 @@
 //! Blobs that are replicated between controllers. A put is acknowledged once a majority of the voters has synced the blob. A
 //! blob that is missing here is fetched from another controller.
 
-use crate::blobs::pieces::{self, PiecesOf};
+use crate::blobs::chunks::{self, ChunkSource};
 use crate::links::peers::Peers;
 use crate::replicate::majority_cache::MajorityCache;
 use crate::replicate::shortage::Shortage;
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_os::erased::erase;
 use tidegate_scheduler::controllers::Roster;
-use tidegate_store::{BlobPart, BlobReader, BlobStore, Digest, ReadPieces, StoreError};
+use tidegate_store::{BlobPart, BlobReader, BlobStore, Digest, ReadChunks, StoreError};
 use tidegate_transport::link::Link;
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS, PARTS_PROTOCOL};
 use tidegate_wire::peer::PeerRequest;
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// The longest time without progress while a majority gets a blob.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This controller's part of the cluster's blobs. Clones share it.
 #[derive(Clone)]
@@ -84,7 +84,7 @@ impl ReplicatedBlobs {
     }
 
     /// Refuses a client's upload before it is sent, if this disk has no space for it.
-    pub fn check_room_for(&self, bytes: u64) -> Result<(), BlobError> {
+    pub fn check_space_for(&self, bytes: u64) -> Result<(), BlobError> {
         self.local.check_disk_space_for(bytes).map_err(|error| {
             self.uploads.add(&error.to_string(), bytes, Instant::now());
             error.into()
@@ -106,7 +106,8 @@ impl ReplicatedBlobs {
             return None;
         }
         let refused = [&self.results, &self.uploads].into_iter();
-        let needed = refused.filter_map(|refused| refused.needed_elsewhere(leads, Instant::now())).max()?;
+        let needed =
+            refused.filter_map(|refused| refused.space_needed_elsewhere(leads, Instant::now())).max()?;
         self.local.check_disk_space_for(needed).err().map(|error| error.to_string())
     }
 
@@ -118,7 +119,7 @@ impl ReplicatedBlobs {
     /// Stores blobs, and returns their digests in the same order once a majority has them.
     pub async fn put_many(&self, blobs: Vec<Vec<u8>>) -> Result<Vec<Digest>, BlobError> {
         let local = self.local.clone();
-        let digests = blocking(move || local.put_many(blobs)).await?;
+        let digests = run_blocking(move || local.put_many(blobs)).await?;
         self.spread(&digests).await?;
         Ok(digests)
     }
@@ -131,7 +132,7 @@ impl ReplicatedBlobs {
         limit: u64,
     ) -> Result<(Digest, u64), BlobError> {
         let local = self.local.clone();
-        let stored = blocking(move || local.put_stream(reader, expected, limit)).await?;
+        let stored = run_blocking(move || local.put_stream(reader, expected, limit)).await?;
         self.spread(&[stored.0]).await?;
         Ok(stored)
     }
@@ -144,7 +145,7 @@ impl ReplicatedBlobs {
         mut reader: impl Read + Send + 'static,
     ) -> Result<(), BlobError> {
         let local = self.local.clone();
-        blocking(move || local.put_part(part, offset, &mut ReadPieces::new(&mut reader))).await?;
+        run_blocking(move || local.put_part(part, offset, &mut ReadChunks::new(&mut reader))).await?;
         self.spread(part.digest.as_slice()).await
     }
 
@@ -154,7 +155,7 @@ impl ReplicatedBlobs {
     /// [`StoreError::Damaged`] if no controller has a good copy.
     pub async fn repair(&self, digest: Digest) -> Result<(), BlobError> {
         let local = self.local.clone();
-        if !blocking(move || local.check(&digest)).await? {
+        if !run_blocking(move || local.check(&digest)).await? {
             self.fetch_to_read(digest).await?;
         }
         Ok(())
@@ -186,7 +187,7 @@ impl ReplicatedBlobs {
         read: fn(&BlobStore, &Digest) -> Result<Option<T>, StoreError>,
     ) -> Result<Option<T>, BlobError> {
         let local = self.local.clone();
-        match blocking(move || read(&local, &digest)).await {
+        match run_blocking(move || read(&local, &digest)).await {
             Ok(None) | Err(BlobError::Store(StoreError::Damaged { .. })) => {}
             found => return found,
         }
@@ -194,14 +195,14 @@ impl ReplicatedBlobs {
             return Ok(None);
         }
         let local = self.local.clone();
-        blocking(move || read(&local, &digest)).await
+        run_blocking(move || read(&local, &digest)).await
     }
 
     /// Protects blobs from removal, and fetches missing ones. Returns those that no controller has.
     pub async fn hold(&self, digests: Vec<Digest>) -> Result<Vec<Digest>, BlobError> {
         let local = self.local.clone();
-        let asked = digests.clone();
-        let missing = blocking(move || local.hold(&asked)).await?;
+        let requested = digests.clone();
+        let missing = run_blocking(move || local.hold(&requested)).await?;
         let mut nowhere = Vec::new();
         for digest in missing {
             if !self.fetch(digest).await? {
@@ -243,7 +244,7 @@ impl ReplicatedBlobs {
         let leaving = voters.iter().filter(|voter| leaving.contains(voter)).count();
         let wanted = needed.max((voters.len() - leaving) / 2 + 1 + leaving);
         while have < wanted {
-            match tokio::time::timeout(PATIENCE, pushes.join_next()).await {
+            match tokio::time::timeout(TIMEOUT, pushes.join_next()).await {
                 Ok(Some(Ok(Ok(())))) => have += 1,
                 Ok(Some(Ok(Err(reason)))) => {
                     tracing::debug!(%reason, "blobs were not pushed");
@@ -301,7 +302,7 @@ impl ReplicatedBlobs {
     /// Fetches a blob from one controller. Returns `false` if that controller does not have it.
     async fn pull(&self, link: &Link, digest: Digest) -> Result<bool, TransferError> {
         let local = self.local.clone();
-        let offset = blocking(move || local.received(&digest)).await?;
+        let offset = run_blocking(move || local.received_len(&digest)).await?;
         let request = PeerRequest::Blobs(BulkRequest::GetBlob { digest, offset });
         let mut stream = link.open_bulk(&request).await?;
         let len = match stream.recv.message().await? {
@@ -310,9 +311,10 @@ impl ReplicatedBlobs {
             other => return Err(TransferError::unexpected(other)),
         };
         // A leader without space for the blob gives leadership away.
-        self.check_room_for(len.saturating_sub(offset))?;
+        self.check_space_for(len.saturating_sub(offset))?;
         let part = BlobPart::of(digest, len);
-        let stored = pieces::store(self.local.clone(), part, offset, &mut stream.recv, PiecesOf::Get).await;
+        let stored =
+            chunks::store(self.local.clone(), part, offset, &mut stream.recv, ChunkSource::Get).await;
         if matches!(stored, Err(TransferError::Store(StoreError::Mismatch { .. })))
             && link.protocol() >= PARTS_PROTOCOL
         {
@@ -332,8 +334,8 @@ pub(super) async fn push(
     digests: Vec<Digest>,
     progress: &AtomicU64,
 ) -> Result<(), TransferError> {
-    for asked in digests.chunks(MAX_DIGESTS) {
-        let request = PeerRequest::Blobs(BulkRequest::HasBlobs { digests: asked.to_vec() });
+    for requested in digests.chunks(MAX_DIGESTS) {
+        let request = PeerRequest::Blobs(BulkRequest::HasBlobs { digests: requested.to_vec() });
         let mut stream = link.open_bulk(&request).await?;
         let missing = match stream.recv.message().await? {
             BulkReply::MissingBlobs { digests } => digests,
@@ -342,7 +344,7 @@ pub(super) async fn push(
         let mut missing = VecDeque::from(missing);
         while !missing.is_empty() {
             let local = store.clone();
-            let read = blocking(move || take_small(&local, &mut missing).map(|small| (small, missing)));
+            let read = run_blocking(move || take_small(&local, &mut missing).map(|small| (small, missing)));
             let small;
             (small, missing) = read.await?;
             if !small.is_empty() {
@@ -374,10 +376,10 @@ fn take_small(store: &BlobStore, digests: &mut VecDeque<Digest>) -> Result<Vec<B
 async fn push_small(link: &Link, blobs: Vec<BlobData>) -> Result<(), TransferError> {
     let request = PeerRequest::Blobs(BulkRequest::PutSmall { blobs });
     let mut stream = link.open_bulk(&request).await?;
-    stored(stream.recv.message().await?)
+    expect_stored(stream.recv.message().await?)
 }
 
-fn stored(reply: BulkReply) -> Result<(), TransferError> {
+fn expect_stored(reply: BulkReply) -> Result<(), TransferError> {
     match reply {
         BulkReply::Stored => Ok(()),
         BulkReply::Refused { reason } => Err(TransferError::BlobRefused(reason)),
@@ -392,7 +394,7 @@ async fn push_one(
     progress: &AtomicU64,
 ) -> Result<(), TransferError> {
     let local = store.clone();
-    let opened = blocking(move || local.open_blob(&digest)).await?;
+    let opened = run_blocking(move || local.open_blob(&digest)).await?;
     let reader = opened.ok_or(TransferError::Missing(digest))?;
     let len = reader.len();
     let resumes = link.protocol() >= PARTS_PROTOCOL;
@@ -403,25 +405,25 @@ async fn push_one(
     };
     let mut stream = link.open_bulk(&PeerRequest::Blobs(request)).await?;
     let first = if resumes { stream.recv.message().await? } else { BulkReply::Resume { offset: 0 } };
-    let BulkReply::Resume { offset } = first else { return stored(first) };
-    let mut read = pieces::read(reader, offset, link.protocol());
-    while let Some(piece) = read.recv().await {
+    let BulkReply::Resume { offset } = first else { return expect_stored(first) };
+    let mut read = chunks::read(reader, offset, link.protocol());
+    while let Some(chunk) = read.recv().await {
         // The receiver stops reading if it has the blob already, or cannot store it. Its reply says which.
-        if stream.send.message(&BlobData(piece?)).await.is_err() {
-            return stored(stream.recv.message().await?);
+        if stream.send.send_message(&BlobData(chunk?)).await.is_err() {
+            return expect_stored(stream.recv.message().await?);
         }
         progress.fetch_add(1, Ordering::Relaxed);
     }
-    let pushed = stored(stream.recv.message().await?);
+    let pushed = expect_stored(stream.recv.message().await?);
     // All bytes were sent and then refused, so this copy may be damaged.
     if resumes && pushed.as_ref().is_err_and(|error| !error.is_disk_full()) {
         let local = store.clone();
-        blocking(move || local.check(&digest)).await?;
+        run_blocking(move || local.check(&digest)).await?;
     }
     pushed
 }
 
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, BlobError> {
     Ok(actix_rt::task::spawn_blocking(erase(work)).await?.restore::<Result<T, StoreError>>()?)

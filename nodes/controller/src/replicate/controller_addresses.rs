@@ -50,7 +50,7 @@ impl ControllerAddresses {
         let addresses: Vec<(u64, String)> = self.known.clone().into_iter().collect();
         peers.set(&addresses, |id| state.has_left(ControllerId(id)));
         if leads {
-            joining::tell_all(state, &self.nodes);
+            joining::notify_all(state, &self.nodes);
         }
         if addresses == self.written && !leads {
             return;

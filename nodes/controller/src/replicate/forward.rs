@@ -46,22 +46,22 @@ pub struct BodySender(BulkSend);
 
 impl BodySender {
     pub async fn send(&mut self, bytes: &[u8]) -> Result<(), ForwardError> {
-        for piece in bytes.chunks(MAX_DATA) {
-            self.0.message(&HttpPart::Data(BlobData(piece.to_vec()))).await?;
+        for chunk in bytes.chunks(MAX_DATA) {
+            self.0.send_message(&HttpPart::Data(BlobData(chunk.to_vec()))).await?;
         }
         Ok(())
     }
 
     /// Marks the body as complete.
     pub async fn end(mut self) -> Result<(), ForwardError> {
-        self.0.message(&HttpPart::End).await?;
+        self.0.send_message(&HttpPart::End).await?;
         self.0.finish()?;
         Ok(())
     }
 
     /// Ends the body early. The receiver gets the reason as an error.
     pub async fn break_off(mut self, reason: String) -> Result<(), ForwardError> {
-        self.0.message(&HttpPart::Broken { reason }).await?;
+        self.0.send_message(&HttpPart::Broken { reason }).await?;
         self.0.finish()?;
         Ok(())
     }
@@ -117,7 +117,7 @@ pub struct PendingResponse(BulkRecv, OwnedSemaphorePermit);
 
 impl PendingResponse {
     /// Waits for the head of the response. The body follows.
-    pub async fn head(mut self) -> Result<(HttpResponse, BodyReceiver), ForwardError> {
+    pub async fn receive_head(mut self) -> Result<(HttpResponse, BodyReceiver), ForwardError> {
         let reply: PeerReply = self.0.message().await?;
         reply.check().map_err(|over| ForwardError::Broken(over.to_string()))?;
         match reply {
@@ -156,25 +156,25 @@ pub struct ResponseSender(BulkSend);
 impl ResponseSender {
     /// Returns once the other controller has stopped waiting for the response.
     pub fn left(&self) -> impl Future<Output = ()> + Send + 'static {
-        self.0.left()
+        self.0.stopped()
     }
 
     /// Sends the head of the response. The body follows.
-    pub async fn head(mut self, head: HttpResponse) -> Result<BodySender, ForwardError> {
-        self.0.message(&PeerReply::Head(head)).await?;
+    pub async fn send_head(mut self, head: HttpResponse) -> Result<BodySender, ForwardError> {
+        self.0.send_message(&PeerReply::Head(head)).await?;
         Ok(BodySender(self.0))
     }
 
     /// Replies that this controller does not lead and has changed nothing.
     pub async fn not_leading(mut self) -> Result<(), ForwardError> {
-        self.0.message(&PeerReply::NotLeading).await?;
-        self.0.delivered().await?;
+        self.0.send_message(&PeerReply::NotLeading).await?;
+        self.0.wait_delivered().await?;
         Ok(())
     }
 
     pub async fn refuse(mut self, reason: String) -> Result<(), ForwardError> {
-        self.0.message(&PeerReply::Refused { reason }).await?;
-        self.0.delivered().await?;
+        self.0.send_message(&PeerReply::Refused { reason }).await?;
+        self.0.wait_delivered().await?;
         Ok(())
     }
 }
@@ -217,7 +217,7 @@ impl Forwarder {
     }
 
     /// Answers a request that another controller or a node has forwarded.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         &self,
         from: RequestOrigin,
         head: HttpRequest,

@@ -2,9 +2,9 @@
 
 use crate::links::peers::Peers;
 use crate::replicate::blobs::ReplicatedBlobs;
-use crate::transfer_error::{TransferError, blocking};
+use crate::transfer_error::{TransferError, run_blocking};
 use std::time::Duration;
-use tidegate_store::{CopyPiece, HistoryError, RunHistory};
+use tidegate_store::{CopyChunk, HistoryError, RunHistory};
 use tidegate_transport::bulk::BulkStream;
 use tidegate_transport::link::Link;
 use tidegate_wire::history::CopyCursor;
@@ -19,7 +19,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 pub(crate) async fn fetch_missing(history: RunHistory, blobs: ReplicatedBlobs) {
     loop {
         let reader = history.clone();
-        let missing = match blocking(move || reader.missing_blobs()).await {
+        let missing = match run_blocking(move || reader.find_missing_blobs()).await {
             Ok(missing) => missing,
             Err(reason) => return tracing::warn!(%reason, "cannot find out which blobs are missing"),
         };
@@ -68,13 +68,13 @@ async fn import(mut stream: BulkStream, history: &RunHistory) -> Result<(), Tran
             other => return Err(TransferError::unexpected(other)),
         };
         let mut bytes = Vec::new();
-        let mut body = stream.recv.body(len).await?;
+        let mut body = stream.recv.start_body(len).await?;
         body.read_to_end(&mut bytes).await?;
         let history = history.clone();
-        let last = blocking(move || {
-            let piece = CopyPiece::decode(&bytes)?;
-            history.import(&piece)?;
-            Ok::<bool, HistoryError>(piece.is_last())
+        let last = run_blocking(move || {
+            let chunk = CopyChunk::decode(&bytes)?;
+            history.import(&chunk)?;
+            Ok::<bool, HistoryError>(chunk.is_last())
         });
         if last.await? {
             return Ok(());
@@ -92,20 +92,20 @@ pub(super) async fn send(
     loop {
         let from = history.clone();
         let at = cursor;
-        let piece = match blocking(move || from.export(&at, complete)).await {
+        let chunk = match run_blocking(move || from.export(&at, complete)).await {
             Err(TransferError::History(HistoryError::Behind { .. })) => {
-                return Ok(stream.send.message(&PeerReply::Behind).await?);
+                return Ok(stream.send.send_message(&PeerReply::Behind).await?);
             }
-            piece => piece?,
+            chunk => chunk?,
         };
-        let bytes = piece.encode();
+        let bytes = chunk.encode();
         let len = bytes.len() as u64;
-        stream.send.message(&PeerReply::Piece { len }).await?;
+        stream.send.send_message(&PeerReply::Piece { len }).await?;
         stream.send.copy_body(bytes.as_slice(), len).await?;
-        if piece.is_last() {
+        if chunk.is_last() {
             return Ok(());
         }
-        cursor = piece.next();
+        cursor = chunk.next();
     }
 }
 
@@ -116,7 +116,7 @@ pub(super) async fn reaches(link: &Link, cursor: CopyCursor) -> Result<bool, Tra
     reply.check()?;
     let PeerReply::Piece { len } = reply else { return Ok(false) };
     // The other controller would warn of a piece that is not read.
-    let mut body = stream.recv.body(len).await?;
+    let mut body = stream.recv.start_body(len).await?;
     tokio::io::copy(&mut body, &mut tokio::io::sink()).await?;
     Ok(true)
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(crate) struct LeaderQuestions {
     /// The number of questions that were begun.
-    pub(super) begun: AtomicU64,
+    pub(super) started: AtomicU64,
     pub(super) last: Mutex<LastQuestion>,
     /// Held by the client that asks for phases on behalf of all.
     pub(super) phases: Mutex<()>,
@@ -17,7 +17,7 @@ pub(crate) struct LeaderQuestions {
 #[derive(Default)]
 pub(super) struct LastQuestion {
     /// The number of the last question that was answered.
-    pub(super) answered: u64,
+    pub(super) completed: u64,
     /// The term of the answer, and the last change in it.
     pub(super) known: (u64, u64),
     /// When a read has waited in vain for entries of the leader.

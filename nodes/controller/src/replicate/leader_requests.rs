@@ -26,21 +26,21 @@ impl Controller {
     /// Executes a client's command on the leader, whichever controller that is. When this returns `Ok`, the change is durable on a
     /// majority of the controllers, and in this controller's state. While the leader changes, the command is sent again: its key
     /// makes sure that it is executed once. Without a `key` it gets one of its own.
-    pub async fn ask_leader(&self, key: Option<RequestKey>, command: ClientCommand) -> CommandReply {
-        self.ask_leader_with(Some(key.unwrap_or_else(|| RequestKey(rand::random()))), command).await
+    pub async fn execute_on_leader(&self, key: Option<RequestKey>, command: ClientCommand) -> CommandReply {
+        self.execute_on_leader_with(Some(key.unwrap_or_else(|| RequestKey(rand::random()))), command).await
     }
 
-    /// As [`Controller::ask_leader`]. A command without a key may be executed twice, and leaves nothing in the state.
-    pub(crate) async fn ask_leader_with(
+    /// As [`Controller::execute_on_leader`]. A command without a key may be executed twice, and leaves nothing in the state.
+    pub(crate) async fn execute_on_leader_with(
         &self,
         key: Option<RequestKey>,
         command: ClientCommand,
     ) -> CommandReply {
-        match self.ask_leader_once(key, &command).await {
+        match self.try_on_leader(key, &command).await {
             Err(Refusal::NotUpgraded) if Box::pin(self.wait_for_newest_version()).await => {}
             reply => return reply,
         }
-        self.ask_leader_once(key, &command).await
+        self.try_on_leader(key, &command).await
     }
 
     /// A new cluster begins at the first machine version, and raises it once all founders have reported theirs. Waits for that
@@ -64,7 +64,7 @@ impl Controller {
         timeout(LEADER_TIMEOUT, wait).await.unwrap_or(false)
     }
 
-    async fn ask_leader_once(&self, key: Option<RequestKey>, mut command: &ClientCommand) -> CommandReply {
+    async fn try_on_leader(&self, key: Option<RequestKey>, mut command: &ClientCommand) -> CommandReply {
         let older;
         if !self.leadership().borrow().leading && Box::pin(self.is_too_new(command)).await {
             older = Box::new(command.as_environment_command().ok_or(Refusal::NotUpgraded)?);
@@ -76,7 +76,8 @@ impl Controller {
                 .unwrap_or_else(|error| Err(Refusal::Unavailable(error.to_string()))),
             _ => Err(Refusal::Uncertain),
         };
-        let outcome = self.on_leader(request, async || self.ask(key, command.clone()).await, read).await?;
+        let outcome =
+            self.on_leader(request, async || self.execute(key, command.clone()).await, read).await?;
         if !self.leadership().borrow().leading {
             // The change is made in any case. If no leader confirms the latest entry in time, only a read after it is stale.
             let _in_time = timeout(LEADER_TIMEOUT, self.readable()).await;

@@ -38,7 +38,7 @@ pub enum NotCaughtUp {
 }
 
 /// How the leader has taken a question.
-enum Answered {
+enum ViewQueryOutcome {
     Completely,
     /// There are more changes than fit into one answer.
     InPart,
@@ -55,58 +55,64 @@ impl Controller {
         let mut watch = LeaderWatch::new(self);
         loop {
             let now = watch.current();
-            let answered = match now.leader {
+            let outcome = match now.leader {
                 Some(leader) if leader != now.own => {
-                    watch.while_leading(leader, self.ask_for_view(leader)).await
+                    watch.while_leading(leader, self.fetch_view(leader)).await
                 }
                 Some(own) => {
                     watch
-                        .while_leading(own, async { self.readable().await.map(|()| Answered::Completely) })
+                        .while_leading(own, async {
+                            self.readable().await.map(|()| ViewQueryOutcome::Completely)
+                        })
                         .await
                 }
                 None => None,
             };
-            match answered.transpose()? {
-                Some(Answered::Completely | Answered::InPart) => return Ok(()),
-                Some(Answered::Lagging) => {
+            match outcome.transpose()? {
+                Some(ViewQueryOutcome::Completely | ViewQueryOutcome::InPart) => return Ok(()),
+                Some(ViewQueryOutcome::Lagging) => {
                     return Err(now.leader.map_or(NotCaughtUp::NoLeader, NotCaughtUp::OnlyLeader));
                 }
-                Some(Answered::Not) | None if watch.wait().await => {}
-                Some(Answered::Not) | None => return Err(NotCaughtUp::NoLeader),
+                Some(ViewQueryOutcome::Not) | None if watch.wait().await => {}
+                Some(ViewQueryOutcome::Not) | None => return Err(NotCaughtUp::NoLeader),
             }
         }
     }
 
     /// Asks the leader, unless a question that began after this call was answered meanwhile.
-    async fn ask_for_view(&self, leader: ControllerId) -> Result<Answered, Stopping> {
+    async fn fetch_view(&self, leader: ControllerId) -> Result<ViewQueryOutcome, Stopping> {
         let questions = &self.0.questions;
-        let begun_before = questions.begun.load(Ordering::SeqCst);
+        let started_before = questions.started.load(Ordering::SeqCst);
         let mut last = questions.last.lock().await;
-        if last.answered > begun_before {
-            return Ok(Answered::Completely);
+        if last.completed > started_before {
+            return Ok(ViewQueryOutcome::Completely);
         }
         if last.lagged.is_some_and(|since| since.elapsed() < LAG_TIMEOUT) {
-            return Ok(Answered::Lagging);
+            return Ok(ViewQueryOutcome::Lagging);
         }
-        let number = questions.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let number = questions.started.fetch_add(1, Ordering::SeqCst) + 1;
         loop {
-            match self.ask_once(leader, &mut last.known).await? {
-                Answered::InPart => {}
-                Answered::Completely => {
-                    last.answered = number;
-                    return Ok(Answered::Completely);
+            match self.fetch_view_once(leader, &mut last.known).await? {
+                ViewQueryOutcome::InPart => {}
+                ViewQueryOutcome::Completely => {
+                    last.completed = number;
+                    return Ok(ViewQueryOutcome::Completely);
                 }
-                Answered::Lagging => {
+                ViewQueryOutcome::Lagging => {
                     last.lagged = Some(Instant::now());
-                    return Ok(Answered::Lagging);
+                    return Ok(ViewQueryOutcome::Lagging);
                 }
-                Answered::Not => return Ok(Answered::Not),
+                ViewQueryOutcome::Not => return Ok(ViewQueryOutcome::Not),
             }
         }
     }
 
-    async fn ask_once(&self, leader: ControllerId, known: &mut (u64, u64)) -> Result<Answered, Stopping> {
-        let Some(link) = self.peer_link(leader) else { return Ok(Answered::Not) };
+    async fn fetch_view_once(
+        &self,
+        leader: ControllerId,
+        known: &mut (u64, u64),
+    ) -> Result<ViewQueryOutcome, Stopping> {
+        let Some(link) = self.peer_link(leader) else { return Ok(ViewQueryOutcome::Not) };
         let (term, after) = *known;
         let reply = match link.open_bulk(&PeerRequest::View { term, after }).await {
             Ok(BulkStream { send: _send, mut recv }) => recv.message().await,
@@ -114,35 +120,38 @@ impl Controller {
         };
         let (view, process) = match reply {
             Ok(PeerReply::View { view, process }) => (view, process),
-            Ok(_) | Err(_) => return Ok(Answered::Not),
+            Ok(_) | Err(_) => return Ok(ViewQueryOutcome::Not),
         };
         let read = stored::read::<LeaderView>(&view.0).and_then(|view| Ok((view, stored::read(&process.0)?)));
         let (view, process) = match read {
             Ok(read) => read,
             Err(error) => {
                 tracing::warn!(controller = %leader, %error, "the leader's answer cannot be read");
-                return Ok(Answered::Lagging);
+                return Ok(ViewQueryOutcome::Lagging);
             }
         };
         let now_known = (view.status.term, view.changes.last);
         let has_more = view.changes.has_more;
         let has_phases = !view.changes.attempts.is_empty();
         let view = Box::new(view);
-        let caught_up = self.0.handles.core.request(|readable| CoreMessage::LeaderSaid { view, readable });
-        let Ok(caught_up) = timeout(LAG_TIMEOUT, caught_up).await else { return Ok(Answered::Lagging) };
+        let caught_up =
+            self.0.handles.core.request(|readable| CoreMessage::LeaderReported { view, readable });
+        let Ok(caught_up) = timeout(LAG_TIMEOUT, caught_up).await else {
+            return Ok(ViewQueryOutcome::Lagging);
+        };
         caught_up?;
         *known = now_known;
         self.0.handles.process.leader.send_replace(process);
         if has_phases {
             self.0.handles.progress.send_modify(|count| *count += 1);
         }
-        Ok(if has_more { Answered::InPart } else { Answered::Completely })
+        Ok(if has_more { ViewQueryOutcome::InPart } else { ViewQueryOutcome::Completely })
     }
 
     /// Keeps asking the leader for the phases of runs, so that [`Controller::watch_phases`] reports them on a follower too. Runs
     /// until it is dropped; of several calls at the same time, one asks.
     pub async fn follow_phases(&self) -> Infallible {
-        let _asks_for_all = self.0.questions.phases.lock().await;
+        let _phases_guard = self.0.questions.phases.lock().await;
         while !self.leadership().borrow().leading {
             sleep(PHASE_INTERVAL).await;
             // Without a leader there are no phases.
@@ -162,7 +171,11 @@ impl Controller {
 }
 
 /// Answers a follower, once a round of the followers has confirmed that this controller leads.
-pub(super) async fn answer(term: u64, after: u64, handles: &Handles) -> Result<PeerReply, TransferError> {
+pub(super) async fn handle_view_request(
+    term: u64,
+    after: u64,
+    handles: &Handles,
+) -> Result<PeerReply, TransferError> {
     handles.core.request(CoreMessage::AwaitReadable).await?;
     let view = handles.core.read(move |core| core.leader_view(term, after)).await?;
     let Some(view) = view else { return Ok(PeerReply::NotLeading) };

@@ -6,7 +6,7 @@ use crate::blobs::requests;
 use crate::core_handle::Stopping;
 use crate::handles::Handles;
 use crate::messages::SettleHistory;
-use crate::transfer_error::{TransferError, blocking};
+use crate::transfer_error::{TransferError, run_blocking};
 use std::sync::Arc;
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_store::{BlobStore, Digest};
@@ -22,7 +22,7 @@ pub(crate) async fn serve(id: ControllerId, link: Link, handles: Arc<Handles>) {
             Ok((request, stream)) => {
                 let handles = handles.clone();
                 actix_rt::spawn(async move {
-                    if let Err(error) = answer(id, request, stream, handles).await {
+                    if let Err(error) = handle_request(id, request, stream, handles).await {
                         tracing::debug!(controller = %id, %error, "a controller's request ended early");
                     }
                 });
@@ -35,7 +35,7 @@ pub(crate) async fn serve(id: ControllerId, link: Link, handles: Arc<Handles>) {
     }
 }
 
-async fn answer(
+async fn handle_request(
     id: ControllerId,
     request: PeerRequest,
     mut stream: BulkStream,
@@ -45,7 +45,7 @@ async fn answer(
         Err(over) => Err(over.into()),
         Ok(PeerRequest::Blobs(request)) => {
             let protocol = handles.peers.link(id.0).map_or(0, |link| link.protocol());
-            return requests::answer_locally(request, stream, protocol, handles.blobs.local().clone()).await;
+            return requests::handle_locally(request, stream, protocol, handles.blobs.local().clone()).await;
         }
         Ok(PeerRequest::ListBlobs { after, limit }) => {
             reply(&mut stream, list(handles.blobs.local().clone(), after, limit.min(MAX_LISTED))).await
@@ -62,7 +62,7 @@ async fn answer(
             reply(&mut stream, leader_requests::execute(&command, &handles.core)).await
         }
         Ok(PeerRequest::View { term, after }) => {
-            reply(&mut stream, leader_view::answer(term, after, &handles)).await
+            reply(&mut stream, leader_view::handle_view_request(term, after, &handles)).await
         }
         Ok(PeerRequest::Order(order)) => {
             let ordered = async {
@@ -72,24 +72,24 @@ async fn answer(
             reply(&mut stream, ordered).await
         }
         Ok(PeerRequest::Http(head)) => {
-            return handles.forwarder.answer(RequestOrigin::Controller(id), head, stream).await;
+            return handles.forwarder.respond(RequestOrigin::Controller(id), head, stream).await;
         }
     };
     if let Err(reason) = done {
         tracing::warn!(controller = %id, %reason, "a controller's request was refused");
-        stream.send.message(&PeerReply::Refused { reason: reason.to_string() }).await?;
+        stream.send.send_message(&PeerReply::Refused { reason: reason.to_string() }).await?;
     }
-    stream.send.delivered().await
+    stream.send.wait_delivered().await
 }
 
 /// Sends an answer when it is known, unless the other controller has stopped waiting for it.
 async fn reply(
     stream: &mut BulkStream,
-    answer: impl Future<Output = Result<PeerReply, TransferError>>,
+    response: impl Future<Output = Result<PeerReply, TransferError>>,
 ) -> Result<(), TransferError> {
     tokio::select! {
-        answer = answer => stream.send.message(&answer?).await.map_err(TransferError::from),
-        () = stream.send.left() => Ok(()),
+        reply = response => stream.send.send_message(&reply?).await.map_err(TransferError::from),
+        () = stream.send.stopped() => Ok(()),
     }
 }
 
@@ -102,7 +102,7 @@ async fn complete_up_to(handles: &Handles) -> Result<u64, TransferError> {
 }
 
 async fn list(blobs: BlobStore, after: Option<Digest>, limit: u32) -> Result<PeerReply, TransferError> {
-    let listed = blocking(move || blobs.digests_after(after, limit)).await?;
+    let listed = run_blocking(move || blobs.list_after(after, limit)).await?;
     let more = listed.len() == limit as usize;
     let blobs = listed.into_iter().map(|blob| ListedBlob { digest: blob.digest, len: blob.size }).collect();
     Ok(PeerReply::Blobs { blobs, more })

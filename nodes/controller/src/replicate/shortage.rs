@@ -31,7 +31,7 @@ struct ShortageRecord {
 /// The time in which this controller leads without space.
 #[derive(Clone, Copy)]
 struct YieldPeriod {
-    begun: Instant,
+    started: Instant,
     last: Instant,
 }
 
@@ -58,7 +58,7 @@ impl Shortage {
     }
 
     /// The bytes of disk space that another controller must have to lead in place of this one. To be asked every few seconds.
-    pub(crate) fn needed_elsewhere(&self, leads: bool, now: Instant) -> Option<u64> {
+    pub(crate) fn space_needed_elsewhere(&self, leads: bool, now: Instant) -> Option<u64> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = known.as_mut().filter(|known| known.needed > 0)?;
         let since = now.duration_since(known.last);
@@ -71,9 +71,9 @@ impl Shortage {
             known.yields = current.map(|yields| YieldPeriod { last: now, ..yields });
             return None;
         }
-        let begun = current.map_or(now, |yields| yields.begun);
-        known.yields = Some(YieldPeriod { begun, last: now });
-        let lasts = now.duration_since(begun).as_secs();
+        let started = current.map_or(now, |yields| yields.started);
+        known.yields = Some(YieldPeriod { started, last: now });
+        let lasts = now.duration_since(started).as_secs();
         (lasts % YIELD_AGAIN_AFTER.as_secs() < YIELD_FOR.as_secs()).then_some(known.needed)
     }
 
@@ -89,10 +89,10 @@ mod tests {
     #[test]
     fn a_lasting_shortage_is_reported_with_its_first_reason() {
         let shortage = Shortage::default();
-        let begun = Instant::now();
-        let at = |seconds| begun + Duration::from_secs(seconds);
-        assert_eq!(shortage.reason(begun), None);
-        shortage.add("9 bytes are free", 100, begun);
+        let started = Instant::now();
+        let at = |seconds| started + Duration::from_secs(seconds);
+        assert_eq!(shortage.reason(started), None);
+        shortage.add("9 bytes are free", 100, started);
         shortage.add("8 bytes are free", 50, at(10));
         assert_eq!(shortage.reason(at(20)).as_deref(), Some("9 bytes are free"));
         assert_eq!(shortage.reason(at(25)), None);
@@ -103,31 +103,31 @@ mod tests {
     #[test]
     fn a_leader_without_space_offers_leadership_for_a_limited_time() {
         let shortage = Shortage::default();
-        let begun = Instant::now();
-        let at = |seconds| begun + Duration::from_secs(seconds);
-        shortage.add("the disks of others are full", 0, begun);
-        assert_eq!(shortage.needed_elsewhere(true, begun), None);
+        let started = Instant::now();
+        let at = |seconds| started + Duration::from_secs(seconds);
+        shortage.add("the disks of others are full", 0, started);
+        assert_eq!(shortage.space_needed_elsewhere(true, started), None);
         // Before it leads, it refuses copies from the leader for a while.
-        shortage.add("no space left", 100, begun);
-        let begun = at(100);
-        let at = |seconds| begun + Duration::from_secs(seconds);
+        shortage.add("no space left", 100, started);
+        let started = at(100);
+        let at = |seconds| started + Duration::from_secs(seconds);
         let refuse = |seconds: std::ops::Range<u64>| {
             for second in seconds {
                 shortage.add("no space left", 100, at(second));
-                shortage.needed_elsewhere(true, at(second));
+                shortage.space_needed_elsewhere(true, at(second));
             }
         };
         refuse(0..19);
-        assert_eq!(shortage.needed_elsewhere(true, at(19)), Some(100));
+        assert_eq!(shortage.space_needed_elsewhere(true, at(19)), Some(100));
         refuse(20..30);
         assert_eq!(
-            shortage.needed_elsewhere(true, at(29)),
+            shortage.space_needed_elsewhere(true, at(29)),
             None,
             "no other controller has more space: this one accepts runs again"
         );
-        assert_eq!(shortage.needed_elsewhere(false, at(29)), Some(100));
-        assert_eq!(shortage.needed_elsewhere(false, at(700)), None);
+        assert_eq!(shortage.space_needed_elsewhere(false, at(29)), Some(100));
+        assert_eq!(shortage.space_needed_elsewhere(false, at(700)), None);
         refuse(30..610);
-        assert_eq!(shortage.needed_elsewhere(true, at(609)), Some(100), "others may have space by now");
+        assert_eq!(shortage.space_needed_elsewhere(true, at(609)), Some(100), "others may have space by now");
     }
 }

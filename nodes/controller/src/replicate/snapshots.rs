@@ -3,7 +3,7 @@
 
 use crate::disk::SnapshotStore;
 use crate::handles::Handles;
-use crate::transfer_error::{TransferError, blocking};
+use crate::transfer_error::{TransferError, run_blocking};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
@@ -46,10 +46,10 @@ async fn deliver(message: &PeerMessage, store: SnapshotStore, link: &Link) -> Re
         PeerReply::Refused { reason } => return Err(TransferError::Refused(reason)),
         other => return Err(TransferError::unexpected(other)),
     };
-    let (pieces, mut read) = mpsc::channel::<Vec<u8>>(4);
-    let reading = actix_rt::task::spawn_blocking(move || read_pieces(file, offset, &pieces));
-    while let Some(piece) = read.recv().await {
-        stream.send.message(&BlobData(piece)).await?;
+    let (chunks, mut read) = mpsc::channel::<Vec<u8>>(4);
+    let reading = actix_rt::task::spawn_blocking(move || read_chunks(file, offset, &chunks));
+    while let Some(chunk) = read.recv().await {
+        stream.send.send_message(&BlobData(chunk)).await?;
     }
     reading.await??;
     match stream.recv.message::<PeerReply>().await? {
@@ -66,13 +66,13 @@ fn measure(store: &SnapshotStore, point: &SnapshotPoint) -> Result<(File, u64, D
     Ok((file, len, sum.finish()))
 }
 
-fn read_pieces(mut file: File, offset: u64, pieces: &mpsc::Sender<Vec<u8>>) -> std::io::Result<()> {
+fn read_chunks(mut file: File, offset: u64, chunks: &mpsc::Sender<Vec<u8>>) -> std::io::Result<()> {
     file.seek(SeekFrom::Start(offset))?;
     loop {
-        let mut piece = Vec::new();
-        (&mut file).take(MAX_DATA as u64).read_to_end(&mut piece)?;
+        let mut chunk = Vec::new();
+        (&mut file).take(MAX_DATA as u64).read_to_end(&mut chunk)?;
         // The receiver is gone if the stream has broken. The stream itself reports that error.
-        if piece.is_empty() || pieces.blocking_send(piece).is_err() {
+        if chunk.is_empty() || chunks.blocking_send(chunk).is_err() {
             return Ok(());
         }
     }
@@ -95,19 +95,19 @@ pub(super) async fn receive(
     let store = handles.snapshots.clone();
     let mut incoming = {
         let point = point.clone();
-        blocking(move || store.receive(&point, digest, len)).await?
+        run_blocking(move || store.receive(&point, digest, len)).await?
     };
     let offset = incoming.len();
-    stream.send.message(&PeerReply::SendFrom { offset }).await?;
+    stream.send.send_message(&PeerReply::SendFrom { offset }).await?;
     while incoming.len() < len {
-        let BlobData(piece) = stream.recv.message().await?;
-        if piece.is_empty() {
+        let BlobData(chunk) = stream.recv.message().await?;
+        if chunk.is_empty() {
             return Err(TransferError::Protocol("the sender has sent an empty piece"));
         }
-        incoming = blocking(move || incoming.write(&piece).map(|()| incoming)).await?;
+        incoming = run_blocking(move || incoming.write(&chunk).map(|()| incoming)).await?;
     }
     // Decoding a large state takes long, so it runs on a blocking thread. A snapshot that cannot be decoded is not kept.
-    let loaded = blocking(move || incoming.finish(Loaded::decode)).await?;
+    let loaded = run_blocking(move || incoming.finish(Loaded::decode)).await?;
     let arrived = Input::SnapshotArrived { message: Box::new(message), loaded: Box::new(loaded) };
     handles.core.input(arrived);
     Ok(())

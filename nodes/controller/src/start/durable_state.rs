@@ -19,7 +19,10 @@ pub(crate) struct DurableState {
 }
 
 /// Reads which controller the folder belongs to. A new folder founds a cluster of one controller.
-pub(crate) fn membership(folder: &DataFolder, config: &ControllerConfig) -> Result<Membership, StartError> {
+pub(crate) fn load_membership(
+    folder: &DataFolder,
+    config: &ControllerConfig,
+) -> Result<Membership, StartError> {
     if let Some(known) = membership::read(folder.path())? {
         return Ok(known);
     }

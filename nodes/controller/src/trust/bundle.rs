@@ -67,7 +67,7 @@ impl std::fmt::Debug for JoinBundle {
 
 /// Founds a cluster, and returns one bundle for each of its controllers. They get the numbers 1 to n in the
 /// order of `addresses`.
-pub fn found(cluster: &str, addresses: &[String]) -> Result<Vec<JoinBundle>, BundleError> {
+pub fn create_cluster(cluster: &str, addresses: &[String]) -> Result<Vec<JoinBundle>, BundleError> {
     let ca = ClusterCa::create(cluster)?;
     let peers: Vec<(u64, String)> = (1..).zip(addresses.iter().cloned()).collect();
     let founders: Vec<u64> = peers.iter().map(|(id, _)| *id).collect();

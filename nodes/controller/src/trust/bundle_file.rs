@@ -58,12 +58,12 @@ impl Drop for BundleFile {
 mod tests {
     use super::*;
     use crate::membership;
-    use crate::trust::bundle::found;
+    use crate::trust::bundle::create_cluster;
 
     #[test]
     fn a_bundle_is_installed_only_into_an_empty_folder() {
         let temp = tempfile::tempdir().unwrap();
-        let bundles = found("sea", &["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()]).unwrap();
+        let bundles = create_cluster("sea", &["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()]).unwrap();
         assert_eq!(bundles[1].founders, [1, 2]);
         let path = temp.path().join("c2.join");
         bundles[1].save(&path).unwrap();

@@ -55,7 +55,7 @@ impl Controller {
         if is_in_progress {
             return Ok(());
         }
-        let new = present.successor()?;
+        let new = present.create_successor()?;
         let (key, secrets_key) = match secrets_key {
             Some(wrapped) => (present.unwrap_key(&wrapped)?, wrapped),
             None => {
@@ -72,7 +72,7 @@ impl Controller {
         };
         // Without the client's idempotency key, since each call makes another CA. The state takes only one.
         let renew = ClientCommand::RenewAuthority(Box::new(new)).requested_by(requester);
-        match self.ask_leader(None, renew).await {
+        match self.execute_on_leader(None, renew).await {
             Ok(_) | Err(Refusal::AuthorityRenewing) => Ok(()),
             Err(refusal) => Err(refusal.into()),
         }
@@ -83,7 +83,7 @@ impl Controller {
         let renewal = self.read(|core| core.state().authority().renewal().map(|renewal| renewal.new.id));
         if let Some(id) = renewal.await? {
             let end = ClientCommand::EndAuthorityRenewal { id }.requested_by(requester);
-            self.ask_leader(None, end).await?;
+            self.execute_on_leader(None, end).await?;
         }
         Ok(())
     }
@@ -129,7 +129,7 @@ impl CertificateKeeper {
         next.save(&self.folder)?;
         self.certificate.renew(&next, &self.endpoint)?;
         let id = id_of(&next);
-        let is_renewing = next.former().is_some();
+        let is_renewing = next.previous().is_some();
         self.handles.authority.set(next);
         if is_renewing {
             tracing::info!(authority = %id, "the cluster has a new authority; the former one is trusted until all have new certificates");
@@ -149,23 +149,23 @@ fn next(agreed: &Authority, held: &ClusterCa) -> Result<Option<ClusterCa>, TlsEr
         (Some(renewal), _) if renewal.new.id == id => Ok(None),
         (Some(renewal), _) => held.open_successor(&renewal.new.sealed).map(Some),
         (None, Some(present)) if present != id => Err(TlsError::Successor),
-        (None, Some(_)) if held.former().is_some() => held.without_former().map(Some),
+        (None, Some(_)) if held.previous().is_some() => held.without_previous().map(Some),
         (None, _) => Ok(None),
     }
 }
 
 /// The input that tells the core which CA has issued a node's certificate; `None` if no renewal is in progress. A machine
 /// with an old certificate is asked to get a new one.
-pub(crate) fn certified(node: NodeId, state: &State, handles: &Handles) -> Option<Input> {
+pub(crate) fn build_certified_input(node: NodeId, state: &State, handles: &Handles) -> Option<Input> {
     state.authority().renewal()?;
     let authority = handles.node_links.link(node)?.authority();
-    ask_to_renew(&handles.authority, state, &handles.node_links, [node]);
+    request_renewal(&handles.authority, state, &handles.node_links, [node]);
     Some(Input::WorkerCertified { node, authority: tidegate_scheduler::ids::ContentId(authority.0) })
 }
 
 /// Asks the agents of those machines whose certificates are from the former CA to get new ones. Nodes on a controller's
 /// own machine get them as files.
-pub(crate) fn ask_to_renew(
+pub(crate) fn request_renewal(
     held: &HeldAuthority,
     state: &State,
     links: &NodeLinks,
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn a_controller_takes_each_step_once_and_says_if_it_has_missed_the_renewal() {
         let old = ClusterCa::create("sea").unwrap();
-        let new = old.successor().unwrap();
+        let new = old.create_successor().unwrap();
         let id = id_of(&new);
         let begin = ClientCommand::RenewAuthority(Box::new(NewAuthority {
             id,
@@ -216,12 +216,12 @@ mod tests {
 
         let renewing = after(vec![begin.clone()]);
         let stored = next(&renewing, &old).unwrap().unwrap();
-        assert_eq!((id_of(&stored), stored.former()), (id, Some(old.cert())));
+        assert_eq!((id_of(&stored), stored.previous()), (id, Some(old.cert())));
         assert!(next(&renewing, &stored).unwrap().is_none());
 
         let ended = after(vec![begin, end]);
         let alone = next(&ended, &stored).unwrap().unwrap();
-        assert_eq!((id_of(&alone), alone.former()), (id, None));
+        assert_eq!((id_of(&alone), alone.previous()), (id, None));
         assert!(next(&ended, &alone).unwrap().is_none());
         assert!(next(&renewing, &alone).unwrap().is_none(), "after a restart the state can be behind");
         assert!(matches!(next(&ended, &old), Err(TlsError::Successor)));

@@ -100,16 +100,16 @@ mod tests {
         let open = || Certificate::open(temp.path(), &ca, 3).unwrap().identity().pem().to_owned();
         let first = open();
         assert_eq!(open(), first);
-        expired_identity(&ca).save(&temp.path().join("controller.pem")).unwrap();
+        create_expired_identity(&ca).save(&temp.path().join("controller.pem")).unwrap();
         let renewed = Certificate::open(temp.path(), &ca, 3).unwrap();
         assert!(renewed.identity().not_after() > SystemTime::now() + VALID / 2);
         // The CA was renewed, and the certificate not yet.
-        let new = ca.successor().unwrap();
+        let new = ca.create_successor().unwrap();
         assert!(Certificate::open(temp.path(), &new, 3).unwrap().identity().is_from(new.cert()));
     }
 
     /// A certificate that was made two years ago.
-    fn expired_identity(ca: &ClusterCa) -> Identity {
+    fn create_expired_identity(ca: &ClusterCa) -> Identity {
         let not_before = SystemTime::now() - DAY * 730;
         let validity = Validity { not_before, not_after: not_before + VALID };
         ca.issue_within(PeerRole::Controller, "c3", validity).unwrap()
@@ -123,7 +123,8 @@ mod tests {
             Endpoint::bind(([127, 0, 0, 1], 0).into(), identity, ca.cert(), Config::default()).unwrap()
         };
         let path = temp.path().join("controller.pem");
-        let mut certificate = Certificate { identity: expired_identity(&ca), path: path.clone(), id: 3 };
+        let mut certificate =
+            Certificate { identity: create_expired_identity(&ca), path: path.clone(), id: 3 };
         let controller = bind(certificate.identity());
         let node = bind(&ca.issue(PeerRole::Worker, "n1", DAY).unwrap());
         let address = controller.local_addr().unwrap();

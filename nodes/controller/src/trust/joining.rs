@@ -95,7 +95,7 @@ impl Controller {
         self.join(key, ClientCommand::JoinMachine(Box::new(joining)), request).await
     }
 
-    /// The same for a rented VM, whose node [`Controller::rented_node`] has found.
+    /// The same for a rented VM, whose node [`Controller::find_rented_node`] has found.
     pub async fn join_vm(
         &self,
         key: RequestKey,
@@ -114,7 +114,7 @@ impl Controller {
         request: &str,
     ) -> Result<JoinedMachine, MachineError> {
         self.refuse_in_standby().await?;
-        let nodes = match self.ask_leader(Some(key), command).await? {
+        let nodes = match self.execute_on_leader(Some(key), command).await? {
             Outcome::Machine { nodes } => nodes,
             Outcome::Submitted { .. }
             | Outcome::Touched { .. }
@@ -154,7 +154,7 @@ impl Controller {
         if drains && nodes.iter().any(|node| links.get(*node).is_some()) {
             self.drain_leaving(nodes).await?;
         }
-        self.ask_leader(Some(key), ClientCommand::RevokeMachine { node }).await?;
+        self.execute_on_leader(Some(key), ClientCommand::RevokeMachine { node }).await?;
         Ok(())
     }
 
@@ -167,13 +167,14 @@ impl Controller {
         }
         for (node, _) in found().filter(|(_, node)| node.drain_deadline.is_none_or(|at| at > state.wall())) {
             let reason = "the machine leaves the cluster".to_owned();
-            self.ask_leader(None, ClientCommand::DrainNodeWithin { node, reason, time: Millis(0) }).await?;
+            self.execute_on_leader(None, ClientCommand::DrainNodeWithin { node, reason, time: Millis(0) })
+                .await?;
         }
         Err(MachineError::Busy)
     }
 
     /// The revoked machine that has signed `request` has stopped its runs. That counts only if it was the connected one.
-    pub async fn machine_stopped(&self, request: &str, boot: &str) -> Result<(), MachineError> {
+    pub async fn record_machine_stopped(&self, request: &str, boot: &str) -> Result<(), MachineError> {
         self.refuse_in_standby().await?;
         let key = machine_key(request)?;
         let revoked = move |core: &Core| -> Vec<NodeId> {
@@ -185,7 +186,7 @@ impl Controller {
         };
         for node in self.read(revoked).await? {
             if self.0.handles.node_links.was_revoked_in(node, boot) {
-                self.ask_leader(None, ClientCommand::MachineStopped { node }).await?;
+                self.execute_on_leader(None, ClientCommand::MachineStopped { node }).await?;
             }
         }
         Ok(())
@@ -237,7 +238,7 @@ fn addresses(state: &State) -> Vec<String> {
 }
 
 /// Tells a machine's agent where the controllers are. Agents on a controller's own machine read that in a file.
-pub(crate) fn tell_node(node: NodeId, state: &State, links: &NodeLinks) {
+pub(crate) fn notify_node(node: NodeId, state: &State, links: &NodeLinks) {
     if state.machines().node(node).is_none() {
         return;
     }
@@ -251,7 +252,7 @@ pub(crate) fn tell_node(node: NodeId, state: &State, links: &NodeLinks) {
     }
 }
 
-/// As [`tell_node`], for all machines that are connected.
-pub(crate) fn tell_all(state: &State, links: &NodeLinks) {
-    state.machines().nodes().for_each(|(node, _)| tell_node(node, state, links));
+/// As [`notify_node`], for all machines that are connected.
+pub(crate) fn notify_all(state: &State, links: &NodeLinks) {
+    state.machines().nodes().for_each(|(node, _)| notify_node(node, state, links));
 }

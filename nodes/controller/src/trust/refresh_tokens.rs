@@ -14,7 +14,7 @@ fn context(sign_in: &ContentId) -> Vec<u8> {
 impl Controller {
     /// Encrypts a refresh token. `sign_in` is the digest of the person's Tidegate token.
     pub async fn seal_refresh_token(&self, sign_in: &ContentId, token: &str) -> Result<Vec<u8>, SecretError> {
-        Ok(self.stored_sealing_key(DEFAULT_WORKSPACE).await?.seal(&context(sign_in), token.as_bytes())?)
+        Ok(self.ensure_sealing_key(DEFAULT_WORKSPACE).await?.seal(&context(sign_in), token.as_bytes())?)
     }
 
     pub async fn open_refresh_token(
@@ -22,7 +22,7 @@ impl Controller {
         sign_in: &ContentId,
         sealed: &[u8],
     ) -> Result<SecretText, SecretError> {
-        let (key, _) = self.sealing_key().await?;
+        let (key, _) = self.load_sealing_key().await?;
         Ok(open(&key, &context(sign_in), sealed)?)
     }
 }

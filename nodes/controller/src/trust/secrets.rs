@@ -39,7 +39,7 @@ impl Controller {
         (workspace, name): (String, String),
         value: &str,
     ) -> Result<(), SecretError> {
-        let (sealing, wrapped) = self.sealing_key().await?;
+        let (sealing, wrapped) = self.load_sealing_key().await?;
         let sealed = sealing.seal(&context(&workspace, &name), value.as_bytes())?;
         let set = ClientCommand::SetSecret {
             workspace: workspace.clone(),
@@ -47,18 +47,18 @@ impl Controller {
             key: wrapped,
             value: sealed,
         };
-        let Err(refusal) = self.ask_leader(Some(key), set.requested_by(requester)).await else {
+        let Err(refusal) = self.execute_on_leader(Some(key), set.requested_by(requester)).await else {
             return Ok(());
         };
         // Colleagues apply the same files, and the core cannot see that a value stays the same. The answer tells a contributor
         // nothing that a run could not read.
         let is_unchanged = matches!(refusal, Refusal::NotTheOwner { .. })
-            && self.secret(&workspace, &name).await?.is_some_and(|stored| stored.0 == value);
+            && self.read_secret(&workspace, &name).await?.is_some_and(|stored| stored.0 == value);
         if is_unchanged { Ok(()) } else { Err(refusal.into()) }
     }
 
     /// The key of all secrets, and its encrypted form. If the state has none, this is a new one for a command to store.
-    pub(crate) async fn sealing_key(&self) -> Result<(SealingKey, Vec<u8>), SecretError> {
+    pub(crate) async fn load_sealing_key(&self) -> Result<(SealingKey, Vec<u8>), SecretError> {
         // Read before the state, which then has the key for this CA.
         let ca = self.authority();
         let id = id_of(&ca);
@@ -75,7 +75,7 @@ impl Controller {
     }
 
     /// The value of a secret, for a request that the controller makes for a run of its workspace. `None` if there is no such secret.
-    pub async fn secret(&self, workspace: &str, name: &str) -> Result<Option<SecretText>, SecretError> {
+    pub async fn read_secret(&self, workspace: &str, name: &str) -> Result<Option<SecretText>, SecretError> {
         // Read before the state, which then has the key for this CA.
         let ca = self.authority();
         let id = id_of(&ca);
@@ -95,7 +95,7 @@ pub(super) fn open(key: &SealingKey, context: &[u8], value: &[u8]) -> Result<Sec
 }
 
 /// Answers a node that needs secrets for one of its attempts.
-pub(crate) async fn answer(
+pub(crate) async fn handle_request(
     node: NodeId,
     fence: Fence,
     names: Vec<String>,
@@ -117,7 +117,7 @@ pub(crate) async fn answer(
     // Read before the state, which then has the key for this CA.
     let authority = handles.authority.now();
     let id = id_of(&authority);
-    let found = handles.core.read(move |core| sealed(core, node, fence, &wanted, id)).await;
+    let found = handles.core.read(move |core| read_sealed(core, node, fence, &wanted, id)).await;
     let Sealed { workspace, key, values, gang } = match found {
         Ok(Some(sealed)) => sealed,
         Ok(None) => return refused(format!("attempt {fence} is not on this node")),
@@ -149,7 +149,13 @@ struct Sealed {
 }
 
 /// Reads what an attempt may see: the secrets of its run's workspace, and only for the node that executes it.
-fn sealed(core: &Core, node: NodeId, fence: Fence, names: &[String], authority: ContentId) -> Option<Sealed> {
+fn read_sealed(
+    core: &Core,
+    node: NodeId,
+    fence: Fence,
+    names: &[String],
+    authority: ContentId,
+) -> Option<Sealed> {
     let state = core.state();
     let attempt = state.attempt(fence).filter(|attempt| attempt.node == node);
     let run = attempt.and_then(|attempt| state.run(attempt.slot.run))?;

@@ -8,7 +8,7 @@ use crate::BlobError;
 use crate::controller::Controller;
 use crate::core_handle::Stopping;
 use crate::handles::Handles;
-use crate::replicate::blobs::blocking;
+use crate::replicate::blobs::run_blocking;
 use std::io::{self, Read};
 use thiserror::Error;
 use tidegate_scheduler::access::SERVER_USER;
@@ -51,21 +51,21 @@ impl Controller {
         user: &str,
         variables: &str,
     ) -> Result<Vec<u8>, SecretError> {
-        let key = self.stored_sealing_key(workspace).await?;
+        let key = self.ensure_sealing_key(workspace).await?;
         Ok(key.seal(&context(&self.users(), workspace, user), variables.as_bytes())?)
     }
 
     /// The key that encrypts secrets. It is first stored in the state if necessary, so that every controller can decrypt.
-    pub(super) async fn stored_sealing_key(&self, workspace: &str) -> Result<SealingKey, SecretError> {
+    pub(super) async fn ensure_sealing_key(&self, workspace: &str) -> Result<SealingKey, SecretError> {
         if self.read(|core| core.state().secrets().key().is_none()).await? {
             self.store_first_key(workspace).await?;
         }
-        Ok(self.sealing_key().await?.0)
+        Ok(self.load_sealing_key().await?.0)
     }
 
     /// The state gets its key with the first secret, and keeps it when that secret is deleted.
     async fn store_first_key(&self, workspace: &str) -> Result<(), SecretError> {
-        let (_, key) = self.sealing_key().await?;
+        let (_, key) = self.load_sealing_key().await?;
         let name = format!("{FIRST_SECRET}-{:08x}", rand::random::<u32>());
         let workspace = workspace.to_owned();
         let set = ClientCommand::SetSecret {
@@ -74,7 +74,7 @@ impl Controller {
             key,
             value: Vec::new(),
         };
-        match self.ask_leader(None, set).await {
+        match self.execute_on_leader(None, set).await {
             // Another request was faster.
             Err(Refusal::OtherSecretsKey)
                 if self.read(|core| core.state().secrets().key().is_some()).await? =>
@@ -83,7 +83,7 @@ impl Controller {
             }
             stored => stored?,
         };
-        self.ask_leader(None, ClientCommand::DeleteSecret { workspace, name }).await?;
+        self.execute_on_leader(None, ClientCommand::DeleteSecret { workspace, name }).await?;
         Ok(())
     }
 }
@@ -113,6 +113,6 @@ pub(super) async fn open_for(
         let mut sealed = Vec::new();
         Ok(blob.take(2 * MAX_SHELL_BYTES as u64).read_to_end(&mut sealed).map(|_| sealed))
     };
-    let sealed = blocking(read).await??;
+    let sealed = run_blocking(read).await??;
     Ok(open(&authority.unwrap_key(&key)?, &context, &sealed).ok())
 }

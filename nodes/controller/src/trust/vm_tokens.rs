@@ -11,10 +11,10 @@ const NODE_BYTES: usize = 8;
 
 impl Controller {
     /// The secret of a node's token; `None` if the node is not rented.
-    pub(crate) async fn vm_secret(&self, node: NodeId) -> Result<Option<[u8; 32]>, SecretError> {
+    pub(crate) async fn derive_vm_secret(&self, node: NodeId) -> Result<Option<[u8; 32]>, SecretError> {
         let requested = self.read(move |core| Some(core.state().rentals().vm(node)?.requested)).await?;
         let Some(requested) = requested else { return Ok(None) };
-        let (key, _) = self.sealing_key().await?;
+        let (key, _) = self.load_sealing_key().await?;
         // The slashes keep this apart from the names of secrets.
         let sealed = key.seal(b"/vm/token", format!("{node} {}", requested.0).as_bytes())?;
         let mut secret = *Digest::of(&sealed).as_bytes();
@@ -23,8 +23,8 @@ impl Controller {
     }
 
     /// The rented node whose secret this is, if there is one. The core decides whether it may still be used.
-    pub async fn rented_node(&self, secret: &[u8; 32]) -> Result<Option<NodeId>, SecretError> {
+    pub async fn find_rented_node(&self, secret: &[u8; 32]) -> Result<Option<NodeId>, SecretError> {
         let node = NodeId(secret.first_chunk::<NODE_BYTES>().copied().map_or(0, u64::from_be_bytes));
-        Ok(self.vm_secret(node).await?.filter(|derived| derived.ct_eq(secret).into()).map(|_| node))
+        Ok(self.derive_vm_secret(node).await?.filter(|derived| derived.ct_eq(secret).into()).map(|_| node))
     }
 }

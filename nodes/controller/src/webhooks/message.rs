@@ -60,7 +60,7 @@ fn sentence(workspace: &str, event: &WebhookEvent) -> String {
 }
 
 /// What follows `whsec_` is base64; any other text is the key itself. `None` if that gives no key.
-pub(super) fn signing_key(text: &str) -> Option<hmac::Key> {
+pub(super) fn parse_signing_key(text: &str) -> Option<hmac::Key> {
     let bytes = match text.strip_prefix("whsec_") {
         Some(encoded) => BASE64.decode(encoded.trim().as_bytes()).ok()?,
         None => text.as_bytes().to_vec(),

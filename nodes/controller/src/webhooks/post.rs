@@ -32,7 +32,7 @@ pub(super) enum DeliveryError {
     #[error("the receiver redirects too often, to no URL, or from HTTPS to HTTP")]
     Redirect,
     #[error("no answer: {0}")]
-    NoAnswer(String),
+    NoResponse(String),
 }
 
 /// A webhook with the values of its secrets.
@@ -66,7 +66,7 @@ impl WebhookTarget {
             agent: hosts.agent(config),
             workspace: workspace.to_owned(),
             url: web_url(url).ok_or(DeliveryError::Url)?,
-            key: key.map(|key| message::signing_key(key).ok_or(DeliveryError::Key)).transpose()?,
+            key: key.map(|key| message::parse_signing_key(key).ok_or(DeliveryError::Key)).transpose()?,
             format,
         })
     }
@@ -83,11 +83,13 @@ impl WebhookTarget {
             if let Some(key) = &self.key {
                 request = request.header("webhook-signature", message::signature(key, id, seconds, &body));
             }
-            let answer = request.send(&body).map_err(|error| failure(error, redirects > 0))?;
-            let location = answer.headers().get("location").and_then(|location| location.to_str().ok());
-            url = match answer.status().as_u16() {
+            let response = request.send(&body).map_err(|error| failure(error, redirects > 0))?;
+            let location = response.headers().get("location").and_then(|location| location.to_str().ok());
+            url = match response.status().as_u16() {
                 200..300 => return Ok(()),
-                307 | 308 => location.and_then(|to| redirected(&url, to)).ok_or(DeliveryError::Redirect)?,
+                307 | 308 => {
+                    location.and_then(|to| resolve_redirect(&url, to)).ok_or(DeliveryError::Redirect)?
+                }
                 status => return Err(DeliveryError::Status(status)),
             };
         }
@@ -95,7 +97,7 @@ impl WebhookTarget {
     }
 }
 
-fn redirected(from: &Uri, to: &str) -> Option<Uri> {
+fn resolve_redirect(from: &Uri, to: &str) -> Option<Uri> {
     let scheme = from.scheme_str()?;
     let is_path = to.starts_with('/') && !to.starts_with("//");
     let to = if is_path { web_url(&format!("{scheme}://{}{to}", from.authority()?)) } else { web_url(to) };
@@ -104,7 +106,7 @@ fn redirected(from: &Uri, to: &str) -> Option<Uri> {
 
 fn failure(error: ureq::Error, redirected: bool) -> DeliveryError {
     let untrusted = "TLS has failed; the controller's machine must trust the receiver's certificate";
-    DeliveryError::NoAnswer(match error {
+    DeliveryError::NoResponse(match error {
         ureq::Error::Other(cause) => match cause.downcast_ref::<HostRefusal>() {
             Some(&refusal) => return DeliveryError::Host { refusal, redirected },
             None => untrusted.to_owned(),

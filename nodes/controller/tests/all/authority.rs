@@ -2,7 +2,7 @@
 
 use crate::group::{free_addresses, install_and_start, start_controller, wait_for_leader};
 use std::time::Duration;
-use tidegate_controller::{RunningController, found};
+use tidegate_controller::{RunningController, create_cluster};
 use tidegate_scheduler::Limits;
 use tidegate_scheduler::version::NEWEST;
 use tidegate_transport::tls::Fingerprint;
@@ -14,7 +14,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 async fn wait_for_authority(running: &RunningController, wanted: Fingerprint, is_renewing: bool) {
     let mut held = running.controller.watch_authority();
     let is_there = held.wait_for(|authority| {
-        authority.fingerprint() == wanted && authority.former().is_some() == is_renewing
+        authority.fingerprint() == wanted && authority.previous().is_some() == is_renewing
     });
     tokio::time::timeout(TIME_LIMIT, is_there).await.expect("the authority is there in time").unwrap();
 }
@@ -27,7 +27,7 @@ fn a_controller_that_was_away_gets_the_new_authority() {
     let data = |id: u64| temp.path().join(format!("c{id}"));
     actix::System::new().block_on(async {
         let mut running = Vec::new();
-        for (bundle, listen) in found("test", &texts).unwrap().iter().zip(&addresses) {
+        for (bundle, listen) in create_cluster("test", &texts).unwrap().iter().zip(&addresses) {
             running.push(install_and_start(&data(bundle.id), bundle, *listen, Limits::default()).await);
         }
         let at = wait_for_leader(&running).await;
@@ -41,7 +41,7 @@ fn a_controller_that_was_away_gets_the_new_authority() {
         tokio::time::timeout(TIME_LIMIT, risen).await.expect("the version rises in time");
         let away = running.remove((at + 1) % 3);
         let id = away.controller.membership().id;
-        let former = away.controller.authority().fingerprint();
+        let previous = away.controller.authority().fingerprint();
         // The invited controller gets a bundle with the former CA, and joins only during the renewal.
         let leader = running[wait_for_leader(&running).await].controller.clone();
         let invited = leader.invite(None, None, false, None).await.unwrap();
@@ -51,7 +51,7 @@ fn a_controller_that_was_away_gets_the_new_authority() {
         leader.renew_authority(None).await.unwrap();
         let new = leader.read(|core| core.state().authority().renewal().unwrap().new.id).await.unwrap();
         let new = Fingerprint(new.0);
-        assert_ne!(new, former);
+        assert_ne!(new, previous);
         for member in &running {
             wait_for_authority(member, new, true).await;
         }

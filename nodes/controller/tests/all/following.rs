@@ -3,7 +3,7 @@
 use crate::group::{free_addresses, install_and_start, wait_for_leader};
 use crate::machines::{address, attach, join, machine, next, until};
 use crate::support::submit;
-use tidegate_controller::found;
+use tidegate_controller::create_cluster;
 use tidegate_scheduler::Limits;
 use tidegate_scheduler::command::{ClientCommand, Submit};
 use tidegate_scheduler::ids::ControllerId;
@@ -19,7 +19,8 @@ fn a_follower_knows_the_phase_and_the_progress_of_a_run() {
     let addresses = free_addresses(3);
     actix::System::new().block_on(async {
         let mut running = Vec::new();
-        let bundles = found("test", &addresses.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
+        let bundles =
+            create_cluster("test", &addresses.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
         for (bundle, listen) in bundles.iter().zip(&addresses) {
             running.push(install_and_start(&data(bundle.id), bundle, *listen, Limits::default()).await);
         }
@@ -29,14 +30,14 @@ fn a_follower_knows_the_phase_and_the_progress_of_a_run() {
         join(&leader).await;
         let machine = machine(&data(1), "a", "gpu1");
         let link = attach(&machine, address(&running[at]).await).await.unwrap();
-        let say = async |message| {
+        let send = async |message| {
             link.send(MessageClass::Control, &FromNode::Say(message)).await.unwrap();
         };
-        say(FromWorker::Attach { incarnation: 1, attempts: Vec::new() }).await;
+        send(FromWorker::Attach { incarnation: 1, attempts: Vec::new() }).await;
         let ClientCommand::Submit(run) = submit("train", "a body") else { panic!("a submission") };
         let run = Submit { pool: Some("lab".into()), ..*run };
         // The follower sends the command to the leader, and then has the run in its own state.
-        follower.ask_leader(None, ClientCommand::Submit(Box::new(run))).await.unwrap();
+        follower.execute_on_leader(None, ClientCommand::Submit(Box::new(run))).await.unwrap();
         assert!(follower.read(|core| core.state().find_run("default", "train").is_some()).await.unwrap());
         let fence = loop {
             if let ToWorker::Start(assignment) = next(&link).await.unwrap() {
@@ -44,9 +45,9 @@ fn a_follower_knows_the_phase_and_the_progress_of_a_run() {
             }
         };
         let mut phases = follower.watch_phases();
-        say(FromWorker::Progress { fence, progress: Progress { permille: 500, message: "half".into() } })
+        send(FromWorker::Progress { fence, progress: Progress { permille: 500, message: "half".into() } })
             .await;
-        say(FromWorker::Phase { fence, phase: Phase::Running, at: WallMicros(5) }).await;
+        send(FromWorker::Phase { fence, phase: Phase::Running, at: WallMicros(5) }).await;
         let is_known = move |core: &tidegate_scheduler::Core| {
             let runs = core.watch().seen(fence).is_some_and(|seen| seen.phase == Phase::Running);
             runs && core.watch().progress(fence).is_some_and(|progress| progress.permille == 500)
@@ -54,10 +55,10 @@ fn a_follower_knows_the_phase_and_the_progress_of_a_run() {
         tokio::select! {
             never = follower.follow_phases() => match never {},
             // Those who watch the run are told a moment after the core.
-            told = async {
+            notified = async {
                 until(&follower, "the follower knows the phase", is_known).await;
                 phases.changed().await
-            } => told.unwrap(),
+            } => notified.unwrap(),
         }
         let status = follower.read(|core| core.leader_status()).await.unwrap();
         assert_eq!(status.controller, ControllerId(leader.membership().id));

@@ -4,7 +4,7 @@ use crate::support::{config, pool, submit};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
-use tidegate_controller::{ControllerConfig, JoinBundle, RunningController, found, start};
+use tidegate_controller::{ControllerConfig, JoinBundle, RunningController, create_cluster, start};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ControllerId, RequestKey};
 use tidegate_scheduler::{Limits, Outcome, Refusal};
@@ -67,7 +67,8 @@ async fn wait_for_history(running: &RunningController, count: usize) {
             running.controller.settle_history().await.unwrap();
             let history = running.controller.history().clone();
             let filter = RunFilter::default();
-            let runs = tokio::task::spawn_blocking(move || history.runs(&filter, None, 1000)).await.unwrap();
+            let runs =
+                tokio::task::spawn_blocking(move || history.list_runs(&filter, None, 1000)).await.unwrap();
             if runs.is_ok_and(|page| page.items.len() == count) {
                 return;
             }
@@ -113,7 +114,8 @@ async fn wait_for_address(running: &RunningController, id: u64) {
 fn a_new_cluster_waits_for_its_last_founder_with_a_command_of_a_later_version() {
     let temp = tempfile::tempdir().unwrap();
     let addresses = free_addresses(3);
-    let bundles = found("test", &addresses.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
+    let bundles =
+        create_cluster("test", &addresses.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
     let begin = async |at: usize| {
         let data = temp.path().join(at.to_string());
         install_and_start(&data, &bundles[at], addresses[at], Limits::default()).await
@@ -122,8 +124,8 @@ fn a_new_cluster_waits_for_its_last_founder_with_a_command_of_a_later_version() 
         let running = [begin(0).await, begin(1).await];
         let leader = &running[wait_for_leader(&running).await].controller;
         let delete = ClientCommand::DeleteRun { workspace: "default".to_owned(), run: "x".to_owned() };
-        assert_eq!(leader.ask(None, delete.clone()).await, Err(Refusal::NotUpgraded));
-        let (reply, last) = tokio::join!(leader.ask_leader(None, delete), begin(2));
+        assert_eq!(leader.execute(None, delete.clone()).await, Err(Refusal::NotUpgraded));
+        let (reply, last) = tokio::join!(leader.execute_on_leader(None, delete), begin(2));
         assert_eq!(reply, Err(Refusal::UnknownRun("x".to_owned())));
         for member in running.into_iter().chain([last]) {
             member.stop().await;
@@ -138,7 +140,7 @@ fn a_joining_controller_is_not_taken_for_a_removed_one() {
     let temp = tempfile::tempdir().unwrap();
     let addresses = free_addresses(2);
     actix::System::new().block_on(async {
-        let bundle = &found("test", &[addresses[0].to_string()]).unwrap()[0];
+        let bundle = &create_cluster("test", &[addresses[0].to_string()]).unwrap()[0];
         let first = install_and_start(&temp.path().join("c1"), bundle, addresses[0], Limits::default()).await;
         let invite = first.controller.invite(None, None, false, None).await.unwrap();
         let inviting = first.controller.clone();
@@ -154,7 +156,7 @@ fn a_joining_controller_is_not_taken_for_a_removed_one() {
         let own = second.controller.membership().id;
         tokio::select! {
             biased;
-            () = second.removed.happened() => panic!("the joining controller was told that it was removed"),
+            () = second.removed.wait() => panic!("the joining controller was told that it was removed"),
             () = wait_for_address(&second, own) => {}
         }
         stop.set(true);
@@ -170,7 +172,7 @@ fn three_controllers_replicate_fail_over_and_replace_one() {
     let temp = tempfile::tempdir().unwrap();
     let addresses = free_addresses(4);
     let address_texts: Vec<String> = addresses.iter().take(3).map(ToString::to_string).collect();
-    let bundles = found("test", &address_texts).unwrap();
+    let bundles = create_cluster("test", &address_texts).unwrap();
     // Frequent snapshots and a short log in memory, so that a controller that joins later needs a snapshot.
     let limits = || Limits {
         entries_per_snapshot: 5,
@@ -185,17 +187,17 @@ fn three_controllers_replicate_fail_over_and_replace_one() {
             running.push(install_and_start(&data, bundle, addresses[at], limits()).await);
         }
         let first = wait_for_leader(&running).await;
-        assert_eq!(running[first].controller.ask(None, pool()).await, Ok(Outcome::Done));
+        assert_eq!(running[first].controller.execute(None, pool()).await, Ok(Outcome::Done));
         for n in 0..20 {
-            let answer = running[first].controller.ask(None, submit(&format!("run-{n}"), "a body")).await;
-            assert!(matches!(answer, Ok(Outcome::Submitted { known: false, .. })), "{answer:?}");
+            let result = running[first].controller.execute(None, submit(&format!("run-{n}"), "a body")).await;
+            assert!(matches!(result, Ok(Outcome::Submitted { known: false, .. })), "{result:?}");
         }
         for member in &running {
             assert_eq!(run_names(member).await.len(), 20);
         }
         // A follower refuses commands.
         let other = (first + 1) % 3;
-        let refused = running[other].controller.ask(None, pool()).await;
+        let refused = running[other].controller.execute(None, pool()).await;
         assert_eq!(refused, Err(Refusal::NotLeader));
 
         // The leader stops, and another controller takes over.
@@ -209,8 +211,9 @@ fn three_controllers_replicate_fail_over_and_replace_one() {
         let same = running[second].controller.invite(key, None, true, Some(ControllerId(id))).await.unwrap();
         assert_eq!((invite.id, same.id), (4, 4), "a repeated key adds no second controller");
         for n in 20..40 {
-            let answer = running[second].controller.ask(None, submit(&format!("run-{n}"), "a body")).await;
-            assert!(matches!(answer, Ok(Outcome::Submitted { known: false, .. })), "{answer:?}");
+            let result =
+                running[second].controller.execute(None, submit(&format!("run-{n}"), "a body")).await;
+            assert!(matches!(result, Ok(Outcome::Submitted { known: false, .. })), "{result:?}");
         }
         // A new controller replaces the stopped one.
         let data = temp.path().join("c4");
@@ -222,7 +225,7 @@ fn three_controllers_replicate_fail_over_and_replace_one() {
         // When the old controller starts again, it learns that it was removed.
         let at = addresses[id as usize - 1];
         let old = start_controller(&temp.path().join(format!("c{id}")), at, limits()).await;
-        tokio::time::timeout(TIME_LIMIT, old.removed.happened())
+        tokio::time::timeout(TIME_LIMIT, old.removed.wait())
             .await
             .expect("the removed controller learns of it in time");
         old.stop().await;
@@ -239,7 +242,7 @@ fn new_voters_have_all_files_and_a_deleted_history_is_copied() {
     let data = |id: usize| temp.path().join(format!("c{id}"));
     let limits = || Limits { entries_per_snapshot: 5, ..Limits::default() };
     actix::System::new().block_on(async {
-        let bundle = &found("test", &[addresses[0].to_string()]).unwrap()[0];
+        let bundle = &create_cluster("test", &[addresses[0].to_string()]).unwrap()[0];
         let mut running = vec![install_and_start(&data(1), bundle, addresses[0], limits()).await];
         let first = running[0].controller.clone();
         wait_for_address(&running[0], 1).await;
@@ -251,7 +254,7 @@ fn new_voters_have_all_files_and_a_deleted_history_is_copied() {
         }
         crate::machines::until(&first, "three vote", |core| core.members().voters.len() == 3).await;
         for member in &running {
-            assert_eq!(member.controller.blobs().local().missing(&uploads).unwrap(), []);
+            assert_eq!(member.controller.blobs().local().find_missing(&uploads).unwrap(), []);
         }
 
         let count = crate::restart::submit_until_snapshot(&running[0], &data(3)).await;

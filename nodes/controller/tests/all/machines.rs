@@ -5,7 +5,7 @@ use crate::support::{config, submit};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
-use tidegate_controller::{Controller, RunningController, found, start};
+use tidegate_controller::{Controller, RunningController, create_cluster, start};
 use tidegate_scheduler::command::{ClientCommand, Submit};
 use tidegate_scheduler::ids::{ContentId, ControllerId, NodeId};
 use tidegate_scheduler::machine::{Admits, JoinToken, JoiningMachine, Labels};
@@ -50,7 +50,7 @@ async fn join_with_key(controller: &Controller, key: ContentId) {
     until(controller, "machines can join", |core| core.state().version() >= 2).await;
     let admits = Admits::Workers { workspace: "default".into(), pool: "lab".into(), node: None };
     let token = JoinToken { admits, expires: WallMicros(u64::MAX >> 1), uses: 1 };
-    controller.ask(None, ClientCommand::AddJoinToken { id: TOKEN, token }).await.unwrap();
+    controller.execute(None, ClientCommand::AddJoinToken { id: TOKEN, token }).await.unwrap();
     let machine = JoiningMachine {
         token: TOKEN,
         name: "gpu1".into(),
@@ -58,7 +58,7 @@ async fn join_with_key(controller: &Controller, key: ContentId) {
         capacity: Resources { vcpu: 8, memory_mib: 32_768, gpu_milli: 0 },
         labels: Labels::new(),
     };
-    let joined = controller.ask(None, ClientCommand::JoinMachine(Box::new(machine))).await;
+    let joined = controller.execute(None, ClientCommand::JoinMachine(Box::new(machine))).await;
     assert_eq!(joined, Ok(Outcome::Machine { nodes: vec![NODE] }));
 }
 
@@ -176,7 +176,8 @@ fn a_revoked_machine_is_refused_by_every_controller_and_is_released() {
     let addresses = free_addresses(3);
     actix::System::new().block_on(async {
         let mut running = Vec::new();
-        let bundles = found("test", &addresses.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
+        let bundles =
+            create_cluster("test", &addresses.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
         for (bundle, listen) in bundles.iter().zip(&addresses) {
             running.push(install_and_start(&data(bundle.id), bundle, *listen, limits.clone()).await);
         }
@@ -201,10 +202,10 @@ fn a_revoked_machine_is_refused_by_every_controller_and_is_released() {
         });
         let ClientCommand::Submit(run) = submit("train", "a body") else { panic!("a submission") };
         let run = Submit { pool: Some("lab".into()), ..*run };
-        leader.ask(None, ClientCommand::Submit(Box::new(run))).await.unwrap();
+        leader.execute(None, ClientCommand::Submit(Box::new(run))).await.unwrap();
         while !matches!(next(&link).await.unwrap(), ToWorker::Start(_)) {}
 
-        leader.ask(None, ClientCommand::RevokeMachine { node: NODE }).await.unwrap();
+        leader.execute(None, ClientCommand::RevokeMachine { node: NODE }).await.unwrap();
         for (link, controller) in links.iter().zip(&running) {
             let closed = tokio::time::timeout(TIME_LIMIT, link.closed()).await.expect("the link is closed");
             assert_eq!(refusal(closed).0, CloseCode::Removed);

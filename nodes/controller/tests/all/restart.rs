@@ -23,21 +23,22 @@ fn acknowledged_runs_survive_restarts() {
             if start_number == 0 {
                 let version = running.controller.read(|core| core.state().version()).await;
                 assert_eq!(version, Ok(version::NEWEST), "the first request may use any setting");
-                assert_eq!(running.controller.ask(None, pool()).await, Ok(Outcome::Done));
+                assert_eq!(running.controller.execute(None, pool()).await, Ok(Outcome::Done));
             }
             for n in 0..10 {
                 let name = format!("run-{start_number}-{n}");
-                let answer = running.controller.ask(None, submit(&name, &format!("body of {name}"))).await;
-                assert!(matches!(answer, Ok(Outcome::Submitted { known: false, .. })), "{answer:?}");
+                let result =
+                    running.controller.execute(None, submit(&name, &format!("body of {name}"))).await;
+                assert!(matches!(result, Ok(Outcome::Submitted { known: false, .. })), "{result:?}");
             }
-            let again = running.controller.ask(None, submit("run-0-3", "body of run-0-3")).await;
+            let again = running.controller.execute(None, submit("run-0-3", "body of run-0-3")).await;
             assert!(matches!(again, Ok(Outcome::Submitted { known: true, .. })), "{again:?}");
-            let other = running.controller.ask(None, submit("run-0-3", "another body")).await;
+            let other = running.controller.execute(None, submit("run-0-3", "another body")).await;
             assert!(matches!(other, Err(Refusal::NameConflict { .. })), "{other:?}");
 
             assert_eq!(runs(&running).await.len(), 10 * (start_number + 1));
             running.controller.settle_history().await.unwrap();
-            let page = running.controller.history().runs(&RunFilter::default(), None, 1000).unwrap();
+            let page = running.controller.history().list_runs(&RunFilter::default(), None, 1000).unwrap();
             assert_eq!(page.items.len(), 10 * (start_number + 1));
             let body = Digest::of(b"body of run-0-7");
             assert_eq!(running.controller.blobs().get(body).await.unwrap().unwrap(), b"body of run-0-7");
@@ -51,7 +52,7 @@ fn a_controller_without_its_log_does_not_start() {
     let folder = tempfile::tempdir().unwrap();
     actix::System::new().block_on(async {
         let running = start(config(folder.path(), Limits::default())).await.unwrap();
-        assert_eq!(running.controller.ask(None, pool()).await, Ok(Outcome::Done));
+        assert_eq!(running.controller.execute(None, pool()).await, Ok(Outcome::Done));
         running.stop().await;
         std::fs::remove_dir_all(folder.path().join("log")).unwrap();
         for _ in 0..2 {
@@ -88,7 +89,7 @@ fn the_only_controller_does_not_start_without_its_history_until_that_is_given_up
     let has_first_run = || {
         actix::System::new().block_on(async {
             let running = begin().await.unwrap();
-            let page = running.controller.history().runs(&RunFilter::default(), None, 1000).unwrap();
+            let page = running.controller.history().list_runs(&RunFilter::default(), None, 1000).unwrap();
             running.stop().await;
             page.items.iter().any(|run| run.submit.name == "run-0")
         })
@@ -102,12 +103,12 @@ fn the_only_controller_does_not_start_without_its_history_until_that_is_given_up
 
 /// Submits runs until the folder `data` has a snapshot with some of them. Returns their number.
 pub(crate) async fn submit_until_snapshot(leader: &RunningController, data: &std::path::Path) -> usize {
-    leader.controller.ask(None, pool()).await.unwrap();
+    leader.controller.execute(None, pool()).await.unwrap();
     let is_saved = || std::fs::read_dir(data.join("snapshots")).unwrap().count() > 1;
     let mut count = 0;
     while count < 20 || !is_saved() {
         assert!(count < 1000, "no snapshot is saved");
-        leader.controller.ask(None, submit(&format!("run-{count}"), "body")).await.unwrap();
+        leader.controller.execute(None, submit(&format!("run-{count}"), "body")).await.unwrap();
         count += 1;
     }
     count

@@ -19,11 +19,11 @@ impl TmpfsMount {
         match mounted {
             Ok(output) if output.status.success() => Some(Self(dir)),
             Ok(output) => {
-                tidegate_skip::skipped(test, String::from_utf8_lossy(&output.stderr).trim());
+                tidegate_skip::report_skipped(test, String::from_utf8_lossy(&output.stderr).trim());
                 None
             }
             Err(error) => {
-                tidegate_skip::skipped(test, &format!("mount: {error}"));
+                tidegate_skip::report_skipped(test, &format!("mount: {error}"));
                 None
             }
         }
@@ -124,7 +124,7 @@ fn a_full_disk_stops_the_log_only_after_its_reserve_is_used() {
     let (log, recovered) = DurableLog::open(&folder, options()).expect("the log opens");
     assert_eq!((recovered.first_index, recovered.last_index), (last - 9, last + 50));
     assert!(
-        log.entries(last - 9, last + 51, usize::MAX)
+        log.read_entries(last - 9, last + 51, usize::MAX)
             .expect("the log returns the entries")
             .iter()
             .all(|stored| stored.data == vec![stored.index as u8; 3000])

@@ -11,7 +11,7 @@ fn a_new_log_is_empty_after_every_start() {
         let (_folder, log, recovered) = open(dir.path());
         let hard_state = HardState::default();
         assert_eq!(recovered, RecoveredLog { hard_state, first_index: 1, last_index: 0, torn_tail: None });
-        assert_eq!(log.term(0).expect("the log knows the term"), 0);
+        assert_eq!(log.read_term(0).expect("the log knows the term"), 0);
         assert_eq!(all(&log), []);
     }
 }
@@ -114,9 +114,9 @@ fn a_compacted_log_is_the_same_after_a_restart() {
         assert_eq!((recovered.first_index, recovered.last_index), (upper - 9, upper));
         assert_eq!(recovered.hard_state.commit, upper - 1);
         assert_eq!(all(&log), (upper - 9..=upper).map(|index| entry(index, round)).collect::<Vec<_>>());
-        assert_eq!(log.term(upper - 10).expect("the log knows the term"), round);
-        assert!(matches!(log.term(upper - 11), Err(LogError::Compacted { .. })));
-        assert!(matches!(log.entries(upper, upper + 2, 1), Err(LogError::NotReached { .. })));
+        assert_eq!(log.read_term(upper - 10).expect("the log knows the term"), round);
+        assert!(matches!(log.read_term(upper - 11), Err(LogError::Compacted { .. })));
+        assert!(matches!(log.read_entries(upper, upper + 2, 1), Err(LogError::NotReached { .. })));
     }
 }
 
@@ -129,7 +129,7 @@ fn a_log_can_be_compacted_up_to_its_last_entry() {
     log.compact_to(90).expect("the log can be compacted");
     for last in 90..=92 {
         assert_eq!(
-            (log.first_index(), log.last_index(), log.term(90).expect("the log knows the term")),
+            (log.first_index(), log.last_index(), log.read_term(90).expect("the log knows the term")),
             (91, last, 1)
         );
         fill(&mut log, last + 1..=last + 1, 1);
@@ -154,7 +154,7 @@ fn the_log_restarts_after_a_snapshot_from_another_controller() {
         (log, recovered) = DurableLog::open(&folder, small_options()).expect("the log opens");
         assert_eq!((recovered.first_index, recovered.last_index), (snapshot + 1, snapshot));
         assert_eq!(
-            (recovered.hard_state.commit, log.term(snapshot).expect("the log knows the term")),
+            (recovered.hard_state.commit, log.read_term(snapshot).expect("the log knows the term")),
             (snapshot, 9)
         );
         fill(&mut log, snapshot + 1..=snapshot + 3, 9);
@@ -172,10 +172,10 @@ fn reading_stops_at_the_byte_limit() {
     let (_folder, mut log, _) = open(dir.path());
     let entries = (1..=10).map(|index| LogEntry { data: vec![7; 100], ..entry(index, 1) }).collect();
     log.append(&[write(entries, None)]).expect("the log accepts the write");
-    assert_eq!(log.entries(2, 9, 0).expect("the log returns the entries").len(), 1);
-    assert_eq!(log.entries(2, 9, 400).expect("the log returns the entries").len(), 3);
-    assert_eq!(log.entries(2, 9, usize::MAX).expect("the log returns the entries").len(), 7);
-    assert_eq!(log.entries(9, 9, 0).expect("the log returns the entries").len(), 0);
+    assert_eq!(log.read_entries(2, 9, 0).expect("the log returns the entries").len(), 1);
+    assert_eq!(log.read_entries(2, 9, 400).expect("the log returns the entries").len(), 3);
+    assert_eq!(log.read_entries(2, 9, usize::MAX).expect("the log returns the entries").len(), 7);
+    assert_eq!(log.read_entries(9, 9, 0).expect("the log returns the entries").len(), 0);
 }
 
 #[test]

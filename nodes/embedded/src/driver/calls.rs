@@ -94,12 +94,12 @@ impl EmbeddedDriver {
         let now = self.now;
         for (fence, call) in &mut self.calls.running {
             let is_own = self.ledger.callers.get(&call.slot) == Some(&(*fence, Some(self.process)));
-            let is_asked =
+            let is_requested =
                 self.core.state().attempt(*fence).is_some_and(|attempt| attempt.stopping.is_some());
             if !is_own {
                 // It may start elsewhere at any moment, so there is no grace.
                 call.stopping = Some((End::Stopped, now));
-            } else if is_asked || self.closing.is_some() {
+            } else if is_requested || self.closing.is_some() {
                 call.stopping.get_or_insert((End::Stopped, now.after(call.grace)));
             } else if call.out_of_time <= now {
                 call.stopping.get_or_insert((End::TimedOut, now.after(call.grace)));
@@ -156,10 +156,10 @@ impl EmbeddedDriver {
             gpus: given.devices.iter().collect(),
             stop: stopped,
         };
-        let began = Instant::now();
+        let started = Instant::now();
         let limit = body.time_limit;
         let timed = move |returned| {
-            if limit.is_some_and(|limit| began.elapsed() > limit) { CallReturn::Late } else { returned }
+            if limit.is_some_and(|limit| started.elapsed() > limit) { CallReturn::Late } else { returned }
         };
         let task = match call {
             PreparedCall::Async(call) => self.calls.tasks.spawn(async move { timed(call(context).await) }),
@@ -202,7 +202,7 @@ impl EmbeddedDriver {
 
     fn report(&mut self, report: Report) -> Option<()> {
         let node = self.core.state().attempt(report.fence)?.node;
-        let number = self.requests.number();
+        let number = self.requests.next_number();
         self.calls.reported.insert(report.fence, number);
         self.request(number, ReplicaMessage::Ended { node, report: Box::new(report) }, None);
         Some(())
@@ -217,7 +217,7 @@ impl EmbeddedDriver {
             if !matches!(self.prepare(run), Some(Ok(_))) {
                 self.calls.unreadable.insert(run);
             } else if self.closing.is_none() {
-                self.tell_leader(ReplicaMessage::Adopt { run, by: self.process });
+                self.send_to_leader(ReplicaMessage::Adopt { run, by: self.process });
             }
         }
     }

@@ -17,7 +17,7 @@ pub(super) struct LeaderDuties {
     /// For each command in the core: the replica that waits for the answer, and its number for the request.
     pub(super) askers: BTreeMap<ClientToken, (u64, u64)>,
     /// When each replica was heard last in this term.
-    heard: BTreeMap<u64, Millis>,
+    last_seen: BTreeMap<u64, Millis>,
     /// What the calls of each replica waited for then.
     waits: BTreeMap<u64, Vec<(Fence, RunId)>>,
 }
@@ -25,7 +25,7 @@ pub(super) struct LeaderDuties {
 impl LeaderDuties {
     /// A new leader trusts every replica for the full time.
     pub(super) fn forget_term(&mut self) {
-        self.heard.clear();
+        self.last_seen.clear();
         self.waits.clear();
     }
 }
@@ -33,7 +33,7 @@ impl LeaderDuties {
 impl EmbeddedDriver {
     pub(crate) fn receive(&mut self, from: u64, message: ReplicaMessage) {
         match message {
-            ReplicaMessage::Answer { number, result } => self.answered(number, result),
+            ReplicaMessage::Answer { number, result } => self.handle_response(number, result),
             ReplicaMessage::Lease { process, sent } => {
                 if process == self.process {
                     self.extend_lease(sent);
@@ -41,22 +41,23 @@ impl EmbeddedDriver {
             }
             ReplicaMessage::Deadlock(fence) => self.requests.end_waits_of(fence),
             ReplicaMessage::Command { number, key, mut command, declares } => {
-                let token = ClientToken(self.requests.number());
+                let token = ClientToken(self.requests.next_number());
                 self.leading.askers.insert(token, (from, number));
                 if let Some(names) = declares {
                     self.declare(names);
                 }
                 match self.admit(&mut command) {
                     Ok(()) => self.step(Input::Client { token, key, command }),
-                    Err(refusal) => self.answer(token, Err(refusal)),
+                    Err(refusal) => self.respond(token, Err(refusal)),
                 }
             }
             // Only the leader handles the remaining messages. Dropping them is safe, since their senders repeat them.
             _ if !self.core.is_leading() => {}
             ReplicaMessage::Ended { node, report } => self.attempt_ended(node, report),
-            ReplicaMessage::Alive { process, sent, former, waits } => {
-                if let Some(former) = former.filter(|former| self.ledger.roster.contains_key(former)) {
-                    self.note(LedgerNote::ShutDown(former));
+            ReplicaMessage::Alive { process, sent, former: previous, waits } => {
+                if let Some(previous) = previous.filter(|previous| self.ledger.roster.contains_key(previous))
+                {
+                    self.note(LedgerNote::ShutDown(previous));
                 }
                 self.alive(process, sent);
                 self.leading.waits.insert(from, waits);
@@ -65,7 +66,7 @@ impl EmbeddedDriver {
                 if let Some(fence) = deadlocks::youngest_stuck(self.core.state(), all)
                     && self.leading.waits[&from].iter().any(|(own, _)| *own == fence)
                 {
-                    self.tell(from, ReplicaMessage::Deadlock(fence));
+                    self.send_to(from, ReplicaMessage::Deadlock(fence));
                 }
             }
             ReplicaMessage::Leave(process) => self.note(LedgerNote::ShutDown(process)),
@@ -79,10 +80,12 @@ impl EmbeddedDriver {
         }
     }
 
-    pub(super) fn answer(&mut self, token: ClientToken, result: Result<Outcome, Refusal>) {
+    pub(super) fn respond(&mut self, token: ClientToken, result: Result<Outcome, Refusal>) {
         match self.leading.askers.remove(&token) {
-            Some((replica, number)) if replica == self.process.replica => self.answered(number, result),
-            Some((replica, number)) => drop(self.tell(replica, ReplicaMessage::Answer { number, result })),
+            Some((replica, number)) if replica == self.process.replica => {
+                self.handle_response(number, result)
+            }
+            Some((replica, number)) => drop(self.send_to(replica, ReplicaMessage::Answer { number, result })),
             None => {}
         }
     }
@@ -93,7 +96,7 @@ impl EmbeddedDriver {
         if attempt.stopping == Some(StopCause::Canceled) {
             // The core would take a result, but `cancel` has promised otherwise.
             *report = ledger::report(report.fence, End::Stopped);
-        } else if ledger::why_unreadable(&report).is_some() {
+        } else if ledger::unreadable_reason(&report).is_some() {
             self.hold(run, true);
         } else if let Some(pause) = self.pause_after(&report) {
             // In this order: if only the first is committed, a release follows that changes nothing.
@@ -131,7 +134,7 @@ impl EmbeddedDriver {
 
     /// Proposes a command without waiting for the answer. Callers are triggered again until the log shows its effect.
     pub(super) fn order(&mut self, command: ClientCommand) {
-        let token = ClientToken(self.requests.number());
+        let token = ClientToken(self.requests.next_number());
         self.step(Input::Client { token, key: None, command });
     }
 
@@ -144,7 +147,7 @@ impl EmbeddedDriver {
     }
 
     fn alive(&mut self, process: Incarnation, sent: Millis) {
-        self.leading.heard.insert(process.replica, self.now);
+        self.leading.last_seen.insert(process.replica, self.now);
         if !self.ledger.roster.contains_key(&process) {
             self.note(LedgerNote::Joined(process));
         }
@@ -154,7 +157,7 @@ impl EmbeddedDriver {
             if let Some(driver) =
                 driver.ok().filter(|driver| driver.core.is_leading() && driver.core.term() == term)
             {
-                driver.tell(process.replica, ReplicaMessage::Lease { process, sent });
+                driver.send_to(process.replica, ReplicaMessage::Lease { process, sent });
             }
         }));
     }
@@ -162,9 +165,9 @@ impl EmbeddedDriver {
     pub(super) fn drop_silent_replicas(&mut self) {
         let now = self.now;
         let lost_after = self.lost_after;
-        let heard = &mut self.leading.heard;
+        let last_seen = &mut self.leading.last_seen;
         let is_silent =
-            |process: &Incarnation| heard.entry(process.replica).or_insert(now).after(lost_after) <= now;
+            |process: &Incarnation| last_seen.entry(process.replica).or_insert(now).after(lost_after) <= now;
         let silent: Vec<Incarnation> = self.ledger.roster.keys().copied().filter(is_silent).collect();
         for process in silent {
             tracing::warn!(replica = process.replica, "a replica is silent: its functions start elsewhere");

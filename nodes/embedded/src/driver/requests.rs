@@ -15,7 +15,7 @@ use tidegate_scheduler::{Input, Outcome, Refusal};
 use tokio::task::Id;
 
 /// How long a request waits for a majority. A scheduler without peers waits for its disk, however slow that is.
-const PATIENCE: Millis = Millis::seconds(30);
+const TIMEOUT: Millis = Millis::seconds(30);
 /// A request or its answer is lost with a link, so it is sent again after this time.
 const REPEAT_AFTER: Millis = Millis::seconds(2);
 /// The failures in a row after which those that wait are told that a pool gets no node.
@@ -58,7 +58,7 @@ impl OpenRequests {
         }
     }
 
-    pub(super) fn number(&mut self) -> u64 {
+    pub(super) fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
@@ -91,11 +91,11 @@ impl EmbeddedDriver {
         (self.core.state().version() >= FIRST_VERSION).then_some(leader.0)
     }
 
-    pub(super) fn tell_leader(&mut self, message: ReplicaMessage) -> bool {
-        self.leader().is_some_and(|leader| self.tell(leader, message))
+    pub(super) fn send_to_leader(&mut self, message: ReplicaMessage) -> bool {
+        self.leader().is_some_and(|leader| self.send_to(leader, message))
     }
 
-    pub(super) fn tell(&self, to: u64, message: ReplicaMessage) -> bool {
+    pub(super) fn send_to(&self, to: u64, message: ReplicaMessage) -> bool {
         if to != self.process.replica {
             return self.links.as_ref().is_some_and(|links| links.tell(to, &message));
         }
@@ -108,22 +108,22 @@ impl EmbeddedDriver {
     }
 
     fn deadline(&self) -> Millis {
-        if self.links.is_some() { self.now.after(PATIENCE) } else { Millis::NEVER }
+        if self.links.is_some() { self.now.after(TIMEOUT) } else { Millis::NEVER }
     }
 
     /// Applies the builder's pools and quota. A refusal stops the scheduler.
     pub(crate) fn set_up(&mut self, commands: Vec<ClientCommand>, names: BuilderNames) {
         let mut declares = Some(names);
         for command in commands {
-            let number = self.requests.number();
+            let number = self.requests.next_number();
             let declares = declares.take();
             self.requests.setup.insert(number);
             self.request(number, ReplicaMessage::Command { number, key: None, command, declares }, None);
         }
     }
 
-    pub(crate) fn command(&mut self, command: ClientCommand, responder: Responder<Outcome>) {
-        let number = self.requests.number();
+    pub(crate) fn submit_command(&mut self, command: ClientCommand, responder: Responder<Outcome>) {
+        let number = self.requests.next_number();
         // A submission has its name as key, for as long as the work is kept.
         let key = || RequestKey(((u128::from(random()) << 64) | u128::from(number)).to_be_bytes());
         let key = command.submission().is_none().then(key);
@@ -150,7 +150,7 @@ impl EmbeddedDriver {
         let is_next = self.requests.setup.is_empty() || self.requests.setup.contains(&number);
         let may_go = |request: &&LeaderRequest| is_next || request.responder.is_none();
         let Some(request) = self.requests.to_leader.get(&number).filter(may_go) else { return };
-        let is_sent = self.tell(leader, request.message.clone());
+        let is_sent = self.send_to(leader, request.message.clone());
         if let Some(request) = self.requests.to_leader.get_mut(&number).filter(|_| is_sent) {
             let is_own = leader == self.process.replica;
             request.repeat_at = if is_own { Millis::NEVER } else { self.now.after(REPEAT_AFTER) };
@@ -181,7 +181,7 @@ impl EmbeddedDriver {
         due.into_iter().for_each(|number| self.send_request(number));
     }
 
-    pub(super) fn answered(&mut self, number: u64, result: Result<Outcome, Refusal>) {
+    pub(super) fn handle_response(&mut self, number: u64, result: Result<Outcome, Refusal>) {
         // The builder names a pool again that an earlier start has dropped. It is made anew once its nodes are gone.
         let is_early =
             matches!(result, Err(Refusal::PoolDeleting(_))) && self.requests.setup.contains(&number);
@@ -203,7 +203,7 @@ impl EmbeddedDriver {
     }
 
     pub(crate) fn read(&mut self, read: DriverRead) {
-        let number = self.requests.number();
+        let number = self.requests.next_number();
         let deadline = self.deadline();
         self.requests.reads.insert(number, (read, deadline));
         self.step(Input::Read { token: ClientToken(number) });
@@ -228,7 +228,7 @@ impl EmbeddedDriver {
                 self.next_alive = self.next_alive.min(self.now.after(TICK));
             }
             self.requests.waiters.entry(run).or_insert((id, Vec::new())).1.push((responder, call));
-            return self.answer_waiters(run);
+            return self.notify_waiters(run);
         }
         // This replica may only be behind.
         self.read(Box::new(move |driver| match driver.and_then(|driver| driver.find(&id).map(|_| driver)) {
@@ -237,16 +237,18 @@ impl EmbeddedDriver {
         }));
     }
 
-    pub(super) fn answer_waiters(&mut self, run: RunId) {
+    pub(super) fn notify_waiters(&mut self, run: RunId) {
         let Some((id, _)) = self.requests.waiters.get(&run) else { return };
-        let answer = match self.ledger.work(run) {
-            Some(work) => work.results().map(Ok).or_else(|| self.lack_of_nodes(run, id).map(Err)),
+        let result = match self.ledger.work(run) {
+            Some(work) => {
+                work.collect_results().map(Ok).or_else(|| self.missing_nodes_error(run, id).map(Err))
+            }
             None => Some(Err(SchedulerError::UnknownWork(id.clone()))),
         };
-        if let Some(answer) = answer
+        if let Some(result) = result
             && let Some((_, responders)) = self.requests.waiters.remove(&run)
         {
-            responders.into_iter().for_each(|(responder, _)| drop(responder.send(answer.clone())));
+            responders.into_iter().for_each(|(responder, _)| drop(responder.send(result.clone())));
         }
     }
 
@@ -257,14 +259,15 @@ impl EmbeddedDriver {
         no_room(state, run.pool, run.need, run.demand().members, &BTreeMap::new())
     }
 
-    fn lack_of_nodes(&self, run: RunId, id: &WorkId) -> Option<SchedulerError> {
+    fn missing_nodes_error(&self, run: RunId, id: &WorkId) -> Option<SchedulerError> {
         let state = self.core.state();
         let own = state.run(run).filter(|run| run.startable() > 0)?.pool;
         let pool = state.pool(own)?;
         let has_node = || state.nodes().any(|(_, node)| node.pool == own && node.is_up());
         let failure =
             pool.last_failure.as_ref().filter(|_| pool.boot_failures >= FAILED_NODES && !has_node());
-        let reason = self.never_starts(run).map(|lack| lack.to_string()).or_else(|| failure.cloned())?;
+        let reason =
+            self.never_starts(run).map(|shortfall| shortfall.to_string()).or_else(|| failure.cloned())?;
         Some(SchedulerError::NoNode { id: id.clone(), pool: pool.settings.name.clone(), reason })
     }
 
@@ -275,6 +278,6 @@ impl EmbeddedDriver {
             !responders.is_empty()
         });
         let runs: Vec<RunId> = self.requests.waiters.keys().copied().collect();
-        runs.into_iter().for_each(|run| self.answer_waiters(run));
+        runs.into_iter().for_each(|run| self.notify_waiters(run));
     }
 }

@@ -125,7 +125,7 @@ async fn work_is_cancelled_only_when_its_function_has_ended() -> Tested {
     let scheduler =
         with_functions(Scheduler::in_memory()).blocking_function("blocks", blocks).limit(2).start().await?;
     let blocking = scheduler.submit(Work::new("blocks", ())).await?;
-    let running = hanging(&scheduler, |work| work).await?;
+    let running = submit_hanging(&scheduler, |work| work).await?;
     let dependent = scheduler.submit(echo(1).after(&running)).await?;
     started.notified().await;
     assert!(scheduler.cancel(&blocking).await? && scheduler.cancel(&running).await?);

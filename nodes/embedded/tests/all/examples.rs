@@ -68,12 +68,12 @@ impl Drop for ServiceProcess {
 }
 
 /// Asks the replicas in turn, from `first` on, until one answers. `step` 0 stays with that one.
-fn ask(first: usize, step: usize, path: &str, body: Option<&str>) -> String {
+fn send_request(first: usize, step: usize, path: &str, body: Option<&str>) -> String {
     let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
     for turn in 0.. {
         let url = format!("http://{}{path}", addresses(19_060)[(first + turn * step) % 3]);
-        let answer = body.map_or_else(|| agent.get(&url).call(), |body| agent.put(&url).send(body));
-        match answer.and_then(|mut answer| answer.body_mut().read_to_string()) {
+        let response = body.map_or_else(|| agent.get(&url).call(), |body| agent.put(&url).send(body));
+        match response.and_then(|mut response| response.body_mut().read_to_string()) {
             Ok(text) => return text,
             Err(ureq::Error::StatusCode(status)) if status != 503 => panic!("{url} answers {status}"),
             Err(_) => std::thread::sleep(Duration::from_millis(20)),
@@ -91,9 +91,9 @@ fn each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn() -
     let user = |user: usize| {
         for report in (0..).take_while(|_| !is_over.load(Ordering::SeqCst)) {
             let path = format!("/users/u{user}/reports/r{report}");
-            ask(user + report, 1, &path, Some(&"word ".repeat(report)));
+            send_request(user + report, 1, &path, Some(&"word ".repeat(report)));
             // Another replica must know what one has acknowledged.
-            let result = ask(user + report + 1, 1, &path, None);
+            let result = send_request(user + report + 1, 1, &path, None);
             assert!(result.contains(&format!("\"words\":{report},")), "{path}: {result}");
             seen.lock().unwrap().insert(path, result);
         }
@@ -112,7 +112,7 @@ fn each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn() -
             replicas[at] = None;
             progress(4);
             replicas[at] = Some(ServiceProcess::start(root.path(), at));
-            ask(at, 0, "/health", None);
+            send_request(at, 0, "/health", None);
         }
         is_over.store(true, Ordering::SeqCst);
     });
@@ -122,7 +122,7 @@ fn each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn() -
     for (path, result) in &seen {
         // A result names its replica and attempt, so a second accepted one would differ.
         for at in 0..3 {
-            assert_eq!(ask(at, 0, path, None), *result, "{path} at replica {}", at + 1);
+            assert_eq!(send_request(at, 0, path, None), *result, "{path} at replica {}", at + 1);
         }
     }
     assert!(seen.values().any(|result| !result.contains("\"attempt\":1}")), "no kill has hit a function");

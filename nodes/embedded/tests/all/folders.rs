@@ -12,7 +12,7 @@ async fn work_results_and_keys_survive_restarts_and_snapshots_stay_bounded() -> 
     let start = || with_functions(Scheduler::at(folder.path())).limit(2).keep(5, Duration::MAX).start();
     let scheduler = start().await?;
     assert_error(start().await, "is in use");
-    let interrupted = hanging(&scheduler, |work| work).await?;
+    let interrupted = submit_hanging(&scheduler, |work| work).await?;
     let held = scheduler.submit(echo(1000).held()).await?;
     for number in 0..120 {
         assert_eq!(run::<u64>(&scheduler, echo(number).key(format!("n{number}"))).await?, number);

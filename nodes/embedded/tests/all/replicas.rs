@@ -1,7 +1,7 @@
 //! Three replicas in one process: failover, replacement and wrong settings.
 
 use crate::support::*;
-use crate::waiting::nesting;
+use crate::waiting::start_with_nesting;
 use std::time::Duration;
 use tempfile::TempDir;
 use tidegate_embedded::{BoxError, CallContext, ReplicaSet, Scheduler, SchedulerBuilder, Work, WorkEvent};
@@ -123,8 +123,8 @@ async fn work_finds_the_one_replica_that_knows_its_function() -> Tested {
 #[tokio::test]
 async fn a_deadlock_over_several_replicas_ends_with_an_error() -> Tested {
     let folders = ThreeFolders::new(19_080)?;
-    let one = nesting(folders.replica(1)).await?;
-    let _two = nesting(folders.replica(2)).await?;
+    let one = start_with_nesting(folders.replica(1)).await?;
+    let _two = start_with_nesting(folders.replica(2)).await?;
     assert_eq!(run::<u32>(&one, Work::new("nests", (2, "default"))).await?, 2);
     assert_error(run::<u32>(&one, Work::new("nests", (3, "default"))).await, "can never end");
     Ok(())
@@ -177,13 +177,13 @@ async fn another_secret_is_named_until_it_is_mended() -> Tested {
     let peers = ReplicaSet::new(2, addresses(folders.port), SECRET.to_uppercase());
     let one = folders.start(1).await?;
     let two = folders.replica(2).with_peers(peers).start().await?;
-    let says = |replica: &Scheduler, part: &str| {
+    let reports = |replica: &Scheduler, part: &str| {
         replica.health().is_err_and(|error| error.to_string().contains(part))
     };
     let named = format!("the secret of this replica is not that of {},", addresses(folders.port)[0]);
-    until(async || says(&two, &named) && says(&one, "the secret")).await;
+    until(async || reports(&two, &named) && reports(&one, "the secret")).await;
     two.shutdown().await?;
-    until(async || says(&one, "no majority of the replicas answers")).await;
+    until(async || reports(&one, "no majority of the replicas answers")).await;
     assert_eq!(run::<u64>(&folders.start(2).await?, echo(1)).await?, 1);
     Ok(())
 }
@@ -196,7 +196,7 @@ async fn only_the_same_secret_opens_a_link() -> Tested {
     let _one = folders.start(1).await?;
     let all = addresses(folders.port);
     let dial = async |secret: &str, from: &str| -> Result<_, BoxError> {
-        let authority = ClusterCa::of_secret("embedded-3", secret.as_bytes())?;
+        let authority = ClusterCa::from_secret("embedded-3", secret.as_bytes())?;
         let identity = authority.issue(PeerRole::Controller, "2", Duration::MAX)?;
         let config = Config { protocol_min: 1, ..Config::default() };
         let endpoint = Endpoint::bind(from.parse()?, &identity, authority.cert(), config)?;

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 #[tokio::test]
 async fn under_a_limit_priority_comes_first_and_then_the_team_that_has_had_least() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).limit(2).start().await?;
-    hanging(&scheduler, |work| work.team("busy")).await?;
-    let second = hanging(&scheduler, |work| work.team("busy")).await?;
+    submit_hanging(&scheduler, |work| work.team("busy")).await?;
+    let second = submit_hanging(&scheduler, |work| work.team("busy")).await?;
     let mut events = scheduler.events();
     let busy = scheduler.submit(echo(1).team("busy")).await?;
     let quiet = scheduler.submit(echo(2).team("quiet")).await?;
@@ -30,7 +30,7 @@ async fn under_a_limit_priority_comes_first_and_then_the_team_that_has_had_least
 async fn preempted_work_starts_again() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).start().await?;
     scheduler.apply_pool(WorkPool::new("one", 1).preemption(Preemption::Bands)).await?;
-    let low = hanging(&scheduler, |work| work.pool("one").priority(10)).await?;
+    let low = submit_hanging(&scheduler, |work| work.pool("one").priority(10)).await?;
     assert_eq!(run::<u64>(&scheduler, echo(1).pool("one").priority(90)).await?, 1);
     assert_eq!(scheduler.wait::<u32>(&low).await?, 2);
     Ok(())
@@ -47,8 +47,8 @@ async fn a_team_borrows_quota_until_its_owner_needs_it() -> Tested {
         .pool(WorkPool::new("b", 5).team("b"))
         .start()
         .await?;
-    hanging(&scheduler, |work| work.pool("a")).await?;
-    hanging(&scheduler, |work| work.pool("a")).await?;
+    submit_hanging(&scheduler, |work| work.pool("a")).await?;
+    submit_hanging(&scheduler, |work| work.pool("a")).await?;
     let third = scheduler.submit(echo(3).pool("a")).await?;
     until_explained(&scheduler, &third, "quota").await;
     assert_eq!(run::<u64>(&scheduler, echo(1).team("b")).await?, 1);
@@ -88,7 +88,7 @@ async fn machines_are_made_replaced_and_deleted_by_their_source() -> Tested {
         .pool(pool())
         .start()
         .await?;
-    let id = hanging(&scheduler, |work| work).await?;
+    let id = submit_hanging(&scheduler, |work| work).await?;
     machines.breaks.notify_one();
     assert_eq!(scheduler.wait::<u32>(&id).await?, 2);
     assert_eq!(run::<String>(&scheduler, Work::new("where", ())).await?, "host-n2");
@@ -96,7 +96,7 @@ async fn machines_are_made_replaced_and_deleted_by_their_source() -> Tested {
 
     scheduler.apply_pool(pool().idle_time(Duration::ZERO)).await?;
     until(async || machines.existing.lock().unwrap().is_empty()).await;
-    hanging(&scheduler, |work| work).await?;
+    submit_hanging(&scheduler, |work| work).await?;
     scheduler.shutdown().await?;
     assert!(machines.existing.lock().unwrap().is_empty());
     Ok(())

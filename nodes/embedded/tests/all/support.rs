@@ -53,7 +53,7 @@ pub(crate) async fn next_start(events: &mut WorkEvents) -> WorkId {
 }
 
 /// Submits `first-hangs`, and waits for its start.
-pub(crate) async fn hanging(
+pub(crate) async fn submit_hanging(
     scheduler: &Scheduler,
     change: impl FnOnce(Work) -> Work,
 ) -> Result<WorkId, BoxError> {
@@ -73,7 +73,7 @@ pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
 
 pub(crate) async fn until_explained(scheduler: &Scheduler, id: &WorkId, part: &str) {
     let has_part = |why: String| {
-        assert_no_server_terms(&why);
+        assert_no_server_jargon(&why);
         why.contains(part)
     };
     until(async || scheduler.explain(id).await.is_ok_and(|why| has_part(why.to_string()))).await;
@@ -101,12 +101,12 @@ pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 pub(crate) fn assert_error<T: std::fmt::Debug>(result: Result<T, SchedulerError>, part: &str) {
     let text = result.expect_err(part).to_string();
     assert!(text.contains(part), "{text}");
-    assert_no_server_terms(&text);
+    assert_no_server_jargon(&text);
 }
 
 #[track_caller]
-fn assert_no_server_terms(text: &str) {
-    let server_terms = [
+fn assert_no_server_jargon(text: &str) {
+    let server_jargon = [
         "tidegate ",
         "the run ",
         "run name",
@@ -117,5 +117,8 @@ fn assert_no_server_terms(text: &str) {
         "controller",
         "marker",
     ];
-    assert!(!text.starts_with("run ") && !server_terms.iter().any(|word| text.contains(word)), "{text}");
+    assert!(
+        !text.starts_with("run ") && !server_jargon.iter().any(|keyword| text.contains(keyword)),
+        "{text}"
+    );
 }

@@ -30,7 +30,7 @@ async fn only_a_forecast_simulates_the_queue() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).limit(1).start().await?;
     let timed =
         |work: Work| work.scheduling(|scheduling| scheduling.expected_time = Some(Millis::seconds(600)));
-    let first = hanging(&scheduler, timed).await?;
+    let first = submit_hanging(&scheduler, timed).await?;
     let id = scheduler.submit(echo(1)).await?;
     let why = scheduler.explain(&id).await?.to_string();
     assert!(why.contains("its limit of 1") && !why.contains("should start"), "{why}");
@@ -40,7 +40,7 @@ async fn only_a_forecast_simulates_the_queue() -> Tested {
 }
 
 /// Adds `nests` and `blocks`, which wait for as many levels of work below them as their argument says, in the pool that it names.
-pub(crate) async fn nesting(builder: SchedulerBuilder) -> Result<Scheduler, BoxError> {
+pub(crate) async fn start_with_nesting(builder: SchedulerBuilder) -> Result<Scheduler, BoxError> {
     let own = Arc::new(OnceLock::<Scheduler>::new());
     let shared = own.clone();
     let nests = move |(levels, pool): (u32, String)| {
@@ -63,16 +63,18 @@ pub(crate) async fn nesting(builder: SchedulerBuilder) -> Result<Scheduler, BoxE
 
 #[tokio::test]
 async fn a_function_that_waits_for_work_without_a_place_gets_an_error() -> Tested {
-    let scheduler = nesting(Scheduler::in_memory().limit(2)).await?;
+    let scheduler = start_with_nesting(Scheduler::in_memory().limit(2)).await?;
     assert_eq!(run::<u32>(&scheduler, Work::new("nests", (1, "default"))).await?, 1);
     assert_error(run::<u32>(&scheduler, Work::new("nests", (2, "default"))).await, "can never end");
 
-    let scheduler = nesting(Scheduler::in_memory().limit(1).pool(WorkPool::new("other", 1))).await?;
+    let scheduler =
+        start_with_nesting(Scheduler::in_memory().limit(1).pool(WorkPool::new("other", 1))).await?;
     assert_error(run::<u32>(&scheduler, Work::new("blocks", (1, "default"))).await, "can never end");
     assert_eq!(run::<u32>(&scheduler, Work::new("blocks", (1, "other"))).await?, 1);
 
     let scheduler =
-        nesting(Scheduler::in_memory().limit(1).pool(WorkPool::new("other", 1)).total_vcpu(1)).await?;
+        start_with_nesting(Scheduler::in_memory().limit(1).pool(WorkPool::new("other", 1)).total_vcpu(1))
+            .await?;
     assert_error(run::<u32>(&scheduler, Work::new("nests", (1, "other"))).await, "can never end");
     Ok(())
 }

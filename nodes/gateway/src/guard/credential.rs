@@ -27,12 +27,12 @@ impl CallerCredential {
     }
 
     /// The user that the credential stands for, if it is still valid. For a run or an endpoint, that is the owner.
-    pub(crate) async fn user(&self, app: &App) -> ApiResult<String> {
+    pub(crate) async fn resolve_user(&self, app: &App) -> ApiResult<String> {
         match self {
             CallerCredential::Bearer(authorization) => {
                 Ok(app.guard.identify(authorization.as_deref(), &app.controller.users())?.principal)
             }
-            CallerCredential::Attempt { node, fence } => Ok(owner_of_attempt(app, *node, *fence).await?.0),
+            CallerCredential::Attempt { node, fence } => Ok(find_attempt_owner(app, *node, *fence).await?.0),
             CallerCredential::EndpointKey { endpoint, id, digest } => {
                 let table = app.serving.table();
                 let stored = table.endpoints.get(endpoint).map(|routed| &routed.stored);
@@ -50,7 +50,7 @@ impl CallerCredential {
 }
 
 /// The owner and the workspace of a run, while this attempt of it is on this node.
-pub(crate) async fn owner_of_attempt(app: &App, node: NodeId, fence: Fence) -> ApiResult<(String, String)> {
+pub(crate) async fn find_attempt_owner(app: &App, node: NodeId, fence: Fence) -> ApiResult<(String, String)> {
     let find = move |core: &Core| {
         let state = core.state();
         let run = state.attempt(fence).filter(|attempt| attempt.node == node)?.slot.run;

@@ -52,7 +52,7 @@ impl AllowedHosts {
     }
 
     fn is_ours(&self, host: &str) -> bool {
-        let name = name_of(host).to_ascii_lowercase();
+        let name = strip_port(host).to_ascii_lowercase();
         if name == "localhost" || self.names.contains(&name) {
             return true;
         }
@@ -71,7 +71,7 @@ impl AllowedHosts {
 }
 
 /// The host name without the port.
-fn name_of(host: &str) -> &str {
+fn strip_port(host: &str) -> &str {
     match host.rfind(']') {
         Some(end) => &host[..=end],
         None => host.split(':').next().unwrap_or(host),

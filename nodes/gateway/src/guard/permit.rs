@@ -18,7 +18,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
-use tidegate_admission::shares::PATIENCE;
+use tidegate_admission::shares::WAIT_TIMEOUT;
 use tidegate_scheduler::access::principal;
 use tokio::time::{Instant, sleep};
 
@@ -59,7 +59,7 @@ impl Permit {
         headers: &HeaderMap,
         body: Payload,
         only_reads: bool,
-        answer: impl AsyncFnOnce(Payload) -> HttpResponse,
+        respond: impl AsyncFnOnce(Payload) -> HttpResponse,
     ) -> HttpResponse {
         if let Some(user) = user
             && let Err(problem) = self.count(user, headers).await
@@ -70,21 +70,23 @@ impl Permit {
         let response = if only_reads {
             tokio::select! {
                 biased;
-                response = answer(body) => response,
-                problem = self.clone().lost() => problem.error_response(),
+                response = respond(body) => response,
+                problem = self.clone().wait_for_revocation() => problem.error_response(),
             }
         } else {
-            answer(self.clone().watch_body(body)).await
+            respond(self.clone().watch_body(body)).await
         };
         self.clone().watch_response(response)
     }
 
     async fn count(&self, user: &str, headers: &HeaderMap) -> Result<(), ApiError> {
         let per_second = self.app.controller.users().account(user).and_then(|user| user.requests_per_second);
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
             match self.app.guard.rates.count(principal::user_of(user), &self.credential, per_second) {
-                Err(_) if declared_length(headers) > Some(LARGE_UPLOAD) && began.elapsed() < PATIENCE => {
+                Err(_)
+                    if declared_length(headers) > Some(LARGE_UPLOAD) && started.elapsed() < WAIT_TIMEOUT =>
+                {
                     sleep(RATE_PAUSE).await
                 }
                 counted => return counted,
@@ -97,7 +99,7 @@ impl Permit {
         if self.need == RouteNeed::Open {
             return Ok(None);
         }
-        self.credential.user(&self.app).await.map(Some)
+        self.credential.resolve_user(&self.app).await.map(Some)
     }
 
     /// Like [`check_token`](Self::check_token), but also refuses a caller who lacks the role.
@@ -111,7 +113,7 @@ impl Permit {
     }
 
     /// Waits until the right is lost, and returns why.
-    pub(crate) async fn lost(self) -> ApiError {
+    pub(crate) async fn wait_for_revocation(self) -> ApiError {
         loop {
             sleep(RECHECK_INTERVAL).await;
             if let Err(problem) = self.check().await {
@@ -145,24 +147,24 @@ impl Permit {
             if has_events { Ok(sse::event("problem", &lost.0)) } else { Err(denied(lost).into()) }
         };
         response.map_body(|_, mut body| {
-            let pieces = stream::poll_fn(move |context| Pin::new(&mut body).poll_next(context));
-            let pieces = self.watch(pieces, last);
+            let chunks = stream::poll_fn(move |context| Pin::new(&mut body).poll_next(context));
+            let chunks = self.watch(chunks, last);
             if let BodySize::Sized(length) = size {
-                SizedStream::new(length, pieces).boxed()
+                SizedStream::new(length, chunks).boxed()
             } else {
-                BodyStream::new(pieces).boxed()
+                BodyStream::new(chunks).boxed()
             }
         })
     }
 
     fn watch<T, E>(
         self,
-        mut pieces: impl Stream<Item = Result<T, E>> + Unpin,
+        mut chunks: impl Stream<Item = Result<T, E>> + Unpin,
         last: impl Fn(ApiError) -> Result<T, E>,
     ) -> impl Stream<Item = Result<T, E>> {
-        let mut lost = Some(Box::pin(self.lost()));
+        let mut lost = Some(Box::pin(self.wait_for_revocation()));
         stream::poll_fn(move |context| match lost.as_mut().map(|lost| lost.as_mut().poll(context)) {
-            Some(Poll::Pending) => Pin::new(&mut pieces).poll_next(context),
+            Some(Poll::Pending) => Pin::new(&mut chunks).poll_next(context),
             Some(Poll::Ready(problem)) => {
                 lost = None;
                 Poll::Ready(Some(last(problem)))

@@ -53,25 +53,25 @@ pub(crate) fn note(app: &App, request: &RequestHead, peer: Option<IpAddr>, respo
     let from = caller.map_or_else(|| address_text(peer), |caller| caller.from.clone());
     // An unauthenticated caller must not be able to fill the audit log of a workspace.
     let workspace =
-        caller.zip(route).and_then(|(caller, route)| workspace_of(app, request, route.need, caller));
-    app.access_log.refused(caller.map(Caller::user), &from, workspace.as_deref(), &what);
+        caller.zip(route).and_then(|(caller, route)| find_workspace(app, request, route.need, caller));
+    app.access_log.record_refusal(caller.map(Caller::user), &from, workspace.as_deref(), &what);
 }
 
 /// The workspace whose audit log lists the refusal; `None` if only the cluster's log does.
-fn workspace_of(app: &App, request: &RequestHead, need: RouteNeed, caller: &Caller) -> Option<String> {
+fn find_workspace(app: &App, request: &RequestHead, need: RouteNeed, caller: &Caller) -> Option<String> {
     if let Some(rest) = request.path().strip_prefix("/api/v1/workspaces/") {
         return rest.split('/').next().map(|name| format!("{name:.200}"));
     }
     let users = app.controller.users();
-    let (named, _) = request.workspace(need, &users).ok()?;
+    let (named, _) = request.resolve_workspace(need, &users).ok()?;
     match need {
         RouteNeed::InWorkspace(_) => named.or_else(|| Some(DEFAULT_WORKSPACE.to_owned())),
         RouteNeed::InWorkspaces(_) => named,
         RouteNeed::Anywhere(_) => named.or_else(|| {
             // A caller who has the role somewhere got as far as the body, which may have named any workspace.
-            let lacks_role = check_right(need, caller.user(), None, &users).is_err();
+            let is_missing_role = check_right(need, caller.user(), None, &users).is_err();
             let is_member = users.role(caller.user(), Some(DEFAULT_WORKSPACE)).is_some();
-            (lacks_role && is_member).then(|| DEFAULT_WORKSPACE.to_owned())
+            (is_missing_role && is_member).then(|| DEFAULT_WORKSPACE.to_owned())
         }),
         RouteNeed::Open | RouteNeed::User | RouteNeed::InCluster(_) => None,
     }

@@ -91,7 +91,7 @@ fn missing_group(need: RouteNeed, user: &str, role: AccessRole, workspace: Optio
         None => "in a workspace".to_owned(),
     };
     let detail = format!("user {user} needs the role `{role}` {place}");
-    ApiError::new(403, "not-allowed", "The user lacks the role", detail).hinted(Hint::plain(
+    ApiError::new(403, "not-allowed", "The user lacks the role", detail).with_hint(Hint::plain(
         "your roles come from your groups at the issuer, so ask an operator which group gives this one",
     ))
 }
@@ -104,7 +104,7 @@ pub(crate) fn other_workspace(user: &str, own: &[String]) -> ApiError {
         text: format!("name a workspace of yours with {}, or in TIDEGATE_WORKSPACE", options.join(" or ")),
         action: Some(UserAction::ChooseWorkspace { workspaces: own.to_vec() }),
     };
-    ApiError::new(403, "not-allowed", "The user lacks the role", detail).hinted(hint)
+    ApiError::new(403, "not-allowed", "The user lacks the role", detail).with_hint(hint)
 }
 
 /// The workspace that a list covers if the request names none and the user may not see all of them: `default`, or the user's

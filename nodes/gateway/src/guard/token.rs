@@ -25,7 +25,7 @@ pub(crate) struct TokenHolder {
 
 /// The digest of the token in the header `Authorization`. Only digests are compared, so the response time reveals nothing about
 /// a token.
-pub(super) fn presented(authorization: Option<&str>) -> Result<Digest, ApiError> {
+pub(super) fn parse_authorization(authorization: Option<&str>) -> Result<Digest, ApiError> {
     let Some(header) = authorization else {
         return Err(unauthorized(
             "the request has no header `Authorization: Bearer TOKEN`; an owner of the cluster makes a token with `tidegate user \
@@ -49,7 +49,7 @@ impl ServerToken {
     }
 
     /// The user who has the token with this digest, if that is valid.
-    pub(super) fn holder(&self, given: Digest, users: &Users) -> Result<TokenHolder, ApiError> {
+    pub(super) fn find_holder(&self, given: Digest, users: &Users) -> Result<TokenHolder, ApiError> {
         if bool::from(given.as_bytes().ct_eq(self.0.as_bytes())) {
             return if users.is_revoked(&self.id()) {
                 Err(unauthorized(
@@ -110,7 +110,7 @@ fn expired(user: &str, token_name: Option<&str>, at: &str) -> ApiError {
         ));
     }
     let renew = UserAction::RenewToken { user: user.to_owned(), has_expired: true };
-    unauthorized(&format!("the token of user {user} expired at {at}")).hinted(Hint::around(
+    unauthorized(&format!("the token of user {user} expired at {at}")).with_hint(Hint::around(
         "an owner makes a new one with ",
         renew,
         "",
@@ -125,7 +125,7 @@ mod tests {
     fn only_the_right_token_is_accepted() {
         let token = ServerToken::new("s3cret");
         let users = Users::default();
-        let holder = |header: Option<&str>| token.holder(presented(header)?, &users);
+        let holder = |header: Option<&str>| token.find_holder(parse_authorization(header)?, &users);
         for right in ["Bearer s3cret", "bearer s3cret"] {
             assert_eq!(holder(Some(right)).unwrap().principal, SERVER_USER);
         }

@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn refuse(mut stream: TcpStream) {
     let send = async {
-        stream.write_all(answer().as_bytes()).await?;
+        stream.write_all(build_response().as_bytes()).await?;
         stream.shutdown().await?;
         // If unread bytes were left, the system would reset the connection, and the client could lose the answer.
         let mut unread = [0; 4096];
@@ -24,7 +24,7 @@ pub(super) async fn refuse(mut stream: TcpStream) {
     }
 }
 
-fn answer() -> String {
+fn build_response() -> String {
     let detail = "this port speaks HTTPS: use https:// in place of http://. If a token was sent, it was readable on the \
                   network: replace it";
     let problem = ApiError::new(400, "plain-http", "The request is not encrypted", detail);

@@ -21,32 +21,32 @@ use tidegate_wire::peer as peer_wire;
 const LONGEST_PROBLEM: usize = 64 << 10;
 
 /// Forwards a request to controller `to`, which will not forward it again.
-pub(crate) async fn ask(
+pub(crate) async fn send_request(
     app: &App,
     to: ControllerId,
     request: &RequestHead,
     body: Payload,
     as_follower: bool,
 ) -> ControllerReply {
-    let (out, answering) = match app.controller.forward(to, request.to_peer(as_follower)).await {
+    let (out, pending) = match app.controller.forward(to, request.to_peer(as_follower)).await {
         Ok(forwarding) => forwarding.split(),
-        Err(error) => return failed(to, &error),
+        Err(error) => return failure_reply(to, &error),
     };
-    match head(out, answering, body).await {
-        Ok((head, body)) => answer(app, to, head, body).await,
-        Err(error) => failed(to, &error),
+    match send_until_response(out, pending, body).await {
+        Ok((head, body)) => build_reply(app, to, head, body).await,
+        Err(error) => failure_reply(to, &error),
     }
 }
 
 /// Sends the body until it ends or the response arrives.
-async fn head(
+async fn send_until_response(
     out: BodySender,
-    answering: PendingResponse,
+    pending: PendingResponse,
     body: Payload,
 ) -> Result<(peer_wire::HttpResponse, BodyReceiver), ForwardError> {
-    let mut response = std::pin::pin!(answering.head());
+    let mut response = std::pin::pin!(pending.receive_head());
     tokio::select! {
-        answer = &mut response => return answer,
+        result = &mut response => return result,
         sent = send(out, body) => {
             // A controller that has already responded reads no more of the body.
             if let Err(error) = sent {
@@ -58,8 +58,8 @@ async fn head(
 }
 
 async fn send(mut out: BodySender, mut body: Payload) -> Result<(), ForwardError> {
-    while let Some(piece) = body.next().await {
-        match piece {
+    while let Some(chunk) = body.next().await {
+        match chunk {
             Ok(bytes) => out.send(&bytes).await?,
             Err(error) => return out.break_off(error.to_string()).await,
         }
@@ -67,18 +67,18 @@ async fn send(mut out: BodySender, mut body: Payload) -> Result<(), ForwardError
     out.end().await
 }
 
-fn failed(to: ControllerId, error: &ForwardError) -> ControllerReply {
+fn failure_reply(to: ControllerId, error: &ForwardError) -> ControllerReply {
     let detail = format!("request to controller {to}: {error}");
     match error {
-        ForwardError::NotConnected(_) => ControllerReply::AskNextLeader(no_leader(error)),
-        ForwardError::NotLeading => ControllerReply::AskNextLeader(no_leader(detail)),
-        ForwardError::Broken(_) => ControllerReply::AskNextLeader(problem::uncertain(detail)),
-        ForwardError::Crowded => ControllerReply::Answer(problem::crowded(error).error_response()),
-        ForwardError::Refused(_) => ControllerReply::Answer(no_leader(detail).error_response()),
+        ForwardError::NotConnected(_) => ControllerReply::TryNextLeader(no_leader(error)),
+        ForwardError::NotLeading => ControllerReply::TryNextLeader(no_leader(detail)),
+        ForwardError::Broken(_) => ControllerReply::TryNextLeader(problem::uncertain(detail)),
+        ForwardError::Crowded => ControllerReply::Response(problem::crowded(error).error_response()),
+        ForwardError::Refused(_) => ControllerReply::Response(no_leader(detail).error_response()),
     }
 }
 
-async fn answer(
+async fn build_reply(
     app: &App,
     from: ControllerId,
     head: peer_wire::HttpResponse,
@@ -87,7 +87,7 @@ async fn answer(
     let status = StatusCode::from_u16(head.status);
     let (Ok(status), Some(mut headers)) = (status, read_headers(head.headers)) else {
         let detail = format!("controller {from} sent an invalid response");
-        return ControllerReply::Answer(problem::internal(detail).error_response());
+        return ControllerReply::Response(problem::internal(detail).error_response());
     };
     if headers.remove(RELAY).next().is_some() {
         return read_problem(from, body).await;
@@ -105,36 +105,36 @@ async fn answer(
     for header in headers {
         response.append_header(header);
     }
-    ControllerReply::Answer(if is_empty {
+    ControllerReply::Response(if is_empty {
         response.finish()
     } else {
-        response.streaming(response_body(app, from, body, events))
+        response.streaming(stream_response_body(app, from, body, events))
     })
 }
 
 /// Reads a reply that is meant for this controller and not for its client.
 async fn read_problem(from: ControllerId, mut body: BodyReceiver) -> ControllerReply {
     let mut text = Vec::new();
-    while let Some(piece) = body.next().await {
-        match piece {
+    while let Some(chunk) = body.next().await {
+        match chunk {
             Ok(bytes) if text.len() + bytes.len() <= LONGEST_PROBLEM => text.extend(bytes),
             Ok(_) => break,
-            Err(error) => return failed(from, &error),
+            Err(error) => return failure_reply(from, &error),
         }
     }
     match serde_json::from_slice::<Problem>(&text) {
         Ok(problem) if problem::is_elsewhere(&problem) => {
-            ControllerReply::AskOthers(ApiError(problem.into()))
+            ControllerReply::TryOthers(ApiError(problem.into()))
         }
-        Ok(problem) => ControllerReply::AskNextLeader(ApiError(problem.into())),
-        Err(error) => ControllerReply::AskNextLeader(problem::uncertain(format_args!(
+        Ok(problem) => ControllerReply::TryNextLeader(ApiError(problem.into())),
+        Err(error) => ControllerReply::TryNextLeader(problem::uncertain(format_args!(
             "controller {from} sent an invalid problem document: {error}"
         ))),
     }
 }
 
 /// Streams the body of a response. If `from` loses leadership, an event stream ends with a request to reconnect.
-fn response_body(
+fn stream_response_body(
     app: &App,
     from: ControllerId,
     body: BodyReceiver,
@@ -149,12 +149,12 @@ fn response_body(
     };
     stream::unfold(Some((body, moved)), move |state| async move {
         let (mut body, mut moved) = state?;
-        let piece = tokio::select! {
+        let chunk = tokio::select! {
             biased;
-            piece = body.next() => piece?,
+            chunk = body.next() => chunk?,
             () = &mut moved => Err(ForwardError::NotLeading),
         };
-        Some(match piece {
+        Some(match chunk {
             Ok(bytes) => (Ok(Bytes::from(bytes)), Some((body, moved))),
             Err(_) if events => (Ok(sse::reconnect()), None),
             Err(error) => (Err(io::Error::other(error.to_string())), None),

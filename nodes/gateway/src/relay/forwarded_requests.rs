@@ -64,20 +64,20 @@ async fn serve(
         let routes = routes.clone();
         let from = forwarded.from;
         actix_rt::spawn(async move {
-            let answered = match from {
-                RequestOrigin::Controller(_) => answer(&routes, forwarded, local_address).await,
+            let result = match from {
+                RequestOrigin::Controller(_) => handle_request(&routes, forwarded, local_address).await,
                 RequestOrigin::Attempt { node, fence } => {
-                    run_requests::answer(&app, &routes, node, fence, forwarded, local_address).await
+                    run_requests::handle_request(&app, &routes, node, fence, forwarded, local_address).await
                 }
             };
-            if let Err(error) = answered {
+            if let Err(error) = result {
                 tracing::debug!(?from, %error, "the response to a forwarded request was not delivered");
             }
         });
     }
 }
 
-async fn answer(
+async fn handle_request(
     routes: &LocalRoutes,
     forwarded: ForwardedRequest,
     local_address: SocketAddr,
@@ -92,24 +92,24 @@ async fn answer(
     // A change is always completed, even if its client disconnects. A read is stopped.
     let client_left =
         if request.only_reads() { Either::Right(reply.left()) } else { Either::Left(pending()) };
-    let answering = async {
-        let routes_reply = routes.try_answer(&request, payload(body), as_follower).await;
+    let responding = async {
+        let routes_reply = routes.try_respond(&request, payload(body), as_follower).await;
         send_reply(reply, routes_reply).await
     };
     tokio::select! {
         biased;
-        sent = answering.instrument(span) => sent,
+        sent = responding.instrument(span) => sent,
         () = client_left => Err(ForwardError::Broken("the client has disconnected".to_owned())),
     }
 }
 
 async fn send_reply(reply: ResponseSender, routes_reply: ControllerReply) -> Result<(), ForwardError> {
     match routes_reply {
-        ControllerReply::Answer(response) => send(reply, response).await,
-        ControllerReply::AskNextLeader(problem) if !problem::may_be_done(&problem) => {
+        ControllerReply::Response(response) => send(reply, response).await,
+        ControllerReply::TryNextLeader(problem) if !problem::may_be_done(&problem) => {
             reply.not_leading().await
         }
-        ControllerReply::AskNextLeader(problem) | ControllerReply::AskOthers(problem) => {
+        ControllerReply::TryNextLeader(problem) | ControllerReply::TryOthers(problem) => {
             let mut response = problem.error_response();
             response.headers_mut().insert(RELAY, HeaderValue::from_static("again"));
             send(reply, response).await
@@ -118,13 +118,13 @@ async fn send_reply(reply: ResponseSender, routes_reply: ControllerReply) -> Res
 }
 
 pub(super) fn payload(body: BodyReceiver) -> Payload {
-    let pieces = stream::unfold(body, |mut body| async move {
-        let piece = body.next().await?;
-        let piece =
-            piece.map(Bytes::from).map_err(|error| PayloadError::Io(io::Error::other(error.to_string())));
-        Some((piece, body))
+    let chunks = stream::unfold(body, |mut body| async move {
+        let chunk = body.next().await?;
+        let chunk =
+            chunk.map(Bytes::from).map_err(|error| PayloadError::Io(io::Error::other(error.to_string())));
+        Some((chunk, body))
     });
-    Payload::Stream { payload: Box::pin(pieces) }
+    Payload::Stream { payload: Box::pin(chunks) }
 }
 
 pub(super) async fn send(reply: ResponseSender, response: HttpResponse) -> Result<(), ForwardError> {
@@ -135,10 +135,11 @@ pub(super) async fn send(reply: ResponseSender, response: HttpResponse) -> Resul
     {
         headers.push((header::CONTENT_LENGTH.to_string(), BlobData(length.to_string().into_bytes())));
     }
-    let mut out = reply.head(peer_wire::HttpResponse { status: head.status().as_u16(), headers }).await?;
+    let mut out =
+        reply.send_head(peer_wire::HttpResponse { status: head.status().as_u16(), headers }).await?;
     let mut body = pin!(body);
-    while let Some(piece) = poll_fn(|context| body.as_mut().poll_next(context)).await {
-        match piece {
+    while let Some(chunk) = poll_fn(|context| body.as_mut().poll_next(context)).await {
+        match chunk {
             Ok(bytes) => out.send(&bytes).await?,
             Err(error) => return out.break_off(error.to_string()).await,
         }

@@ -37,7 +37,7 @@ pub(super) struct JsonRules {
 impl JsonRules {
     /// `None` for a route whose body is a file, or is not read.
     pub(super) fn of(route: &Route, limits: BodyLimits) -> Option<JsonRules> {
-        let usual =
+        let default =
             JsonRules { limit: limits.json, arriving: &budgets::BODIES, parsed: Some(&budgets::PARSED) };
         match route.dialect {
             Dialect::Azure
@@ -47,20 +47,20 @@ impl JsonRules {
             }
             // These become other requests, and so must keep nothing of the budgets that those need.
             Dialect::Azure => {
-                Some(JsonRules { arriving: &budgets::BATCHES, parsed: Some(&budgets::TRANSLATED), ..usual })
+                Some(JsonRules { arriving: &budgets::BATCHES, parsed: Some(&budgets::TRANSLATED), ..default })
             }
             _ if !route.takes_json => None,
-            Dialect::Mlflow => Some(JsonRules { limit: mlflow::MAX_BODY, ..usual }),
+            Dialect::Mlflow => Some(JsonRules { limit: mlflow::MAX_BODY, ..default }),
             Dialect::Own if route.template == runs::batch::PATH => {
                 Some(JsonRules { limit: limits.batch, arriving: &budgets::BATCHES, parsed: None })
             }
-            Dialect::Own => Some(usual),
+            Dialect::Own => Some(default),
         }
     }
 }
 
 /// Every request takes its shares in the same order, so that requests do not wait for each other in a circle.
-pub(super) async fn answer(
+pub(super) async fn handle_request(
     routes: &LocalRoutes,
     call: RouteCall,
     rules: JsonRules,
@@ -124,7 +124,7 @@ async fn on_own_thread(
 ) -> ApiResult {
     let (mut sender, receiver) = oneshot::channel();
     let app = routes.app.clone();
-    let answer = move || async move {
+    let respond = move || async move {
         let _shares = shares;
         let routes = LocalRoutes::on_own_thread(app);
         let response = tokio::select! {
@@ -140,7 +140,7 @@ async fn on_own_thread(
     let work = move || {
         // The set ends with the last task that the handler has spawned on this thread.
         let tasks = LocalSet::new();
-        tasks.spawn_local(answer().instrument(span));
+        tasks.spawn_local(respond().instrument(span));
         runtime.block_on(tasks);
     };
     std::thread::Builder::new().name("large-request".to_owned()).spawn(work).map_err(internal)?;

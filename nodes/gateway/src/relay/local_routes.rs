@@ -11,7 +11,7 @@ use crate::problem::{self, ApiError, internal};
 use crate::request_memory;
 use crate::routes;
 use crate::routes::table::{self, Route};
-use crate::routes::unmatched::{no_path, unmatched};
+use crate::routes::unmatched::{no_path, respond_unmatched};
 use actix_http::Request;
 use actix_service::{IntoServiceFactory, Service, ServiceFactory};
 use actix_web::body::{BodySize, BodyStream, BoxBody, MessageBody};
@@ -35,11 +35,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reply of a controller to a request.
 pub(crate) enum ControllerReply {
     /// The response for the client.
-    Answer(HttpResponse),
+    Response(HttpResponse),
     /// No leader has carried out the request. The next one must be asked.
-    AskNextLeader(ApiError),
+    TryNextLeader(ApiError),
     /// The controller lacks run history or content. Another controller may be able to answer.
-    AskOthers(ApiError),
+    TryOthers(ApiError),
 }
 
 type Serve = dyn Fn(Request) -> LocalBoxFuture<'static, Result<ServiceResponse<BoxBody>, Error>>;
@@ -76,7 +76,7 @@ impl LocalRoutes {
 
     /// Answers a forwarded request if this controller is the leader, or if `as_follower` is set. A read includes all changes that
     /// any controller acknowledged before it.
-    pub(crate) async fn try_answer(
+    pub(crate) async fn try_respond(
         &self,
         request: &RequestHead,
         body: Payload,
@@ -84,16 +84,16 @@ impl LocalRoutes {
     ) -> ControllerReply {
         let leading = self.app.controller.leadership().borrow().leading;
         if !leading && !as_follower {
-            return ControllerReply::AskNextLeader(Refusal::NotLeader.into());
+            return ControllerReply::TryNextLeader(Refusal::NotLeader.into());
         }
         if !idempotency_key::is_change(&request.method) {
             match timeout(READ_TIMEOUT, self.app.controller.readable()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(stopping)) => {
-                    return ControllerReply::Answer(problem::stopping(stopping).error_response());
+                    return ControllerReply::Response(problem::stopping(stopping).error_response());
                 }
                 Err(_) => {
-                    return ControllerReply::AskNextLeader(problem::no_leader(
+                    return ControllerReply::TryNextLeader(problem::no_leader(
                         "no leader confirmed the latest log entry",
                     ));
                 }
@@ -104,18 +104,18 @@ impl LocalRoutes {
 
     /// Answers with what this controller knows.
     pub(crate) async fn reply(&self, request: &RequestHead, body: Payload) -> ControllerReply {
-        let response = self.answer(request, body).await;
+        let response = self.respond(request, body).await;
         let problem = response.error().and_then(|error| error.as_error::<ApiError>());
         match problem {
             Some(problem) if problem::needs_next_leader(problem) => {
-                ControllerReply::AskNextLeader(problem.clone())
+                ControllerReply::TryNextLeader(problem.clone())
             }
             Some(problem)
                 if problem::is_elsewhere(problem) && !idempotency_key::is_change(&request.method) =>
             {
-                ControllerReply::AskOthers(problem.clone())
+                ControllerReply::TryOthers(problem.clone())
             }
-            Some(_) | None => ControllerReply::Answer(routes::answer_to(request.path(), response)),
+            Some(_) | None => ControllerReply::Response(routes::adapt_response(request.path(), response)),
         }
     }
 
@@ -134,7 +134,7 @@ impl LocalRoutes {
             return Err(run_token::refusal());
         }
         let users = self.app.controller.users();
-        let (workspace, is_implied) = request.workspace(route.need, &users)?;
+        let (workspace, is_implied) = request.resolve_workspace(route.need, &users)?;
         check_right(request.need(route), caller.user(), workspace.as_deref(), &users)?;
         if caller.attempt().is_some() {
             call.scope.run_workspace = Some(workspace.clone().ok_or_else(run_token::refusal)?);
@@ -144,9 +144,9 @@ impl LocalRoutes {
     }
 
     /// Answers without checking leadership.
-    pub(crate) async fn answer(&self, request: &RequestHead, body: Payload) -> HttpResponse {
+    pub(crate) async fn respond(&self, request: &RequestHead, body: Payload) -> HttpResponse {
         let Some(route) = table::find(&request.method, request.path()) else {
-            return unmatched(&request.method, request.path());
+            return respond_unmatched(&request.method, request.path());
         };
         let mut right = self.check_right(route, request);
         // A new leader takes changes before it has applied all entries, and one of those may give the role.
@@ -165,11 +165,11 @@ impl LocalRoutes {
         // The answer to a change is never refused, because the change was made.
         let reader = call.scope.only_reads.then(|| call.request.holder());
         let response = match JsonRules::of(call.route, self.app.config.limits) {
-            Some(rules) => json_request::answer(self, call, rules, body).await?,
+            Some(rules) => json_request::handle_request(self, call, rules, body).await?,
             None => self.call_handler(&call, body).await?,
         };
         match reader.filter(|_| response.status().is_success()) {
-            Some(reader) => request_memory::count_answer(reader, response).await,
+            Some(reader) => request_memory::count_response(reader, response).await,
             None => Ok(response),
         }
     }
@@ -180,7 +180,7 @@ impl LocalRoutes {
         body: Payload,
     ) -> Result<HttpResponse, ApiError> {
         let RouteCall { route, request, limited_to, .. } = call;
-        let service = self.service(route).await?;
+        let service = self.get_or_build_service(route).await?;
         let mut local = request.to_local(body, limited_to.as_deref())?;
         local.head_mut().method = route.method.clone();
         if route.dialect == table::Dialect::Azure {
@@ -194,7 +194,7 @@ impl LocalRoutes {
     }
 
     /// Each route has a service of its own, so no spelling of a path can lead to another handler than the one that was checked.
-    async fn service(&self, route: &'static Route) -> Result<Rc<Serve>, ApiError> {
+    async fn get_or_build_service(&self, route: &'static Route) -> Result<Rc<Serve>, ApiError> {
         let key = (&route.method, route.template.as_str());
         if let Some(known) = self.services.borrow().get(&key) {
             return Ok(known.clone());
@@ -222,7 +222,7 @@ async fn create_service(app: web::Data<App>, route: &Route) -> Result<Rc<Serve>,
     let routes = actix_web::App::new()
         .app_data(app.controller.clone())
         .app_data(app)
-        .configure(|config| extractors(limits, config))
+        .configure(|config| configure_extractors(limits, config))
         .configure(|config| route.register(config))
         .default_service(web::route().to(no_path));
     let made = routes.into_factory().new_service(AppConfig::default()).await;
@@ -231,7 +231,7 @@ async fn create_service(app: web::Data<App>, route: &Route) -> Result<Rc<Serve>,
 }
 
 /// Configures size limits and the errors for invalid paths, queries and bodies.
-fn extractors(limits: BodyLimits, config: &mut web::ServiceConfig) {
+fn configure_extractors(limits: BodyLimits, config: &mut web::ServiceConfig) {
     let json = web::JsonConfig::default()
         .limit(limits.json)
         .content_type(|_| true)

@@ -70,7 +70,7 @@ impl RequestHead {
     }
 
     /// The head of a request that a route makes for its caller.
-    pub(crate) fn inner(
+    pub(crate) fn new_internal(
         method: Method,
         target: &str,
         headers: HeaderMap,
@@ -159,7 +159,7 @@ impl RequestHead {
     }
 
     /// The workspace that the request names. If it names none, the one to which a list is limited for this user, and `true`.
-    pub(crate) fn workspace(
+    pub(crate) fn resolve_workspace(
         &self,
         need: RouteNeed,
         users: &Users,

@@ -4,12 +4,12 @@
 //! that node. It is then a request of the run's owner in the run's workspace.
 
 use super::forwarded_requests::{payload, send};
-use super::guarded;
+use super::handle_guarded;
 use super::local_routes::LocalRoutes;
 use super::request_head::RequestHead;
 use crate::app::App;
 use crate::caller::Caller;
-use crate::guard::{CallerCredential, owner_of_attempt, refusals, run_token};
+use crate::guard::{CallerCredential, find_attempt_owner, refusals, run_token};
 use crate::problem::ApiError;
 use crate::request_span;
 use crate::routes::{mlflow, table};
@@ -20,7 +20,7 @@ use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_wire::peer::HttpRequest;
 use tracing::Instrument;
 
-pub(super) async fn answer(
+pub(super) async fn handle_request(
     app: &web::Data<App>,
     routes: &LocalRoutes,
     node: NodeId,
@@ -41,7 +41,7 @@ pub(super) async fn answer(
             let span = request_span::open(&request.method, request.path());
             request_span::name_user(&span, request.caller.as_ref());
             let only_reads = request.only_reads();
-            let answering = guarded(
+            let responding = handle_guarded(
                 app,
                 routes,
                 request.clone(),
@@ -50,7 +50,7 @@ pub(super) async fn answer(
             );
             tokio::select! {
                 biased;
-                response = answering.instrument(span) => response,
+                response = responding.instrument(span) => response,
                 () = reply.left(), if only_reads => return Ok(()),
             }
         }
@@ -69,7 +69,7 @@ async fn admit(
     mut head: HttpRequest,
     local_address: SocketAddr,
 ) -> Result<RequestHead, ApiError> {
-    let (owner, workspace) = owner_of_attempt(app, node, fence).await?;
+    let (owner, workspace) = find_attempt_owner(app, node, fence).await?;
     // A request that names another workspace then has two, and is refused.
     let own = format!("workspace={workspace}");
     let query = head.path_and_query.split_once('?');

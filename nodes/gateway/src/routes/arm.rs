@@ -83,7 +83,7 @@ pub(crate) fn in_azure_form(response: HttpResponse) -> HttpResponse {
 /// A problem whose word begins with a capital has Azure's code already.
 fn code(problem: &Problem) -> &str {
     match (problem.status, problem.word()) {
-        (_, word) if word.starts_with(char::is_uppercase) => word,
+        (_, keyword) if keyword.starts_with(char::is_uppercase) => keyword,
         (_, "not-supported") => "NotSupported",
         (401, _) => "InvalidAuthenticationToken",
         (403, _) => "AuthorizationFailed",

@@ -27,7 +27,7 @@ use serde_json::Value;
 use tidegate_admission::SubmitPurpose;
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGES, TAG, labels_below};
 use tidegate_api::{AssetPut, AssetView, Page, PutEffect, PutPreview, Timestamp};
-use tidegate_reconcile::assets::{added, command, owners};
+use tidegate_reconcile::assets::{command, owners, to_added_version};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand};
 use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
@@ -91,11 +91,11 @@ async fn put(
     let asset = AssetKey::new(&scope.name(), handler.kind(), &name);
     let call = AssetCall { app: &app, caller: &caller, asset: &asset };
     let (put, prepared) = admit(handler, call, wanted.into_inner().0, SubmitPurpose::Run).await?;
-    let (version, known) = added(app.ask(&caller, key, put).await?)?;
+    let (version, known) = to_added_version(app.execute(&caller, key, put).await?)?;
     owners::sign(&app, &caller, &asset, &version).await?;
     if let Some(relabel) = label_command(call, &version, prepared.labels).await? {
         owners::permit(&app, &caller, &relabel.key, &relabel.change).await?;
-        app.ask(&caller, key.part(1), command(relabel.key, relabel.change)).await?;
+        app.execute(&caller, key.part(1), command(relabel.key, relabel.change)).await?;
     }
     if asset.kind.properties().keeps_one_version {
         keep_only_latest(&app, &asset).await?;
@@ -118,7 +118,7 @@ async fn dry_run(
     let call = AssetCall { app: &app, caller: &caller, asset: &asset };
     let (put, prepared) = admit(handler, call, wanted.into_inner().0, SubmitPurpose::DryRun).await?;
     let trial = app.try_out(&caller, put).await?;
-    let (version, known) = added(trial.outcome)?;
+    let (version, known) = to_added_version(trial.outcome)?;
     let exists = trial.before.assets().find(&asset).is_some();
     let replaces = prepared.is_update || (exists && asset.kind.properties().keeps_one_version);
     let effect = if !known && !replaces {
@@ -143,16 +143,16 @@ async fn delete(
     let asset = AssetKey::new(&scope.name(), handler.kind(), &name);
     handler.check_deletable(&asset)?;
     let assets = app.read(|core| core.state().assets().clone()).await?;
-    let lacks_version = assets
+    let is_missing_version = assets
         .find(&asset)
         .is_some_and(|stored| stored.versions().iter().all(|known| known.version != version));
     let change = AssetChange::Delete { version: Some(version) };
     owners::permit(&app, &caller, &asset, &change).await?;
     // A deletion that the core will refuse must change nothing. The core is still asked, since this may be a repeated request.
-    if !lacks_version {
+    if !is_missing_version {
         handler.before_delete(AssetCall { app: &app, caller: &caller, asset: &asset }, key).await?;
     }
-    app.ask(&caller, key, command(asset, change)).await?;
+    app.execute(&caller, key, command(asset, change)).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -202,7 +202,7 @@ async fn delete_earlier(app: &App, key: &AssetKey, asset: &Asset, kept: Option<&
     let earlier = asset.versions().iter().rev().skip(1).map(|earlier| earlier.version.as_str());
     for version in earlier.filter(|version| Some(*version) != kept) {
         let change = AssetChange::Delete { version: Some(version.to_owned()) };
-        match app.controller.ask_leader(None, command(key.clone(), change)).await {
+        match app.controller.execute_on_leader(None, command(key.clone(), change)).await {
             Ok(_) | Err(Refusal::UnknownAsset { .. }) => {}
             Err(refusal) => return Err(refusal.into()),
         }
@@ -231,7 +231,7 @@ fn find(
 ) -> Result<AssetView, ApiError> {
     let (asset, found) = locate(state.assets(), key, version)?;
     Ok(AssetView {
-        definition: Some(shown_definition(found)?),
+        definition: Some(redact_definition(found)?),
         tags: labels_below(&found.labels, TAG)
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect(),
@@ -264,7 +264,7 @@ fn view(
 }
 
 /// The definition without the passwords in its URLs.
-pub(super) fn shown_definition(version: &AssetVersion) -> ApiResult<Value> {
+pub(super) fn redact_definition(version: &AssetVersion) -> ApiResult<Value> {
     let mut definition = serde_json::from_slice(&version.definition).map_err(internal)?;
     tidegate_spec::hide_passwords_in(&mut definition);
     Ok(definition)

@@ -89,7 +89,7 @@ fn resource(call: &ArmCall, path: &str, mut body: Value) -> Value {
 }
 
 /// The resource for the keys of one of our files, with further properties.
-fn written(call: &ArmCall, path: &str, kind: RestKind, keys: &Value, properties: Value) -> Value {
+fn build_resource(call: &ArmCall, path: &str, kind: RestKind, keys: &Value, properties: Value) -> Value {
     let mut body = write_rest(kind, keys, &scope(call));
     body["properties"]["provisioningState"] = "Succeeded".into();
     extend(&mut body["properties"], properties);
@@ -107,7 +107,7 @@ fn remove(object: &mut Value, key: &str) -> Value {
 }
 
 /// Adds who has created a resource, and when.
-fn signed(mut body: Value, user: Option<&str>, at: Option<&Timestamp>) -> Value {
+fn add_system_data(mut body: Value, user: Option<&str>, at: Option<&Timestamp>) -> Value {
     body["systemData"] =
         json!({"createdAt": at, "createdBy": user, "createdByType": "User", "lastModifiedAt": at});
     body
@@ -123,14 +123,14 @@ fn is_listed(call: &ArmCall, is_archived: bool) -> bool {
 }
 
 /// The definition of an asset of which the server keeps one version, and when that was added.
-async fn latest(call: &ArmCall, plural: &str, name: &str) -> ApiResult<(Value, Option<Timestamp>)> {
+async fn fetch_latest(call: &ArmCall, plural: &str, name: &str) -> ApiResult<(Value, Option<Timestamp>)> {
     let view: AssetView = call.get(&format!("/{plural}/{}/versions/latest", escape(name))).await?;
     Ok((view.definition.unwrap_or_default(), view.added_at))
 }
 
 /// Replaces such an asset. Azure's bodies have no place for some of its keys, so those stay as they are.
 async fn apply(call: &ArmCall, plural: &str, name: &str, mut keys: Value) -> ApiResult<()> {
-    let known = arm::optional(latest(call, plural, name).await)?.unwrap_or_default().0;
+    let known = arm::optional(fetch_latest(call, plural, name).await)?.unwrap_or_default().0;
     for key in ["tidegate", "resources", "compute", "queue_settings"] {
         if keys[key].is_null() && !known[key].is_null() {
             keys[key] = known[key].clone();
@@ -147,13 +147,13 @@ async fn delete_latest(call: &ArmCall, plural: &str, name: &str) -> ApiResult {
     call.respond(Method::DELETE, &format!("{path}/{}", view.version), &Value::Null).await
 }
 
-async fn names(call: &ArmCall, plural: &str) -> ApiResult<Vec<String>> {
+async fn list_names(call: &ArmCall, plural: &str) -> ApiResult<Vec<String>> {
     let all: Page<AssetView> = call.get(&format!("/{plural}")).await?;
     Ok(all.items.into_iter().filter(|view| view.latest).map(|view| view.name).collect())
 }
 
 /// Answers with the views of these names, without those that were deleted meanwhile.
-async fn list_of(
+async fn respond_with_list(
     call: &ArmCall,
     names: Vec<String>,
     view: impl AsyncFn(&ArmCall, &str) -> ApiResult<Value>,
@@ -162,7 +162,7 @@ async fn list_of(
     for name in names {
         items.extend(arm::optional(view(call, &name).await)?);
     }
-    call.page(items, None)
+    call.respond_with_page(items, None)
 }
 
 /// The value of a tag. The SDK sends numbers as they are.

@@ -20,7 +20,7 @@ use tidegate_scheduler::access::AccessRole::{Contributor, Operator, Reader};
 
 const PROVIDER: &str = "providers/Microsoft.BatchAI";
 /// How long a request waits for the end of a job or cluster. The client of 2018 gives up after 100 seconds.
-const PATIENCE: Duration = Duration::from_secs(80);
+const TIMEOUT: Duration = Duration::from_secs(80);
 
 pub(super) fn routes() -> Vec<Route> {
     let subscription = format!("/subscriptions/{{subscription}}/{PROVIDER}");
@@ -67,15 +67,15 @@ pub(super) fn routes() -> Vec<Route> {
             Method::GET,
             &format!("{subscription}/locations/{{location}}/usages"),
             Anywhere(Reader),
-            clusters::usages,
+            clusters::list_usages,
         ),
-        route(Method::GET, &format!("/{PROVIDER}/operations"), Anywhere(Reader), operations),
+        route(Method::GET, &format!("/{PROVIDER}/operations"), Anywhere(Reader), list_operations),
     ]);
     routes
 }
 
 /// Lists the routes by the names that Azure's roles have for them.
-async fn operations(call: ArmCall) -> ApiResult {
+async fn list_operations(call: ArmCall) -> ApiResult {
     let name = |route: &Route| {
         let path = route.template.split_once("/providers/").unwrap_or_default().1;
         let verb = match route.method {
@@ -99,7 +99,7 @@ async fn operations(call: ArmCall) -> ApiResult {
 /// A name in the request's path. It needs no escapes.
 fn name<'a>(call: &'a ArmCall, part: &str) -> ApiResult<&'a str> {
     let name = call.part(part);
-    let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
     if is_plain && name.len() <= 64 {
         return Ok(name);
     }
@@ -133,23 +133,23 @@ fn merge(target: &mut Value, changes: &Value) {
     changes.as_object().into_iter().flatten().for_each(|(key, value)| target[key] = value.clone());
 }
 
-fn number(call: &ArmCall, key: &str, usual: usize, most: usize) -> ApiResult<usize> {
-    let given = call.query(key).map_or(Some(usual), |text| text.parse().ok());
+fn parse_number(call: &ArmCall, key: &str, default: usize, max: usize) -> ApiResult<usize> {
+    let given = call.query(key).map_or(Some(default), |text| text.parse().ok());
     given
-        .filter(|value| (1..=most).contains(value))
-        .ok_or_else(|| bad_request(format!("`{key}` is a number from 1 to {most}")))
+        .filter(|value| (1..=max).contains(value))
+        .ok_or_else(|| bad_request(format!("`{key}` is a number from 1 to {max}")))
 }
 
 /// The part of a whole list that the request asks for, and the cursor of the next one.
 fn cut<T>(call: &ArmCall, all: Vec<T>) -> ApiResult<(Vec<T>, Option<String>)> {
-    let skipped = super::parameters::cursor(call.cursor())?.unwrap_or(0) as usize;
-    let limit = number(call, "maxresults", 1000, 1000)?;
+    let skipped = super::parameters::parse_cursor(call.cursor())?.unwrap_or(0) as usize;
+    let limit = parse_number(call, "maxresults", 1000, 1000)?;
     let next = Some(skipped.saturating_add(limit)).filter(|next| *next < all.len());
     Ok((all.into_iter().skip(skipped).take(limit).collect(), next.map(|next| next.to_string())))
 }
 
 fn page(call: &ArmCall, all: Vec<Value>) -> ApiResult {
-    cut(call, all).and_then(|(items, next)| call.page(items, next))
+    cut(call, all).and_then(|(items, next)| call.respond_with_page(items, next))
 }
 
 /// `kind` is written as in Azure's codes, such as `FileServer`.
@@ -167,6 +167,6 @@ fn not_yet(what: &str) -> ApiError {
     )
 }
 
-fn deleted() -> ApiResult {
+fn no_content() -> ApiResult {
     Ok(HttpResponse::NoContent().finish())
 }

@@ -45,7 +45,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
         artifacts::routes(),
         registry::routes(),
         traces::routes(),
-        vec![route(Method::POST, GRAPHQL, AccessRole::Reader, graphql::answer)],
+        vec![route(Method::POST, GRAPHQL, AccessRole::Reader, graphql::handle_query)],
         vec![open("/health", "OK"), open("/version", VERSION)],
     ]
     .into_iter()

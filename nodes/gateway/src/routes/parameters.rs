@@ -22,7 +22,7 @@ impl WorkspaceQuery {
     }
 
     /// Adds the workspace to a submission that names none.
-    pub(crate) fn of_run(&self, mut request: SubmitRequest) -> SubmitRequest {
+    pub(crate) fn apply_to(&self, mut request: SubmitRequest) -> SubmitRequest {
         request.workspace = request.workspace.or_else(|| self.workspace.clone());
         request
     }
@@ -44,7 +44,7 @@ pub(crate) struct UploadQuery {
 
 impl UploadQuery {
     /// The workspace, if the user may add content to it.
-    pub(crate) fn checked(&self, app: &App, caller: &Caller) -> Result<Option<&str>, ApiError> {
+    pub(crate) fn check_workspace(&self, app: &App, caller: &Caller) -> Result<Option<&str>, ApiError> {
         let workspace = self.workspace.as_deref();
         if let Some(workspace) = workspace {
             app.require(caller, AccessRole::Contributor, workspace)?;
@@ -54,7 +54,7 @@ impl UploadQuery {
 }
 
 /// Parses a time, or a span before now.
-pub(crate) fn time(parameter: &str, text: &str) -> Result<WallMicros, ApiError> {
+pub(crate) fn parse_time(parameter: &str, text: &str) -> Result<WallMicros, ApiError> {
     let ago = |seconds: u64| Timestamp::ago(seconds.saturating_mul(1000)).and_then(|then| then.micros());
     let found = match tidegate_spec::parse_duration(text) {
         Some(seconds) => Some(ago(seconds).unwrap_or(0)),
@@ -70,7 +70,7 @@ pub(crate) fn time(parameter: &str, text: &str) -> Result<WallMicros, ApiError> 
 }
 
 /// Parses a cursor that is a plain number.
-pub(crate) fn cursor(text: Option<&str>) -> Result<Option<u64>, ApiError> {
+pub(crate) fn parse_cursor(text: Option<&str>) -> Result<Option<u64>, ApiError> {
     let number = |text: &str| {
         text.parse()
             .map_err(|_| problem::bad_request("invalid cursor; use `next_cursor` of the previous page"))

@@ -21,7 +21,7 @@ use crate::problem::{self, ApiError, ApiResult};
 use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, delete, get, post, put, web};
 use serde_json::{Map, Value, json};
-use sizes::catalogue_size;
+use sizes::find_catalogue_size;
 use tidegate_api::{DrainReason, Page, PoolDelete, PoolView, PutEffect, PutPreview, read_region};
 use tidegate_controller::{InvalidSettings, LocalSettings, ProviderSettings};
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
@@ -31,7 +31,7 @@ use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal, State};
-use tidegate_spec::{POOL_SETTINGS, PoolSpec, pool_setting_like, unsupported_pool};
+use tidegate_spec::{POOL_SETTINGS, PoolSpec, find_unsupported_in_pool, pool_setting_like};
 
 /// Lists the pools of a workspace, or of all workspaces if none is named.
 #[utoipa::path(operation_id = "list_pools", tag = "pools", params(WorkspaceQuery), responses(
@@ -60,7 +60,7 @@ pub(crate) async fn show(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    answer(&app, scope.name(), name.into_inner()).await
+    respond_with_pool(&app, scope.name(), name.into_inner()).await
 }
 
 /// Creates a pool, or changes an existing one. Its VM size, tier and location cannot be changed.
@@ -88,11 +88,11 @@ pub(crate) async fn put(
     let spec = read_spec(name.into_inner(), body.into_inner().0)?;
     app.admission.check_pool_mounts(&scope.name(), &spec).await?;
     let rules = stall_rules::change(&app, scope.name(), &spec).await?;
-    app.ask(&caller, key, command(&app, &caller, scope.name(), &spec).await?).await?;
+    app.execute(&caller, key, build_command(&app, &caller, scope.name(), &spec).await?).await?;
     if let Some(rules) = rules {
-        app.ask(&caller, key.part(1), rules).await?;
+        app.execute(&caller, key.part(1), rules).await?;
     }
-    answer(&app, scope.name(), spec.name).await
+    respond_with_pool(&app, scope.name(), spec.name).await
 }
 
 /// Tells whether the same body in a `PUT` would create the pool, change it or leave it as it is, and changes nothing.
@@ -112,7 +112,7 @@ pub(crate) async fn dry_run(
 ) -> ApiResult {
     let spec = read_spec(name.into_inner(), body.into_inner().0)?;
     let any_role = Caller(Requester { user: SERVER_USER.to_owned(), ..caller.0.clone() });
-    let trial = app.try_out(&any_role, command(&app, &caller, scope.name(), &spec).await?).await?;
+    let trial = app.try_out(&any_role, build_command(&app, &caller, scope.name(), &spec).await?).await?;
     let settings = |state: &State| {
         let (id, pool) = state.find_pool(state.workspace(&scope.name())?, &spec.name)?;
         Some((pool.settings.clone(), state.rentals().pool(id).map(|rented| rented.terms.clone())))
@@ -130,21 +130,26 @@ pub(crate) async fn dry_run(
 }
 
 /// The command that gives a pool these settings, if the user may send it.
-async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec) -> ApiResult<ClientCommand> {
+async fn build_command(
+    app: &App,
+    caller: &Caller,
+    workspace: String,
+    spec: &PoolSpec,
+) -> ApiResult<ClientCommand> {
     // The core refuses other users, with an answer that tells nothing about the pool.
     if app.require(caller, AccessRole::Operator, &workspace).is_ok() {
         accelerators::refuse_change(app, workspace.clone(), spec).await?;
     }
     if let Some(rented) = spec.rented() {
-        return rented_pools::command(app, caller, workspace, spec, rented).await;
+        return rented_pools::build_command(app, caller, workspace, spec, rented).await;
     }
     let command = match spec.machines() {
-        Some(machines) => machine_pools::command(app, workspace, spec, machines).await?,
+        Some(machines) => machine_pools::build_command(app, workspace, spec, machines).await?,
         None => {
             // A mistyped `provider` is told before a size that only a cloud has.
             let provider =
-                provider_settings(app, spec.provider()).map_err(|error| with_accounts(app, error))?;
-            let size = catalogue_size(app, spec).map_err(|error| with_accounts(app, error))?;
+                check_provider_settings(app, spec.provider()).map_err(|error| with_accounts(app, error))?;
+            let size = find_catalogue_size(app, spec).map_err(|error| with_accounts(app, error))?;
             let settings = settings(spec, workspace, size, provider);
             let user = caller.user().to_owned();
             let compared = move |core: &Core| -> Result<PoolSettings, ApiError> {
@@ -184,7 +189,7 @@ pub(crate) async fn delete(
 ) -> ApiResult {
     let command =
         ClientCommand::DeletePool { workspace: scope.name(), pool: name.into_inner(), force: options.force };
-    app.ask(&caller, key, command).await?;
+    app.execute(&caller, key, command).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -208,8 +213,8 @@ pub(crate) async fn drain(
     let pool = name.into_inner();
     let reason = why.into_inner().0.reason;
     let command = ClientCommand::DrainPool { workspace: workspace.clone(), pool: pool.clone(), reason };
-    app.ask(&caller, key, command).await?;
-    answer(&app, workspace, pool).await
+    app.execute(&caller, key, command).await?;
+    respond_with_pool(&app, workspace, pool).await
 }
 
 /// Resumes a drained pool. Nodes that were drained one by one stay drained.
@@ -227,12 +232,12 @@ pub(crate) async fn resume(
     let workspace = scope.name();
     let pool = name.into_inner();
     let command = ClientCommand::ResumePool { workspace: workspace.clone(), pool: pool.clone() };
-    app.ask(&caller, key, command).await?;
-    answer(&app, workspace, pool).await
+    app.execute(&caller, key, command).await?;
+    respond_with_pool(&app, workspace, pool).await
 }
 
 /// The name that history has for the pool of a filter, which may be an alias.
-pub(crate) async fn recorded_name(app: &App, pool: Option<String>) -> ApiResult<Option<String>> {
+pub(crate) async fn resolve_pool_name(app: &App, pool: Option<String>) -> ApiResult<Option<String>> {
     let Some(name) = pool else { return Ok(None) };
     app.read(move |core| {
         let pools = || core.state().pools().map(|(_, pool)| pool);
@@ -243,7 +248,7 @@ pub(crate) async fn recorded_name(app: &App, pool: Option<String>) -> ApiResult<
     .await
 }
 
-async fn answer(app: &App, workspace: String, name: String) -> ApiResult {
+async fn respond_with_pool(app: &App, workspace: String, name: String) -> ApiResult {
     let view = app
         .read(move |core| {
             let found = core.state().workspace(&workspace).and_then(|id| core.state().find_pool(id, &name));
@@ -270,7 +275,7 @@ fn read_spec(name: String, mut body: Value) -> Result<PoolSpec, ApiError> {
         }
     }
     let spec = PoolSpec::from_json(&body).map_err(|error| problem::bad_spec("", &[error]))?;
-    let wrong = unsupported_pool(&spec);
+    let wrong = find_unsupported_in_pool(&spec);
     if !wrong.is_empty() {
         return Err(problem::bad_spec("", &wrong));
     }
@@ -343,7 +348,7 @@ fn settings_error(error: &InvalidSettings, keys: &[String]) -> ApiError {
 }
 
 /// Has the provider check its part of the settings.
-fn provider_settings(app: &App, given: Option<Map<String, Value>>) -> Result<Vec<u8>, ApiError> {
+fn check_provider_settings(app: &App, given: Option<Map<String, Value>>) -> Result<Vec<u8>, ApiError> {
     let names: Vec<String> = given.iter().flat_map(|keys| keys.keys().cloned()).collect();
     let bytes = given.map_or_else(Vec::new, |mut keys| {
         keys.entry("kind").or_insert_with(|| json!("local"));
@@ -353,8 +358,8 @@ fn provider_settings(app: &App, given: Option<Map<String, Value>>) -> Result<Vec
 }
 
 /// The name of an enum's value, as in job and pool files.
-fn word(choice: &impl serde::Serialize) -> String {
-    serde_json::to_value(choice).ok().and_then(|word| word.as_str().map(str::to_owned)).unwrap_or_default()
+fn variant_name(choice: &impl serde::Serialize) -> String {
+    serde_json::to_value(choice).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }
 
 pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
@@ -381,9 +386,9 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         is_default: core.state().default_pool(pool.workspace).is_some_and(|(default, _)| default == id),
         workspace: settings.workspace.clone(),
         team: settings.team.clone(),
-        order: word(&settings.order),
-        backfill: word(&settings.policy.backfill),
-        preemption: word(&settings.policy.preemption),
+        order: variant_name(&settings.order),
+        backfill: variant_name(&settings.policy.backfill),
+        preemption: variant_name(&settings.policy.preemption),
         min_run_time: settings.policy.min_run_time.0 as f64 / 1000.0,
         headroom: settings.policy.headroom,
         fallbacks: settings.policy.fallbacks.clone(),
@@ -407,7 +412,7 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         drained: core.state().pool_drain(id).map(str::to_owned),
         boot_failures: pool.boot_failures,
         last_failure: pool.last_failure.clone(),
-        tidegate: stall_rules::added_to(of_provider, pool.stall_rules),
+        tidegate: stall_rules::add_to_settings(of_provider, pool.stall_rules),
     }
 }
 

@@ -4,7 +4,7 @@ pub(crate) mod files;
 pub(crate) mod plan;
 pub(crate) mod sessions;
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::problem::{ApiError, internal};
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
@@ -24,7 +24,7 @@ pub(crate) async fn for_browsers<B: MessageBody + 'static>(
 ) -> Result<ServiceResponse<BoxBody>, Error> {
     let app = request.app_data::<web::Data<App>>().cloned();
     let app = app.ok_or_else(|| internal("the gateway was started without its state"))?;
-    if let Some(page) = files::answer(&app, request.request()).await {
+    if let Some(page) = files::try_serve(&app, request.request()).await {
         return Ok(request.into_response(page.unwrap_or_else(|problem| problem.error_response())));
     }
     let is_download = match sessions::let_ticket_in(&app, &mut request) {
@@ -35,7 +35,7 @@ pub(crate) async fn for_browsers<B: MessageBody + 'static>(
     let (request, mut response) = next.call(request).await?.map_into_boxed_body().into_parts();
     let is_download = is_download && response.status().is_success();
     mark_as_data(response.headers_mut(), is_download);
-    let response = if may_compress { compressed(response).await? } else { response };
+    let response = if may_compress { compress_response(response).await? } else { response };
     Ok(ServiceResponse::new(request, response))
 }
 
@@ -58,7 +58,7 @@ fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
 }
 
 /// Compresses JSON that is complete. Streams stay as they are, so that each event arrives at once.
-async fn compressed(response: HttpResponse) -> Result<HttpResponse, ApiError> {
+async fn compress_response(response: HttpResponse) -> Result<HttpResponse, ApiError> {
     let is_long = matches!(response.body().size(), BodySize::Sized(COMPRESSED_FROM..));
     // The server of a model may have compressed its answer itself.
     let is_encoded = response.headers().contains_key(header::CONTENT_ENCODING);
@@ -70,7 +70,7 @@ async fn compressed(response: HttpResponse) -> Result<HttpResponse, ApiError> {
         Ok(plain) => plain,
         Err(stream) => return Ok(head.set_body(stream)),
     };
-    let packed = blocking(move || files::gzip(&plain, Compression::fast())).await?;
+    let packed = run_blocking(move || files::gzip(&plain, Compression::fast())).await?;
     head.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     head.headers_mut().append(header::VARY, HeaderValue::from_static("accept-encoding"));
     Ok(head.set_body(packed.boxed()))

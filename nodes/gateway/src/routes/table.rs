@@ -57,7 +57,7 @@ impl Route {
     pub(super) fn new(need: RouteNeed, register: Box<Register>) -> Route {
         let (template, mut item) =
             document(&*register).paths.paths.pop_first().expect("a handler has a path");
-        let (method, operation) = operation(&mut item);
+        let (method, operation) = find_operation(&mut item);
         let parameters = operation.parameters.iter().flatten();
         let in_query = parameters.filter(|parameter| parameter.parameter_in == ParameterIn::Query);
         let query_parameters = Some(in_query.map(|parameter| parameter.name.clone()).collect());
@@ -118,7 +118,7 @@ impl Route {
     pub(super) fn describe(&self, api: &mut OpenApi) {
         let mut own = document(&*self.register);
         for item in own.paths.paths.values_mut() {
-            let extensions = operation(item).1.extensions.get_or_insert_default();
+            let extensions = find_operation(item).1.extensions.get_or_insert_default();
             extensions.insert("x-role".to_owned(), self.need.to_string().into());
         }
         api.merge(own);
@@ -171,7 +171,7 @@ fn document(register: &Register) -> OpenApi {
 }
 
 /// The operation in the document of one handler.
-fn operation(item: &mut PathItem) -> (Method, &mut Operation) {
+fn find_operation(item: &mut PathItem) -> (Method, &mut Operation) {
     let all = [
         (Method::GET, &mut item.get),
         (Method::HEAD, &mut item.head),

@@ -6,7 +6,7 @@ use actix_web::http::Method;
 use actix_web::{HttpResponse, ResponseError};
 
 /// Responds with 405 if the path supports other methods, otherwise with 404.
-pub(crate) fn unmatched(method: &Method, path: &str) -> HttpResponse {
+pub(crate) fn respond_unmatched(method: &Method, path: &str) -> HttpResponse {
     if arm::is_path(path) {
         return arm::no_route(method, path).error_response();
     }

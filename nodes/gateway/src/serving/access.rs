@@ -1,6 +1,6 @@
 //! Decides which of the endpoints at an address a caller may use.
 
-use super::headers::secret_of;
+use super::headers::extract_secret;
 use super::proxy::{KEY_PREFIX, ticket_target};
 use crate::app::App;
 use crate::guard::{CallerCredential, Permit, RouteNeed};
@@ -52,7 +52,7 @@ impl<'a> ServedAddress<'a> {
         let missing = || {
             self.refusal("the request has no header `Authorization: Bearer KEY`, `x-api-key` or `api-key`")
         };
-        let given = secret_of(request).ok_or_else(missing)?;
+        let given = extract_secret(request).ok_or_else(missing)?;
         let mut endpoints = self.endpoints();
         let (credential, need) = match given.strip_prefix(KEY_PREFIX).and_then(|rest| rest.split_once('_')) {
             Some((id, _)) => {
@@ -66,7 +66,10 @@ impl<'a> ServedAddress<'a> {
                 // A key is a right of its own, which does not end with the role of the endpoint's owner.
                 (CallerCredential::EndpointKey { endpoint, id: id.to_owned(), digest }, RouteNeed::User)
             }
-            None => (self.of_user(app, request, given)?, RouteNeed::InWorkspace(AccessRole::Contributor)),
+            None => (
+                self.authenticate_user(app, request, given)?,
+                RouteNeed::InWorkspace(AccessRole::Contributor),
+            ),
         };
         let permit = Permit::new(app.clone(), credential, need, Some(self.workspace.to_owned()));
         match permit.check().await {
@@ -76,7 +79,12 @@ impl<'a> ServedAddress<'a> {
     }
 
     /// A user's token, or a ticket for the named endpoint.
-    fn of_user(&self, app: &App, request: &HttpRequest, given: &str) -> ApiResult<CallerCredential> {
+    fn authenticate_user(
+        &self,
+        app: &App,
+        request: &HttpRequest,
+        given: &str,
+    ) -> ApiResult<CallerCredential> {
         app.guard.check_host(request.headers())?;
         let sessions = &app.guard.sessions;
         let here = self.named.map(|endpoint| ticket_target(self.workspace, &endpoint.stored.key.name));

@@ -15,14 +15,14 @@ pub(super) fn is_preflight(request: &HttpRequest) -> bool {
 }
 
 /// The request's origin, if one of the endpoints allows it.
-fn allowed_origin(request: &HttpRequest, endpoints: &[&RoutedEndpoint]) -> Option<HeaderValue> {
+fn find_allowed_origin(request: &HttpRequest, endpoints: &[&RoutedEndpoint]) -> Option<HeaderValue> {
     let origin = request.headers().get(header::ORIGIN)?;
     let mut allowed = endpoints.iter().flat_map(|endpoint| &endpoint.stored.spec.allowed_origins);
     allowed.any(|allowed| allowed == "*" || allowed.as_bytes() == origin.as_bytes()).then(|| origin.clone())
 }
 
-pub(super) fn answer_preflight(request: &HttpRequest, endpoints: &[&RoutedEndpoint]) -> HttpResponse {
-    let Some(origin) = allowed_origin(request, endpoints) else {
+pub(super) fn handle_preflight(request: &HttpRequest, endpoints: &[&RoutedEndpoint]) -> HttpResponse {
+    let Some(origin) = find_allowed_origin(request, endpoints) else {
         let detail = format!(
             "web pages from `{:.100}` may not call this endpoint; allow them with `tidegate deploy --allow-origin`, or with \
              `tidegate.allowed_origins` in the endpoint's file",
@@ -34,11 +34,11 @@ pub(super) fn answer_preflight(request: &HttpRequest, endpoints: &[&RoutedEndpoi
     let mut response = HttpResponse::NoContent();
     response.insert_header((header::ACCESS_CONTROL_ALLOW_ORIGIN, origin));
     response.insert_header((header::ACCESS_CONTROL_MAX_AGE, REMEMBERED_SECONDS));
-    for (asked, granted) in [
+    for (requested, granted) in [
         (header::ACCESS_CONTROL_REQUEST_METHOD, header::ACCESS_CONTROL_ALLOW_METHODS),
         (header::ACCESS_CONTROL_REQUEST_HEADERS, header::ACCESS_CONTROL_ALLOW_HEADERS),
     ] {
-        if let Some(value) = request.headers().get(asked) {
+        if let Some(value) = request.headers().get(requested) {
             response.insert_header((granted, value.clone()));
         }
     }
@@ -46,13 +46,13 @@ pub(super) fn answer_preflight(request: &HttpRequest, endpoints: &[&RoutedEndpoi
 }
 
 /// Lets an allowed page read an answer or an error. A list of origins overrides what the model's server says.
-pub(super) fn mark(request: &HttpRequest, endpoints: &[&RoutedEndpoint], headers: &mut HeaderMap) {
+pub(super) fn add_headers(request: &HttpRequest, endpoints: &[&RoutedEndpoint], headers: &mut HeaderMap) {
     if endpoints.iter().all(|endpoint| endpoint.stored.spec.allowed_origins.is_empty()) {
         return;
     }
     headers.retain(|name, _| !name.as_str().starts_with("access-control-"));
     headers.append(header::VARY, HeaderValue::from_static("origin"));
-    if let Some(origin) = allowed_origin(request, endpoints) {
+    if let Some(origin) = find_allowed_origin(request, endpoints) {
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
     }

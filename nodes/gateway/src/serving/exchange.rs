@@ -43,27 +43,27 @@ pub(super) struct Exchange {
     app: web::Data<App>,
     pub(super) deployment: Arc<RoutedDeployment>,
     pub(super) limits: RequestLimits,
-    began: Instant,
+    started_at: Instant,
     latency: Option<Duration>,
     /// The status that the metrics record if the request ends now.
     counted_status: u16,
     /// The status that the instance sent. It is recorded only once the whole body has been passed on.
-    answer_status: u16,
-    slot: Option<(BulkStream, AskedInstance)>,
+    response_status: u16,
+    slot: Option<(BulkStream, InstanceRequestGuard)>,
     sample: Option<RequestSample>,
 }
 
 /// Counts among this controller's requests at an instance.
-struct AskedInstance(Arc<WatchedInstance>);
+struct InstanceRequestGuard(Arc<WatchedInstance>);
 
-impl AskedInstance {
-    fn new(link: &Arc<WatchedInstance>) -> AskedInstance {
+impl InstanceRequestGuard {
+    fn new(link: &Arc<WatchedInstance>) -> InstanceRequestGuard {
         link.own.fetch_add(1, Relaxed);
-        AskedInstance(link.clone())
+        InstanceRequestGuard(link.clone())
     }
 }
 
-impl Drop for AskedInstance {
+impl Drop for InstanceRequestGuard {
     fn drop(&mut self) {
         self.0.own.fetch_sub(1, Relaxed);
     }
@@ -72,7 +72,7 @@ impl Drop for AskedInstance {
 impl Drop for Exchange {
     fn drop(&mut self) {
         let meter = &self.deployment.meter;
-        let latency = self.latency.unwrap_or_else(|| self.began.elapsed());
+        let latency = self.latency.unwrap_or_else(|| self.started_at.elapsed());
         meter.open.fetch_sub(1, Relaxed);
         if self.slot.is_none() {
             meter.waiting.fetch_sub(1, Relaxed);
@@ -99,22 +99,22 @@ impl Exchange {
     /// Takes a place in the queue, before the body is read.
     pub(super) fn enter(app: web::Data<App>, deployment: Arc<RoutedDeployment>) -> ApiResult<Exchange> {
         let limits = deployment.stored.serving().spec.limits;
-        let room = limits.queue + limits.concurrency * deployment.ready().count() as u32;
+        let capacity = limits.queue + limits.concurrency * deployment.ready().count() as u32;
         let earlier = deployment.meter.open.fetch_add(1, Relaxed);
         deployment.meter.waiting.fetch_add(1, Relaxed);
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut new = Exchange {
             app,
             deployment,
             limits,
-            began,
+            started_at,
             latency: None,
             counted_status: CALLER_LEFT,
-            answer_status: 0,
+            response_status: 0,
             slot: None,
             sample: None,
         };
-        if earlier >= room {
+        if earlier >= capacity {
             return Err(new.fail(
                 429,
                 format!(
@@ -128,7 +128,7 @@ impl Exchange {
 
     /// Records a failure and returns its error. `what` completes a sentence whose subject is the deployment.
     pub(super) fn fail(&mut self, status: u16, what: impl std::fmt::Display) -> ApiError {
-        let (word, title) = match status {
+        let (code, title) = match status {
             400 => ("bad-request", "The request is malformed"),
             413 => ("too-large", "The request is too large"),
             429 => ("queue-full", "The deployment is busy"),
@@ -140,7 +140,7 @@ impl Exchange {
         let stored = &self.deployment.stored;
         ApiError::new(
             status,
-            word,
+            code,
             title,
             format!("deployment {} of endpoint {} {what}", stored.name, stored.endpoint.name),
         )
@@ -152,12 +152,12 @@ impl Exchange {
             FromInstance::Declined => self.send_in_turn(head, body).await?,
             first => first,
         };
-        let FromInstance::Answer(answer) = first else {
+        let FromInstance::Answer(response) = first else {
             return Err(self.fail(502, "gave a malformed answer"));
         };
-        self.latency = Some(self.began.elapsed());
-        self.answer_status = answer.status;
-        Ok(answer)
+        self.latency = Some(self.started_at.elapsed());
+        self.response_status = response.status;
+        Ok(response)
     }
 
     /// Sends a small request at once to an instance that seems free. Returns the first message of the answer.
@@ -166,11 +166,11 @@ impl Exchange {
         let best = free.min_by_key(|link| (link.pressure(), rand::random::<u16>()));
         let best =
             best.filter(|link| link.pressure() < self.limits.concurrency && body.len() <= OFFERED_BYTES);
-        let Some(instance) = best.map(AskedInstance::new) else { return Ok(FromInstance::Declined) };
+        let Some(instance) = best.map(InstanceRequestGuard::new) else { return Ok(FromInstance::Declined) };
         let sent = async {
             let mut stream =
                 self.app.controller.reach_instance(instance.0.node, instance.0.fence).await.ok()?;
-            stream.send.message(&ToInstance::Offer(head.clone(), BlobData(body.to_vec()))).await.ok()?;
+            stream.send.send_message(&ToInstance::Offer(head.clone(), BlobData(body.to_vec()))).await.ok()?;
             Some(stream)
         };
         // An instance ignores an incomplete message, so the request can safely be sent again.
@@ -189,10 +189,10 @@ impl Exchange {
     async fn send_in_turn(&mut self, head: HttpRequest, body: &[u8]) -> ApiResult<FromInstance> {
         let slot = self.reserve().await?;
         let stream = self.take_slot(slot, &head, body);
-        let pieces = body.chunks(MAX_DATA).map(|piece| ToInstance::Data(BlobData(piece.to_vec())));
-        for message in [ToInstance::Request(head)].into_iter().chain(pieces).chain([ToInstance::End]) {
+        let chunks = body.chunks(MAX_DATA).map(|chunk| ToInstance::Data(BlobData(chunk.to_vec())));
+        for message in [ToInstance::Request(head)].into_iter().chain(chunks).chain([ToInstance::End]) {
             // The reading below tells what has happened.
-            if stream.send.message(&message).await.is_err() {
+            if stream.send.send_message(&message).await.is_err() {
                 break;
             }
         }
@@ -201,7 +201,7 @@ impl Exchange {
 
     fn take_slot(
         &mut self,
-        slot: (BulkStream, AskedInstance),
+        slot: (BulkStream, InstanceRequestGuard),
         head: &HttpRequest,
         body: &[u8],
     ) -> &mut BulkStream {
@@ -211,38 +211,38 @@ impl Exchange {
     }
 
     /// The next piece of the answer's body; `None` at its end.
-    pub(super) async fn piece(&mut self) -> ApiResult<Option<Bytes>> {
-        let FromInstance::Data(BlobData(piece)) = self.next().await? else {
-            self.counted_status = self.answer_status;
+    pub(super) async fn next_chunk(&mut self) -> ApiResult<Option<Bytes>> {
+        let FromInstance::Data(BlobData(chunk)) = self.next().await? else {
+            self.counted_status = self.response_status;
             return Ok(None);
         };
         if let Some(sample) = &mut self.sample {
-            sample.add(&piece);
+            sample.add(&chunk);
         }
-        Ok(Some(piece.into()))
+        Ok(Some(chunk.into()))
     }
 
     /// Copies bytes both ways after an upgrade, until one side closes or neither has sent any within the time limit.
     pub(super) async fn tunnel(mut self, mut from_caller: Payload, to_caller: mpsc::Sender<Bytes>) {
-        self.counted_status = self.answer_status;
+        self.counted_status = self.response_status;
         let limit = Duration::from_millis(self.limits.timeout_ms);
         let Some((BulkStream { send, recv }, _)) = &mut self.slot else { return };
         let last_byte = Cell::new(Instant::now());
         let inwards = async {
             while let Some(Ok(bytes)) = from_caller.next().await {
-                for piece in bytes.chunks(MAX_DATA) {
+                for chunk in bytes.chunks(MAX_DATA) {
                     // If the instance has closed, its last bytes are still passed on.
-                    if send.message(&ToInstance::Data(BlobData(piece.to_vec()))).await.is_ok() {
+                    if send.send_message(&ToInstance::Data(BlobData(chunk.to_vec()))).await.is_ok() {
                         last_byte.set(Instant::now());
                     }
                 }
             }
             // Dropping the stream would discard what is still on its way.
-            let _closed = send.delivered().await;
+            let _closed = send.wait_delivered().await;
         };
         let outwards = async {
-            while let Ok(FromInstance::Data(BlobData(piece))) = recv.message().await
-                && to_caller.send(piece.into()).await.is_ok()
+            while let Ok(FromInstance::Data(BlobData(chunk))) = recv.message().await
+                && to_caller.send(chunk.into()).await.is_ok()
             {
                 last_byte.set(Instant::now());
             }
@@ -280,33 +280,39 @@ impl Exchange {
     }
 
     /// Asks the instance with the least to do. If that has no slot at once, a second one is asked too, and any that becomes free.
-    async fn reserve(&mut self) -> ApiResult<(BulkStream, AskedInstance)> {
+    async fn reserve(&mut self) -> ApiResult<(BulkStream, InstanceRequestGuard)> {
         let app = self.app.clone();
-        let began = Instant::now();
-        let mut asks = FuturesUnordered::new();
+        let started_at = Instant::now();
+        let mut reservations = FuturesUnordered::new();
         let mut last_cold = None;
         // The instances that were asked. One that has refused has the time from which it may be asked again.
-        let mut asked: Vec<(Fence, Option<Instant>)> = Vec::new();
+        let mut requested: Vec<(Fence, Option<Instant>)> = Vec::new();
         loop {
             let Some(now) = app.serving.table().deployments.get(&self.deployment.stored.key).cloned() else {
                 return Err(self.fail(503, "was deleted"));
             };
-            asked.retain(|(_, again)| again.is_none_or(|again| Instant::now() < again));
-            let others = now.ready().filter(|link| asked.iter().all(|(fence, _)| *fence != link.fence));
+            requested.retain(|(_, again)| again.is_none_or(|again| Instant::now() < again));
+            let others = now.ready().filter(|link| requested.iter().all(|(fence, _)| *fence != link.fence));
             let best = others.min_by_key(|link| (link.pressure(), rand::random::<u16>()));
             if let Some(link) =
-                best.filter(|link| asks.len() < 2 || link.pressure() < self.limits.concurrency)
+                best.filter(|link| reservations.len() < 2 || link.pressure() < self.limits.concurrency)
             {
-                asked.push((link.fence, None));
-                asks.push(ask(&app.controller, AskedInstance::new(link), !asks.is_empty()));
+                requested.push((link.fence, None));
+                reservations.push(reserve_slot(
+                    &app.controller,
+                    InstanceRequestGuard::new(link),
+                    !reservations.is_empty(),
+                ));
             } else if now.ready().next().is_none() {
                 last_cold = Some(Instant::now());
-                self.wait_for_start(&now, began)?;
+                self.wait_for_start(&now, started_at)?;
             }
             // The time that it takes to reserve a free slot does not count against the limit on queueing.
             let is_queued = now.ready().all(|link| link.pressure() > self.limits.concurrency);
             let way = if is_queued { Duration::ZERO } else { RESERVE_TIMEOUT };
-            if last_cold.unwrap_or(began).elapsed() > Duration::from_millis(self.limits.queue_wait_ms) + way {
+            if last_cold.unwrap_or(started_at).elapsed()
+                > Duration::from_millis(self.limits.queue_wait_ms) + way
+            {
                 let limit = self.limits.queue_wait_ms;
                 return Err(self.fail(
                     429,
@@ -315,16 +321,16 @@ impl Exchange {
             }
             tokio::select! {
                 biased;
-                Some((stream, instance)) = asks.next() => match stream {
+                Some((stream, instance)) = reservations.next() => match stream {
                     Some(stream) => {
                         if let Some(last) = last_cold {
                             let cold = &mut self.deployment.meter.counts().cold;
-                            *cold = (cold.0 + 1, cold.1 + (last - began));
+                            *cold = (cold.0 + 1, cold.1 + (last - started_at));
                         }
                         return Ok((stream, instance));
                     }
                     None => {
-                        for (_, again) in asked.iter_mut().filter(|(fence, _)| *fence == instance.0.fence) {
+                        for (_, again) in requested.iter_mut().filter(|(fence, _)| *fence == instance.0.fence) {
                             *again = Some(Instant::now() + AFTER_REFUSAL);
                         }
                     }
@@ -363,7 +369,7 @@ impl Exchange {
             let controller = self.app.controller.clone();
             let wake = command(stored.key.clone(), change);
             // Without a leader this fails, and the request asks again in a second.
-            actix_rt::spawn(async move { controller.ask_leader(None, wake).await });
+            actix_rt::spawn(async move { controller.execute_on_leader(None, wake).await });
         }
         drop(counts);
         if stored.is_broken() { Err(self.fail(503, format!("fails to start; {}", see()))) } else { Ok(()) }
@@ -371,14 +377,14 @@ impl Exchange {
 }
 
 /// Waits for a slot of one instance. Nothing of the request is sent, so any failure is harmless.
-async fn ask(
+async fn reserve_slot(
     controller: &Controller,
-    instance: AskedInstance,
+    instance: InstanceRequestGuard,
     is_repeated: bool,
-) -> (Option<BulkStream>, AskedInstance) {
+) -> (Option<BulkStream>, InstanceRequestGuard) {
     let reserved = async {
         let mut stream = controller.reach_instance(instance.0.node, instance.0.fence).await.ok()?;
-        stream.send.message(&ToInstance::Reserve { is_repeated }).await.ok()?;
+        stream.send.send_message(&ToInstance::Reserve { is_repeated }).await.ok()?;
         matches!(stream.recv.message().await, Ok(FromInstance::Reserved)).then_some(stream)
     };
     (reserved.await, instance)

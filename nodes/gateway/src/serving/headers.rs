@@ -46,7 +46,7 @@ pub(super) fn is_websocket(request: &HttpRequest) -> bool {
 }
 
 /// The key or token with which a request asks to be let in.
-pub(super) fn secret_of(request: &HttpRequest) -> Option<&str> {
+pub(super) fn extract_secret(request: &HttpRequest) -> Option<&str> {
     let authorization = text(request, "authorization").and_then(|value| value.split_once(' '));
     let bearer = authorization.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     bearer
@@ -77,7 +77,7 @@ pub(super) fn for_server(app: &App, request: &HttpRequest, prefix: &str, path: &
     }
     // Any other key in those headers is meant for the server.
     let is_secret = |value: &[u8]| {
-        value.starts_with(KEY_PREFIX.as_bytes()) || secret_of(request).map(str::as_bytes) == Some(value)
+        value.starts_with(KEY_PREFIX.as_bytes()) || extract_secret(request).map(str::as_bytes) == Some(value)
     };
     let is_dropped = |name: &str, value: &[u8]| {
         NOT_PASSED.contains(&name)

@@ -2,7 +2,7 @@
 
 use memchr::memmem;
 
-pub(super) fn boundary_of(content_type: &str) -> Option<&str> {
+pub(super) fn parse_boundary(content_type: &str) -> Option<&str> {
     let mut parameters = content_type.strip_prefix("multipart/form-data")?.split(';');
     Some(parameters.find_map(|parameter| parameter.trim().strip_prefix("boundary="))?.trim_matches('"'))
 }
@@ -28,7 +28,7 @@ mod tests {
     fn the_model_of_a_form_is_its_whole_field_of_that_name() {
         let form = b"--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"model\"\r\n\r\n; name=model\r\n\r\nx\r\n\
             --b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nspeech\r\n--b";
-        let boundary = boundary_of("multipart/form-data; boundary=\"b\"").unwrap();
+        let boundary = parse_boundary("multipart/form-data; boundary=\"b\"").unwrap();
         assert_eq!(model_in_form(form, boundary), Some("speech"));
         assert!((0..form.len()).all(|end| model_in_form(&form[..end], boundary).is_none()));
     }

@@ -2,9 +2,9 @@
 
 use super::access::ServedAddress;
 use super::headers::text;
-use super::multipart::{boundary_of, model_in_form};
+use super::multipart::{model_in_form, parse_boundary};
 use super::proxy::AdmittedCall;
-use crate::app::blocking;
+use crate::app::run_blocking;
 use crate::problem::{ApiError, ApiResult, bad_request, rewrite};
 use actix_web::{HttpResponse, web};
 use serde::Deserialize;
@@ -24,7 +24,7 @@ struct WantedModel {
 }
 
 /// `endpoints` are those that the caller may use.
-pub(super) async fn answer(
+pub(super) async fn handle_request(
     call: &mut AdmittedCall<'_>,
     address: &ServedAddress<'_>,
     endpoints: &[&RoutedEndpoint],
@@ -39,9 +39,10 @@ pub(super) async fn answer(
             return Ok(HttpResponse::Ok().json(as_model(find(endpoints, name)?)));
         }
     }
-    let deployments = endpoints.iter().flat_map(|endpoint| address.table.deployments_of(&endpoint.stored));
+    let deployments =
+        endpoints.iter().flat_map(|endpoint| address.table.endpoint_deployments(&endpoint.stored));
     let limits = deployments.map(|deployment| deployment.stored.serving().spec.limits.body_bytes);
-    let endpoint = match (wanted_model(call, limits.max().unwrap_or(SMALL_BODY)).await?, endpoints) {
+    let endpoint = match (read_requested_model(call, limits.max().unwrap_or(SMALL_BODY)).await?, endpoints) {
         (Some(name), _) => find(endpoints, &name)?,
         // Some calls have no model, such as that for a stored response.
         (None, [only]) => *only,
@@ -51,7 +52,7 @@ pub(super) async fn answer(
             return Err(bad_request(why).at("model"));
         }
     };
-    call.ask(address, endpoint).await
+    call.forward(address, endpoint).await
 }
 
 fn as_model(endpoint: &RoutedEndpoint) -> Value {
@@ -78,12 +79,12 @@ fn choices(endpoints: &[&RoutedEndpoint]) -> String {
 }
 
 /// A WebSocket names its model in the query, and an upload of audio or images in a form.
-async fn wanted_model(call: &mut AdmittedCall<'_>, limit: u64) -> ApiResult<Option<String>> {
+async fn read_requested_model(call: &mut AdmittedCall<'_>, limit: u64) -> ApiResult<Option<String>> {
     if let Ok(query) = web::Query::<WantedModel>::from_query(call.request.query_string()) {
         return Ok(Some(query.into_inner().model));
     }
-    let boundary = text(call.request, "content-type").and_then(boundary_of).map(str::to_owned);
-    let body = call.body(limit).await?;
+    let boundary = text(call.request, "content-type").and_then(parse_boundary).map(str::to_owned);
+    let body = call.read_body(limit).await?;
     let is_small = body.len() as u64 <= SMALL_BODY;
     let search = move || {
         ApiResult::Ok(match boundary {
@@ -91,7 +92,7 @@ async fn wanted_model(call: &mut AdmittedCall<'_>, limit: u64) -> ApiResult<Opti
             None => serde_json::from_slice::<WantedModel>(&body).ok().map(|wanted| wanted.model),
         })
     };
-    if is_small { search() } else { blocking(search).await }
+    if is_small { search() } else { run_blocking(search).await }
 }
 
 /// Gives Tidegate's own errors the form in which OpenAI's clients look for the message.

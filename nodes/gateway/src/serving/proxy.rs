@@ -3,9 +3,9 @@
 use super::access::{EndpointAccess, ServedAddress};
 use super::exchange::Exchange;
 use super::headers::{self, is_websocket};
-use super::{answer, cors, openai};
+use super::{cors, openai, response};
 use crate::app::App;
-use crate::body_pace::{abandon, paced};
+use crate::body_pace::{abandon, enforce_pace};
 use crate::guard::Permit;
 use crate::problem::{ApiError, ApiResult, bad_request, no_leader, not_found, too_large};
 use crate::request_memory;
@@ -36,7 +36,11 @@ pub(super) struct AdmittedCall<'a> {
     body: Option<Bytes>,
 }
 
-pub(crate) async fn answer(app: web::Data<App>, request: &HttpRequest, body: Payload) -> HttpResponse {
+pub(crate) async fn handle_request(
+    app: web::Data<App>,
+    request: &HttpRequest,
+    body: Payload,
+) -> HttpResponse {
     let rest = request.uri().path().strip_prefix(SERVED_PATH).unwrap_or_default();
     let (workspace, rest) = rest.split_once('/').unwrap_or((rest, ""));
     let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -49,13 +53,13 @@ pub(crate) async fn answer(app: web::Data<App>, request: &HttpRequest, body: Pay
         ServedAddress { table: &table, workspace, named, path: if named.is_some() { path } else { rest } };
     if cors::is_preflight(request) {
         abandon(body);
-        return cors::answer_preflight(request, &address.endpoints());
+        return cors::handle_preflight(request, &address.endpoints());
     }
     let (mut response, endpoints) = match address.authenticate(&app, request).await {
-        Ok(access) => (answer_admitted(&app, &address, &access, request, body).await, access.endpoints),
+        Ok(access) => (handle_admitted(&app, &address, &access, request, body).await, access.endpoints),
         Err(problem) => (refuse(&problem, body), address.endpoints()),
     };
-    cors::mark(request, &endpoints, response.headers_mut());
+    cors::add_headers(request, &endpoints, response.headers_mut());
     let Some(endpoint) = named else { return openai::reword_error(response) };
     // A deployment counts its own requests.
     if !response.headers().contains_key(DEPLOYMENT_HEADER) {
@@ -76,7 +80,7 @@ fn unknown_endpoint(app: &App, workspace: &str, name: &str) -> ApiError {
     not_found(format!("there is no endpoint `{name:.100}` in the workspace `{workspace:.100}`"))
 }
 
-async fn answer_admitted(
+async fn handle_admitted(
     app: &web::Data<App>,
     address: &ServedAddress<'_>,
     access: &EndpointAccess<'_>,
@@ -84,22 +88,26 @@ async fn answer_admitted(
     body: Payload,
 ) -> HttpResponse {
     let permit = &access.permit;
-    let answer = async |payload| {
+    let respond = async |payload| {
         // The payload of a WebSocket is the rest of its connection.
         let body = is_websocket(request).then(Bytes::new);
         let mut call = AdmittedCall { app, permit, workspace: address.workspace, request, payload, body };
-        let answered = match address.named {
-            Some(endpoint) => call.ask(address, endpoint).await,
-            None => Box::pin(openai::answer(&mut call, address, &access.endpoints)).await,
+        let result = match address.named {
+            Some(endpoint) => call.forward(address, endpoint).await,
+            None => Box::pin(openai::handle_request(&mut call, address, &access.endpoints)).await,
         };
-        answered.unwrap_or_else(|problem| refuse(&problem, call.payload))
+        result.unwrap_or_else(|problem| refuse(&problem, call.payload))
     };
-    permit.pass(access.user.as_deref(), request.headers(), body, true, answer).await
+    permit.pass(access.user.as_deref(), request.headers(), body, true, respond).await
 }
 
 impl AdmittedCall<'_> {
     /// Forwards the request to one of the endpoint's deployments. An error means that no deployment was chosen.
-    pub(super) async fn ask(&mut self, address: &ServedAddress<'_>, endpoint: &RoutedEndpoint) -> ApiResult {
+    pub(super) async fn forward(
+        &mut self,
+        address: &ServedAddress<'_>,
+        endpoint: &RoutedEndpoint,
+    ) -> ApiResult {
         if self.request.method() == "CONNECT" {
             return Err(bad_request("an endpoint makes no tunnels"));
         }
@@ -121,11 +129,12 @@ impl AdmittedCall<'_> {
         let prefix = format!("{SERVED_PATH}{}/{}", self.workspace, deployment.stored.endpoint.name);
         let head = headers::for_server(self.app, self.request, &prefix, path);
         let mut exchange = Exchange::enter(self.app.clone(), deployment)?;
-        let body = self.body(exchange.limits.body_bytes).await.map_err(|problem| match problem.status {
-            400 => exchange.fail(400, format!("did not get the whole request: {}", problem.detail)),
-            413 => exchange.fail(413, format!("refuses this request: {}", problem.detail)),
-            _ => exchange.fail(429, format!("has no room for this request: {}", problem.detail)),
-        })?;
+        let body =
+            self.read_body(exchange.limits.body_bytes).await.map_err(|problem| match problem.status {
+                400 => exchange.fail(400, format!("did not get the whole request: {}", problem.detail)),
+                413 => exchange.fail(413, format!("refuses this request: {}", problem.detail)),
+                _ => exchange.fail(429, format!("has no room for this request: {}", problem.detail)),
+            })?;
         // A copy of a handshake would hold a slot, and never get a message.
         if is_websocket(self.request) {
             mirrors.clear();
@@ -139,7 +148,7 @@ impl AdmittedCall<'_> {
             actix_rt::spawn(async move {
                 copy.send(head, &body).await?;
                 drop(body);
-                while copy.piece().await?.is_some() {}
+                while copy.next_chunk().await?.is_some() {}
                 ApiResult::Ok(())
             });
         }
@@ -147,21 +156,21 @@ impl AdmittedCall<'_> {
         let response = headers::for_caller(self.request, &prefix, &head);
         match head.status {
             101 if is_websocket(self.request) => {
-                Ok(answer::tunnel(response, exchange, self.payload.take(), self.permit.clone()))
+                Ok(response::tunnel(response, exchange, self.payload.take(), self.permit.clone()))
             }
             ..200 => Err(exchange.fail(502, "gave a malformed answer")),
-            _ => answer::with_body(response, exchange, self.request, &head).await,
+            _ => response::with_body(response, exchange, self.request, &head).await,
         }
     }
 
     /// The whole body, if it has at most `limit` bytes.
-    pub(super) async fn body(&mut self, limit: u64) -> ApiResult<Bytes> {
+    pub(super) async fn read_body(&mut self, limit: u64) -> ApiResult<Bytes> {
         let too_long = || too_large(format!("a body may have up to {limit} bytes (`tidegate.max_body`)"));
         if let Some(body) = &self.body {
             return if body.len() as u64 > limit { Err(too_long()) } else { Ok(body.clone()) };
         }
         let holder = ShareHolder::Workspace(self.workspace.to_owned());
-        self.payload = paced(self.payload.take());
+        self.payload = enforce_pace(self.payload.take());
         let body = request_memory::receive(
             &budgets::ENDPOINT_BODIES,
             holder,
@@ -204,7 +213,7 @@ fn route(
         shares.retain(|(deployment, _)| deployment.stored.ledger.proven.is_some());
     }
     let total: u32 = shares.iter().map(|(_, share)| share).sum();
-    let Some(chosen) = weighted_choice(shares, rand::random_range(0..total.max(1))) else {
+    let Some(chosen) = choose_weighted(shares, rand::random_range(0..total.max(1))) else {
         let why = format!(
             "endpoint {of} has no deployment with traffic; `tidegate endpoint traffic {of} NAME=100` gives it to one"
         );
@@ -219,7 +228,7 @@ fn route(
 }
 
 /// Lays the shares end to end, and returns the deployment whose share contains `point`.
-fn weighted_choice(shares: Vec<(Chosen, u32)>, mut point: u32) -> Option<Chosen> {
+fn choose_weighted(shares: Vec<(Chosen, u32)>, mut point: u32) -> Option<Chosen> {
     for (deployment, share) in shares {
         if point < share {
             return Some(deployment);

@@ -14,7 +14,7 @@ const BODY_BYTES: usize = 1 << 20;
 pub(super) struct RequestSample {
     data: AssetKey,
     record: Value,
-    answer: Option<Vec<u8>>,
+    response: Option<Vec<u8>>,
     every: Duration,
     folder_depth: usize,
 }
@@ -42,25 +42,25 @@ impl RequestSample {
         Some(RequestSample {
             data: AssetKey::new(&of.key.workspace, AssetKind::DATA, &of.collected_data()?),
             record,
-            answer: spec.answers.then(Vec::new),
+            response: spec.responses.then(Vec::new),
             every: Duration::from_secs(spec.every_seconds),
             folder_depth: spec.folder_depth,
         })
     }
 
-    pub(super) fn add(&mut self, piece: &[u8]) {
-        if let Some(answer) = self.answer.as_mut().filter(|answer| answer.len() <= BODY_BYTES) {
-            answer.extend(piece);
+    pub(super) fn add(&mut self, chunk: &[u8]) {
+        if let Some(response) = self.response.as_mut().filter(|response| response.len() <= BODY_BYTES) {
+            response.extend(chunk);
         }
     }
 
     /// Returns `false` if there is no room.
     pub(super) fn keep(self, buffers: &SampleBuffers, status: u16, latency: Duration) -> bool {
-        let RequestSample { data, mut record, answer, every, folder_depth } = self;
+        let RequestSample { data, mut record, response, every, folder_depth } = self;
         record["status"] = status.into();
         record["latency_ms"] = (latency.as_micros() as f64 / 1000.0).into();
-        if let Some(answer) = answer {
-            add_body(&mut record, "response", &answer);
+        if let Some(response) = response {
+            add_body(&mut record, "response", &response);
         }
         buffers.keep(data, &format!("{record}\n"), every, folder_depth)
     }

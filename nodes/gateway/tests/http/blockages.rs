@@ -18,9 +18,9 @@ fn every_controller_shows_a_blockage_on_its_run_until_it_is_over() {
     let warning = "run stuck has been blocked for over a minute: the disk is full";
     let warns = |path: &str| {
         [1, 2, 3].map(|id| {
-            let answer = cluster.server(id).get(path);
-            assert_eq!(answer.status, 200, "{answer:?}");
-            answer.json()["notes"].to_string().contains(warning)
+            let response = cluster.server(id).get(path);
+            assert_eq!(response.status, 200, "{response:?}");
+            response.json()["notes"].to_string().contains(warning)
         })
     };
     assert_eq!(warns("/runs/stuck"), [true; 3]);

@@ -16,10 +16,10 @@ fn a_pool_shows_its_sharing_settings() {
     assert_eq!((&plain["backfill"], &plain["preemption"]), (&json!("easy"), &json!("none")));
     let own = json!({"backfill": "conservative", "preemption": "bands", "min_run_time": "5m", "headroom": 1,
         "fallbacks": ["default"], "boot_delay_s": 2.0});
-    let answer =
+    let response =
         server.put("/pools/big", &json!({"type": "amlcompute", "max_instances": 0, "tidegate": own}));
-    assert_eq!(answer.status, 200, "{answer:?}");
-    let pool = answer.json();
+    assert_eq!(response.status, 200, "{response:?}");
+    let pool = response.json();
     for (key, value) in [
         ("backfill", json!("conservative")),
         ("preemption", json!("bands")),
@@ -60,8 +60,9 @@ fn several_instances_form_one_run() {
     let server = TestGateway::with_pool();
     let own =
         json!({"expected_time": "10m", "topology": "required", "dedicated_after": 2, "preemptible": false});
-    let answer = submit_with(&server, "three", json!({"resources": {"instance_count": 3}, "tidegate": own}));
-    assert_eq!(answer.status, 201, "{answer:?}");
+    let response =
+        submit_with(&server, "three", json!({"resources": {"instance_count": 3}, "tidegate": own}));
+    assert_eq!(response.status, 201, "{response:?}");
     let run = server.get("/runs/three").json();
     for (key, value) in [
         ("count", json!(3)),
@@ -82,8 +83,8 @@ fn several_instances_form_one_run() {
 fn a_run_without_a_pool_goes_to_a_pool_of_its_size_or_tier() {
     let server = TestGateway::with_pool();
     let pool = |name: &str, more: Value| {
-        let answer = submit_with(&server, name, more);
-        assert_eq!(answer.status, 201, "{answer:?}");
+        let response = submit_with(&server, name, more);
+        assert_eq!(response.status, 201, "{response:?}");
         server.get(&format!("/runs/{name}")).json()["pool"].as_str().unwrap().to_owned()
     };
     assert_eq!(pool("plain", json!({})), "default");

@@ -5,7 +5,7 @@ use serde_json::json;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
-use tidegate_controller::{ControllerConfig, JoinBundle, found};
+use tidegate_controller::{ControllerConfig, JoinBundle, create_cluster};
 use tidegate_scheduler::ids::ControllerId;
 
 pub(crate) const LONGEST: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ impl GatewayCluster {
         let addresses = free_ports();
         let texts: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         let mut configs = Vec::new();
-        for (bundle, listen) in found("test", &texts).unwrap().iter().zip(addresses) {
+        for (bundle, listen) in create_cluster("test", &texts).unwrap().iter().zip(addresses) {
             let data = folder.path().join(format!("c{}", bundle.id));
             bundle.install(&data).unwrap();
             configs.push(config(&data, listen));
@@ -104,6 +104,6 @@ pub(crate) fn wait_for<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
 
 /// Submits a run and checks that it is queued.
 pub(crate) fn submit(server: &TestGateway, name: &str, count: u32) {
-    let answer = server.post("/runs", &json!({"name": name, "job": job(), "count": count}));
-    assert_eq!(answer.status, 201, "{answer:?}");
+    let response = server.post("/runs", &json!({"name": name, "job": job(), "count": count}));
+    assert_eq!(response.status, 201, "{response:?}");
 }

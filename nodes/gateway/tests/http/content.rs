@@ -14,15 +14,15 @@ fn blobs_are_stored_by_their_digests() {
         let path = format!("/blobs/{}", Digest::of(content));
         assert_eq!(server.get(&path).problem(), "unknown-blob");
         assert_eq!(server.head(&path).status, 404);
-        let asked = json!({"digests": [Digest::of(content).to_string()]});
-        assert_eq!(server.post("/blobs:missing", &asked).json(), asked);
+        let requested = json!({"digests": [Digest::of(content).to_string()]});
+        assert_eq!(server.post("/blobs:missing", &requested).json(), requested);
         for _ in 0..2 {
-            let answer = server.put_bytes(&path, content);
-            assert_eq!(answer.status, 201, "{answer:?}");
+            let response = server.put_bytes(&path, content);
+            assert_eq!(response.status, 201, "{response:?}");
         }
         assert_eq!(server.head(&path).status, 200);
         assert!(server.get(&path).bytes == content);
-        assert_eq!(server.post("/blobs:missing", &asked).json(), json!({"digests": []}));
+        assert_eq!(server.post("/blobs:missing", &requested).json(), json!({"digests": []}));
     }
     let wrong = server.put_bytes(&format!("/blobs/{}", Digest::of(b"a")), b"b");
     assert_eq!((wrong.status, wrong.problem().as_str()), (422, "digest-mismatch"));

@@ -69,9 +69,9 @@ fn an_upload_belongs_to_its_user_until_a_run_names_it() {
     let [_, abe, bob] = at(3);
     assert_eq!(ann.upload("data", ""), 201);
     assert!(ann_elsewhere.reads("data") && !abe.reads("data") && !bob.reads("data"));
-    let (status, answer) = ann_elsewhere.submit("a", "inputs", input("data"));
+    let (status, response) = ann_elsewhere.submit("a", "inputs", input("data"));
     // If the leader changes meanwhile, the command is sent again and finds its run.
-    assert!(matches!(status, 200 | 201), "{answer}");
+    assert!(matches!(status, 200 | 201), "{response}");
     assert!(abe.reads("data") && !bob.reads("data"));
     assert_eq!((ann.upload("shared", "?workspace=a"), ann.upload("shared", "?workspace=b")), (201, 403));
     assert!(abe.reads("shared") && !bob.reads("shared"));
@@ -95,8 +95,8 @@ fn knowing_a_digest_gives_no_access_to_content_of_another_workspace() {
     for (key, value) in
         [("inputs", input("data")), ("code", json!(format!("tree:{tree}"))), ("environment", build.clone())]
     {
-        let (status, answer) = bob.submit("b", key, value);
-        assert!(status == 400 && answer.contains(&format!("blob {digest} is not stored")), "{answer}");
+        let (status, response) = bob.submit("b", key, value);
+        assert!(status == 400 && response.contains(&format!("blob {digest} is not stored")), "{response}");
     }
     let definition = json!({"definition": build});
     assert_eq!(bob.send("PUT /api/v1/environments/e?workspace=b", &definition.to_string()).0, 400);
@@ -118,17 +118,17 @@ fn a_dry_run_checks_content_as_a_submission_does() {
     let missing =
         format!("would be refused now. job.inputs.data.path: blob {} is not stored", Digest::of(b"data"));
     let warns = |user, workspace| {
-        let (status, answer) = dry_run(user, workspace, "inputs", input("data"));
-        assert_eq!(status, 200, "{answer}");
-        answer.contains(&missing)
+        let (status, response) = dry_run(user, workspace, "inputs", input("data"));
+        assert_eq!(status, 200, "{response}");
+        response.contains(&missing)
     };
     assert!(warns(ann, "a"));
     assert_eq!(ann.upload("data", ""), 201);
     assert!(!warns(ann, "a"));
     assert!(warns(bob, "b"), "the content of others looks as if it were not stored");
     let file_as_folder = json!(format!("tree:{}", Digest::of(b"data")));
-    let (status, answer) = dry_run(ann, "a", "code", file_as_folder.clone());
-    assert!(status == 422 && answer.contains("not-a-tree"), "{answer}");
+    let (status, response) = dry_run(ann, "a", "code", file_as_folder.clone());
+    assert!(status == 422 && response.contains("not-a-tree"), "{response}");
     assert_eq!(ann.submit("a", "code", file_as_folder).0, 422);
 }
 
@@ -147,8 +147,8 @@ fn passwords_in_urls_are_hidden_and_secrets_are_checked() {
     };
     assert_eq!(submit("r", "hunter2").status, 201);
     let added = server.put("/environments/e", &json!({"definition": environment("hunter2")}));
-    for answer in [server.get("/runs/r"), added, server.get("/environments/e/versions/1")] {
-        let text = answer.json().to_string();
+    for response in [server.get("/runs/r"), added, server.get("/environments/e/versions/1")] {
+        let text = response.json().to_string();
         assert!(text.contains("ann:****@index") && !text.contains("hunter2"), "{text}");
     }
     assert_eq!(submit("copy", "****").problem(), "hidden-password");

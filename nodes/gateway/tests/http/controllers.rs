@@ -53,8 +53,8 @@ fn repeating_an_invitation_gives_the_same_controller() {
 #[test]
 fn a_drain_is_started_and_shown() {
     let server = TestGateway::with_pool();
-    let begun = server.post("/drain", &json!({"force": true}));
-    assert_eq!((begun.status, begun.json()), (202, json!({"draining": true, "nodes": 0})));
+    let started = server.post("/drain", &json!({"force": true}));
+    assert_eq!((started.status, started.json()), (202, json!({"draining": true, "nodes": 0})));
     assert_eq!(server.get("/status").json()["draining"], true);
     let ended = server.post("/resume", &json!({}));
     assert_eq!((ended.status, ended.json()), (200, json!({"draining": false, "nodes": 0})));

@@ -5,16 +5,17 @@ use serde_json::{Value, json};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 fn put(server: &TestGateway, version: Option<&str>, image: &str) -> (u16, Value) {
-    let answer = server.put("/environments/py", &json!({"version": version, "definition": {"image": image}}));
-    (answer.status, answer.json())
+    let response =
+        server.put("/environments/py", &json!({"version": version, "definition": {"image": image}}));
+    (response.status, response.json())
 }
 
 /// Submits a run with this environment, and returns the one that the run got.
 fn environment_of(server: &TestGateway, run: &str, environment: &str) -> Value {
     let mut job = job();
     job["environment"] = json!(environment);
-    let answer = server.post("/runs", &json!({"name": run, "job": job}));
-    assert!(answer.status < 300, "{answer:?}");
+    let response = server.post("/runs", &json!({"name": run, "job": job}));
+    assert!(response.status < 300, "{response:?}");
     server.get(&format!("/runs/{run}")).json()["job"]["environment"].take()
 }
 

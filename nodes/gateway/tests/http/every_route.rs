@@ -91,7 +91,7 @@ fn a_workspace_in_the_query_is_used_for_submissions() {
     assert_eq!(server.post("/runs?workspace=lab", &run).json()["workspace"], "lab");
     let batch =
         json!({"runs": [{"name": "s", "job": job()}, {"name": "t", "job": job(), "workspace": "default"}]});
-    let answer = server.post("/runs:batch?workspace=lab", &batch).json();
-    let workspaces = [&answer["runs"][0]["workspace"], &answer["runs"][1]["workspace"]];
-    assert_eq!(workspaces, ["lab", "default"], "{answer}");
+    let response = server.post("/runs:batch?workspace=lab", &batch).json();
+    let workspaces = [&response["runs"][0]["workspace"], &response["runs"][1]["workspace"]];
+    assert_eq!(workspaces, ["lab", "default"], "{response}");
 }

@@ -44,8 +44,8 @@ fn unmatched_and_invalid_requests_get_problem_documents() {
     assert_eq!((method.status, method.problem().as_str()), (405, "method-not-allowed"));
     assert_eq!(method.allow, "GET, HEAD, POST");
     for body in ["", "{", "[]", "{\"job\": {}, \"nmae\": 1}", "{\"job\": 1, \"count\": -1}"] {
-        let answer = server.post_text("/runs", body);
-        assert_eq!((answer.status, answer.problem().as_str()), (400, "bad-request"), "{body}");
+        let response = server.post_text("/runs", body);
+        assert_eq!((response.status, response.problem().as_str()), (400, "bad-request"), "{body}");
     }
     assert!(server.post_text("/runs", "{\"job\": {}, \"nmae\": 1}").text.contains("nmae"));
     let huge = server.post_text("/runs", &format!("{{\"job\": \"{}\"}}", "x".repeat(200_000)));

@@ -88,7 +88,7 @@ async fn serve(
     stop: oneshot::Receiver<()>,
 ) {
     let mut socket = GatewaySocket::bind(ANY_PORT).unwrap().with_https(https);
-    socket.answer_while_starting().unwrap();
+    socket.respond_while_starting().unwrap();
     let http = format!("http://{}", socket.address());
     let running = start(ControllerConfig { http, ..config }).await.unwrap();
     let limits = BodyLimits { json: 100_000, batch: 4 << 20, blob: 4 << 20, folder: 4 << 20 };
@@ -153,8 +153,8 @@ impl TestGateway {
     /// Starts a server with a pool that never gets a node, so that runs stay queued.
     pub(crate) fn with_pool() -> TestGateway {
         let server = TestGateway::start();
-        let answer = server.put("/pools/default", &json!({"type": "amlcompute", "max_instances": 0}));
-        assert_eq!(answer.status, 200, "{answer:?}");
+        let response = server.put("/pools/default", &json!({"type": "amlcompute", "max_instances": 0}));
+        assert_eq!(response.status, 200, "{response:?}");
         server
     }
 
@@ -242,16 +242,16 @@ impl TestGateway {
         format!("http://{}{prefix}{}", self.address, path.trim_start_matches("/~"))
     }
 
-    fn read(&self, answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> HttpReply {
-        let mut answer = answer.unwrap();
+    fn read(&self, response: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> HttpReply {
+        let mut response = response.unwrap();
         let header = |name: &str| {
-            answer.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
+            response.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
         };
         let kind = header("content-type");
         let allow = header("allow");
-        let bytes = answer.body_mut().read_to_vec().unwrap();
+        let bytes = response.body_mut().read_to_vec().unwrap();
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        HttpReply { status: answer.status().as_u16(), kind, allow, bytes, text }
+        HttpReply { status: response.status().as_u16(), kind, allow, bytes, text }
     }
 }
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 use tidegate_gateway::{Gateway, GatewayConfig, GatewaySocket, HttpsConfig};
 use tidegate_transport::error::{RefusedServer, WebError};
 use tidegate_transport::tls::ClusterCa;
-use tidegate_transport::tls::web::{WebClient, WebTrust, presented_authority};
+use tidegate_transport::tls::web::{WebClient, WebTrust, fetch_authority};
 
 /// Sends a request to a server that this client trusts, and reads the whole response.
-fn ask(server: &TestGateway, trust: WebTrust, head: &str) -> Result<String, WebError> {
+fn send_request(server: &TestGateway, trust: WebTrust, head: &str) -> Result<String, WebError> {
     let mut stream = WebClient::new(trust)?.connect("any.example", connect(server))?;
     let head = head.replace('\n', "\r\n");
     write!(stream, "{head}\r\nConnection: close\r\n\r\n").unwrap();
@@ -37,11 +37,11 @@ fn clients_that_know_the_authority_are_served_with_a_token() {
     let status = "GET /api/v1/status HTTP/1.1\nHost: gpu1.lab:8770";
     let with_token = format!("{status}\nAuthorization: Bearer {TOKEN}");
     for trust in [authority(&server), WebTrust::Fingerprint(fingerprint)] {
-        let reply = ask(&server, trust, &with_token).unwrap();
+        let reply = send_request(&server, trust, &with_token).unwrap();
         assert!(reply.starts_with("HTTP/1.1 200") && reply.contains(&fingerprint.to_string()), "{reply}");
     }
-    assert_eq!(presented_authority("any.example", connect(&server)).unwrap(), fingerprint);
-    let refused = |head: &str| ask(&server, authority(&server), head).unwrap();
+    assert_eq!(fetch_authority("any.example", connect(&server)).unwrap(), fingerprint);
+    let refused = |head: &str| send_request(&server, authority(&server), head).unwrap();
     assert!(refused(status).starts_with("HTTP/1.1 401"));
     assert!(refused(&format!("{status}\nAuthorization: Bearer wrong")).starts_with("HTTP/1.1 401"));
     // A page of another site, through a name that leads to this server.
@@ -80,7 +80,7 @@ fn other_authorities_and_plain_http_are_refused() {
     let server = TestGateway::with_https(HttpsConfig::default());
     let other = ClusterCa::create("test").unwrap();
     for trust in [WebTrust::Authority(other.cert().clone()), WebTrust::Fingerprint(other.fingerprint())] {
-        let refused = ask(&server, trust, "GET /healthz HTTP/1.1\nHost: localhost");
+        let refused = send_request(&server, trust, "GET /healthz HTTP/1.1\nHost: localhost");
         assert!(
             matches!(&refused, Err(WebError::Refused(RefusedServer::OtherAuthority { expected, .. }))
                 if *expected == other.fingerprint()),
@@ -91,7 +91,8 @@ fn other_authorities_and_plain_http_are_refused() {
     assert!(status == 400 && text.contains("use https://"), "{text}");
 
     let plain = TestGateway::start();
-    let refused = ask(&plain, authority(&plain), "GET /healthz HTTP/1.1\nHost: localhost").unwrap_err();
+    let refused =
+        send_request(&plain, authority(&plain), "GET /healthz HTTP/1.1\nHost: localhost").unwrap_err();
     assert!(refused.to_string().contains("does not speak HTTPS"), "{refused}");
 }
 
@@ -119,7 +120,7 @@ fn ones_own_certificate_is_read_from_its_files_before_the_port_is_served() {
         let https = HttpsConfig { on_loopback: true, authority, ..https.clone() };
         let mut socket = GatewaySocket::bind("127.0.0.1:0".parse().unwrap()).unwrap().with_https(https);
         assert!(socket.url().starts_with("https://127.0.0.1:"));
-        socket.answer_while_starting()
+        socket.respond_while_starting()
     };
     let readable = open(0o644).unwrap_err().to_string();
     assert!(readable.contains("other users can read this key"), "{readable}");
@@ -127,7 +128,7 @@ fn ones_own_certificate_is_read_from_its_files_before_the_port_is_served() {
 
     // Tidegate's own clients still get the cluster's certificate.
     let server = TestGateway::with_https(https.clone());
-    let reply = ask(&server, authority(&server), "GET /healthz HTTP/1.1\nHost: localhost").unwrap();
+    let reply = send_request(&server, authority(&server), "GET /healthz HTTP/1.1\nHost: localhost").unwrap();
     assert!(reply.starts_with("HTTP/1.1 200"), "{reply}");
     fs::write(&certificate, "nothing").unwrap();
     assert!(open(0o600).is_err());

@@ -12,8 +12,8 @@ fn a_change_with_the_same_key_is_made_once_and_gets_the_same_answer() {
         assert_eq!(server.post("/runs", &json!({"name": name, "job": job()})).status, 201);
     }
     for _ in 0..3 {
-        let answer = server.post_as("cancel-a", "/runs/a/cancel", &json!({}));
-        assert_eq!((answer.status, answer.json()["elements"].as_u64()), (200, Some(1)));
+        let response = server.post_as("cancel-a", "/runs/a/cancel", &json!({}));
+        assert_eq!((response.status, response.json()["elements"].as_u64()), (200, Some(1)));
     }
     assert_eq!(server.post_as("cancel-a-2", "/runs/a/cancel", &json!({})).problem(), "already-ended");
     let reused = server.post_as("cancel-a", "/runs/b/cancel", &json!({}));

@@ -46,7 +46,7 @@ fn a_machine_joins_renews_its_certificate_and_is_revoked() {
     assert_eq!(member["offers"], json!({"vcpu": 4, "memory_mib": 8192, "gpus": 0.0}));
     assert_eq!((&member["lost_after_s"], &member["nodes"][0]["node"]), (&json!(60.0), &json!(1)));
     assert!(member["controllers"][0].as_str().is_some_and(|address| address.starts_with("127.0.0.1:")));
-    let identity = first.identity(member["nodes"][0]["certificate"].as_str().unwrap()).unwrap();
+    let identity = first.to_identity(member["nodes"][0]["certificate"].as_str().unwrap()).unwrap();
     assert_eq!(identity.id().name, "n1");
     assert_eq!(join(&server, &secret, "m1", &first).json()["machine"]["nodes"][0]["node"], 1);
 

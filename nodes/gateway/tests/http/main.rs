@@ -23,7 +23,7 @@ mod resubmit;
 mod roles;
 mod route_table;
 mod runs;
-mod same_answers;
+mod same_responses;
 mod secrets;
 mod sessions;
 mod several;

@@ -28,16 +28,16 @@ pub(crate) fn send(
     (status, serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap())
 }
 
-pub(crate) fn ask(server: &TestGateway, line: &str, body: Value) -> Value {
-    let (status, answer) = send(server, (TOKEN, ""), line, &body);
-    assert_eq!(status, 200, "{line} {body}: {answer}");
-    answer
+pub(crate) fn call_ok(server: &TestGateway, line: &str, body: Value) -> Value {
+    let (status, response) = send(server, (TOKEN, ""), line, &body);
+    assert_eq!(status, 200, "{line} {body}: {response}");
+    response
 }
 
 /// Makes the model `m`, and a run with the folder `model`. Returns the request for a version of it, and the path of its file.
 fn log_model(server: &TestGateway) -> (Value, String) {
-    ask(server, "POST registered-models/create", json!({"name": "m"}));
-    let run = ask(server, "POST runs/create", json!({"experiment_id": "0"}))["run"]["info"].take();
+    call_ok(server, "POST registered-models/create", json!({"name": "m"}));
+    let run = call_ok(server, "POST runs/create", json!({"experiment_id": "0"}))["run"]["info"].take();
     let folder = run["artifact_uri"].as_str().unwrap();
     let file = format!("{FILES}{}/model/data/weights", folder.trim_start_matches("mlflow-artifacts:"));
     assert_eq!(server.put_bytes(&file, b"first").status, 200);
@@ -47,7 +47,7 @@ fn log_model(server: &TestGateway) -> (Value, String) {
 /// The path from which version 1 of the model `m` serves its weights.
 fn own_file(server: &TestGateway) -> String {
     let uri =
-        ask(server, "GET model-versions/get-download-uri?name=m&version=1", Value::Null)["artifact_uri"]
+        call_ok(server, "GET model-versions/get-download-uri?name=m&version=1", Value::Null)["artifact_uri"]
             .take();
     format!("{FILES}{}/data/weights", uri.as_str().unwrap().trim_start_matches("mlflow-artifacts:"))
 }
@@ -57,7 +57,7 @@ fn artifacts_and_models_are_listed_and_read_like_outputs() {
     let server = TestGateway::start();
     let (version, _) = log_model(&server);
     let artifacts = format!("/tracked-runs/{}/artifacts/artifacts", version["run_id"].as_str().unwrap());
-    ask(&server, "POST model-versions/create", version);
+    call_ok(&server, "POST model-versions/create", version);
     assert_eq!(server.get(&artifacts).json()[0]["path"], "model");
     assert_eq!(server.get("/models/m/versions/1/files/").json()[0]["path"], "data");
     for directory in [format!("{artifacts}/model"), "/models/m/versions/latest/files".to_owned()] {
@@ -72,7 +72,7 @@ fn a_version_keeps_its_bytes_until_it_is_deleted() {
     let server = TestGateway::start();
     let (version, file) = log_model(&server);
     let run = version["run_id"].as_str().unwrap().to_owned();
-    ask(&server, "POST model-versions/create", version);
+    call_ok(&server, "POST model-versions/create", version);
     let own = own_file(&server);
     assert_eq!([&file, &own].map(|path| server.put_bytes(path, b"second").status), [200, 403]);
     assert_eq!(server.delete(&format!("/tracked-runs/{run}")).status, 204);
@@ -84,7 +84,7 @@ fn a_version_keeps_its_bytes_until_it_is_deleted() {
     assert_eq!(stored_after_a_sweep(), [true, false]);
     assert_eq!(server.get(&own).text, "first");
     assert_eq!(server.get("/~/model-versions/get-artifact?name=m&version=1&path=data/weights").text, "first");
-    ask(&server, "DELETE model-versions/delete", json!({"name": "m", "version": "1"}));
+    call_ok(&server, "DELETE model-versions/delete", json!({"name": "m", "version": "1"}));
     assert_eq!(server.get(&own).status, 404);
     assert_eq!(stored_after_a_sweep(), [false, false]);
 }
@@ -102,7 +102,7 @@ fn a_version_keeps_the_code_of_its_run_but_not_the_data() {
     job["code"] = format!("tree:{}", Digest::of(&tree)).into();
     job["inputs"] = json!({"rows": {"type": "uri_file", "path": format!("blob:{}", Digest::of(b"data"))}});
     assert_eq!(server.post("/runs", &json!({"name": "train", "job": job})).status, 201);
-    let run = ask(&server, "GET runs/get?run_id=train", Value::Null)["run"]["info"]["run_id"].take();
+    let run = call_ok(&server, "GET runs/get?run_id=train", Value::Null)["run"]["info"]["run_id"].take();
     let file = format!("{FILES}/runs/{}/artifacts/model/w", run.as_str().unwrap());
     assert_eq!(server.put_bytes(&file, b"weights").status, 200);
     assert_eq!(server.put("/models/m", &json!({"definition": {"path": "runs:/train/model"}})).status, 201);
@@ -124,14 +124,14 @@ fn a_second_user_copies_a_version_whose_run_is_gone() {
     let server = TestGateway::start();
     let (version, _) = log_model(&server);
     let run = version["run_id"].clone();
-    ask(&server, "POST model-versions/create", version);
-    ask(
+    call_ok(&server, "POST model-versions/create", version);
+    call_ok(
         &server,
         "POST model-versions/create",
         json!({"name": "m", "source": "s3://b/m", "run_id": "made-up"}),
     );
     assert_eq!(server.delete(&format!("/tracked-runs/{}", run.as_str().unwrap())).status, 204);
-    let own = ask(&server, "GET model-versions/get-download-uri?name=m&version=1", Value::Null);
+    let own = call_ok(&server, "GET model-versions/get-download-uri?name=m&version=1", Value::Null);
     let second = create(&server, "second", "contributor", &["default"]);
     for (source, run, files) in
         [("models:/m/1", run, own), ("models:/m/2", json!("made-up"), json!({"artifact_uri": "s3://b/m"}))]
@@ -148,7 +148,7 @@ fn a_second_user_copies_a_version_whose_run_is_gone() {
             "GET model-versions/get-download-uri?name=m&version={}",
             copy["version"].as_str().unwrap()
         );
-        assert_eq!(ask(&server, &line, Value::Null), files);
+        assert_eq!(call_ok(&server, &line, Value::Null), files);
     }
 }
 
@@ -156,19 +156,22 @@ fn a_second_user_copies_a_version_whose_run_is_gone() {
 fn a_source_is_absolute_and_agrees_with_the_ids_beside_it() {
     let server = TestGateway::start();
     let (version, _) = log_model(&server);
-    ask(&server, "POST model-versions/create", version.clone());
+    call_ok(&server, "POST model-versions/create", version.clone());
     let local = json!({"name": "local", "artifact_location": "file:///store"});
     let local =
-        ask(&server, "POST runs/create", ask(&server, "POST experiments/create", local))["run"]["info"]
+        call_ok(&server, "POST runs/create", call_ok(&server, "POST experiments/create", local))["run"]["info"]
             .take();
     let run = local["run_id"].as_str().unwrap();
     let folder = local["artifact_uri"].as_str().unwrap();
-    let model =
-        ask(&server, "POST logged-models", json!({"experiment_id": "0", "source_run_id": version["run_id"]}));
+    let model = call_ok(
+        &server,
+        "POST logged-models",
+        json!({"experiment_id": "0", "source_run_id": version["run_id"]}),
+    );
     let model = model["model"]["info"]["model_id"].as_str().unwrap();
     let relative = "without relative path references";
     let outside = "To use a local path";
-    for (source, run_id, model_id, words) in [
+    for (source, run_id, model_id, expected) in [
         ("runs:/made/up", "", "", ""),
         ("mlflow-artifacts://host:9000/a/..../", run, "", ""),
         (&folder.replace("file://", "file://localhost"), run, "", ""),
@@ -190,10 +193,10 @@ fn a_source_is_absolute_and_agrees_with_the_ids_beside_it() {
         ("models:/m/9", "", "", "Model Version (name=m, version=9) not found"),
     ] {
         let wanted = json!({"name": "m", "source": source, "run_id": run_id, "model_id": model_id});
-        let (status, answer) = send(&server, (TOKEN, ""), "POST model-versions/create", &wanted);
+        let (status, response) = send(&server, (TOKEN, ""), "POST model-versions/create", &wanted);
         assert!(
-            (status == 200) == words.is_empty() && answer.to_string().contains(words),
-            "{wanted}: {answer}"
+            (status == 200) == expected.is_empty() && response.to_string().contains(expected),
+            "{wanted}: {response}"
         );
     }
 }
@@ -202,10 +205,10 @@ fn a_source_is_absolute_and_agrees_with_the_ids_beside_it() {
 fn a_prompt_is_no_model_and_keeps_its_text() {
     let server = TestGateway::start();
     let prompt = json!({"name": "p", "source": "dummy-source", "tags": [{"key": "mlflow.prompt.is_prompt", "value": "true"}]});
-    ask(&server, "POST registered-models/create", prompt.clone());
-    ask(&server, "POST model-versions/create", prompt.clone());
-    assert_eq!(ask(&server, "GET registered-models/search", Value::Null), json!({}));
-    for (line, body, words) in [
+    call_ok(&server, "POST registered-models/create", prompt.clone());
+    call_ok(&server, "POST model-versions/create", prompt.clone());
+    assert_eq!(call_ok(&server, "GET registered-models/search", Value::Null), json!({}));
+    for (line, body, expected) in [
         ("POST registered-models/create", json!({"name": "p"}), "already taken by a prompt"),
         (
             "POST model-versions/create",
@@ -224,7 +227,7 @@ fn a_prompt_is_no_model_and_keeps_its_text() {
         ),
     ] {
         let (status, error) = send(&server, (TOKEN, ""), line, &body);
-        assert!(status == 400 && error.to_string().contains(words), "{line}: {error}");
+        assert!(status == 400 && error.to_string().contains(expected), "{line}: {error}");
     }
 }
 
@@ -232,7 +235,7 @@ fn a_prompt_is_no_model_and_keeps_its_text() {
 fn another_workspace_gets_neither_the_source_nor_the_files_of_a_version() {
     let server = TestGateway::start();
     let (version, _) = log_model(&server);
-    ask(&server, "POST model-versions/create", version.clone());
+    call_ok(&server, "POST model-versions/create", version.clone());
     let guest = create(&server, "guest", "owner", &["lab"]);
     let reader = create(&server, "reader", "reader", &["default"]);
     let in_lab = (guest.as_str(), "/mlflow/lab");
@@ -262,13 +265,17 @@ fn aliases_and_stages_move_and_searches_find_them() {
     let server = TestGateway::start();
     let change = |line: &str, mut body: Value| {
         body["name"] = "my model".into();
-        ask(&server, line, body)
+        call_ok(&server, line, body)
     };
-    let model =
-        || ask(&server, "GET registered-models/get?name=my%20model", Value::Null)["registered_model"].take();
+    let model = || {
+        call_ok(&server, "GET registered-models/get?name=my%20model", Value::Null)["registered_model"].take()
+    };
     let found = |query: &str, field: &str| {
-        let list =
-            ask(&server, &format!("GET model-versions/search?{}", query.replace(' ', "%20")), Value::Null);
+        let list = call_ok(
+            &server,
+            &format!("GET model-versions/search?{}", query.replace(' ', "%20")),
+            Value::Null,
+        );
         let versions = list["model_versions"].as_array().into_iter().flatten();
         versions.map(|version| version[field].as_str().unwrap()).collect::<Vec<_>>().join(" ")
     };
@@ -304,11 +311,11 @@ fn aliases_and_stages_move_and_searches_find_them() {
 #[test]
 fn errors_have_the_codes_and_words_of_mlflow() {
     let server = TestGateway::start();
-    ask(&server, "POST registered-models/create", json!({"name": "m"}));
+    call_ok(&server, "POST registered-models/create", json!({"name": "m"}));
     let invalid = "INVALID_PARAMETER_VALUE";
     let missing = "RESOURCE_DOES_NOT_EXIST";
     let alias = |alias: &str| json!({"name": "m", "alias": alias, "version": "1"});
-    for (line, body, code, words) in [
+    for (line, body, code, expected) in [
         (
             "POST registered-models/create",
             json!({"name": "m"}),
@@ -353,7 +360,7 @@ fn errors_have_the_codes_and_words_of_mlflow() {
     ] {
         let (_, error) = send(&server, (TOKEN, ""), line, &body);
         assert!(
-            error["error_code"] == code && error["message"].as_str().unwrap().contains(words),
+            error["error_code"] == code && error["message"].as_str().unwrap().contains(expected),
             "{line}: {error}"
         );
     }
@@ -364,20 +371,20 @@ fn each_call_adds_one_version_while_the_leader_changes() {
     let cluster = GatewayCluster::start();
     let leader = cluster.leader();
     let followers = cluster.followers(leader);
-    ask(cluster.any(), "POST registered-models/create", json!({"name": "m"}));
+    call_ok(cluster.any(), "POST registered-models/create", json!({"name": "m"}));
     let register = |server| loop {
         // Clients repeat a call after 429, and some do not after 503.
-        let (status, answer) = send(
+        let (status, response) = send(
             server,
             (TOKEN, ""),
             "POST model-versions/create",
             &json!({"name": "m", "source": "s3://b/m"}),
         );
         if status != 429 {
-            return answer["model_version"]["version"]
+            return response["model_version"]["version"]
                 .as_str()
                 .and_then(|text| text.parse::<u32>().ok())
-                .ok_or(answer)
+                .ok_or(response)
                 .unwrap();
         }
     };

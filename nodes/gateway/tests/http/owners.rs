@@ -18,8 +18,8 @@ pub(crate) fn make_things(server: &TestGateway, user: &UserClient<'_>) -> Vec<(S
         ("PUT /endpoints/a", defined(json!({}))),
         ("PUT /schedules/a", defined(json!({"trigger": trigger, "create_job": job()}))),
     ] {
-        let (status, answer) = user.send(line, &body);
-        assert!(status < 300, "{line}: {answer}");
+        let (status, response) = user.send(line, &body);
+        assert!(status < 300, "{line}: {response}");
     }
     let (_, tracked) =
         models::send(server, (&user.token, ""), "POST runs/create", &json!({"experiment_id": "0"}));
@@ -54,10 +54,10 @@ fn a_contributor_changes_only_its_own_things() {
         let (status, problem) = ben.send(&line, &body);
         // Released versions answer `not-allowed` for these two kinds, and clients may rely on that.
         let is_released = line.contains("/endpoints/") || line.contains("/schedules/");
-        let word = if is_released { "not-allowed" } else { "not-yours" };
-        assert!(status == 403 && problem["type"].as_str().unwrap().ends_with(word), "{line}: {problem}");
-        let (status, answer) = ann.send(&line, &body);
-        assert!(status < 300, "{line}: {answer}");
+        let code = if is_released { "not-allowed" } else { "not-yours" };
+        assert!(status == 403 && problem["type"].as_str().unwrap().ends_with(code), "{line}: {problem}");
+        let (status, response) = ann.send(&line, &body);
+        assert!(status < 300, "{line}: {response}");
     }
 }
 
@@ -71,10 +71,10 @@ fn a_new_user_with_an_old_name_owns_nothing() {
         assert_eq!(sam.send(&line, &body).0, 403, "{line}");
     }
     assert_eq!(sam.get("/runs?mine=true").1["items"], json!([]));
-    let former = sam.get("/runs").1["items"][0]["owner"].take();
-    assert!(former.as_str().unwrap().starts_with("sam~"), "{former}");
-    assert_eq!(sam.get("/schedules/a/status").1["owner"], former);
-    let refused = server.post("/users", &json!({"name": former, "role": "reader"}));
+    let previous = sam.get("/runs").1["items"][0]["owner"].take();
+    assert!(previous.as_str().unwrap().starts_with("sam~"), "{previous}");
+    assert_eq!(sam.get("/schedules/a/status").1["owner"], previous);
+    let refused = server.post("/users", &json!({"name": previous, "role": "reader"}));
     assert!(refused.text.contains("not a usable name"), "{refused:?}");
 }
 
@@ -199,13 +199,13 @@ fn a_schedule_copies_only_the_passwords_of_its_owner() {
     let trigger = json!({"type": "cron", "expression": "0 0 29 2 *"});
     let mut schedule = json!({"definition": {"trigger": trigger, "create_job": {"job": "azureml:first"}}});
 
-    let (status, answer) = ann.send("PUT /schedules/a", &schedule);
-    assert!(status < 300, "{answer}");
+    let (status, response) = ann.send("PUT /schedules/a", &schedule);
+    assert!(status < 300, "{response}");
     let (status, problem) = ben.send("PUT /schedules/b", &schedule);
     assert!(status >= 400 && problem.to_string().contains("password"), "{problem}");
 
     schedule["definition"]["create_job"]["environment_variables"] =
         json!({"INDEX": "https://index.invalid/"});
-    let (status, answer) = ben.send("PUT /schedules/b", &schedule);
-    assert!(status < 300, "{answer}");
+    let (status, response) = ben.send("PUT /schedules/b", &schedule);
+    assert!(status < 300, "{response}");
 }

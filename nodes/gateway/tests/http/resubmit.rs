@@ -27,16 +27,16 @@ fn with_shell_of_ann() -> TestGateway {
 
 fn with_run(request: &Value) -> TestGateway {
     let server = TestGateway::with_pool();
-    let answer = server.post("/runs", request);
-    assert_eq!(answer.status, 201, "{answer:?}");
+    let response = server.post("/runs", request);
+    assert_eq!(response.status, 201, "{response:?}");
     server
 }
 
 fn resubmitted(server: &TestGateway, changes: &[&str]) -> Value {
     let request = json!({"name": "second", "changes": changes});
     for (path, status) in [("/runs/first/resubmit/dry-run", 200), ("/runs/first/resubmit", 201)] {
-        let answer = server.post(path, &request);
-        assert_eq!(answer.status, status, "{answer:?}");
+        let response = server.post(path, &request);
+        assert_eq!(response.status, status, "{response:?}");
     }
     server.get("/runs/second").json()
 }
@@ -90,8 +90,11 @@ fn a_password_is_not_copied() {
 fn a_resubmission_and_its_dry_run_warn_that_the_shell_is_not_copied() {
     let server = with_shell_of_ann();
     for path in ["/runs/first/resubmit/dry-run", "/runs/first/resubmit"] {
-        let answer = server.post(path, &json!({}));
-        assert!(answer.json()["warnings"].to_string().contains("the shell variables of ann"), "{answer:?}");
+        let response = server.post(path, &json!({}));
+        assert!(
+            response.json()["warnings"].to_string().contains("the shell variables of ann"),
+            "{response:?}"
+        );
     }
 }
 
@@ -105,8 +108,8 @@ fn copies_through_azure_lack_the_shell_of_another_user() {
     ] {
         let mut fetched = server.get(&format!("{AZURE}/{original}")).json();
         fetched["properties"]["description"] = "mine".into();
-        let answer = server.put(&format!("{AZURE}/{copy}"), &fetched);
-        assert_eq!(answer.status, 200, "{answer:?}");
+        let response = server.put(&format!("{AZURE}/{copy}"), &fetched);
+        assert_eq!(response.status, 200, "{response:?}");
         let stored = server.get(stored).text;
         assert!(stored.contains("PLAIN") && !stored.contains("TIDEGATE_SHELL"), "{copy}: {stored}");
     }

@@ -68,13 +68,13 @@ fn every_route_refuses_every_user_who_lacks_its_role() {
             "the workspace" => place != "other",
             _ => place == "cluster",
         };
-        let least = ROLES.iter().position(|known| *known == role);
-        let lacking = users.iter().filter(|(_, rank, place)| *rank < least || !counts(place));
+        let min_rank = ROLES.iter().position(|known| *known == role);
+        let unauthorized = users.iter().filter(|(_, rank, place)| *rank < min_rank || !counts(place));
         let (same, others) = spellings(&path);
         // Each user tries several spellings, and each spelling is tried.
         let mut all = same.iter().chain(&others).cycle();
-        let per_user = (same.len() + others.len()).div_ceil(lacking.clone().count()).max(2);
-        for (token, rank, place) in lacking {
+        let per_user = (same.len() + others.len()).div_ceil(unauthorized.clone().count()).max(2);
+        for (token, rank, place) in unauthorized {
             for spelling in all.by_ref().take(per_user).chain([&path]) {
                 let server = servers[refused % 2];
                 // The body never comes, so the answer shows that it was not read.
@@ -133,17 +133,17 @@ fn open_requests_end_when_their_user_loses_access() {
     assert_eq!(server.delete("/users/deleted").status, 204);
     assert_eq!(server.put("/users/demoted/role", &json!({"role": null, "workspace": "default"})).status, 200);
     assert_eq!(server.post("/users/renewed/token", &json!({})).status, 201);
-    for (unanswered, streams) in requests {
-        for mut stream in unanswered {
+    for (pending, streams) in requests {
+        for mut stream in pending {
             assert!((400..500).contains(&status(&mut stream)));
         }
         for mut stream in streams {
             let mut rest = Vec::new();
             let ended = stream.read_to_end(&mut rest);
             assert!(!ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock), "it goes on");
-            let says_why = String::from_utf8_lossy(&rest).contains("event: problem");
+            let has_reason = String::from_utf8_lossy(&rest).contains("event: problem");
             assert!(
-                says_why || !rest.ends_with(b"0\r\n\r\n"),
+                has_reason || !rest.ends_with(b"0\r\n\r\n"),
                 "a stream that was cut off must not look complete"
             );
         }

@@ -53,9 +53,9 @@ fn runs_of_a_batch_are_accepted_separately() {
     let server = TestGateway::with_pool();
     let mut runs: Vec<Value> = (0..200).map(|at| json!({"name": format!("r{at}"), "job": job()})).collect();
     runs[7] = json!({"name": "r6", "job": {"command": "other", "environment": "azureml:e@latest"}});
-    let answer = server.post("/runs:batch", &json!({ "runs": runs }));
-    assert_eq!(answer.status, 200, "{answer:?}");
-    let items = answer.json()["runs"].as_array().unwrap().clone();
+    let response = server.post("/runs:batch", &json!({ "runs": runs }));
+    assert_eq!(response.status, 200, "{response:?}");
+    let items = response.json()["runs"].as_array().unwrap().clone();
     assert_eq!(items.len(), 200);
     for (at, item) in items.iter().enumerate() {
         // Of two different jobs with the same name, the first in the batch is accepted.
@@ -201,8 +201,8 @@ fn a_dry_run_makes_a_forecast_and_queues_nothing() {
     let mut job = job();
     // A dry run accepts content that is not stored yet.
     job["code"] = json!("./src");
-    let asked = json!({"name": "later", "job": job, "count": 2});
-    let forecast = server.post("/runs:dry-run", &asked).json();
+    let request = json!({"name": "later", "job": job, "count": 2});
+    let forecast = server.post("/runs:dry-run", &request).json();
     assert_eq!((&forecast["pool"], &forecast["known"]), (&json!("default"), &json!(false)), "{forecast}");
     assert_eq!(forecast["price"]["tier"], "dedicated");
     assert!(forecast["price"]["hourly"].as_f64().unwrap() > 0.0, "{forecast}");
@@ -222,10 +222,10 @@ fn an_ended_run_shows_when_it_will_be_removed() {
     let removed_after = || server.get("/runs/one").json()["removed_after"].clone();
     assert_eq!(removed_after(), Value::Null, "the run has not ended");
     assert_eq!(server.post("/runs/one/cancel", &json!({})).status, 200);
-    let usual = removed_after();
+    let by_default = removed_after();
     let outputs_removed_after = || server.get("/runs/one").json()["outputs_removed_after"].clone();
     let outputs = outputs_removed_after();
-    assert!(usual.is_string() && outputs.as_str() < usual.as_str(), "{outputs} {usual}");
+    assert!(by_default.is_string() && outputs.as_str() < by_default.as_str(), "{outputs} {by_default}");
     assert!(outputs.is_string());
     let keep = |body: Value| server.post("/runs/one/keep", &body);
     assert_eq!(keep(json!({})).json()["keep_until"], "9999-12-31T23:59:59.999Z");
@@ -234,7 +234,7 @@ fn an_ended_run_shows_when_it_will_be_removed() {
     assert_eq!(keep(json!({"until": "2999-12-31"})).status, 200);
     assert_eq!(removed_after(), "3000-01-01T00:00:00.000Z");
     assert_eq!(keep(json!({"no_longer": true})).json(), json!({}));
-    assert_eq!(removed_after(), usual);
+    assert_eq!(removed_after(), by_default);
     assert_eq!(keep(json!({"until": "1999-12-31"})).problem(), "bad-request");
     assert_eq!(server.post("/runs/none/keep", &json!({})).problem(), "unknown-run");
 }

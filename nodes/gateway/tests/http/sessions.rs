@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 fn create_credential(server: &TestGateway, bearer: &str, path: &str, body: &Value, key: &str) -> String {
     let (status, text) = send(server, bearer, "POST", path, body);
     assert!(status == 201 && text.contains("cache-control: no-store"), "{text}");
-    let answer: Value = serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap();
-    answer[key].as_str().unwrap().to_owned()
+    let response: Value = serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap();
+    response[key].as_str().unwrap().to_owned()
 }
 
 fn session(server: &TestGateway, token: &str, read_only: bool) -> String {

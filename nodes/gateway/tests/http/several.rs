@@ -79,13 +79,13 @@ fn forward(from: &TestGateway, to: u64, headers: &[(&str, &str)]) -> Result<(u16
     let head = HttpRequest { method: "GET".to_owned(), path_and_query, headers: headers.collect() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let (body, answering) = from.controller().forward(ControllerId(to), head).await?.split();
+        let (body, responding) = from.controller().forward(ControllerId(to), head).await?.split();
         // A controller that has already responded reads no more of the body.
         drop(body.end().await);
-        let (head, mut body) = answering.head().await?;
+        let (head, mut body) = responding.receive_head().await?;
         let mut text = Vec::new();
-        while let Some(piece) = body.next().await {
-            text.extend(piece?);
+        while let Some(chunk) = body.next().await {
+            text.extend(chunk?);
         }
         Ok((head.status, String::from_utf8(text).unwrap()))
     })
@@ -128,8 +128,12 @@ fn changes_are_made_once_while_the_leader_changes() {
         let retrying = scope.spawn(|| {
             let mut retried = 0;
             while !stopped.load(Ordering::Relaxed) || retried < 20 {
-                let answer = one.post(&format!("/runs/many/retry?element={retried}"), &json!({}));
-                assert_eq!((answer.status, answer.json()["elements"].as_u64()), (200, Some(1)), "{answer:?}");
+                let response = one.post(&format!("/runs/many/retry?element={retried}"), &json!({}));
+                assert_eq!(
+                    (response.status, response.json()["elements"].as_u64()),
+                    (200, Some(1)),
+                    "{response:?}"
+                );
                 retried += 1;
             }
             retried
@@ -138,9 +142,9 @@ fn changes_are_made_once_while_the_leader_changes() {
             let mut submitted = 0;
             while !stopped.load(Ordering::Relaxed) || submitted < 20 {
                 // The run has no name: if the server generated two names, there would be two runs.
-                let answer = two.post("/runs", &json!({"job": job()}));
-                assert!([200, 201].contains(&answer.status), "{answer:?}");
-                let listed = two.get(&format!("/runs/{}", answer.json()["name"].as_str().unwrap()));
+                let response = two.post("/runs", &json!({"job": job()}));
+                assert!([200, 201].contains(&response.status), "{response:?}");
+                let listed = two.get(&format!("/runs/{}", response.json()["name"].as_str().unwrap()));
                 assert_eq!(listed.status, 200, "{listed:?}");
                 submitted += 1;
             }
@@ -219,16 +223,16 @@ fn gaps_in_the_leaders_history_are_covered_by_other_controllers() {
     submit(cluster.any(), "one", 1);
     let run = cluster.any().get("/runs/one").json();
     // Creates a gap in history, as after loading another controller's snapshot.
-    let lacking = |id: u64| assert!(cluster.server(id).controller().history().set_gap(1 << 40).unwrap());
+    let set_gap = |id: u64| assert!(cluster.server(id).controller().history().set_gap(1 << 40).unwrap());
     for id in [leader, (1..=3).find(|id| *id != leader).unwrap()] {
-        lacking(id);
+        set_gap(id);
         for server in 1..=3 {
             let reply = cluster.server(server).get("/runs/one");
             assert_eq!((reply.status, &reply.json()["job"]), (200, &run["job"]), "{reply:?}");
             assert_eq!(cluster.server(server).get("/runs/one/logs").status, 200);
         }
     }
-    (1..=3).for_each(lacking);
+    (1..=3).for_each(set_gap);
     for server in 1..=3 {
         let reply = cluster.server(server).get("/runs/one");
         assert_eq!((reply.status, reply.problem().as_str()), (503, "history-behind"));

@@ -1,11 +1,11 @@
 //! The gateway limits the size of parsed requests, and gives each user a share of its memory and threads.
 
 use crate::harness::{TOKEN, TestGateway, job};
-use crate::models::{ask, send};
+use crate::models::{call_ok, send};
 use crate::users::{self, create};
 use serde_json::{Value, json};
 use std::io::Write;
-use tidegate_admission::shares::{PATIENCE, ShareHolder, budgets};
+use tidegate_admission::shares::{ShareHolder, WAIT_TIMEOUT, budgets};
 
 fn many(count: usize, value: &Value) -> Value {
     (0..count).map(|number| (format!("v{number}"), value.clone())).collect()
@@ -17,14 +17,15 @@ fn a_user_who_has_used_up_every_share_leaves_enough_for_another() {
     let server = TestGateway::with_pool();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let _taken =
-        [&BODIES, &BATCHES, &PARSED, &ANSWERS, &EXPANSIONS, &LARGE_REQUESTS, &THREADS].map(|budget| {
+        [&BODIES, &BATCHES, &PARSED, &RESPONSES, &EXPANSIONS, &LARGE_REQUESTS, &THREADS].map(|budget| {
             runtime
-                .block_on(budget.take_for(ShareHolder::User("greedy".to_owned()), usize::MAX, PATIENCE))
+                .block_on(budget.take_for(ShareHolder::User("greedy".to_owned()), usize::MAX, WAIT_TIMEOUT))
                 .unwrap()
         });
-    let run = ask(&server, "POST runs/create", json!({"experiment_id": "0"}))["run"]["info"]["run_id"].take();
+    let run =
+        call_ok(&server, "POST runs/create", json!({"experiment_id": "0"}))["run"]["info"]["run_id"].take();
     let search = json!({"experiment_ids": ["0"], "filter": " ".repeat(2 << 20)});
-    assert_eq!(ask(&server, "POST runs/search", search)["runs"][0]["info"]["run_id"], run);
+    assert_eq!(call_ok(&server, "POST runs/search", search)["runs"][0]["info"]["run_id"], run);
     let pipeline = json!({"job": {"type": "pipeline", "jobs": {"a": {"command": "true"}}}});
     assert_eq!(server.post("/runs", &pipeline).status, 201);
     let batch = server.post("/runs:batch", &json!({"runs": vec![json!({"job": job()}); 700]}));
@@ -58,14 +59,14 @@ fn oversized_searches_and_queries_are_refused() {
         (json!(tiny_values.to_string()), "at most 200000 JSON values"),
         (tiny_values, "at most 200000 JSON values"),
     ] {
-        let (status, answer) = send(&server, (TOKEN, ""), "POST runs/search", &search);
-        assert!(status == 400 && answer.to_string().contains(error), "{answer}");
+        let (status, response) = send(&server, (TOKEN, ""), "POST runs/search", &search);
+        assert!(status == 400 && response.to_string().contains(error), "{response}");
     }
-    ask(&server, "POST runs/search", json!({"more": "\",".repeat(200_001)}));
+    call_ok(&server, "POST runs/search", json!({"more": "\",".repeat(200_001)}));
 
     let query = format!("query($v: String) {{ test(inputString: [{}]) {{ output }} }}", "$v ".repeat(300));
-    let answer = server.post("/~/graphql", &json!({"query": query, "variables": {"v": "x".repeat(1000)}}));
-    assert!(answer.text.contains("Each use of a variable counts"), "{:.500}", answer.text);
+    let response = server.post("/~/graphql", &json!({"query": query, "variables": {"v": "x".repeat(1000)}}));
+    assert!(response.text.contains("Each use of a variable counts"), "{:.500}", response.text);
 }
 
 #[test]
@@ -81,8 +82,8 @@ fn pipelines_that_expand_beyond_the_limits_are_refused() {
         (json!({"jobs": {"a".repeat(30_000): step}}), "a…a"),
     ] {
         pipeline["type"] = "pipeline".into();
-        let answer = server.post("/runs:dry-run", &json!({"job": pipeline}));
-        assert!(answer.status == 422 && answer.text.contains(error), "{:.900}", answer.text);
+        let response = server.post("/runs:dry-run", &json!({"job": pipeline}));
+        assert!(response.status == 422 && response.text.contains(error), "{:.900}", response.text);
     }
 }
 
@@ -95,15 +96,15 @@ mod soak {
         let params: Value =
             (0..5).map(|key| json!({"key": format!("k{key}"), "value": "\u{1}".repeat(100_000)})).collect();
         for _ in 0..14 {
-            let run = ask(&server, "POST runs/create", json!({"experiment_id": "0"}));
-            ask(
+            let run = call_ok(&server, "POST runs/create", json!({"experiment_id": "0"}));
+            call_ok(
                 &server,
                 "POST runs/log-batch",
                 json!({"run_id": run["run"]["info"]["run_id"], "params": params}),
             );
         }
-        let first = ask(&server, "POST runs/search", json!({"experiment_ids": ["0"]}));
-        let rest = ask(
+        let first = call_ok(&server, "POST runs/search", json!({"experiment_ids": ["0"]}));
+        let rest = call_ok(
             &server,
             "POST runs/search",
             json!({"experiment_ids": ["0"], "page_token": first["next_page_token"]}),

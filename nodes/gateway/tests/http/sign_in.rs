@@ -21,8 +21,8 @@ fn merged(mut base: Value, changes: &Value) -> Value {
 
 fn settings(issuer: &str, changes: &Value) -> SignInSettings {
     let roles = json!([{"group": "lab", "role": "contributor", "workspace": "default"}]);
-    let usual = json!({"issuer": issuer, "client_id": "tide", "portal_urls": [PORTAL], "roles": roles});
-    serde_json::from_value(merged(usual, changes)).unwrap()
+    let defaults = json!({"issuer": issuer, "client_id": "tide", "portal_urls": [PORTAL], "roles": roles});
+    serde_json::from_value(merged(defaults, changes)).unwrap()
 }
 
 struct SignInRig {
@@ -38,19 +38,19 @@ impl SignInRig {
 
     /// Returns the request that finishes the sign-in. `id_token` gets the right claims.
     fn begin(&self, session: bool, id_token: &dyn Fn(Value) -> String) -> Value {
-        let begun =
+        let started =
             self.server.post_openly("/sign-in:begin", &json!({"origin": PORTAL, "session": session})).json();
-        let nonce = begun["url"].as_str().unwrap().split('&').find_map(|pair| pair.strip_prefix("nonce="));
+        let nonce = started["url"].as_str().unwrap().split('&').find_map(|pair| pair.strip_prefix("nonce="));
         let claims = json!({
             "iss": self.issuer.url, "aud": "tide", "sub": "1", "exp": wall().0 / 1_000_000 + 600, "nonce": nonce,
             "preferred_username": "ann", "groups": ["lab"],
         });
-        self.issuer.answer(
+        self.issuer.set_response(
             "/token",
             200,
             json!({"access_token": "a", "refresh_token": "first", "id_token": id_token(claims)}),
         );
-        json!({"flow": begun["flow"], "query": format!("code=c&state={}", begun["state"].as_str().unwrap())})
+        json!({"flow": started["flow"], "query": format!("code=c&state={}", started["state"].as_str().unwrap())})
     }
 
     fn sign(&self, claims: &Value) -> String {
@@ -84,7 +84,7 @@ fn assert_refused(reply: &HttpReply, reason: &str) {
 fn an_id_token_with_a_wrong_claim_algorithm_or_key_is_refused() {
     let rig = SignInRig::start(&json!({}));
     let now = wall().0 / 1_000_000;
-    rig.issuer.answer("/me", 200, json!({"sub": "2", "groups": ["lab"]}));
+    rig.issuer.set_response("/me", 200, json!({"sub": "2", "groups": ["lab"]}));
     for (changes, reason) in [
         (json!({"iss": "https://other.example"}), "another issuer"),
         (json!({"iss": null}), "`iss`"),
@@ -161,7 +161,7 @@ fn nothing_is_redirected_to_another_site() {
     }
     assert_eq!(begin("http://localhost:8769").status, 200);
     let request = rig.begin(false, &|claims| rig.sign(&claims));
-    rig.issuer.answer("/token", 302, Value::Null);
+    rig.issuer.set_response("/token", 302, Value::Null);
     assert_eq!(rig.finish(&request).problem(), "issuer");
     assert!(!rig.issuer.has_received("/elsewhere"));
 }
@@ -202,19 +202,20 @@ fn a_browser_gets_only_a_session_and_cannot_sign_the_command_line_out() {
 fn a_sign_in_expires_without_the_issuer_and_returns_with_it() {
     let rig = SignInRig::start(&json!({"lifetime": 2, "renew_after": 1}));
     let token = granted(&rig.sign_in(&json!({})), "token");
-    let answers = |text: &str| wait_for(text, || rig.get(&token, "/whoami").1.contains(text).then_some(()));
+    let wait_for_text =
+        |text: &str| wait_for(text, || rig.get(&token, "/whoami").1.contains(text).then_some(()));
     // The refresh token is replaced, but the groups cannot be read.
-    rig.issuer.answer("/token", 200, json!({"access_token": "a", "refresh_token": "second"}));
-    answers("expired");
+    rig.issuer.set_response("/token", 200, json!({"access_token": "a", "refresh_token": "second"}));
+    wait_for_text("expired");
     wait_for("the new refresh token is used", || {
         rig.issuer.has_received("refresh_token=second").then_some(())
     });
     let stored = tidegate_scheduler::stored::write(&rig.server.controller().users());
     assert!(!String::from_utf8_lossy(&stored).contains("second"));
-    rig.issuer.answer("/me", 200, json!({"sub": "1", "groups": ["lab"]}));
-    answers("contributor");
-    rig.issuer.answer("/token", 400, json!({"error": "invalid_grant"}));
-    answers("revoked");
+    rig.issuer.set_response("/me", 200, json!({"sub": "1", "groups": ["lab"]}));
+    wait_for_text("contributor");
+    rig.issuer.set_response("/token", 400, json!({"error": "invalid_grant"}));
+    wait_for_text("revoked");
 }
 
 #[test]
@@ -229,10 +230,11 @@ fn named_tokens_follow_the_issuer_after_a_sign_out() {
     assert_eq!(listed().as_array().unwrap().len(), 1);
     assert_eq!(rig.get(named, "/runs").0, 200);
 
-    let answers = |text: &str| wait_for(text, || rig.get(named, "/runs").1.contains(text).then_some(()));
-    rig.issuer.answer("/me", 200, json!({"sub": "1", "groups": ["sales"]}));
-    rig.issuer.answer("/token", 200, json!({"access_token": "a"}));
-    answers("needs the role");
+    let wait_for_text =
+        |text: &str| wait_for(text, || rig.get(named, "/runs").1.contains(text).then_some(()));
+    rig.issuer.set_response("/me", 200, json!({"sub": "1", "groups": ["sales"]}));
+    rig.issuer.set_response("/token", 200, json!({"access_token": "a"}));
+    wait_for_text("needs the role");
     assert_eq!(rig.get(&token, "/whoami").0, 401);
 }
 
@@ -240,9 +242,9 @@ fn named_tokens_follow_the_issuer_after_a_sign_out() {
 fn a_rate_limit_of_the_issuer_is_not_taken_for_a_refusal() {
     let rig = SignInRig::start(&json!({}));
     let request = rig.begin(false, &|claims| rig.sign(&claims));
-    rig.issuer.answer("/token", 429, json!({"error": "access_denied"}));
+    rig.issuer.set_response("/token", 429, json!({"error": "access_denied"}));
     assert_eq!(rig.finish(&request).problem(), "issuer");
-    rig.issuer.answer("/token", 429, json!({"error": "slow_down"}));
+    rig.issuer.set_response("/token", 429, json!({"error": "slow_down"}));
     assert_eq!(rig.finish(&request).json()["slow_down"], true);
 }
 

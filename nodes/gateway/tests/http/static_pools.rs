@@ -28,8 +28,8 @@ fn join(server: &TestGateway) {
     };
     let controller = server.controller().clone();
     let joined = actix_rt::System::new().block_on(async move {
-        controller.ask(None, ClientCommand::AddJoinToken { id: token, token: admission }).await?;
-        controller.ask(None, ClientCommand::JoinMachine(Box::new(machine))).await
+        controller.execute(None, ClientCommand::AddJoinToken { id: token, token: admission }).await?;
+        controller.execute(None, ClientCommand::JoinMachine(Box::new(machine))).await
     });
     assert_eq!(joined, Ok(Outcome::Machine { nodes: vec![NodeId(1), NodeId(2)] }));
 }
@@ -124,8 +124,11 @@ fn a_controller_gets_local_nodes_only_if_the_owner_allows_them() {
         json!({"command": "true", "queue_settings": {"job_tier": "spot"}}),
         json!({"type": "pipeline", "jobs": {"step": serverless}}),
     ] {
-        let answer = server.post("/runs", &json!({"job": job}));
-        assert!(answer.status == 422 && answer.text.contains("workers.local true"), "{job}: {answer:?}");
+        let response = server.post("/runs", &json!({"job": job}));
+        assert!(
+            response.status == 422 && response.text.contains("workers.local true"),
+            "{job}: {response:?}"
+        );
     }
     let pool = json!({"max_instances": 0});
     assert_eq!(server.put("/pools/here", &pool).problem(), "no-local-nodes");

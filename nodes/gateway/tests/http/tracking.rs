@@ -4,7 +4,7 @@ mod experiments;
 
 use crate::cluster::{GatewayCluster, submit, wait_for};
 use crate::harness::{TOKEN, TestGateway};
-use crate::models::{FILES, ask, send};
+use crate::models::{FILES, call_ok, send};
 use crate::users::{self, create};
 use serde_json::{Value, json};
 use std::io::Write;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tidegate_store::Digest;
 
 fn new_run(server: &TestGateway, name: &str) -> String {
-    let run = ask(server, "POST runs/create", json!({"experiment_id": 0, "runName": name}));
+    let run = call_ok(server, "POST runs/create", json!({"experiment_id": 0, "runName": name}));
     run["run"]["info"]["run_id"].as_str().unwrap().to_owned()
 }
 
@@ -23,7 +23,7 @@ fn point(step: usize, value: impl Into<Value>) -> Value {
 fn log(server: &TestGateway, run: &str, lr: &str, losses: &[Value]) {
     let metrics: Value = losses.iter().enumerate().map(|(step, loss)| point(step, loss.clone())).collect();
     let params = json!([{"key": "lr", "value": lr}]);
-    ask(server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics, "params": params}));
+    call_ok(server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics, "params": params}));
 }
 
 /// One field of each item of a list.
@@ -54,7 +54,7 @@ fn errors_have_the_status_and_words_of_mlflow() {
         GET artifacts/list?run_id=none&path=a/%252e%252e | {} | 400 | Invalid path
         GET traces | {} | 404 | there is no path"#;
     for row in table.lines().skip(1) {
-        let [line, body, status, words] = row.trim().split(" | ").collect::<Vec<_>>()[..] else {
+        let [line, body, status, expected] = row.trim().split(" | ").collect::<Vec<_>>()[..] else {
             panic!("{row}")
         };
         let mut body: Value = body.parse().unwrap();
@@ -62,17 +62,20 @@ fn errors_have_the_status_and_words_of_mlflow() {
         let (found, error) = send(&server, (TOKEN, ""), line, &body);
         assert_eq!(found.to_string(), status, "{row}: {error}");
         assert!(
-            error["error_code"].is_string() && error["message"].as_str().unwrap().contains(words),
+            error["error_code"].is_string() && error["message"].as_str().unwrap().contains(expected),
             "{row}: {error}"
         );
     }
     let guest = create(&server, "guest", "reader", &["lab"]);
-    for (token, code, words) in [
+    for (token, code, expected) in [
         ("wrong", "UNAUTHENTICATED", "MLFLOW_TRACKING_TOKEN"),
         (&guest, "PERMISSION_DENIED", "`/mlflow/lab` at the end"),
     ] {
         let (_, error) = send(&server, (token, ""), "GET experiments/search", &Value::Null);
-        assert!(error["error_code"] == code && error["message"].as_str().unwrap().contains(words), "{error}");
+        assert!(
+            error["error_code"] == code && error["message"].as_str().unwrap().contains(expected),
+            "{error}"
+        );
     }
 }
 
@@ -113,7 +116,7 @@ fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
     assert_eq!(send(&server, (&guest, "/mlflow/lab"), "POST runs/search", &tag), (200, json!({})));
     assert_eq!(send(&server, (&guest, "/mlflow/lab"), "POST runs/search?workspace=default", &tag).0, 400);
     let shared = send(&server, (&contributor, ""), "POST experiments/create", &json!({"name": "shared"})).1;
-    ask(&server, "POST runs/create", shared.clone());
+    call_ok(&server, "POST runs/create", shared.clone());
     let delete = |token: &str| send(&server, (token, ""), "POST experiments/delete", &shared).0;
     assert_eq!([delete(&contributor), delete(&operator)], [403, 200], "it has the run of another user");
     let file = format!("{FILES}/0/{run}/artifacts/a");
@@ -147,13 +150,13 @@ fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
     assert_eq!(server.put_bytes(&format!("{folder}/d/a%20b"), b"notes").status, 200);
     assert_eq!(server.put_bytes(&format!("{FILES}/0/models/{model}/artifacts/w"), b"weights").status, 200);
     assert_eq!(server.put_bytes(&format!("{folder}/d"), b"a directory").status, 400);
-    let files = ask(&server, &format!("GET artifacts/list?run_id={run}"), Value::Null)["files"].take();
+    let files = call_ok(&server, &format!("GET artifacts/list?run_id={run}"), Value::Null)["files"].take();
     assert_eq!(files, json!([{"path": "d", "is_dir": true}]));
     let head = format!("GET {}/d/a%20b HTTP/1.1\nHost: {}", folder.trim_start_matches("/~"), server.address);
     let (_, text) = server.raw(&format!("{head}\nAuthorization: Bearer {TOKEN}"));
     assert!(text.contains("content-length: 5") && text.ends_with("notes"), "{text}");
 
-    ask(&server, "POST runs/outputs", json!({"run_id": run, "models": [{"model_id": model}]}));
+    call_ok(&server, "POST runs/outputs", json!({"run_id": run, "models": [{"model_id": model}]}));
     let folders = server.get(&format!("/tracked-runs/{run}/artifacts")).json();
     assert_eq!(each(&folders["items"], "name"), json!(["artifacts", "models/net"]));
 
@@ -162,7 +165,7 @@ fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
         ["notes", "weights"]
             .map(|text| server.head(&format!("/blobs/{}", Digest::of(text.as_bytes()))).status)
     };
-    ask(&server, "POST runs/delete", json!({"run_id": run}));
+    call_ok(&server, "POST runs/delete", json!({"run_id": run}));
     assert_eq!(stored_after_a_sweep(), [200, 200]);
     assert_eq!(server.delete(&format!("/tracked-runs/{run}")).status, 204);
     assert_eq!(stored_after_a_sweep(), [404, 404]);
@@ -230,8 +233,8 @@ fn graphql_selects_from_the_answers_of_the_other_routes() {
     let server = TestGateway::start();
     let run = new_run(&server, "a");
     log(&server, &run, "1", &[json!(0.5), json!("NaN")]);
-    ask(&server, "POST registered-models/create", json!({"name": "m"}));
-    ask(&server, "POST model-versions/create", json!({"name": "m", "source": "s3://b/m", "run_id": run}));
+    call_ok(&server, "POST registered-models/create", json!({"name": "m"}));
+    call_ok(&server, "POST model-versions/create", json!({"name": "m", "source": "s3://b/m", "run_id": run}));
     let query =
         |text: &str| server.post("/~/graphql", &json!({"query": text, "variables": {"id": run}})).json();
     let found = query(
@@ -246,14 +249,14 @@ fn graphql_selects_from_the_answers_of_the_other_routes() {
     let data = json!({"mlflowGetRun": {"apiError": null, "run": shown}, "mlflowGetExperiment": null,
         "points": {"metrics": [{"step": "0", "value": 0.5}, {"step": "1", "value": null}]}});
     assert_eq!(found, json!({"data": data, "errors": ["No Experiment with id=9 exists"]}));
-    for (text, words) in [
+    for (text, expected) in [
         ("{ mlflowGetRun { rum } }", "Cannot query field 'rum' on type 'MlflowGetRunResponse'."),
         ("{ ...F } fragment F on Query { ...F }", "at most 300 selections"),
         (&"{ a ".repeat(4000), "Syntax Error"),
     ] {
         let refused = query(text);
         assert!(
-            refused["data"].is_null() && refused["errors"][0].as_str().unwrap().contains(words),
+            refused["data"].is_null() && refused["errors"][0].as_str().unwrap().contains(expected),
             "{refused}"
         );
     }
@@ -267,14 +270,14 @@ fn thinned_histories_keep_their_extremes_and_long_values_stay_whole() {
     let mut losses = vec![json!(1); 1000];
     losses[333] = json!(50);
     losses[777] = json!(-50);
-    ask(&server, "POST runs/log-parameter", json!({"run_id": run, "key": "long", "value": long}));
+    call_ok(&server, "POST runs/log-parameter", json!({"run_id": run, "key": "long", "value": long}));
     let metrics: Value = losses.into_iter().enumerate().map(|(step, loss)| point(step, loss)).collect();
-    ask(&server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics}));
+    call_ok(&server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics}));
     let thinned = server.get(&format!("/tracked-runs/{run}/metrics?max_points=4")).json();
     assert_eq!(each(&thinned["metrics"]["loss"], "step"), json!([0, 333, 777, 999]));
     let steps = |route: &str| {
         let line = format!("GET metrics/{route}&run_id={run}&run_ids={run}&metric_key=loss");
-        each(&ask(&server, &line, Value::Null)["metrics"], "step")
+        each(&call_ok(&server, &line, Value::Null)["metrics"], "step")
     };
     assert_eq!(steps("get-history-bulk-interval?max_results=4"), json!([0, 250, 500, 750, 999]));
     assert_eq!(steps("get-history-bulk?max_results=2"), json!([0, 1]));
@@ -292,11 +295,11 @@ fn every_answered_point_is_on_all_controllers_while_the_leader_is_lost() {
     assert_eq!(leader.put_bytes(&file, b"kept").status, 200);
     let log = |server: &TestGateway, step: usize| {
         let batch = json!({"run_id": run, "metrics": [point(step, 1)]});
-        let (status, answer) = wait_for("an answer", || {
+        let (status, response) = wait_for("an answer", || {
             Some(send(server, (TOKEN, ""), "POST runs/log-batch", &batch))
                 .filter(|(status, _)| *status != 429)
         });
-        assert_eq!(status, 200, "{answer}");
+        assert_eq!(status, 200, "{response}");
     };
     let followers = cluster.followers(lost);
     std::thread::scope(|scope| {
@@ -312,7 +315,7 @@ fn every_answered_point_is_on_all_controllers_while_the_leader_is_lost() {
     cluster.start_again(lost);
     for server in [1, 2, 3].map(|id| cluster.server(id)) {
         let points =
-            ask(server, &format!("GET metrics/get-history?run_id={run}&metric_key=loss"), Value::Null);
+            call_ok(server, &format!("GET metrics/get-history?run_id={run}&metric_key=loss"), Value::Null);
         assert_eq!(each(&points["metrics"], "step"), (0..=100).collect::<Value>());
         assert_eq!(server.get(&file).text, "kept");
     }

@@ -197,7 +197,7 @@ fn a_user_of_one_workspace_sees_no_other_and_is_led_to_its_own() {
 #[test]
 fn a_contributor_learns_that_a_pool_is_unchanged() {
     let server = TestGateway::start();
-    let pool = |most: u32| json!({"type": "amlcompute", "max_instances": most});
+    let pool = |max: u32| json!({"type": "amlcompute", "max_instances": max});
     assert_eq!(server.put("/pools/lab", &pool(1)).status, 200);
     let ann = UserClient::new(&server, "ann", "contributor", "default");
     assert_eq!(ann.send("POST /pools/lab/dry-run", &pool(1)).1["effect"], "unchanged");

@@ -135,13 +135,14 @@ fn each_role_may_make_only_its_own_changes() {
     assert_eq!(server.post("/runs", &json!({"name": "theirs", "job": job()})).status, 201);
     let tokens = ROLES.map(|role| create(&server, role, role, &["default"]));
     let stranger = create(&server, "stranger", "owner", &["elsewhere"]);
-    for (method, path, body, least) in changes() {
+    for (method, path, body, min_role) in changes() {
         let (status, text) = send(&server, &stranger, method, path, &body);
         let anywhere = path == "/blobs:missing";
         assert_eq!(status == 403, !anywhere, "a stranger: {method} {path}: {text}");
         for (role, token) in ROLES.iter().zip(&tokens) {
-            let may = least.is_some_and(|least| {
-                ROLES.iter().position(|known| *known == least) <= ROLES.iter().position(|known| known == role)
+            let may = min_role.is_some_and(|min_role| {
+                ROLES.iter().position(|known| *known == min_role)
+                    <= ROLES.iter().position(|known| known == role)
             });
             let (status, text) = send(&server, token, method, path, &body);
             assert_eq!(status == 403, !may, "{role}: {method} {path}: {text}");

@@ -9,7 +9,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use super::{members, mounts::Mounts, set};
+use super::{mounts::Mounts, read_members, set};
 
 /// The file that freezes a cgroup, with the values for frozen and thawed.
 #[derive(Debug, Clone, Copy)]
@@ -59,16 +59,16 @@ impl Freezer {
         self.is_frozen.store(true, Ordering::Relaxed);
         set(&self.folder.join(self.switch.file), self.switch.frozen)?;
         let own = self.folder.join("cgroup.procs");
-        let mut moved = members(&own)?;
+        let mut moved = read_members(&own)?;
         loop {
-            let mut rest = members(procs)?;
+            let mut rest = read_members(procs)?;
             rest.retain(|pid| !moved.contains(pid));
             if rest.is_empty() {
                 return Ok(());
             }
             for pid in rest {
                 if let Err(error) = set(&own, pid.as_raw_nonzero())
-                    && members(procs)?.contains(&pid)
+                    && read_members(procs)?.contains(&pid)
                 {
                     return Err(error);
                 }
@@ -106,7 +106,7 @@ mod tests {
         let name = format!("tidegate-freezer-{}", std::process::id());
         let roots: Vec<Freezer> = Freezer::all(&Mounts::read().unwrap(), &name).collect();
         if roots.is_empty() {
-            tidegate_skip::skipped("each_freezer_stops_a_process", "no freezer may be used");
+            tidegate_skip::report_skipped("each_freezer_stops_a_process", "no freezer may be used");
         }
         for root in roots {
             let freezer = root.below("slot");

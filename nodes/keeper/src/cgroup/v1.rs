@@ -15,7 +15,7 @@ use std::{
 
 use super::oom_kills::OomKills;
 use super::{
-    CgroupLimits, Confinement, freezer::Freezer, kill_members, members, mounts::Mounts, remove_tree, set,
+    CgroupLimits, Confinement, freezer::Freezer, kill_members, mounts::Mounts, read_members, remove_tree, set,
 };
 
 /// One period of the CPU limit, in microseconds: the kernel's default.
@@ -68,7 +68,7 @@ impl CgroupRoot {
     pub(super) fn make(mounts: &Mounts, name: &str, notes: &mut Vec<String>) -> Option<(Self, Confinement)> {
         let mut make = |controller: &str, needs: &str| {
             let current = mounts.v1(controller)?;
-            match usable(&current.join(name), needs) {
+            match prepare_root(&current.join(name), needs) {
                 Ok(folder) => Some(folder),
                 Err(error) => {
                     notes.push(format!("the {controller} limit is not enforced: {error}"));
@@ -133,7 +133,7 @@ impl CgroupRoot {
 }
 
 /// Makes an empty root, and checks that it has the file `needs`, without which the limit cannot be enforced.
-fn usable(folder: &Path, needs: &str) -> io::Result<PathBuf> {
+fn prepare_root(folder: &Path, needs: &str) -> io::Result<PathBuf> {
     let explain =
         |error: io::Error| io::Error::new(error.kind(), format!("cannot make {}: {error}", folder.display()));
     remove_tree(folder)?;
@@ -199,7 +199,7 @@ impl Cgroup {
         Ok(())
     }
 
-    pub(super) fn leftovers(&self) -> io::Result<bool> {
+    pub(super) fn has_leftovers(&self) -> io::Result<bool> {
         if let Some(count) = &self.count {
             let mut text = [0; 24];
             let len = count.read_at(&mut text, 0)?;
@@ -212,7 +212,7 @@ impl Cgroup {
         let Some(folder) = self.folders.all().next() else {
             return Ok(false);
         };
-        Ok(!members(&folder.join("cgroup.procs"))?.is_empty())
+        Ok(!read_members(&folder.join("cgroup.procs"))?.is_empty())
     }
 
     pub(super) fn kill(&self) -> io::Result<()> {

@@ -230,7 +230,7 @@ impl Cgroup {
         command.spawn(Some(self.directory.as_fd()))
     }
 
-    pub(super) fn leftovers(&self) -> io::Result<bool> {
+    pub(super) fn has_leftovers(&self) -> io::Result<bool> {
         let mut text = [0; 128];
         let len = self.events.read_at(&mut text, 0)?;
         Ok(text[..len].split(|&byte| byte == b'\n').any(|line| line == b"populated 1"))
@@ -275,7 +275,7 @@ mod tests {
     fn root(test: &str) -> Option<TemporaryRoot> {
         let mounts = Mounts::read().unwrap();
         let Some(home) = mounts.unified() else {
-            tidegate_skip::skipped(test, "no cgroup v2 is mounted");
+            tidegate_skip::report_skipped(test, "no cgroup v2 is mounted");
             return None;
         };
         let folder = home.join(format!("tidegate-{test}-{}", std::process::id()));
@@ -284,7 +284,7 @@ mod tests {
                 Some(TemporaryRoot(CgroupRoot { folder, home: home.to_owned(), enforced: confinement(&[]) }))
             }
             Err(error) => {
-                tidegate_skip::skipped(test, &format!("cannot make {}: {error}", folder.display()));
+                tidegate_skip::report_skipped(test, &format!("cannot make {}: {error}", folder.display()));
                 None
             }
         }
@@ -309,12 +309,12 @@ mod tests {
         let group = root.0.group(1).unwrap();
         for _ in 0..3 {
             assert_eq!(libc::WEXITSTATUS(run(&group, "exit 5")), 5);
-            assert!(!group.leftovers().unwrap());
+            assert!(!group.has_leftovers().unwrap());
             // The background process outlives its parent, in a session of its own, and ignores SIGTERM.
             assert_eq!(run(&group, "(trap '' TERM; setsid sleep 1000 > /dev/null 2>&1 &) & wait"), 0);
-            assert!(group.leftovers().unwrap());
+            assert!(group.has_leftovers().unwrap());
             let deadline = std::time::Instant::now() + super::super::KILL_TIMEOUT;
-            while group.leftovers().unwrap() {
+            while group.has_leftovers().unwrap() {
                 assert!(std::time::Instant::now() < deadline);
                 group.kill().unwrap();
                 std::thread::sleep(std::time::Duration::from_millis(1));

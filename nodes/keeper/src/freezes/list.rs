@@ -40,7 +40,7 @@ impl FrozenList {
 }
 
 /// For each frozen run of the node with this folder, how long it has been frozen.
-pub fn frozen_runs(folder: &Path) -> io::Result<Vec<Duration>> {
+pub fn read_frozen_runs(folder: &Path) -> io::Result<Vec<Duration>> {
     let file = match fs::File::open(folder.join(FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         opened => opened?,

@@ -41,8 +41,8 @@ impl StopRole {
         match image.name.as_str() {
             "timeout" => Self::Follower,
             "tee" if reads_pipe() => Self::Follower,
-            _ if SHELLS.contains(&image.word(0)) => Self::Other,
-            _ if image.word(1) == "inside" && image.word(2) == "serve" => Self::Supervisor,
+            _ if SHELLS.contains(&image.arg_basename(0)) => Self::Other,
+            _ if image.arg_basename(1) == "inside" && image.arg_basename(2) == "serve" => Self::Supervisor,
             _ if is_loader(&image) => Self::Loader,
             _ if is_launcher(&image) => Self::Launcher,
             _ if image.handles(SIGTERM) => Self::Saver,
@@ -63,7 +63,7 @@ fn is_loader(image: &ProcessImage) -> bool {
 fn is_worker(image: &ProcessImage) -> bool {
     let starts = ["from multiprocessing.spawn import", "from multiprocessing.forkserver import"];
     image.is_fork
-        || image.word(0) == "torch_shm_manager"
+        || image.arg_basename(0) == "torch_shm_manager"
         || image.arguments.iter().any(|argument| starts.iter().any(|start| argument.contains(start)))
 }
 
@@ -71,7 +71,7 @@ fn is_worker(image: &ProcessImage) -> bool {
 fn is_launcher(image: &ProcessImage) -> bool {
     ["pt_elastic", "torchrun", "uv"].contains(&image.name.as_str())
         || matches!(
-            (image.word(1), image.word(2)),
+            (image.arg_basename(1), image.arg_basename(2)),
             ("-m", "torch.distributed.run" | "torch.distributed.launch")
         )
 }
@@ -101,7 +101,7 @@ impl StopOrder {
         for pid in pids {
             match roles.get(&pid.as_raw_nonzero().get()) {
                 Some((_, StopRole::Follower)) => {}
-                known => match known.and_then(|&(process, role)| deferred(process, role, &roles)) {
+                known => match known.and_then(|&(process, role)| plan_deferred_stop(process, role, &roles)) {
                     Some(stop) => order.deferred.push(stop),
                     None => order.at_once.push(*pid),
                 },
@@ -111,8 +111,8 @@ impl StopOrder {
     }
 }
 
-fn deferred(process: ProcfsProcess, role: StopRole, roles: &StopRoles) -> Option<DeferredStop> {
-    if let Some(program) = served_program(process, roles) {
+fn plan_deferred_stop(process: ProcfsProcess, role: StopRole, roles: &StopRoles) -> Option<DeferredStop> {
+    if let Some(program) = find_served_program(process, roles) {
         return Some(DeferredStop { process, after: vec![program], delay: Duration::ZERO });
     }
     if role != StopRole::Launcher {
@@ -124,7 +124,7 @@ fn deferred(process: ProcfsProcess, role: StopRole, roles: &StopRoles) -> Option
 }
 
 /// The supervisor above `process`; or the program that may save, if `process` is one of its workers or was started by one.
-fn served_program(process: ProcfsProcess, roles: &StopRoles) -> Option<ProcfsProcess> {
+fn find_served_program(process: ProcfsProcess, roles: &StopRoles) -> Option<ProcfsProcess> {
     let upwards = iter::successors(roles.get(&process.pid), |(below, _)| roles.get(&below.parent));
     let ancestry: Vec<_> = upwards.take(roles.len()).collect();
     if let Some((supervisor, _)) = ancestry.iter().skip(1).find(|(_, role)| *role == StopRole::Supervisor) {

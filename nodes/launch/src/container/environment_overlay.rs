@@ -15,7 +15,7 @@ use rustix::{
 
 use super::{
     host_part::{HostPart, attach_mount, open_mount},
-    launcher::{RefusedStep, doing},
+    launcher::{RefusedStep, step_context},
     layers,
     plan::{CheckpointMount, ContainerPlan},
 };
@@ -38,22 +38,24 @@ pub fn can_overlay(scratch: &Path) -> bool {
 
 /// Moves this process onto the mounts of a run without an image.
 pub(super) fn enter_on_host(plan: &ContainerPlan) -> Result<(), RefusedStep> {
-    let death = parent_process_death_signal().map_err(doing("read its own settings"))?;
+    let death = parent_process_death_signal().map_err(step_context("read its own settings"))?;
     let unshared = if geteuid().is_root() { unshare_mounts() } else { layers::make_namespaces() };
-    unshared.map_err(doing("make a file system for the run alone"))?;
+    unshared.map_err(step_context("make a file system for the run alone"))?;
     if let Some(checkpoint) = &plan.checkpoint {
-        mount_checkpoint(checkpoint).map_err(doing("mount the checkpoint directory"))?;
+        mount_checkpoint(checkpoint).map_err(step_context("mount the checkpoint directory"))?;
     }
     if let Some(environment) = &plan.environment {
         let attach = |both: PathBuf| attach_mount(&open_mount(&both, OpenTreeFlags::empty())?, environment);
-        lay(plan, environment).and_then(attach).map_err(doing("make a writable layer on the environment"))?;
+        lay(plan, environment)
+            .and_then(attach)
+            .map_err(step_context("make a writable layer on the environment"))?;
     }
     if let Some(user) = &plan.user {
-        user.become_it().map_err(doing("take the rights of the run's user"))?;
+        user.become_it().map_err(step_context("take the rights of the run's user"))?;
     }
     // Changing the user has cleared the parent-death signal.
-    set_parent_process_death_signal(death).map_err(doing("restore its own settings"))?;
-    std::env::set_current_dir(&plan.work).map_err(doing("enter the working directory"))
+    set_parent_process_death_signal(death).map_err(step_context("restore its own settings"))?;
+    std::env::set_current_dir(&plan.work).map_err(step_context("enter the working directory"))
 }
 
 /// Mounts the checkpoint directory on a tmpfs that covers the path's parent. Another attempt may own the path on the host,
@@ -65,7 +67,7 @@ fn mount_checkpoint(CheckpointMount { directory, path }: &CheckpointMount) -> io
 }
 
 /// The environment with its layer, for a container.
-pub(super) fn part(plan: &ContainerPlan) -> io::Result<Option<HostPart>> {
+pub(super) fn open_host_part(plan: &ContainerPlan) -> io::Result<Option<HostPart>> {
     plan.environment
         .as_ref()
         .map(|environment| HostPart::open(&lay(plan, environment)?, environment))

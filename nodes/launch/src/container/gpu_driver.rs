@@ -79,7 +79,7 @@ impl GpuDriver {
         // Of Debian, of Red Hat, and of Google's machines.
         let places = [multiarch.as_str(), "/usr/lib64", "/usr/local/nvidia/lib64"].map(Path::new);
         let target = library_folder(image, &places[..2]);
-        let libraries = driver_libraries(&places)?.into_iter().filter_map(|library| {
+        let libraries = find_driver_libraries(&places)?.into_iter().filter_map(|library| {
             let place = target.join(library.file_name()?);
             Some((library, place))
         });
@@ -100,7 +100,7 @@ impl GpuDriver {
         let parts = self.files.iter().map(|(file, place)| HostPart::open(file, place)?.read_only());
         let mut parts = parts.collect::<io::Result<Vec<_>>>()?;
         if !parts.is_empty() {
-            parts.extend(loader_cache::part()?);
+            parts.extend(loader_cache::open_host_part()?);
         }
         let library = self.cuda_library().filter(|_| self.allows_compat && !has_desktop_gpu());
         let replaceable = library.and_then(|library| major_version(&library.canonicalize().ok()?));
@@ -154,7 +154,7 @@ fn library_folder<'a>(image: &Path, places: &[&'a Path]) -> &'a Path {
 }
 
 /// The libraries of the first folder that has the driver.
-fn driver_libraries(places: &[&Path]) -> io::Result<Vec<PathBuf>> {
+fn find_driver_libraries(places: &[&Path]) -> io::Result<Vec<PathBuf>> {
     let Some(folder) = places.iter().find(|folder| folder.join("libcuda.so.1").exists()) else {
         return Ok(Vec::new());
     };
@@ -185,9 +185,9 @@ mod tests {
         for name in ["libcuda.so.550.1", "libnvidia-ml.so.1", "libc.so.6", "libnvidia-notes.txt"] {
             fs::write(host.join(name), "").unwrap();
         }
-        assert!(driver_libraries(&[&host]).unwrap().is_empty());
+        assert!(find_driver_libraries(&[&host]).unwrap().is_empty());
         symlink("libcuda.so.550.1", host.join("libcuda.so.1")).unwrap();
-        let mut found = driver_libraries(&[temp.path(), &host]).unwrap();
+        let mut found = find_driver_libraries(&[temp.path(), &host]).unwrap();
         found.sort();
         assert_eq!(
             found,

@@ -20,7 +20,7 @@ use rustix::{
 use super::own_program;
 
 /// How long a launcher may take to enter its container.
-const PATIENCE: Duration = Duration::from_secs(20);
+const ENTER_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(5);
 
 /// The container of a running process.
@@ -48,9 +48,9 @@ impl Container {
     /// The container of a run's command; `None` if it runs on the host. Waits while the launcher makes it: until then the process has
     /// the rights of the keeper.
     pub(crate) fn of(command: i32, work: &Path) -> io::Result<Option<Self>> {
-        let begun = Instant::now();
+        let started = Instant::now();
         while is_entering(command) {
-            if begun.elapsed() > PATIENCE {
+            if started.elapsed() > ENTER_TIMEOUT {
                 return Err(io::Error::other("its container is not ready"));
             }
             std::thread::sleep(POLL);
@@ -101,6 +101,6 @@ impl Container {
 /// Whether the process is a launcher that has not become the command of its run yet.
 fn is_entering(process: i32) -> bool {
     let line = fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
-    let mut words = line.split(|byte| *byte == 0);
-    words.next().is_some_and(|program| program.ends_with(b"/tidegate")) && words.next() == Some(b"contained")
+    let mut args = line.split(|byte| *byte == 0);
+    args.next().is_some_and(|program| program.ends_with(b"/tidegate")) && args.next() == Some(b"contained")
 }

@@ -28,7 +28,7 @@ pub(super) struct RefusedStep {
 }
 
 /// Makes an error tell which step failed.
-pub(super) fn doing<E: Into<io::Error>>(step: &'static str) -> impl FnOnce(E) -> RefusedStep {
+pub(super) fn step_context<E: Into<io::Error>>(step: &'static str) -> impl FnOnce(E) -> RefusedStep {
     move |error| {
         let error = error.into();
         let advice = layers::advice(&error);
@@ -58,49 +58,53 @@ pub fn run_contained(plan: &Path) -> io::Result<i32> {
 }
 
 /// Returns only if the program cannot be started.
-fn execute(words: &[String]) -> RefusedStep {
-    let (program, arguments) = words.split_first().map_or(("", [].as_slice()), |(one, rest)| (one, rest));
-    doing("start its shell")(held_variables::release(&mut Command::new(program)).args(arguments).exec())
+fn execute(args: &[String]) -> RefusedStep {
+    let (program, arguments) = args.split_first().map_or(("", [].as_slice()), |(one, rest)| (one, rest));
+    step_context("start its shell")(
+        held_variables::release(&mut Command::new(program)).args(arguments).exec(),
+    )
 }
 
 /// Makes the container, and moves this process into it.
 fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
-    let death = parent_process_death_signal().map_err(doing("read its own settings"))?;
-    let identity = EtcFiles::of(plan.user.as_ref()).map_err(doing("find out the run's user"))?;
-    layers::make_namespaces().map_err(doing("make a file system for the run alone"))?;
-    let parts = host_parts(plan).map_err(doing("open a directory of the host"))?;
+    let death = parent_process_death_signal().map_err(step_context("read its own settings"))?;
+    let identity = EtcFiles::of(plan.user.as_ref()).map_err(step_context("find out the run's user"))?;
+    layers::make_namespaces().map_err(step_context("make a file system for the run alone"))?;
+    let parts = open_host_parts(plan).map_err(step_context("open a directory of the host"))?;
     let processes = Path::new("/proc");
-    let processes = HostPart::open(processes, processes).map_err(doing("open a directory of the host"))?;
+    let processes =
+        HostPart::open(processes, processes).map_err(step_context("open a directory of the host"))?;
     let driver = plan.driver.clone().map_or_else(|| GpuDriver::find(&plan.root), Ok);
-    let driver = driver.and_then(GpuDriver::open).map_err(doing("open the files of the GPU driver"))?;
-    let root = layers::make_root(plan).map_err(doing("make a writable layer on the image"))?;
-    let environment =
-        environment_overlay::part(plan).map_err(doing("make a writable layer on the environment"))?;
-    layers::change_root(&root).map_err(doing("enter the image"))?;
-    make_temporary_folders().map_err(doing("make directories for temporary files"))?;
-    driver.install().map_err(doing("put the GPU driver into the image"))?;
+    let driver =
+        driver.and_then(GpuDriver::open).map_err(step_context("open the files of the GPU driver"))?;
+    let root = layers::make_root(plan).map_err(step_context("make a writable layer on the image"))?;
+    let environment = environment_overlay::open_host_part(plan)
+        .map_err(step_context("make a writable layer on the environment"))?;
+    layers::change_root(&root).map_err(step_context("enter the image"))?;
+    make_temporary_folders().map_err(step_context("make directories for temporary files"))?;
+    driver.install().map_err(step_context("put the GPU driver into the image"))?;
     for part in parts.into_iter().chain(environment) {
-        part.attach().map_err(doing("attach a directory of the host"))?;
+        part.attach().map_err(step_context("attach a directory of the host"))?;
     }
-    own_program::write_start_script().map_err(doing("offer `tidegate` to the command"))?;
+    own_program::write_start_script().map_err(step_context("offer `tidegate` to the command"))?;
     // The run gets its own `/dev/shm`, whose files vanish with it.
     let as_the_hosts = || rustix::fs::statvfs("/dev/shm").ok().map(|found| found.f_blocks * found.f_frsize);
     if let Some(bytes) = plan.shared_memory_bytes.or_else(as_the_hosts) {
-        layers::limit_shared_memory(bytes).map_err(doing("make `/dev/shm`"))?;
+        layers::limit_shared_memory(bytes).map_err(step_context("make `/dev/shm`"))?;
     }
-    identity.write().map_err(doing("write the run's user and the host's names into `/etc`"))?;
+    identity.write().map_err(step_context("write the run's user and the host's names into `/etc`"))?;
     // Last, since a link of the image could lead through it to the host's files while this process writes as root.
-    processes.attach().map_err(doing("attach a directory of the host"))?;
+    processes.attach().map_err(step_context("attach a directory of the host"))?;
     if let Some(user) = &plan.user {
-        user.become_it().map_err(doing("take the rights of the run's user"))?;
+        user.become_it().map_err(step_context("take the rights of the run's user"))?;
     }
     // Changing the user has cleared the parent-death signal.
-    set_parent_process_death_signal(death).map_err(doing("restore its own settings"))?;
-    std::env::set_current_dir(&plan.work).map_err(doing("enter the working directory"))
+    set_parent_process_death_signal(death).map_err(step_context("restore its own settings"))?;
+    std::env::set_current_dir(&plan.work).map_err(step_context("enter the working directory"))
 }
 
 /// The folders of the host that the command sees.
-fn host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
+fn open_host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
     let mut parts = Vec::new();
     for folder in ["/sys", "/dev"].map(Path::new).into_iter().chain([plan.files.as_path()]) {
         parts.push(HostPart::open(folder, folder)?);
@@ -117,6 +121,6 @@ fn host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
     for path in &plan.writable {
         parts.push(HostPart::open(path, path)?);
     }
-    parts.extend(own_program::parts()?);
+    parts.extend(own_program::open_host_parts()?);
     Ok(parts)
 }

@@ -71,7 +71,8 @@ pub(super) fn make_namespaces() -> io::Result<()> {
 pub(super) fn make_root(plan: &ContainerPlan) -> io::Result<PathBuf> {
     let user = plan.user.as_ref().map(|user| (user.user, user.group));
     // Without it, the run's user cannot change what belongs to the image's user, which is mostly root.
-    let ids = user.and_then(|user| swapped_ids::namespace(plan.image_user.unwrap_or_default(), user).ok());
+    let ids =
+        user.and_then(|user| swapped_ids::create_namespace(plan.image_user.unwrap_or_default(), user).ok());
     fs::create_dir_all(&plan.changes)?;
     let mut refused = None;
     for in_memory in [false, true] {

@@ -18,7 +18,7 @@ fn program() -> PathBuf {
 }
 
 /// The host's `ldconfig`, if it has one.
-pub(super) fn part() -> io::Result<Option<HostPart>> {
+pub(super) fn open_host_part() -> io::Result<Option<HostPart>> {
     let found = LDCONFIG.iter().map(Path::new).find(|file| file.is_file());
     found.map(|file| HostPart::open(file, &program())?.read_only()).transpose()
 }

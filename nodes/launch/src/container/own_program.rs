@@ -19,7 +19,7 @@ const PROGRAM: &str = "program";
 const LOADER: &str = "loader";
 
 /// This program and its libraries.
-pub(super) fn parts() -> io::Result<Vec<HostPart>> {
+pub(super) fn open_host_parts() -> io::Result<Vec<HostPart>> {
     let folder = Path::new(PROGRAM_FOLDER);
     let mut parts = vec![HostPart::open(&std::env::current_exe()?, &folder.join(PROGRAM))?];
     for library in libraries() {

@@ -10,7 +10,7 @@ use rustix::thread::{UnshareFlags, unshare_unsafe};
 
 /// A user namespace in which two users have changed places, and so have their groups. Only root can make it, in a process with one
 /// thread.
-pub(super) fn namespace(of_image: (u32, u32), (user, group): (u32, u32)) -> io::Result<OwnedFd> {
+pub(super) fn create_namespace(of_image: (u32, u32), (user, group): (u32, u32)) -> io::Result<OwnedFd> {
     let (mut own, mut theirs) = UnixStream::pair()?;
     // SAFETY: this process has one thread, so the child can do what it likes.
     match unsafe { libc::fork() } {
@@ -29,8 +29,8 @@ pub(super) fn namespace(of_image: (u32, u32), (user, group): (u32, u32)) -> io::
         child => {
             drop(theirs);
             let opened = own.read_exact(&mut [0]).and_then(|()| {
-                fs::write(format!("/proc/{child}/uid_map"), swapped(of_image.0, user))?;
-                fs::write(format!("/proc/{child}/gid_map"), swapped(of_image.1, group))?;
+                fs::write(format!("/proc/{child}/uid_map"), format_id_map(of_image.0, user))?;
+                fs::write(format!("/proc/{child}/gid_map"), format_id_map(of_image.1, group))?;
                 File::open(format!("/proc/{child}/ns/user"))
             });
             drop(own);
@@ -42,7 +42,7 @@ pub(super) fn namespace(of_image: (u32, u32), (user, group): (u32, u32)) -> io::
 }
 
 /// The table of ids for the system: each line has the first id inside, the first one outside, and their number.
-fn swapped(one: u32, other: u32) -> String {
+fn format_id_map(one: u32, other: u32) -> String {
     let low = one.min(other);
     let high = one.max(other);
     let between = low.saturating_add(1);
@@ -64,8 +64,8 @@ mod tests {
 
     #[test]
     fn all_ids_but_two_keep_their_place() {
-        assert_eq!(swapped(0, 1000), "0 1000 1\n1 1 999\n1000 0 1\n1001 1001 4294966294\n");
-        assert_eq!(swapped(7, 7), "0 0 7\n7 7 1\n8 8 4294967287\n");
-        assert_eq!(swapped(1, 0), "0 1 1\n1 0 1\n2 2 4294967293\n");
+        assert_eq!(format_id_map(0, 1000), "0 1000 1\n1 1 999\n1000 0 1\n1001 1001 4294966294\n");
+        assert_eq!(format_id_map(7, 7), "0 0 7\n7 7 1\n8 8 4294967287\n");
+        assert_eq!(format_id_map(1, 0), "0 1 1\n1 0 1\n2 2 4294967293\n");
     }
 }

@@ -42,7 +42,7 @@ impl TestImage {
             let listed = String::from_utf8(listed.stdout).unwrap();
             listed
                 .split_whitespace()
-                .filter(|word| word.starts_with('/'))
+                .filter(|token| token.starts_with('/'))
                 .for_each(|library| copy(Path::new(library), &image));
         }
         fs::create_dir_all(image.join("opt/old/deep")).unwrap();
@@ -135,7 +135,7 @@ fn copy(file: &Path, image: &Path) {
 
 fn nobody(test: &str) -> Option<(FileUser, RunUser)> {
     let user = tidegate_skip::is_root(test).then(FileUser::nobody)?;
-    let own = RunUser::of_process(std::process::id().cast_signed()).unwrap();
+    let own = RunUser::from_process(std::process::id().cast_signed()).unwrap();
     let rights =
         RunUser { user: user.user, group: user.group, groups: user.groups.clone(), limits: own.limits };
     Some((user, rights))

@@ -37,11 +37,11 @@ pub(super) fn reap(command: Pid) -> Option<i32> {
 /// Ends all descendants of this process: with SIGHUP, as when a terminal closes, and after `grace` with SIGKILL.
 pub(super) fn end_all(grace: Duration) {
     let own = std::process::id().cast_signed();
-    let begun = Instant::now();
-    let mut told: Vec<i32> = Vec::new();
-    while begun.elapsed() < grace + KILL_TIMEOUT {
+    let started = Instant::now();
+    let mut signaled: Vec<i32> = Vec::new();
+    while started.elapsed() < grace + KILL_TIMEOUT {
         while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
-        let all = procfs::processes().unwrap_or_default();
+        let all = procfs::list_processes().unwrap_or_default();
         let mut tree = vec![own];
         procfs::add_descendants(&mut tree, &all);
         tree.remove(0);
@@ -49,12 +49,12 @@ pub(super) fn end_all(grace: Duration) {
         if tree.is_empty() {
             return;
         }
-        let is_patient = begun.elapsed() < grace;
+        let in_grace_period = started.elapsed() < grace;
         for pid in tree {
-            if !is_patient {
+            if !in_grace_period {
                 signal(pid, Signal::KILL);
-            } else if !told.contains(&pid) {
-                told.push(pid);
+            } else if !signaled.contains(&pid) {
+                signaled.push(pid);
                 signal(pid, Signal::HUP);
                 // A stopped process handles SIGHUP only after SIGCONT.
                 signal(pid, Signal::CONT);

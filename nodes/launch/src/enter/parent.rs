@@ -40,7 +40,7 @@ const POLL: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 ///
 /// There is no such socket, because a person has started this and not the agent.
 pub fn enter() -> io::Result<()> {
-    let mut agent = Agent::connected()?;
+    let mut agent = Agent::connect()?;
     let Some(ToParent::Enter(entry)) = agent.next()? else { return Ok(()) };
     let entered = Surroundings::enter(&entry).and_then(|entered| {
         descendants::adopt().map_err(|error| SurroundingsError::Step("supervise the command", error))?;
@@ -48,9 +48,9 @@ pub fn enter() -> io::Result<()> {
     });
     let surroundings = match entered {
         Ok(surroundings) => surroundings,
-        Err(error) => return agent.tell(&FromParent::Refused(error.to_string())),
+        Err(error) => return agent.send(&FromParent::Refused(error.to_string())),
     };
-    agent.tell(&FromParent::Started)?;
+    agent.send(&FromParent::Started)?;
     match surroundings.start(&entry.command, entry.terminal.as_deref()) {
         Ok(command) => {
             close_stdio()?;
@@ -61,7 +61,7 @@ pub fn enter() -> io::Result<()> {
         Err(error) => {
             // The command's own standard error: a person sees what a shell would print.
             eprintln!("tidegate: cannot start {}: {error}", name(&entry));
-            agent.tell(&FromParent::Ended(if error.kind() == ErrorKind::NotFound { 127 } else { 126 }))
+            agent.send(&FromParent::Ended(if error.kind() == ErrorKind::NotFound { 127 } else { 126 }))
         }
     }
 }
@@ -69,7 +69,7 @@ pub fn enter() -> io::Result<()> {
 fn name(entry: &EnterRequest) -> &str {
     match &entry.command {
         EnterCommand::Shell => "a shell",
-        EnterCommand::Program(words) => words.first().map_or("", String::as_str),
+        EnterCommand::Program(args) => args.first().map_or("", String::as_str),
         EnterCommand::Tidegate(_) => "tidegate",
     }
 }
@@ -83,7 +83,7 @@ fn watch(agent: &mut Agent, surroundings: &Surroundings, command: i32) -> io::Re
     loop {
         if let Some(code) = descendants::reap(command) {
             running = None;
-            agent.tell(&FromParent::Ended(code))?;
+            agent.send(&FromParent::Ended(code))?;
         }
         if !surroundings.is_running() {
             return Ok(true);
@@ -129,7 +129,7 @@ enum Arrived {
 }
 
 impl Agent {
-    fn connected() -> io::Result<Agent> {
+    fn connect() -> io::Result<Agent> {
         // SAFETY: plain system calls on a number. If it is open, it is the socket, and nothing else here uses it.
         let socket = unsafe {
             if libc::fcntl(SOCKET, libc::F_GETFD) < 0 {
@@ -143,7 +143,7 @@ impl Agent {
         Ok(Agent { socket: socket.into(), decoder: Decoder::new(FRAME_MAX_BYTES) })
     }
 
-    fn tell(&mut self, message: &FromParent) -> io::Result<()> {
+    fn send(&mut self, message: &FromParent) -> io::Result<()> {
         let frame = frame::encode(message, FRAME_MAX_BYTES).map_err(io::Error::other)?;
         match self.socket.write_all(&frame) {
             // The agent has ended, which the next read tells.

@@ -39,14 +39,14 @@ fn serve_on(from: impl Read, mut to: impl Write) -> io::Result<()> {
         }
         let mut request = vec![0; length as usize];
         from.read_exact(&mut request)?;
-        let answer = answer(&request, &mut files)?;
-        to.write_all(&Message::default().bytes(&answer).0)?;
+        let response = handle_request(&request, &mut files)?;
+        to.write_all(&Message::default().bytes(&response).0)?;
         to.flush()?;
     }
     Ok(())
 }
 
-fn answer(request: &[u8], files: &mut Files) -> io::Result<Vec<u8>> {
+fn handle_request(request: &[u8], files: &mut Files) -> io::Result<Vec<u8>> {
     let mut reader = SshValues(request);
     let kind = reader.byte()?;
     if kind == INIT {
@@ -81,13 +81,13 @@ mod tests {
     use super::*;
 
     /// The answers to these requests, without their length.
-    fn answers(requests: &[Message]) -> io::Result<Vec<Vec<u8>>> {
+    fn collect_responses(requests: &[Message]) -> io::Result<Vec<Vec<u8>>> {
         let sent: Vec<u8> = requests.iter().flat_map(|one| Message::default().bytes(&one.0).0).collect();
         let mut received = Vec::new();
         serve_on(&*sent, &mut received)?;
         let (mut reader, mut all) = (SshValues(&received), Vec::new());
         while !reader.0.is_empty() {
-            all.push(reader.bytes()?.to_vec());
+            all.push(reader.read_bytes()?.to_vec());
         }
         Ok(all)
     }
@@ -98,7 +98,7 @@ mod tests {
         let path = |name: &str| temp.path().join(name).into_os_string().into_encoded_bytes();
         // Read, write, create; no attributes.
         let open = Message::new(3).u32(1).bytes(&path("a")).u32(0x1b).u32(0);
-        let found = answers(&[
+        let found = collect_responses(&[
             Message::new(INIT).u32(3),
             open,
             Message::new(6).u32(2).bytes(&0_u32.to_be_bytes()).u64(0).bytes(b"some text"),
@@ -124,11 +124,11 @@ mod tests {
         let folder = temp.path().as_os_str().as_encoded_bytes();
         let mut requests = vec![Message::new(11).u32(1).bytes(folder)];
         requests.extend((0..5).map(|id| Message::new(12).u32(id).bytes(&[0; 4])));
-        let found = answers(&requests).unwrap();
+        let found = collect_responses(&requests).unwrap();
         let counts = found
             .iter()
-            .filter(|answer| answer[0] == 104)
-            .map(|answer| SshValues(&answer[5..]).u32().unwrap());
+            .filter(|response| response[0] == 104)
+            .map(|response| SshValues(&response[5..]).u32().unwrap());
         assert_eq!(counts.sum::<u32>(), 252);
         assert_eq!(found.last().unwrap()[..9], [STATUS, 0, 0, 0, 4, 0, 0, 0, 1]);
     }
@@ -137,8 +137,9 @@ mod tests {
     fn wrong_requests_are_refused() {
         assert!(serve_on(&[0xff_u8; 8][..], Vec::new()).is_err());
         let found =
-            answers(&[Message::new(99).u32(1), Message::new(3).u32(2), Message::new(5).u32(3)]).unwrap();
-        let codes: Vec<u8> = found.iter().map(|answer| answer[8]).collect();
+            collect_responses(&[Message::new(99).u32(1), Message::new(3).u32(2), Message::new(5).u32(3)])
+                .unwrap();
+        let codes: Vec<u8> = found.iter().map(|response| response[8]).collect();
         assert_eq!(codes, [8, 5, 5]);
     }
 }

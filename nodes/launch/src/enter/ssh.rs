@@ -53,8 +53,8 @@ pub fn serve() -> io::Result<()> {
 /// Reads arbitrary bytes as those of a client, up to the messages about channels. Fuzzing checks only that this returns.
 pub fn fuzz_client(bytes: &[u8]) {
     let Ok(mut transport) = Transport::new() else { return };
-    for piece in bytes.chunks(61) {
-        transport.incoming.push(piece);
+    for chunk in bytes.chunks(61) {
+        transport.incoming.push(chunk);
         while let Ok(Some(_)) = transport.next() {}
     }
 }

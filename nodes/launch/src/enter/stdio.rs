@@ -14,7 +14,7 @@ use rustix::{
 };
 use tidegate_wire::{
     bulk::LogStream,
-    enter::{PIECE_BYTES, TerminalSize},
+    enter::{CHUNK_BYTES, TerminalSize},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -89,13 +89,13 @@ impl CommandInput {
     /// no more, they are dropped. Afterwards the input has ended.
     pub async fn copy(
         mut self,
-        mut pieces: mpsc::UnboundedReceiver<Vec<u8>>,
+        mut chunks: mpsc::UnboundedReceiver<Vec<u8>>,
         mut taken: impl AsyncFnMut(usize),
     ) {
         let mut is_read = true;
-        while let Some(piece) = pieces.recv().await {
-            is_read = is_read && self.to.write_all(&piece).await.is_ok();
-            taken(piece.len()).await;
+        while let Some(chunk) = chunks.recv().await {
+            is_read = is_read && self.to.write_all(&chunk).await.is_ok();
+            taken(chunk.len()).await;
         }
         if self.is_terminal {
             // Fails only if the command has ended.
@@ -113,12 +113,12 @@ pub async fn copy_output(
     mut ended: watch::Receiver<bool>,
     mut pass: impl AsyncFnMut(Vec<u8>) -> bool,
 ) {
-    let mut bytes = vec![0; PIECE_BYTES];
+    let mut bytes = vec![0; CHUNK_BYTES];
     loop {
         let read = tokio::select! {
             biased;
             read = from.read(&mut bytes) => read,
-            () = until_silent(&mut ended) => return,
+            () = wait_for_silence(&mut ended) => return,
         };
         match read {
             Ok(count) if count > 0 => {
@@ -132,7 +132,7 @@ pub async fn copy_output(
     }
 }
 
-async fn until_silent(ended: &mut watch::Receiver<bool>) {
+async fn wait_for_silence(ended: &mut watch::Receiver<bool>) {
     // Its sender lives until the command has ended.
     let _dropped = ended.wait_for(|ended| *ended).await;
     sleep(LAST_OUTPUT).await;
@@ -158,17 +158,17 @@ mod tests {
         let mut child = command.spawn().unwrap();
         // It holds the command's ends.
         drop(command);
-        let (pieces, queued) = mpsc::unbounded_channel();
-        pieces.send(input.to_vec()).unwrap();
-        drop(pieces);
-        let (tell, ended) = watch::channel(false);
+        let (chunks, queued) = mpsc::unbounded_channel();
+        chunks.send(input.to_vec()).unwrap();
+        drop(chunks);
+        let (ended_tx, ended) = watch::channel(false);
         let waiting = tokio::task::spawn_blocking(move || child.wait().unwrap());
         let copying = stdio.outputs.into_iter().map(|(_, output)| {
             let ended = ended.clone();
             async move {
                 let mut all = Vec::new();
-                copy_output(output, ended, async |piece| {
-                    all.extend(piece);
+                copy_output(output, ended, async |chunk| {
+                    all.extend(chunk);
                     true
                 })
                 .await;
@@ -178,7 +178,7 @@ mod tests {
         let printed = futures_util::future::join_all(copying);
         let ending = async {
             waiting.await.unwrap();
-            tell.send(true).unwrap();
+            ended_tx.send(true).unwrap();
         };
         tokio::select! {
             (printed, ()) = async { tokio::join!(printed, ending) } => printed,

@@ -54,8 +54,8 @@ impl Surroundings {
         // First of all: while the container is made, the command has the rights of the keeper.
         let container = Container::of(command.pid, &entry.folder)
             .map_err(|error| SurroundingsError::Step("find out whether the run is in a container", error))?;
-        let variables = variables(command.pid, entry.fence)?;
-        let user = RunUser::of_process(command.pid)
+        let variables = read_variables(command.pid, entry.fence)?;
+        let user = RunUser::from_process(command.pid)
             .map_err(|error| SurroundingsError::Step("find out the run's user", error))?;
         join_command(command.pid, entry.keeper)
             .map_err(|error| SurroundingsError::Step("enter the run's limits", error))?;
@@ -80,7 +80,7 @@ impl Surroundings {
         let mut starting = match (command, self.container.as_ref().filter(|container| container.has_image)) {
             (EnterCommand::Shell, None) => Command::new(shell_program()),
             (EnterCommand::Shell, Some(container)) => Command::new(container.shell()),
-            (EnterCommand::Program(words), _) => with_arguments(words)?,
+            (EnterCommand::Program(args), _) => with_arguments(args)?,
             (EnterCommand::Tidegate(arguments), None) => own_program(arguments),
             (EnterCommand::Tidegate(arguments), Some(_)) => program_at(IN_CONTAINER, arguments),
         };
@@ -114,8 +114,8 @@ fn program_at(path: &str, arguments: &[String]) -> Command {
     command
 }
 
-fn with_arguments(words: &[String]) -> io::Result<Command> {
-    let Some((program, arguments)) = words.split_first().filter(|(program, _)| !program.is_empty()) else {
+fn with_arguments(args: &[String]) -> io::Result<Command> {
+    let Some((program, arguments)) = args.split_first().filter(|(program, _)| !program.is_empty()) else {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the command has no program"));
     };
     let mut command = Command::new(program);
@@ -134,12 +134,12 @@ pub(super) fn begin_session(has_terminal: bool) -> io::Result<()> {
 
 /// The environment variables that a command was started with. A program can overwrite its own, as some do to set a title;
 /// then those of a process that it has started are taken.
-fn variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>, SurroundingsError> {
-    let mark = format!("{}={fence}", env_vars::TIDEGATE_FENCE);
+fn read_variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>, SurroundingsError> {
+    let marker = format!("{}={fence}", env_vars::TIDEGATE_FENCE);
     let mut tree = vec![command];
-    procfs::add_descendants(&mut tree, &procfs::processes().unwrap_or_default());
+    procfs::add_descendants(&mut tree, &procfs::list_processes().unwrap_or_default());
     let read = |pid: &i32| fs::read(format!("/proc/{pid}/environ")).ok();
-    let is_whole = |text: &Vec<u8>| text.split(|byte| *byte == 0).any(|one| one == mark.as_bytes());
+    let is_whole = |text: &Vec<u8>| text.split(|byte| *byte == 0).any(|one| one == marker.as_bytes());
     let Some(text) = tree.iter().filter_map(read).find(is_whole) else {
         return Err(SurroundingsError::VariablesOverwritten);
     };
@@ -192,7 +192,7 @@ mod tests {
         let (mut run, entry) = attempt("read line");
         let entered = Surroundings::enter(&entry).unwrap();
         assert!(entered.variables.contains(&("MODEL".into(), "a b".into())), "{entered:?}");
-        assert_eq!(entered.user, RunUser::of_process(entry.keeper).unwrap());
+        assert_eq!(entered.user, RunUser::from_process(entry.keeper).unwrap());
         assert!(
             Surroundings::enter(&EnterRequest { fence: 8, ..entry }).is_err(),
             "another run has this process"

@@ -72,7 +72,7 @@ pub(super) async fn open(
 }
 
 impl MessageSequence {
-    fn context(&mut self) -> Vec<u8> {
+    fn next_context(&mut self) -> Vec<u8> {
         let context = [&self.start[..], &self.next.to_be_bytes()].concat();
         self.next += 1;
         context
@@ -82,7 +82,7 @@ impl MessageSequence {
 impl SealedSender {
     pub(super) async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
         let text = rmp_serde::to_vec(message).map_err(io::Error::other)?;
-        let context = self.sequence.context();
+        let context = self.sequence.next_context();
         let sealed = self.sequence.key.seal(&context, &text).map_err(io::Error::other)?;
         let length = u32::try_from(sealed.len()).ok().filter(|length| *length <= MESSAGE_MAX_BYTES);
         let length = length.ok_or_else(|| io::Error::other("a message is too large"))?;
@@ -124,7 +124,7 @@ impl SealedReceiver {
         let mut sealed = Vec::new();
         // The buffer grows with what arrives, not with what was announced.
         (&mut self.stream).take(length.into()).read_to_end(&mut sealed).await?;
-        let context = self.sequence.context();
+        let context = self.sequence.next_context();
         let text = self.sequence.key.open(&context, &sealed);
         let text = text.map_err(|_| io::Error::new(io::ErrorKind::PermissionDenied, "another key"))?;
         rmp_serde::from_slice(&text).map(Some).map_err(io::Error::other)

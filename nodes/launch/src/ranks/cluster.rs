@@ -19,10 +19,10 @@ const PROGRAMS: [(&str, &str); 4] = [
 const VALID_FOR: Duration = Duration::from_secs(5 * 365 * 86_400);
 
 /// The program of this instance. Its secrets are in a private folder, which is deleted with the attempt.
-pub(super) fn command(plan: &RanksPlan, options: &RunClusterOptions) -> io::Result<Command> {
+pub(super) fn build_command(plan: &RanksPlan, options: &RunClusterOptions) -> io::Result<Command> {
     let key = plan.key.clone().unwrap_or_else(|| format!("{:x}", rand::random::<u128>()));
     let secret = |purpose: &str| Digest::of(format!("{purpose} {key}").as_bytes()).hex();
-    let ca = ClusterCa::of_secret("run", secret("authority").as_bytes()).map_err(io::Error::other)?;
+    let ca = ClusterCa::from_secret("run", secret("authority").as_bytes()).map_err(io::Error::other)?;
     let identity =
         ca.issue(PeerRole::Worker, &format!("i{}", plan.instance), VALID_FOR).map_err(io::Error::other)?;
     let settings = json!({

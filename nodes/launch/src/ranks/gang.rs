@@ -33,9 +33,9 @@ impl InstanceLink {
             None if plan.instances() == 1 || plan.may_start_alone => None,
             None => return Err(MeetError::NoKey),
         };
-        let (to_hub, heard) = mpsc::unbounded_channel();
-        let (tell, from_hub) = mpsc::unbounded_channel();
-        let end = InstanceEnd { heard, tell };
+        let (to_hub, receiver) = mpsc::unbounded_channel();
+        let (sender, from_hub) = mpsc::unbounded_channel();
+        let end = InstanceEnd { receiver, sender };
         let link = match key.filter(|_| plan.instances() > 1) {
             None => tokio::spawn(server::serve_alone(end, host)),
             Some(key) if plan.instance == 0 => {
@@ -47,13 +47,13 @@ impl InstanceLink {
         Ok(Self { to_hub, from_hub, link })
     }
 
-    pub(super) fn tell(&self, message: ToHub) {
-        // Without a hub, `hear` reports that it is gone.
+    pub(super) fn send(&self, message: ToHub) {
+        // Without a hub, `recv` reports that it is gone.
         let _gone = self.to_hub.send(message);
     }
 
     /// The next message. If the hub is gone, it never comes.
-    pub(super) async fn hear(&mut self) -> FromHub {
+    pub(super) async fn recv(&mut self) -> FromHub {
         match self.from_hub.recv().await {
             Some(message) => message,
             None => std::future::pending().await,
@@ -61,7 +61,7 @@ impl InstanceLink {
     }
 
     /// Waits until the hub has decided what ended the run.
-    pub(super) async fn verdict(&mut self, patience: Duration) -> FirstFailure {
+    pub(super) async fn wait_for_verdict(&mut self, timeout: Duration) -> FirstFailure {
         let decided = async {
             while let Some(message) = self.from_hub.recv().await {
                 if let FromHub::Broken(cause) = message {
@@ -71,7 +71,7 @@ impl InstanceLink {
             None
         };
         let lost = || FirstFailure::Lost { instance: 0, host: "the first node".to_owned() };
-        time::timeout(patience, decided).await.ok().flatten().unwrap_or_else(lost)
+        time::timeout(timeout, decided).await.ok().flatten().unwrap_or_else(lost)
     }
 
     /// Waits until no other instance needs this one.

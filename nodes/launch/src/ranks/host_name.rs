@@ -18,13 +18,13 @@ use rustix::{
 /// # Errors
 ///
 /// The system does not allow such a namespace.
-pub(super) fn shell_on(name: &str) -> io::Result<Command> {
+pub(super) fn shell_with_host_name(name: &str) -> io::Result<Command> {
     // A process cannot leave a namespace that it could only half prepare, so another one tries first.
-    renamed(name).args(["-c", ":"]).stdin(Stdio::null()).status()?;
-    Ok(renamed(name))
+    build_renamed_shell(name).args(["-c", ":"]).stdin(Stdio::null()).status()?;
+    Ok(build_renamed_shell(name))
 }
 
-fn renamed(name: &str) -> Command {
+fn build_renamed_shell(name: &str) -> Command {
     let user = geteuid();
     let group = getegid();
     let name = name.to_owned();

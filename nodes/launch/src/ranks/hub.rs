@@ -13,7 +13,7 @@ use super::{
 };
 
 /// How long an instance may take to answer before the failure of another one is blamed on its absence.
-const ANSWER: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All instances of a run, as the first one sees them.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct Hub {
     present: BTreeMap<u32, Present>,
     /// The first instance that left before its ranks had returned 0.
     lost: Option<(u32, String)>,
-    begun: bool,
+    started: bool,
     check: Option<AliveCheck>,
     over: bool,
     outbox: Vec<(u32, FromHub)>,
@@ -52,7 +52,7 @@ impl Hub {
             count,
             present: BTreeMap::new(),
             lost: None,
-            begun: false,
+            started: false,
             check: None,
             over: false,
             outbox: Vec::new(),
@@ -60,8 +60,8 @@ impl Hub {
     }
 
     /// Whether the ranks may start: from then on the port belongs to rank 0.
-    pub(super) fn has_begun(&self) -> bool {
-        self.begun
+    pub(super) fn has_started(&self) -> bool {
+        self.started
     }
 
     /// Whether only the first instance is left, and needs the hub no longer.
@@ -90,7 +90,7 @@ impl Hub {
         // The first instance listens at the port itself.
         let ready = instance == 0;
         self.present.insert(instance, Present { host, ready, serving: false, done: false });
-        match (self.begun, ready) {
+        match (self.started, ready) {
             (true, _) => self.outbox.push((instance, FromHub::Begin)),
             (false, false) => self.outbox.push((instance, FromHub::Try)),
             (false, true) => self.begin_if_ready(),
@@ -99,9 +99,9 @@ impl Hub {
 
     /// The instances that are here start without the others.
     pub(super) fn begin(&mut self) {
-        if !self.begun {
-            self.begun = true;
-            self.tell_all(&FromHub::Begin);
+        if !self.started {
+            self.started = true;
+            self.broadcast(&FromHub::Begin);
         }
     }
 
@@ -128,7 +128,7 @@ impl Hub {
                     present.serving = true;
                 }
                 if from == 0 {
-                    self.tell_all(&FromHub::FirstServing);
+                    self.broadcast(&FromHub::FirstServing);
                 }
                 if self.present.values().all(|present| present.serving) {
                     self.outbox.push((0, FromHub::AllServing));
@@ -136,13 +136,13 @@ impl Hub {
             }
             ToHub::Over if !self.over => {
                 self.over = true;
-                self.tell_all(&FromHub::Over);
+                self.broadcast(&FromHub::Over);
             }
             ToHub::Over => {}
-            ToHub::NearLimit => self.tell_all(&FromHub::NearLimit),
+            ToHub::NearLimit => self.broadcast(&FromHub::NearLimit),
             ToHub::Requeue => {
                 self.over = true;
-                self.tell_all(&FromHub::Requeue);
+                self.broadcast(&FromHub::Requeue);
             }
             ToHub::StartDaemon { instance, command } if self.present.contains_key(&instance) => {
                 self.outbox.push((instance, FromHub::StartDaemon { command }));
@@ -207,7 +207,7 @@ impl Hub {
             others.map(|(instance, _)| *instance).filter(|instance| *instance != 0).collect();
         self.outbox.extend(unheard.iter().map(|instance| (*instance, FromHub::Check)));
         let none = unheard.is_empty();
-        self.check = Some(AliveCheck { failure, unheard, until: now + ANSWER });
+        self.check = Some(AliveCheck { failure, unheard, until: now + RESPONSE_TIMEOUT });
         if none || self.lost.is_some() {
             self.decide();
         }
@@ -232,11 +232,11 @@ impl Hub {
     fn end(&mut self, cause: FirstFailure) {
         if !self.over {
             self.over = true;
-            self.tell_all(&FromHub::Broken(cause));
+            self.broadcast(&FromHub::Broken(cause));
         }
     }
 
-    fn tell_all(&mut self, message: &FromHub) {
+    fn broadcast(&mut self, message: &FromHub) {
         self.outbox.extend(self.present.keys().map(|instance| (*instance, message.clone())));
     }
 }
@@ -252,22 +252,22 @@ mod tests {
     }
 
     /// Three instances whose ranks have started.
-    fn running() -> Hub {
+    fn running_hub() -> Hub {
         let mut hub = Hub::new(3);
         for instance in [2, 0, 1] {
-            assert!(!hub.has_begun());
+            assert!(!hub.has_started());
             hub.on_come(instance, format!("host{instance}"));
         }
         assert_eq!(hub.take_messages(), [(2, FromHub::Try), (1, FromHub::Try)]);
         for instance in [1, 2] {
-            assert!(!hub.has_begun());
+            assert!(!hub.has_started());
             hub.on_message(instance, ToHub::Tried { problem: None }, Instant::now());
         }
         assert_eq!(hub.take_messages(), [0, 1, 2].map(|instance| (instance, FromHub::Begin)));
         hub
     }
 
-    fn broken(hub: &mut Hub) -> Option<FirstFailure> {
+    fn take_failure(hub: &mut Hub) -> Option<FirstFailure> {
         hub.take_messages().into_iter().find_map(|(_, message)| match message {
             FromHub::Broken(cause) => Some(cause),
             _ => None,
@@ -276,56 +276,56 @@ mod tests {
 
     #[test]
     fn the_first_failure_is_blamed_once_all_others_have_answered() {
-        let (mut hub, now) = (running(), Instant::now());
+        let (mut hub, now) = (running_hub(), Instant::now());
         hub.on_message(1, ToHub::Failed(failure(1)), now);
         assert_eq!(hub.take_messages(), [(2, FromHub::Check)]);
         hub.on_message(2, ToHub::Failed(failure(2)), now);
         assert_eq!(
-            broken(&mut hub),
+            take_failure(&mut hub),
             None,
             "an instance that fails is there, but its answer is still to come"
         );
         hub.on_message(2, ToHub::Alive, now);
-        assert_eq!(broken(&mut hub), Some(FirstFailure::Failed(failure(1))));
+        assert_eq!(take_failure(&mut hub), Some(FirstFailure::Failed(failure(1))));
     }
 
     #[test]
     fn a_failure_is_not_blamed_while_an_instance_is_missing() {
         let now = Instant::now();
         let lost = Some(FirstFailure::Lost { instance: 2, host: "host2".to_owned() });
-        let (mut silent, mut gone, mut gone_before) = (running(), running(), running());
+        let (mut silent, mut gone, mut gone_before) = (running_hub(), running_hub(), running_hub());
         silent.on_message(1, ToHub::Failed(failure(1)), now);
         silent.on_time(now);
-        assert_eq!(broken(&mut silent), None);
+        assert_eq!(take_failure(&mut silent), None);
         silent.on_time(silent.deadline().unwrap());
-        assert_eq!(broken(&mut silent), lost);
+        assert_eq!(take_failure(&mut silent), lost);
         gone.on_message(0, ToHub::Failed(failure(0)), now);
         gone.on_leave(2);
-        assert_eq!(broken(&mut gone), lost);
+        assert_eq!(take_failure(&mut gone), lost);
         gone_before.on_leave(2);
         gone_before.on_message(0, ToHub::Failed(failure(0)), now);
-        assert_eq!(broken(&mut gone_before), lost);
+        assert_eq!(take_failure(&mut gone_before), lost);
     }
 
     #[test]
     fn the_failure_of_a_rank_explains_that_of_its_launcher() {
-        let (mut hub, now) = (running(), Instant::now());
+        let (mut hub, now) = (running_hub(), Instant::now());
         hub.on_message(0, ToHub::Failed(Failure { may_follow: true, ..failure(0) }), now);
         hub.on_message(2, ToHub::Failed(failure(2)), now);
         hub.on_message(2, ToHub::Alive, now);
         hub.on_message(1, ToHub::Alive, now);
-        assert_eq!(broken(&mut hub), Some(FirstFailure::Failed(failure(2))));
+        assert_eq!(take_failure(&mut hub), Some(FirstFailure::Failed(failure(2))));
     }
 
     #[test]
     fn instances_that_have_succeeded_may_leave() {
-        let mut hub = running();
+        let mut hub = running_hub();
         hub.on_message(2, ToHub::Done, Instant::now());
         hub.on_leave(2);
         hub.on_message(0, ToHub::Failed(failure(0)), Instant::now());
         assert_eq!(hub.take_messages(), [(1, FromHub::Check)]);
         hub.on_message(1, ToHub::Alive, Instant::now());
-        assert_eq!(broken(&mut hub), Some(FirstFailure::Failed(failure(0))));
+        assert_eq!(take_failure(&mut hub), Some(FirstFailure::Failed(failure(0))));
     }
 
     #[test]
@@ -334,7 +334,7 @@ mod tests {
         hub.on_come(0, "a".to_owned());
         hub.on_come(1, "b".to_owned());
         hub.on_message(1, ToHub::Tried { problem: Some("no route".to_owned()) }, Instant::now());
-        assert_eq!(broken(&mut hub), Some(FirstFailure::Apart { why: "no route".to_owned() }));
+        assert_eq!(take_failure(&mut hub), Some(FirstFailure::Apart { why: "no route".to_owned() }));
     }
 
     #[test]

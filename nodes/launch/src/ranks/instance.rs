@@ -37,15 +37,15 @@ pub(super) async fn run(mut plan: RanksPlan, files: &RanksFiles) -> io::Result<R
         std::env::var(env_vars::TIDEGATE_NODE).map_or(host.clone(), |node| format!("n{node} ({host})"));
     let mut gang = match InstanceLink::join(&plan, node.clone()).await {
         Ok(gang) => gang,
-        Err(error) => return apart(files, error.to_string()),
+        Err(error) => return abort_start(files, error.to_string()),
     };
     loop {
         tokio::select! {
-            message = gang.hear() => match message {
+            message = gang.recv() => match message {
                 FromHub::Begin => break,
                 FromHub::Broken(cause) => {
                     gang.close().await;
-                    return apart(files, cause.to_string());
+                    return abort_start(files, cause.to_string());
                 }
                 _ => {}
             },
@@ -61,7 +61,7 @@ pub(super) async fn run(mut plan: RanksPlan, files: &RanksFiles) -> io::Result<R
 }
 
 /// The end of an instance that has not begun. The run starts again.
-fn apart(files: &RanksFiles, why: String) -> io::Result<RankEnd> {
+fn abort_start(files: &RanksFiles, why: String) -> io::Result<RankEnd> {
     eprintln!("tidegate: {why}");
     files.write_report(&RanksReport { system: Some(why), ..RanksReport::default() })?;
     Ok(RankEnd::Code(1))
@@ -94,7 +94,7 @@ async fn settle(mut work: InstanceWork, terminate: &mut Signal, files: &RanksFil
     }
     if work.cause.is_none() && !work.stopped && work.end != RankEnd::SUCCESS {
         work.cause = tokio::select! {
-            cause = work.gang.verdict(VERDICT) => Some(cause),
+            cause = work.gang.wait_for_verdict(VERDICT) => Some(cause),
             _ = terminate.recv() => None,
         };
     }
@@ -114,17 +114,17 @@ async fn settle(mut work: InstanceWork, terminate: &mut Signal, files: &RanksFil
         return Ok(work.end);
     };
     work.gang.close().await;
-    let patience = match cause {
+    let timeout = match cause {
         FirstFailure::Failed(failure) if failure.instance == work.plan.instance => return Ok(failure.end),
         FirstFailure::Failed(_) => None,
         FirstFailure::Lost { .. } => Some(LOST),
         FirstFailure::Apart { .. } => Some(Duration::ZERO),
     };
-    let until = patience.map(|patience| Instant::now() + patience);
+    let until = timeout.map(|timeout| Instant::now() + timeout);
     tokio::select! {
         biased;
         _ = terminate.recv() => {}
-        () = server::at(until) => {
+        () = server::sleep_until(until) => {
             report.system = report.note.take();
             files.write_report(&report)?;
         }

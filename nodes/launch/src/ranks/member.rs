@@ -40,8 +40,8 @@ pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: Inst
         None => server::serve_alone(end, host).await,
         Some(Err(why)) => {
             // If this instance has ended, it needs no reason.
-            let _ended = end.tell.send(FromHub::Broken(FirstFailure::Apart { why: why.to_string() }));
-            while end.heard.recv().await.is_some() {}
+            let _ended = end.sender.send(FromHub::Broken(FirstFailure::Apart { why: why.to_string() }));
+            while end.receiver.recv().await.is_some() {}
         }
         Some(Ok(link)) => {
             if let Err(error) = carry(link, &plan, &mut end).await {
@@ -55,7 +55,7 @@ pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: Inst
 async fn dial(plan: &RanksPlan, key: Arc<SealingKey>, host: &str) -> Result<HubLink, HubUnreachable> {
     let address = plan.first_address();
     let port = plan.port.saturating_sub(HUB_PORT_BELOW);
-    let began = Instant::now();
+    let started = Instant::now();
     let mut unreachable_since = None;
     let mut reported = false;
     let mut pause = PAUSE;
@@ -74,7 +74,7 @@ async fn dial(plan: &RanksPlan, key: Arc<SealingKey>, host: &str) -> Result<HubL
         if since.is_some_and(|since| since.elapsed() > UNREACHABLE) {
             return Err(unreachable(plan, port, error));
         }
-        if !reported && began.elapsed() > REPORT {
+        if !reported && started.elapsed() > REPORT {
             reported = true;
             eprintln!("tidegate: waiting for instance 0 at {address}, port {port}: {error}");
         }
@@ -128,7 +128,7 @@ async fn carry(link: HubLink, plan: &RanksPlan, end: &mut InstanceEnd) -> io::Re
     loop {
         tokio::select! {
             biased;
-            said = end.heard.recv() => match said {
+            message = end.receiver.recv() => match message {
                 Some(message) => to.send(&message).await?,
                 None => return to.finish().await,
             },
@@ -139,8 +139,8 @@ async fn carry(link: HubLink, plan: &RanksPlan, end: &mut InstanceEnd) -> io::Re
                     Some(FromHub::Try) => to.send(&ToHub::Tried { problem: try_port(plan).await }).await?,
                     Some(FromHub::Check) => to.send(&ToHub::Alive).await?,
                     Some(message) => {
-                        // If this instance has ended, `heard` says so next.
-                        let _ended = end.tell.send(message);
+                        // If this instance has ended, `receiver` says so next.
+                        let _ended = end.sender.send(message);
                     }
                 }
             }

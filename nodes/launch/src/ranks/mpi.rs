@@ -67,13 +67,13 @@ pub(super) struct MpiInstance {
 impl MpiInstance {
     pub(super) fn prepare(folder: &Path) -> io::Result<Self> {
         let launcher = folder.join("launcher");
-        symlink(program::program()?, &launcher)?;
+        symlink(program::current_program()?, &launcher)?;
         fs::write(folder.join(AGENT), format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks daemon \"$@\"\n"))?;
         Ok(Self { folder: folder.to_owned(), launcher })
     }
 
     /// `mpirun` for all ranks, on the first instance.
-    pub(super) fn mpirun(&self, plan: &RanksPlan) -> io::Result<Command> {
+    pub(super) fn build_mpirun(&self, plan: &RanksPlan) -> io::Result<Command> {
         let hosts = self.folder.join("hosts");
         fs::write(&hosts, host_file(plan))?;
         let mut command = Command::new("/bin/sh");
@@ -103,9 +103,9 @@ impl MpiInstance {
     }
 
     /// One of the processes of a batch script.
-    pub(super) fn slurm_part(&self, words: &[&str]) -> Command {
+    pub(super) fn slurm_part(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.launcher);
-        command.args(["ranks", "slurm"]).args(words).env(env_vars::TIDEGATE_RANKS_FOLDER, &self.folder);
+        command.args(["ranks", "slurm"]).args(args).env(env_vars::TIDEGATE_RANKS_FOLDER, &self.folder);
         command
     }
 
@@ -171,7 +171,7 @@ fn shares_hosts(plan: &RanksPlan) -> bool {
 /// share memory. So only the first instance on a host keeps its name. The ranks themselves are outside of the daemon's namespace.
 pub(super) fn daemon_shell(plan: &RanksPlan) -> Command {
     if plan.addresses.iter().take(plan.instance as usize).any(|other| other == plan.own_address()) {
-        match host_name::shell_on(&format!("instance-{}", plan.instance)) {
+        match host_name::shell_with_host_name(&format!("instance-{}", plan.instance)) {
             Ok(shell) => return shell.into(),
             Err(error) => eprintln!(
                 "tidegate: this instance shares its host with another, and cannot get a host name of its own: {error}. \
@@ -183,7 +183,7 @@ pub(super) fn daemon_shell(plan: &RanksPlan) -> Command {
 }
 
 /// Several instances can be on one host, and each needs a daemon of its own. So the file has a made-up address for each, which
-/// is looked up nowhere and only comes back to [`instance_of`].
+/// is looked up nowhere and only comes back to [`parse_instance`].
 fn host_file(plan: &RanksPlan) -> String {
     hosts_with_slots(&vec![plan.per_instance; plan.addresses.len()])
 }
@@ -224,7 +224,7 @@ pub(super) fn rank_variables(
 }
 
 /// The instance that a name in the host file stands for.
-pub(super) fn instance_of(host: &str) -> Option<u32> {
+pub(super) fn parse_instance(host: &str) -> Option<u32> {
     let (high, low) = host.strip_prefix("127.1.")?.split_once('.')?;
     Some(u32::from(high.parse::<u8>().ok()?) << 8 | u32::from(low.parse::<u8>().ok()?))
 }
@@ -251,9 +251,9 @@ mod tests {
     fn a_missing_mpirun_is_told_with_advice() {
         let mut shell = std::process::Command::new("/bin/sh");
         let ended = shell.args(["-c", MPIRUN]).env("PATH", "/nowhere").output().unwrap();
-        let said = String::from_utf8(ended.stderr).unwrap();
+        let stderr = String::from_utf8(ended.stderr).unwrap();
         assert_eq!(ended.status.code(), Some(127));
-        assert!(said.starts_with("tidegate: there is no mpirun. `type: mpi` needs Open MPI"), "{said}");
+        assert!(stderr.starts_with("tidegate: there is no mpirun. `type: mpi` needs Open MPI"), "{stderr}");
     }
 
     #[test]
@@ -262,8 +262,8 @@ mod tests {
         plan.addresses = vec!["10.0.0.4".to_owned(); 300];
         let hosts = host_file(&plan);
         assert!(hosts.starts_with("localhost slots=2\n127.1.0.1 slots=2\n"), "{hosts}");
-        let found = hosts.lines().skip(1).map(|line| instance_of(line.split(' ').next().unwrap()));
+        let found = hosts.lines().skip(1).map(|line| parse_instance(line.split(' ').next().unwrap()));
         assert!(found.eq((1..300).map(Some)));
-        assert_eq!(["localhost", "127.1.0", "127.1.0.300", "10.0.0.4"].map(instance_of), [None; 4]);
+        assert_eq!(["localhost", "127.1.0", "127.1.0.300", "10.0.0.4"].map(parse_instance), [None; 4]);
     }
 }

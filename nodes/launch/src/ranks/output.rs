@@ -44,10 +44,10 @@ impl RankOutput {
 
 async fn copy(mut from: impl AsyncRead + Unpin, rank: u32, to: &SharedLog) -> io::Result<()> {
     let mut lines = RankLines::new(rank);
-    let mut piece = vec![0; 64 << 10];
+    let mut chunk = vec![0; 64 << 10];
     loop {
-        let count = from.read(&mut piece).await?;
-        let ready = if count == 0 { lines.finish() } else { lines.add(&piece[..count]) };
+        let count = from.read(&mut chunk).await?;
+        let ready = if count == 0 { lines.finish() } else { lines.add(&chunk[..count]) };
         if !ready.is_empty() {
             let mut log = to.lock().await;
             log.write_all(&ready).await?;
@@ -72,8 +72,8 @@ impl RankLines {
     }
 
     /// Takes a piece of output, and returns the lines that it completes.
-    fn add(&mut self, piece: &[u8]) -> Vec<u8> {
-        self.unfinished.extend_from_slice(piece);
+    fn add(&mut self, chunk: &[u8]) -> Vec<u8> {
+        self.unfinished.extend_from_slice(chunk);
         let mut ready = Vec::new();
         let mut start = 0;
         while let Some(length) = line_length(&self.unfinished[start..]) {
@@ -121,7 +121,7 @@ mod tests {
             "[rank 3] one\n[rank 3] two\r\n[rank 3]  5%\r[rank 3] 10%\r\n[rank 3] \n[rank 3] last\n";
         for size in 1..=text.len() {
             let mut lines = RankLines::new(3);
-            let mut all: Vec<u8> = text.chunks(size).flat_map(|piece| lines.add(piece)).collect();
+            let mut all: Vec<u8> = text.chunks(size).flat_map(|chunk| lines.add(chunk)).collect();
             all.extend(lines.finish());
             assert_eq!(String::from_utf8(all).unwrap(), expected, "in pieces of {size}");
         }

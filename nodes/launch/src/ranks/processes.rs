@@ -102,7 +102,7 @@ impl Processes {
         let mut child = command.spawn()?;
         let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
         let pid = pid.ok_or_else(|| io::Error::other("the system gave no process id"))?;
-        let outputs = labeled.map(|(rank, stdout, stderr)| outputs(&mut child, rank, stdout, stderr));
+        let outputs = labeled.map(|(rank, stdout, stderr)| capture_outputs(&mut child, rank, stdout, stderr));
         self.running.insert(pid, role);
         self.ends.spawn(async move {
             let end = match child.wait().await {
@@ -118,7 +118,7 @@ impl Processes {
     }
 
     /// The next process that ends. Safe to cancel. Without processes, none ever does.
-    pub(super) async fn ended(&mut self) -> (Pid, ProcessPurpose, RankEnd) {
+    pub(super) async fn wait_next(&mut self) -> (Pid, ProcessPurpose, RankEnd) {
         loop {
             match self.ends.join_next().await {
                 None => return std::future::pending().await,
@@ -156,7 +156,7 @@ impl Processes {
             return;
         }
         let own = std::process::id().cast_signed();
-        let others = terminate::family(own, Vec::new());
+        let others = terminate::find_process_family(own, Vec::new());
         let pids = others.iter().flatten().map(|pid| pid.as_raw_nonzero().get());
         self.terminated = pids.filter(|pid| *pid != own).filter_map(procfs::process).collect();
         let groups: Vec<Pid> = self.running.keys().copied().collect();
@@ -187,7 +187,7 @@ fn signal_group(pid: Pid, signal: Signal) {
     }
 }
 
-fn outputs(child: &mut Child, rank: u32, stdout: SharedLog, stderr: SharedLog) -> Vec<RankOutput> {
+fn capture_outputs(child: &mut Child, rank: u32, stdout: SharedLog, stderr: SharedLog) -> Vec<RankOutput> {
     let out = child.stdout.take().map(|from| RankOutput::copy(from, rank, stdout));
     let err = child.stderr.take().map(|from| RankOutput::copy(from, rank, stderr));
     out.into_iter().chain(err).collect()

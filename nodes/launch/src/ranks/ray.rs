@@ -92,8 +92,9 @@ impl RayInstance {
         if memory_mib > 0 {
             // Ray's own rule: 30 % of the memory, within what `/dev/shm` has room for.
             let memory = memory_mib << 20;
-            let room = rustix::fs::statvfs("/dev/shm").map_or(u64::MAX, |shm| shm.f_bavail * shm.f_frsize);
-            let store = (memory / 10 * 3).min(room / 20 * 19).max(MIN_STORE_BYTES);
+            let free_bytes =
+                rustix::fs::statvfs("/dev/shm").map_or(u64::MAX, |shm| shm.f_bavail * shm.f_frsize);
+            let store = (memory / 10 * 3).min(free_bytes / 20 * 19).max(MIN_STORE_BYTES);
             arguments.push(format!("--object-store-memory={store}"));
             arguments.push(format!("--memory={}", memory.saturating_sub(store)));
         }

@@ -17,8 +17,8 @@ pub(super) const HUB_PORT_BELOW: u16 = 10_000;
 /// The other end of an [`InstanceLink`](super::gang::InstanceLink).
 #[derive(Debug)]
 pub(super) struct InstanceEnd {
-    pub(super) heard: mpsc::UnboundedReceiver<ToHub>,
-    pub(super) tell: mpsc::UnboundedSender<FromHub>,
+    pub(super) receiver: mpsc::UnboundedReceiver<ToHub>,
+    pub(super) sender: mpsc::UnboundedSender<FromHub>,
 }
 
 /// Why the instances cannot meet. The run starts again, if possible elsewhere.

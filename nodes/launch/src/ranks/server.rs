@@ -41,7 +41,7 @@ pub(super) struct HubSockets {
 #[derive(Debug)]
 enum HubEvent {
     Come { instance: u32, host: String, to: mpsc::UnboundedSender<FromHub> },
-    Said { instance: u32, message: ToHub },
+    Message { instance: u32, message: ToHub },
     Left { instance: u32 },
 }
 
@@ -71,8 +71,8 @@ pub(super) async fn bind(address: &str, port: u16) -> io::Result<TcpListener> {
 pub(super) async fn serve_alone(end: InstanceEnd, host: String) {
     let mut switch = Switch::new(1);
     let (_events, mut none) = mpsc::channel(1);
-    switch.come(0, host, end.tell);
-    switch.run(end.heard, &mut none, None, None).await;
+    switch.join(0, host, end.sender);
+    switch.run(end.receiver, &mut none, None, None).await;
 }
 
 pub(super) async fn serve(
@@ -86,9 +86,9 @@ pub(super) async fn serve(
     let (events, mut received) = mpsc::channel(64);
     let accepting = tokio::spawn(accept(hub, key, plan.clone(), events));
     let mut switch = Switch::new(plan.instances());
-    switch.come(0, host, end.tell);
+    switch.join(0, host, end.sender);
     let alone_at = plan.may_start_alone.then(|| Instant::now() + ALONE_AFTER);
-    switch.run(end.heard, &mut received, Some(first_rank), alone_at).await;
+    switch.run(end.receiver, &mut received, Some(first_rank), alone_at).await;
     drop(received);
     if let Err(error) = accepting.await {
         tracing::debug!(%error, "the links to other instances ended early");
@@ -106,7 +106,7 @@ impl Switch {
         Self { hub: Hub::new(count), ends: BTreeMap::new() }
     }
 
-    fn come(&mut self, instance: u32, host: String, to: mpsc::UnboundedSender<FromHub>) {
+    fn join(&mut self, instance: u32, host: String, to: mpsc::UnboundedSender<FromHub>) {
         // An instance that comes again has lost its first connection.
         self.ends.insert(instance, to);
         self.hub.on_come(instance, host);
@@ -123,7 +123,7 @@ impl Switch {
         let mut own_open = true;
         let mut report_at = Some(Instant::now() + REPORT_ABSENT).filter(|_| first_rank.is_some());
         loop {
-            if self.hub.has_begun() {
+            if self.hub.has_started() {
                 // Before the ranks hear that they may start.
                 first_rank = None;
                 report_at = None;
@@ -132,17 +132,17 @@ impl Switch {
             if !own_open || self.hub.is_complete() {
                 return;
             }
-            let alone_at = alone_at.filter(|_| !self.hub.has_begun());
+            let alone_at = alone_at.filter(|_| !self.hub.has_started());
             tokio::select! {
                 message = own.recv() => match message {
                     Some(message) => self.hub.on_message(0, message, Instant::now()),
                     None => own_open = false,
                 },
                 Some(event) = others.recv() => self.on_event(event),
-                () = reached(first_rank.as_ref()) => {}
-                () = at(self.hub.deadline()) => self.hub.on_time(Instant::now()),
-                () = at(alone_at) => self.hub.begin(),
-                () = at(report_at) => {
+                () = wait_for_connection(first_rank.as_ref()) => {}
+                () = sleep_until(self.hub.deadline()) => self.hub.on_time(Instant::now()),
+                () = sleep_until(alone_at) => self.hub.begin(),
+                () = sleep_until(report_at) => {
                     report_at = None;
                     let absent: Vec<String> = self.hub.absent().iter().map(u32::to_string).collect();
                     eprintln!("tidegate: waiting for instance {} to be ready", absent.join(", "));
@@ -153,8 +153,8 @@ impl Switch {
 
     fn on_event(&mut self, event: HubEvent) {
         match event {
-            HubEvent::Come { instance, host, to } => self.come(instance, host, to),
-            HubEvent::Said { instance, message } => self.hub.on_message(instance, message, Instant::now()),
+            HubEvent::Come { instance, host, to } => self.join(instance, host, to),
+            HubEvent::Message { instance, message } => self.hub.on_message(instance, message, Instant::now()),
             HubEvent::Left { instance } => {
                 self.ends.remove(&instance);
                 self.hub.on_leave(instance);
@@ -173,7 +173,7 @@ impl Switch {
 }
 
 /// Waits until a time; for ever if there is none.
-pub(super) async fn at(time: Option<Instant>) {
+pub(super) async fn sleep_until(time: Option<Instant>) {
     match time {
         Some(time) => time::sleep_until(time).await,
         None => std::future::pending().await,
@@ -181,7 +181,7 @@ pub(super) async fn at(time: Option<Instant>) {
 }
 
 /// Another instance has tried the port of rank 0.
-async fn reached(listener: Option<&TcpListener>) {
+async fn wait_for_connection(listener: Option<&TcpListener>) {
     let Some(listener) = listener else { return std::future::pending().await };
     if let Ok((stream, _)) = listener.accept().await {
         // Closed at once: a connection that ends slowly would keep the port from rank 0.
@@ -207,11 +207,11 @@ async fn accept(
         let (permit, accepted) = tokio::select! {
             next = next => next,
             () = events.closed() => break,
-            () = at(check_at) => {
+            () = sleep_until(check_at) => {
                 check_at = None;
                 if let Some(why) = leads_elsewhere(plan.first_address(), plan.port.saturating_sub(HUB_PORT_BELOW)).await {
                     // A hub that has ended need not know.
-                    let _gone = events.send(HubEvent::Said { instance: 0, message: ToHub::Tried { problem: Some(why) } }).await;
+                    let _gone = events.send(HubEvent::Message { instance: 0, message: ToHub::Tried { problem: Some(why) } }).await;
                 }
                 continue;
             }
@@ -274,8 +274,8 @@ async fn prove(stream: TcpStream, key: Arc<SealingKey>, count: u32) -> io::Resul
 
 async fn serve_instance(link: ProvenLink, events: mpsc::Sender<HubEvent>) {
     let ProvenLink { instance, host, mut to, mut from } = link;
-    let (tell, mut messages) = mpsc::unbounded_channel::<FromHub>();
-    if events.send(HubEvent::Come { instance, host, to: tell }).await.is_err() {
+    let (sender, mut messages) = mpsc::unbounded_channel::<FromHub>();
+    if events.send(HubEvent::Come { instance, host, to: sender }).await.is_err() {
         return;
     }
     let writing = async {
@@ -286,7 +286,7 @@ async fn serve_instance(link: ProvenLink, events: mpsc::Sender<HubEvent>) {
     };
     let reading = async {
         while let Some(message) = from.receive().await? {
-            if events.send(HubEvent::Said { instance, message }).await.is_err() {
+            if events.send(HubEvent::Message { instance, message }).await.is_err() {
                 // The hub has ended. Its last messages are still being sent.
                 std::future::pending::<()>().await;
             }

@@ -66,17 +66,17 @@ enum SlurmError {
 
 /// Acts as one of the processes of a batch script: `script`, `srun`, `task`, `requeue`, or the `ssh` of `mpirun`. Blocks, and writes
 /// errors to the run's log. The caller must exit as the result says.
-pub fn run_slurm_part(part: &str, words: &[String]) -> RankEnd {
+pub fn run_slurm_part(part: &str, args: &[String]) -> RankEnd {
     let run = || -> Result<RankEnd, SlurmError> {
         let job = SlurmAllocation::read()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let ended = match (part, words) {
+        let ended = match (part, args) {
             ("script", []) => runtime.block_on(script::run(&job)),
             ("task", [srun, rank]) => runtime.block_on(task::run(&job, srun, rank)),
-            ("srun", _) => runtime.block_on(srun::run(&job, step::JobStep::read(&job, words)?)),
-            ("requeue", _) => time_limit::requeue(&job, words),
+            ("srun", _) => runtime.block_on(srun::run(&job, step::JobStep::read(&job, args)?)),
+            ("requeue", _) => time_limit::requeue(&job, args),
             ("ssh", [host, line @ ..]) => {
-                runtime.block_on(srun::run(&job, step::JobStep::daemon(&job, host, line)?))
+                runtime.block_on(srun::run(&job, step::JobStep::for_daemon(&job, host, line)?))
             }
             _ => Err(SlurmError::NoCommand),
         };

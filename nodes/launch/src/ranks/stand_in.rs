@@ -108,7 +108,7 @@ async fn serve(mut stream: UnixStream, requests: mpsc::Sender<PendingRequest>) -
 }
 
 /// Asks the launcher, and waits for the answer. Called in the process of a stand-in.
-pub(super) fn ask(request: &StandInRequest) -> io::Result<RankEnd> {
+pub(super) fn send_request(request: &StandInRequest) -> io::Result<RankEnd> {
     let folder = std::env::var_os(TIDEGATE_RANKS_FOLDER);
     let folder = folder.ok_or_else(|| {
         io::Error::other(format!("{TIDEGATE_RANKS_FOLDER} is not set: only `mpirun` starts this"))
@@ -119,13 +119,13 @@ pub(super) fn ask(request: &StandInRequest) -> io::Result<RankEnd> {
     let length = length.ok_or_else(|| io::Error::other("the environment is too large"))?;
     stream.write_all(&length.to_be_bytes())?;
     stream.write_all(&text)?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
     // Open MPI 5 keeps the command of a daemon running, so the launcher ends without an answer.
-    if answer.is_empty() && matches!(request, StandInRequest::Daemon { .. }) {
+    if response.is_empty() && matches!(request, StandInRequest::Daemon { .. }) {
         return Ok(RankEnd::SUCCESS);
     }
-    decode(&answer)
+    decode(&response)
 }
 
 fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {

@@ -123,7 +123,7 @@ impl InstanceWork {
         let is_first = self.plan.instance == 0;
         match (&self.plan.framework, &self.mpi) {
             (RankStarter::Mpi, Some((mpi, _))) if is_first => {
-                let command = mpi.mpirun(&self.plan);
+                let command = mpi.build_mpirun(&self.plan);
                 let name = if self.plan.own_mpirun { "the command" } else { "mpirun" };
                 self.start(ProcessPurpose::Program(name), command);
             }
@@ -134,7 +134,7 @@ impl InstanceWork {
             (RankStarter::Mpi | RankStarter::Slurm(_), _) => {}
             (RankStarter::Cluster(options), _) => {
                 let role = ProcessPurpose::Program(if is_first { "the driver" } else { CLUSTER_WORKER });
-                let command = cluster::command(&self.plan, options);
+                let command = cluster::build_command(&self.plan, options);
                 self.start(role, command);
             }
             (RankStarter::Ray(_), _) if is_first => self.start_ray(),
@@ -203,16 +203,16 @@ impl InstanceWork {
                 }
             };
             tokio::select! {
-                (pid, role, end) = self.processes.ended() => self.on_end(pid, &role, end),
-                message = self.gang.hear() => self.on_message(message),
+                (pid, role, end) = self.processes.wait_next() => self.on_end(pid, &role, end),
+                message = self.gang.recv() => self.on_message(message),
                 request = stand_in => self.on_request(request),
-                () = near_limit, if !self.ending => self.gang.tell(ToHub::NearLimit),
+                () = near_limit, if !self.ending => self.gang.send(ToHub::NearLimit),
                 Some(pid) = self.abandoned.1.recv() => self.on_stand_in_ended(pid),
                 _ = terminate.recv() => {
                     self.stopped = true;
                     self.stop_all();
                 }
-                () = server::at(self.kill_at) => {
+                () = server::sleep_until(self.kill_at) => {
                     self.kill_at = None;
                     self.processes.kill();
                 }
@@ -234,13 +234,13 @@ impl InstanceWork {
         match role {
             ProcessPurpose::Daemon => {
                 let code = if let RankEnd::Code(code) = end { code } else { 1 };
-                return self.gang.tell(ToHub::DaemonStarted { code });
+                return self.gang.send(ToHub::DaemonStarted { code });
             }
             ProcessPurpose::Task => {}
             // It serves until it is stopped.
             ProcessPurpose::Program(CLUSTER_WORKER) if self.ending => {}
             _ if end != RankEnd::SUCCESS => self.fail(role, end),
-            ProcessPurpose::Program("ray start") => self.gang.tell(ToHub::Serving),
+            ProcessPurpose::Program("ray start") => self.gang.send(ToHub::Serving),
             ProcessPurpose::Program(_) => self.complete(),
             ProcessPurpose::Rank(_) => {
                 self.succeeded += 1;
@@ -316,7 +316,7 @@ impl InstanceWork {
         match request {
             // A script may ask for it when it gets SIGTERM at its time limit.
             StandInRequest::Requeue => {
-                self.gang.tell(ToHub::Requeue);
+                self.gang.send(ToHub::Requeue);
                 let _gone = reply.send(self.requeue());
             }
             _ if self.ending => {}
@@ -325,10 +325,10 @@ impl InstanceWork {
                     alarm.add_listener(reply);
                 }
             }
-            StandInRequest::Daemon { host, command } => match mpi::instance_of(&host) {
+            StandInRequest::Daemon { host, command } => match mpi::parse_instance(&host) {
                 Some(instance) => {
                     self.daemons.insert(instance, reply);
-                    self.gang.tell(ToHub::StartDaemon { instance, command });
+                    self.gang.send(ToHub::StartDaemon { instance, command });
                 }
                 None => eprintln!(
                     "tidegate: mpirun can start ranks only on the instances of this run, not on {host}"
@@ -336,7 +336,7 @@ impl InstanceWork {
             },
             StandInRequest::Tasks { srun, instances } => {
                 for (rank, instance) in (0..).zip(instances) {
-                    self.gang.tell(ToHub::StartTask { instance, srun: srun.clone(), rank });
+                    self.gang.send(ToHub::StartTask { instance, srun: srun.clone(), rank });
                 }
                 let _gone = reply.send(RankEnd::SUCCESS);
             }
@@ -381,7 +381,7 @@ impl InstanceWork {
             let process = role.to_string();
             let node = self.node.clone();
             let may_follow = *role == ProcessPurpose::Program("mpirun");
-            self.gang.tell(ToHub::Failed(Failure { instance, process, node, end, may_follow }));
+            self.gang.send(ToHub::Failed(Failure { instance, process, node, end, may_follow }));
             self.stop_all();
         }
     }
@@ -389,7 +389,7 @@ impl InstanceWork {
     /// All that this instance has to do succeeded.
     fn complete(&mut self) {
         if !self.ending {
-            self.gang.tell(match self.plan.framework {
+            self.gang.send(match self.plan.framework {
                 RankStarter::Variables => ToHub::Done,
                 RankStarter::Mpi | RankStarter::Slurm(_) | RankStarter::Ray(_) | RankStarter::Cluster(_) => {
                     ToHub::Over
@@ -431,12 +431,12 @@ mod tests {
                 Instant::now(),
             )
             .unwrap();
-            let (reply, _answer) = oneshot::channel();
+            let (reply, _response) = oneshot::channel();
             let (stand_in, gone) = oneshot::channel();
             let request = StandInRequest::Rank { variables: BTreeMap::new() };
             work.on_request(PendingRequest { request, reply, gone });
             if !is_aborted {
-                let (pid, role, end) = work.processes.ended().await;
+                let (pid, role, end) = work.processes.wait_next().await;
                 work.on_end(pid, &role, end);
             }
             drop(stand_in);

@@ -20,7 +20,7 @@ use super::{
 
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// A controller has the whole request before it asks for a slot. One that is silent for this time is gone.
-const NEXT_PIECE: Duration = Duration::from_secs(30);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reads one message from the instance's socket.
 ///
@@ -29,7 +29,7 @@ const NEXT_PIECE: Duration = Duration::from_secs(30);
 pub async fn read_message<T: DeserializeOwned>(socket: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
     let mut header = [0; HEADER_BYTES];
     socket.read_exact(&mut header).await?;
-    let mut body = vec![0; frame::body_len(header, INSTANCE_FRAME_BYTES).map_err(io::Error::other)?];
+    let mut body = vec![0; frame::parse_body_len(header, INSTANCE_FRAME_BYTES).map_err(io::Error::other)?];
     socket.read_exact(&mut body).await?;
     frame::decode(&body).map_err(io::Error::other)
 }
@@ -87,9 +87,9 @@ async fn read_request(socket: &mut BufReader<OwnedReadHalf>) -> io::Result<(Http
     let mut head = None;
     let mut body = Vec::new();
     loop {
-        match timeout(NEXT_PIECE, read_message(socket)).await?? {
+        match timeout(CHUNK_TIMEOUT, read_message(socket)).await?? {
             ToInstance::Request(request) => head = Some(request),
-            ToInstance::Data(piece) => body.extend(piece.0),
+            ToInstance::Data(chunk) => body.extend(chunk.0),
             ToInstance::End => return Ok((head.ok_or(io::ErrorKind::InvalidData)?, body)),
             _ => return Err(io::ErrorKind::InvalidData.into()),
         }
@@ -104,7 +104,7 @@ async fn report(socket: CallerSocket, slots: &RequestSlots) -> io::Result<()> {
         }
         Ok(())
     };
-    let telling = async {
+    let reporting = async {
         let mut phase = slots.phase.subscribe();
         loop {
             write_message(&mut to, &FromInstance::Status(slots.report())).await?;
@@ -113,6 +113,6 @@ async fn report(socket: CallerSocket, slots: &RequestSlots) -> io::Result<()> {
     };
     tokio::select! {
         ended = listening => ended,
-        ended = telling => ended,
+        ended = reporting => ended,
     }
 }

@@ -47,13 +47,13 @@ pub(super) async fn forward(
     mut caller: CallerSocket,
 ) -> io::Result<()> {
     let computed = server.progress.begin();
-    head.path_and_query = server.path_of(&head.path_and_query);
+    head.path_and_query = server.resolve_path(&head.path_and_query);
     let mut connection = match server.connect(server.settings.scoring.port).await {
         Ok(connection) => connection,
         Err(error) => return write_message(&mut caller.to, &FromInstance::Broken(error.to_string())).await,
     };
     let ServerConnection { from, to, port } = &mut connection;
-    let mut answer = AnswerRelay { to: BufWriter::new(caller.to), computed: &computed, is_tunnel: false };
+    let mut relay = ResponseRelay { to: BufWriter::new(caller.to), computed: &computed, is_tunnel: false };
     let mut is_sent = false;
     let sending = async {
         // A server may answer and close before it has read the body. Its answer then tells what has happened.
@@ -64,18 +64,18 @@ pub(super) async fn forward(
     let relayed = tokio::select! {
         biased;
         () = sending => Err(ForwardFailure::CallerLeft),
-        relayed = answer.relay(from, &head.method, *port) => relayed,
+        relayed = relay.relay(from, &head.method, *port) => relayed,
     };
     match relayed {
         Ok(keeps_connection) if keeps_connection && is_sent => server.keep(connection),
         Ok(_) => {}
         Err(ForwardFailure::Server(error)) => {
-            write_message(&mut answer.to, &FromInstance::Broken(error.to_string())).await?;
-            timeout(SLOW_CALLER, answer.to.flush()).await??;
+            write_message(&mut relay.to, &FromInstance::Broken(error.to_string())).await?;
+            timeout(SLOW_CALLER, relay.to.flush()).await??;
         }
-        Err(ForwardFailure::CallerLeft) if answer.is_tunnel => {}
+        Err(ForwardFailure::CallerLeft) if relay.is_tunnel => {}
         Err(ForwardFailure::CallerLeft) => {
-            drop(answer);
+            drop(relay);
             abandon(server, connection, slot, &computed).await;
         }
     }
@@ -96,8 +96,8 @@ async fn pass_on_caller(
     to: &mut tcp::OwnedWriteHalf,
     limit: Duration,
 ) {
-    while let Ok(ToInstance::Data(piece)) = read_message(from).await {
-        match timeout(limit, to.write_all(&piece.0)).await {
+    while let Ok(ToInstance::Data(chunk)) = read_message(from).await {
+        match timeout(limit, to.write_all(&chunk.0)).await {
             Ok(Ok(())) => {}
             // The server has closed the connection, and its last bytes are still passed on.
             Ok(Err(_)) => pending().await,
@@ -129,13 +129,13 @@ async fn abandon(
 }
 
 /// Writes an answer to the controller. What the server has sent at once goes in one write.
-struct AnswerRelay<'a> {
+struct ResponseRelay<'a> {
     to: BufWriter<unix::OwnedWriteHalf>,
     computed: &'a ComputedRequest<'a>,
     is_tunnel: bool,
 }
 
-impl AnswerRelay<'_> {
+impl ResponseRelay<'_> {
     /// Returns whether the connection can take another request.
     async fn relay(
         &mut self,
@@ -147,8 +147,8 @@ impl AnswerRelay<'_> {
         self.is_tunnel = head.status == SWITCHING_PROTOCOLS;
         hide_local_address(&mut head, port);
         to_caller(write_message(&mut self.to, &FromInstance::Answer(head))).await?;
-        while let Some(piece) = self.receive(body.piece(from)).await? {
-            to_caller(write_message(&mut self.to, &FromInstance::Data(BlobData(piece)))).await?;
+        while let Some(chunk) = self.receive(body.next_chunk(from)).await? {
+            to_caller(write_message(&mut self.to, &FromInstance::Data(BlobData(chunk)))).await?;
         }
         to_caller(write_message(&mut self.to, &FromInstance::End)).await?;
         to_caller(self.to.flush()).await?;
@@ -170,7 +170,7 @@ impl AnswerRelay<'_> {
                 read.await
             }
         };
-        received.inspect(|_| self.computed.has_heard()).map_err(ForwardFailure::Server)
+        received.inspect(|_| self.computed.record_activity()).map_err(ForwardFailure::Server)
     }
 }
 

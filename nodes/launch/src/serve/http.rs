@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
 pub(super) const SWITCHING_PROTOCOLS: u16 = 101;
 const HEAD_BYTES: usize = 64 << 10;
-const MOST_HEADERS: usize = 128;
+const MAX_HEADERS: usize = 128;
 
 /// The value of the first header of this name, which is in lower case.
 pub(super) fn header<'a>(headers: &'a [(String, BlobData)], name: &str) -> Option<&'a str> {
@@ -83,16 +83,16 @@ pub(super) async fn read_head(
 }
 
 fn parse_head(bytes: &[u8], method: &str) -> io::Result<(HttpResponse, UnreadBody)> {
-    let mut room = [httparse::EMPTY_HEADER; MOST_HEADERS];
-    let mut parsed = httparse::Response::new(&mut room);
+    let mut header_buf = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let mut parsed = httparse::Response::new(&mut header_buf);
     parsed.parse(bytes).map_err(malformed)?;
     let status = parsed.code.ok_or_else(|| malformed("it has no status"))?;
     let headers =
         parsed.headers.iter().map(|line| (line.name.to_ascii_lowercase(), BlobData(line.value.to_vec())));
     let headers: Vec<_> = headers.collect();
-    let lists = |name: &str, word: &str| {
+    let lists = |name: &str, token: &str| {
         header(&headers, name)
-            .is_some_and(|words| words.split(',').any(|one| one.trim().eq_ignore_ascii_case(word)))
+            .is_some_and(|tokens| tokens.split(',').any(|one| one.trim().eq_ignore_ascii_case(token)))
     };
     let framing = match header(&headers, "content-length") {
         _ if status == SWITCHING_PROTOCOLS => BodyFraming::UntilClosed,
@@ -112,7 +112,7 @@ fn parse_head(bytes: &[u8], method: &str) -> io::Result<(HttpResponse, UnreadBod
 
 impl UnreadBody {
     /// The next bytes, as soon as there are any; `None` at the end.
-    pub(super) async fn piece(
+    pub(super) async fn next_chunk(
         &mut self,
         from: &mut (impl AsyncBufRead + Unpin),
     ) -> io::Result<Option<Vec<u8>>> {
@@ -126,9 +126,9 @@ impl UnreadBody {
             BodyFraming::UntilClosed => read_some(from, u64::MAX).await,
             BodyFraming::Sized { left: 0 } => Ok(None),
             BodyFraming::Sized { left } | BodyFraming::Chunked { left_of_chunk: left } => {
-                let piece = read_some(from, *left).await?.ok_or_else(closed)?;
-                *left -= piece.len() as u64;
-                Ok(Some(piece))
+                let chunk = read_some(from, *left).await?.ok_or_else(closed)?;
+                *left -= chunk.len() as u64;
+                Ok(Some(chunk))
             }
         }
     }
@@ -144,11 +144,11 @@ async fn read_chunk_size(from: &mut (impl AsyncBufRead + Unpin)) -> io::Result<u
     }
 }
 
-async fn read_some(from: &mut (impl AsyncBufRead + Unpin), most: u64) -> io::Result<Option<Vec<u8>>> {
+async fn read_some(from: &mut (impl AsyncBufRead + Unpin), max: u64) -> io::Result<Option<Vec<u8>>> {
     let arrived = from.fill_buf().await?;
-    let piece = arrived[..most.min(arrived.len() as u64) as usize].to_vec();
-    from.consume(piece.len());
-    Ok(Some(piece).filter(|piece| !piece.is_empty()))
+    let chunk = arrived[..max.min(arrived.len() as u64) as usize].to_vec();
+    from.consume(chunk.len());
+    Ok(Some(chunk).filter(|chunk| !chunk.is_empty()))
 }
 
 #[cfg(test)]
@@ -160,19 +160,19 @@ mod tests {
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: Chunked\r\n\r\n2;x=y\r\nab\r\nA\r\n0123\r\n6789\r\n0\r\n";
 
     /// Returns the body, and whether the connection is kept. The answer arrives three bytes at a time.
-    async fn read(method: &str, answer: &[u8]) -> io::Result<(Vec<u8>, bool)> {
-        let mut from = BufReader::with_capacity(3, answer);
+    async fn read(method: &str, response: &[u8]) -> io::Result<(Vec<u8>, bool)> {
+        let mut from = BufReader::with_capacity(3, response);
         let (_, mut body) = read_head(&mut from, method).await?;
         let mut whole = Vec::new();
-        while let Some(piece) = body.piece(&mut from).await? {
-            whole.extend(piece);
+        while let Some(chunk) = body.next_chunk(&mut from).await? {
+            whole.extend(chunk);
         }
         Ok((whole, body.keeps_connection))
     }
 
     #[tokio::test]
     async fn each_kind_of_body_ends_where_it_should() {
-        for (method, answer, body, is_kept) in [
+        for (method, response, body, is_kept) in [
             ("GET", CHUNKED, "ab0123\r\n6789", false),
             ("GET", "HTTP/1.1 103 Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nabc", "ab", true),
             ("GET", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: Close\r\n\r\nab", "ab", false),
@@ -181,7 +181,11 @@ mod tests {
             ("GET", "HTTP/1.1 204 No Content\r\n\r\n", "", true),
             ("HEAD", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n", "", true),
         ] {
-            assert_eq!(read(method, answer.as_bytes()).await.unwrap(), (body.into(), is_kept), "{answer}");
+            assert_eq!(
+                read(method, response.as_bytes()).await.unwrap(),
+                (body.into(), is_kept),
+                "{response}"
+            );
         }
     }
 
@@ -192,10 +196,13 @@ mod tests {
         }
         let long = format!("HTTP/1.1 200 OK\r\nX: {}\r\n\r\n", "x".repeat(HEAD_BYTES));
         let no_size = CHUNKED.replace("\nA", "\nZ");
-        for answer in
+        for response in
             ["\r\n", "SSH-2.0\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n", &no_size, &long]
         {
-            assert_eq!(read("GET", answer.as_bytes()).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+            assert_eq!(
+                read("GET", response.as_bytes()).await.unwrap_err().kind(),
+                io::ErrorKind::InvalidData
+            );
         }
     }
 }

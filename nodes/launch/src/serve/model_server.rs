@@ -42,7 +42,7 @@ const SHOWN_BYTES: usize = 120;
 /// The most bytes of an answer that are read at once.
 const READ_BYTES: usize = 32 << 10;
 /// Most servers of language models answer here once the model is loaded.
-const USUAL_HEALTH_PATH: &str = "/health";
+const DEFAULT_HEALTH_PATH: &str = "/health";
 
 /// Why the server has not passed a probe at a path.
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +50,7 @@ pub(super) enum ProbeFailure {
     #[error("GET {0} got no answer within {1} s")]
     Late(String, u64),
     #[error("GET {0} got no answer ({1})")]
-    Unanswered(String, io::Error),
+    NoResponse(String, io::Error),
     #[error("GET {0} got status {1}, with {2:?}")]
     Refused(String, u16, String),
 }
@@ -80,14 +80,14 @@ impl ServerConnection {
 
 impl ModelServer {
     pub(super) fn start(
-        words: Vec<String>,
+        args: Vec<String>,
         settings: InstanceSettings,
     ) -> Result<(Self, Child), InstanceFailure> {
         let image = env::var(TIDEGATE_IMAGE_COMMAND).ok();
         let image: Option<(Vec<String>, String)> = image.and_then(|text| serde_json::from_str(&text).ok());
         let is_contained = image.is_some();
-        let (words, folder) = image.filter(|_| words.is_empty()).unwrap_or((words, String::new()));
-        let (program, arguments) = words.split_first().ok_or(InstanceFailure::NoCommand)?;
+        let (args, folder) = image.filter(|_| args.is_empty()).unwrap_or((args, String::new()));
+        let (program, arguments) = args.split_first().ok_or(InstanceFailure::NoCommand)?;
         let mut command = Command::new(program);
         let port = OnceLock::new();
         command.args(arguments).env(AML_APP_ROOT, env::current_dir().map_err(doing("find its directory"))?);
@@ -123,11 +123,11 @@ impl ModelServer {
 
     /// Connects to the port of a route, or takes an idle connection to it.
     pub(super) async fn connect(&self, port: u16) -> io::Result<ServerConnection> {
-        let told = || {
+        let configured = || {
             let port = fs::read_to_string(env::temp_dir().join(PORT_FILE)).ok()?.trim().parse().ok()?;
             Some(*self.port.get_or_init(|| port))
         };
-        let port = Some(port).filter(|port| *port != 0).or(self.port.get().copied()).or_else(told);
+        let port = Some(port).filter(|port| *port != 0).or(self.port.get().copied()).or_else(configured);
         let port =
             port.ok_or_else(|| io::Error::other("it does not listen yet, so `init()` has not returned"))?;
         if let Some(idle) = self.take_idle(port) {
@@ -152,10 +152,10 @@ impl ModelServer {
     }
 
     /// `/score` is the scoring route, and any other path is the server's own.
-    pub(super) fn path_of(&self, asked: &str) -> String {
-        match asked.strip_prefix("/score").filter(|rest| rest.is_empty() || rest.starts_with('?')) {
+    pub(super) fn resolve_path(&self, requested: &str) -> String {
+        match requested.strip_prefix("/score").filter(|rest| rest.is_empty() || rest.starts_with('?')) {
             Some(query) => format!("/{}{query}", self.settings.scoring.path.trim_start_matches('/')),
-            None => format!("/{}", asked.trim_start_matches('/')),
+            None => format!("/{}", requested.trim_start_matches('/')),
         }
     }
 
@@ -163,7 +163,7 @@ impl ModelServer {
         if !self.settings.guesses_health_path {
             return self.probe_at(&probe.route.path, probe).await;
         }
-        for path in [USUAL_HEALTH_PATH, &probe.route.path] {
+        for path in [DEFAULT_HEALTH_PATH, &probe.route.path] {
             match self.probe_at(path, probe).await {
                 // The server is up, and has no such route.
                 Err(ProbeFailure::Refused(_, 400..=499 | 501, _)) => {}
@@ -175,11 +175,11 @@ impl ModelServer {
 
     async fn probe_at(&self, path: &str, probe: &ServerProbe) -> Result<(), ProbeFailure> {
         let path = format!("/{}", path.trim_start_matches('/'));
-        let answer = timeout(Duration::from_secs(probe.timeout), self.get(probe.route.port, &path)).await;
-        match answer {
+        let result = timeout(Duration::from_secs(probe.timeout), self.get(probe.route.port, &path)).await;
+        match result {
             Ok(Ok((..400, _))) => Ok(()),
-            Ok(Ok((status, said))) => Err(ProbeFailure::Refused(path, status, said)),
-            Ok(Err(error)) => Err(ProbeFailure::Unanswered(path, error)),
+            Ok(Ok((status, text))) => Err(ProbeFailure::Refused(path, status, text)),
+            Ok(Err(error)) => Err(ProbeFailure::NoResponse(path, error)),
             Err(_) => Err(ProbeFailure::Late(path, probe.timeout)),
         }
     }
@@ -193,9 +193,9 @@ impl ModelServer {
         to.write_all(&encode_head(&request, port, 0)).await?;
         let (head, mut body) = read_head(&mut from, &request.method).await?;
         // The status has decided already.
-        let mut said = body.piece(&mut from).await.ok().flatten().unwrap_or_default();
-        said.truncate(SHOWN_BYTES);
-        Ok((head.status, String::from_utf8_lossy(&said).trim().to_owned()))
+        let mut text = body.next_chunk(&mut from).await.ok().flatten().unwrap_or_default();
+        text.truncate(SHOWN_BYTES);
+        Ok((head.status, String::from_utf8_lossy(&text).trim().to_owned()))
     }
 }
 

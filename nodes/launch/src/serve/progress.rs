@@ -11,7 +11,7 @@ use tokio::{sync::Notify, time::Instant};
 pub(super) struct ServerProgress {
     slots: usize,
     requests: Mutex<RequestsAtServer>,
-    heard: Notify,
+    activity: Notify,
 }
 
 struct RequestsAtServer {
@@ -19,7 +19,7 @@ struct RequestsAtServer {
     /// server shows a sign of life.
     waiting: BTreeMap<u64, Option<Instant>>,
     last_number: u64,
-    last_heard: Instant,
+    last_activity: Instant,
 }
 
 /// A request that the server has.
@@ -31,8 +31,8 @@ pub(super) struct ComputedRequest<'a> {
 impl ServerProgress {
     pub(super) fn new(slots: u32) -> Self {
         let requests =
-            RequestsAtServer { waiting: BTreeMap::new(), last_number: 0, last_heard: Instant::now() };
-        Self { slots: slots as usize, requests: Mutex::new(requests), heard: Notify::new() }
+            RequestsAtServer { waiting: BTreeMap::new(), last_number: 0, last_activity: Instant::now() };
+        Self { slots: slots as usize, requests: Mutex::new(requests), activity: Notify::new() }
     }
 
     fn requests(&self) -> MutexGuard<'_, RequestsAtServer> {
@@ -48,20 +48,20 @@ impl ServerProgress {
     }
 
     /// How many requests have waited for this time, in which the server has sent no byte to any caller.
-    fn ignored_for(&self, time: Duration) -> usize {
+    fn count_stalled(&self, time: Duration) -> usize {
         let requests = self.requests();
         let waits = requests.waiting.values().flatten();
-        waits.filter(|since| requests.last_heard.max(**since).elapsed() > time).count()
+        waits.filter(|since| requests.last_activity.max(**since).elapsed() > time).count()
     }
 
     /// Whether work on requests with this time limit explains a late probe.
     pub(super) fn is_busy(&self, limit: Duration) -> bool {
-        self.ignored_for(limit) == 0 && !self.requests().waiting.is_empty()
+        self.count_stalled(limit) == 0 && !self.requests().waiting.is_empty()
     }
 
     /// Whether the server has ignored a request for each of its slots.
-    pub(super) fn is_stuck(&self, patience: Duration) -> bool {
-        self.ignored_for(patience) >= self.slots
+    pub(super) fn is_stuck(&self, timeout: Duration) -> bool {
+        self.count_stalled(timeout) >= self.slots
     }
 }
 
@@ -70,18 +70,18 @@ impl ComputedRequest<'_> {
         self.progress.requests().waiting.insert(self.number, Some(Instant::now()));
     }
 
-    pub(super) fn has_heard(&self) {
+    pub(super) fn record_activity(&self) {
         let mut requests = self.progress.requests();
         requests.waiting.insert(self.number, None);
-        requests.last_heard = Instant::now();
-        self.progress.heard.notify_waiters();
+        requests.last_activity = Instant::now();
+        self.progress.activity.notify_waiters();
     }
 
     /// Returns when this abandoned request says nothing about the server: it answers others, or enough of them are watched.
     pub(super) async fn irrelevant(&self) {
         let known = self.progress.requests().waiting.len();
         if known <= 2 * self.progress.slots {
-            self.progress.heard.notified().await;
+            self.progress.activity.notified().await;
         }
     }
 }
@@ -109,7 +109,7 @@ mod tests {
         assert!(!progress.is_stuck(LIMIT));
         advance(LIMIT * 2).await;
         assert!(progress.is_stuck(LIMIT));
-        progress.begin().has_heard();
+        progress.begin().record_activity();
         assert!(!progress.is_stuck(LIMIT));
     }
 
@@ -118,7 +118,7 @@ mod tests {
         let progress = ServerProgress::new(1);
         assert!(!progress.is_busy(LIMIT));
         let first = progress.begin();
-        first.has_heard();
+        first.record_activity();
         advance(LIMIT * 2).await;
         assert!(progress.is_busy(LIMIT) && !progress.is_stuck(LIMIT));
         first.waits_for_server();

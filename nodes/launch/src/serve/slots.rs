@@ -127,13 +127,13 @@ impl RequestSlots {
         self.phase.send_modify(|phase| phase.is_stopping = true);
     }
 
-    pub(super) async fn stopping(&self) {
+    pub(super) async fn wait_for_stop(&self) {
         // The sender is ours, so this cannot fail.
         drop(self.phase.subscribe().wait_for(|phase| phase.is_stopping).await);
     }
 
     /// Returns when no request has a slot.
-    pub(super) async fn emptied(&self) {
+    pub(super) async fn wait_until_empty(&self) {
         drop(self.free.acquire_many(self.count).await);
     }
 }

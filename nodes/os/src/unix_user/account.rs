@@ -16,7 +16,7 @@ use super::{
     run_user::{RunUser, parse_limits},
 };
 use crate::{
-    command::{CommandAnswer, ask},
+    command::{CommandResponseBody, run_with_timeout},
     env_vars,
 };
 
@@ -128,8 +128,8 @@ fn login_limits(name: &str) -> Result<Vec<(u64, u64)>, AccountError> {
     let mut login = Command::new("runuser");
     login.args(["-u", name, "--", "cat", "/proc/self/limits"]);
     login.env_clear().env(env_vars::PATH, SYSTEM_PATH).current_dir("/");
-    let limits = ask(&mut login, LOGIN).and_then(|answer| match answer {
-        CommandAnswer { succeeded: true, text: Some(text) } => {
+    let limits = run_with_timeout(&mut login, LOGIN).and_then(|response| match response {
+        CommandResponseBody { succeeded: true, text: Some(text) } => {
             parse_limits(&text).ok_or_else(|| io::Error::other("its answer is unknown"))
         }
         _ => Err(io::Error::other("it fails")),

@@ -39,7 +39,7 @@ impl FileUser {
     }
 
     /// The owner of a file or folder, as a member of the file's group only.
-    pub fn owner_of(path: &Path) -> io::Result<Self> {
+    pub fn from_owner(path: &Path) -> io::Result<Self> {
         let found = fs::symlink_metadata(path)?;
         Ok(Self { user: found.uid(), group: found.gid(), groups: vec![found.gid()] })
     }
@@ -101,7 +101,7 @@ mod tests {
         fs::set_permissions(&secret, fs::Permissions::from_mode(0o640)).unwrap();
         fs::create_dir(&own).unwrap();
         std::os::unix::fs::chown(&own, Some(nobody.user), Some(nobody.group)).unwrap();
-        let user = FileUser::owner_of(&own).unwrap();
+        let user = FileUser::from_owner(&own).unwrap();
         {
             let _acting = user.act().unwrap();
             assert_eq!(FileUser::acting().as_ref(), Some(&user));
@@ -111,7 +111,7 @@ mod tests {
             assert!(!other.join().unwrap(), "a thread starts with the rights of the one that starts it");
         }
         assert_eq!(FileUser::acting(), None);
-        assert_eq!(FileUser::owner_of(&own.join("file")).unwrap(), user);
+        assert_eq!(FileUser::from_owner(&own.join("file")).unwrap(), user);
         assert_eq!(fs::read_to_string(temp.path().join("secret")).unwrap(), "of root");
     }
 }

@@ -20,7 +20,7 @@ pub struct RunUser {
 
 impl RunUser {
     /// The user of a running process, with the limits of that process.
-    pub fn of_process(process: i32) -> io::Result<Self> {
+    pub fn from_process(process: i32) -> io::Result<Self> {
         // The status includes the name of the process, which the kernel may have cut within a character.
         let read = |file: &str| {
             fs::read(format!("/proc/{process}/{file}"))
@@ -73,7 +73,7 @@ impl RunUser {
 
 /// Reads `/proc/PID/limits`, which has a line for each resource, in the order of their numbers.
 pub(super) fn parse_limits(text: &str) -> Option<Vec<(u64, u64)>> {
-    let value = |word: &str| if word == "unlimited" { Some(libc::RLIM_INFINITY) } else { word.parse().ok() };
+    let value = |text: &str| if text == "unlimited" { Some(libc::RLIM_INFINITY) } else { text.parse().ok() };
     let limits = text.lines().skip(1).map(|line| {
         let mut values = line.get(LIMITS_COLUMN..)?.split_ascii_whitespace();
         Some((value(values.next()?)?, value(values.next()?)?))
@@ -106,7 +106,7 @@ mod tests {
     fn the_user_of_a_process_is_found_although_its_name_is_not_utf8() {
         let found = std::thread::spawn(|| {
             fs::write("/proc/thread-self/comm", b"train\xc3").unwrap();
-            RunUser::of_process(rustix::thread::gettid().as_raw_nonzero().get())
+            RunUser::from_process(rustix::thread::gettid().as_raw_nonzero().get())
         });
         assert_eq!(found.join().unwrap().unwrap().user, rustix::process::geteuid().as_raw());
     }

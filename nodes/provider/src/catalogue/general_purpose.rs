@@ -13,7 +13,7 @@ pub fn is_general_purpose(name: &str) -> bool {
         !whole.is_empty() && whole.chars().all(is_digit) && usable.starts_with(is_digit)
     });
     let special = special.trim_start_matches(is_digit);
-    let is_arm = special.split('_').next().is_some_and(|letters| letters.contains('p'));
+    let is_arm = special.split('_').next().is_some_and(|features| features.contains('p'));
     let has_part_of_gpu =
         PARTIAL_GPU_SIZES.contains(&name) || name.ends_with("_V620_v1") || name.ends_with("_V710_v5");
     !is_arm

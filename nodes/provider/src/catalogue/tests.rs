@@ -114,7 +114,7 @@ fn errors_in_the_catalogue_name_the_line() {
 #[test]
 fn the_catalogue_matches_its_source_table() {
     let test = "the_catalogue_matches_its_source_table";
-    let Some(table) = tidegate_skip::shared_folder(test, "data/vm_sizes.csv") else { return };
+    let Some(table) = tidegate_skip::find_shared_folder(test, "data/vm_sizes.csv") else { return };
     let table = std::fs::read_to_string(table).unwrap();
     let catalogue = Catalogue::builtin();
     let mut compared = 0;

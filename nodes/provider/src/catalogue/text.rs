@@ -39,12 +39,12 @@ pub(super) fn parse(text: &str, prefix: &str) -> impl Iterator<Item = Result<Cat
             return None;
         }
         let parsed = family.as_deref().ok_or(LineFault::NoFamily);
-        let parsed = parsed.and_then(|family| size(family, prefix, line));
+        let parsed = parsed.and_then(|family| parse_size(family, prefix, line));
         Some(parsed.map_err(|fault| BadLine { number: number + 1, fault, line: line.to_owned() }))
     })
 }
 
-fn size(family: &str, prefix: &str, line: &str) -> Result<CatalogueEntry, LineFault> {
+fn parse_size(family: &str, prefix: &str, line: &str) -> Result<CatalogueEntry, LineFault> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
     let (&[name, vcpu, memory, price], gpus) = fields.split_first_chunk().ok_or(LineFault::Short)?;
     let (gpus, gpu_model) = match gpus {
@@ -53,7 +53,7 @@ fn size(family: &str, prefix: &str, line: &str) -> Result<CatalogueEntry, LineFa
         _ => return Err(LineFault::Gpus),
     };
     let (price, low_priority) = match price.split_once('/') {
-        Some((price, low_priority)) => (price, Some(micros(low_priority)?)),
+        Some((price, low_priority)) => (price, Some(parse_micros(low_priority)?)),
         None => (price, None),
     };
     let size = VmSize {
@@ -64,7 +64,7 @@ fn size(family: &str, prefix: &str, line: &str) -> Result<CatalogueEntry, LineFa
             memory_mib: number::<u64>(memory, "GiB")? * 1024,
             gpu_milli: gpus * 1000,
         },
-        hourly_price_micros: if price == "-" { 0 } else { micros(price)? },
+        hourly_price_micros: if price == "-" { 0 } else { parse_micros(price)? },
     };
     Ok(CatalogueEntry { size, gpu_model, low_priority_price_micros: low_priority })
 }
@@ -74,7 +74,7 @@ fn number<T: std::str::FromStr>(text: &str, what: &'static str) -> Result<T, Lin
 }
 
 /// Parses a decimal number exactly, in millionths.
-fn micros(text: &str) -> Result<u64, LineFault> {
+fn parse_micros(text: &str) -> Result<u64, LineFault> {
     let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
     if part.len() > 6 {
         return Err(LineFault::Decimals);

@@ -104,7 +104,7 @@ impl AgentCommand {
         };
         let agent = AgentProcess::open(id)?;
         if agent.is_some() {
-            folder.set_pid_record(&record_of(id)?)?;
+            folder.set_pid_record(&make_record(id)?)?;
         }
         Ok(agent)
     }
@@ -128,7 +128,7 @@ fn arguments_match(arguments: &[Vec<u8>], wanted: &[OsString]) -> bool {
     pairs.peek().is_some() && pairs.all(|(has, given)| has == given)
 }
 
-fn record_of(id: ProcessId) -> io::Result<PidRecord> {
+fn make_record(id: ProcessId) -> io::Result<PidRecord> {
     Ok(PidRecord { pid: id.pid, started: id.started, boot: process_table::boot_id()? })
 }
 
@@ -139,7 +139,7 @@ fn record(child: &Child, folder: &LocalNodeFolder) -> io::Result<ProcessId> {
     let id = stat
         .map(|stat| stat.id)
         .ok_or_else(|| io::Error::other("/proc has no entry for the agent that was just started"))?;
-    folder.set_pid_record(&record_of(id)?)?;
+    folder.set_pid_record(&make_record(id)?)?;
     Ok(id)
 }
 
@@ -164,7 +164,7 @@ impl AgentProcess {
     }
 
     /// If the agent has ended, reaps it and returns how it ended, for messages.
-    pub(super) fn ended(&mut self) -> io::Result<Option<String>> {
+    pub(super) fn try_reap(&mut self) -> io::Result<Option<String>> {
         match &mut self.reference {
             ProcessReference::Child(child) => Ok(child.try_wait()?.map(|status| status.to_string())),
             ProcessReference::Found(process) => {

@@ -11,7 +11,7 @@ use super::process_table::is_group_of;
 const DEPTH: usize = 8;
 
 /// Removes the node's cgroups from all mounted hierarchies. The node's processes must have ended.
-pub(super) fn remove_of(folder_id: &str) -> io::Result<()> {
+pub(super) fn remove_for_node(folder_id: &str) -> io::Result<()> {
     for mount in mounts(&fs::read_to_string("/proc/self/mountinfo")?) {
         remove_below(&mount, folder_id, DEPTH)?;
     }
@@ -30,7 +30,7 @@ fn mounts(mountinfo: &str) -> Vec<PathBuf> {
 }
 
 fn remove_below(folder: &Path, folder_id: &str, depth: usize) -> io::Result<()> {
-    for inner in folders(folder)? {
+    for inner in list_subfolders(folder)? {
         let name = inner.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if is_group_of(name, folder_id) {
             remove_tree(&inner)?;
@@ -43,7 +43,7 @@ fn remove_below(folder: &Path, folder_id: &str, depth: usize) -> io::Result<()> 
 
 /// Removes a cgroup. The kernel ignores the files in it, but requires that cgroups below it are removed first.
 fn remove_tree(folder: &Path) -> io::Result<()> {
-    for inner in folders(folder)? {
+    for inner in list_subfolders(folder)? {
         remove_tree(&inner)?;
     }
     match fs::remove_dir(folder) {
@@ -56,7 +56,7 @@ fn remove_tree(folder: &Path) -> io::Result<()> {
 }
 
 /// The subfolders of a folder; none if it does not exist or may not be read.
-fn folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_subfolders(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
             return Ok(Vec::new());

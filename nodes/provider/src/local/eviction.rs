@@ -97,7 +97,7 @@ impl EvictionRecord {
     }
 
     /// The time until the eviction, if one is recorded.
-    pub(super) fn left(&self) -> Option<Duration> {
+    pub(super) fn read_time_left(&self) -> Option<Duration> {
         let text = fs::read_to_string(&self.0).ok()?;
         // A partly written file still means an eviction, but without notice.
         let until = text.trim().parse().map(Duration::from_millis).unwrap_or_default();

@@ -78,9 +78,9 @@ impl LocalNodeFolder {
         let file = self.path.join("evict");
         let text = fs::read_to_string(&file).ok()?;
         fs::remove_file(file).ok()?;
-        let mut words = text.split_whitespace();
-        let seconds = words.next().and_then(|word| word.parse().ok()).unwrap_or(0);
-        Some((Duration::from_secs(seconds).min(LONGEST_NOTICE), words.next() == Some("all")))
+        let mut fields = text.split_whitespace();
+        let seconds = fields.next().and_then(|field| field.parse().ok()).unwrap_or(0);
+        Some((Duration::from_secs(seconds).min(LONGEST_NOTICE), fields.next() == Some("all")))
     }
 
     pub(super) fn set_prepared(&self) -> io::Result<()> {

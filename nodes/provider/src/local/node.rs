@@ -230,12 +230,12 @@ impl LocalNode {
                     Err(error) => LocalNodePhase::Failed { reason: error.to_string() },
                 };
             }
-            LocalNodePhase::Running { agent, since, deaths } => match agent.ended() {
+            LocalNodePhase::Running { agent, since, deaths } => match agent.try_reap() {
                 Ok(None) => {}
                 Ok(Some(how)) => {
                     let deaths = *deaths;
                     let life = now.saturating_duration_since(*since);
-                    self.died(deaths, life, &format!("the agent ended ({how})"), context, now);
+                    self.handle_death(deaths, life, &format!("the agent ended ({how})"), context, now);
                 }
                 Err(error) => {
                     tracing::error!(%error, folder = %self.folder.path().display(), "cannot check whether an agent is running")
@@ -264,7 +264,7 @@ impl LocalNode {
         }
     }
 
-    fn died(
+    fn handle_death(
         &mut self,
         mut deaths: Restarts,
         life: Duration,
@@ -292,7 +292,7 @@ impl LocalNode {
             Ok(agent) => self.phase = LocalNodePhase::Running { agent, since: now, deaths },
             Err(error) => {
                 let how = cannot_start(context, error).to_string();
-                self.died(deaths, Duration::ZERO, &how, context, now);
+                self.handle_death(deaths, Duration::ZERO, &how, context, now);
             }
         }
     }
@@ -309,14 +309,14 @@ impl LocalNode {
     }
 
     /// Reports the node's failure domain once.
-    pub(super) fn domain_event(&mut self) -> Option<ProviderEvent> {
+    pub(super) fn take_domain_event(&mut self) -> Option<ProviderEvent> {
         let (domain, reported) = self.domain.as_mut().filter(|(_, reported)| !reported)?;
         *reported = true;
         Some(ProviderEvent::Placed { domain: domain.clone() })
     }
 
     /// Returns the node's state if it has changed since the last report.
-    pub(super) fn state_event(&mut self) -> Option<ProviderEvent> {
+    pub(super) fn take_state_event(&mut self) -> Option<ProviderEvent> {
         let event = match &self.phase {
             LocalNodePhase::Booting { .. }
             | LocalNodePhase::Running { .. }

@@ -62,8 +62,8 @@ impl ProcessTable {
 
     /// All processes of a node: agent and keeper, processes in the keeper's cgroups or with its mark, and all
     /// descendants and session members of these.
-    pub(super) fn processes_of(&self, folder_id: &str) -> BTreeSet<ProcessId> {
-        let is = |mark: &Option<String>| mark.as_deref() == Some(folder_id);
+    pub(super) fn find_node_processes(&self, folder_id: &str) -> BTreeSet<ProcessId> {
+        let is = |marker: &Option<String>| marker.as_deref() == Some(folder_id);
         let rooted = |process: &&ProcessInfo| {
             is(&process.node) || is(&process.run_of) || in_group_of(&process.groups, folder_id)
         };
@@ -154,7 +154,7 @@ fn read_process(pid: i32) -> Option<ProcessInfo> {
         stat,
         node: variable(env_vars::TIDEGATE_NODE_MARK),
         run_of: variable(env_vars::TIDEGATE_RUN_MARK)
-            .and_then(|mark| Some(mark.split_once(':')?.0.to_owned())),
+            .and_then(|marker| Some(marker.split_once(':')?.0.to_owned())),
         groups: fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default(),
     })
 }
@@ -231,7 +231,10 @@ mod tests {
         let process_table = ProcessTable(processes.into());
         let pids = |ids: Vec<ProcessId>| ids.into_iter().map(|id| id.pid).collect::<Vec<_>>();
         assert_eq!(pids(process_table.agent_and_keeper("a")), [10, 11]);
-        assert_eq!(pids(process_table.processes_of("a").into_iter().collect()), [10, 11, 12, 13, 14, 15]);
+        assert_eq!(
+            pids(process_table.find_node_processes("a").into_iter().collect()),
+            [10, 11, 12, 13, 14, 15]
+        );
         let later = ProcessId { pid: 10, started: 2 };
         assert!(process_table.still_running(&[later].into()).is_empty());
     }

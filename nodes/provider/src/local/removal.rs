@@ -124,7 +124,7 @@ impl NodeRemoval {
         now: Instant,
     ) -> io::Result<bool> {
         if let Some(agent) = &mut self.agent
-            && agent.ended()?.is_some()
+            && agent.try_reap()?.is_some()
         {
             self.agent = None;
         }
@@ -141,7 +141,7 @@ impl NodeRemoval {
             Some(process_table) => process_table,
             None => process_table.insert(ProcessTable::read()?),
         };
-        let mut alive = process_table.processes_of(&id);
+        let mut alive = process_table.find_node_processes(&id);
         alive.extend(process_table.still_running(&self.seen));
         self.seen.extend(&alive);
         if let Some(agent) = &self.agent {
@@ -193,7 +193,7 @@ impl NodeRemoval {
     fn finish(&mut self, folder: &LocalNodeFolder, id: &str) -> io::Result<()> {
         self.seen.iter().try_for_each(|process| agent::reap(*process))?;
         if self.unclean {
-            cgroups::remove_of(id)?;
+            cgroups::remove_for_node(id)?;
         }
         let failed = |error: io::Error| {
             io::Error::new(error.kind(), format!("cannot remove {}: {error}", folder.path().display()))

@@ -130,11 +130,11 @@ impl LocalSettings {
             return Ok(LocalSettings::default());
         }
         let settings: LocalSettings = serde_json::from_slice(json)?;
-        let within = |key: &'static str, value: f64, most: f64| {
-            if (0.0..=most).contains(&value) {
+        let within = |key: &'static str, value: f64, max: f64| {
+            if (0.0..=max).contains(&value) {
                 Ok(())
             } else {
-                Err(InvalidSettings::Range { key, value, most })
+                Err(InvalidSettings::Range { key, value, max })
             }
         };
         within("boot_delay_s", settings.boot_delay_s, MAX_DELAY_S)?;
@@ -154,7 +154,7 @@ impl LocalSettings {
     }
 
     /// How long a node usually takes from its order until its agent is connected.
-    pub fn usual_boot_time(&self) -> Duration {
+    pub fn typical_boot_time(&self) -> Duration {
         self.boot_delay() + AGENT_START
     }
 
@@ -175,13 +175,13 @@ impl LocalSettings {
 
 /// A pseudo-random number from 0 up to, but not including, 1, derived from both arguments with SplitMix64's finisher.
 pub(super) fn random_fraction(seed: u64, node: u64) -> f64 {
-    let mix = |mut word: u64| {
-        word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        word ^ (word >> 31)
+    let mix = |mut bits: u64| {
+        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        bits ^ (bits >> 31)
     };
-    let word = mix(mix(seed.wrapping_add(0x9e37_79b9_7f4a_7c15)).wrapping_add(node));
-    (word >> 11) as f64 / (1_u64 << 53) as f64
+    let bits = mix(mix(seed.wrapping_add(0x9e37_79b9_7f4a_7c15)).wrapping_add(node));
+    (bits >> 11) as f64 / (1_u64 << 53) as f64
 }
 
 #[cfg(test)]

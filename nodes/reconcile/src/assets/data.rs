@@ -3,7 +3,7 @@
 mod file_rights;
 pub mod source;
 
-use super::{added, command};
+use super::{command, to_added_version};
 use crate::error::{ReconcileResult, internal, invalid};
 use crate::services::Services;
 use serde_json::json;
@@ -30,7 +30,7 @@ pub async fn describe(
     data: &mut DataDefinition,
 ) -> ReconcileResult<()> {
     let given = data.path.clone();
-    let said_file = data.kind.as_ref().map(|kind| kind == DataKind::UriFile.name());
+    let declared_file = data.kind.as_ref().map(|kind| kind == DataKind::UriFile.name());
     if matches!(DataAddress::parse(&given), Some(DataAddress::Asset { .. })) {
         return Err(invalid(
             "this names another data asset; give the `path` that `tidegate data show` has for it",
@@ -43,14 +43,14 @@ pub async fn describe(
         data.origin = Some(origin);
         return Ok(());
     }
-    let (files, run) = source::find(app, caller, workspace, &given, said_file == Some(false)).await?;
+    let (files, run) = source::find(app, caller, workspace, &given, declared_file == Some(false)).await?;
     let found = match files {
         FoundFiles::Stored(tree, is_file) => {
             data.path = format!("tree:{}", app.admission.store_tree(workspace, &tree).await?);
             origin.files = Some(tree.files().count() as u64);
             origin.bytes = Some(tree.total_bytes());
             Some(DataShape {
-                is_file: is_file || (said_file == Some(true) && tree.entries().len() == 1),
+                is_file: is_file || (declared_file == Some(true) && tree.entries().len() == 1),
                 has_mltable: tree.get("MLTable").is_some(),
             })
         }
@@ -62,7 +62,7 @@ pub async fn describe(
     if let Some(DataShape { is_file, has_mltable }) = found {
         let kind = if is_file { DataKind::UriFile } else { DataKind::UriFolder };
         let kind = data.kind.get_or_insert_with(|| kind.name().to_owned());
-        if said_file == Some(!is_file) {
+        if declared_file == Some(!is_file) {
             let is = if is_file { "file" } else { "directory" };
             return Err(invalid(format!("this is a {is}, but the `type` is `{kind}`")));
         }
@@ -137,7 +137,7 @@ pub(crate) async fn register_output(
     let put = AssetPut { definition: json!(data), ..put };
     let change = app.admission.admit_asset(&caller.user, &check_data, put, SubmitPurpose::Run).await?;
     let change = command(key.clone(), change).requested_by(Some(caller.clone()));
-    let (version, _) = added(app.controller.ask_leader(None, change).await?)?;
+    let (version, _) = to_added_version(app.controller.execute_on_leader(None, change).await?)?;
     super::owners::sign(app, caller, key, &version).await?;
     Ok(version)
 }

@@ -43,7 +43,12 @@ pub async fn complete(
     let tags = std::mem::take(&mut definition.tags).into_iter().map(|(key, value)| (key, Some(text(value))));
     let stage = definition.stage.take();
     let description = definition.description.take();
-    let labels = labels(ModelChange { stage, description, tags: tags.collect(), ..ModelChange::default() })?;
+    let labels = build_label_changes(ModelChange {
+        stage,
+        description,
+        tags: tags.collect(),
+        ..ModelChange::default()
+    })?;
     let filled = source::fill(app, caller, &asset.workspace, &mut definition).await;
     filled.map_err(|problem| problem.at("definition.path"))?;
     if matches!(purpose, SubmitPurpose::Run) {
@@ -64,13 +69,13 @@ pub(crate) async fn complete_output(
     Ok(model::read(&wanted.definition)?)
 }
 
-pub fn labels(change: ModelChange) -> ReconcileResult<LabelChanges> {
+pub fn build_label_changes(change: ModelChange) -> ReconcileResult<LabelChanges> {
     if change.tags.contains_key("") {
         return Err(invalid("a tag needs a name").at("tags"));
     }
     // Azure ML has this name for the first stage.
     let known =
-        |text: &str| known_stage(if text.eq_ignore_ascii_case("development") { STAGES[0] } else { text });
+        |text: &str| parse_stage(if text.eq_ignore_ascii_case("development") { STAGES[0] } else { text });
     let stage = change.stage.as_deref().map(known).transpose()?;
     let tags = change.tags.into_iter().map(|(key, value)| (format!("{TAG}{key}"), value));
     Ok(tags
@@ -81,7 +86,7 @@ pub fn labels(change: ModelChange) -> ReconcileResult<LabelChanges> {
 }
 
 /// A stage as it is stored. Here and for aliases, errors have MLflow's words, since its clients get them too.
-pub fn known_stage(text: &str) -> ReconcileResult<&'static str> {
+pub fn parse_stage(text: &str) -> ReconcileResult<&'static str> {
     STAGES.into_iter().find(|stage| stage.eq_ignore_ascii_case(text)).ok_or_else(|| {
         invalid(format!(
             "Invalid Model Version stage: {text:.100}. Value must be one of {}.",

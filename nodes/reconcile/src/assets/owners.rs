@@ -23,7 +23,7 @@ pub async fn permit(
     state.check_asset_owner(&caller.user, key, change)?;
     // The asset keeps its owner when its first version goes.
     if matches!(change, AssetChange::Delete { version: Some(_) })
-        && let Some(asset) = labelled_here(&state, key)
+        && let Some(asset) = find_asset_to_label(&state, key)
         && !asset.labels().contains_key(OWNER)
         && !asset.versions().is_empty()
     {
@@ -40,7 +40,7 @@ pub async fn require_owner(app: &Services, caller: &Requester, key: &AssetKey) -
 /// Makes the caller the author of a new version, if the core does not do so yet.
 pub async fn sign(app: &Services, caller: &Requester, key: &AssetKey, version: &str) -> ReconcileResult<()> {
     let state = app.read(|core| core.state().fork()).await?;
-    let added = labelled_here(&state, key).and_then(|asset| asset.version(version));
+    let added = find_asset_to_label(&state, key).and_then(|asset| asset.version(version));
     if added.is_some_and(|added| added.author(key.kind).is_none()) {
         label(app, key, Some(version.to_owned()), (AUTHOR, &caller.user)).await?;
     }
@@ -48,7 +48,7 @@ pub async fn sign(app: &Services, caller: &Requester, key: &AssetKey, version: &
 }
 
 /// The asset, if this module has to write the labels with its authors and its owner.
-fn labelled_here<'a>(state: &'a State, key: &AssetKey) -> Option<&'a Asset> {
+fn find_asset_to_label<'a>(state: &'a State, key: &AssetKey) -> Option<&'a Asset> {
     let has_authors = key.kind.properties().owner_in_version_3 == OwnerRecord::Labels;
     state.assets().find(key).filter(|_| has_authors && state.version() < version::OWNERS)
 }
@@ -61,6 +61,6 @@ pub async fn label(
     (label, user): (&str, &str),
 ) -> ReconcileResult<()> {
     let change = AssetChange::Label { version, labels: [(label.to_owned(), Some(user.to_owned()))].into() };
-    app.controller.ask_leader(None, command(key.clone(), change)).await?;
+    app.controller.execute_on_leader(None, command(key.clone(), change)).await?;
     Ok(())
 }

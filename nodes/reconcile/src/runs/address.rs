@@ -35,13 +35,13 @@ impl AddressedRun {
             return Ok(AddressedRun { run, element: None, directory: String::new() });
         };
         let job: Value = serde_json::from_slice(&history::run(app, run.id).await?.1).map_err(internal)?;
-        let element = ArrayIndices::of_job(&job).element(index).map_err(|indices| {
+        let element = ArrayIndices::of_job(&job).find_element(index).map_err(|indices| {
             not_found(format!("array {} has no index {index}; its indices are {indices:.200}", run.name))
         })?;
         if run.pool.is_empty() && !job["tidegate"]["array"].is_null() {
             return Ok(AddressedRun { run, element: None, directory: index.to_string() });
         }
-        live::element(&run, Some(element))?;
+        live::check_element(&run, Some(element))?;
         Ok(AddressedRun { run, element: Some(element), directory: String::new() })
     }
 

@@ -27,9 +27,9 @@ pub struct ArtifactFolder {
 }
 
 /// Stores the files at a URI as a folder on a majority of the controllers. Later changes of the artifacts do not change it.
-pub async fn folder_of(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<ArtifactFolder> {
+pub async fn store_folder(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<ArtifactFolder> {
     let path = resolve(app, workspace, uri).await?;
-    let mut files = files_below(app, workspace, &path).await?;
+    let mut files = list_files_below(app, workspace, &path).await?;
     let first = files.first_mut();
     let first = first.ok_or_else(|| {
         ReconcileFault::NoArtifacts(format!(
@@ -40,12 +40,12 @@ pub async fn folder_of(app: &Services, workspace: &str, uri: &str) -> ReconcileR
     if is_file {
         first.path = path.rsplit('/').next().unwrap_or_default().to_owned();
     }
-    let digest = app.admission.store_tree(workspace, &tree_of(files)?).await?;
+    let digest = app.admission.store_tree(workspace, &build_tree(files)?).await?;
     let (kind, key, _) = owner(&path);
     let workspace = workspace.to_owned();
     history::query(app, move |history| {
         let (item, values) = history
-            .with_values(history.tracked(&workspace, kind, &key)?.into_iter().collect())?
+            .with_values(history.find_tracked(&workspace, kind, &key)?.into_iter().collect())?
             .pop()
             .unzip();
         let of_model =
@@ -61,7 +61,7 @@ pub async fn folder_of(app: &Services, workspace: &str, uri: &str) -> ReconcileR
     .await
 }
 
-pub fn tree_of(files: Vec<StoredFile>) -> ReconcileResult<FolderTree> {
+pub fn build_tree(files: Vec<StoredFile>) -> ReconcileResult<FolderTree> {
     let mut folders = BTreeSet::new();
     let mut entries = Vec::new();
     for StoredFile { path, digest, size } in files {
@@ -74,18 +74,20 @@ pub fn tree_of(files: Vec<StoredFile>) -> ReconcileResult<FolderTree> {
 
 /// The path in this server's store of `runs:/ID/PATH`, `models:/m-ID/PATH` or `mlflow-artifacts:/PATH`.
 async fn resolve(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<String> {
-    let Some((scheme @ ("runs" | "models"), rest)) = uri.split_once(':') else { return served_path(uri) };
-    let rest = checked_path(rest.trim_start_matches('/'))?;
+    let Some((scheme @ ("runs" | "models"), rest)) = uri.split_once(':') else {
+        return parse_served_path(uri);
+    };
+    let rest = normalize_path(rest.trim_start_matches('/'))?;
     let (id, path) = rest.split_once('/').unwrap_or((&rest, ""));
     let (name, path) = match scheme {
         "models" => (id.to_owned(), path),
         _ => {
             let run = tracking::find(app, workspace, id).await?;
-            let own = joined(&served_path(&run.location)?, path);
+            let own = joined(&parse_served_path(&run.location)?, path);
             // Since MLflow 3 the path may also begin with the name of a model that the run has logged.
             let (name, inner) = path.split_once('/').unwrap_or((path, ""));
-            match model_named(app, workspace, run, name.to_owned()).await? {
-                Some(model) if files_below(app, workspace, &own).await?.is_empty() => (model, inner),
+            match find_model(app, workspace, run, name.to_owned()).await? {
+                Some(model) if list_files_below(app, workspace, &own).await?.is_empty() => (model, inner),
                 _ => return Ok(own),
             }
         }
@@ -94,7 +96,7 @@ async fn resolve(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<
 }
 
 /// The id of the newest model of this name that a run has logged.
-async fn model_named(
+async fn find_model(
     app: &Services,
     workspace: &str,
     run: TrackedItem,
@@ -102,7 +104,7 @@ async fn model_named(
 ) -> ReconcileResult<Option<String>> {
     let workspace = workspace.to_owned();
     history::query(app, move |history| {
-        let mut models = history.tracked_items(&workspace, ItemKind::Model, Some(&run.experiment))?;
+        let mut models = history.list_tracked(&workspace, ItemKind::Model, Some(&run.experiment))?;
         models.retain(|model| model.name == name && !model.is_deleted);
         let mut models = history.with_values(models)?.into_iter();
         let found =
@@ -127,19 +129,23 @@ pub fn owner(path: &str) -> (ItemKind, String, String) {
 }
 
 /// The files below a checked path, with paths relative to it. If it is a file, that one with an empty path.
-pub async fn files_below(app: &Services, workspace: &str, path: &str) -> ReconcileResult<Vec<StoredFile>> {
+pub async fn list_files_below(
+    app: &Services,
+    workspace: &str,
+    path: &str,
+) -> ReconcileResult<Vec<StoredFile>> {
     if let Some((VERSIONS, rest)) = path.split_once('/') {
-        return files_of_version(app, workspace, rest).await;
+        return list_version_files(app, workspace, rest).await;
     }
     let (kind, key, path) = owner(path);
     let workspace = workspace.to_owned();
     history::query(app, move |history| {
-        let Some(item) = history.tracked(&workspace, kind, &key)? else { return Ok(Vec::new()) };
+        let Some(item) = history.find_tracked(&workspace, kind, &key)? else { return Ok(Vec::new()) };
         let relative = |file: StoredFile| StoredFile {
             path: file.path[path.len()..].trim_start_matches('/').to_owned(),
             ..file
         };
-        Ok(history.tracked_files(&item, &path)?.into_iter().map(relative).collect())
+        Ok(history.list_tracked_files(&item, &path)?.into_iter().map(relative).collect())
     })
     .await
 }
@@ -149,7 +155,7 @@ pub fn joined(folder: &str, path: &str) -> String {
 }
 
 /// The path of a URI in this server's store.
-pub fn served_path(uri: &str) -> ReconcileResult<String> {
+pub fn parse_served_path(uri: &str) -> ReconcileResult<String> {
     let Some(rest) = uri.strip_prefix("mlflow-artifacts:") else {
         return Err(bad_artifact(format!(
             "The artifacts at '{uri}' are not stored on this server; a client reads them itself."
@@ -157,11 +163,11 @@ pub fn served_path(uri: &str) -> ReconcileResult<String> {
     };
     let path =
         rest.strip_prefix("//").map_or(rest, |with_host| with_host.split_once('/').unwrap_or_default().1);
-    checked_path(path.trim_start_matches('/'))
+    normalize_path(path.trim_start_matches('/'))
 }
 
 /// The files below `DIGEST/PATH`, with relative paths. There are none unless a version in the workspace has this folder.
-async fn files_of_version(app: &Services, workspace: &str, path: &str) -> ReconcileResult<Vec<StoredFile>> {
+async fn list_version_files(app: &Services, workspace: &str, path: &str) -> ReconcileResult<Vec<StoredFile>> {
     let (digest, path) = path.split_once('/').unwrap_or((path, ""));
     let Ok(digest) = digest.parse::<Digest>() else { return Ok(Vec::new()) };
     let assets = app.read(|core| core.state().assets().clone()).await?;
@@ -180,12 +186,12 @@ async fn files_of_version(app: &Services, workspace: &str, path: &str) -> Reconc
 }
 
 /// The relative path of an artifact, without empty parts. Empty for the top folder.
-pub fn checked_path(path: &str) -> ReconcileResult<String> {
+pub fn normalize_path(path: &str) -> ReconcileResult<String> {
     let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
     let is_wrong = |part: &&str| part.len() > 255 || part.contains(['\\', '\0', '#']);
     // A client may write the file to its disk, on any system, and may undo escapes before.
     let leaves = || {
-        let plain = unescaped(path);
+        let plain = unescape(path);
         plain.starts_with('/')
             || plain.starts_with("file:/")
             || plain.get(1..3) == Some(":/")
@@ -198,7 +204,7 @@ pub fn checked_path(path: &str) -> ReconcileResult<String> {
 }
 
 /// A text in lower case, with dots and slashes that are escaped once or several times written out.
-pub fn unescaped(text: &str) -> String {
+pub fn unescape(text: &str) -> String {
     let parts = text.split('%').zip(0..).map(|(part, at)| match (at, part.trim_start_matches("25")) {
         (0, _) => part.to_owned(),
         (_, rest) => format!("%{rest}"),

@@ -5,7 +5,7 @@ use crate::error::{ReconcileResult, internal};
 use crate::rights::require_role;
 use crate::runs::history;
 use crate::runs::live::LiveRun;
-use crate::services::{Services, blocking};
+use crate::services::{Services, run_blocking};
 use std::collections::BTreeMap;
 use tidegate_api::OutputView;
 use tidegate_remote::Remote;
@@ -45,16 +45,16 @@ impl RunCheckpoints {
             records.insert(rank, record);
         }
         let store = records.values().find_map(|record| record.store.clone());
-        blocking(move || {
+        run_blocking(move || {
             ReconcileResult::Ok(RunCheckpoints { saves: resumable(&records, rank).checkpoints, store })
         })
         .await
     }
 
     /// Stores the latest as a tree that clients can fetch.
-    pub async fn view(self, app: &Services, workspace: &str) -> ReconcileResult<Option<OutputView>> {
+    pub async fn store_latest(self, app: &Services, workspace: &str) -> ReconcileResult<Option<OutputView>> {
         let Some(save) = self.saves.into_iter().next() else { return Ok(None) };
-        let (directory, _) = save.directory().map_err(internal)?;
+        let (directory, _) = save.directory_tree().map_err(internal)?;
         // The save may hold nothing but the working directory of a batch script.
         if directory.entries().is_empty() {
             return Ok(None);
@@ -104,7 +104,7 @@ impl RunCheckpoints {
             let stored = app.controller.blobs().put_stream(reader, Some(digest), part.total_bytes()).await;
             if let Err(error) = reading.await.map_err(internal)? {
                 // A full disk ends the reading too.
-                app.controller.blobs().check_room_for(part.total_bytes())?;
+                app.controller.blobs().check_space_for(part.total_bytes())?;
                 return Err(source::problem(&error));
             }
             stored?;
@@ -117,11 +117,11 @@ impl RunCheckpoints {
 async fn read_record(app: &Services, tree: Digest, rank: u32) -> ReconcileResult<Option<CheckpointRecord>> {
     let Some((tree, _memory)) = app.admission.read_tree(tree).await? else { return Ok(None) };
     let mut description = None;
-    if let Some(digest) = CheckpointRecord::description(&tree).map_err(internal)? {
+    if let Some(digest) = CheckpointRecord::find_description(&tree).map_err(internal)? {
         let Some(bytes) = app.controller.blobs().get(digest).await? else { return Ok(None) };
         description = Some(bytes);
     }
-    blocking(move || {
+    run_blocking(move || {
         CheckpointRecord::decode(&tree, description.as_deref(), rank).map(Some).map_err(internal)
     })
     .await

@@ -1,7 +1,7 @@
 //! What runs have cost on rented VMs.
 
 use crate::error::ReconcileResult;
-use crate::services::{Services, blocking};
+use crate::services::{Services, run_blocking};
 use tidegate_api::CostView;
 use tidegate_controller::wall;
 use tidegate_scheduler::State;
@@ -9,7 +9,7 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::costs::{CostLedger, CostParts};
 
 /// What each run and those below it have cost so far; `None` if none was on a rented VM.
-pub async fn of_runs(app: &Services, runs: Vec<RunId>) -> ReconcileResult<Vec<Option<CostView>>> {
+pub async fn load_for_runs(app: &Services, runs: Vec<RunId>) -> ReconcileResult<Vec<Option<CostView>>> {
     let sums = move |state: &State, ledger: &CostLedger| {
         let sum = |run| {
             let parts = state.descendants(run).into_iter().chain([run]).filter_map(|run| ledger.run(run));
@@ -22,13 +22,13 @@ pub async fn of_runs(app: &Services, runs: Vec<RunId>) -> ReconcileResult<Vec<Op
     };
     let state = app.read(|core| core.state().fork()).await?;
     if app.controller.accounts().is_empty() {
-        return blocking(move || Ok(sums(&state, state.rentals().ledger()))).await;
+        return run_blocking(move || Ok(sums(&state, state.rentals().ledger()))).await;
     }
-    blocking(move || Ok(sums(&state, &state.ledger_at(wall())))).await
+    run_blocking(move || Ok(sums(&state, &state.ledger_at(wall())))).await
 }
 
-pub async fn of_run(app: &Services, run: RunId) -> ReconcileResult<Option<CostView>> {
-    Ok(of_runs(app, vec![run]).await?.pop().flatten())
+pub async fn load_for_run(app: &Services, run: RunId) -> ReconcileResult<Option<CostView>> {
+    Ok(load_for_runs(app, vec![run]).await?.pop().flatten())
 }
 
 pub fn view(CostParts { work, lost, boot, idle, vm_micros }: CostParts) -> CostView {

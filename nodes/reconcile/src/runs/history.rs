@@ -1,7 +1,7 @@
 //! Reads runs and attempts from run history, on threads that may block.
 
 use crate::error::{ReconcileResult, internal, not_found};
-use crate::services::{Services, blocking};
+use crate::services::{Services, run_blocking};
 use std::io::{Read, Seek, SeekFrom};
 use tidegate_api::RunState;
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
@@ -10,7 +10,7 @@ use tidegate_scheduler::time::WallMicros;
 use tidegate_store::{AttemptRow, Digest, RunHistory, RunRow};
 use tidegate_wire::artifacts::{Artifacts, StoredLog};
 use tidegate_wire::bulk::LogStream;
-use tidegate_wire::log_copy::LOG_MAY_LACK_END;
+use tidegate_wire::log_copy::LOG_MAY_BE_TRUNCATED;
 
 /// The last line of a log is looked for in so many bytes.
 const LAST_LINE_BYTES: u64 = 1024;
@@ -21,12 +21,12 @@ pub(crate) async fn query<T: Send + 'static>(
     read: impl FnOnce(&RunHistory) -> ReconcileResult<T> + Send + 'static,
 ) -> ReconcileResult<T> {
     let history = app.controller.complete_history().await?;
-    blocking(move || read(&history)).await
+    run_blocking(move || read(&history)).await
 }
 
 /// The history row of a run, and its job as submitted.
 pub async fn run(app: &Services, run: RunId) -> ReconcileResult<(RunRow, Vec<u8>)> {
-    let found = query(app, move |history| Ok(history.run(run)?.zip(history.body(run)?))).await?;
+    let found = query(app, move |history| Ok(history.run(run)?.zip(history.load_body(run)?))).await?;
     found.ok_or_else(|| {
         not_found(
             "run history has no record of this run: it was removed a moment ago, or given up with a lost `history.db`. In that \
@@ -36,12 +36,12 @@ pub async fn run(app: &Services, run: RunId) -> ReconcileResult<(RunRow, Vec<u8>
 }
 
 /// All attempts of an element, oldest first.
-pub async fn attempts(app: &Services, slot: Slot) -> ReconcileResult<Vec<HistoryAttempt>> {
+pub async fn load_attempts(app: &Services, slot: Slot) -> ReconcileResult<Vec<HistoryAttempt>> {
     let mut attempts = Vec::new();
-    for mut row in query(app, move |history| Ok(history.attempts(slot)?)).await? {
+    for mut row in query(app, move |history| Ok(history.list_attempts(slot)?)).await? {
         // History gets the logs of a lost attempt a moment after its end, and only once all controllers are upgraded.
         if let (Some(ended), None) = (row.ended, &row.report) {
-            row.report = copied_logs(app, row.fence).await.map(|report| Report { ended, ..report });
+            row.report = load_copied_logs(app, row.fence).await.map(|report| Report { ended, ..report });
         }
         attempts.push(HistoryAttempt::read(row)?);
     }
@@ -50,14 +50,14 @@ pub async fn attempts(app: &Services, slot: Slot) -> ReconcileResult<Vec<History
 
 /// An attempt whose node is silent, with the logs that this controller has copied. `None` if it has no copy.
 pub async fn silent_attempt(app: &Services, fence: Fence) -> ReconcileResult<Option<HistoryAttempt>> {
-    let Some(report) = copied_logs(app, fence).await else { return Ok(None) };
+    let Some(report) = load_copied_logs(app, fence).await else { return Ok(None) };
     let row = query(app, move |history| Ok(history.attempt(fence)?)).await?;
     row.map(|row| HistoryAttempt::read(AttemptRow { report: Some(report), ..row })).transpose()
 }
 
 /// A full disk must not keep a client from all else that is known about a run.
-async fn copied_logs(app: &Services, fence: Fence) -> Option<Report> {
-    app.controller.copied_logs(fence).await.unwrap_or_else(|error| {
+async fn load_copied_logs(app: &Services, fence: Fence) -> Option<Report> {
+    app.controller.load_copied_logs(fence).await.unwrap_or_else(|error| {
         tracing::warn!(%fence, %error, "the copy of an attempt's logs cannot be read now");
         None
     })
@@ -114,33 +114,27 @@ impl HistoryAttempt {
         self.result_by(|end| tidegate_spec::hide_passwords(&end.to_string()).into_owned())
     }
 
-    /// How the attempt ended. `in_words` knows the limits of its run.
-    pub fn result_by(&self, in_words: impl Fn(&End) -> String) -> Option<String> {
+    /// How the attempt ended. `describe` knows the limits of its run.
+    pub fn result_by(&self, describe: impl Fn(&End) -> String) -> Option<String> {
         if self.node == NodeId::NONE {
             return self.notes.first().cloned();
         }
-        let result = self.reason.clone().or_else(|| self.end.as_ref().map(in_words))?;
+        let result = self.reason.clone().or_else(|| self.end.as_ref().map(describe))?;
         let has_failed = matches!(self.end, Some(End::Exited { .. } | End::Signaled { .. }));
         let was_full = self.artifacts.as_ref().is_some_and(|artifacts| artifacts.disk_was_full);
         Some(if has_failed && was_full { format!("{result}: the node's disk was full") } else { result })
     }
 
     /// The last line of its standard error, where Tidegate's own programs in a run say why they fail.
-    pub(crate) async fn last_error(&self, app: &Services) -> Option<String> {
+    pub(crate) async fn read_last_error(&self, app: &Services) -> Option<String> {
         let log = self.log(LogStream::Stderr).filter(|_| matches!(self.end, Some(End::Exited { .. })))?;
         // The failure itself must be noted, also without its cause.
-        let end = end_of(app, &log).await.inspect_err(|error| {
+        let end = read_tail(app, &log).await.inspect_err(|error| {
             tracing::warn!(fence = %self.fence, %error, "a log cannot be read now");
         });
         let end = String::from_utf8_lossy(&end.ok()?).into_owned();
         let line = end.trim_end().lines().last()?.trim_start_matches("error: ");
-        Some(
-            tidegate_spec::hide_passwords(line)
-                .chars()
-                .filter(|letter| !letter.is_control())
-                .take(400)
-                .collect(),
-        )
+        Some(tidegate_spec::hide_passwords(line).chars().filter(|c| !c.is_control()).take(400).collect())
     }
 
     /// The state according to history. The core knows the exact state of an attempt that still runs.
@@ -154,8 +148,8 @@ impl HistoryAttempt {
         }
     }
 
-    pub fn log_may_lack_end(&self) -> bool {
-        self.notes.iter().any(|note| note == LOG_MAY_LACK_END)
+    pub fn is_log_end_uncertain(&self) -> bool {
+        self.notes.iter().any(|note| note == LOG_MAY_BE_TRUNCATED)
     }
 
     pub fn log(&self, stream: LogStream) -> Option<StoredLog> {
@@ -175,10 +169,10 @@ impl HistoryAttempt {
     }
 }
 
-async fn end_of(app: &Services, log: &StoredLog) -> ReconcileResult<Vec<u8>> {
+async fn read_tail(app: &Services, log: &StoredLog) -> ReconcileResult<Vec<u8>> {
     let Some(mut reader) = app.controller.blobs().open_blob(log.digest).await? else { return Ok(Vec::new()) };
     let from = log.kept.saturating_sub(LAST_LINE_BYTES);
-    blocking(move || {
+    run_blocking(move || {
         let mut end = Vec::new();
         reader.seek(SeekFrom::Start(from)).and_then(|_| reader.read_to_end(&mut end)).map_err(internal)?;
         Ok(end)

@@ -69,7 +69,7 @@ fn is_stopped_trial(core: &Core, id: RunId) -> bool {
 impl LiveRun {
     pub fn of(core: &Core, id: RunId, run: &Run) -> LiveRun {
         let state = core.state();
-        let terms = run.terms.as_ref();
+        let options = run.terms.as_ref();
         // What a whole one of unequal machines offers is known only while the run is there.
         let placed = || state.attempt(run.elements.placed().next()?.1).map(|attempt| attempt.granted());
         let takes = state
@@ -112,14 +112,14 @@ impl LiveRun {
             priority: run.priority,
             band: states::band(run.band),
             team: Some(run.team()).filter(|team| !team.is_empty()).map(str::to_owned),
-            max_concurrent: terms.and_then(|terms| terms.max_concurrent),
+            max_concurrent: options.and_then(|options| options.max_concurrent),
             retries: run.retries,
             grace: run.grace,
             gang: run.gang().map(|gang| gang.topology),
-            expected: terms.and_then(|terms| terms.expected_time),
+            expected: options.and_then(|options| options.expected_time),
             protected: run.is_protected(),
-            dedicated_after: terms.and_then(|terms| terms.dedicated_after),
-            deadline: terms.and_then(|terms| terms.deadline),
+            dedicated_after: options.and_then(|options| options.dedicated_after),
+            deadline: options.and_then(|options| options.deadline),
             settings: state.settings(id).cloned().unwrap_or_default(),
             retention: core.limits().retention,
             progress: progress(core, run),
@@ -181,12 +181,12 @@ pub async fn run(app: &Services, workspace: String, name: String) -> ReconcileRe
         .await?;
     match found {
         Ok(run) => Ok(run),
-        Err(unknown) => Err(Box::pin(unknown.problem(app)).await),
+        Err(unknown) => Err(Box::pin(unknown.into_error(app)).await),
     }
 }
 
 /// Checks the index of an element; `None` means element 0.
-pub fn element(run: &LiveRun, element: Option<u32>) -> ReconcileResult<Slot> {
+pub fn check_element(run: &LiveRun, element: Option<u32>) -> ReconcileResult<Slot> {
     let element = element.unwrap_or(0);
     if element < run.count {
         Ok(Slot { run: run.id, element })

@@ -1,4 +1,4 @@
-//! The files of a run's outputs. Steps, addresses, downloads and assets all get them from [`RunOutputs::files`].
+//! The files of a run's outputs. Steps, addresses, downloads and assets all get them from [`RunOutputs::load_files`].
 
 mod clashes;
 
@@ -6,7 +6,7 @@ pub use clashes::clash_notes;
 
 use crate::error::{ReconcileError, ReconcileResult, internal, invalid, not_found};
 use crate::runs::history::{self, HistoryAttempt};
-use crate::services::{Services, blocking};
+use crate::services::{Services, run_blocking};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -59,14 +59,14 @@ impl RunOutputs {
     pub async fn of(app: &Services, run: RunId, scope: OutputScope) -> ReconcileResult<RunOutputs> {
         let is_step = app.read(move |core| core.state().trees().parent(run).is_some()).await?;
         history::query(app, move |history| {
-            let Some((row, body)) = history.run(run)?.zip(history.body(run)?) else {
+            let Some((row, body)) = history.run(run)?.zip(history.load_body(run)?) else {
                 return Ok(RunOutputs::default());
             };
             let job: Value = serde_json::from_slice(&body).map_err(internal)?;
             let rows = match scope.element {
                 None => history.attempt_of_each_element(run, scope.attempt)?,
                 Some(element) => {
-                    let mut all = history.attempts(Slot { run, element })?.into_iter();
+                    let mut all = history.list_attempts(Slot { run, element })?.into_iter();
                     Vec::from_iter(
                         all.rfind(|row| scope.attempt.map_or(row.accepted(), |number| row.attempt == number)),
                     )
@@ -111,13 +111,13 @@ impl RunOutputs {
     }
 
     /// The names of the outputs, for a message.
-    pub fn listed(&self) -> String {
+    pub fn format_output_names(&self) -> String {
         let names: Vec<&str> = self.names().into_iter().map(|name| name.unwrap_or(DEFAULT_OUTPUT)).collect();
         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     }
 
     /// The files of an output: those of all instances together, or a directory for each element of an array.
-    pub async fn files(&self, app: &Services, output: Option<&str>) -> ReconcileResult<WholeOutput> {
+    pub async fn load_files(&self, app: &Services, output: Option<&str>) -> ReconcileResult<WholeOutput> {
         if let Some(digest) = self.only_tree(output)? {
             let (tree, memory) = tree(app, digest).await?;
             return Ok(WholeOutput { tree, clashes: Vec::new(), stored: Some((digest, memory)) });
@@ -125,16 +125,16 @@ impl RunOutputs {
         let mut union = TreeUnion::default();
         let add = if self.is_array { TreeUnion::add_element } else { TreeUnion::add_instance };
         for part in &self.parts {
-            let (files, _memory) = match output_of(&part.artifacts, output) {
+            let (files, _memory) = match find_output(&part.artifacts, output) {
                 Some(digest) => tree(app, digest).await.map(|(files, memory)| (files, Some(memory)))?,
                 None => (FolderTree::default(), None),
             };
             let index = part.index;
-            let added = blocking(move || Ok(add(&mut union, index, &files).map(|()| union))).await?;
+            let added = run_blocking(move || Ok(add(&mut union, index, &files).map(|()| union))).await?;
             union = added.map_err(|error| self.not_combined(output, &error))?;
         }
         let is_file = self.is_file(output);
-        let finished = blocking(move || Ok(WholeOutput::of(union, is_file))).await?;
+        let finished = run_blocking(move || Ok(WholeOutput::of(union, is_file))).await?;
         finished.map_err(|error| self.not_combined(output, &error))
     }
 
@@ -152,12 +152,12 @@ impl RunOutputs {
     pub(crate) async fn digest(&self, app: &Services, output: Option<&str>) -> ReconcileResult<Digest> {
         match self.only_tree(output)? {
             Some(digest) => Ok(digest),
-            None => self.store(app, &self.files(app, output).await?).await,
+            None => self.store(app, &self.load_files(app, output).await?).await,
         }
     }
 
     /// The result of the whole run: the logs of its first part, and the stored files of each output.
-    pub(crate) async fn result(&self, app: &Services) -> ReconcileResult<Artifacts> {
+    pub(crate) async fn build_result(&self, app: &Services) -> ReconcileResult<Artifacts> {
         let mut result = self.parts.first().map(|part| part.artifacts.clone()).unwrap_or_default();
         result.named.clear();
         for output in self.names() {
@@ -175,7 +175,7 @@ impl RunOutputs {
         if let Some(name) = output {
             self.check_complete(name)?;
         }
-        let mut trees = self.parts.iter().filter_map(|part| output_of(&part.artifacts, output));
+        let mut trees = self.parts.iter().filter_map(|part| find_output(&part.artifacts, output));
         let first = trees.next();
         Ok(first.filter(|first| !self.is_array && trees.all(|other| other == *first)))
     }
@@ -187,13 +187,13 @@ impl RunOutputs {
         }
         let empty = FolderTree::default().digest();
         for part in self.parts.iter().filter(|part| part.has_completed) {
-            let lack = match output_of(&part.artifacts, Some(name)) {
+            let missing = match find_output(&part.artifacts, Some(name)) {
                 None => "could not store",
                 Some(tree) if tree == empty && self.is_array && self.is_file(Some(name)) => "did not write",
                 Some(_) => continue,
             };
             return Err(not_found(format!(
-                "{} {} of run {} {lack} its output `{name}`",
+                "{} {} of run {} {missing} its output `{name}`",
                 self.part_name(),
                 part.index,
                 self.run
@@ -236,7 +236,7 @@ impl WholeOutput {
 }
 
 /// An output by its name; `None` is the default one.
-pub(crate) fn output_of(artifacts: &Artifacts, name: Option<&str>) -> Option<Digest> {
+pub(crate) fn find_output(artifacts: &Artifacts, name: Option<&str>) -> Option<Digest> {
     let Some(name) = name else { return artifacts.default };
     artifacts.named.iter().find(|(known, _)| known == name).map(|(_, tree)| *tree)
 }

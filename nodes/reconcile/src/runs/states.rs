@@ -64,8 +64,8 @@ pub fn run_state(core: &Core, run: &Run) -> RunState {
                 is_running_sweep()
             }
         };
-        let has_begun = steps.filter_map(|step| core.state().run(step)).any(has_started);
-        return if has_begun { RunState::Running } else { RunState::Queued };
+        let any_started = steps.filter_map(|step| core.state().run(step)).any(has_started);
+        return if any_started { RunState::Running } else { RunState::Queued };
     }
     let placed = run.elements.placed().take(MAX_ELEMENTS).map(|(_, fence)| attempt_state(core, fence));
     placed.max_by_key(|state| rank(*state)).unwrap_or(RunState::Queued)

@@ -33,7 +33,7 @@ pub async fn run_key(app: &Services, workspace: &str, given: &str) -> ReconcileR
         // A job may be named like an id, but it cannot hide the run that has this id.
         Some(of_job) if is_id(given) => {
             history::query(app, move |history| {
-                Ok(history.tracked(&workspace, Run, &key)?.map_or(of_job, |_| key))
+                Ok(history.find_tracked(&workspace, Run, &key)?.map_or(of_job, |_| key))
             })
             .await
         }
@@ -47,7 +47,7 @@ pub async fn find(app: &Services, workspace: &str, given: &str) -> ReconcileResu
     let workspace = workspace.to_owned();
     history::query(app, move |history| {
         history
-            .tracked(&workspace, Run, &key)?
+            .find_tracked(&workspace, Run, &key)?
             .ok_or_else(|| TrackError::Refused(TrackingRefusal::Unknown(Run, key)).into())
     })
     .await

@@ -51,7 +51,7 @@ impl StoredSchedule {
         let wanted = key.clone();
         let read = move |core: &Core| {
             let asset = core.state().assets().find(&wanted)?;
-            Some((asset.clone(), records(core, &wanted.workspace, asset)))
+            Some((asset.clone(), load_records(core, &wanted.workspace, asset)))
         };
         let found = controller.read(read).await?;
         let Some((asset, records)) = found else { return Ok(None) };
@@ -133,7 +133,7 @@ impl StoredSchedule {
     }
 }
 
-fn records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Result<Vec<TimeRecord>> {
+fn load_records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Result<Vec<TimeRecord>> {
     let mut records: Vec<TimeRecord> =
         serde_json::from_str(asset.labels().get(TIMES).map_or("[]", String::as_str))?;
     records.retain_mut(|record| {

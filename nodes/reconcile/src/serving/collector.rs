@@ -3,9 +3,9 @@
 //! Each file makes a version with all earlier files, which replaces the one before. A version that is full stays.
 
 use super::samples::FILE_BYTES;
-use crate::assets::{added, command, owners};
+use crate::assets::{command, owners, to_added_version};
 use crate::error::{ReconcileResult, internal};
-use crate::runs::artifacts::tree_of;
+use crate::runs::artifacts::build_tree;
 use crate::services::Services;
 use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::ReconcileRounds;
@@ -75,7 +75,7 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
     let path = format!("{}/{}-c{}.jsonl", folder.join("/"), time.replace(['-', ':'], ""), own.0);
     let stored = app.controller.blobs().put_many(vec![lines]).await?;
     files.extend(stored.into_iter().map(|digest| StoredFile { path: path.clone(), digest, size }));
-    let tree = app.admission.store_tree(&key.workspace, &tree_of(files)?).await?;
+    let tree = app.admission.store_tree(&key.workspace, &build_tree(files)?).await?;
     let definition =
         json!({"type": "uri_folder", "path": format!("tree:{tree}"), "description": DESCRIPTION});
     let wanted = AssetPut { version: None, definition };
@@ -84,7 +84,7 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
     let expected =
         Some(asset.map_or(ExpectedAsset::Absent, |asset| ExpectedAsset::Revision(asset.revision())));
     let put = ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }));
-    let (version, _) = added(app.controller.ask_leader(None, put).await?)?;
+    let (version, _) = to_added_version(app.controller.execute_on_leader(None, put).await?)?;
     // An error would store the same lines again.
     if let Err(problem) = sign(app, key, version).await {
         tracing::warn!(
@@ -96,7 +96,7 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
     if replaced.is_some()
         && let Err(refusal) = app
             .controller
-            .ask_leader(None, command(key.clone(), AssetChange::Delete { version: replaced }))
+            .execute_on_leader(None, command(key.clone(), AssetChange::Delete { version: replaced }))
             .await
     {
         tracing::warn!(data = key.name, %refusal, "an earlier version of collected requests stays");

@@ -25,12 +25,12 @@ pub struct WatchedInstance {
     pub fence: Fence,
     /// The requests of this controller that it computes, or that wait for it.
     pub own: AtomicU32,
-    heard: Mutex<HeardOfInstance>,
+    report: Mutex<LastInstanceReport>,
     retire: watch::Sender<bool>,
 }
 
 #[derive(Default)]
-struct HeardOfInstance {
+struct LastInstanceReport {
     report: InstanceReport,
     /// The open requests of other controllers at that time.
     others: u32,
@@ -47,43 +47,43 @@ impl WatchedInstance {
             node,
             fence,
             own: AtomicU32::new(0),
-            heard: Mutex::default(),
+            report: Mutex::default(),
             retire: watch::Sender::default(),
         });
         tokio::spawn(keep_watching(controller.clone(), Arc::downgrade(&link)));
         link
     }
 
-    fn heard(&self) -> MutexGuard<'_, HeardOfInstance> {
-        locked(&self.heard)
+    fn lock_report(&self) -> MutexGuard<'_, LastInstanceReport> {
+        locked(&self.report)
     }
 
     pub fn report(&self) -> InstanceReport {
-        let report = self.heard().report;
+        let report = self.lock_report().report;
         InstanceReport { is_stopping: report.is_stopping || *self.retire.borrow(), ..report }
     }
 
     /// The open requests of all controllers, as far as they are known.
     pub fn pressure(&self) -> u32 {
-        self.heard().others.saturating_add(self.own.load(Ordering::Relaxed))
+        self.lock_report().others.saturating_add(self.own.load(Ordering::Relaxed))
     }
 
     pub fn was_ready(&self) -> bool {
-        self.heard().first_ready.is_some()
+        self.lock_report().first_ready.is_some()
     }
 
     /// Whether it has taken a request, or has stayed ready for a while. Its failure is then no failure to start.
     pub(super) fn has_served(&self) -> bool {
-        self.heard().has_served
+        self.lock_report().has_served
     }
 
     /// Its last report is overdue, so a request that is sent to it may be lost.
     pub fn is_silent(&self) -> bool {
-        self.heard().at.is_none_or(|at| at.elapsed() > SILENT_AFTER)
+        self.lock_report().at.is_none_or(|at| at.elapsed() > SILENT_AFTER)
     }
 
     pub(super) fn is_lost(&self) -> bool {
-        self.heard().unlinked_since.is_some_and(|since| since.elapsed() > LOST_AFTER)
+        self.lock_report().unlinked_since.is_some_and(|since| since.elapsed() > LOST_AFTER)
     }
 
     /// Tells the instance to end after its open requests, now or as soon as it is reached.
@@ -93,7 +93,7 @@ impl WatchedInstance {
 }
 
 async fn keep_watching(controller: Controller, weak: Weak<WatchedInstance>) {
-    let began = Instant::now();
+    let started = Instant::now();
     while let Some((node, fence, retire)) =
         weak.upgrade().map(|link| (link.node, link.fence, link.retire.subscribe()))
     {
@@ -103,17 +103,17 @@ async fn keep_watching(controller: Controller, weak: Weak<WatchedInstance>) {
             watch(stream, &weak, retire).await;
         }
         if let Some(link) = weak.upgrade() {
-            let mut heard = link.heard();
-            heard.report =
-                InstanceReport { is_stopping: heard.report.is_stopping, ..InstanceReport::default() };
+            let mut report = link.lock_report();
+            report.report =
+                InstanceReport { is_stopping: report.report.is_stopping, ..InstanceReport::default() };
             if is_linked {
-                heard.unlinked_since = None;
-            } else if heard.unlinked_since.is_none() {
-                heard.unlinked_since = Some(Instant::now());
+                report.unlinked_since = None;
+            } else if report.unlinked_since.is_none() {
+                report.unlinked_since = Some(Instant::now());
             }
         }
         // Its socket appears when the node has prepared the run, which takes a moment or many minutes.
-        sleep((began.elapsed() / 20).clamp(Duration::from_millis(15), Duration::from_millis(250))).await;
+        sleep((started.elapsed() / 20).clamp(Duration::from_millis(15), Duration::from_millis(250))).await;
     }
 }
 
@@ -121,19 +121,19 @@ async fn keep_watching(controller: Controller, weak: Weak<WatchedInstance>) {
 async fn watch(stream: BulkStream, weak: &Weak<WatchedInstance>, mut retire: watch::Receiver<bool>) {
     let BulkStream { mut send, mut recv } = stream;
     let ordering = async {
-        send.message(&ToInstance::Watch).await.ok()?;
+        send.send_message(&ToInstance::Watch).await.ok()?;
         retire.wait_for(|retires| *retires).await.ok()?;
-        send.message(&ToInstance::Retire).await.ok()?;
+        send.send_message(&ToInstance::Retire).await.ok()?;
         std::future::pending::<Option<()>>().await
     };
     let hearing = async {
         while let (Ok(FromInstance::Status(report)), Some(link)) = (recv.message().await, weak.upgrade()) {
             let others = report.open.saturating_sub(link.own.load(Ordering::Relaxed));
-            let mut heard = link.heard();
-            let first_ready = heard.first_ready.or(report.is_ready.then(Instant::now));
+            let mut reported = link.lock_report();
+            let first_ready = reported.first_ready.or(report.is_ready.then(Instant::now));
             let has_lasted = first_ready.is_some_and(|since| since.elapsed() > WORKS_AFTER);
-            let has_served = heard.has_served || report.is_ready && (report.load > 0 || has_lasted);
-            *heard = HeardOfInstance {
+            let has_served = reported.has_served || report.is_ready && (report.load > 0 || has_lasted);
+            *reported = LastInstanceReport {
                 report,
                 others,
                 unlinked_since: None,

@@ -34,7 +34,7 @@ const FORGIVEN_AFTER_MICROS: u64 = 1_200_000_000;
 
 /// Returns when the controller stops.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut tables = app.serving.table.subscribe();
     let mut known: BTreeMap<AssetKey, (RecentNeed, Reconciliation<'_>)> = BTreeMap::new();
     // One more round after the last deployment has gone takes its warning away.
@@ -48,7 +48,7 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
                 .or_insert_with(|| (RecentNeed::default(), Reconciliation::of_asset(monitor, key)));
         }
         if !table.is_standby {
-            let now = Millis(began.elapsed().as_millis() as u64);
+            let now = Millis(started.elapsed().as_millis() as u64);
             let mut tries = Vec::new();
             for (deployment, (need, reconciliation)) in table.deployments.values().zip(known.values_mut()) {
                 tries.push(reconciliation.attempt(Box::pin(advance(app, &table, deployment, now, need))));
@@ -82,7 +82,7 @@ async fn advance(
         failures: (ledger.failures, Millis(wall().0.saturating_sub(ledger.failed_at) / 1000)),
         is_woken: wall().0.saturating_sub(stored.asset.changed().0) < WOKEN_FOR_MICROS,
         must_end: is_deleted || table.is_draining,
-        instances: open.iter().map(|(instance, phase)| facts_of(instance, *phase)).collect(),
+        instances: open.iter().map(|(instance, phase)| collect_facts(instance, *phase)).collect(),
     };
     let decision = facts.decide(now, need);
     // An evicted instance gets a successor at once. If it were queued again too, the pool would grow for both.
@@ -117,7 +117,7 @@ async fn advance(
         let labels = [(LEDGER.to_owned(), Some(serde_json::to_string(&ledger).map_err(internal)?))].into();
         change(app, stored, AssetChange::Label { version: None, labels }).await?;
     }
-    for submitted in join_all(jobs.into_iter().map(|job| app.controller.ask(None, job))).await {
+    for submitted in join_all(jobs.into_iter().map(|job| app.controller.execute(None, job))).await {
         submitted?;
     }
     Ok(())
@@ -138,7 +138,7 @@ async fn stop(
                 run: instance.name.clone(),
                 element: None,
             };
-            app.controller.ask(None, ClientCommand::Cancel(run)).await?;
+            app.controller.execute(None, ClientCommand::Cancel(run)).await?;
         }
     }
     Ok(())
@@ -150,7 +150,7 @@ fn count_staying(facts: &DeploymentFacts, build: u64) -> u32 {
     live.filter(|instance| instance.build == build && !instance.must_move).count() as u32
 }
 
-fn facts_of(instance: &RoutedInstance, phase: InstancePhase) -> InstanceFacts {
+fn collect_facts(instance: &RoutedInstance, phase: InstancePhase) -> InstanceFacts {
     let link = instance.link.as_ref();
     let must_move =
         instance.run.is_some_and(|run| run.is_on_drained_node) || link.is_some_and(|link| link.is_lost());
@@ -177,7 +177,7 @@ async fn settle(app: &Services, deployment: &RoutedDeployment) -> ReconcileResul
         match run.ending {
             None => ledger.instances.push(entry.clone()),
             Some(Ending::Failed) => {
-                let why = why_failed(app, Slot { run: run.id, element: 0 }).await?;
+                let why = explain_failure(app, Slot { run: run.id, element: 0 }).await?;
                 note_failure(
                     &mut ledger,
                     stored,
@@ -196,10 +196,10 @@ async fn settle(app: &Services, deployment: &RoutedDeployment) -> ReconcileResul
 }
 
 /// The exit code of an instance is that of its supervisor, and says nothing.
-async fn why_failed(app: &Services, slot: Slot) -> ReconcileResult<String> {
-    let Some(last) = history::attempts(app, slot).await?.pop() else { return Ok(String::new()) };
-    let said = last.last_error(app).await;
-    Ok(said.or_else(|| last.result()).unwrap_or_default())
+async fn explain_failure(app: &Services, slot: Slot) -> ReconcileResult<String> {
+    let Some(last) = history::load_attempts(app, slot).await?.pop() else { return Ok(String::new()) };
+    let last_error = last.read_last_error(app).await;
+    Ok(last_error.or_else(|| last.result()).unwrap_or_default())
 }
 
 fn note_failure(
@@ -263,5 +263,5 @@ async fn admit(
 async fn change(app: &Services, stored: &StoredDeployment, change: AssetChange) -> ReconcileResult<()> {
     let expected = Some(ExpectedAsset::Revision(stored.asset.revision()));
     let command = ClientCommand::Asset(Box::new(AssetCommand { key: stored.key.clone(), expected, change }));
-    app.controller.ask(None, command).await.map(drop).map_err(ReconcileError::from)
+    app.controller.execute(None, command).await.map(drop).map_err(ReconcileError::from)
 }

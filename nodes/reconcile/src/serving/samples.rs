@@ -44,11 +44,11 @@ impl SampleBuffers {
         let buffer = all.entry(data).or_insert_with(new);
         buffer.every = every;
         let lines = &mut buffer.lines;
-        let has_room = lines.len() < 4 * FILE_BYTES;
-        if has_room {
+        let has_capacity = lines.len() < 4 * FILE_BYTES;
+        if has_capacity {
             lines.extend(line.as_bytes());
         }
-        has_room
+        has_capacity
     }
 }
 

@@ -34,7 +34,8 @@ pub struct StoredEndpoint {
 
 impl StoredEndpoint {
     pub(super) fn read(key: &AssetKey, asset: &Asset) -> ReconcileResult<StoredEndpoint> {
-        let keys = keys_of(asset.version(LATEST).ok_or_else(|| internal("an endpoint has no version"))?)?;
+        let keys =
+            parse_definition(asset.version(LATEST).ok_or_else(|| internal("an endpoint has no version"))?)?;
         Ok(StoredEndpoint {
             key: key.clone(),
             asset: asset.clone(),
@@ -99,7 +100,7 @@ pub struct StoredDeployment {
 impl StoredDeployment {
     pub(super) fn read(key: &AssetKey, asset: &Asset) -> ReconcileResult<StoredDeployment> {
         let version = |version: &AssetVersion| {
-            let keys = keys_of(version)?;
+            let keys = parse_definition(version)?;
             let pinned = keys.get("pinned").ok_or_else(|| internal("a deployment has no pinned job"))?;
             // This is the job as it was stored, so a release that writes jobs in another way replaces no instance.
             let stored_job = serde_json::to_vec(&pinned.get("job")).map_err(internal)?;
@@ -135,7 +136,7 @@ impl StoredDeployment {
 
     /// The last version before the latest that has worked, of another build if there is one: scaling a bad release must not cost
     /// the way back. It is the only earlier version that is kept.
-    pub fn former(&self) -> Option<&DeploymentVersion> {
+    pub fn previous(&self) -> Option<&DeploymentVersion> {
         let proven = self.ledger.proven?;
         let earlier = &self.versions[1..];
         // Once the latest has worked too, the ledger no longer names the one that was kept.
@@ -181,7 +182,7 @@ fn short_digest(bytes: &[u8]) -> u64 {
     Digest::of(bytes).as_bytes()[..6].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-fn keys_of(version: &AssetVersion) -> ReconcileResult<Value> {
+fn parse_definition(version: &AssetVersion) -> ReconcileResult<Value> {
     serde_json::from_slice(&version.definition).map_err(internal)
 }
 

@@ -118,7 +118,7 @@ impl RoutedDeployment {
 }
 
 impl RoutingTable {
-    pub fn deployments_of<'a>(
+    pub fn endpoint_deployments<'a>(
         &'a self,
         endpoint: &'a StoredEndpoint,
     ) -> impl Iterator<Item = &'a Arc<RoutedDeployment>> {
@@ -128,7 +128,7 @@ impl RoutingTable {
     }
 
     /// Says which deployments of an endpoint are left out, and why.
-    pub fn unreadable_deployments_of(&self, endpoint: &StoredEndpoint) -> Vec<String> {
+    pub fn describe_unreadable(&self, endpoint: &StoredEndpoint) -> Vec<String> {
         let names = endpoint.deployment_key("")..endpoint.deployment_key(&char::MAX.to_string());
         self.unreadable.range(names).map(|(_, why)| why.clone()).collect()
     }
@@ -198,9 +198,10 @@ impl Serving {
         if !stored.is_empty() {
             for (stored, instances) in controller.read(|core| with_runs(core, stored)).await? {
                 let known = earlier.deployments.get(&stored.key).map(Arc::as_ref);
-                table
-                    .deployments
-                    .insert(stored.key.clone(), Arc::new(linked(controller, stored, instances, known)));
+                table.deployments.insert(
+                    stored.key.clone(),
+                    Arc::new(link_instances(controller, stored, instances, known)),
+                );
             }
         }
         let table = Arc::new(table);
@@ -242,7 +243,7 @@ fn with_runs(
     all.into_iter().map(|stored| (stored.clone(), instances(&stored))).collect()
 }
 
-fn linked(
+fn link_instances(
     controller: &Controller,
     stored: Arc<StoredDeployment>,
     mut instances: Vec<RoutedInstance>,

@@ -23,7 +23,7 @@ fn run(name: &str) -> Option<BlockageSubject> {
     Some(BlockageSubject::run("default", name))
 }
 
-fn failing() -> LocalBoxFuture<'static, ReconcileResult<()>> {
+fn failing_task() -> LocalBoxFuture<'static, ReconcileResult<()>> {
     Box::pin(async { Err(invalid("the disk is full")) })
 }
 
@@ -35,13 +35,13 @@ fn warnings(monitor: &LoopMonitor) -> Vec<String> {
 fn a_loop_that_panics_or_returns_is_restarted_with_growing_pauses() {
     actix::System::new().block_on(async {
         tokio::time::pause();
-        let began = Instant::now();
+        let started = Instant::now();
         let monitor = monitor();
         let starts = Rc::new(RefCell::new(Vec::new()));
         let recorded = starts.clone();
         let mut all = Reconcilers::default();
         all.add(monitor.clone(), async move |_| {
-            recorded.borrow_mut().push(began.elapsed().as_secs());
+            recorded.borrow_mut().push(started.elapsed().as_secs());
             let count = recorded.borrow().len();
             match count {
                 1 | 2 => panic!("a bug"),
@@ -69,7 +69,7 @@ async fn a_minute_of_failures_is_a_warning_until_a_try_succeeds() {
     let monitor = monitor();
     let mut reconciliation = Reconciliation::new(&monitor, run("train"));
     for _ in 0..2 {
-        assert_eq!(reconciliation.attempt(failing()).await, None);
+        assert_eq!(reconciliation.attempt(failing_task()).await, None);
         assert!(warnings(&monitor).is_empty());
         advance(HALF_A_MINUTE).await;
     }
@@ -112,7 +112,7 @@ async fn rounds_keep_the_warnings_of_what_they_still_try() {
     let mut rounds = ReconcileRounds::new(&monitor);
     for names in [["stays", "goes"], ["stays", "comes"]] {
         for name in names {
-            rounds.attempt(run(name), failing()).await;
+            rounds.attempt(run(name), failing_task()).await;
         }
         rounds.end_round();
         advance(HALF_A_MINUTE).await;

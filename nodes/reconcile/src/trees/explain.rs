@@ -1,9 +1,9 @@
 //! Names the run that holds up a parent, and says why steps were not reused.
 
-use super::pipeline::{graph_of, named_steps, plan_of_run};
+use super::pipeline::{build_graph, format_step_names, plan_of_run};
 use super::reuse;
 use super::sweep::facts::SweepSnapshot;
-use super::sweep::words;
+use super::sweep::messages;
 use crate::error::{ReconcileError, ReconcileFault, ReconcileResult};
 use crate::runs::history;
 use crate::runs::states::run_state;
@@ -30,38 +30,40 @@ pub struct TreeExplanation {
 
 pub async fn explain(app: &Services, state: &State, id: RunId) -> ReconcileResult<TreeExplanation> {
     let trees = state.trees();
-    let mut told = TreeExplanation::default();
-    let Some(run) = state.run(id) else { return Ok(told) };
-    told.notes.extend(trees.step(id).and_then(reuse::note));
+    let mut explanation = TreeExplanation::default();
+    let Some(run) = state.run(id) else { return Ok(explanation) };
+    explanation.notes.extend(trees.step(id).and_then(reuse::note));
     let has_steps = !run.has_pool() && trees.children(id).next().is_some();
     if has_steps && run.ending() == Some(Ending::Failed) {
-        let attempts = history::attempts(app, Slot { run: id, element: 0 }).await?;
-        told.notes.extend(attempts.last().and_then(history::HistoryAttempt::result));
+        let attempts = history::load_attempts(app, Slot { run: id, element: 0 }).await?;
+        explanation.notes.extend(attempts.last().and_then(history::HistoryAttempt::result));
     }
     let plan = if has_steps { Some(plan_of_run(app, id).await?) } else { None };
     if let Some((sweep, _)) = plan.as_ref().and_then(|plan| plan.sweep()).filter(|_| run.ended.is_none()) {
         let now = SweepSnapshot::take(app, id).await?;
-        told.notes.extend(words::progress(sweep, &now.counts(), now.elapsed));
-        told.notes.extend(now.lack(app, sweep, &now.values(app, sweep).await?).await?);
+        explanation.notes.extend(messages::progress(sweep, &now.counts(), now.elapsed));
+        explanation
+            .notes
+            .extend(now.explain_missing_values(app, sweep, &now.load_values(app, sweep).await?).await?);
     }
     let trials = trees.children(id).filter_map(|child| trees.step(child)).filter(|step| step.trial.is_some());
     let why_run = trials.filter_map(|trial| trial.why_run.as_ref()).take(1);
-    told.notes.extend(why_run.map(|why| format!("a trial was not reused: {why}")));
+    explanation.notes.extend(why_run.map(|why| format!("a trial was not reused: {why}")));
     let plan = plan.filter(|plan| !plan.is_sweep);
-    let needs = plan.as_ref().map(|plan| graph_of(plan).needs).unwrap_or_default();
+    let needs = plan.as_ref().map(|plan| build_graph(plan).needs).unwrap_or_default();
     let step_name = |position: u32| Some(plan.as_ref()?.steps.get(position as usize)?.name.as_str());
     let not_reused = trees.children(id).filter_map(|child| {
         let step = trees.step(child)?;
         Some(format!("step {} was not reused: {}", step_name(step.position)?, step.why_run.as_ref()?))
     });
-    told.notes.extend(not_reused.take(NOTED_STEPS));
+    explanation.notes.extend(not_reused.take(NOTED_STEPS));
 
     // A run that waits itself has reasons of its own.
     let waits = run.elements.counts().waiting > 0 && (run.has_pool() || run.elements.is_held());
-    let Some(holder) = holding_run(state, id, &needs).filter(|_| !waits) else { return Ok(told) };
+    let Some(holder) = holding_run(state, id, &needs).filter(|_| !waits) else { return Ok(explanation) };
     let look =
         move |core: &Core| core.state().run(holder).map(|run| (run.name.to_string(), run_state(core, run)));
-    let Some((name, is)) = app.read(look).await? else { return Ok(told) };
+    let Some((name, is)) = app.read(look).await? else { return Ok(explanation) };
     let child = trees.ancestors(holder).take_while(|run| *run != id).last().unwrap_or(holder);
     let position = trees.step(child).map(|step| step.position);
     let which = match position.and_then(step_name) {
@@ -77,11 +79,15 @@ pub async fn explain(app: &Services, state: &State, id: RunId) -> ReconcileResul
         }
     }
     let behind: Vec<&str> = behind.into_iter().skip(1).filter_map(step_name).collect();
-    let holds =
-        if behind.is_empty() { String::new() } else { format!("holds up {} and ", named_steps(&behind)) };
+    let holds = if behind.is_empty() {
+        String::new()
+    } else {
+        format!("holds up {} and ", format_step_names(&behind))
+    };
     let is = if is == RunState::Queued { "queued".to_owned() } else { is.to_string() };
-    told.holder = Some((holder, name, format!("{} waits for {which}, which {holds}is {is}", run.name)));
-    Ok(told)
+    explanation.holder =
+        Some((holder, name, format!("{} waits for {which}, which {holds}is {is}", run.name)));
+    Ok(explanation)
 }
 
 /// A name that no run has. It may be that of a step which has not started.
@@ -100,7 +106,7 @@ impl UnknownName {
         UnknownName { name, pipeline }
     }
 
-    pub async fn problem(self, app: &Services) -> ReconcileError {
+    pub async fn into_error(self, app: &Services) -> ReconcileError {
         let problem = ReconcileError::from(Refusal::UnknownRun(self.name.clone()));
         let Some((id, at)) = self.pipeline else { return problem };
         let pipeline = &self.name[..at];
@@ -110,8 +116,11 @@ impl UnknownName {
         {
             let needs: Vec<&str> =
                 planned.needs().into_iter().map(|need| plan.steps[need].name.as_str()).collect();
-            let needs =
-                if needs.is_empty() { String::new() } else { format!("; it needs {}", named_steps(&needs)) };
+            let needs = if needs.is_empty() {
+                String::new()
+            } else {
+                format!("; it needs {}", format_step_names(&needs))
+            };
             let detail = format!(
                 "step {step} of pipeline {pipeline} has not started, so it is no run{needs}; `tidegate run show {pipeline}` shows all steps"
             );

@@ -49,7 +49,7 @@ struct RunObservations {
 }
 
 /// Why no run of this job can be checked, so that none is reused.
-pub(super) async fn why_uncheckable(
+pub(super) async fn explain_uncheckable(
     app: &Services,
     job: &Job,
     pinned: &CommandJob,
@@ -57,7 +57,7 @@ pub(super) async fn why_uncheckable(
     if let Some(why) = uncheckable_data(pinned) {
         return Ok(Some(why));
     }
-    let image = app.admission.unpinned_image(&job.submit.workspace, pinned).await?;
+    let image = app.admission.find_unpinned_image(&job.submit.workspace, pinned).await?;
     Ok(image.map(|image| format!("the digest of the image {image} is not known, so it may have changed")))
 }
 
@@ -90,7 +90,7 @@ impl<'a> FreshnessCheck<'a> {
     }
 
     /// For each of these runs of the same job, why its result is stale, if it is.
-    pub(super) async fn why_stale(
+    pub(super) async fn explain_stale(
         &self,
         job: &Job,
         pinned: &CommandJob,
@@ -105,14 +105,14 @@ impl<'a> FreshnessCheck<'a> {
             .app
             .read(move |core| runs.iter().map(|id| CheckedRun::of(core.state(), *id)).collect())
             .await?;
-        let rebuilt = last_rebuild(self.app, &pinned.environment, &runs).await?;
+        let rebuilt = find_last_rebuild(self.app, &pinned.environment, &runs).await?;
         let outdated = |run: &CheckedRun| {
             (rebuilt >= Some(run.submitted))
                 .then(|| format!("its environment was rebuilt after run {}", run.name))
         };
         let mut reasons: Vec<Option<String>> = runs.iter().map(outdated).collect();
         let Some(inputs) = inputs else { return Ok(reasons) };
-        let observed = observations(self.app, &runs).await?;
+        let observed = load_observations(self.app, &runs).await?;
         for (name, path) in inputs {
             if reasons.contains(&None) {
                 let present = self.present_files(job, path).await?;
@@ -202,7 +202,7 @@ impl RunObservations {
     }
 }
 
-async fn observations(app: &Services, runs: &[CheckedRun]) -> ReconcileResult<Vec<RunObservations>> {
+async fn load_observations(app: &Services, runs: &[CheckedRun]) -> ReconcileResult<Vec<RunObservations>> {
     let runs: Vec<(RunId, u32)> = runs.iter().map(|run| (run.id, run.elements)).collect();
     history::query(app, move |history| {
         let mut all = Vec::new();
@@ -210,7 +210,7 @@ async fn observations(app: &Services, runs: &[CheckedRun]) -> ReconcileResult<Ve
             let mut observed = RunObservations::default();
             for element in 0..elements {
                 let mut attempts = Vec::new();
-                for row in history.attempts(Slot { run, element })? {
+                for row in history.list_attempts(Slot { run, element })? {
                     attempts.push(HistoryAttempt::read(row)?.artifacts.unwrap_or_default().inputs);
                 }
                 observed.last.push(attempts.pop().unwrap_or_default());
@@ -224,14 +224,14 @@ async fn observations(app: &Services, runs: &[CheckedRun]) -> ReconcileResult<Ve
 }
 
 /// A sentence for the result of a parent, if an input of one of these children changed while it was in use.
-pub(super) async fn changed_input(
+pub(super) async fn find_changed_input(
     app: &Services,
     children: &[CheckedRun],
 ) -> ReconcileResult<Option<String>> {
     if children.is_empty() {
         return Ok(None);
     }
-    let observed = observations(app, children).await?;
+    let observed = load_observations(app, children).await?;
     Ok(children.iter().zip(&observed).find_map(|(run, observed)| {
         let input = observed.all().find(|input| input.check == InputCheck::Changed)?;
         Some(format!("the input `{}` changed during run {}", input.name, run.name))
@@ -240,7 +240,7 @@ pub(super) async fn changed_input(
 
 /// When the environment was last rebuilt, if that was after the first of these runs. All workspaces and pools of a machine share
 /// its builds, and a rebuild that failed may have succeeded on some nodes, so each one counts.
-async fn last_rebuild(
+async fn find_last_rebuild(
     app: &Services,
     environment: &EnvironmentRef,
     runs: &[CheckedRun],
@@ -250,7 +250,7 @@ async fn last_rebuild(
         let mut rebuilds = Vec::new();
         for (run, ended) in history.rebuilds_since(first)? {
             // The body of a pipeline is no command job, and builds nothing.
-            let job = history.body(run)?.and_then(|body| CommandJob::from_json_bytes(&body).ok());
+            let job = history.load_body(run)?.and_then(|body| CommandJob::from_json_bytes(&body).ok());
             rebuilds.extend(job.map(|job| (job.environment, ended)));
         }
         Ok(rebuilds)
@@ -260,14 +260,14 @@ async fn last_rebuild(
 }
 
 /// What the server's configuration maps the environment to, or null.
-pub(super) fn mapped_environment(app: &Services, environment: &EnvironmentRef) -> Value {
+pub(super) fn resolve_environment(app: &Services, environment: &EnvironmentRef) -> Value {
     let mut table = app.controller.settings().environments();
     json!(environment.lookup_keys().iter().find_map(|key| table.remove(key)))
 }
 
 /// Environments with the same packages may share a build, whatever their names and images are.
 fn packages(app: &Services, environment: &EnvironmentRef) -> Value {
-    match (mapped_environment(app, environment), environment.definition()) {
+    match (resolve_environment(app, environment), environment.definition()) {
         (Value::Null, Some(inline)) if inline.conda_file.is_some() || inline.project.is_some() => {
             json!([json!(inline.conda_file).get("dependencies"), inline.project, inline.files])
         }

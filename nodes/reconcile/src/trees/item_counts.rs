@@ -13,36 +13,36 @@ use tidegate_spec::SHARDS;
 const SUMMARY: &str = "outputs/summary.json";
 const SUMMARY_BYTES: u64 = 4096;
 /// The sentence stays short, and each step's log has its own numbers.
-const MOST_STEPS: usize = 5;
+const MAX_STEPS: usize = 5;
 
 pub(super) async fn of(pipeline: &OpenPipeline<'_>) -> ReconcileResult<Vec<String>> {
     let app = pipeline.app;
     let steps = &pipeline.plan.steps;
-    let merging = (0..steps.len()).filter(|step| steps[*step].holes.contains_key(SHARDS)).take(MOST_STEPS);
-    let mut said = Vec::new();
+    let merging = (0..steps.len()).filter(|step| steps[*step].holes.contains_key(SHARDS)).take(MAX_STEPS);
+    let mut messages = Vec::new();
     for step in merging.clone() {
         // The shards are planned just before the step that merges them.
-        said.extend(failed_shard(pipeline, step.saturating_sub(1)).await?);
+        messages.extend(explain_failed_shard(pipeline, step.saturating_sub(1)).await?);
     }
-    for (step, result) in pipeline.results(merging.collect()).await? {
+    for (step, result) in pipeline.load_results(merging.collect()).await? {
         let Some(tree) = result.default else { continue };
         let Some((tree, _memory)) = app.admission.read_tree(tree).await? else { continue };
         let found = tree.files().find(|(path, _, size)| *path == SUMMARY && *size <= SUMMARY_BYTES);
         let Some((_, digest, _)) = found else { continue };
         let summary = app.controller.blobs().get(digest).await?.unwrap_or_default();
         if let Some(text) = serde_json::from_slice::<Value>(&summary).unwrap_or_default()["text"].as_str() {
-            said.push(if steps.len() == 2 {
+            messages.push(if steps.len() == 2 {
                 text.to_owned()
             } else {
                 format!("step {}: {text}", steps[step].name)
             });
         }
     }
-    Ok(said)
+    Ok(messages)
 }
 
 /// Why the first failed shard of this step has failed.
-async fn failed_shard(pipeline: &OpenPipeline<'_>, step: usize) -> ReconcileResult<Option<String>> {
+async fn explain_failed_shard(pipeline: &OpenPipeline<'_>, step: usize) -> ReconcileResult<Option<String>> {
     let app = pipeline.app;
     let id = pipeline.id;
     let find = move |core: &Core| {
@@ -52,10 +52,10 @@ async fn failed_shard(pipeline: &OpenPipeline<'_>, step: usize) -> ReconcileResu
     };
     let Some((run, count)) = app.read(find).await? else { return Ok(None) };
     for element in 0..count {
-        let last = history::attempts(app, Slot { run, element }).await?.pop();
+        let last = history::load_attempts(app, Slot { run, element }).await?.pop();
         if let Some(last) = last.filter(|last| last.exit_code().is_some_and(|code| code != 0)) {
             return Ok(last
-                .last_error(app)
+                .read_last_error(app)
                 .await
                 .or_else(|| last.result())
                 .map(|why| format!("shard {element}: {why}")));

@@ -1,8 +1,8 @@
 //! Registers the output of a step as a version of a model or of a data asset, once.
 
 use super::pipeline::OpenPipeline;
-use super::sweep::best_trial;
-use crate::assets::{added, command, data, models, owners};
+use super::sweep::find_best_trial;
+use crate::assets::{command, data, models, owners, to_added_version};
 use crate::error::{ReconcileResult, internal};
 use serde_json::json;
 use tidegate_admission::{SubmitPurpose, check_model, model};
@@ -24,7 +24,7 @@ pub(super) async fn register(
     let step = app.read(move |core| core.state().trees().step_at(parent, position)).await?;
     let step = step.ok_or_else(|| internal("the step is gone"))?;
     // The lineage needs the run that has made the files.
-    let step = best_trial(app, step).await?.map_or(step, |(trial, _)| trial);
+    let step = find_best_trial(app, step).await?.map_or(step, |(trial, _)| trial);
     let look = move |core: &Core| {
         let is_reused = core.state().trees().step(step)?.reused_from.is_some();
         Some((core.state().run(step)?.name.to_string(), is_reused, core.state().assets().clone()))
@@ -46,7 +46,7 @@ pub(super) async fn register(
     let known = assets.find(&key);
     let meant = known.and_then(|known| known.version(wanted.version.as_deref().unwrap_or(LATEST)));
     let stands_for_it = |version: &AssetVersion| {
-        let stored = model::stored(version).ok()?;
+        let stored = model::parse_definition(version).ok()?;
         let is_meant = meant.is_some_and(|meant| meant.version == version.version);
         let is_own = stored.lineage.is_some_and(|lineage| lineage.run.as_ref() == Some(&run));
         let stands =
@@ -66,8 +66,8 @@ pub(super) async fn register(
     let put = AssetPut { version: wanted.version.clone(), definition: json!(definition) };
     let change = app.admission.admit_asset(&caller.user, &check_model, put, SubmitPurpose::Run).await?;
     let outcome =
-        app.controller.ask(None, command(key.clone(), change).requested_by(Some(caller.clone()))).await?;
-    let (version, _) = added(outcome)?;
+        app.controller.execute(None, command(key.clone(), change).requested_by(Some(caller.clone()))).await?;
+    let (version, _) = to_added_version(outcome)?;
     owners::sign(app, &caller, &key, &version).await?;
     Ok(format!("registered as model {}:{version}", wanted.name))
 }

@@ -1,7 +1,7 @@
 //! Carries out what the core's graph decides for one pipeline.
 
 use super::freshness::{self, CheckedRun, FreshnessCheck};
-use super::results::{output_of, required_output, results_of};
+use super::results::{find_output, load_results, require_output};
 use super::sweep::{self, SweepMemory};
 use super::{models, step, time_limit};
 use crate::error::{ReconcileResult, internal};
@@ -123,8 +123,8 @@ async fn advance<'a>(
     match pipeline.graph.next(&children) {
         // The core cancels the steps of a failed parent, and ends it after the last one.
         None | Some(TreeAction::Submit(_)) if time_left.is_zero() => {
-            let faults = limit.map(time_limit::reached).into_iter().chain(faults).collect();
-            let result = pipeline.result(Ending::Failed, &children, faults).await?;
+            let faults = limit.map(time_limit::format_limit_reached).into_iter().chain(faults).collect();
+            let result = pipeline.build_result(Ending::Failed, &children, faults).await?;
             send(app, TreeCommand::End { parent: id, revision, result }).await
         }
         None => Ok(()),
@@ -138,12 +138,12 @@ async fn advance<'a>(
         }
         Some(TreeAction::End(ending)) => {
             if ending == Ending::Completed {
-                faults.extend(pipeline.missing_outputs().await?);
+                faults.extend(pipeline.find_missing_outputs().await?);
             }
             if ending == Ending::Completed && faults.is_empty() {
                 faults = pipeline.register_models(&children, true).await?;
             }
-            let result = pipeline.result(ending, &children, faults).await?;
+            let result = pipeline.build_result(ending, &children, faults).await?;
             send(app, TreeCommand::End { parent: id, revision, result }).await
         }
     }
@@ -152,7 +152,7 @@ async fn advance<'a>(
 /// A parent that was cancelled meanwhile needs nothing more.
 pub(super) async fn send(app: &Services, command: TreeCommand) -> ReconcileResult<()> {
     log_decision(&command);
-    match app.controller.ask(None, ClientCommand::Tree(Box::new(command))).await {
+    match app.controller.execute(None, ClientCommand::Tree(Box::new(command))).await {
         Ok(_) | Err(Refusal::AlreadyEnded(_)) => Ok(()),
         // The next try chooses another name.
         Err(taken @ Refusal::NameConflict { .. }) => Err(Refusal::Unavailable(taken.to_string()).into()),
@@ -183,7 +183,7 @@ fn log_decision(command: &TreeCommand) {
 }
 
 /// The plan that the body of a run names.
-pub async fn plan_of(app: &Services, body: &[u8]) -> ReconcileResult<Arc<PipelinePlan>> {
+pub async fn load_plan(app: &Services, body: &[u8]) -> ReconcileResult<Arc<PipelinePlan>> {
     let address = PipelinePlan::address_in(body).ok_or_else(|| internal("the run names no plan"))?;
     let digest = address.parse().map_err(internal)?;
     if let Some(plan) = app.plans.get(digest) {
@@ -195,16 +195,16 @@ pub async fn plan_of(app: &Services, body: &[u8]) -> ReconcileResult<Arc<Pipelin
 }
 
 pub async fn plan_of_run(app: &Services, run: RunId) -> ReconcileResult<Arc<PipelinePlan>> {
-    plan_of(app, &history::run(app, run).await?.1).await
+    load_plan(app, &history::run(app, run).await?.1).await
 }
 
-pub fn graph_of(plan: &PipelinePlan) -> StepGraph {
+pub fn build_graph(plan: &PipelinePlan) -> StepGraph {
     let needs = plan.steps.iter().map(|step| step.needs().into_iter().map(|need| need as u32).collect());
     StepGraph { needs: needs.collect(), continues: plan.continue_on_step_failure }
 }
 
 /// Names the first steps, and counts the others.
-pub(super) fn named_steps(names: &[&str]) -> String {
+pub(super) fn format_step_names(names: &[&str]) -> String {
     match names.len() {
         1 => format!("step {}", names[0]),
         ..=NAMED_STEPS => format!("steps {}", names.join(", ")),
@@ -215,8 +215,8 @@ pub(super) fn named_steps(names: &[&str]) -> String {
 impl<'a> OpenPipeline<'a> {
     async fn load(app: &'a Services, id: RunId) -> ReconcileResult<OpenPipeline<'a>> {
         let (row, body) = history::run(app, id).await?;
-        let plan = plan_of(app, &body).await?;
-        let graph = graph_of(&plan);
+        let plan = load_plan(app, &body).await?;
+        let graph = build_graph(&plan);
         let owner = app.read(move |core| core.state().owner(id).to_owned()).await?;
         let body = serde_json::from_slice(&body).map_err(internal)?;
         Ok(OpenPipeline {
@@ -232,7 +232,7 @@ impl<'a> OpenPipeline<'a> {
     }
 
     /// The results of these steps, by position.
-    pub(super) async fn results(
+    pub(super) async fn load_results(
         &self,
         steps: BTreeSet<usize>,
     ) -> ReconcileResult<BTreeMap<usize, Artifacts>> {
@@ -242,16 +242,16 @@ impl<'a> OpenPipeline<'a> {
             steps.into_iter().filter_map(run).unzip()
         };
         let (steps, runs): (Vec<usize>, Vec<RunId>) = self.app.read(find).await?;
-        Ok(steps.into_iter().zip(results_of(self.app, runs).await?).collect())
+        Ok(steps.into_iter().zip(load_results(self.app, runs).await?).collect())
     }
 
     /// Says which of the pipeline's own outputs its completed steps have not delivered.
-    async fn missing_outputs(&self) -> ReconcileResult<Vec<String>> {
-        let results = self.results(self.plan.outputs.values().map(|from| from.step).collect()).await?;
+    async fn find_missing_outputs(&self) -> ReconcileResult<Vec<String>> {
+        let results = self.load_results(self.plan.outputs.values().map(|from| from.step).collect()).await?;
         let missing = self.plan.outputs.iter().filter_map(|(name, from)| {
             let step = &self.plan.steps[from.step];
             let output = from.output.as_ref().filter(|output| step.remote_output(output).is_none())?;
-            let problem = required_output(step, results.get(&from.step), output).err()?;
+            let problem = require_output(step, results.get(&from.step), output).err()?;
             Some(format!("the output `{name}` is missing: {problem}"))
         });
         Ok(missing.take(NAMED_STEPS).collect())
@@ -295,16 +295,16 @@ impl<'a> OpenPipeline<'a> {
     }
 
     /// Names a step whose input changed while it ran, since the user may look only at the pipeline.
-    async fn changed_input(&self) -> ReconcileResult<Option<String>> {
+    async fn find_changed_input(&self) -> ReconcileResult<Option<String>> {
         let id = self.id;
         let look = move |core: &Core| {
             Vec::from_iter(core.state().trees().children(id).map(|step| CheckedRun::of(core.state(), step)))
         };
-        freshness::changed_input(self.app, &self.app.read(look).await?).await
+        freshness::find_changed_input(self.app, &self.app.read(look).await?).await
     }
 
     /// A pipeline that has not completed still has the outputs of the steps that have.
-    async fn result(
+    async fn build_result(
         &self,
         ending: Ending,
         children: &[ChildState],
@@ -312,15 +312,15 @@ impl<'a> OpenPipeline<'a> {
     ) -> ReconcileResult<RunResult> {
         let is_completed = |step: &usize| children[*step] == ChildState::Ended(Ending::Completed);
         let sources = self.plan.outputs.values().map(|from| from.step).filter(is_completed);
-        let results = self.results(sources.collect()).await?;
+        let results = self.load_results(sources.collect()).await?;
         let named = self.plan.outputs.iter().filter_map(|(name, from)| {
-            Some((name.clone(), output_of(results.get(&from.step)?, from.output.as_deref())?))
+            Some((name.clone(), find_output(results.get(&from.step)?, from.output.as_deref())?))
         });
         let artifacts = Artifacts { named: named.collect(), ..Artifacts::default() }.encode();
         let those = |state, what: &str| {
             let steps = self.plan.steps.iter().zip(children).filter(|(_, is)| **is == state);
             let names: Vec<&str> = steps.map(|(step, _)| step.name.as_str()).collect();
-            (!names.is_empty()).then(|| format!("{} {what}", named_steps(&names)))
+            (!names.is_empty()).then(|| format!("{} {what}", format_step_names(&names)))
         };
         let ending = if faults.is_empty() { ending } else { Ending::Failed };
         let mut why: Vec<String> = those(ChildState::Ended(Ending::Failed), "failed").into_iter().collect();
@@ -334,7 +334,7 @@ impl<'a> OpenPipeline<'a> {
             why.push(if is_reused { "all steps were reused" } else { "all steps completed" }.to_owned());
         }
         why.extend(super::item_counts::of(self).await?);
-        why.extend(self.changed_input().await?);
+        why.extend(self.find_changed_input().await?);
         why.extend(failed_below.map(|run| format!("run {run} below a step failed")));
         why.extend(self.registered.values().cloned());
         Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })

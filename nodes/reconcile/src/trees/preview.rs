@@ -1,7 +1,7 @@
 //! Admits the steps of a pipeline for a dry run, as the leader would.
 
 use super::freshness::FreshnessCheck;
-use super::pipeline::named_steps;
+use super::pipeline::format_step_names;
 use super::{reuse, step};
 use crate::error::{ReconcileResult, internal};
 use crate::services::Services;
@@ -15,7 +15,7 @@ use tidegate_spec::{CommandJob, DataAddress, JobInput, PipelinePlan, PlannedStep
 use tidegate_wire::artifacts::Artifacts;
 
 /// A step of unknown duration is simulated with this one, which gives the earliest end.
-const LEAST: Millis = Millis::seconds(1);
+const MIN_DURATION: Millis = Millis::seconds(1);
 
 /// The trials of a sweep as one array, whose forecast is theirs if none is stopped or reused. `None` for a pipeline, for trials
 /// on several nodes, and for a sweep that was submitted before.
@@ -77,14 +77,14 @@ pub async fn admit_steps(
             // Without an expected time, the core has the time limit in its place.
             let time = &mut job.submit.scheduling.expected_time;
             let stated = time.filter(|_| planned.job.tidegate.expected_time.is_some());
-            let takes = stated.or(reuse::last_duration(app, &record).await?).or(*time);
+            let takes = stated.or(reuse::find_last_duration(app, &record).await?).or(*time);
             view.takes_ms = takes.map(|time| time.0);
-            *time = takes.or(Some(LEAST));
+            *time = takes.or(Some(MIN_DURATION));
         }
         view.reused_from = record.reused_from;
         view.not_reused = record.why_run;
         if !unknown.is_empty() && planned.is_deterministic && !plan.force_rerun {
-            view.not_reused = Some(format!("it reads new outputs of {}", named_steps(&unknown)));
+            view.not_reused = Some(format!("it reads new outputs of {}", format_step_names(&unknown)));
         }
         views.push(view);
         jobs.push((*job, result));

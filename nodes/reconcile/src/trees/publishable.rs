@@ -35,17 +35,17 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let checks =
         stream::unfold((), |()| async move { Some((app.controller.next_output_check().await?, ())) });
     let turns = Semaphore::new(AT_ONCE);
-    checks.for_each_concurrent(None, |check| answer(app, monitor, &turns, check)).await;
+    checks.for_each_concurrent(None, |check| handle_check(app, monitor, &turns, check)).await;
 }
 
-async fn answer(app: &Services, monitor: &LoopMonitor, turns: &Semaphore, check: OutputCheck) {
+async fn handle_check(app: &Services, monitor: &LoopMonitor, turns: &Semaphore, check: OutputCheck) {
     let Ok(subject) = run_subject(app, check.run).await else { return };
     let mut reconciliation = Reconciliation::new(monitor, Some(subject));
     while !check.reasons.is_closed() {
         let work = async {
             // A turn lasts for one try, so checks that keep failing hold up no others.
             let _turn = turns.acquire().await.map_err(internal)?;
-            match Box::pin(reasons(app, &check)).await {
+            match Box::pin(collect_reasons(app, &check)).await {
                 Err(problem) if !problem.is_transient() => {
                     Ok(vec![format!("the outputs cannot be published: {problem}")])
                 }
@@ -61,7 +61,7 @@ async fn answer(app: &Services, monitor: &LoopMonitor, turns: &Semaphore, check:
     }
 }
 
-async fn reasons(app: &Services, check: &OutputCheck) -> ReconcileResult<Vec<String>> {
+async fn collect_reasons(app: &Services, check: &OutputCheck) -> ReconcileResult<Vec<String>> {
     let id = check.run;
     let look = move |core: &Core| {
         let state = core.state();
@@ -119,7 +119,8 @@ impl EndingRun<'_> {
             return Err(invalid("the directory has no file `MLTable`; add it, or set `type: uri_folder`"));
         }
         if let Some(path) = own_path {
-            let (whole, _) = admission.own_files(&admission.data_places(&self.workspace).await?, "").await?;
+            let (whole, _) =
+                admission.load_own_files(&admission.load_data_places(&self.workspace).await?, "").await?;
             let is_file = kind == DataKind::UriFile && tree.entries().len() == 1;
             whole.with_part(&path, &tree, is_file).map_err(data::conflict)?;
         }

@@ -1,7 +1,7 @@
 //! The logs and outputs of steps, as later steps and their pipeline get them.
 
 use crate::error::{ReconcileResult, not_found};
-pub(super) use crate::runs::outputs::output_of;
+pub(super) use crate::runs::outputs::find_output;
 use crate::runs::outputs::{OutputScope, RunOutputs};
 use crate::services::Services;
 use tidegate_scheduler::ids::RunId;
@@ -10,22 +10,22 @@ use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
 /// The results of the accepted attempts of these runs.
-pub(super) async fn results_of(app: &Services, runs: Vec<RunId>) -> ReconcileResult<Vec<Artifacts>> {
+pub(super) async fn load_results(app: &Services, runs: Vec<RunId>) -> ReconcileResult<Vec<Artifacts>> {
     let mut results = Vec::new();
     for run in runs {
-        results.push(RunOutputs::of(app, run, OutputScope::default()).await?.result(app).await?);
+        results.push(RunOutputs::of(app, run, OutputScope::default()).await?.build_result(app).await?);
     }
     Ok(results)
 }
 
 /// A named output of a completed step, which a later step or the pipeline needs.
-pub(super) fn required_output(
+pub(super) fn require_output(
     step: &PlannedStep,
     result: Option<&Artifacts>,
     output: &str,
 ) -> ReconcileResult<Digest> {
     let name = &step.name;
-    match result.and_then(|result| output_of(result, Some(output))) {
+    match result.and_then(|result| find_output(result, Some(output))) {
         Some(tree) if step.writes_file(output) && tree == FolderTree::default().digest() => Err(not_found(
             format!("step {name} did not write its output `{output}`; mend it, and submit again"),
         )),

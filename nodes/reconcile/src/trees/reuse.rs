@@ -1,7 +1,7 @@
 //! Finds an earlier result that can stand for a step, or says why there is none.
 
-use super::freshness::{FreshnessCheck, mapped_environment, why_uncheckable};
-use super::results::{output_of, results_of};
+use super::freshness::{FreshnessCheck, explain_uncheckable, resolve_environment};
+use super::results::{find_output, load_results};
 use crate::error::{ReconcileResult, internal};
 use crate::runs::history;
 use crate::services::Services;
@@ -33,7 +33,7 @@ pub(super) struct EarlierStep {
     /// The run that computed its result.
     pub(super) original: String,
     pub(super) ending: Option<Ending>,
-    marks: Vec<ContentId>,
+    cache_keys: Vec<ContentId>,
     pub(super) has_children: bool,
     settings: JobSettings,
 }
@@ -50,15 +50,15 @@ pub(super) async fn look_up(
     let Job { submit, settings, .. } = job;
     let step = &plan.steps[position as usize];
     let workspace = submit.workspace.clone();
-    let parts = content(&submit.body, settings)?;
+    let parts = flatten_content(&submit.body, settings)?;
     let secrets = pinned.secrets();
-    let provided = mapped_environment(app, &pinned.environment);
+    let provided = resolve_environment(app, &pinned.environment);
     // A pipeline is known by the names of its steps, also in another folder, or else by its experiment.
     let names: Vec<&str> = plan.steps.iter().map(|step| step.name.as_str()).collect();
     let names = Digest::of(names.join(" ").as_bytes()).to_string();
     let experiment = &submit.experiment;
     let of_step = [json!([names, experiment]), json!([names]), json!(experiment)];
-    let of_step = of_step.map(|pipeline| mark(json!([workspace, step.name, pipeline])));
+    let of_step = of_step.map(|pipeline| cache_key(json!([workspace, step.name, pipeline])));
     let described = json!([workspace, parts, provided]);
     let search = move |core: &Core| {
         let state = core.state();
@@ -66,22 +66,22 @@ pub(super) async fn look_up(
             .iter()
             .map(|name| state.secrets().get(&workspace, name).map(|secret| secret.set))
             .collect();
-        let same = mark(json!([described, set]));
-        let once = mark(json!([described, set, "once"]));
+        let same = cache_key(json!([described, set]));
+        let once = cache_key(json!([described, set, "once"]));
         let earlier = |run| EarlierStep::of(state, run);
         let completed = state.trees().marked(same).take(SEARCHED);
         let completed =
             completed.filter(|run| state.run(*run).and_then(Run::ending) == Some(Ending::Completed));
-        let last = [same, once].iter().chain(&of_step).find_map(|mark| state.trees().marked(*mark).next());
+        let last = [same, once].iter().chain(&of_step).find_map(|key| state.trees().marked(*key).next());
         ([same, once], completed.take(TRIED).filter_map(earlier).collect::<Vec<_>>(), last.and_then(earlier))
     };
     let ([same, once], completed, last) = app.read(search).await?;
     // Only `same` is searched for results, so a step that is marked `once` is never reused.
-    let own = if step.is_deterministic && step.why_it_differs().is_none() { same } else { once };
+    let own = if step.is_deterministic && step.explain_difference().is_none() { same } else { once };
     let record = StepRecord { position, marks: [&[own][..], &of_step].concat(), ..StepRecord::default() };
     let why = if plan.force_rerun {
         "the pipeline has `force_rerun`".to_owned()
-    } else if let Some(why) = why_never(app, step, job, pinned).await? {
+    } else if let Some(why) = explain_never_reused(app, step, job, pinned).await? {
         why
     } else if let Some(earlier) = completed.iter().find(|earlier| earlier.has_children) {
         format!("run {} has submitted children, which a reused step would not", earlier.name)
@@ -92,10 +92,10 @@ pub(super) async fn look_up(
             }
             ReuseVerdict::Refused(why) => why,
         }
-    } else if let Some(last) = last.as_ref().filter(|last| last.marks.contains(&once)) {
+    } else if let Some(last) = last.as_ref().filter(|last| last.cache_keys.contains(&once)) {
         format!("run {} was not deterministic", last.name)
     } else {
-        difference(app, &parts, same, last).await?
+        explain_difference(app, &parts, same, last).await?
     };
     Ok((StepRecord { why_run: Some(why), ..record }, None))
 }
@@ -112,7 +112,7 @@ impl EarlierStep {
             name,
             original,
             ending: run.ending(),
-            marks: step.marks.clone(),
+            cache_keys: step.marks.clone(),
             has_children,
             settings: state.settings(id).cloned().unwrap_or_default(),
         })
@@ -120,7 +120,7 @@ impl EarlierStep {
 }
 
 /// Why no result of this step or trial is ever reused.
-pub(super) async fn why_never(
+pub(super) async fn explain_never_reused(
     app: &Services,
     step: &PlannedStep,
     job: &Job,
@@ -129,9 +129,9 @@ pub(super) async fn why_never(
     if !step.is_deterministic {
         return Ok(Some("it has `is_deterministic: false`".to_owned()));
     }
-    match step.why_it_differs() {
+    match step.explain_difference() {
         Some(why) => Ok(Some(why.to_owned())),
-        None => why_uncheckable(app, job, pinned).await,
+        None => explain_uncheckable(app, job, pinned).await,
     }
 }
 
@@ -154,10 +154,10 @@ pub(super) async fn choose(
 ) -> ReconcileResult<Option<ReuseVerdict>> {
     let Some(newest) = runs.first().map(|run| run.name.clone()) else { return Ok(None) };
     let ids = runs.iter().map(|run| run.id).collect();
-    let stale = Box::pin(check.why_stale(job, pinned, ids)).await?;
+    let stale = Box::pin(check.explain_stale(job, pinned, ids)).await?;
     let fresh: Vec<EarlierStep> =
         runs.into_iter().zip(&stale).filter_map(|(run, why)| why.is_none().then_some(run)).collect();
-    let Some((earlier, artifacts)) = first_with_outputs(check.app, pinned, &fresh).await? else {
+    let Some((earlier, artifacts)) = find_with_outputs(check.app, pinned, &fresh).await? else {
         let gone = || format!("the outputs of run {newest} are incomplete or no longer stored");
         return Ok(Some(ReuseVerdict::Refused(stale.into_iter().next().flatten().unwrap_or_else(gone))));
     };
@@ -171,12 +171,15 @@ pub(super) async fn choose(
 }
 
 /// A cache key by which later steps find a run.
-pub(super) fn mark(described: Value) -> ContentId {
+pub(super) fn cache_key(described: Value) -> ContentId {
     Digest::of(described.to_string().as_bytes()).into()
 }
 
 /// What decides a job's result, by dotted key. Code, inputs and images are digests by now.
-pub(super) fn content(body: &[u8], settings: &JobSettings) -> ReconcileResult<BTreeMap<String, Value>> {
+pub(super) fn flatten_content(
+    body: &[u8],
+    settings: &JobSettings,
+) -> ReconcileResult<BTreeMap<String, Value>> {
     let mut job: Value = serde_json::from_slice(body).map_err(internal)?;
     JOB_KEYS.remove_from(&mut job, |key| key.effect != KeyEffect::Result);
     let job: BTreeMap<String, Value> = serde_json::from_value(job).map_err(internal)?;
@@ -197,13 +200,13 @@ pub(super) fn content(body: &[u8], settings: &JobSettings) -> ReconcileResult<BT
 }
 
 /// The first of these runs whose logs and outputs are all stored. They are protected until the step refers to them.
-pub(super) async fn first_with_outputs<'a>(
+pub(super) async fn find_with_outputs<'a>(
     app: &Services,
     job: &CommandJob,
     runs: &'a [EarlierStep],
 ) -> ReconcileResult<Option<(&'a EarlierStep, Artifacts)>> {
     for run in runs {
-        let artifacts = match results_of(app, vec![run.id]).await {
+        let artifacts = match load_results(app, vec![run.id]).await {
             // The part of an instance or element is missing.
             Err(problem) if !problem.is_transient() => continue,
             results => results?.pop().unwrap_or_default(),
@@ -215,7 +218,7 @@ pub(super) async fn first_with_outputs<'a>(
                 let is_written = |tree: Digest| {
                     output.kind != Some(DataKind::UriFile) || tree != FolderTree::default().digest()
                 };
-                output_of(&artifacts, Some(name)).is_some_and(is_written)
+                find_output(&artifacts, Some(name)).is_some_and(is_written)
             });
         for tree in artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree)) {
             let found = app.admission.read_tree(tree).await?;
@@ -230,31 +233,31 @@ pub(super) async fn first_with_outputs<'a>(
 }
 
 /// Why the step's last run does not stand for it.
-async fn difference(
+async fn explain_difference(
     app: &Services,
     parts: &BTreeMap<String, Value>,
     same: ContentId,
     last: Option<EarlierStep>,
 ) -> ReconcileResult<String> {
-    let Some(EarlierStep { id, name, ending, marks, settings, .. }) = last else {
+    let Some(EarlierStep { id, name, ending, cache_keys, settings, .. }) = last else {
         return Ok("no earlier run of this step is known".to_owned());
     };
-    if marks.contains(&same) {
+    if cache_keys.contains(&same) {
         return Ok(format!(
             "run {name} has {}",
             if ending.is_some() { "not completed" } else { "not ended yet" }
         ));
     }
-    let Some(body) = history::query(app, move |history| Ok(history.body(id)?)).await? else {
+    let Some(body) = history::query(app, move |history| Ok(history.load_body(id)?)).await? else {
         return Ok(format!("it differs from run {name}, which is deleted"));
     };
-    let former = content(&body, &settings)?;
-    let keys: BTreeSet<&String> = parts.keys().chain(former.keys()).collect();
+    let previous = flatten_content(&body, &settings)?;
+    let keys: BTreeSet<&String> = parts.keys().chain(previous.keys()).collect();
     let differing: Vec<&String> =
-        keys.into_iter().filter(|key| parts.get(*key) != former.get(*key)).collect();
+        keys.into_iter().filter(|key| parts.get(*key) != previous.get(*key)).collect();
     let mut keys = Vec::new();
     for key in differing.iter().copied().take(NAMED_KEYS) {
-        let how = match (former.get(key), parts.get(key)) {
+        let how = match (previous.get(key), parts.get(key)) {
             (Some(was), Some(is)) => change(app, was, is).await?,
             _ => None,
         };
@@ -292,11 +295,14 @@ async fn change(app: &Services, was: &Value, is: &Value) -> ReconcileResult<Opti
 }
 
 /// How long the step took when it last completed.
-pub(super) async fn last_duration(app: &Services, record: &StepRecord) -> ReconcileResult<Option<Millis>> {
-    let marks = record.marks.clone();
+pub(super) async fn find_last_duration(
+    app: &Services,
+    record: &StepRecord,
+) -> ReconcileResult<Option<Millis>> {
+    let cache_keys = record.marks.clone();
     let search = move |core: &Core| {
         let has_worked = |run: &Run| run.has_pool() && run.ending() == Some(Ending::Completed);
-        let mut runs = marks.iter().flat_map(|mark| core.state().trees().marked(*mark).take(SEARCHED));
+        let mut runs = cache_keys.iter().flat_map(|key| core.state().trees().marked(*key).take(SEARCHED));
         runs.find(|run| core.state().run(*run).is_some_and(has_worked))
     };
     let Some(run) = app.read(search).await? else { return Ok(None) };

@@ -2,9 +2,9 @@
 
 use super::freshness::FreshnessCheck;
 use super::pipeline::{OpenPipeline, send};
-use super::results::required_output;
+use super::results::require_output;
 use super::reuse;
-use crate::assets::data::source::remote_output;
+use crate::assets::data::source::find_remote_output;
 use crate::error::{ReconcileResult, internal, not_found};
 use crate::services::Services;
 use serde_json::{Value, json};
@@ -47,17 +47,17 @@ pub(super) async fn free_name(
 ) -> ReconcileResult<String> {
     let parent = parent.clone();
     let step = step.name.clone();
-    app.read(move |core| unused_name(core.state(), &parent, &step)).await
+    app.read(move |core| pick_unused_name(core.state(), &parent, &step)).await
 }
 
 /// `PARENT-STEP`, with a number if another run has that name.
-pub(super) fn unused_name(state: &State, parent: &Submit, step: &str) -> String {
-    let usual = format!("{}-{step}", parent.name);
-    let mut name = usual.clone();
+pub(super) fn pick_unused_name(state: &State, parent: &Submit, step: &str) -> String {
+    let base = format!("{}-{step}", parent.name);
+    let mut name = base.clone();
     let mut number = 1;
     while state.find_run(&parent.workspace, &name).is_some() {
         number += 1;
-        name = format!("{usual}-{number}");
+        name = format!("{base}-{number}");
     }
     name
 }
@@ -70,7 +70,7 @@ async fn admit_and_send(
 ) -> ReconcileResult<()> {
     let app = pipeline.app;
     let step = &pipeline.plan.steps[position as usize];
-    let job = filled(pipeline, step).await?;
+    let job = fill_job(pipeline, step).await?;
     if step.sweep.is_some() {
         let job = sweep_run(pipeline, step, name, job).await?;
         let record = StepRecord { position, ..StepRecord::default() };
@@ -133,9 +133,9 @@ async fn sweep_run(
     trial: CommandJob,
 ) -> ReconcileResult<Box<Job>> {
     let mut shown = step.sweep.as_ref().map(|sweep| sweep.shown.clone()).unwrap_or_default();
-    shown.extend(shown_of_trial(&trial));
+    shown.extend(trial_display_fields(&trial));
     shown.insert("type".to_owned(), "sweep".into());
-    let is_deterministic = step.is_deterministic && step.why_it_differs().is_none();
+    let is_deterministic = step.is_deterministic && step.explain_difference().is_none();
     let steps = vec![PlannedStep {
         job: trial,
         holes: Default::default(),
@@ -169,7 +169,7 @@ async fn sweep_run(
 }
 
 /// What the run of a sweep shows of its trials.
-fn shown_of_trial(trial: &CommandJob) -> Vec<(String, Value)> {
+fn trial_display_fields(trial: &CommandJob) -> Vec<(String, Value)> {
     let keys = [
         ("display_name", json!(trial.display_name)),
         ("description", json!(trial.description)),
@@ -183,10 +183,10 @@ fn shown_of_trial(trial: &CommandJob) -> Vec<(String, Value)> {
 }
 
 /// The step's job with the addresses of the outputs that it reads. No file is copied.
-async fn filled(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileResult<CommandJob> {
-    let (mut job, needs_empty) = fill(&pipeline.plan, step, &pipeline.results(step.needs()).await?)?;
+async fn fill_job(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileResult<CommandJob> {
+    let (mut job, needs_empty) = fill(&pipeline.plan, step, &pipeline.load_results(step.needs()).await?)?;
     for (input, hole) in &step.holes {
-        if let Some(address) = address_of_best(pipeline, &hole.from).await? {
+        if let Some(address) = find_best_address(pipeline, &hole.from).await? {
             job.set_input_path(input, &address);
         }
     }
@@ -200,7 +200,10 @@ async fn filled(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileRes
 }
 
 /// Where the best trial has written an output, if it is that of a sweep and goes to a datastore.
-async fn address_of_best(pipeline: &OpenPipeline<'_>, from: &StepOutput) -> ReconcileResult<Option<String>> {
+async fn find_best_address(
+    pipeline: &OpenPipeline<'_>,
+    from: &StepOutput,
+) -> ReconcileResult<Option<String>> {
     let step = &pipeline.plan.steps[from.step];
     let parent = pipeline.id;
     let position = from.step as u32;
@@ -211,7 +214,7 @@ async fn address_of_best(pipeline: &OpenPipeline<'_>, from: &StepOutput) -> Reco
         move |state: &State| Some(state.run(state.trees().step_at(parent, position)?)?.name.to_string());
     let sweep = pipeline.app.read(move |core| name(core.state())).await?.unwrap_or_default();
     let address = format!("azureml://jobs/{sweep}/outputs/{output}");
-    match remote_output(pipeline.app, &pipeline.submit.workspace, &address).await? {
+    match find_remote_output(pipeline.app, &pipeline.submit.workspace, &address).await? {
         Some((_, address)) => Ok(Some(address)),
         None => Err(not_found(format!(
             "step {} has no best trial whose output `{output}` could be read; give it an `objective`",
@@ -233,7 +236,7 @@ pub(super) fn fill(
             return Ok(address.to_owned());
         }
         let tree = match output {
-            Some(output) => Some(required_output(&plan.steps[*step], results.get(step), output)?),
+            Some(output) => Some(require_output(&plan.steps[*step], results.get(step), output)?),
             None => results.get(step).and_then(|result| result.default),
         };
         // Nodes store nothing for a command that leaves `outputs/` and `logs/` empty.

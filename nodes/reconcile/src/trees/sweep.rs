@@ -2,8 +2,8 @@
 
 pub mod caveats;
 pub mod facts;
+pub(crate) mod messages;
 mod start;
-pub(crate) mod words;
 
 use super::models;
 use super::pipeline::{OpenPipeline, plan_of_run, send};
@@ -43,7 +43,7 @@ pub(super) fn ticks(sweep: &SweepSettings) -> bool {
 pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory) -> ReconcileResult<()> {
     let now = SweepSnapshot::take(parent.app, parent.id).await?;
     act(parent, memory, &now).await?;
-    if now.queued() >= LONG_QUEUE {
+    if now.count_queued() >= LONG_QUEUE {
         tokio::time::sleep(LONG_QUEUE_PAUSE).await;
     }
     Ok(())
@@ -62,7 +62,7 @@ async fn act(
         return Ok(());
     }
     memory.curves.refresh(app, sweep, now).await?;
-    let cost = if sweep.rules.max_cost.is_some() { costs::of_run(app, id).await? } else { None };
+    let cost = if sweep.rules.max_cost.is_some() { costs::load_for_run(app, id).await? } else { None };
     let facts = SweepFacts {
         phases: &now.phases,
         curves: &memory.curves.curves,
@@ -90,11 +90,12 @@ async fn act(
             }
         }
         (Some(SweepAction::StopPoor(poor)), _) => {
-            let trials = poor.iter().map(|(at, poor)| (*at, TrialVerdict::Poor(words::poor(sweep, poor))));
+            let trials = poor.iter().map(|(at, poor)| (*at, TrialVerdict::Poor(messages::poor(sweep, poor))));
             TreeCommand::Stop { parent: id, trials: trials.collect() }
         }
         (Some(SweepAction::StopAll(positions, limit)), _) => {
-            let verdict = TrialVerdict::OverLimit(format!("stopped, since {}", words::limit(sweep, limit)));
+            let verdict =
+                TrialVerdict::OverLimit(format!("stopped, since {}", messages::limit(sweep, limit)));
             TreeCommand::Stop {
                 parent: id,
                 trials: positions.into_iter().map(|at| (at, verdict.clone())).collect(),
@@ -103,14 +104,14 @@ async fn act(
         (Some(SweepAction::End(limit)), Some(revision)) => {
             // A limit that has stopped the last trials has ended the sweep, too.
             let limit = limit.or(sweep.rules.limit_reached(&facts).filter(|_| now.has_stopped_at_limit()));
-            TreeCommand::End { parent: id, revision, result: result(parent, sweep, now, limit).await? }
+            TreeCommand::End { parent: id, revision, result: build_result(parent, sweep, now, limit).await? }
         }
     };
     send(app, command).await
 }
 
 /// The trial whose outputs a run has, and its name, if the run is a completed sweep with an objective.
-pub(crate) async fn best_trial(app: &Services, id: RunId) -> ReconcileResult<Option<(RunId, String)>> {
+pub(crate) async fn find_best_trial(app: &Services, id: RunId) -> ReconcileResult<Option<(RunId, String)>> {
     let is_completed_parent = move |core: &Core| {
         core.state().has_steps(id)
             && core.state().run(id).and_then(|run| run.ending()) == Some(Ending::Completed)
@@ -121,12 +122,12 @@ pub(crate) async fn best_trial(app: &Services, id: RunId) -> ReconcileResult<Opt
     let plan = plan_of_run(app, id).await?;
     let Some((sweep, _)) = plan.sweep() else { return Ok(None) };
     let now = SweepSnapshot::take(app, id).await?;
-    let best = now.best(sweep, &now.values(app, sweep).await?);
+    let best = now.best(sweep, &now.load_values(app, sweep).await?);
     Ok(best.and_then(|at| Some((now.runs[at as usize]?, now.name(at)))))
 }
 
 /// A sweep has the outputs of its best trial, and registers that trial's models.
-async fn result(
+async fn build_result(
     parent: &OpenPipeline<'_>,
     sweep: &SweepSettings,
     now: &SweepSnapshot,
@@ -134,8 +135,10 @@ async fn result(
 ) -> ReconcileResult<RunResult> {
     let counts = now.counts();
     let app = parent.app;
-    let mut why = vec![words::counts(&counts)];
-    why.extend(limit.filter(|limit| *limit != SweepLimit::NoValue).map(|limit| words::limit(sweep, limit)));
+    let mut why = vec![messages::counts(&counts)];
+    why.extend(
+        limit.filter(|limit| *limit != SweepLimit::NoValue).map(|limit| messages::limit(sweep, limit)),
+    );
     let failed = now.phases.iter().position(|phase| *phase == TrialPhase::Ended(Ending::Failed));
     why.extend(
         failed.map(|at| format!("`tidegate run show {}` says why the first has failed", now.name(at as u32))),
@@ -150,19 +153,22 @@ async fn result(
         };
         return Ok(RunResult::new(ending, why.join("; ")));
     };
-    let values = now.values(app, sweep).await?;
+    let values = now.load_values(app, sweep).await?;
     let is_usable = |at: &u32| {
         matches!(now.phases[*at as usize], TrialPhase::Ended(Ending::Completed) | TrialPhase::Stopped)
     };
     let Some(best) = now.best(sweep, &values).filter(is_usable) else {
-        let lack = now.lack(app, sweep, &values).await?;
-        why.insert(0, lack.unwrap_or_else(|| format!("no trial has completed with a value of `{metric}`")));
+        let missing = now.explain_missing_values(app, sweep, &values).await?;
+        why.insert(
+            0,
+            missing.unwrap_or_else(|| format!("no trial has completed with a value of `{metric}`")),
+        );
         if let Some(trial) = failed.and_then(|at| now.runs[at]) {
-            why.extend(failure_of(app, trial).await?);
+            why.extend(explain_failure(app, trial).await?);
         }
         return Ok(RunResult::new(Ending::Failed, why.join("; ")));
     };
-    let value = words::number(values[best as usize].score);
+    let value = messages::number(values[best as usize].score);
     why.insert(0, format!("the best trial is {} with {metric} {value}", now.name(best)));
     why.extend(now.caveats(sweep, &values));
     for trial in &parent.plan.steps {
@@ -184,16 +190,16 @@ async fn result(
         }
     }
     let Artifacts { default, named, .. } =
-        parent.results([best as usize].into()).await?.into_values().next().unwrap_or_default();
+        parent.load_results([best as usize].into()).await?.into_values().next().unwrap_or_default();
     let artifacts = Artifacts { default, named, ..Artifacts::default() }.encode();
     Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })
 }
 
 /// If no trial has a value, all have usually failed for one reason, which the last line of the first one's errors gives.
-async fn failure_of(app: &Services, trial: RunId) -> ReconcileResult<Option<String>> {
-    let Some(last) = history::attempts(app, Slot { run: trial, element: 0 }).await?.pop() else {
+async fn explain_failure(app: &Services, trial: RunId) -> ReconcileResult<Option<String>> {
+    let Some(last) = history::load_attempts(app, Slot { run: trial, element: 0 }).await?.pop() else {
         return Ok(None);
     };
-    let why = last.last_error(app).await.or_else(|| last.result());
+    let why = last.read_last_error(app).await.or_else(|| last.result());
     Ok(why.map(|why| format!("it ended with: {why}")))
 }

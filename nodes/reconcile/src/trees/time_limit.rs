@@ -16,7 +16,7 @@ pub(super) fn time_left(state: &State, now: Millis, pipeline: RunId, limit: Mill
     Duration::from_millis(limit.0.saturating_sub(elapsed))
 }
 
-pub(super) fn reached(limit: Millis) -> String {
+pub(super) fn format_limit_reached(limit: Millis) -> String {
     format!(
         "the pipeline reached its time limit of {} (`limits.timeout`), and `tidegate run retry` resumes it",
         span(limit.0 as f64 / 1000.0)

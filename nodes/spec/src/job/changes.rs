@@ -4,8 +4,8 @@ use serde_json::{Number, Value};
 use thiserror::Error;
 
 use super::CommandJob;
-use crate::error::SpecError;
-use crate::literal::Literal;
+use crate::diagnostics::error::SpecError;
+use crate::values::literal::Literal;
 
 /// Each part nests a map, and the code that reads maps is recursive.
 const MAX_KEY_PARTS: usize = 64;
@@ -42,10 +42,13 @@ pub enum JobChangeError {
 impl CommandJob {
     /// A copy of the job with these changes, each as `KEY=VALUE`.
     pub fn with_changes(&self, changes: &[String]) -> Result<CommandJob, JobChangeError> {
-        changed(self, changes, ValueReading::AsTyped).or_else(|refusal| {
+        apply_changes(self, changes, ValueReading::AsTyped).or_else(|refusal| {
             // The job's reader may have refused only the type of a value.
             let fallbacks = [ValueReading::Text, ValueReading::Number];
-            fallbacks.into_iter().find_map(|reading| changed(self, changes, reading).ok()).ok_or(refusal)
+            fallbacks
+                .into_iter()
+                .find_map(|reading| apply_changes(self, changes, reading).ok())
+                .ok_or(refusal)
         })
     }
 }
@@ -84,7 +87,7 @@ fn keeps_spelling(key: &str) -> bool {
     )
 }
 
-fn changed(
+fn apply_changes(
     job: &CommandJob,
     changes: &[String],
     reading: ValueReading,
@@ -92,8 +95,10 @@ fn changed(
     let mut value = serde_json::json!(job);
     set_each(&mut value, changes, reading)?;
     let changed = CommandJob::from_json(&value).map_err(JobChangeError::Job)?;
-    let inputs = unused("input", job.inputs.keys(), changed.inputs.keys(), &changed.command);
-    match inputs.or_else(|| unused("output", job.outputs.keys(), changed.outputs.keys(), &changed.command)) {
+    let inputs = find_unused("input", job.inputs.keys(), changed.inputs.keys(), &changed.command);
+    match inputs
+        .or_else(|| find_unused("output", job.outputs.keys(), changed.outputs.keys(), &changed.command))
+    {
         Some(error) => Err(error),
         None => Ok(changed),
     }
@@ -114,7 +119,7 @@ fn set_each(value: &mut Value, changes: &[String], reading: ValueReading) -> Res
 
 /// Finds an input or output that the changes have added although the command does not use it: its name
 /// is probably misspelt.
-fn unused<'a>(
+fn find_unused<'a>(
     kind: &'static str,
     before: impl Iterator<Item = &'a String>,
     mut after: impl Iterator<Item = &'a String>,

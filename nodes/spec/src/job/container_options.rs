@@ -43,9 +43,9 @@ impl ContainerOptions {
     pub fn of(resources: &JobResources) -> Result<Self, UnknownContainerOption> {
         let refuse = |key, what: String| UnknownContainerOption { key, what };
         let mut options = Self::default();
-        let words = match &resources.docker_args {
+        let args = match &resources.docker_args {
             None => Vec::new(),
-            Some(DockerArgs::List(words)) => words.clone(),
+            Some(DockerArgs::List(args)) => args.clone(),
             Some(DockerArgs::Line(line)) if line.contains(['\'', '"', '\\']) => {
                 return Err(refuse(
                     DOCKER_ARGS,
@@ -54,13 +54,13 @@ impl ContainerOptions {
             }
             Some(DockerArgs::Line(line)) => line.split_whitespace().map(str::to_owned).collect(),
         };
-        let mut words = words.into_iter();
-        while let Some(word) = words.next() {
-            let (name, value) = match word.split_once('=') {
+        let mut args = args.into_iter();
+        while let Some(arg) = args.next() {
+            let (name, value) = match arg.split_once('=') {
                 Some((name, value)) if name.starts_with("--") => (name.to_owned(), Some(value.to_owned())),
-                _ => (word.clone(), None),
+                _ => (arg.clone(), None),
             };
-            if ALWAYS.contains(&word.as_str()) {
+            if ALWAYS.contains(&arg.as_str()) {
                 continue;
             }
             let takes_value = [
@@ -75,9 +75,8 @@ impl ContainerOptions {
                 "--uts",
                 "--runtime",
             ];
-            let value =
-                value.or_else(|| takes_value.contains(&name.as_str()).then(|| words.next()).flatten());
-            let unknown = || refuse(DOCKER_ARGS, format!("the argument `{word}` of `docker run`"));
+            let value = value.or_else(|| takes_value.contains(&name.as_str()).then(|| args.next()).flatten());
+            let unknown = || refuse(DOCKER_ARGS, format!("the argument `{arg}` of `docker run`"));
             let value = value.ok_or_else(unknown)?;
             match name.as_str() {
                 "--shm-size" => options.shared_memory_bytes = Some(bytes(&value).ok_or_else(unknown)?),
@@ -115,10 +114,9 @@ fn bytes(text: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn read(words: &[&str]) -> Result<ContainerOptions, String> {
-        let words = words.iter().map(|word| (*word).to_owned()).collect();
-        let resources =
-            JobResources { docker_args: Some(DockerArgs::List(words)), ..JobResources::default() };
+    fn read(args: &[&str]) -> Result<ContainerOptions, String> {
+        let args = args.iter().map(|arg| (*arg).to_owned()).collect();
+        let resources = JobResources { docker_args: Some(DockerArgs::List(args)), ..JobResources::default() };
         ContainerOptions::of(&resources).map_err(|unknown| unknown.what)
     }
 

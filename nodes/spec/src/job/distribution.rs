@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::error::SpecError;
-use crate::fields::Field;
+use crate::diagnostics::error::SpecError;
+use crate::diagnostics::supported::PROCESSES_MAX;
 use crate::keys::types::{KeyType, at_least, between};
 use crate::keys::{JobKey, KeyMap, KeyShape};
-use crate::supported::PROCESSES_MAX;
+use crate::reader::fields::Field;
 
 /// How the processes of a run are started and find each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -142,7 +142,8 @@ impl Framework {
 
 impl Distribution {
     pub(crate) fn read(field: &Field<'_>) -> Result<Distribution, SpecError> {
-        let framework = field.read_declared(ANY)?.required("type")?.choice(&FRAMEWORKS, str::to_lowercase)?;
+        let framework =
+            field.read_declared(ANY)?.required("type")?.parse_choice(&FRAMEWORKS, str::to_lowercase)?;
         let fields = field.read_declared(&framework.keys())?;
         let process_count_per_instance = fields.read("process_count_per_instance", |field| field.count(1))?;
         let port = |key| fields.read(key, |field| between(0, 65_535).read::<u32>(field));

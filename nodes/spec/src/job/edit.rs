@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 
 use super::{
     CommandJob, DataInput, DataKind, EnvironmentRef, InlineEnvironment, JobInput, compute, input, malformed,
-    variables,
+    parse_variables,
 };
-use crate::data_path::DataPath;
-use crate::error::SpecError;
-use crate::expand::{double_braces, fill_expression};
-use crate::fields::Field;
-use crate::literal::Literal;
-use crate::source::SourceText;
-use crate::tree::YamlNode;
+use crate::addresses::data_path::DataPath;
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::Field;
+use crate::reader::source::SourceText;
+use crate::reader::tree::YamlNode;
+use crate::values::expand::{double_braces, fill_expression};
+use crate::values::literal::Literal;
 
 impl CommandJob {
     /// The input of this name, if it is a file or a directory.
@@ -60,7 +60,7 @@ impl CommandJob {
     /// # Errors
     /// When no variable can have this name or this value.
     pub fn set_variable(&mut self, name: &str, value: &str) -> Result<(), SpecError> {
-        let variable = read_key("environment_variables", &json!({name: value}), variables)?;
+        let variable = read_key("environment_variables", &json!({name: value}), parse_variables)?;
         self.environment_variables.extend(variable);
         Ok(())
     }

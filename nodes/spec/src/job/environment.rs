@@ -17,7 +17,7 @@ pub use file::read_environment;
 
 use super::EDITOR_SCHEMA;
 use super::labels::LABELS;
-use crate::data_path::DataPath;
+use crate::addresses::data_path::DataPath;
 use crate::keys::types::{KeyType, TEXT, map, object, text};
 use crate::keys::{DeclaredKeys, JobKey, KeyShape, KeySlot, job_keys};
 
@@ -65,7 +65,7 @@ job_keys! {
         pub build: Option<Build>,
 
         /// A conda environment. With an image or a build it is added to that.
-        #[key(object(read::conda_file), changes = Result)]
+        #[key(object(read::parse_conda_file), changes = Result)]
         pub conda_file: Option<CondaFile>,
 
         /// Python packages as `uv` has locked them. Azure ML does not have this key.
@@ -78,7 +78,7 @@ job_keys! {
         pub files: BTreeMap<String, String>,
 
         /// The operating system: `linux`. The value `windows` has no effect.
-        #[key(text(read::operating_system), changes = Result)]
+        #[key(text(read::parse_os), changes = Result)]
         pub os_type: Option<String>,
 
         /// The datastore to which local files are uploaded.

@@ -16,16 +16,16 @@ use tidegate_scheduler::time::WallMicros;
 
 use super::StallRuleSpec;
 use super::remote_data::{MOUNTS, MountRequest, RemoteData};
-use crate::data_path::DataPath;
-use crate::error::SpecError;
-use crate::fields::Field;
+use crate::addresses::data_path::DataPath;
+use crate::diagnostics::error::SpecError;
+use crate::import::slurm::SlurmSettings;
 use crate::keys::types::{
-    BOOLEAN, DURATION, DURATION_OR_ZERO, KeyType, SIZE, TEXT, at_least, between, map, object, text, words,
+    BOOLEAN, DURATION, DURATION_OR_ZERO, KeyType, SIZE, TEXT, at_least, between, keywords, map, object, text,
 };
 use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
-use crate::moment;
-use crate::size::MemorySize;
-use crate::slurm::SlurmSettings;
+use crate::reader::fields::Field;
+use crate::values::moment;
+use crate::values::size::MemorySize;
 
 job_keys! {
     /// Settings that Azure ML does not have.
@@ -130,7 +130,7 @@ job_keys! {
 
         /// Set by `submit`: the modification times of `code`, as `blob:sha256-...`. The blob is a MessagePack array with
         /// nanoseconds since 1970 for each entry.
-        #[key(text(|field| address(field, "blob:")), changes = Nothing, added_by_clients, not_compared)]
+        #[key(text(|field| parse_address(field, "blob:")), changes = Nothing, added_by_clients, not_compared)]
         pub code_times: Option<String>,
 
         /// Datastore directories to [mount](mounts.md#pool-and-job-mounts) while the command runs, by name. The command
@@ -178,15 +178,15 @@ pub enum OnDisconnect {
     Stop,
 }
 
-const DISCONNECT_WORDS: [(&str, OnDisconnect); 2] =
+const DISCONNECT_KEYWORDS: [(&str, OnDisconnect); 2] =
     [("continue", OnDisconnect::Continue), ("stop", OnDisconnect::Stop)];
 const ON_DISCONNECT: KeyType<OnDisconnect> = KeyType {
     shape: KeyShape::Named {
         schema: "JobOnDisconnect",
         description: "What happens to a command while its node cannot reach the controllers.",
-        shape: &KeyShape::Words(|| words(&DISCONNECT_WORDS)),
+        shape: &KeyShape::Keywords(|| keywords(&DISCONNECT_KEYWORDS)),
     },
-    read: |field| field.choice(&DISCONNECT_WORDS, str::to_lowercase),
+    read: |field| field.parse_choice(&DISCONNECT_KEYWORDS, str::to_lowercase),
 };
 
 const TOPOLOGIES: [(&str, Topology); 3] =
@@ -195,14 +195,14 @@ const TOPOLOGY: KeyType<Topology> = KeyType {
     shape: KeyShape::Named {
         schema: "JobTopology",
         description: "How close the nodes of a distributed run must be.",
-        shape: &KeyShape::Words(|| words(&TOPOLOGIES)),
+        shape: &KeyShape::Keywords(|| keywords(&TOPOLOGIES)),
     },
-    read: |field| field.choice(&TOPOLOGIES, str::to_lowercase),
+    read: |field| field.parse_choice(&TOPOLOGIES, str::to_lowercase),
 };
 
 const DAY_SECONDS: u32 = 86_400;
 const GRACE_PERIOD: KeyType<u32> = KeyType {
-    shape: KeyShape::Called("duration, up to a day", &KeyShape::Integer { least: 0, most: DAY_SECONDS }),
+    shape: KeyShape::Called("duration, up to a day", &KeyShape::Integer { min: 0, max: DAY_SECONDS }),
     read: |field| Ok(field.seconds(DAY_SECONDS.into())? as u32),
 };
 
@@ -221,10 +221,10 @@ const SLURM: KeyType<Box<SlurmSettings>> = KeyType {
 };
 
 const REQUIRED_LABELS: KeyType<Labels> =
-    KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: required_labels };
+    KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: parse_required_labels };
 
 const CHECKPOINTS: KeyType<Vec<String>> =
-    KeyType { shape: KeyShape::ListOf(&KeyShape::Text), read: checkpoints };
+    KeyType { shape: KeyShape::ListOf(&KeyShape::Text), read: parse_checkpoints };
 
 impl TidegateSettings {
     /// The settings that the scheduler keeps in [`JobSettings`].
@@ -248,14 +248,14 @@ impl TidegateSettings {
     }
 }
 
-fn checkpoints(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
+fn parse_checkpoints(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
     let one = |field: &Field<'_>| {
-        if field.text()?.is_empty() { Ok(String::new()) } else { address(field, "tree:") }
+        if field.text()?.is_empty() { Ok(String::new()) } else { parse_address(field, "tree:") }
     };
     field.list()?.iter().map(one).collect()
 }
 
-fn address(field: &Field<'_>, kind: &str) -> Result<String, SpecError> {
+fn parse_address(field: &Field<'_>, kind: &str) -> Result<String, SpecError> {
     match DataPath::parse(&field.text()?) {
         DataPath::Blob(address) if address.starts_with(kind) => Ok(address),
         _ => Err(field.invalid(format!(
@@ -264,7 +264,7 @@ fn address(field: &Field<'_>, kind: &str) -> Result<String, SpecError> {
     }
 }
 
-fn required_labels(field: &Field<'_>) -> Result<Labels, SpecError> {
+fn parse_required_labels(field: &Field<'_>) -> Result<Labels, SpecError> {
     let label = |(name, value): (&str, Field<'_>)| match name {
         "" => Err(value.contradiction("the name of a label is missing")),
         _ => Ok((name.to_owned(), value.name("the value of a label, such as A100")?)),

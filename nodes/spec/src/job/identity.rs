@@ -2,18 +2,18 @@
 
 use serde::Serialize;
 
-use crate::error::SpecError;
-use crate::fields::Field;
+use crate::diagnostics::error::SpecError;
 use crate::keys::types::{KeyType, TEXT, text};
 use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
-use crate::snake_case::snake_case;
+use crate::reader::fields::Field;
+use crate::values::snake_case::snake_case;
 
 job_keys! {
     /// The identity that a run uses towards other services.
     #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
     pub struct JobIdentity {
         /// Whose identity it is.
-        #[key(text(|field| field.choice(&KINDS, snake_case)), changes = Nothing)]
+        #[key(text(|field| field.parse_choice(&KINDS, snake_case)), changes = Nothing)]
         #[serde(rename = "type")]
         pub kind: JobIdentityKind,
 

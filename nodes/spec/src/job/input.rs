@@ -3,13 +3,13 @@
 use indexmap::IndexMap;
 use serde::Serialize;
 
-use crate::data_path::DataPath;
-use crate::error::SpecError;
-use crate::fields::Field;
-use crate::keys::types::{KeyType, TEXT, text, words};
+use crate::addresses::data_path::DataPath;
+use crate::diagnostics::error::SpecError;
+use crate::keys::types::{KeyType, TEXT, keywords, text};
 use crate::keys::{DeclaredKeys, KeyShape, job_keys};
-use crate::literal::Literal;
-use crate::tree::Value;
+use crate::reader::fields::Field;
+use crate::reader::tree::Value;
+use crate::values::literal::Literal;
 
 /// An input of a job. In YAML and JSON a literal is a plain value and data is a map.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -77,7 +77,7 @@ pub enum InputMode {
 }
 
 impl DataKind {
-    pub(crate) const WORDS: [(&'static str, DataKind); 6] = [
+    pub(crate) const KEYWORDS: [(&'static str, DataKind); 6] = [
         ("uri_file", DataKind::UriFile),
         ("uri_folder", DataKind::UriFolder),
         ("mltable", DataKind::Mltable),
@@ -87,7 +87,7 @@ impl DataKind {
     ];
 
     pub(crate) fn named(name: &str) -> Option<DataKind> {
-        DataKind::WORDS.into_iter().find(|(word, _)| *word == name).map(|(_, kind)| kind)
+        DataKind::KEYWORDS.into_iter().find(|(keyword, _)| *keyword == name).map(|(_, kind)| kind)
     }
 
     /// The name in YAML and in the REST API.
@@ -105,7 +105,7 @@ impl DataKind {
 
 impl InputMode {
     pub(crate) fn named(name: &str) -> Option<InputMode> {
-        TABLE_MODES.into_iter().find(|(word, _)| word.eq_ignore_ascii_case(name)).map(|(_, mode)| mode)
+        TABLE_MODES.into_iter().find(|(keyword, _)| keyword.eq_ignore_ascii_case(name)).map(|(_, mode)| mode)
     }
 }
 
@@ -123,18 +123,18 @@ const MODE: KeyType<InputMode> = KeyType {
     shape: KeyShape::Named {
         schema: "JobInputMode",
         description: "How the command gets an input: read-only, as a copy that it may change, or as an address. The `eval_` modes are for an `mltable`.",
-        shape: &KeyShape::Words(|| words(&TABLE_MODES)),
+        shape: &KeyShape::Keywords(|| keywords(&TABLE_MODES)),
     },
-    read: |field| field.choice(&TABLE_MODES, str::to_lowercase),
+    read: |field| field.parse_choice(&TABLE_MODES, str::to_lowercase),
 };
 
 pub(super) const DATA_KIND: KeyType<DataKind> = KeyType {
     shape: KeyShape::Named {
         schema: "JobDataKind",
         description: "Kind of an input or output.",
-        shape: &KeyShape::Words(|| words(&DataKind::WORDS)),
+        shape: &KeyShape::Keywords(|| keywords(&DataKind::KEYWORDS)),
     },
-    read: |field| field.choice(&DataKind::WORDS, str::to_lowercase),
+    read: |field| field.parse_choice(&DataKind::KEYWORDS, str::to_lowercase),
 };
 
 pub(super) const INPUTS: KeyType<IndexMap<String, JobInput>> = KeyType {
@@ -195,7 +195,7 @@ impl JobInput {
         }
         if kind != Some(DataKind::Mltable) {
             // Only a table has all modes.
-            fields.read("mode", |field| field.choice(&MODES, str::to_lowercase))?;
+            fields.read("mode", |field| field.parse_choice(&MODES, str::to_lowercase))?;
         }
         if let Some(field) = fields.get("path_on_compute")
             && matches!(kind, Some(DataKind::CustomModel | DataKind::MlflowModel | DataKind::TritonModel))
@@ -229,11 +229,11 @@ impl DataInput {
 /// Parses an input's path, which may also be a registered asset without a scheme: `name@label`.
 fn data_path(written: &str) -> DataPath {
     let asset = written.split_once('@').is_some_and(|(name, label)| {
-        let word = |part: &str| {
+        let is_name = |part: &str| {
             !part.is_empty()
                 && part.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
         };
-        word(name) && word(label)
+        is_name(name) && is_name(label)
     });
     if asset { DataPath::Uri(written.to_owned()) } else { DataPath::parse(written) }
 }

@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 
-use crate::error::SpecError;
-use crate::fields::{Field, MAX_SECONDS};
+use crate::diagnostics::error::SpecError;
 use crate::keys::types::KeyType;
 use crate::keys::{KeyShape, job_keys};
 use crate::pipeline::SWEEP_LIMITS;
-use crate::tree::Value;
+use crate::reader::fields::{Field, MAX_SECONDS};
+use crate::reader::tree::Value;
 
 job_keys! {
     /// Limits on a run.
@@ -21,9 +21,9 @@ job_keys! {
     }
 }
 
-const TIMEOUT: KeyType<u64> = KeyType { shape: KeyShape::Seconds, read: seconds };
+const TIMEOUT: KeyType<u64> = KeyType { shape: KeyShape::Seconds, read: parse_seconds };
 
-fn seconds(field: &Field<'_>) -> Result<u64, SpecError> {
+fn parse_seconds(field: &Field<'_>) -> Result<u64, SpecError> {
     match &field.node.value {
         Value::Text(text) if text.starts_with(|first: char| first.is_ascii_digit()) => field.duration(0),
         _ => field.integer(0, MAX_SECONDS as i64).map(i64::unsigned_abs),

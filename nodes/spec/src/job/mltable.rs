@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::SpecError;
-use crate::fields::Field;
-use crate::load::decode_source;
-use crate::tree::parse_yaml;
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::Field;
+use crate::reader::load::decode_source;
+use crate::reader::tree::parse_yaml;
 
 /// The name of the file that makes a folder a table.
 pub const TABLE_FILE: &str = "MLTable";
@@ -35,7 +35,7 @@ pub enum TableError {
 ///
 /// # Errors
 /// When the definition cannot be read, or one of its paths names no file of the folder.
-pub fn table_files(definition: Vec<u8>, files: &[&str]) -> Result<BTreeSet<String>, TableError> {
+pub fn select_table_files(definition: Vec<u8>, files: &[&str]) -> Result<BTreeSet<String>, TableError> {
     let source = decode_source(TABLE_FILE, definition)?;
     let keys = Field::root(&parse_yaml(&source)?, &source).object()?;
     let entries = keys.get("paths").and_then(|paths| paths.as_array()).filter(|paths| !paths.is_empty());
@@ -71,9 +71,9 @@ pub fn table_files(definition: Vec<u8>, files: &[&str]) -> Result<BTreeSet<Strin
 
 /// `**` stands for any number of names; within a name, `*` for any characters and `?` for one.
 fn is_match(pattern: &[&str], path: &str) -> bool {
-    let letters = |text: &str| text.chars().collect::<Vec<_>>();
+    let chars = |text: &str| text.chars().collect::<Vec<_>>();
     let is_name = |part: &&str, name: &&str| {
-        fits(&letters(part), &letters(name), &'*', |wanted, letter| *wanted == '?' || wanted == letter)
+        fits(&chars(part), &chars(name), &'*', |wanted, c| *wanted == '?' || wanted == c)
     };
     fits(pattern, &path.split('/').collect::<Vec<_>>(), &"**", is_name)
 }

@@ -4,13 +4,13 @@ use indexmap::IndexMap;
 use serde::Serialize;
 
 use super::input::{DATA_KIND, DataKind, check_name};
-use crate::error::SpecError;
-use crate::expand::fill_expression;
-use crate::fields::Field;
-use crate::keys::types::{KeyType, TEXT, text, words};
+use crate::diagnostics::error::SpecError;
+use crate::keys::types::{KeyType, TEXT, keywords, text};
 use crate::keys::{DeclaredKeys, KeyShape, job_keys};
-use crate::literal::Literal;
-use crate::tree::Value;
+use crate::reader::fields::Field;
+use crate::reader::tree::Value;
+use crate::values::expand::fill_expression;
+use crate::values::literal::Literal;
 
 job_keys! {
     /// A file or directory that the command writes.
@@ -66,9 +66,9 @@ const MODE: KeyType<OutputMode> = KeyType {
     shape: KeyShape::Named {
         schema: "JobOutputMode",
         description: "How an output is stored.",
-        shape: &KeyShape::Words(|| words(&MODES)),
+        shape: &KeyShape::Keywords(|| keywords(&MODES)),
     },
-    read: |field| field.choice(&MODES, str::to_lowercase),
+    read: |field| field.parse_choice(&MODES, str::to_lowercase),
 };
 
 pub(super) const OUTPUTS: KeyType<IndexMap<String, JobOutput>> =

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::keys::types::{KeyType, words, words_except};
+use crate::keys::types::{KeyType, keywords, keywords_except};
 use crate::keys::{KeyShape, job_keys};
 use crate::pool::Tier;
 
@@ -56,18 +56,18 @@ const TIER: KeyType<JobTier> = KeyType {
     shape: KeyShape::Named {
         schema: "JobTier",
         description: "The tier of a run without a pool.",
-        shape: &KeyShape::Words(|| words_except(&TIERS, "null")),
+        shape: &KeyShape::Keywords(|| keywords_except(&TIERS, "null")),
     },
-    read: |field| field.choice(&TIERS, str::to_lowercase),
+    read: |field| field.parse_choice(&TIERS, str::to_lowercase),
 };
 
 const PRIORITY: KeyType<Priority> = KeyType {
     shape: KeyShape::Named {
         schema: "JobPriority",
         description: "Priority of a run: 25, 50 or 75 on the scale from 0 to 100.",
-        shape: &KeyShape::Words(|| words(&PRIORITIES)),
+        shape: &KeyShape::Keywords(|| keywords(&PRIORITIES)),
     },
-    read: |field| field.choice(&PRIORITIES, str::to_lowercase),
+    read: |field| field.parse_choice(&PRIORITIES, str::to_lowercase),
 };
 
 impl JobTier {

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
-use crate::error::SpecError;
-use crate::fields::Field;
+use crate::diagnostics::error::SpecError;
 use crate::keys::types::{KeyType, TEXT, text};
 use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
+use crate::reader::fields::Field;
 
 /// The key `tidegate.data`. Admission writes it and discards what a client has sent, so nodes look no name up.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -234,7 +234,7 @@ job_keys! {
         pub shell: Option<String>,
 
         /// `ro_mount` or `rw_mount`.
-        #[key(text(|field| field.choice(&MODES, str::to_lowercase)), changes = Result, default = "`ro_mount`")]
+        #[key(text(|field| field.parse_choice(&MODES, str::to_lowercase)), changes = Result, default = "`ro_mount`")]
         pub mode: MountMode,
     }
 }
@@ -259,7 +259,7 @@ const MODES: [(&str, MountMode); 2] = [("ro_mount", MountMode::RoMount), ("rw_mo
 
 pub(crate) fn read_mounts(field: &Field<'_>) -> Result<IndexMap<String, MountRequest>, SpecError> {
     let mount = |(name, value): (&str, Field<'_>)| {
-        let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter));
+        let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
         if !is_plain || name.is_empty() || name.starts_with(['-', '.']) {
             return Err(value.contradiction(
                 "the name of a mount has letters, digits and `_`, and after the first also `-` and `.`",

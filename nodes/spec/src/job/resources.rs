@@ -2,12 +2,12 @@
 
 use serde::{Serialize, Serializer};
 
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::Field;
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::keys::types::{KeyType, SIZE, TEXT, TEXTS, at_least, object};
 use crate::keys::{KeyShape, job_keys};
-use crate::size::MemorySize;
-use crate::tree::Value;
+use crate::reader::fields::Field;
+use crate::reader::tree::Value;
+use crate::values::size::MemorySize;
 
 job_keys! {
     /// The nodes that a run needs, and its share of each node.
@@ -42,7 +42,7 @@ job_keys! {
         pub docker_args: Option<DockerArgs>,
 
         /// Settings for special Azure ML capacity, such as Singularity.
-        #[key(object(properties), changes = Result, unlisted)]
+        #[key(object(parse_properties), changes = Result, unlisted)]
         pub properties: Option<serde_json::Map<String, serde_json::Value>>,
 
         /// vCPUs per instance.
@@ -71,7 +71,7 @@ pub enum DockerArgs {
     List(Vec<String>),
 }
 
-const CPUS: KeyType<u32> = KeyType { shape: at_least(1).shape(), read: vcpu };
+const CPUS: KeyType<u32> = KeyType { shape: at_least(1).shape(), read: parse_vcpu };
 const GPUS: KeyType<GpuAmount> = KeyType { shape: KeyShape::Number, read: GpuAmount::read };
 
 const DOCKER_ARGS: KeyType<DockerArgs> = KeyType {
@@ -87,7 +87,9 @@ const DOCKER_ARGS: KeyType<DockerArgs> = KeyType {
     },
 };
 
-pub(super) fn properties(field: &Field<'_>) -> Result<serde_json::Map<String, serde_json::Value>, SpecError> {
+pub(super) fn parse_properties(
+    field: &Field<'_>,
+) -> Result<serde_json::Map<String, serde_json::Value>, SpecError> {
     match field.node.to_json() {
         serde_json::Value::Object(map) => Ok(map),
         _ => Err(field.wrong_type("a map")),
@@ -133,7 +135,7 @@ fn thousandths(number: f64) -> Option<u32> {
     (exact && (1.0..1000.0).contains(&milli)).then_some(milli as u32)
 }
 
-pub(crate) fn vcpu(field: &Field<'_>) -> Result<u32, SpecError> {
+pub(crate) fn parse_vcpu(field: &Field<'_>) -> Result<u32, SpecError> {
     match field.node.value {
         Value::Float(number) if number.fract() != 0.0 => {
             Err(field.invalid("a whole number of vCPUs (runs cannot share a vCPU)"))
@@ -142,7 +144,7 @@ pub(crate) fn vcpu(field: &Field<'_>) -> Result<u32, SpecError> {
     }
 }
 
-pub(crate) fn memory(field: &Field<'_>) -> Result<MemorySize, SpecError> {
+pub(crate) fn parse_memory(field: &Field<'_>) -> Result<MemorySize, SpecError> {
     let written = match &field.node.value {
         Value::Int(number) => number.to_string(),
         _ => field.text()?,

@@ -3,18 +3,18 @@
 use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
 
-use super::resources::properties;
-use crate::error::SpecError;
-use crate::fields::Field;
+use super::resources::parse_properties;
+use crate::diagnostics::error::SpecError;
 use crate::keys::types::{KeyType, between};
 use crate::keys::{JobKey, KeyEffect, KeyMap, KeyShape};
-use crate::tree::Value;
+use crate::reader::fields::Field;
+use crate::reader::tree::Value;
 
 /// An interactive service that runs beside the command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Service {
     /// None for `custom`: a port of the run's own command, or a service that Azure ML itself adds to downloaded files.
-    #[serde(rename = "type", serialize_with = "kind_or_custom")]
+    #[serde(rename = "type", serialize_with = "serialize_kind")]
     pub kind: Option<ServiceKind>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
@@ -70,7 +70,7 @@ fn read_all(field: &Field<'_>) -> Result<IndexMap<String, Service>, SpecError> {
 }
 
 /// Without a type, it would be read back as `ssh`.
-fn kind_or_custom<S: Serializer>(kind: &Option<ServiceKind>, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_kind<S: Serializer>(kind: &Option<ServiceKind>, serializer: S) -> Result<S::Ok, S::Error> {
     match kind {
         Some(kind) => kind.serialize(serializer),
         None => serializer.serialize_str(SYSTEM_KINDS[0]),
@@ -79,8 +79,8 @@ fn kind_or_custom<S: Serializer>(kind: &Option<ServiceKind>, serializer: S) -> R
 
 impl Service {
     /// The service that a type, its everyday name or a port stands for.
-    pub fn named(word: &str) -> Option<Service> {
-        let kind = match word.to_lowercase().replace(['_', '-'], "").as_str() {
+    pub fn from_name(name: &str) -> Option<Service> {
+        let kind = match name.to_lowercase().replace(['_', '-'], "").as_str() {
             "jupyter" | "jupyterlab" => ServiceKind::JupyterLab,
             "tensorboard" => ServiceKind::TensorBoard,
             "vscode" | "code" => ServiceKind::VsCode,
@@ -102,11 +102,11 @@ impl Service {
         let fields = field.read_declared(KEYS)?;
         let system = matches!(
             fields.get("type").map(|field| &field.node.value),
-            Some(Value::Text(word)) if SYSTEM_KINDS.contains(&word.to_lowercase().as_str())
+            Some(Value::Text(name)) if SYSTEM_KINDS.contains(&name.to_lowercase().as_str())
         );
         let kind = match fields.get("type") {
             _ if system => None,
-            Some(field) => Some(field.choice(&KINDS, str::to_lowercase)?),
+            Some(field) => Some(field.parse_choice(&KINDS, str::to_lowercase)?),
             // Like the Azure ML client, choose the first service that has the given keys.
             None if fields.get("log_dir").is_some() => Some(ServiceKind::TensorBoard),
             None => Some(ServiceKind::Ssh),
@@ -119,13 +119,14 @@ impl Service {
                 return Err(field.contradiction(format!("only a service of type `{name}` has this key")));
             }
         }
-        let nodes = |field: &Field<'_>| field.choice(&[("all", "all")], str::to_owned).map(str::to_owned);
+        let nodes =
+            |field: &Field<'_>| field.parse_choice(&[("all", "all")], str::to_owned).map(str::to_owned);
         let port = fields.read("port", |field| field.integer(0, 65_535))?;
         Ok(Service {
             kind,
             port: port.and_then(|port| u16::try_from(port).ok()),
             nodes: fields.read("nodes", nodes)?,
-            properties: fields.read("properties", properties)?,
+            properties: fields.read("properties", parse_properties)?,
             ssh_public_keys: fields.text("ssh_public_keys")?,
             log_dir: fields.text("log_dir")?,
         })

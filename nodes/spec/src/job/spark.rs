@@ -7,11 +7,11 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::{CommandJob, DistributionKind, malformed};
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MapSchema};
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::keys::JOB_KEYS;
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::tree::{Value, YamlEntry, YamlNode};
 use crate::shell::quoted;
-use crate::tree::{Value, YamlEntry, YamlNode};
 
 /// The keys that a command job lacks.
 pub(crate) const KEYS: &[&str] = &["entry", "args", "conf", "py_files", "jars", "files", "archives"];
@@ -61,7 +61,7 @@ pub(super) fn read_conf(field: &Field<'_>) -> Result<BTreeMap<String, String>, S
             | "spark.driver.cores"
             | "spark.task.cpus" => value.count(1)?.to_string(),
             // Spark refuses a smaller heap.
-            "spark.executor.memory" | "spark.driver.memory" => format!("{}m", mib(&value, 450)?),
+            "spark.executor.memory" | "spark.driver.memory" => format!("{}m", parse_mib(&value, 450)?),
             _ => value.text()?,
         };
         Ok((key.to_owned(), text))
@@ -128,10 +128,9 @@ pub(super) fn check_files(root: &Field<'_>, folder: &Path) -> Result<(), SpecErr
 }
 
 /// An amount of memory as Spark writes it. All its units are binary.
-fn mib(field: &Field<'_>, least: u64) -> Result<u64, SpecError> {
+fn parse_mib(field: &Field<'_>, min: u64) -> Result<u64, SpecError> {
     let text = field.text()?.trim().to_lowercase();
-    let (digits, unit) =
-        text.split_at(text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len()));
+    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let amount = digits.parse::<u32>().ok().map(u64::from).and_then(|number| match unit {
         "k" | "kb" => Some(number >> 10),
         "" | "m" | "mb" => Some(number),
@@ -139,12 +138,12 @@ fn mib(field: &Field<'_>, least: u64) -> Result<u64, SpecError> {
         "t" | "tb" => Some(number << 20),
         _ => None,
     });
-    let expected = format!("a whole amount of memory from {least}m, such as 1500m or 2g");
-    amount.filter(|mib| (least..1 << 30).contains(mib)).ok_or_else(|| field.invalid(expected))
+    let expected = format!("a whole amount of memory from {min}m, such as 1500m or 2g");
+    amount.filter(|mib| (min..1 << 30).contains(mib)).ok_or_else(|| field.invalid(expected))
 }
 
 /// The command job. The keys that stay keep their positions in the file.
-pub(crate) fn command_job(root: &Field<'_>) -> Result<YamlNode, SpecError> {
+pub(crate) fn build_command_job(root: &Field<'_>) -> Result<YamlNode, SpecError> {
     let mut known = [KEYS, &JOB_KEYS.names()].concat();
     known.retain(|key| !["command", "distribution"].contains(key));
     for (key, field) in root.entries()? {
@@ -154,7 +153,7 @@ pub(crate) fn command_job(root: &Field<'_>) -> Result<YamlNode, SpecError> {
     }
     let fields = Fields::of(root)?;
     let mut conf = fields.read("conf", read_conf)?.unwrap_or_default();
-    let mut added = json!({"command": command(&fields)?});
+    let mut added = json!({"command": build_command(&fields)?});
     let resources = fields.read("resources", Fields::of)?;
     let resource = |key| resources.as_ref()?.get(key);
     if let Some(settings) = fields.read("conf", Fields::of)? {
@@ -162,7 +161,7 @@ pub(crate) fn command_job(root: &Field<'_>) -> Result<YamlNode, SpecError> {
         added["resources"] = share(&settings, instances, &mut conf)?;
     }
     if let Some(version) = resource("runtime_version").filter(|_| fields.get("environment").is_none()) {
-        added["environment"] = runtime(&version)?;
+        added["environment"] = parse_runtime(&version)?;
     }
     // Only variables can have secrets, and the paths of data.
     for (number, value) in conf.values_mut().filter(|value| value.contains("${{")).enumerate() {
@@ -196,7 +195,7 @@ pub(crate) fn is_direct(mode: &str) -> bool {
     mode.eq_ignore_ascii_case("direct")
 }
 
-fn command(job: &Fields<'_>) -> Result<String, SpecError> {
+fn build_command(job: &Fields<'_>) -> Result<String, SpecError> {
     let path = |field: &Field<'_>| match field.name("the path of a file")? {
         path if path.contains(',') => Err(field.invalid("one path, without a comma")),
         path if job.get("code").is_none() && !path.starts_with(['/', '$']) && !path.contains(':') => {
@@ -219,7 +218,7 @@ fn command(job: &Fields<'_>) -> Result<String, SpecError> {
                 .contradiction("an entry needs a `file`, or a `class_name` that is in `jars`"));
         }
     };
-    let mut words = vec!["spark-submit".to_owned()];
+    let mut args = vec!["spark-submit".to_owned()];
     for (option, values) in [
         ("class", Vec::from_iter(class)),
         ("jars", jars),
@@ -228,13 +227,13 @@ fn command(job: &Fields<'_>) -> Result<String, SpecError> {
         ("archives", paths("archives")?),
     ] {
         if !values.is_empty() {
-            words.push(format!("--{option} {}", quoted(&values.join(","))));
+            args.push(format!("--{option} {}", quoted(&values.join(","))));
         }
     }
-    words.push(quoted(&program));
+    args.push(quoted(&program));
     // A second line has more arguments, and no second command.
-    words.extend(job.text("args")?.map(|args| args.replace("\\\n", " ").trim().replace('\n', " ")));
-    Ok(words.join(" "))
+    args.extend(job.text("args")?.map(|args| args.replace("\\\n", " ").trim().replace('\n', " ")));
+    Ok(args.join(" "))
 }
 
 /// The resources that the settings ask for. Adds to `conf` what they assume.
@@ -256,7 +255,7 @@ fn share(
         conf.entry(key.to_owned()).or_insert_with(|| value.to_owned());
     }
     let size = |role: &str| {
-        let memory = |key: &str| settings.read(&format!("spark.{role}.{key}"), |field| mib(field, 0));
+        let memory = |key: &str| settings.read(&format!("spark.{role}.{key}"), |field| parse_mib(field, 0));
         let heap = memory("memory")?.unwrap_or(1024);
         // Spark's own rule for Python programs on Kubernetes.
         let overhead = memory("memoryOverhead")?.unwrap_or((heap * 2 / 5).max(384));
@@ -273,7 +272,7 @@ fn share(
 }
 
 /// The environment for a `runtime_version`.
-fn runtime(field: &Field<'_>) -> Result<serde_json::Value, SpecError> {
+fn parse_runtime(field: &Field<'_>) -> Result<serde_json::Value, SpecError> {
     let numbers: Option<Vec<u32>> = field.text()?.split('.').map(|part| part.parse().ok()).collect();
     let (version, python, pandas) = match numbers.as_deref() {
         Some([3, minor @ 3..=5] | [3, minor @ 3..=5, _]) => (format!("3.{minor}"), "python=3.10", "pandas<2"),

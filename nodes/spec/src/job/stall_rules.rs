@@ -4,7 +4,7 @@ use serde::Serialize;
 use tidegate_scheduler::stall::{StallAction, StallRule};
 use tidegate_scheduler::time::Millis;
 
-use crate::keys::types::{DURATION, KeyType, between, words};
+use crate::keys::types::{DURATION, KeyType, between, keywords};
 use crate::keys::{KeyShape, job_keys};
 
 const DEFAULT_RESTARTS: u16 = 3;
@@ -34,9 +34,9 @@ const ACTION: KeyType<StallAction> = KeyType {
     shape: KeyShape::Named {
         schema: "JobStallAction",
         description: "What a rule does with a run that stands still.",
-        shape: &KeyShape::Words(|| words(&ACTIONS)),
+        shape: &KeyShape::Keywords(|| keywords(&ACTIONS)),
     },
-    read: |field| field.choice(&ACTIONS, str::to_lowercase),
+    read: |field| field.parse_choice(&ACTIONS, str::to_lowercase),
 };
 
 impl StallRuleSpec {

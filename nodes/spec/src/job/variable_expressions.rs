@@ -1,16 +1,16 @@
 //! Expressions in the values of `environment_variables`, such as `${{outputs.model}}`.
 
 use super::CommandJob;
-use crate::error::{SpecError, SpecProblem};
-use crate::expand::Template;
-use crate::secret::split_at_secrets;
+use crate::addresses::secret::split_at_secrets;
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::values::expand::Template;
 
 /// Whether a text means an input, an output or the run's name, even if it is misspelt. Other text in double braces may be a
 /// template of the user's own program.
 fn has_reference(text: &str) -> bool {
     text.split("${{").skip(1).any(|rest| {
-        let word = rest.trim_start().split(['.', '}', ' ']).next().unwrap_or_default();
-        ["input", "inputs", "output", "outputs", "name"].contains(&word)
+        let prefix = rest.trim_start().split(['.', '}', ' ']).next().unwrap_or_default();
+        ["input", "inputs", "output", "outputs", "name"].contains(&prefix)
     })
 }
 
@@ -19,7 +19,7 @@ impl CommandJob {
     ///
     /// # Errors
     /// As [`CommandJob::template`].
-    pub fn variable_template(&self, name: &str, part: &str) -> Result<Option<Template>, SpecError> {
+    pub fn parse_variable(&self, name: &str, part: &str) -> Result<Option<Template>, SpecError> {
         has_reference(part).then(|| self.parse(part)).transpose().map_err(|error| {
             let problem = SpecProblem::Expression { what: error.what, nearest: error.nearest };
             self.source_map.error(&format!("environment_variables.{name}"), problem)
@@ -29,7 +29,7 @@ impl CommandJob {
     /// The first error in the expressions of each variable.
     pub(crate) fn variable_errors(&self) -> impl Iterator<Item = SpecError> {
         self.environment_variables.iter().filter_map(|(name, value)| {
-            split_at_secrets(&value.to_text()).find_map(|part| self.variable_template(name, part).err())
+            split_at_secrets(&value.to_text()).find_map(|part| self.parse_variable(name, part).err())
         })
     }
 }

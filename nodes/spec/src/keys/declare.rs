@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use indexmap::IndexMap;
 
 use super::KeyMap;
-use crate::data_path::DataPath;
-use crate::error::SpecError;
-use crate::fields::{Field, Fields};
+use crate::addresses::data_path::DataPath;
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::{Field, Fields};
 
 /// Defines a struct whose fields are keys, and implements [`DeclaredKeys`] for it. A field looks like this:
 ///
@@ -66,7 +66,7 @@ macro_rules! job_keys {
                     $($(.$map_option($map_value))+)?
             };
 
-            fn from_fields(fields: &$crate::fields::Fields<'_>) -> Result<Self, $crate::error::SpecError> {
+            fn from_fields(fields: &$crate::reader::fields::Fields<'_>) -> Result<Self, $crate::diagnostics::error::SpecError> {
                 use $crate::keys::{key_name, read_slot};
                 Ok($name {
                     $($field: read_slot::<$slot>(fields, key_name!($field $($renamed)?), |field| $type.read(field))?,)+

@@ -12,12 +12,12 @@ pub enum KeyShape {
     Boolean,
     Number,
     Integer {
-        least: u32,
-        most: u32,
+        min: u32,
+        max: u32,
     },
     Seconds,
     /// One of the words that the function returns.
-    Words(fn() -> Vec<&'static str>),
+    Keywords(fn() -> Vec<&'static str>),
     /// A map whose keys are not described.
     Object,
     Keys(&'static KeyMap),
@@ -57,16 +57,16 @@ impl fmt::Display for KeyShape {
             KeyShape::Text | KeyShape::TextOrNull => f.write_str("string"),
             KeyShape::Boolean => f.write_str("boolean"),
             KeyShape::Number => f.write_str("number"),
-            KeyShape::Integer { least, most: u32::MAX } => write!(f, "integer, at least {least}"),
-            KeyShape::Integer { least, most } => write!(f, "{least} to {most}"),
+            KeyShape::Integer { min, max: u32::MAX } => write!(f, "integer, at least {min}"),
+            KeyShape::Integer { min, max } => write!(f, "{min} to {max}"),
             KeyShape::Seconds => f.write_str("duration"),
-            KeyShape::Words(words) => write!(f, "`{}`", words().join("`, `")),
+            KeyShape::Keywords(keywords) => write!(f, "`{}`", keywords().join("`, `")),
             KeyShape::MapOf(KeyShape::Text | KeyShape::TextOrNull) => f.write_str("map of strings"),
             KeyShape::Object | KeyShape::Keys(_) | KeyShape::MapOf(_) => f.write_str("map"),
             KeyShape::ListOf(_) => f.write_str("list"),
             KeyShape::OneOf(shapes) => {
-                let terms: Vec<String> = shapes.iter().map(ToString::to_string).collect();
-                f.write_str(&terms.join(" or "))
+                let names: Vec<String> = shapes.iter().map(ToString::to_string).collect();
+                f.write_str(&names.join(" or "))
             }
             KeyShape::Named { shape, .. } => write!(f, "{shape}"),
             KeyShape::Called(term, _) => f.write_str(term),

@@ -1,9 +1,9 @@
 //! The types that keys have in common. Each has a `shape` that describes its values, and `read`, which checks one.
 
 use super::{DeclaredKeys, KeyShape};
-use crate::error::SpecError;
-use crate::fields::Field;
-use crate::size::MemorySize;
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::Field;
+use crate::values::size::MemorySize;
 
 /// The values that a key takes.
 pub(crate) struct KeyType<T> {
@@ -28,7 +28,7 @@ pub(crate) const TEXTS: KeyType<Vec<String>> = KeyType {
 };
 pub(crate) const BOOLEAN: KeyType<bool> = KeyType { shape: KeyShape::Boolean, read: |field| field.boolean() };
 pub(crate) const SIZE: KeyType<MemorySize> =
-    KeyType { shape: KeyShape::Called("size", &KeyShape::Text), read: crate::job::memory };
+    KeyType { shape: KeyShape::Called("size", &KeyShape::Text), read: crate::job::parse_memory };
 
 /// A positive number of seconds.
 pub(crate) const DURATION: KeyType<u64> = KeyType {
@@ -59,35 +59,35 @@ pub(crate) const fn map<T: DeclaredKeys>() -> KeyType<T> {
 
 /// Whole numbers within limits, for a field of any integer type.
 pub(crate) struct IntegerKeyType {
-    least: u32,
-    most: u32,
+    min: u32,
+    max: u32,
 }
 
-pub(crate) const fn between(least: u32, most: u32) -> IntegerKeyType {
-    IntegerKeyType { least, most }
+pub(crate) const fn between(min: u32, max: u32) -> IntegerKeyType {
+    IntegerKeyType { min, max }
 }
 
-pub(crate) const fn at_least(least: u32) -> IntegerKeyType {
-    between(least, u32::MAX)
+pub(crate) const fn at_least(min: u32) -> IntegerKeyType {
+    between(min, u32::MAX)
 }
 
 impl IntegerKeyType {
     pub(crate) const fn shape(&self) -> KeyShape {
-        KeyShape::Integer { least: self.least, most: self.most }
+        KeyShape::Integer { min: self.min, max: self.max }
     }
 
     pub(crate) fn read<T: TryFrom<i64>>(&self, field: &Field<'_>) -> Result<T, SpecError> {
-        let number = field.integer(self.least.into(), self.most.into())?;
+        let number = field.integer(self.min.into(), self.max.into())?;
         T::try_from(number).map_err(|_| field.invalid("a smaller number"))
     }
 }
 
-/// The words of a table for [`Field::choice`].
-pub(crate) fn words<T>(choices: &[(&'static str, T)]) -> Vec<&'static str> {
-    choices.iter().map(|(word, _)| *word).collect()
+/// The words of a table for [`Field::parse_choice`].
+pub(crate) fn keywords<T>(choices: &[(&'static str, T)]) -> Vec<&'static str> {
+    choices.iter().map(|(keyword, _)| *keyword).collect()
 }
 
 /// The same without a word that the OpenAPI schema does not offer.
-pub(crate) fn words_except<T>(choices: &[(&'static str, T)], unlisted: &str) -> Vec<&'static str> {
-    words(choices).into_iter().filter(|word| *word != unlisted).collect()
+pub(crate) fn keywords_except<T>(choices: &[(&'static str, T)], unlisted: &str) -> Vec<&'static str> {
+    keywords(choices).into_iter().filter(|keyword| *keyword != unlisted).collect()
 }

@@ -8,13 +8,13 @@ use serde_json::{Map, Value, json};
 
 use super::compile::{PipelineDraft, PlanCompiler};
 use super::expression::StepPorts;
-use super::search_space::number;
-use super::{PipelineDocument, entries_of, not_yet, present};
+use super::search_space::parse_number;
+use super::{PipelineDocument, not_yet, present, read_entries};
 use crate::azure_environments::AUTOML;
-use crate::error::SpecError;
-use crate::fields::{Field, Fields, MapSchema};
+use crate::diagnostics::error::SpecError;
 use crate::job::malformed;
-use crate::tree::{YamlNode, shorten};
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::tree::{YamlNode, shorten};
 use learners::TableTask;
 
 /// The keys that name data. They become inputs of the trials.
@@ -74,7 +74,7 @@ pub(super) fn is_automl(job: &Value) -> bool {
 }
 
 /// The key in a document for a key of the sweep that an AutoML job has become.
-pub(super) fn written_key(document: &Value, key: &str) -> String {
+pub(super) fn find_written_key(document: &Value, key: &str) -> String {
     let written = TABLES.iter().find_map(|table| {
         let (before, after) = key.split_once(&format!("inputs.{table}"))?;
         let job = before.split_terminator('.').fold(document, |map, key| &map[key]);
@@ -84,7 +84,7 @@ pub(super) fn written_key(document: &Value, key: &str) -> String {
 }
 
 /// Calls `read` with JSON that stands in place of a field.
-fn in_place_of<T>(
+fn read_substitute<T>(
     field: &Field<'_>,
     json: &Value,
     read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>,
@@ -108,7 +108,7 @@ impl PipelineDocument {
 }
 
 impl PlanCompiler<'_> {
-    pub(super) fn automl_step(
+    pub(super) fn compile_automl_step(
         &mut self,
         name: &str,
         step: &Field<'_>,
@@ -122,7 +122,9 @@ impl PlanCompiler<'_> {
             if OF_SWEEP.contains(&key) {
                 sweep.insert(key.to_owned(), field.node.to_json());
             } else if settings::KEYS.contains(&key) {
-                own.extend(pipeline.values.setting(&field, None)?.map(|value| (key.to_owned(), value)));
+                own.extend(
+                    pipeline.values.resolve_setting(&field, None)?.map(|value| (key.to_owned(), value)),
+                );
             } else if key == "environment_id" {
                 return Err(not_yet(&field, "an environment by its id", "name it as `environment`"));
             } else if !TABLES.contains(&key) && !["type", "task"].contains(&key) {
@@ -131,7 +133,7 @@ impl PlanCompiler<'_> {
             }
         }
         let mut sweep = Value::Object(sweep);
-        in_place_of(step, &own.into(), |own| {
+        read_substitute(step, &own.into(), |own| {
             let mut warnings = Vec::new();
             let own = Fields::of(own)?;
             let has = |table: &str| present(&fields, table).is_some();
@@ -140,7 +142,7 @@ impl PlanCompiler<'_> {
             warnings.into_iter().for_each(|warning| self.warn(warning));
             add_trial(&fields, &mut sweep, settings)
         })?;
-        in_place_of(step, &sweep, |sweep| self.step(name, sweep, pipeline))
+        read_substitute(step, &sweep, |sweep| self.step(name, sweep, pipeline))
     }
 }
 
@@ -156,10 +158,10 @@ fn add_search(
     let limit = |key: &str| limits.as_ref().and_then(|limits| present(limits, key));
     let count = |key: &str| limit(key).map(|field| field.count(1)).transpose();
     let stops_early = limit("enable_early_termination").map_or(Ok(true), |field| field.boolean())?;
-    let most = count("max_trials")?;
-    let learners = learners::chosen(own, task, most, warnings)?;
+    let max = count("max_trials")?;
+    let learners = learners::choose_learners(own, task, max, warnings)?;
     // A search that ends by itself has found what it can. Otherwise more trials begin again, with other seeds.
-    let seeds = most.filter(|_| !stops_early).map_or(1, |most| most.min(1000) / learners.len() as u32);
+    let seeds = max.filter(|_| !stops_early).map_or(1, |max| max.min(1000) / learners.len() as u32);
     let trials = learners.len() as u32 * seeds;
     sweep["search_space"] = json!({"learner": {"type": "choice", "values": learners}});
     if seeds > 1 {
@@ -171,13 +173,13 @@ fn add_search(
     let budget = limit("budget").map(|field| field.duration(1)).transpose()?;
     let of_budget = budget.map(|all| all as f64 / f64::from(trials));
     // Azure's defaults, unless they would cut a budget short.
-    let room = |minutes: u32, by: u32| {
+    let budget = |minutes: u32, by: u32| {
         minutes.max(of_budget.map_or(0, |each| (each * f64::from(by) / 30.0).ceil() as u32))
     };
-    let whole = seconds("timeout_minutes", room(360, trials))?;
+    let whole = seconds("timeout_minutes", budget(360, trials))?;
     // `--time` sets this key.
     let each = limit("trial_timeout")
-        .map_or_else(|| seconds("trial_timeout_minutes", room(30, 1)), |field| field.duration(1))?;
+        .map_or_else(|| seconds("trial_timeout_minutes", budget(30, 1)), |field| field.duration(1))?;
     let share = (whole / u64::from(trials.div_ceil(at_once))).min(each) as f64 * SEARCHING;
     let searching = of_budget.map_or(share, |budget| budget.min(share));
     settings["seconds"] = json!(searching);
@@ -187,7 +189,7 @@ fn add_search(
     sweep["limits"] = json!({
         "max_total_trials": trials, "max_concurrent_trials": at_once.min(trials), "timeout": whole, "trial_timeout": each,
     });
-    if let Some(score) = limit("exit_score").as_ref().map(number).transpose()? {
+    if let Some(score) = limit("exit_score").as_ref().map(parse_number).transpose()? {
         settings["exit_score"] = json!(score);
         sweep["limits"]["target"] = json!(score);
     }
@@ -211,7 +213,7 @@ fn add_search(
 
 fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result<(), SpecError> {
     job.required(TABLES[0])?;
-    if let Some((name, other)) = entries_of(job, "outputs")?.into_iter().find(|(name, _)| *name != MODEL) {
+    if let Some((name, other)) = read_entries(job, "outputs")?.into_iter().find(|(name, _)| *name != MODEL) {
         return Err(
             other.contradiction(format!("AutoML has no output `{}`; rename it to `{MODEL}`", shorten(name)))
         );

@@ -13,21 +13,21 @@ use super::ports::OutputKinds;
 use super::size::ExpandedSize;
 use super::step::{DEFAULTS, StepOrigin};
 use super::{
-    NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead, not_yet,
-    order, present, too_deep, too_many_steps,
+    NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, instead, not_yet, order, present,
+    read_entries, too_deep, too_many_steps,
 };
-use crate::data_address::OWN_DATASTORE;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MapSchema, dotted};
+use crate::addresses::data_address::OWN_DATASTORE;
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::diagnostics::suggestion::nearest;
+use crate::diagnostics::supported::check_supported;
 use crate::job::{
     CommandJob, JobLimits, QueueSettings, TidegateSettings, check_name, compute_name, malformed,
 };
 use crate::keys::DeclaredKeys;
-use crate::load::FILE_LIMIT;
-use crate::nearest::nearest;
-use crate::source::SourceText;
-use crate::supported::supported;
-use crate::tree::{self, YamlNode, shorten};
+use crate::reader::fields::{Field, Fields, MapSchema, join_key_path};
+use crate::reader::load::FILE_LIMIT;
+use crate::reader::source::SourceText;
+use crate::reader::tree::{self, YamlNode, shorten};
 
 /// The keys that a pipeline has in common with a command job.
 const HEAD: [&str; 11] = [
@@ -105,7 +105,7 @@ pub struct CompiledPipeline {
 impl CompiledPipeline {
     /// The key in the document from which a key of a step's job comes. The empty key means the step.
     pub fn key_of(&self, step: usize, key: &str) -> String {
-        self.origins[step].key_of(key)
+        self.origins[step].map_key(key)
     }
 
     /// The key in the document that names one of the models of a step.
@@ -153,7 +153,7 @@ impl PipelineDocument {
     ///
     /// # Errors
     /// When one of them is wrong, or is for steps only.
-    pub fn head(&self) -> Result<CommandJob, SpecError> {
+    pub fn read_head(&self) -> Result<CommandJob, SpecError> {
         let mut head: Map<String, Value> = Map::from_iter([("command".to_owned(), json!("pipeline"))]);
         let given = HEAD.iter().map(|key| ((*key).to_owned(), self.json[key].clone()));
         head.extend(given.filter(|(_, value)| !value.is_null()));
@@ -173,7 +173,7 @@ impl PipelineDocument {
                     "a pipeline has only {} here; set other keys in a step, or for all in `settings.default_step`",
                     known.join(", ")
                 );
-                return Err(self.error_at(&dotted(map, key), SpecProblem::Contradiction { what }));
+                return Err(self.error_at(&join_key_path(map, key), SpecProblem::Contradiction { what }));
             }
         }
         let head = CommandJob::from_json(&head.into()).map_err(|error| self.locate("", error))?;
@@ -201,14 +201,20 @@ impl PipelineDocument {
         find: FindComponent<'_>,
         is_cancelled: fn() -> bool,
     ) -> Result<CompiledPipeline, SpecError> {
-        let head = self.head()?;
-        supported(&head).map_err(|error| self.locate("", error))?;
+        let head = self.read_head()?;
+        check_supported(&head).map_err(|error| self.locate("", error))?;
         let (plan, compiler) = self.with_compiler(find, is_cancelled, |compiler, root| {
-            crate::ignored::of_access(&head).into_iter().for_each(|unused| compiler.warn(unused));
+            crate::diagnostics::ignored::find_ignored_access(&head)
+                .into_iter()
+                .for_each(|unused| compiler.warn(unused));
             if PipelineDocument::is_parallel(&self.json) {
                 return compiler.parallel_job(root);
             }
-            if PipelineDocument::is_sweep(&self.json) { compiler.sweep(root) } else { compiler.job(root) }
+            if PipelineDocument::is_sweep(&self.json) {
+                compiler.sweep(root)
+            } else {
+                compiler.compile_job(root)
+            }
         })?;
         let plan = PipelinePlan { steps: compiler.steps, ..plan };
         Ok(CompiledPipeline { head, plan, warnings: compiler.warnings, origins: compiler.origins })
@@ -219,7 +225,7 @@ impl PipelineDocument {
     /// # Errors
     /// As [`PipelineDocument::compile`].
     pub fn check_alone(&self) -> Result<Vec<SpecError>, SpecError> {
-        without_registry(|find| Ok(self.compile(find)?.warnings))
+        check_without_registry(|find| Ok(self.compile(find)?.warnings))
     }
 
     /// The same for a component, as far as that needs no values of its inputs.
@@ -227,8 +233,8 @@ impl PipelineDocument {
     /// # Errors
     /// As [`PipelineDocument::compile`].
     pub fn check_component(&self) -> Result<Vec<SpecError>, SpecError> {
-        let check = |compiler: &mut PlanCompiler<'_>, root: &Field<'_>| compiler.component_alone(root);
-        without_registry(|find| Ok(self.with_compiler(find, || false, check)?.1.warnings))
+        let check = |compiler: &mut PlanCompiler<'_>, root: &Field<'_>| compiler.check_unused_component(root);
+        check_without_registry(|find| Ok(self.with_compiler(find, || false, check)?.1.warnings))
     }
 
     fn with_compiler<'a, T>(
@@ -261,7 +267,7 @@ impl PipelineDocument {
     }
 }
 
-fn without_registry(
+fn check_without_registry(
     check: impl FnOnce(FindComponent<'_>) -> Result<Vec<SpecError>, SpecError>,
 ) -> Result<Vec<SpecError>, SpecError> {
     let mut needs_registry = false;
@@ -298,7 +304,7 @@ impl PlanCompiler<'_> {
     }
 
     /// Compiles a pipeline job. Its steps go to `self.steps`, so the returned plan has none yet.
-    fn job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
+    fn compile_job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
         if let Some((key, field)) =
             root.entries()?.into_iter().find(|(key, _)| !SCHEMA.known.contains(key) && DEFAULTS.contains(key))
         {
@@ -308,13 +314,13 @@ impl PlanCompiler<'_> {
         }
         let fields = root.read_map(&SCHEMA)?;
         let mut pipeline = PipelineDraft::default();
-        for (name, input) in entries_of(&fields, "inputs")? {
-            pipeline.values.inputs.insert(name.to_owned(), ParentValues::default().input(&input)?);
+        for (name, input) in read_entries(&fields, "inputs")? {
+            pipeline.values.inputs.insert(name.to_owned(), ParentValues::default().read_input(&input)?);
         }
-        for (name, output) in entries_of(&fields, "outputs")? {
+        for (name, output) in read_entries(&fields, "outputs")? {
             pipeline.outputs.insert(name.to_owned(), outputs::read(&output)?.kind);
         }
-        let mut plan = self.settings(&fields, &mut pipeline)?;
+        let mut plan = self.compile_settings(&fields, &mut pipeline)?;
         if let Some(limits) = present(&fields, "limits") {
             plan.timeout = JobLimits::read_keys(&limits)?.timeout.filter(|seconds| *seconds > 0);
         }
@@ -324,11 +330,11 @@ impl PlanCompiler<'_> {
             }
             (Some(component), None) => self.with_component(&component, |this, component, _| {
                 let caller = Some((root, &pipeline.values.inputs));
-                Ok(this.pipeline_component(component, caller, pipeline.inherited.clone())?.outputs)
+                Ok(this.compile_pipeline_component(component, caller, pipeline.inherited.clone())?.outputs)
             })?,
-            (None, _) => self.jobs(&fields, pipeline)?,
+            (None, _) => self.compile_jobs(&fields, pipeline)?,
         };
-        for (name, output) in entries_of(&fields, "outputs")? {
+        for (name, output) in read_entries(&fields, "outputs")? {
             match made.get(name) {
                 Some(InputValue::Data(data)) => drop(self.settle(&output, data)?),
                 _ => {
@@ -369,7 +375,7 @@ impl PlanCompiler<'_> {
     fn parallel_job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
         let fields = Fields::of(root)?;
         let mut pipeline = PipelineDraft::default();
-        let mut plan = self.settings(&fields, &mut pipeline)?;
+        let mut plan = self.compile_settings(&fields, &mut pipeline)?;
         let made = self.step("", root, &pipeline)?.outputs;
         self.bind_outputs(&fields, &made, &mut pipeline)?;
         for (name, value) in made {
@@ -380,7 +386,7 @@ impl PlanCompiler<'_> {
         Ok(plan)
     }
 
-    fn settings(
+    fn compile_settings(
         &mut self,
         job: &Fields<'_>,
         pipeline: &mut PipelineDraft,
@@ -402,7 +408,8 @@ impl PlanCompiler<'_> {
             ));
         }
         if let Some(field) = setting("default_compute").or_else(|| present(job, "compute")) {
-            pipeline.inherited.compute = pipeline.values.setting(&field, None)?.map(|pool| (pool, field.key));
+            pipeline.inherited.compute =
+                pipeline.values.resolve_setting(&field, None)?.map(|pool| (pool, field.key));
         }
         if let Some(field) = setting("default_step") {
             let keys = field.read_map(&MapSchema { known: DEFAULTS, read_only: &[] })?;
@@ -420,7 +427,11 @@ impl PlanCompiler<'_> {
     }
 
     /// Compiles the steps under `jobs`. Returns the outputs of the pipeline that they write.
-    fn jobs(&mut self, fields: &Fields<'_>, mut pipeline: PipelineDraft) -> Result<InputValues, SpecError> {
+    fn compile_jobs(
+        &mut self,
+        fields: &Fields<'_>,
+        mut pipeline: PipelineDraft,
+    ) -> Result<InputValues, SpecError> {
         let jobs = fields.required("jobs")?;
         let steps = jobs.entries()?;
         if steps.is_empty() {
@@ -433,7 +444,7 @@ impl PlanCompiler<'_> {
             return Err(too_deep(&jobs));
         }
         // Each step gets a copy of the defaults.
-        ExpandedSize::of_all(pipeline.inherited.defaults.0.values()).times(steps.len()).checked(&jobs)?;
+        ExpandedSize::of_all(pipeline.inherited.defaults.0.values()).times(steps.len()).check(&jobs)?;
         for position in order::in_order(&steps)? {
             self.check_cancelled(&jobs)?;
             let (name, step) = &steps[position];
@@ -448,7 +459,7 @@ impl PlanCompiler<'_> {
     }
 
     /// Compiles the steps of a pipeline component. Returns its inputs and its outputs.
-    pub(super) fn pipeline_component(
+    pub(super) fn compile_pipeline_component(
         &mut self,
         component: &Field<'_>,
         caller: Option<(&Field<'_>, &InputValues)>,
@@ -461,10 +472,12 @@ impl PlanCompiler<'_> {
         inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
         inherited.depth += 1;
         let inputs = self.bind_inputs(&fields, caller)?;
-        let outputs = self.declared_outputs(&fields)?;
+        let outputs = self.read_outputs(&fields)?;
         let values = ParentValues { inputs: inputs.clone(), ..ParentValues::default() };
-        let made =
-            self.jobs(&fields, PipelineDraft { values, outputs, inherited, positions: BTreeMap::new() })?;
+        let made = self.compile_jobs(
+            &fields,
+            PipelineDraft { values, outputs, inherited, positions: BTreeMap::new() },
+        )?;
         Ok(StepPorts { inputs, outputs: made })
     }
 
@@ -475,7 +488,7 @@ impl PlanCompiler<'_> {
         work: impl FnOnce(&mut Self, &Field<'_>, Option<String>) -> Result<T, SpecError>,
     ) -> Result<T, SpecError> {
         let tree::Value::Text(written) = &field.node.value else { return work(self, field, None) };
-        let (name, version) = registered_name(field, written)?;
+        let (name, version) = parse_registered_name(field, written)?;
         let Some((version, definition)) = (self.find)(name, version) else {
             return Err(field.contradiction(format!(
                 "there is no component `{}`; register it with `tidegate component apply FILE`, or give the path of its file",
@@ -490,7 +503,7 @@ impl PlanCompiler<'_> {
 }
 
 /// The name of a registered component, and its version or `latest`.
-fn registered_name<'a>(field: &Field<'_>, written: &'a str) -> Result<(&'a str, &'a str), SpecError> {
+fn parse_registered_name<'a>(field: &Field<'_>, written: &'a str) -> Result<(&'a str, &'a str), SpecError> {
     let Some(rest) = written.strip_prefix("azureml:") else {
         return Err(
             field.invalid("`azureml:NAME:VERSION` or the component's keys; only a file can name a file")

@@ -9,12 +9,12 @@ use tidegate_scheduler::limits::agreed::BODY_BYTES;
 
 use super::size::{self, ExpandedSize};
 use super::{StepOutput, instead, present};
-use crate::error::SpecError;
-use crate::fields::Field;
+use crate::diagnostics::error::SpecError;
 use crate::job::{DataInput, DataKind};
 use crate::keys::DeclaredKeys;
-use crate::literal::Literal;
-use crate::tree::{self, shorten};
+use crate::reader::fields::Field;
+use crate::reader::tree::{self, shorten};
+use crate::values::literal::Literal;
 
 /// What an input is given.
 #[derive(Debug, Clone)]
@@ -78,25 +78,25 @@ pub(super) fn expressions(text: &str) -> impl Iterator<Item = (Range<usize>, Vec
 
 impl ParentValues {
     /// Reads the value of an input: a literal, an expression, or a map with a path.
-    pub(super) fn input(&self, field: &Field<'_>) -> Result<InputValue, SpecError> {
+    pub(super) fn read_input(&self, field: &Field<'_>) -> Result<InputValue, SpecError> {
         match &field.node.value {
             tree::Value::Null => Ok(InputValue::Absent),
-            tree::Value::Text(text) => self.text(field, text, None),
+            tree::Value::Text(text) => self.resolve_text(field, text, None),
             tree::Value::Map(entries) if matches!(&entries[..], [only] if only.key == "value") => {
-                self.input(&field.entries()?.remove(0).1)
+                self.read_input(&field.entries()?.remove(0).1)
             }
-            tree::Value::Map(_) => self.data(field),
+            tree::Value::Map(_) => self.read_data(field),
             _ => Literal::read(field).map(InputValue::Literal),
         }
     }
 
-    fn data(&self, field: &Field<'_>) -> Result<InputValue, SpecError> {
+    fn read_data(&self, field: &Field<'_>) -> Result<InputValue, SpecError> {
         let fields = field.read_declared(DataInput::KEYS)?;
-        let kind = fields.read("type", |field| field.choice(&DataKind::WORDS, str::to_lowercase))?;
+        let kind = fields.read("type", |field| field.parse_choice(&DataKind::KEYWORDS, str::to_lowercase))?;
         let mode = fields.text("mode")?;
         let Some(path) = present(&fields, "path") else { return Ok(InputValue::Absent) };
         let mut keys = field.object()?;
-        match self.text(&path, &path.text()?, None)? {
+        match self.resolve_text(&path, &path.text()?, None)? {
             InputValue::Literal(path) => {
                 keys.insert("path".to_owned(), path.to_text().into());
                 Ok(InputValue::Data(GivenData {
@@ -109,7 +109,7 @@ impl ParentValues {
                 if let Some(other) = ["path_on_compute", "datastore"].iter().find_map(|key| fields.get(key)) {
                     return Err(super::not_yet(&other, "this key beside an expression", "remove it"));
                 }
-                let kind = super::ports::agreed_kind(field, data.kind, kind)?;
+                let kind = super::ports::reconcile_kinds(field, data.kind, kind)?;
                 Ok(InputValue::Data(GivenData { kind, mode: mode.or(data.mode), source: data.source }))
             }
             other => Ok(other),
@@ -118,13 +118,13 @@ impl ParentValues {
 
     /// A setting of a step with its expressions replaced; `None` if it is an expression without a value. `own` are the step's
     /// inputs, where `${{inputs.NAME}}` is to be replaced too.
-    pub(super) fn setting(
+    pub(super) fn resolve_setting(
         &self,
         field: &Field<'_>,
         own: Option<&InputValues>,
     ) -> Result<Option<Value>, SpecError> {
         Ok(match &field.node.value {
-            tree::Value::Text(text) => match self.text(field, text, own)? {
+            tree::Value::Text(text) => match self.resolve_text(field, text, own)? {
                 InputValue::Literal(literal) => Some(json!(literal)),
                 InputValue::Absent | InputValue::Open => None,
                 InputValue::Data(_) => return Err(data_in_text(field, text)),
@@ -132,12 +132,13 @@ impl ParentValues {
             tree::Value::Map(_) => {
                 let mut map = Map::new();
                 for (key, field) in field.entries()? {
-                    map.extend(self.setting(&field, own)?.map(|value| (key.to_owned(), value)));
+                    map.extend(self.resolve_setting(&field, own)?.map(|value| (key.to_owned(), value)));
                 }
                 Some(map.into())
             }
             tree::Value::List(_) => {
-                let items = field.list()?.into_iter().filter_map(|item| self.setting(&item, own).transpose());
+                let items =
+                    field.list()?.into_iter().filter_map(|item| self.resolve_setting(&item, own).transpose());
                 Some(Value::Array(items.collect::<Result<_, _>>()?))
             }
             _ => Some(field.node.to_json()),
@@ -145,7 +146,7 @@ impl ParentValues {
     }
 
     /// An expression alone keeps the type of its value. Within other text, it must be a literal.
-    fn text(
+    fn resolve_text(
         &self,
         field: &Field<'_>,
         text: &str,
@@ -153,9 +154,9 @@ impl ParentValues {
     ) -> Result<InputValue, SpecError> {
         let mut result = String::new();
         let mut at = 0;
-        for (place, words) in expressions(text) {
-            let Some(value) = self.find(field, &words, own)? else { continue };
-            self.copied.set(self.copied.get().plus(size::of_input(value)).checked(field)?);
+        for (place, segments) in expressions(text) {
+            let Some(value) = self.find(field, &segments, own)? else { continue };
+            self.copied.set(self.copied.get().plus(size::measure_input(value)).check(field)?);
             if place.len() == text.trim().len() {
                 return Ok(value.clone());
             }
@@ -182,10 +183,10 @@ impl ParentValues {
     fn find<'a>(
         &'a self,
         field: &Field<'_>,
-        words: &[&str],
+        segments: &[&str],
         own: Option<&'a InputValues>,
     ) -> Result<Option<&'a InputValue>, SpecError> {
-        let (values, name, lack) = match (words, own) {
+        let (values, name, missing) = match (segments, own) {
             (["inputs", name], Some(own)) => (own, name, "the step has no input".to_owned()),
             (["parent", "inputs", name], _) => (&self.inputs, name, "the pipeline has no input".to_owned()),
             (["parent", "outputs", name], _) => {
@@ -194,22 +195,22 @@ impl ParentValues {
             (["parent", "jobs", step, side @ ("inputs" | "outputs"), name], _)
                 if self.steps.contains_key(*step) =>
             {
-                let lack = format!("the step `{step}` has no {}", side.trim_end_matches('s'));
+                let missing = format!("the step `{step}` has no {}", side.trim_end_matches('s'));
                 let ports = &self.steps[*step];
-                (if *side == "outputs" { &ports.outputs } else { &ports.inputs }, name, lack)
+                (if *side == "outputs" { &ports.outputs } else { &ports.inputs }, name, missing)
             }
             (["parent", ..], _) => {
                 return Err(field.contradiction(format!(
                     "`${{{{{}}}}}` is not a valid reference; use `parent.inputs.NAME`, `parent.outputs.NAME` or \
                      `parent.jobs.STEP.outputs.NAME`",
-                    shorten(&words.join("."))
+                    shorten(&segments.join("."))
                 )));
             }
             _ => return Ok(None),
         };
         let unknown = || {
             let known = values.keys().map(String::as_str);
-            field.contradiction(format!("{lack} `{}`; {}", shorten(name), instead(name, known)))
+            field.contradiction(format!("{missing} `{}`; {}", shorten(name), instead(name, known)))
         };
         values.get(*name).map(Some).ok_or_else(unknown)
     }

@@ -5,15 +5,15 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::mini_batches::TASK_TYPES;
-use super::{NESTING_LIMIT, PipelineDocument, STEP_LIMIT, entries_of, present, too_deep, too_many_steps};
-use crate::data_path::DataPath;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, dotted};
-use crate::job::{CommandJob, EnvironmentRef, experiment_of};
-use crate::kind;
-use crate::load::read_source;
-use crate::source_map::SourceMap;
-use crate::tree::{self, parse_yaml};
+use super::{NESTING_LIMIT, PipelineDocument, STEP_LIMIT, present, read_entries, too_deep, too_many_steps};
+use crate::addresses::data_path::DataPath;
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::job::{CommandJob, EnvironmentRef, default_experiment};
+use crate::reader::fields::{Field, Fields, join_key_path};
+use crate::reader::kind;
+use crate::reader::load::read_source;
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree::{self, parse_yaml};
 
 struct FileLoader<'a> {
     /// The folder of the first file.
@@ -60,7 +60,8 @@ impl PipelineDocument {
         let mut document = PipelineDocument::load(root, folder)?;
         // The server never sees `$schema` as the only sign of the kind.
         document.json["type"] = kind.into();
-        if let Some(experiment) = experiment_of(folder).filter(|_| document.json["experiment_name"].is_null())
+        if let Some(experiment) =
+            default_experiment(folder).filter(|_| document.json["experiment_name"].is_null())
         {
             document.json["experiment_name"] = experiment.into();
         }
@@ -99,10 +100,10 @@ impl FileLoader<'_> {
             }
         }
         if let Some(environment) = present(&fields, "environment") {
-            json["environment"] = self.environment(&environment, place.folder)?;
+            json["environment"] = self.load_environment(&environment, place.folder)?;
         }
         rebase_paths(&mut json, place.folder);
-        for (name, step) in entries_of(&fields, "jobs")? {
+        for (name, step) in read_entries(&fields, "jobs")? {
             json["jobs"][name] = self.map(&step, place)?;
         }
         if let Some(task) = present(&fields, "task").filter(|_| json["task"].is_object()) {
@@ -110,13 +111,13 @@ impl FileLoader<'_> {
         }
         for key in ["component", "trial"] {
             if let Some(component) = present(&fields, key) {
-                json[key] = self.component(&component, place)?;
+                json[key] = self.load_component(&component, place)?;
             }
         }
         Ok(json)
     }
 
-    fn component(&mut self, field: &Field<'_>, place: PlaceInFiles<'_>) -> Result<Value, SpecError> {
+    fn load_component(&mut self, field: &Field<'_>, place: PlaceInFiles<'_>) -> Result<Value, SpecError> {
         let written = match &field.node.value {
             tree::Value::Text(written) if written.starts_with("azureml:") => return Ok(json!(written)),
             tree::Value::Text(written) => written,
@@ -140,13 +141,13 @@ impl FileLoader<'_> {
         })?;
         let tree = parse_yaml(&source)?;
         let root = Field::root(&tree, &source);
-        let key = dotted(place.file_key, &field.key);
+        let key = join_key_path(place.file_key, &field.key);
         self.files.push((key.clone(), SourceMap::of(&root)));
         let folder = path.parent().unwrap_or(Path::new(""));
         self.map(&root, PlaceInFiles { file_key: &key, folder, depth: place.depth + 1 })
     }
 
-    fn environment(&self, field: &Field<'_>, folder: &Path) -> Result<Value, SpecError> {
+    fn load_environment(&self, field: &Field<'_>, folder: &Path) -> Result<Value, SpecError> {
         let written = field.node.to_json();
         if written.to_string().contains("${{parent.") {
             return Ok(written);
@@ -171,7 +172,7 @@ fn rebase_paths(json: &mut Value, folder: &Path) {
             && (text.contains('/') || !text.contains('@'))
             && folder.components().any(|part| part != std::path::Component::CurDir)
         {
-            *text = DataPath::parse(text).rebased(folder).as_str().to_owned();
+            *text = DataPath::parse(text).rebase(folder).as_str().to_owned();
         }
     };
     for pointer in ["/code", "/environment/conda_file", "/environment/build/path"] {

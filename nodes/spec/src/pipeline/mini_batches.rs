@@ -5,9 +5,9 @@ use std::fmt::Write;
 use super::expression::{InputValue, InputValues, expressions};
 use super::ports::OutputKinds;
 use super::{instead, present};
-use crate::error::SpecError;
-use crate::fields::{Field, Fields, MapSchema};
+use crate::diagnostics::error::SpecError;
 use crate::job::DataKind;
+use crate::reader::fields::{Field, Fields, MapSchema};
 use crate::shell::quoted;
 
 /// The name of the input that gets the Python programs that Tidegate ships, and the text that it has until admission.
@@ -43,7 +43,7 @@ const TASK: MapSchema = MapSchema {
     read_only: &[],
 };
 const RETRIES: MapSchema = MapSchema { known: &["max_retries", "timeout"], read_only: &[] };
-const MOST_SHARDS: i64 = 10_000;
+const MAX_SHARDS: i64 = 10_000;
 
 pub(super) struct MiniBatchTask {
     pub(super) shards: i64,
@@ -61,15 +61,15 @@ impl MiniBatchTask {
     ) -> Result<MiniBatchTask, SpecError> {
         let step = Fields::of(step)?;
         let task = step.required("task")?.read_map(&TASK)?;
-        let types: Vec<_> = TASK_TYPES.iter().map(|word| (*word, ())).collect();
-        task.read("type", |field| field.choice(&types, str::to_lowercase))?;
-        let input = data_input(&step.required("input_data")?, inputs)?;
+        let types: Vec<_> = TASK_TYPES.iter().map(|keyword| (*keyword, ())).collect();
+        task.read("type", |field| field.parse_choice(&types, str::to_lowercase))?;
+        let input = parse_data_input(&step.required("input_data")?, inputs)?;
         let program = |name| format!("python3 \"${{{{inputs.{}}}}}/tidegate_{name}.py\"", PROGRAMS_INPUT.0);
         let mut options = vec![("input", format!("\"${{{{inputs.{input}}}}}\""))];
         options.push(("results", format!("\"${{{{outputs.{SHARDS}}}}}\"")));
-        options.extend(script_options(&task, inputs)?);
+        options.extend(read_script_options(&task, inputs)?);
         options.extend(cut_options(&step, &inputs[&input])?);
-        options.extend(fault_options(&step)?);
+        options.extend(read_fault_options(&step)?);
         let folders = outputs.iter().filter(|(_, kind)| **kind != Some(DataKind::UriFile));
         options.extend(folders.map(|(name, _)| ("folder", name.clone())));
         let mut shard_command = program("parallel");
@@ -77,25 +77,25 @@ impl MiniBatchTask {
         let _ = write!(merge_command, " \"${{{{inputs.{SHARDS}}}}}\"");
         if let Some(field) = present(&task, "append_row_to") {
             shard_command.push_str(" --keep-rows");
-            let _ = write!(merge_command, " --rows {}", rows_file(&field, outputs)?);
+            let _ = write!(merge_command, " --rows {}", parse_rows_file(&field, outputs)?);
         }
         for (name, value) in options {
             let _ = write!(shard_command, " --{name}={value}");
         }
         let arguments = present(&task, "program_arguments");
         let text = arguments.as_ref().map(Field::text).transpose()?.unwrap_or_default();
-        for (_, words) in expressions(&text) {
+        for (_, segments) in expressions(&text) {
             if let Some(field) = &arguments
-                && let ["outputs", name] = words[..]
+                && let ["outputs", name] = segments[..]
             {
-                known_output(field, name, outputs)?;
+                find_output(field, name, outputs)?;
             }
         }
-        let text = redirected(&text, outputs).replace("\\\n", " ").replace('\n', " ");
+        let text = redirect_outputs(&text, outputs).replace("\\\n", " ").replace('\n', " ");
         let _ = write!(shard_command, " -- {}", text.trim());
         let resources = present(&step, "resources").map(|field| Fields::of(&field)).transpose()?;
         let count = resources.and_then(|resources| present(&resources, "instance_count"));
-        let shards = count.map_or(Ok(1), |count| count.integer(1, MOST_SHARDS))?;
+        let shards = count.map_or(Ok(1), |count| count.integer(1, MAX_SHARDS))?;
         Ok(MiniBatchTask { shards, input, shard_command, merge_command })
     }
 }
@@ -103,7 +103,7 @@ impl MiniBatchTask {
 type ShardOptions = Vec<(&'static str, String)>;
 
 /// The name in `${{inputs.NAME}}`.
-fn data_input(field: &Field<'_>, inputs: &InputValues) -> Result<String, SpecError> {
+fn parse_data_input(field: &Field<'_>, inputs: &InputValues) -> Result<String, SpecError> {
     let text = field.text()?;
     let found = expressions(&text).next().filter(|(place, _)| place.len() == text.trim().len());
     let ["inputs", name] = found.unwrap_or_default().1[..] else {
@@ -121,7 +121,7 @@ fn data_input(field: &Field<'_>, inputs: &InputValues) -> Result<String, SpecErr
     }
 }
 
-fn known_output(field: &Field<'_>, name: &str, outputs: &OutputKinds) -> Result<Option<DataKind>, SpecError> {
+fn find_output(field: &Field<'_>, name: &str, outputs: &OutputKinds) -> Result<Option<DataKind>, SpecError> {
     outputs.get(name).copied().ok_or_else(|| {
         let known = instead(name, outputs.keys().map(String::as_str));
         field.contradiction(format!("the step has no output `{name}`; {known}"))
@@ -129,11 +129,11 @@ fn known_output(field: &Field<'_>, name: &str, outputs: &OutputKinds) -> Result<
 }
 
 /// A text of the shards, with the places at which they keep the step's outputs.
-pub(super) fn redirected(text: &str, outputs: &OutputKinds) -> String {
+pub(super) fn redirect_outputs(text: &str, outputs: &OutputKinds) -> String {
     let mut result = String::new();
     let mut at = 0;
-    for (place, words) in expressions(text) {
-        if let ["outputs", name] = words[..]
+    for (place, segments) in expressions(text) {
+        if let ["outputs", name] = segments[..]
             && outputs.contains_key(name)
         {
             let _ = write!(result, "{}{OUTPUTS}/{name}", &text[at..place.start]);
@@ -144,12 +144,13 @@ pub(super) fn redirected(text: &str, outputs: &OutputKinds) -> String {
 }
 
 /// The path of the file that gets the rows, as a word for the shell.
-fn rows_file(field: &Field<'_>, outputs: &OutputKinds) -> Result<String, SpecError> {
+fn parse_rows_file(field: &Field<'_>, outputs: &OutputKinds) -> Result<String, SpecError> {
     let text = field.text()?;
     let wrong = || field.invalid("`${{outputs.NAME}}`, or for a directory also `${{outputs.NAME}}/FILE`");
-    let (place, words) = expressions(&text).next().filter(|(place, _)| place.start == 0).ok_or_else(wrong)?;
-    let ["outputs", name] = words[..] else { return Err(wrong()) };
-    let file = match (known_output(field, name, outputs)?, text[place.end..].trim_end()) {
+    let (place, segments) =
+        expressions(&text).next().filter(|(place, _)| place.start == 0).ok_or_else(wrong)?;
+    let ["outputs", name] = segments[..] else { return Err(wrong()) };
+    let file = match (find_output(field, name, outputs)?, text[place.end..].trim_end()) {
         (Some(DataKind::UriFile), "") => String::new(),
         (Some(DataKind::UriFile), _) => return Err(wrong()),
         (_, "") => "/parallel_run_step.txt".to_owned(),
@@ -159,10 +160,10 @@ fn rows_file(field: &Field<'_>, outputs: &OutputKinds) -> Result<String, SpecErr
     Ok(format!("\"${{{{outputs.{name}}}}}\"{file}"))
 }
 
-fn script_options(task: &Fields<'_>, inputs: &InputValues) -> Result<ShardOptions, SpecError> {
+fn read_script_options(task: &Fields<'_>, inputs: &InputValues) -> Result<ShardOptions, SpecError> {
     let mut options = Vec::new();
     if let Some(model) = present(task, "model") {
-        options.push(("model", format!("\"${{{{inputs.{}}}}}\"", data_input(&model, inputs)?)));
+        options.push(("model", format!("\"${{{{inputs.{}}}}}\"", parse_data_input(&model, inputs)?)));
         options.push(("model-name", quoted(&task.text("model_name")?.unwrap_or_else(|| "model".to_owned()))));
     }
     // An MLflow model needs no script.
@@ -187,12 +188,12 @@ fn cut_options(step: &Fields<'_>, input: &InputValue) -> Result<ShardOptions, Sp
             );
         }
         let text = field.text()?.to_lowercase();
-        let (number, word) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+        let (number, suffix) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
         let wrong = || {
             field.invalid("a number of files such as 10, or a part of a table such as `500 rows` or `10kb`")
         };
         let factor: u64;
-        (unit, factor) = match word.trim() {
+        (unit, factor) = match suffix.trim() {
             "" => (unit, 1),
             "file" | "files" => ("files", 1),
             "row" | "rows" => ("rows", 1),
@@ -215,15 +216,15 @@ fn cut_options(step: &Fields<'_>, input: &InputValue) -> Result<ShardOptions, Sp
     Ok(options)
 }
 
-fn fault_options(step: &Fields<'_>) -> Result<ShardOptions, SpecError> {
+fn read_fault_options(step: &Fields<'_>) -> Result<ShardOptions, SpecError> {
     let retries = present(step, "retry_settings").map(|field| field.read_map(&RETRIES)).transpose()?;
     let retry = |key| present(retries.as_ref()?, key);
-    let number = |field: Option<Field<'_>>, least, most, default: i64| {
-        field.map_or(Ok(default), |field| field.integer(least, most)).map(|number| number.to_string())
+    let number = |field: Option<Field<'_>>, min, max, default: i64| {
+        field.map_or(Ok(default), |field| field.integer(min, max)).map(|number| number.to_string())
     };
     let levels = ["debug", "info", "warning"].map(|level| (level, level));
     let level = present(step, "logging_level")
-        .map_or(Ok("info"), |field| field.choice(&levels, str::to_lowercase))?;
+        .map_or(Ok("info"), |field| field.parse_choice(&levels, str::to_lowercase))?;
     Ok(vec![
         ("concurrency", number(present(step, "max_concurrency_per_instance"), 1, 1024, 1)?),
         ("retries", number(retry("max_retries"), 0, 1000, 2)?),

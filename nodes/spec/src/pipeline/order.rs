@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::expression::expressions;
-use super::{entries_of, instead, outputs, present};
-use crate::error::SpecError;
-use crate::fields::{Field, Fields};
-use crate::tree::{Value, shorten};
+use super::{instead, outputs, present, read_entries};
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::{Field, Fields};
+use crate::reader::tree::{Value, shorten};
 
 /// The positions of the steps in an order in which they can run. Of those that are ready, the first in the file comes first.
 pub(super) fn in_order(steps: &[(&str, Field<'_>)]) -> Result<Vec<usize>, SpecError> {
@@ -54,8 +54,8 @@ fn needs<'a>(steps: &[(&str, Field<'a>)]) -> Result<Vec<BTreeMap<usize, Field<'a
     let positions: BTreeMap<&str, usize> = steps.iter().enumerate().map(|(at, step)| (step.0, at)).collect();
     let mut writers = BTreeMap::new();
     for (at, (_, step)) in steps.iter().enumerate() {
-        for (_, output) in entries_of(&Fields::of(step)?, "outputs")? {
-            writers.extend(outputs::bound_to(&output).map(|name| (name, at)));
+        for (_, output) in read_entries(&Fields::of(step)?, "outputs")? {
+            writers.extend(outputs::find_binding(&output).map(|name| (name, at)));
         }
     }
     let position = |name: &str, field: &Field<'a>| {
@@ -77,8 +77,8 @@ fn needs<'a>(steps: &[(&str, Field<'a>)]) -> Result<Vec<BTreeMap<usize, Field<'a
                 Value::Text(text) => text.as_str(),
                 _ => "",
             };
-            for (_, words) in expressions(text) {
-                let other = match words[..] {
+            for (_, segments) in expressions(text) {
+                let other = match segments[..] {
                     ["parent", "outputs", name] => writers.get(name),
                     ["parent", "jobs", name, ..] => Some(position(name, &field)?),
                     _ => None,

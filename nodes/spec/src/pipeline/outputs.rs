@@ -2,16 +2,16 @@
 
 use super::compile::{PipelineDraft, PlanCompiler};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, expressions, is_expression};
-use super::ports::agreed_kind;
-use super::{ModelToRegister, entries_of, instead, not_yet};
-use crate::data_address::DataAddress;
-use crate::error::SpecError;
-use crate::fields::{Field, Fields};
+use super::ports::reconcile_kinds;
+use super::{ModelToRegister, instead, not_yet, read_entries};
+use crate::addresses::data_address::DataAddress;
+use crate::diagnostics::error::SpecError;
 use crate::job::{DataKind, JobOutput, OutputMode};
-use crate::tree::Value;
+use crate::reader::fields::{Field, Fields};
+use crate::reader::tree::Value;
 
 /// The output of the pipeline that a step's output is bound to, by its value or by its `path`.
-pub(super) fn bound_to(output: &Field<'_>) -> Option<String> {
+pub(super) fn find_binding(output: &Field<'_>) -> Option<String> {
     let written = output.node.to_json();
     let text = written.as_str().or(written["path"].as_str()).filter(|text| is_expression(text))?;
     match expressions(text).next()?.1[..] {
@@ -22,7 +22,7 @@ pub(super) fn bound_to(output: &Field<'_>) -> Option<String> {
 
 /// Reads an output's settings, ignoring any binding to `${{parent.outputs.NAME}}`.
 pub(super) fn read(output: &Field<'_>) -> Result<JobOutput, SpecError> {
-    match (&output.node.value, bound_to(output)) {
+    match (&output.node.value, find_binding(output)) {
         (Value::Text(_), Some(_)) => Ok(JobOutput::default()),
         (Value::Text(_), None) => Err(output.invalid("a map, nothing, or `${{parent.outputs.NAME}}`")),
         (_, Some(_)) => Ok(JobOutput { path: None, ..JobOutput::read(output)? }),
@@ -38,19 +38,19 @@ impl PlanCompiler<'_> {
         made: &InputValues,
         pipeline: &mut PipelineDraft,
     ) -> Result<(), SpecError> {
-        for (name, field) in entries_of(step, "outputs")? {
+        for (name, field) in read_entries(step, "outputs")? {
             let Some(InputValue::Data(data)) = made.get(name) else {
                 let known = instead(name, made.keys().map(String::as_str));
                 return Err(field.contradiction(format!("the component has no such output; {known}")));
             };
             let named = self.settle(&field, data)?;
-            let Some(target) = bound_to(&field) else { continue };
+            let Some(target) = find_binding(&field) else { continue };
             let Some(wanted) = pipeline.outputs.get(&target) else {
                 let known = instead(&target, pipeline.outputs.keys().map(String::as_str));
                 let what = format!("the pipeline has no output `{target}`; add it to its `outputs`; {known}");
                 return Err(field.contradiction(what));
             };
-            let kind = agreed_kind(&field, named, *wanted)?;
+            let kind = reconcile_kinds(&field, named, *wanted)?;
             let bound = InputValue::Data(GivenData { kind, ..data.clone() });
             if pipeline.values.outputs.insert(target.clone(), bound).is_some() {
                 let what = format!(
@@ -73,7 +73,7 @@ impl PlanCompiler<'_> {
         let is_array = matches!(&data.source, GivenSource::Step(from) if self.steps[from.step].job.tidegate.array.is_some());
         // The step of an array gives the type of what each element writes.
         output.kind.take_if(|kind| is_array && *kind == DataKind::UriFile);
-        let kind = agreed_kind(field, kind, output.kind)?;
+        let kind = reconcile_kinds(field, kind, output.kind)?;
         let below =
             |key: &str| Fields::of(field).ok().and_then(|keys| keys.get(key)).unwrap_or(field.clone());
         let GivenSource::Step(from) = &data.source else { return Ok(kind) };

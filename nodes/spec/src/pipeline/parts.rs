@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::automl::{TABLES, is_automl};
 use super::{PipelineDocument, is_expression};
-use crate::fields::dotted;
 use crate::job::CommandJob;
+use crate::reader::fields::join_key_path;
 
 /// The code, the environment or one input of a pipeline, step or component.
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ impl PipelineDocument {
 }
 
 fn collect(map: &Value, path: &[Arc<str>], parts: &mut Vec<PipelinePart>) {
-    let key = path.iter().fold(String::new(), |key, name| dotted(&key, name));
+    let key = path.iter().fold(String::new(), |key, name| join_key_path(&key, name));
     let part = |mut keys: Value| {
         keys["command"] = "true".into();
         let job = CommandJob::from_json(&keys).ok()?;

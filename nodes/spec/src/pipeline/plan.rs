@@ -39,7 +39,7 @@ pub struct PlannedStep {
     /// Its key under `jobs`. In a pipeline that is a step itself, it is `OUTER-INNER`.
     pub name: String,
     /// A command job without a name. An input that is a hole has a text as its value.
-    #[serde(serialize_with = "stored_job")]
+    #[serde(serialize_with = "serialize_job")]
     pub job: CommandJob,
     /// The inputs that are outputs of earlier steps, by name.
     pub holes: IndexMap<String, StepInput>,
@@ -58,7 +58,7 @@ pub struct PlannedStep {
 }
 
 /// A plan is named by the digest of its text, in which `array` is the last of a step's settings.
-fn stored_job<S: Serializer>(job: &CommandJob, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_job<S: Serializer>(job: &CommandJob, serializer: S) -> Result<S::Ok, S::Error> {
     if job.tidegate.array.is_none() {
         return job.serialize(serializer);
     }
@@ -160,9 +160,9 @@ impl PlannedStep {
     }
 
     /// Why the same job may have another effect, if its file shows that.
-    pub fn why_it_differs(&self) -> Option<&'static str> {
+    pub fn explain_difference(&self) -> Option<&'static str> {
         let texts = json!([self.job.command, self.job.environment_variables, self.job.tidegate]);
-        if expressions(&texts.to_string()).any(|(_, words)| words == ["name"]) {
+        if expressions(&texts.to_string()).any(|(_, segments)| segments == ["name"]) {
             return Some("it uses `${{name}}`, which is new in each run");
         }
         (!self.depends_on.is_empty())

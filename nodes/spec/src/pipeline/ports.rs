@@ -4,13 +4,13 @@ use indexmap::IndexMap;
 
 use super::compile::PlanCompiler;
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, expressions};
-use super::{entries_of, instead, not_yet, present};
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, dotted};
+use super::{instead, not_yet, present, read_entries};
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::diagnostics::suggestion::nearest;
 use crate::job::DataKind;
-use crate::literal::Literal;
-use crate::nearest::nearest;
-use crate::tree::shorten;
+use crate::reader::fields::{Field, Fields, join_key_path};
+use crate::reader::tree::shorten;
+use crate::values::literal::Literal;
 
 const INPUT_KEYS: &[&str] = &["type", "optional", "default", "description", "min", "max", "enum", "mode"];
 const OUTPUT_KEYS: &[&str] = &["type", "description", "mode"];
@@ -29,16 +29,16 @@ enum PortType {
 /// The types of the outputs of a pipeline or component, as far as it names them.
 pub(super) type OutputKinds = IndexMap<String, Option<DataKind>>;
 
-fn port_type(fields: &Fields<'_>) -> Result<PortType, SpecError> {
-    let mut words = vec![
+fn parse_port_type(fields: &Fields<'_>) -> Result<PortType, SpecError> {
+    let mut keywords = vec![
         ("boolean", PortType::Boolean),
         ("integer", PortType::Integer),
         ("number", PortType::Number),
         ("string", PortType::Text),
         ("path", PortType::Data(None)),
     ];
-    words.extend(DataKind::WORDS.map(|(word, kind)| (word, PortType::Data(Some(kind)))));
-    fields.required("type")?.choice(&words, str::to_lowercase)
+    keywords.extend(DataKind::KEYWORDS.map(|(keyword, kind)| (keyword, PortType::Data(Some(kind)))));
+    fields.required("type")?.parse_choice(&keywords, str::to_lowercase)
 }
 
 impl PlanCompiler<'_> {
@@ -49,18 +49,18 @@ impl PlanCompiler<'_> {
         caller: Option<(&Field<'_>, &InputValues)>,
     ) -> Result<InputValues, SpecError> {
         let mut values = InputValues::new();
-        for (name, port) in entries_of(component, "inputs")? {
+        for (name, port) in read_entries(component, "inputs")? {
             let port = self.lenient(&port, INPUT_KEYS)?;
-            let kind = port_type(&port)?;
+            let kind = parse_port_type(&port)?;
             let default =
-                present(&port, "default").map(|field| default_of(&field, kind, &port)).transpose()?;
+                present(&port, "default").map(|field| read_default(&field, kind, &port)).transpose()?;
             let is_optional = port.read("optional", Field::boolean)?.unwrap_or(false);
             let Some((step, given)) = caller else {
                 values.insert(name.to_owned(), InputValue::Open);
                 continue;
             };
             let mut at = step.clone();
-            at.key = dotted(&step.key, &format!("inputs.{name}"));
+            at.key = join_key_path(&step.key, &format!("inputs.{name}"));
             let value = match (given.get(name), default) {
                 (None | Some(InputValue::Absent), Some(default)) => default,
                 (None | Some(InputValue::Absent), None) if is_optional => InputValue::Absent,
@@ -76,13 +76,12 @@ impl PlanCompiler<'_> {
                     self.warn(at.contradiction(
                         "the component expects a directory; its command gets the path of this file",
                     ));
-                    checked(&at, file.clone(), PortType::Data(None), &port)?
+                    check_value(&at, file.clone(), PortType::Data(None), &port)?
                 }
-                (Some(value), _) => {
-                    checked(&at, value.clone(), kind, &port).map_err(|error| at_value(step, name, error))?
-                }
+                (Some(value), _) => check_value(&at, value.clone(), kind, &port)
+                    .map_err(|error| at_value(step, name, error))?,
             };
-            if let Some(warning) = outside_enum(&at, &value, &port)? {
+            if let Some(warning) = check_enum(&at, &value, &port)? {
                 self.warn(warning);
             }
             values.insert(name.to_owned(), value);
@@ -93,7 +92,7 @@ impl PlanCompiler<'_> {
                 self.check_cancelled(step)?;
                 let known = instead(name, values.keys().map(String::as_str));
                 let what = format!("has no effect, because the component has no such input; {known}");
-                let key = dotted(&step.key, &format!("inputs.{name}"));
+                let key = join_key_path(&step.key, &format!("inputs.{name}"));
                 let error = SpecError::at_key(&key, SpecProblem::Dropped { what });
                 // A likely typo is an error, because the step would silently run with the default.
                 if nearest(name, values.keys().map(String::as_str))
@@ -107,10 +106,10 @@ impl PlanCompiler<'_> {
         Ok(values)
     }
 
-    pub(super) fn declared_outputs(&mut self, component: &Fields<'_>) -> Result<OutputKinds, SpecError> {
+    pub(super) fn read_outputs(&mut self, component: &Fields<'_>) -> Result<OutputKinds, SpecError> {
         let mut kinds = OutputKinds::new();
-        for (name, field) in entries_of(component, "outputs")? {
-            let PortType::Data(kind) = port_type(&self.lenient(&field, OUTPUT_KEYS)?)? else {
+        for (name, field) in read_entries(component, "outputs")? {
+            let PortType::Data(kind) = parse_port_type(&self.lenient(&field, OUTPUT_KEYS)?)? else {
                 return Err(not_yet(&field, "an output that is a literal", "write it to a `uri_file`"));
             };
             kinds.insert(name.to_owned(), kind);
@@ -122,10 +121,11 @@ impl PlanCompiler<'_> {
 /// Moves the refusal of a step's input to the input of the outermost pipeline that has the value.
 fn at_value(step: &Field<'_>, name: &str, error: SpecError) -> SpecError {
     let keys = step.node.to_json();
-    let key = dotted(&step.key, &format!("inputs.{name}"));
+    let key = join_key_path(&step.key, &format!("inputs.{name}"));
     let is_outermost = step.key.matches('.').count() == 1 && error.place().key.as_ref() == Some(&key);
-    let words = keys["inputs"][name].as_str().and_then(|text| expressions(text).next()).unwrap_or_default().1;
-    match words[..] {
+    let segments =
+        keys["inputs"][name].as_str().and_then(|text| expressions(text).next()).unwrap_or_default().1;
+    match segments[..] {
         ["parent", "inputs", input] if is_outermost => {
             let as_key = |what: &str| format!("as `{key}`: {what}");
             let problem = match error.problem() {
@@ -146,7 +146,7 @@ fn is_written_file(value: &InputValue) -> bool {
     )
 }
 
-fn default_of(field: &Field<'_>, kind: PortType, port: &Fields<'_>) -> Result<InputValue, SpecError> {
+fn read_default(field: &Field<'_>, kind: PortType, port: &Fields<'_>) -> Result<InputValue, SpecError> {
     let value = match kind {
         PortType::Data(_) => {
             let keys = [("path".to_owned(), field.text()?.into())].into_iter().collect();
@@ -155,10 +155,10 @@ fn default_of(field: &Field<'_>, kind: PortType, port: &Fields<'_>) -> Result<In
         }
         _ => InputValue::Literal(Literal::read(field)?),
     };
-    checked(field, value, kind, port)
+    check_value(field, value, kind, port)
 }
 
-fn checked(
+fn check_value(
     at: &Field<'_>,
     value: InputValue,
     kind: PortType,
@@ -173,7 +173,7 @@ fn checked(
     };
     match (value, kind) {
         (InputValue::Data(data), PortType::Data(wanted)) => {
-            let kind = agreed_kind(at, data.kind, wanted)?;
+            let kind = reconcile_kinds(at, data.kind, wanted)?;
             let mode =
                 port.text("mode")?.map(|mode| if mode == "mount" { "ro_mount".to_owned() } else { mode });
             Ok(InputValue::Data(GivenData { kind, mode: data.mode.or(mode), source: data.source }))
@@ -195,39 +195,30 @@ fn checked(
             if !fits {
                 return wrong(found, "give another value, or change the input's `type` in the component");
             }
-            within_limits(at, &text, number.filter(|_| kind != PortType::Text), port)?;
+            check_limits(at, &text, number.filter(|_| kind != PortType::Text), port)?;
             Ok(InputValue::Literal(literal))
         }
         (other, _) => Ok(other),
     }
 }
 
-fn within_limits(
-    at: &Field<'_>,
-    text: &str,
-    number: Option<f64>,
-    port: &Fields<'_>,
-) -> Result<(), SpecError> {
+fn check_limits(at: &Field<'_>, text: &str, number: Option<f64>, port: &Fields<'_>) -> Result<(), SpecError> {
     let refuse = |expected| {
         Err(at.error(SpecProblem::Invalid { expected, found: format!("`{}`", shorten(text)), nearest: None }))
     };
-    for (key, words, sign) in [("min", "at least", -1.0), ("max", "at most", 1.0)] {
+    for (key, label, sign) in [("min", "at least", -1.0), ("max", "at most", 1.0)] {
         let Some(field) = present(port, key) else { continue };
         let written = field.text()?;
         let limit: f64 = written.trim().parse().map_err(|_| field.wrong_type("a number"))?;
         if number.is_some_and(|number| (number - limit) * sign > 0.0) {
-            return refuse(format!("{words} {written}"));
+            return refuse(format!("{label} {written}"));
         }
     }
     Ok(())
 }
 
 /// The warning about a literal that the input's `enum` lacks. It is no error, because Azure ML's own examples have such values.
-fn outside_enum(
-    at: &Field<'_>,
-    value: &InputValue,
-    port: &Fields<'_>,
-) -> Result<Option<SpecError>, SpecError> {
+fn check_enum(at: &Field<'_>, value: &InputValue, port: &Fields<'_>) -> Result<Option<SpecError>, SpecError> {
     let (InputValue::Literal(literal), Some(choices)) = (value, present(port, "enum")) else {
         return Ok(None);
     };
@@ -244,7 +235,7 @@ fn outside_enum(
 }
 
 /// The type of data that is of the type `given`, where `wanted` is named. Only a file and a folder contradict each other.
-pub(super) fn agreed_kind(
+pub(super) fn reconcile_kinds(
     at: &Field<'_>,
     given: Option<DataKind>,
     wanted: Option<DataKind>,

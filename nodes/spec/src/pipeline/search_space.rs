@@ -5,11 +5,11 @@ use std::collections::HashSet;
 use serde_json::Value;
 use tidegate_sampler::{NumberScale, NumberSpread, Parameter, SearchSpace};
 
-use crate::error::SpecError;
-use crate::fields::{Field, Fields, MapSchema};
+use crate::diagnostics::error::SpecError;
 use crate::job::check_name;
-use crate::literal::Literal;
-use crate::tree;
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::tree;
+use crate::values::literal::Literal;
 
 const CHOICE: MapSchema = MapSchema { known: &["type", "values"], read_only: &[] };
 const RANDINT: MapSchema = MapSchema { known: &["type", "upper"], read_only: &[] };
@@ -30,7 +30,7 @@ const TYPES: [(&str, &MapSchema); 10] = [
     ("qnormal", &Q_NORMAL),
     ("qlognormal", &Q_NORMAL),
 ];
-const MOST_PARAMETERS: usize = 256;
+const MAX_PARAMETERS: usize = 256;
 
 /// Reads parameters. `log_base` is the natural logarithm of the base of exponents.
 pub(super) struct SpaceReader {
@@ -39,25 +39,25 @@ pub(super) struct SpaceReader {
 }
 
 /// A finite number. YAML 1.1 reads `1e-5` as text, and the Azure ML client takes that too.
-pub(super) fn number(field: &Field<'_>) -> Result<f64, SpecError> {
+pub(super) fn parse_number(field: &Field<'_>) -> Result<f64, SpecError> {
     let number = field.text().ok().and_then(|text| text.trim().parse::<f64>().ok());
     number.filter(|number| number.is_finite()).ok_or_else(|| field.invalid("a finite number"))
 }
 
 pub(super) fn positive(field: &Field<'_>) -> Result<f64, SpecError> {
-    Some(number(field)?).filter(|number| *number > 0.0).ok_or_else(|| field.invalid("a number above 0"))
+    Some(parse_number(field)?).filter(|number| *number > 0.0).ok_or_else(|| field.invalid("a number above 0"))
 }
 
-fn lower_case(word: &str) -> String {
-    word.to_lowercase().replace('_', "")
+fn lower_case(text: &str) -> String {
+    text.to_lowercase().replace('_', "")
 }
 
 impl SpaceReader {
-    pub(super) fn space(&mut self, field: &Field<'_>) -> Result<SearchSpace, SpecError> {
+    pub(super) fn read_space(&mut self, field: &Field<'_>) -> Result<SearchSpace, SpecError> {
         let entries = field.entries()?;
-        if !(1..=MOST_PARAMETERS).contains(&entries.len()) {
+        if !(1..=MAX_PARAMETERS).contains(&entries.len()) {
             return Err(field.contradiction(format!(
-                "a sweep has 1 to {MOST_PARAMETERS} parameters, such as `lr: {{type: choice, values: [0.1, 0.01]}}`"
+                "a sweep has 1 to {MAX_PARAMETERS} parameters, such as `lr: {{type: choice, values: [0.1, 0.01]}}`"
             )));
         }
         let parameter = |(name, field): (&str, Field<'_>)| {
@@ -65,24 +65,24 @@ impl SpaceReader {
             if !matches!(field.node.value, tree::Value::Map(_)) {
                 return Err(field.invalid("a distribution, such as `{type: choice, values: [16, 32]}`"));
             }
-            Ok((name.to_owned(), self.distribution(&field)?))
+            Ok((name.to_owned(), self.read_distribution(&field)?))
         };
         entries.into_iter().map(parameter).collect::<Result<_, _>>().map(SearchSpace)
     }
 
-    fn distribution(&mut self, field: &Field<'_>) -> Result<Parameter, SpecError> {
+    fn read_distribution(&mut self, field: &Field<'_>) -> Result<Parameter, SpecError> {
         let keys = Fields::of(field)?;
         if keys.get("type").is_none() && keys.get("values").is_some() {
-            return self.choice(&field.read_map(&CHOICE)?.required("values")?);
+            return self.read_choice(&field.read_map(&CHOICE)?.required("values")?);
         }
         let kind = keys.required("type")?;
-        let fields = field.read_map(kind.choice(&TYPES, lower_case)?)?;
+        let fields = field.read_map(kind.parse_choice(&TYPES, lower_case)?)?;
         let kind = lower_case(&kind.text()?);
         let is_log = kind.contains("log");
         let base = if is_log { self.log_base } else { 1.0 };
         let mut q = kind.starts_with('q').then(|| positive(&fields.required("q")?)).transpose()?;
         let spread = match kind.as_str() {
-            "choice" => return self.choice(&fields.required("values")?),
+            "choice" => return self.read_choice(&fields.required("values")?),
             "randint" => {
                 q = Some(1.0);
                 NumberSpread::Uniform {
@@ -91,13 +91,13 @@ impl SpaceReader {
                 }
             }
             _ if kind.ends_with("normal") => NumberSpread::Normal {
-                mu: base * number(&fields.required("mu")?)?,
+                mu: base * parse_number(&fields.required("mu")?)?,
                 sigma: base * positive(&fields.required("sigma")?)?,
             },
             _ => {
-                let low = number(&fields.required("min_value")?)?;
+                let low = parse_number(&fields.required("min_value")?)?;
                 let high = fields.required("max_value")?;
-                let high = Some(number(&high)?)
+                let high = Some(parse_number(&high)?)
                     .filter(|high| *high > low)
                     .ok_or_else(|| high.invalid(format!("a number above `min_value`, which is {low}")))?;
                 if is_log && low > 0.0 && (high <= 1.0 || base * high > 30.0) {
@@ -123,7 +123,7 @@ impl SpaceReader {
         Ok(Parameter::Number(scale))
     }
 
-    fn choice(&mut self, values: &Field<'_>) -> Result<Parameter, SpecError> {
+    fn read_choice(&mut self, values: &Field<'_>) -> Result<Parameter, SpecError> {
         let values = Some(values.list()?)
             .filter(|all| !all.is_empty())
             .ok_or_else(|| values.invalid("a list with a value"))?;
@@ -133,11 +133,11 @@ impl SpaceReader {
                 "this value is in the list twice, and no point runs twice; to repeat trials, add a parameter such as `seed`",
             ));
         }
-        values.iter().map(|value| self.value(value)).collect::<Result<_, _>>().map(Parameter::Choice)
+        values.iter().map(|value| self.read_value(value)).collect::<Result<_, _>>().map(Parameter::Choice)
     }
 
     /// A value of a choice. A map may have distributions in it.
-    fn value(&mut self, field: &Field<'_>) -> Result<Parameter, SpecError> {
+    fn read_value(&mut self, field: &Field<'_>) -> Result<Parameter, SpecError> {
         let json = field.node.to_json();
         match &field.node.value {
             tree::Value::Map(_)
@@ -145,13 +145,13 @@ impl SpaceReader {
                     .iter()
                     .any(|(kind, _)| json["type"].as_str().map(lower_case).as_deref() == Some(kind)) =>
             {
-                self.distribution(field)
+                self.read_distribution(field)
             }
             tree::Value::Map(_) => {
                 let entries = field
                     .entries()?
                     .into_iter()
-                    .map(|(name, entry)| Ok((name.to_owned(), self.value(&entry)?)));
+                    .map(|(name, entry)| Ok((name.to_owned(), self.read_value(&entry)?)));
                 Ok(Parameter::Map(SearchSpace(entries.collect::<Result<_, SpecError>>()?)))
             }
             tree::Value::List(_) | tree::Value::Null => Ok(Parameter::Fixed(json)),

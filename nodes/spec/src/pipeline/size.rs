@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::expression::{GivenData, GivenSource, InputValue};
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::Field;
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::reader::fields::Field;
 
 /// The most bytes of all jobs of a plan.
 const MAX_BYTES: usize = 16 << 20;
@@ -36,7 +36,7 @@ impl ExpandedSize {
     }
 
     /// Refuses a size that no plan may have.
-    pub(super) fn checked(self, at: &Field<'_>) -> Result<ExpandedSize, SpecError> {
+    pub(super) fn check(self, at: &Field<'_>) -> Result<ExpandedSize, SpecError> {
         let what = if self.bytes > MAX_BYTES {
             format!("the steps have more than {MAX_BYTES} bytes together; move long values into files")
         } else if self.values > MAX_VALUES {
@@ -51,7 +51,7 @@ impl ExpandedSize {
 }
 
 /// What one use of an input adds to a plan.
-pub(super) fn of_input(input: &InputValue) -> ExpandedSize {
+pub(super) fn measure_input(input: &InputValue) -> ExpandedSize {
     let (source, mode) = match input {
         InputValue::Absent | InputValue::Open => return ExpandedSize::default(),
         InputValue::Literal(literal) => return of_text(&literal.to_text()),

@@ -14,17 +14,17 @@ use super::expression::{
 use super::ports::OutputKinds;
 use super::size::ExpandedSize;
 use super::{
-    PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, automl, entries_of, not_yet, order,
-    outputs, present, too_many_steps,
+    PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, automl, not_yet, order, outputs,
+    present, read_entries, too_many_steps,
 };
-use crate::error::{SpecError, SpecProblem};
-use crate::expand::Template;
-use crate::fields::{Field, Fields, dotted};
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::diagnostics::suggestion::nearest;
+use crate::diagnostics::supported::{find_unsupported, inputs_from_addresses};
 use crate::job::spark::is_spark;
 use crate::job::{CommandJob, DataKind, JobInput};
-use crate::nearest::nearest;
-use crate::supported::{inputs_from_addresses, unsupported};
-use crate::tree::shorten;
+use crate::reader::fields::{Field, Fields, join_key_path};
+use crate::reader::tree::shorten;
+use crate::values::expand::Template;
 
 /// Inner steps and inputs repeat the name of a step. Admission checks the exact limit, which depends on the name of the run.
 const LONGEST_NAME: usize = 1000;
@@ -68,12 +68,14 @@ pub(super) struct StepOrigin {
 }
 
 impl StepOrigin {
-    pub(super) fn key_of(&self, key: &str) -> String {
+    pub(super) fn map_key(&self, key: &str) -> String {
         let moved = self.moved.iter().rev().find_map(|(of_job, in_document)| {
             let rest = key.strip_prefix(of_job.as_str())?;
             (rest.is_empty() || rest.starts_with(['.', '['])).then(|| format!("{in_document}{rest}"))
         });
-        moved.unwrap_or_else(|| if key.is_empty() { self.step.clone() } else { dotted(&self.step, key) })
+        moved.unwrap_or_else(
+            || if key.is_empty() { self.step.clone() } else { join_key_path(&self.step, key) },
+        )
     }
 }
 
@@ -120,10 +122,10 @@ impl PlanCompiler<'_> {
         pipeline: &PipelineDraft,
     ) -> Result<StepPorts, SpecError> {
         if automl::is_automl(&step.node.to_json()) {
-            return self.automl_step(name, step, pipeline);
+            return self.compile_automl_step(name, step, pipeline);
         }
         let is_sweep = PipelineDocument::is_sweep(&step.node.to_json());
-        let says_pipeline = !is_sweep && is_pipeline(step, "a step")?;
+        let declares_pipeline = !is_sweep && is_pipeline(step, "a step")?;
         let fields = Fields::of(step)?;
         let mut draft = StepDraft { inherited: pipeline.inherited.clone(), ..StepDraft::default() };
         (draft.job, draft.origin) = pipeline.inherited.defaults.clone();
@@ -143,14 +145,14 @@ impl PlanCompiler<'_> {
                 .contradiction("the name of this step is far too long for the name of its run; shorten it"));
         }
         draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
-        for (name, input) in entries_of(&fields, "inputs")? {
+        for (name, input) in read_entries(&fields, "inputs")? {
             check_for_parent(&input)?;
-            draft.inputs.insert(name.to_owned(), pipeline.values.input(&input)?);
+            draft.inputs.insert(name.to_owned(), pipeline.values.read_input(&input)?);
         }
         let component = match present(&fields, "component") {
             _ if is_sweep => return self.sweep_step(&fields, draft, pipeline),
             Some(component) => component,
-            None if says_pipeline => return Err(step.contradiction(NO_COMPONENT)),
+            None if declares_pipeline => return Err(step.contradiction(NO_COMPONENT)),
             None if is_parallel(step) => return self.parallel_step(&fields, draft, pipeline),
             None => return self.inline_step(&fields, draft, pipeline),
         };
@@ -163,17 +165,21 @@ impl PlanCompiler<'_> {
                 this.lenient(step, &[STRUCTURE, DEFAULTS, &["compute"]].concat())?;
                 draft.inherited.add_defaults(&fields, &pipeline.values)?;
                 if let Some(field) = present(&fields, "compute") {
-                    let pool = pipeline.values.setting(&field, None)?.map(|pool| (pool, field.key));
+                    let pool = pipeline.values.resolve_setting(&field, None)?.map(|pool| (pool, field.key));
                     draft.inherited.compute = pool.or(draft.inherited.compute);
                 }
-                return this.pipeline_component(component, Some((step, &draft.inputs)), draft.inherited);
+                return this.compile_pipeline_component(
+                    component,
+                    Some((step, &draft.inputs)),
+                    draft.inherited,
+                );
             }
             draft.origin.is_spark = is_spark(&component.node.to_json());
             let keys = [SHARED, OF_STEP, draft.spark_keys()].concat();
             this.lenient(step, &[STRUCTURE, &keys].concat())?;
             let given = std::mem::take(&mut draft.inputs);
-            this.command_component(component, Some((step, &given)), &mut draft)?;
-            for (name, output) in entries_of(&fields, "outputs")? {
+            this.compile_command_component(component, Some((step, &given)), &mut draft)?;
+            for (name, output) in read_entries(&fields, "outputs")? {
                 if let Some(kind @ None) = draft.outputs.get_mut(name) {
                     *kind = output_kind(&output, pipeline)?;
                 }
@@ -201,14 +207,14 @@ impl PlanCompiler<'_> {
         if present(step, "command").is_none() && !draft.origin.is_spark {
             return Err(step.map.contradiction("a step needs a `command` or a `component`"));
         }
-        for (name, output) in entries_of(step, "outputs")? {
+        for (name, output) in read_entries(step, "outputs")? {
             draft.outputs.insert(name.to_owned(), output_kind(&output, pipeline)?);
         }
         draft.take(step, &keys, &pipeline.values)?;
         self.finish(&step.map, draft)
     }
 
-    fn command_component(
+    fn compile_command_component(
         &mut self,
         component: &Field<'_>,
         caller: Option<(&Field<'_>, &InputValues)>,
@@ -224,21 +230,21 @@ impl PlanCompiler<'_> {
         }
         draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
         draft.inputs = self.bind_inputs(&fields, caller)?;
-        draft.outputs = self.declared_outputs(&fields)?;
-        draft.origin.moved.push(("outputs".to_owned(), dotted(&component.key, "outputs")));
+        draft.outputs = self.read_outputs(&fields)?;
+        draft.origin.moved.push(("outputs".to_owned(), join_key_path(&component.key, "outputs")));
         draft.take(&fields, &keys, &ParentValues::default())
     }
 
     /// Checks a component that no step uses.
-    pub(super) fn component_alone(&mut self, component: &Field<'_>) -> Result<(), SpecError> {
+    pub(super) fn check_unused_component(&mut self, component: &Field<'_>) -> Result<(), SpecError> {
         if is_pipeline(component, "a component")? {
-            return self.pipeline_component(component, None, Inherited::default()).map(drop);
+            return self.compile_pipeline_component(component, None, Inherited::default()).map(drop);
         }
         let mut draft = StepDraft::default();
         if is_parallel(component) {
             return self.parallel_component(component, None, draft).map(drop);
         }
-        self.command_component(component, None, &mut draft)?;
+        self.compile_command_component(component, None, &mut draft)?;
         self.finish(component, draft).map(drop)
     }
 
@@ -254,16 +260,16 @@ impl PlanCompiler<'_> {
             draft.origin.moved.push(("compute".to_owned(), key));
         }
         if draft.origin.is_spark {
-            self.spark_as_command(step, &mut draft)?;
+            self.convert_spark(step, &mut draft)?;
         }
         let holes = draft.add_inputs();
         let made = draft.add_outputs(self.steps.len());
         let in_document = |error: SpecError| {
-            let key = draft.origin.key_of(error.place().key.as_deref().unwrap_or_default());
+            let key = draft.origin.map_key(error.place().key.as_deref().unwrap_or_default());
             SpecError::at_key(&key, error.problem().clone())
         };
         let mut job = parse_job(&Value::Object(draft.job), &draft.inputs).map_err(in_document)?;
-        for unused in crate::ignored::of_access(&job) {
+        for unused in crate::diagnostics::ignored::find_ignored_access(&job) {
             self.warn(in_document(unused));
         }
         for (name, hole) in &holes {
@@ -272,7 +278,7 @@ impl PlanCompiler<'_> {
             let expression = format!("${{{{parent.jobs.{source}.outputs.{output}}}}}");
             job.inputs.insert(name.clone(), JobInput::from_text(&expression));
         }
-        self.size = self.size.plus(ExpandedSize::of(&json!(job))).checked(step)?;
+        self.size = self.size.plus(ExpandedSize::of(&json!(job))).check(step)?;
         self.steps.push(PlannedStep {
             name: draft.inherited.name,
             job,
@@ -291,10 +297,10 @@ impl PlanCompiler<'_> {
 /// Refuses an input that lacks the `parent.` of its expression, which would reach the command as text.
 fn check_for_parent(input: &Field<'_>) -> Result<(), SpecError> {
     let written = input.node.to_json().to_string();
-    let slip =
-        expressions(&written).find(|(_, words)| matches!(words[..], ["inputs" | "outputs" | "jobs", _, ..]));
-    slip.map_or(Ok(()), |(_, words)| {
-        let path = shorten(&words.join("."));
+    let slip = expressions(&written)
+        .find(|(_, segments)| matches!(segments[..], ["inputs" | "outputs" | "jobs", _, ..]));
+    slip.map_or(Ok(()), |(_, segments)| {
+        let path = shorten(&segments.join("."));
         Err(input.contradiction(format!(
             "this expression means nothing in an input; did you mean `${{{{parent.{path}}}}}`?"
         )))
@@ -314,7 +320,7 @@ impl Inherited {
 
 /// The type that a step gives an output, or else the type of the pipeline's output that it is bound to.
 fn output_kind(output: &Field<'_>, pipeline: &PipelineDraft) -> Result<Option<DataKind>, SpecError> {
-    Ok(outputs::read(output)?.kind.or_else(|| *pipeline.outputs.get(&outputs::bound_to(output)?)?))
+    Ok(outputs::read(output)?.kind.or_else(|| *pipeline.outputs.get(&outputs::find_binding(output)?)?))
 }
 
 /// Parses and checks the job of a step. The keys of errors are those of the job.
@@ -338,7 +344,7 @@ fn parse_job(keys: &Value, inputs: &InputValues) -> Result<CommandJob, SpecError
     // Only the server knows whether it has content for an address.
     let addresses = inputs_from_addresses(&job);
     let is_address = |error: &SpecError| addresses.iter().any(|input| input.error.place() == error.place());
-    unsupported(&job).into_iter().find(|error| !is_address(error)).map_or(Ok(job), Err)
+    find_unsupported(&job).into_iter().find(|error| !is_address(error)).map_or(Ok(job), Err)
 }
 
 impl StepDraft {
@@ -351,7 +357,7 @@ impl StepDraft {
             return Ok(());
         }
         let problem = SpecProblem::Contradiction { what: why.to_owned() };
-        Err(SpecError::at_key(&self.origin.key_of("tidegate.array"), problem))
+        Err(SpecError::at_key(&self.origin.map_key("tidegate.array"), problem))
     }
 
     /// Copies keys into the job. Maps of settings that it has already are changed key by key.
@@ -361,12 +367,16 @@ impl StepDraft {
             let is_early = ["resources", "distribution", "limits", "queue_settings", "compute", "conf"]
                 .contains(&key)
                 || super::MINI_BATCH_SETTINGS.contains(&key);
-            let Some(value) = parent.setting(&field, is_early.then_some(&self.inputs))? else { continue };
+            let Some(value) = parent.resolve_setting(&field, is_early.then_some(&self.inputs))? else {
+                continue;
+            };
             let is_whole = ["environment", "entry"].contains(&key)
                 || (key == "distribution" && !value["type"].is_null());
             match (self.job.get_mut(key), value) {
                 (Some(Value::Object(earlier)), Value::Object(more)) if !is_whole => {
-                    let moved = more.keys().map(|inner| (dotted(key, inner), dotted(&field.key, inner)));
+                    let moved = more
+                        .keys()
+                        .map(|inner| (join_key_path(key, inner), join_key_path(&field.key, inner)));
                     self.origin.moved.extend(moved);
                     earlier.extend(more);
                 }
@@ -415,7 +425,7 @@ impl StepDraft {
     /// Puts the outputs into the job of the step at this position. Returns them as later steps see them.
     fn add_outputs(&mut self, step: usize) -> InputValues {
         let mentions_artifacts =
-            expressions(&json!(self.job).to_string()).any(|(_, words)| words == ["outputs", ARTIFACTS]);
+            expressions(&json!(self.job).to_string()).any(|(_, segments)| segments == ["outputs", ARTIFACTS]);
         let mut outputs = Map::new();
         let mut made = InputValues::new();
         for (name, kind) in &self.outputs {

@@ -9,12 +9,12 @@ use tidegate_scheduler::tree::sweep::{SweepRules, TrialScore};
 
 use super::keys::SWEEP_LIMITS;
 use super::present;
-use super::search_space::{SpaceReader, number, positive};
-use crate::error::SpecError;
-use crate::fields::{Field, Fields, MapSchema};
-use crate::literal::Literal;
-use crate::snake_case::snake_case;
-use crate::tree;
+use super::search_space::{SpaceReader, parse_number, positive};
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::tree;
+use crate::values::literal::Literal;
+use crate::values::snake_case::snake_case;
 
 /// The most trials of a sweep.
 pub const TRIAL_LIMIT: u32 = 100_000;
@@ -56,10 +56,10 @@ impl SweepSettings {
         fields: &Fields<'_>,
     ) -> Result<(SweepSettings, Option<u64>, Vec<SpecError>), SpecError> {
         let (sampling, seed, log_base) = present(fields, "sampling_algorithm")
-            .map_or(Ok((Sampling::Random, 0, 1.0)), |field| sampling(&field))?;
+            .map_or(Ok((Sampling::Random, 0, 1.0)), |field| parse_sampling(&field))?;
         let mut reader = SpaceReader { log_base, warnings: Vec::new() };
         let written = fields.required("search_space")?;
-        let space = reader.space(&written)?;
+        let space = reader.read_space(&written)?;
         let mut endless =
             space.0.iter().zip(written.entries()?).filter(|((_, parameter), _)| parameter.size().is_none());
         if let Some((_, (_, field))) = endless.next().filter(|_| sampling == Sampling::Grid) {
@@ -72,14 +72,14 @@ impl SweepSettings {
         if let Some(objective) = present(fields, "objective") {
             let objective = objective.read_map(&OBJECTIVE)?;
             let goals = [("minimize", Goal::Minimize), ("maximize", Goal::Maximize)];
-            rules.goal = objective.required("goal")?.choice(&goals, str::to_lowercase)?;
+            rules.goal = objective.required("goal")?.parse_choice(&goals, str::to_lowercase)?;
             if let Some(score) = present(&objective, "score") {
                 let scores = [("best", TrialScore::Best), ("last", TrialScore::Last)];
-                rules.score = score.choice(&scores, str::to_lowercase)?;
+                rules.score = score.parse_choice(&scores, str::to_lowercase)?;
             }
             metric = Some(objective.required("primary_metric")?.name("the name of a metric")?);
         }
-        rules.policy = present(fields, "early_termination").map(|field| policy(&field)).transpose()?;
+        rules.policy = present(fields, "early_termination").map(|field| parse_policy(&field)).transpose()?;
         let trial_timeout = read_limits(fields, sampling, space.size(), &mut rules, &mut reader.warnings)?;
         let judges = [
             (sampling == Sampling::Bayesian, "sampling_algorithm"),
@@ -123,12 +123,12 @@ impl SweepSettings {
 
 /// A number with four significant digits.
 pub fn short_number(number: f64) -> String {
-    let text = crate::python_float::python_float(format!("{number:.3e}").parse().unwrap_or(number));
+    let text = crate::values::python_float::python_float(format!("{number:.3e}").parse().unwrap_or(number));
     text.strip_suffix(".0").unwrap_or(&text).to_owned()
 }
 
 /// The sampler, its seed, and the natural logarithm of the base of exponents.
-fn sampling(field: &Field<'_>) -> Result<(Sampling, u64, f64), SpecError> {
+fn parse_sampling(field: &Field<'_>) -> Result<(Sampling, u64, f64), SpecError> {
     let kinds = [
         ("grid", Sampling::Grid),
         ("random", Sampling::Random),
@@ -136,20 +136,20 @@ fn sampling(field: &Field<'_>) -> Result<(Sampling, u64, f64), SpecError> {
         ("bayesian", Sampling::Bayesian),
     ];
     if !matches!(field.node.value, tree::Value::Map(_)) {
-        return Ok((field.choice(&kinds, str::to_lowercase)?, 0, 1.0));
+        return Ok((field.parse_choice(&kinds, str::to_lowercase)?, 0, 1.0));
     }
     let fields = field.read_map(&SAMPLING)?;
-    let mut kind = fields.required("type")?.choice(&kinds, str::to_lowercase)?;
+    let mut kind = fields.required("type")?.parse_choice(&kinds, str::to_lowercase)?;
     if let Some(rule) = present(&fields, "rule") {
         if kind != Sampling::Random {
             return Err(rule.contradiction("only the type `random` has a rule; remove it"));
         }
-        kind = rule.choice(&kinds[1..3], str::to_lowercase)?;
+        kind = rule.parse_choice(&kinds[1..3], str::to_lowercase)?;
     }
     let seed = present(&fields, "seed").map(|seed| seed.integer(i64::MIN, i64::MAX)).transpose()?;
     let log_base = match present(&fields, "logbase").filter(|base| base.text().is_ok_and(|text| text != "e"))
     {
-        Some(base) => number(&base)
+        Some(base) => parse_number(&base)
             .ok()
             .filter(|value| *value > 1.0)
             .ok_or_else(|| base.invalid("`e` or a number above 1"))?
@@ -159,14 +159,14 @@ fn sampling(field: &Field<'_>) -> Result<(Sampling, u64, f64), SpecError> {
     Ok((kind, seed.unwrap_or(0) as u64, log_base))
 }
 
-fn policy(field: &Field<'_>) -> Result<StoppingPolicy, SpecError> {
+fn parse_policy(field: &Field<'_>) -> Result<StoppingPolicy, SpecError> {
     let kinds = [("bandit", &BANDIT), ("median_stopping", &MEDIAN), ("truncation_selection", &TRUNCATION)];
     let kind = Fields::of(field)?.required("type")?;
-    let fields = field.read_map(kind.choice(&kinds, snake_case)?)?;
+    let fields = field.read_map(kind.parse_choice(&kinds, snake_case)?)?;
     // The Azure ML client writes 0 for the slack that is not set.
     let slack = |key| {
         present(&fields, key)
-            .filter(|field| !number(field).is_ok_and(|slack| slack == 0.0))
+            .filter(|field| !parse_number(field).is_ok_and(|slack| slack == 0.0))
             .map(|field| positive(&field))
             .transpose()
     };
@@ -215,15 +215,15 @@ fn read_limits(
         .map(|field| positive(&field))
         .transpose()?
         .map(|dollars| (dollars * 1e6).ceil() as u64);
-    rules.target = get("target").map(|field| number(&field)).transpose()?;
+    rules.target = get("target").map(|field| parse_number(&field)).transpose()?;
     let at_once = if sampling == Sampling::Bayesian { BAYESIAN_AT_ONCE } else { AT_ONCE };
     rules.concurrent = count("max_concurrent_trials")?.unwrap_or(at_once);
     // More trials than the space has points are no mistake, however many they are.
-    let most = get("max_total_trials").map(|field| field.count(1)).transpose()?.map(u64::from);
-    let trials = most.into_iter().chain(size).min().unwrap_or(u64::MAX);
-    if trials > TRIAL_LIMIT.into() && (most.is_some() || rules.timeout.is_none()) {
+    let max = get("max_total_trials").map(|field| field.count(1)).transpose()?.map(u64::from);
+    let trials = max.into_iter().chain(size).min().unwrap_or(u64::MAX);
+    if trials > TRIAL_LIMIT.into() && (max.is_some() || rules.timeout.is_none()) {
         let what = match size {
-            _ if most.is_some() => format!("a sweep has at most {TRIAL_LIMIT} trials; lower this limit"),
+            _ if max.is_some() => format!("a sweep has at most {TRIAL_LIMIT} trials; lower this limit"),
             Some(_) => format!(
                 "the search space has more than {TRIAL_LIMIT} points; set `limits.max_total_trials` or `limits.timeout`"
             ),

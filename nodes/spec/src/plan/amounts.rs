@@ -1,15 +1,15 @@
 //! Reads amounts that only scenario files have.
 
-use crate::error::SpecError;
-use crate::fields::Field;
-use crate::tree::Value;
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::Field;
+use crate::reader::tree::Value;
 
 /// The units of rates, with their milliseconds.
 const UNITS: [(&str, f64); 4] =
     [("min", 60_000.0), ("h", 3_600_000.0), ("d", 86_400_000.0), ("week", 604_800_000.0)];
 
 /// A number that is not negative.
-pub(super) fn number(field: &Field<'_>) -> Result<f64, SpecError> {
+pub(super) fn parse_number(field: &Field<'_>) -> Result<f64, SpecError> {
     let number = match &field.node.value {
         Value::Int(number) => *number as f64,
         Value::Float(number) => *number,
@@ -19,12 +19,12 @@ pub(super) fn number(field: &Field<'_>) -> Result<f64, SpecError> {
 }
 
 /// Dollars, in millionths.
-pub(super) fn dollars(field: &Field<'_>) -> Result<u64, SpecError> {
+pub(super) fn parse_dollars(field: &Field<'_>) -> Result<u64, SpecError> {
     let amount = match &field.node.value {
         Value::Text(text) => {
             text.trim().trim_start_matches('$').parse::<f64>().ok().filter(|amount| *amount >= 0.0)
         }
-        _ => Some(number(field)?),
+        _ => Some(parse_number(field)?),
     };
     let amount = amount.filter(|amount| *amount <= 1e6);
     amount
@@ -32,19 +32,19 @@ pub(super) fn dollars(field: &Field<'_>) -> Result<u64, SpecError> {
         .ok_or_else(|| field.invalid("dollars an hour, such as 3.67"))
 }
 
-/// Percent from `least` to `most`: `30%` or 30.
-pub(super) fn percent(field: &Field<'_>, least: u32, most: u32) -> Result<u32, SpecError> {
+/// Percent from `min` to `max`: `30%` or 30.
+pub(super) fn parse_percent(field: &Field<'_>, min: u32, max: u32) -> Result<u32, SpecError> {
     let percent = match &field.node.value {
         Value::Text(text) => text.trim().strip_suffix('%').and_then(|number| number.trim().parse().ok()),
         Value::Int(number) => u32::try_from(*number).ok(),
         _ => None,
     };
-    let percent = percent.filter(|percent| (least..=most).contains(percent));
-    percent.ok_or_else(|| field.invalid(format!("percent from {least}% to {most}%")))
+    let percent = percent.filter(|percent| (min..=max).contains(percent));
+    percent.ok_or_else(|| field.invalid(format!("percent from {min}% to {max}%")))
 }
 
 /// A rate of events for each VM, such as `10%/h`, as the mean milliseconds until one happens; `None` for a rate of 0.
-pub(super) fn rate(field: &Field<'_>) -> Result<Option<u64>, SpecError> {
+pub(super) fn parse_rate(field: &Field<'_>) -> Result<Option<u64>, SpecError> {
     let read = || {
         let text = field.text().ok()?;
         let (percent, unit) = text.split_once("%/")?;
@@ -61,7 +61,7 @@ pub(super) fn millis(field: &Field<'_>) -> Result<u64, SpecError> {
 }
 
 /// One item, or a list of them.
-pub(super) fn one_or_more<'a, T>(
+pub(super) fn read_one_or_more<'a, T>(
     field: &Field<'a>,
     read: impl Fn(&Field<'a>) -> Result<T, SpecError>,
 ) -> Result<Vec<T>, SpecError> {

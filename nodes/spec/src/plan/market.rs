@@ -1,9 +1,9 @@
 //! What a provider does with the VMs of a pool.
 
-use super::amounts::{millis, percent, rate};
-use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
-use crate::tree::Value;
+use super::amounts::{millis, parse_percent, parse_rate};
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::{Field, MapSchema};
+use crate::reader::tree::Value;
 
 /// Times in which the provider has no VM, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,15 +53,15 @@ impl PlanStockOuts {
 impl PlanEvictions {
     /// A rate alone, or a map whose keys tell the kind.
     pub(super) fn read(field: &Field<'_>) -> Result<PlanEvictions, SpecError> {
-        let Value::Map(_) = &field.node.value else { return PlanEvictions::of_rate(field) };
+        let Value::Map(_) = &field.node.value else { return PlanEvictions::from_rate(field) };
         let entries = field.entries()?;
         let has = |key: &str| entries.iter().any(|(name, _)| *name == key);
         if has("rate") {
-            PlanEvictions::of_rate(&field.read_map(&RATE)?.required("rate")?)
+            PlanEvictions::from_rate(&field.read_map(&RATE)?.required("rate")?)
         } else if has("by_age") {
             let phase = |field: &Field<'_>| {
                 let fields = field.read_map(&PHASE)?;
-                Ok((millis(&fields.required("from")?)?, rate(&fields.required("rate")?)?))
+                Ok((millis(&fields.required("from")?)?, parse_rate(&fields.required("rate")?)?))
             };
             let phases = field.read_map(&BY_AGE)?.required("by_age")?.list()?;
             Ok(PlanEvictions::ByAge { phases: phases.iter().map(phase).collect::<Result<_, _>>()? })
@@ -70,7 +70,7 @@ impl PlanEvictions {
             Ok(PlanEvictions::Shock {
                 name: fields.required("shock")?.name("a name for the shocks")?,
                 every: millis(&fields.required("every")?)?,
-                percent: percent(&fields.required("percent")?, 1, 100)?,
+                percent: parse_percent(&fields.required("percent")?, 1, 100)?,
             })
         } else if has("trace") {
             let fields = field.read_map(&TRACE)?;
@@ -86,8 +86,8 @@ impl PlanEvictions {
         }
     }
 
-    fn of_rate(field: &Field<'_>) -> Result<PlanEvictions, SpecError> {
-        match rate(field)? {
+    fn from_rate(field: &Field<'_>) -> Result<PlanEvictions, SpecError> {
+        match parse_rate(field)? {
             Some(mean) => Ok(PlanEvictions::Rate { mean }),
             None => Err(field.contradiction("a rate of 0 evicts nothing; leave it out")),
         }

@@ -1,6 +1,6 @@
 //! A variation as changes of a scenario. All values keep their positions, so that errors name the line that is wrong.
 
-use crate::tree::{Value, YamlEntry, YamlNode};
+use crate::reader::tree::{Value, YamlEntry, YamlNode};
 
 /// The keys that say whose vCPU a quota counts, each with what its absence means.
 const QUOTA_KEYS: [(&str, &str); 4] =

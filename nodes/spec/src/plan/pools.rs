@@ -3,15 +3,15 @@
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::PoolPolicy;
 
-use super::amounts::{dollars, millis, one_or_more};
+use super::amounts::{millis, parse_dollars, read_one_or_more};
 use super::market::{PlanEvictions, PlanStockOuts};
-use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
-use crate::job::{memory, vcpu};
+use crate::diagnostics::error::SpecError;
+use crate::job::{parse_memory, parse_vcpu};
 use crate::pool::sharing::PoolSharing;
 use crate::pool::{DEFAULT_IDLE_TIME, Tier};
-use crate::size::MemorySize;
-use crate::tree::Value;
+use crate::reader::fields::{Field, MapSchema};
+use crate::reader::tree::Value;
+use crate::values::size::MemorySize;
 
 /// A VM size that the catalogue lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,7 +107,7 @@ const QUOTA: MapSchema =
 const TIERS: [(&str, Tier); 2] = [("dedicated", Tier::Dedicated), ("low_priority", Tier::LowPriority)];
 
 fn tier(field: &Field<'_>) -> Result<Tier, SpecError> {
-    field.choice(&TIERS, |word| word.to_lowercase().replace('-', "_"))
+    field.parse_choice(&TIERS, |text| text.to_lowercase().replace('-', "_"))
 }
 
 impl PlanSize {
@@ -116,8 +116,8 @@ impl PlanSize {
         Ok(PlanSize {
             name: fields.required("name")?.name("the name of a VM size")?,
             family: fields.required("family")?.name("the family by which quota is counted")?,
-            cpus: vcpu(&fields.required("cpus")?)?,
-            memory: memory(&fields.required("memory")?)?,
+            cpus: parse_vcpu(&fields.required("cpus")?)?,
+            memory: parse_memory(&fields.required("memory")?)?,
             gpus: fields.read("gpus", |field| field.count(0))?.unwrap_or_default(),
             gpu_model: fields.text("gpu_model")?,
         })
@@ -125,19 +125,19 @@ impl PlanSize {
 }
 
 /// Prices by the name of the VM size. A price alone is that of a dedicated VM.
-pub(super) fn prices(field: &Field<'_>) -> Result<Vec<(String, PlanPrice)>, SpecError> {
+pub(super) fn parse_prices(field: &Field<'_>) -> Result<Vec<(String, PlanPrice)>, SpecError> {
     let price = |(name, field): (&str, Field<'_>)| {
         let price = match &field.node.value {
             Value::Map(_) => {
                 let fields = field.read_map(&PRICE)?;
                 PlanPrice {
-                    dedicated: fields.read("dedicated", dollars)?,
-                    low_priority: fields.read("low_priority", dollars)?,
-                    reserved: fields.read("reserved", dollars)?,
-                    owned: fields.read("owned", dollars)?,
+                    dedicated: fields.read("dedicated", parse_dollars)?,
+                    low_priority: fields.read("low_priority", parse_dollars)?,
+                    reserved: fields.read("reserved", parse_dollars)?,
+                    owned: fields.read("owned", parse_dollars)?,
                 }
             }
-            _ => PlanPrice { dedicated: Some(dollars(&field)?), ..PlanPrice::default() },
+            _ => PlanPrice { dedicated: Some(parse_dollars(&field)?), ..PlanPrice::default() },
         };
         Ok((name.to_owned(), price))
     };
@@ -148,7 +148,7 @@ impl PlanPool {
     pub(super) fn read(field: &Field<'_>) -> Result<PlanPool, SpecError> {
         let fields = field.read_map(&POOL)?;
         let sharing = PoolSharing::read(field)?;
-        let boot = fields.read("boot", |field| one_or_more(field, millis))?;
+        let boot = fields.read("boot", |field| read_one_or_more(field, millis))?;
         let idle = fields.read("idle_time_before_scale_down", millis)?;
         Ok(PlanPool {
             name: fields.required("name")?.name("a name")?,
@@ -166,7 +166,7 @@ impl PlanPool {
             release: fields.read("release", millis)?,
             stock_outs: fields.read("stock_outs", PlanStockOuts::read)?,
             evictions: fields
-                .read("evictions", |field| one_or_more(field, PlanEvictions::read))?
+                .read("evictions", |field| read_one_or_more(field, PlanEvictions::read))?
                 .unwrap_or_default(),
             notice: fields.read("notice", millis)?.unwrap_or_default(),
             breaks_after: fields.read("breaks_after", millis)?,

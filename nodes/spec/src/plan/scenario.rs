@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use super::amounts::millis;
 use super::overlay::overlay;
-use super::pools::{PlanPool, PlanPrice, PlanQuota, PlanSize, prices};
+use super::pools::{PlanPool, PlanPrice, PlanQuota, PlanSize, parse_prices};
 use super::workload::PlanWorkload;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MapSchema};
-use crate::load::read_source;
-use crate::nearest::nearest;
-use crate::source::SourceText;
-use crate::source_map::SourceMap;
-use crate::tree::{Value, YamlNode, parse_yaml};
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::diagnostics::suggestion::nearest;
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::load::read_source;
+use crate::reader::source::SourceText;
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree::{Value, YamlNode, parse_yaml};
 
 /// A scenario, and what it is compared with.
 #[derive(Debug, Clone, PartialEq)]
@@ -106,7 +106,7 @@ pub fn read_plan_str(text: &str, name: &str) -> Result<PlanFile, SpecError> {
 pub fn read_prices(path: &Path) -> Result<Vec<(String, PlanPrice)>, SpecError> {
     let source = read_source(path)?;
     let tree = parse_yaml(&source)?;
-    prices(&Field::root(&tree, &source))
+    parse_prices(&Field::root(&tree, &source))
 }
 
 fn read(source: &Arc<SourceText>) -> Result<PlanFile, SpecError> {
@@ -131,7 +131,7 @@ fn read(source: &Arc<SourceText>) -> Result<PlanFile, SpecError> {
         name: fields.text("name")?,
         variations: variations.unwrap_or_default(),
         compare_with: fields.read("compare_with", texts)?.unwrap_or_default(),
-        seeds: fields.read("seeds", seeds)?,
+        seeds: fields.read("seeds", parse_seeds)?,
         scenario,
     })
 }
@@ -164,7 +164,7 @@ fn without_name(variation: &YamlNode) -> YamlNode {
 }
 
 /// The number of seeds, or a map with the first one too.
-fn seeds(field: &Field<'_>) -> Result<(u32, u64), SpecError> {
+fn parse_seeds(field: &Field<'_>) -> Result<(u32, u64), SpecError> {
     let Value::Map(_) = &field.node.value else { return Ok((field.count(1)?, 1)) };
     let fields = field.read_map(&SEEDS)?;
     let first = fields.read("first", |field| field.integer(0, i64::MAX))?.unwrap_or(1);
@@ -173,7 +173,7 @@ fn seeds(field: &Field<'_>) -> Result<(u32, u64), SpecError> {
 
 impl PlanSpec {
     fn read(root: &Field<'_>, fields: &Fields<'_>) -> Result<PlanSpec, SpecError> {
-        fn items<T>(
+        fn read_items<T>(
             field: &Field<'_>,
             read: fn(&Field<'_>) -> Result<T, SpecError>,
         ) -> Result<Vec<T>, SpecError> {
@@ -183,10 +183,10 @@ impl PlanSpec {
         let weights = |field: &Field<'_>| field.entries()?.into_iter().map(weight).collect();
         Ok(PlanSpec {
             workload: PlanWorkload::read(&fields.required("workload")?)?,
-            sizes: fields.read("sizes", |field| items(field, PlanSize::read))?.unwrap_or_default(),
-            prices: fields.read("prices", prices)?.unwrap_or_default(),
-            pools: items(&fields.required("pools")?, PlanPool::read)?,
-            quotas: fields.read("quotas", |field| items(field, PlanQuota::read))?.unwrap_or_default(),
+            sizes: fields.read("sizes", |field| read_items(field, PlanSize::read))?.unwrap_or_default(),
+            prices: fields.read("prices", parse_prices)?.unwrap_or_default(),
+            pools: read_items(&fields.required("pools")?, PlanPool::read)?,
+            quotas: fields.read("quotas", |field| read_items(field, PlanQuota::read))?.unwrap_or_default(),
             teams: fields.read("teams", weights)?.unwrap_or_default(),
             checkpoints: fields.read("checkpoints", PlanCheckpoints::read)?,
             stops_at_requested: fields.read("stops_at_requested", Field::boolean)?.unwrap_or(true),

@@ -1,12 +1,12 @@
 //! The jobs of a scenario: a trace, or how to draw them.
 
-use super::amounts::{number, percent};
-use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
-use crate::job::{memory, vcpu};
-use crate::moment::parse_start;
-use crate::size::MemorySize;
-use crate::tree::Value;
+use super::amounts::{parse_number, parse_percent};
+use crate::diagnostics::error::SpecError;
+use crate::job::{parse_memory, parse_vcpu};
+use crate::reader::fields::{Field, MapSchema};
+use crate::reader::tree::Value;
+use crate::values::moment::parse_start;
+use crate::values::size::MemorySize;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum PlanWorkload {
@@ -81,7 +81,7 @@ impl PlanWorkload {
         }
         let is_trace = has("trace");
         let fields = field.read_map(if is_trace { &TRACE } else { &DRAWN })?;
-        let load = fields.read("load", |field| percent(field, 1, 10_000))?.unwrap_or(100);
+        let load = fields.read("load", |field| parse_percent(field, 1, 10_000))?.unwrap_or(100);
         if !is_trace {
             return Ok(PlanWorkload::Drawn {
                 generator: PlanGenerator::read(&fields.required("generate")?)?,
@@ -93,14 +93,14 @@ impl PlanWorkload {
             format: fields.text("format")?,
             dates: fields.text("dates")?,
             node_gpus: fields.read("node_gpus", |field| field.count(1))?,
-            columns: fields.read("columns", columns)?.unwrap_or_default(),
+            columns: fields.read("columns", parse_columns)?.unwrap_or_default(),
             load,
         })
     }
 }
 
 /// A map from fields to columns, a list of all columns, or a text as for `--columns`.
-fn columns(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
+fn parse_columns(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
     let choice = |(name, column): (&str, Field<'_>)| Ok(format!("{name}={}", column.text()?));
     match &field.node.value {
         Value::Map(_) => field.entries()?.into_iter().map(choice).collect(),
@@ -112,7 +112,7 @@ fn columns(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
 impl PlanGenerator {
     fn read(field: &Field<'_>) -> Result<PlanGenerator, SpecError> {
         let fields = field.read_map(&GENERATE)?;
-        let rates = |field: &Field<'_>| super::amounts::one_or_more(field, number);
+        let rates = |field: &Field<'_>| super::amounts::read_one_or_more(field, parse_number);
         let moment = |field: &Field<'_>| {
             parse_start(&field.text()?).ok_or_else(|| field.invalid("a date such as 2027-03-29"))
         };
@@ -152,8 +152,8 @@ impl PlanJobSize {
         Ok(PlanJobSize {
             share: fields.read("share", |field| field.count(0))?.unwrap_or(1),
             instances: fields.read("instances", |field| field.count(1))?.unwrap_or(1),
-            cpus: vcpu(&fields.required("cpus")?)?,
-            memory: fields.read("memory", memory)?,
+            cpus: parse_vcpu(&fields.required("cpus")?)?,
+            memory: fields.read("memory", parse_memory)?,
             gpus: fields.read("gpus", |field| field.count(0))?.unwrap_or_default(),
         })
     }

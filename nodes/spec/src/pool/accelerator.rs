@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::gpus::Gpus;
 
-use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::{Field, MapSchema};
 
 const SCHEMA: MapSchema =
     MapSchema { known: &["kind", "profile", "devices", "variables", "files", "count"], read_only: &[] };
@@ -44,19 +44,21 @@ impl Accelerator {
     pub(super) fn read(field: &Field<'_>, is_rented: bool) -> Result<Accelerator, SpecError> {
         let accelerator = if field.node.to_json().is_object() {
             let fields = field.read_map(&SCHEMA)?;
-            let kind = kind(&fields.required("kind")?)?;
+            let kind = parse_kind(&fields.required("kind")?)?;
             Accelerator {
                 profile: fields.read("profile", |field| field.name("a profile such as 1g.10gb"))?,
-                devices: fields.read("devices", pattern)?,
-                variables: fields.read("variables", |field| variables(field, &kind))?.unwrap_or_default(),
+                devices: fields.read("devices", parse_pattern)?,
+                variables: fields
+                    .read("variables", |field| parse_variables(field, &kind))?
+                    .unwrap_or_default(),
                 files: fields
-                    .read("files", |field| field.list()?.iter().map(path).collect())?
+                    .read("files", |field| field.list()?.iter().map(parse_path).collect())?
                     .unwrap_or_default(),
                 count: fields.read("count", |field| Ok(field.integer(1, Gpus::COUNT as i64)? as u32))?,
                 kind,
             }
         } else {
-            Accelerator { kind: kind(field)?, ..Accelerator::default() }
+            Accelerator { kind: parse_kind(field)?, ..Accelerator::default() }
         };
         let what = match (KNOWN_KINDS.contains(&accelerator.kind.as_str()), &accelerator.devices) {
             (true, Some(_)) => "the driver lists the devices of this kind; remove `devices`",
@@ -84,19 +86,19 @@ fn is_nvidia(kind: &str) -> bool {
     [Accelerator::NVIDIA, Accelerator::MIG].contains(&kind)
 }
 
-fn is_word(text: &str, joiner: char) -> bool {
+fn is_identifier(text: &str, joiner: char) -> bool {
     text.len() <= 64
         && text.starts_with(|c: char| c.is_ascii_alphabetic())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || c == joiner)
 }
 
-fn kind(field: &Field<'_>) -> Result<String, SpecError> {
+fn parse_kind(field: &Field<'_>) -> Result<String, SpecError> {
     Some(field.text()?.to_lowercase())
-        .filter(|kind| is_word(kind, '-'))
+        .filter(|kind| is_identifier(kind, '-'))
         .ok_or_else(|| field.invalid("a word such as amd, mig or fpga"))
 }
 
-fn path(field: &Field<'_>) -> Result<String, SpecError> {
+fn parse_path(field: &Field<'_>) -> Result<String, SpecError> {
     let is_plain = |path: &String| {
         path.starts_with('/') && path.split('/').skip(1).all(|part| !["", ".", ".."].contains(&part))
     };
@@ -105,25 +107,25 @@ fn path(field: &Field<'_>) -> Result<String, SpecError> {
         .ok_or_else(|| field.invalid("an absolute path without `..`"))
 }
 
-fn pattern(field: &Field<'_>) -> Result<String, SpecError> {
+fn parse_pattern(field: &Field<'_>) -> Result<String, SpecError> {
     let fits = |path: &String| {
         path.starts_with("/dev/")
             && !path.contains(['?', '[', '{', ','])
             && path.split_once('*').is_none_or(|(_, rest)| !rest.contains(['*', '/']))
     };
-    Some(path(field)?)
+    Some(parse_path(field)?)
         .filter(fits)
         .ok_or_else(|| field.invalid("a path below /dev whose only wildcard is one `*` in its last part"))
 }
 
-fn variables(field: &Field<'_>, kind: &str) -> Result<BTreeMap<String, String>, SpecError> {
+fn parse_variables(field: &Field<'_>, kind: &str) -> Result<BTreeMap<String, String>, SpecError> {
     let known: &[&str] = if is_nvidia(kind) { &["{id}"] } else { &["{id}", "{path}"] };
     let read = |(name, value): (&str, Field<'_>)| {
-        if !is_word(name, '_') {
+        if !is_identifier(name, '_') {
             return Err(value.contradiction("the name of a variable has letters, digits and `_`"));
         }
         let fits = |text: &String| {
-            let rest = known.iter().fold(text.clone(), |rest, word| rest.replace(word, ""));
+            let rest = known.iter().fold(text.clone(), |rest, placeholder| rest.replace(placeholder, ""));
             rest != *text && !rest.contains(['{', '}', '\0'])
         };
         let text = value.text().ok().filter(fits);

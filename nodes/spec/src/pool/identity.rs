@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
-use crate::snake_case::snake_case;
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::{Field, MapSchema};
+use crate::values::snake_case::snake_case;
 
 /// The identities that the nodes of a pool use towards other services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -57,7 +57,7 @@ impl PoolIdentity {
             field.list()?.iter().map(one).collect()
         };
         Ok(PoolIdentity {
-            kind: fields.required("type")?.choice(&KINDS, snake_case)?,
+            kind: fields.required("type")?.parse_choice(&KINDS, snake_case)?,
             user_assigned_identities: fields.read("user_assigned_identities", assigned)?.unwrap_or_default(),
         })
     }

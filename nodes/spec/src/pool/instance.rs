@@ -1,11 +1,11 @@
 //! Azure ML's compute instance, as a pool of at most one node.
 
 use super::PoolSpec;
-use crate::duration::parse_iso8601;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MAX_SECONDS};
-use crate::source_map::SourceMap;
-use crate::tree::Value;
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::reader::fields::{Field, Fields, MAX_SECONDS};
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree::Value;
+use crate::values::duration::parse_iso8601;
 
 const ON_DEMAND: &str = "the node starts for a run, and is released when it is idle";
 const WITHOUT_EFFECT: [(&str, &str); 7] = [

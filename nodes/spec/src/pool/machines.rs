@@ -1,10 +1,10 @@
 //! Pools of machines that join by themselves: `tidegate: {provider: static}`.
 
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::Field;
-use crate::job::{memory, vcpu};
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::job::{parse_memory, parse_vcpu};
 use crate::pool::{PoolSpec, Tier};
-use crate::size::MemorySize;
+use crate::reader::fields::Field;
+use crate::values::size::MemorySize;
 
 use super::{Accelerator, POOL_SETTINGS};
 
@@ -42,8 +42,8 @@ impl MachinePool {
         let mut pool = MachinePool::default();
         for (key, value) in field.entries()? {
             match key {
-                "cpus" => cpus = Some(vcpu(&value)?),
-                "memory" => memory_size = Some(memory(&value)?),
+                "cpus" => cpus = Some(parse_vcpu(&value)?),
+                "memory" => memory_size = Some(parse_memory(&value)?),
                 "gpus" => gpus = Some(value.count(0)?),
                 "accelerator" => pool.accelerator = Some(Accelerator::read(&value, false)?),
                 "setup" => pool.setup = Some(value.name("a shell command")?),
@@ -99,7 +99,7 @@ pub(crate) fn without_effect(pool: &PoolSpec) -> Vec<SpecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Document, read_str, unsupported_pool};
+    use crate::{Document, find_unsupported_in_pool, read_str};
 
     fn read(text: &str) -> Result<PoolSpec, SpecError> {
         match read_str(&format!("type: amlcompute\nname: lab\n{text}\n"), "f.yml", "/")? {
@@ -121,11 +121,11 @@ mod tests {
             ..MachinePool::default()
         };
         assert_eq!((pool.machines(), pool.team()), (Some(&machines), Some("nlp")));
-        assert!(unsupported_pool(&pool).is_empty());
+        assert!(find_unsupported_in_pool(&pool).is_empty());
         // The command line changes a pool in this form, and sends it.
         let json = serde_json::to_value(&pool).unwrap();
         assert_eq!(PoolSpec::from_json(&json).unwrap(), pool);
-        assert!(unsupported_pool(&PoolSpec::from_json(&json).unwrap()).is_empty());
+        assert!(find_unsupported_in_pool(&PoolSpec::from_json(&json).unwrap()).is_empty());
         assert_eq!(read("tidegate: {provider: static}").unwrap().machines(), Some(&MachinePool::default()));
         for local in ["", "tidegate: {provider: local, seed: 7}", "tidegate: {seed: 7}"] {
             assert_eq!(read(local).unwrap().machines(), None, "{local}");
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn settings_without_effect_are_refused_by_key() {
         let refused = |text: &str| {
-            let errors = read(text).map_or_else(|error| vec![error], |pool| unsupported_pool(&pool));
+            let errors = read(text).map_or_else(|error| vec![error], |pool| find_unsupported_in_pool(&pool));
             errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
         };
         for (text, place) in [

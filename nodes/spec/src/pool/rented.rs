@@ -1,8 +1,8 @@
 //! Pools of VMs that are rented from an account of the controller's file: `tidegate: {provider: NAME}`.
 
-use crate::error::SpecError;
-use crate::fields::Field;
-use crate::nearest::nearest;
+use crate::diagnostics::error::SpecError;
+use crate::diagnostics::suggestion::nearest;
+use crate::reader::fields::Field;
 
 use super::{Accelerator, POOL_SETTINGS};
 
@@ -68,8 +68,8 @@ impl RentedPoolSpec {
                 "setup" => pool.setup = Some(value.name("a shell script")?),
                 "boot_timeout" => pool.boot_timeout = Some(value.duration(1)?),
                 "power_off_after" => pool.power_off_after = Some(value.duration(1)?),
-                "max_hourly_cost" => pool.max_hourly_cost = Some(dollars(&value)?),
-                "max_monthly_cost" => pool.max_monthly_cost = Some(dollars(&value)?),
+                "max_hourly_cost" => pool.max_hourly_cost = Some(parse_dollars(&value)?),
+                "max_monthly_cost" => pool.max_monthly_cost = Some(parse_dollars(&value)?),
                 "stop_at_limit" => pool.stop_at_limit = value.boolean()?,
                 "conda" => pool.conda = Some(value.boolean()?),
                 "containers" => pool.containers = Some(value.boolean()?),
@@ -94,7 +94,7 @@ impl RentedPoolSpec {
     }
 }
 
-fn dollars(field: &Field<'_>) -> Result<f64, SpecError> {
+fn parse_dollars(field: &Field<'_>) -> Result<f64, SpecError> {
     let amount = field.node.to_json().as_f64().filter(|amount| (0.0..1e12).contains(amount));
     amount.ok_or_else(|| field.invalid("a number of US dollars from 0, without quotes or `$`"))
 }

@@ -6,11 +6,11 @@ use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
 use tidegate_scheduler::stall::StallRules;
 use tidegate_scheduler::time::Millis;
 
-use crate::error::SpecError;
-use crate::fields::Field;
+use crate::diagnostics::error::SpecError;
+use crate::diagnostics::suggestion::nearest;
 use crate::job::{MountRequest, StallRuleSpec, read_mounts};
 use crate::keys::DeclaredKeys;
-use crate::nearest::nearest;
+use crate::reader::fields::Field;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
 pub const POOL_SETTINGS: [&str; 13] = [
@@ -68,14 +68,14 @@ impl PoolSharing {
                     }
                 }
                 "team" => sharing.team = Some(value.name("the name of a team")?),
-                "order" => sharing.order = value.choice(&ORDERS, str::to_lowercase)?,
-                "backfill" => policy.backfill = value.choice(&BACKFILLS, str::to_lowercase)?,
-                "preemption" => policy.preemption = value.choice(&PREEMPTIONS, str::to_lowercase)?,
+                "order" => sharing.order = value.parse_choice(&ORDERS, str::to_lowercase)?,
+                "backfill" => policy.backfill = value.parse_choice(&BACKFILLS, str::to_lowercase)?,
+                "preemption" => policy.preemption = value.parse_choice(&PREEMPTIONS, str::to_lowercase)?,
                 "min_run_time" => policy.min_run_time = Millis::seconds(value.duration(0)?),
                 "headroom" => policy.headroom = value.count(0)?,
-                "fallbacks" => policy.fallbacks = pools(&value)?,
+                "fallbacks" => policy.fallbacks = parse_pools(&value)?,
                 "checkpoint_store" => sharing.checkpoint_store = Some(value.text()?),
-                "shared_directories" => sharing.shared_directories = absolute_paths(&value)?,
+                "shared_directories" => sharing.shared_directories = parse_absolute_paths(&value)?,
                 "mounts" => sharing.mounts = read_mounts(&value)?,
                 "on_stall" => {
                     sharing.stall_rules.no_progress = Some(StallRuleSpec::read_keys(&value)?.for_stalls())
@@ -90,7 +90,7 @@ impl PoolSharing {
     }
 }
 
-fn absolute_paths(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
+fn parse_absolute_paths(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
     let path = |item: &Field<'_>| {
         Some(item.text()?)
             .filter(|path| path.starts_with('/'))
@@ -125,7 +125,7 @@ pub(super) fn check_local_types(field: &Field<'_>) -> Result<(), SpecError> {
 }
 
 /// Reads pool names, with or without an `azureml:` prefix.
-fn pools(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
+fn parse_pools(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
     let name = |field: &Field<'_>| {
         let written = field.name("the name of a pool")?;
         Ok(written.strip_prefix("azureml:").unwrap_or(&written).to_owned())

@@ -1,9 +1,9 @@
 //! Cron expressions with five fields.
 
 use super::trigger::{CalendarPattern, WEEK_DAYS};
-use crate::error::SpecError;
-use crate::fields::Field;
-use crate::tree::shorten;
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::Field;
+use crate::reader::tree::shorten;
 
 const MONTHS: [&str; 12] = [
     "january",
@@ -39,10 +39,10 @@ pub(super) fn read(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
             field.contradiction("for the last day of a month, write a `recurrence` with `month_days: -1`")
         );
     }
-    let part = |text: &str, what: &str, least, most, names: &[&str]| {
-        values(text, least, most, names).ok_or_else(|| {
+    let part = |text: &str, what: &str, min, max, names: &[&str]| {
+        values(text, min, max, names).ok_or_else(|| {
             field.contradiction(format!(
-                "`{}` is wrong for the {what}; write `*`, numbers from {least} to {most}, lists as `1,3`, ranges as `1-5`, or steps as `*/2`",
+                "`{}` is wrong for the {what}; write `*`, numbers from {min} to {max}, lists as `1,3`, ranges as `1-5`, or steps as `*/2`",
                 shorten(text)
             ))
         })
@@ -63,30 +63,27 @@ pub(super) fn read(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
     Ok(pattern)
 }
 
-/// The values of one field, in order. `names` begin at `least`, and may be cut to three letters.
-fn values(text: &str, least: i64, most: i64, names: &[&str]) -> Option<Vec<i64>> {
-    let value = |word: &str| {
-        let named = names.iter().position(|name| word.len() >= 3 && name.starts_with(word));
-        named
-            .map(|at| at as i64 + least)
-            .or(word.parse().ok())
-            .filter(|number| (least..=most).contains(number))
+/// The values of one field, in order. `names` begin at `min`, and may be cut to three letters.
+fn values(text: &str, min: i64, max: i64, names: &[&str]) -> Option<Vec<i64>> {
+    let value = |token: &str| {
+        let named = names.iter().position(|name| token.len() >= 3 && name.starts_with(token));
+        named.map(|at| at as i64 + min).or(token.parse().ok()).filter(|number| (min..=max).contains(number))
     };
     let mut all = std::collections::BTreeSet::new();
     for item in text.split(',') {
         let (range, step) = item.split_once('/').map_or((item, None), |(range, step)| (range, Some(step)));
         let (from, to) = match range.split_once('-') {
             // Sunday ends a range too.
-            Some((from, to)) if most == 7 && value(to)? == 0 && value(from)? > 0 => (value(from)?, 7),
+            Some((from, to)) if max == 7 && value(to)? == 0 && value(from)? > 0 => (value(from)?, 7),
             Some((from, to)) => (value(from)?, value(to)?),
-            None if range == "*" => (least, most),
-            None => (value(range)?, if step.is_some() { most } else { value(range)? }),
+            None if range == "*" => (min, max),
+            None => (value(range)?, if step.is_some() { max } else { value(range)? }),
         };
         let step = step
             .unwrap_or("1")
             .parse()
             .ok()
-            .filter(|step| (1..=most as usize + 1).contains(step) && from <= to)?;
+            .filter(|step| (1..=max as usize + 1).contains(step) && from <= to)?;
         all.extend((from..=to).step_by(step));
     }
     Some(all.into_iter().collect())

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use crate::expand::fill_expression;
+use crate::values::expand::fill_expression;
 
 /// The tag by which the runs of a schedule are found.
 const TAG: &str = "tidegate.schedule";

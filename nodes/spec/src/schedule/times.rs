@@ -85,7 +85,7 @@ impl Trigger {
             // When clocks change, the times of neighbouring days can mix.
             while found.first().is_none_or(|time| *time >= (day - 1) * DAY) && empty_days < searched {
                 if self.has_day(day, first.div_euclid(DAY)) == Some(true) {
-                    found.extend(self.times_of(day, first).filter(|time| *time > after));
+                    found.extend(self.times_on_day(day, first).filter(|time| *time > after));
                 }
                 day += 1;
                 empty_days = if found.is_empty() { empty_days + 1 } else { 0 };
@@ -105,7 +105,7 @@ impl Trigger {
         // Weeks begin on Monday, and day 0 was a Thursday.
         let week = |day: i64| (day + 3).div_euclid(7);
         let length = date.month().length(date.year());
-        let (periods, is_usual_day) = match self.frequency {
+        let (periods, is_default_day) = match self.frequency {
             Frequency::Minute | Frequency::Hour => (0, true),
             Frequency::Day => (day - first_day, true),
             Frequency::Week => (week(day) - week(first_day), date.weekday() == first.weekday()),
@@ -115,24 +115,24 @@ impl Trigger {
         let of_month = i64::from(date.day());
         Some(
             periods % self.interval == 0
-                && (is_usual_day || !week_days.is_empty() || !month_days.is_empty())
+                && (is_default_day || !week_days.is_empty() || !month_days.is_empty())
                 && has(months, date.month() as i64)
                 && has(week_days, date.weekday().number_days_from_sunday().into())
                 && (has(month_days, of_month) || has(month_days, of_month - i64::from(length) - 1)),
         )
     }
 
-    fn times_of(&self, day: i64, first: i64) -> impl Iterator<Item = i64> + '_ {
+    fn times_on_day(&self, day: i64, first: i64) -> impl Iterator<Item = i64> + '_ {
         let CalendarPattern { hours, minutes, .. } = &self.pattern;
         let of_day = first.rem_euclid(DAY);
-        let or_usual = |given: &[i64], unit: Frequency, count: i64, of_first: i64| match given {
+        let or_default = |given: &[i64], unit: Frequency, count: i64, of_first: i64| match given {
             [] if self.frequency <= unit => (0..count).collect(),
             [] => vec![of_first],
             given => given.to_vec(),
         };
         let second = if minutes.is_empty() { of_day % 60 } else { 0 };
-        let hours = or_usual(hours, Frequency::Hour, 24, of_day / 3600);
-        let minutes = or_usual(minutes, Frequency::Minute, 60, of_day / 60 % 60);
+        let hours = or_default(hours, Frequency::Hour, 24, of_day / 3600);
+        let minutes = or_default(minutes, Frequency::Minute, 60, of_day / 60 % 60);
         // An hour that comes twice counts twice only for a schedule that has every hour.
         let repeats = if hours.len() == 24 && (self.frequency != Frequency::Hour || self.interval == 1) {
             2

@@ -4,11 +4,11 @@ use serde::Deserialize;
 
 use super::cron;
 use super::zone::{DAY, Zone, ZonedTime};
-use crate::error::SpecError;
-use crate::fields::{Field, Fields, MapSchema};
+use crate::diagnostics::error::SpecError;
 use crate::job::malformed;
-use crate::source::SourceText;
-use crate::tree::{Value, YamlNode};
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::source::SourceText;
+use crate::reader::tree::{Value, YamlNode};
 
 pub(super) const WEEK_DAYS: [&str; 7] =
     ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
@@ -67,7 +67,7 @@ impl Trigger {
 
     pub(super) fn read(field: &Field<'_>) -> Result<Trigger, SpecError> {
         let kinds = [("cron", true), ("recurrence", false)];
-        let is_cron = Fields::of(field)?.required("type")?.choice(&kinds, str::to_lowercase)?;
+        let is_cron = Fields::of(field)?.required("type")?.parse_choice(&kinds, str::to_lowercase)?;
         let fields = field.read_map(if is_cron { &CRON } else { &RECURRENCE })?;
         let zone = fields.read("time_zone", Zone::read)?.unwrap_or_else(Zone::utc);
         let start = fields.read("start_time", |time| zone.read_time(time, 0))?;
@@ -78,7 +78,7 @@ impl Trigger {
         let (frequency, interval, mut pattern) = if is_cron {
             (Frequency::Day, 1, cron::read(&fields.required("expression")?)?)
         } else {
-            recurrence(&fields)?
+            parse_recurrence(&fields)?
         };
         // `hours: 9` does not mean the minute in which the schedule happens to be applied.
         if start.is_none()
@@ -92,15 +92,15 @@ impl Trigger {
     }
 }
 
-fn recurrence(fields: &Fields<'_>) -> Result<(Frequency, i64, CalendarPattern), SpecError> {
+fn parse_recurrence(fields: &Fields<'_>) -> Result<(Frequency, i64, CalendarPattern), SpecError> {
     use Frequency::{Day, Hour, Minute, Month, Week};
     let all = [("minute", Minute), ("hour", Hour), ("day", Day), ("week", Week), ("month", Month)];
-    let frequency = fields.required("frequency")?.choice(&all, str::to_lowercase)?;
+    let frequency = fields.required("frequency")?.parse_choice(&all, str::to_lowercase)?;
     let interval = fields.required("interval")?.integer(1, if frequency < Day { 100_000 } else { 1000 })?;
-    Ok((frequency, interval, fields.read("schedule", pattern)?.unwrap_or_default()))
+    Ok((frequency, interval, fields.read("schedule", parse_pattern)?.unwrap_or_default()))
 }
 
-fn pattern(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
+fn parse_pattern(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
     let fields = field.read_map(&PATTERN)?;
     let list = |key, read: &dyn Fn(&Field<'_>) -> Result<i64, SpecError>| {
         let items = match fields.get(key) {
@@ -114,7 +114,7 @@ fn pattern(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
     Ok(CalendarPattern {
         minutes: list("minutes", &|field| field.integer(0, 59))?,
         hours: list("hours", &|field| field.integer(0, 23))?,
-        week_days: list("week_days", &|field| field.choice(&week_days, str::to_lowercase))?,
+        week_days: list("week_days", &|field| field.parse_choice(&week_days, str::to_lowercase))?,
         month_days: list("month_days", &|field| match field.integer(-31, 31)? {
             0 => Err(field.invalid("a day from 1 to 31, or -1 for the last")),
             day => Ok(day),

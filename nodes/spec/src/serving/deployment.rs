@@ -7,12 +7,12 @@ use tidegate_scheduler::serving::ScaleRules;
 
 use super::reading::{unsupported, with_file, with_json, without_effect};
 use super::settings::{self, CollectorSpec, ProbeSpec, RequestLimits};
-use crate::data_path::DataPath;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MapSchema};
+use crate::addresses::data_path::DataPath;
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::{CommandJob, EnvironmentRef};
-use crate::source_map::SourceMap;
-use crate::tree;
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree;
 
 const SCHEMA: MapSchema = MapSchema {
     known: &[
@@ -130,8 +130,9 @@ impl DeploymentSpec {
 
     fn read(root: &Field<'_>, folder: Option<&Path>) -> Result<DeploymentSpec, SpecError> {
         let fields = root.read_map(&SCHEMA)?;
-        fields
-            .read("type", |field| field.choice(&[("managed", ()), ("kubernetes", ())], str::to_lowercase))?;
+        fields.read("type", |field| {
+            field.parse_choice(&[("managed", ()), ("kubernetes", ())], str::to_lowercase)
+        })?;
         let own = fields.read("tidegate", |field| field.read_map(&OWN))?;
         let own = own.as_ref();
         let code = fields.read("code_configuration", |field| field.read_map(&CODE))?;
@@ -146,7 +147,7 @@ impl DeploymentSpec {
             let what = "a deployment without `model`, which takes one from Azure's model catalogue";
             return Err(unsupported(root, what, CATALOGUE));
         }
-        let mut job = json!({"command": command.as_deref().unwrap_or("true"), "resources": settings::resources(&fields)?});
+        let mut job = json!({"command": command.as_deref().unwrap_or("true"), "resources": settings::read_resources(&fields)?});
         let mut model = ModelPlace { mount_path: fields.text("model_mount_path")?, ..ModelPlace::default() };
         if let Some(field) = fields.get("model") {
             let is_served = command.is_some() || fields.get("environment").is_some();
@@ -164,12 +165,12 @@ impl DeploymentSpec {
             ("egress_public_network_access", "instances have the network of their nodes"),
         ];
         let mut warnings = without_effect(&fields, &unused);
-        let limits = settings::limits(&fields, own)?;
+        let limits = settings::read_limits(&fields, own)?;
         let readiness = settings::probe(&fields, "readiness_probe")?;
         let liveness = settings::probe(&fields, "liveness_probe")?;
-        let patience =
+        let timeout =
             |probe: ProbeSpec| probe.initial_delay + probe.period * u64::from(probe.failure_threshold);
-        let usual_start = if command.is_some() { 1800 } else { 600 };
+        let default_start = if command.is_some() { 1800 } else { 600 };
         Ok(DeploymentSpec {
             name: fields.text("name")?,
             endpoint: fields.text("endpoint_name")?,
@@ -178,9 +179,9 @@ impl DeploymentSpec {
             spreads: own.and_then(|own| own.get("spread")).map_or(Ok(true), |field| field.boolean())?,
             scale: settings::scale(&fields, own, limits.concurrency, &mut warnings)?,
             start_timeout_seconds: settings::seconds(own, "start_timeout")?
-                .unwrap_or(patience(readiness).max(patience(liveness)).max(usual_start)),
+                .unwrap_or(timeout(readiness).max(timeout(liveness)).max(default_start)),
             collector: fields
-                .read("data_collector", |field| settings::collector(field, own, &mut warnings))?
+                .read("data_collector", |field| settings::read_collector(field, own, &mut warnings))?
                 .flatten(),
             keys: root.node.to_json(),
             script,
@@ -194,7 +195,7 @@ impl DeploymentSpec {
     }
 
     /// The key of a deployment that gives a key of its job.
-    pub fn key_of(job_key: &str) -> &str {
+    pub fn map_job_key(job_key: &str) -> &str {
         match job_key {
             "code" => "code_configuration.code",
             "command" => "tidegate.command",
@@ -219,7 +220,7 @@ fn copy_job_keys(fields: &Fields<'_>, own: Option<&Fields<'_>>, job: &mut Value)
 }
 
 fn in_deployment(error: &SpecError, root: &Field<'_>) -> SpecError {
-    let key = DeploymentSpec::key_of(error.place().key.as_deref().unwrap_or_default());
+    let key = DeploymentSpec::map_job_key(error.place().key.as_deref().unwrap_or_default());
     SourceMap::of(root).error(key, error.problem().clone())
 }
 
@@ -229,7 +230,9 @@ fn read_model(field: &Field<'_>, is_served: bool, place: &mut ModelPlace) -> Res
     if matches!(field.node.value, tree::Value::Map(_)) {
         let fields = field.read_map(&MODEL)?;
         let kinds = [("custom_model", false), ("mlflow_model", false), ("triton_model", true)];
-        if fields.read("type", |field| field.choice(&kinds, str::to_lowercase))? == Some(true) && !is_served {
+        if fields.read("type", |field| field.parse_choice(&kinds, str::to_lowercase))? == Some(true)
+            && !is_served
+        {
             let advice = "name an image of Triton under `environment`, with its `inference_config`";
             return Err(unsupported(&fields.required("type")?, "Azure's image for Triton models", advice));
         }

@@ -43,16 +43,16 @@ pub fn example_request(read: &dyn Fn(&str) -> Option<String>) -> Option<Value> {
 mod tests {
     use super::*;
 
-    fn of_shape(shape: &[i64]) -> Option<Value> {
+    fn example_for_shape(shape: &[i64]) -> Option<Value> {
         let manifest = format!("signature:\n  inputs: '{}'", json!([{"tensor-spec": {"shape": shape}}]));
         example_request(&|name| (name == MANIFEST).then(|| manifest.clone()))
     }
 
     #[test]
     fn only_a_small_tensor_gets_an_example() {
-        assert_eq!(of_shape(&[-1, 2]), Some(json!({"inputs": [[0.0, 0.0]]})));
+        assert_eq!(example_for_shape(&[-1, 2]), Some(json!({"inputs": [[0.0, 0.0]]})));
         for shape in [&[100, 100][..], &[0, 100_000], &[1; 100]] {
-            assert_eq!(of_shape(shape), None);
+            assert_eq!(example_for_shape(shape), None);
         }
     }
 

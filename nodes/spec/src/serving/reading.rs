@@ -5,12 +5,12 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields};
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::malformed;
-use crate::load::read_source;
-use crate::source::SourceText;
-use crate::tree::{YamlNode, parse_yaml};
+use crate::reader::fields::{Field, Fields};
+use crate::reader::load::read_source;
+use crate::reader::source::SourceText;
+use crate::reader::tree::{YamlNode, parse_yaml};
 
 pub(super) fn unsupported(field: &Field<'_>, what: &str, advice: &'static str) -> SpecError {
     field.error(SpecProblem::Unsupported { what: what.to_owned(), advice: Some(advice) })

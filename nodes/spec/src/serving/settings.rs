@@ -7,9 +7,9 @@ use tidegate_scheduler::serving::ScaleRules;
 use tidegate_scheduler::time::Millis;
 
 use super::reading::without_effect;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MapSchema};
-use crate::size::MemorySize;
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::values::size::MemorySize;
 
 const fn schema(known: &'static [&'static str]) -> MapSchema {
     MapSchema { known, read_only: &[] }
@@ -28,7 +28,7 @@ const COLLECTION: MapSchema = schema(&["enabled", "data", "client_id"]);
 const DATA: MapSchema = schema(&["name", "path", "version"]);
 const LOGGING: MapSchema = schema(&["capture_headers"]);
 
-const MOST_INSTANCES: i64 = 200;
+const MAX_INSTANCES: i64 = 200;
 const DAY_MS: i64 = 86_400_000;
 
 /// The defaults of a scoring script or an image, which follow Azure ML's.
@@ -76,7 +76,7 @@ pub struct ProbeSpec {
 #[derive(Debug, Clone, PartialEq)]
 pub struct CollectorSpec {
     pub requests: bool,
-    pub answers: bool,
+    pub responses: bool,
     /// From 0 to 1.
     pub sampling_rate: f64,
     /// The data asset, if the file names it.
@@ -88,7 +88,7 @@ pub struct CollectorSpec {
 }
 
 /// The number at a key of a map that may be absent.
-pub(super) fn number(
+pub(super) fn read_number(
     map: Option<&Fields<'_>>,
     key: &str,
     allowed: RangeInclusive<i64>,
@@ -102,23 +102,24 @@ pub(super) fn seconds(map: Option<&Fields<'_>>, key: &str) -> Result<Option<u64>
     map.and_then(|map| map.get(key)).map(|field| field.duration(1)).transpose()
 }
 
-pub(super) fn limits(fields: &Fields<'_>, own: Option<&Fields<'_>>) -> Result<RequestLimits, SpecError> {
+pub(super) fn read_limits(fields: &Fields<'_>, own: Option<&Fields<'_>>) -> Result<RequestLimits, SpecError> {
     let settings = fields.read("request_settings", |field| field.read_map(&REQUESTS))?;
     let settings = settings.as_ref();
     let body = own.and_then(|own| own.get("max_body")).map(|field| {
         let bytes = field.text()?.parse().map(MemorySize::bytes).ok().filter(|bytes| *bytes <= 256 << 20);
         bytes.ok_or_else(|| field.invalid("an amount such as 10Mi, up to 256Mi"))
     });
-    let usual =
+    let default =
         if own.is_some_and(|own| own.get("command").is_some()) { COMMAND_LIMITS } else { SCORING_LIMITS };
     Ok(RequestLimits {
-        concurrency: number(settings, "max_concurrent_requests_per_instance", 1..=1000)?
-            .map_or(usual.concurrency, |count| count as u32),
-        timeout_ms: number(settings, "request_timeout_ms", 1..=DAY_MS)?.unwrap_or(usual.timeout_ms),
-        queue_wait_ms: number(settings, "max_queue_wait_ms", 1..=DAY_MS)?.unwrap_or(usual.queue_wait_ms),
-        start_wait_ms: seconds(own, "start_wait")?.map_or(usual.start_wait_ms, |seconds| seconds * 1000),
-        queue: number(own, "max_queue", 1..=1000)?.map_or(usual.queue, |count| count as u32),
-        body_bytes: body.transpose()?.unwrap_or(usual.body_bytes),
+        concurrency: read_number(settings, "max_concurrent_requests_per_instance", 1..=1000)?
+            .map_or(default.concurrency, |count| count as u32),
+        timeout_ms: read_number(settings, "request_timeout_ms", 1..=DAY_MS)?.unwrap_or(default.timeout_ms),
+        queue_wait_ms: read_number(settings, "max_queue_wait_ms", 1..=DAY_MS)?
+            .unwrap_or(default.queue_wait_ms),
+        start_wait_ms: seconds(own, "start_wait")?.map_or(default.start_wait_ms, |seconds| seconds * 1000),
+        queue: read_number(own, "max_queue", 1..=1000)?.map_or(default.queue, |count| count as u32),
+        body_bytes: body.transpose()?.unwrap_or(default.body_bytes),
     })
 }
 
@@ -128,41 +129,41 @@ pub(super) fn scale(
     concurrency: u32,
     warnings: &mut Vec<SpecError>,
 ) -> Result<ScaleRules, SpecError> {
-    let count = number(Some(fields), "instance_count", 0..=MOST_INSTANCES)?.unwrap_or(1);
+    let count = read_number(Some(fields), "instance_count", 0..=MAX_INSTANCES)?.unwrap_or(1);
     let settings = fields.read("scale_settings", |field| field.read_map(&SCALE))?;
     let mut min = count;
     let mut max = count;
     if let Some(settings) = &settings {
         let kinds = [("default", false), ("target_utilization", true)];
-        let kind = settings.read("type", |field| field.choice(&kinds, str::to_lowercase))?;
+        let kind = settings.read("type", |field| field.parse_choice(&kinds, str::to_lowercase))?;
         let bound = settings.get("min_instances").or(settings.get("max_instances"));
         if let Some(bound) = bound.as_ref().filter(|_| kind == Some(false)) {
             return Err(bound.contradiction("a range of instances needs `type: target_utilization`"));
         }
         if kind == Some(true) || bound.is_some() {
-            min = number(Some(settings), "min_instances", 0..=MOST_INSTANCES)?.unwrap_or(1);
-            max = number(Some(settings), "max_instances", min.max(1) as i64..=MOST_INSTANCES)?
+            min = read_number(Some(settings), "min_instances", 0..=MAX_INSTANCES)?.unwrap_or(1);
+            max = read_number(Some(settings), "max_instances", min.max(1) as i64..=MAX_INSTANCES)?
                 .unwrap_or(min.max(1));
             warnings.extend(without_effect(fields, &[("instance_count", "`scale_settings` decides")]));
         }
         warnings
             .extend(without_effect(settings, &[("polling_interval", "the load is measured all the time")]));
     }
-    let percent = number(settings.as_ref(), "target_utilization_percentage", 1..=100)?.unwrap_or(70);
+    let percent = read_number(settings.as_ref(), "target_utilization_percentage", 1..=100)?.unwrap_or(70);
     Ok(ScaleRules {
         min: min as u32,
         max: max as u32,
         target_load: u64::from(concurrency) * percent * 10,
         idle: Millis::seconds(seconds(own, "idle_time")?.unwrap_or(300)),
-        surge: number(own, "max_surge", 0..=MOST_INSTANCES)?.unwrap_or(1) as u32,
+        surge: read_number(own, "max_surge", 0..=MAX_INSTANCES)?.unwrap_or(1) as u32,
     })
 }
 
 /// The defaults are Azure ML's.
 pub(super) fn probe(fields: &Fields<'_>, key: &str) -> Result<ProbeSpec, SpecError> {
     let settings = fields.read(key, |field| field.read_map(&PROBE))?;
-    let read = |key, least, usual| {
-        Ok::<_, SpecError>(number(settings.as_ref(), key, least..=86_400)?.unwrap_or(usual))
+    let read = |key, min, default| {
+        Ok::<_, SpecError>(read_number(settings.as_ref(), key, min..=86_400)?.unwrap_or(default))
     };
     Ok(ProbeSpec {
         initial_delay: read("initial_delay", 0, 10)?,
@@ -174,7 +175,7 @@ pub(super) fn probe(fields: &Fields<'_>, key: &str) -> Result<ProbeSpec, SpecErr
 }
 
 /// The `resources` of an instance's job. What a run reserves is its limit too, so Kubernetes' `limits` come before `requests`.
-pub(super) fn resources(fields: &Fields<'_>) -> Result<Value, SpecError> {
+pub(super) fn read_resources(fields: &Fields<'_>) -> Result<Value, SpecError> {
     let mut all = Map::new();
     if let Some(resources) = fields.read("resources", |field| field.read_map(&RESOURCES))? {
         for amounts in ["requests", "limits"].into_iter().filter_map(|key| resources.get(key)) {
@@ -204,7 +205,7 @@ pub(super) fn resources(fields: &Fields<'_>) -> Result<Value, SpecError> {
     Ok(if all.is_empty() { json!({"cpus": 1}) } else { all.into() })
 }
 
-pub(super) fn collector(
+pub(super) fn read_collector(
     field: &Field<'_>,
     own: Option<&Fields<'_>>,
     warnings: &mut Vec<SpecError>,
@@ -221,11 +222,11 @@ pub(super) fn collector(
     };
     let mut spec = CollectorSpec {
         requests: false,
-        answers: false,
+        responses: false,
         sampling_rate: fields.read("sampling_rate", rate)?.unwrap_or(1.0),
         data: None,
         folder_depth: fields
-            .read("rolling_rate", |field| field.choice(&depths, str::to_lowercase))?
+            .read("rolling_rate", |field| field.parse_choice(&depths, str::to_lowercase))?
             .unwrap_or(4),
         headers: fields.read("request_logging", headers)?.unwrap_or_default(),
         every_seconds: seconds(own, "collect_every")?.unwrap_or(60),
@@ -237,7 +238,7 @@ pub(super) fn collector(
         let is_enabled = collection.read("enabled", Field::boolean)?.unwrap_or(false);
         match name {
             "request" | "model_inputs" => spec.requests |= is_enabled,
-            "response" | "model_outputs" => spec.answers |= is_enabled,
+            "response" | "model_outputs" => spec.responses |= is_enabled,
             _ => warnings.push(
                 field.error(SpecProblem::NoEffect { why: "only `request` and `response` are collected" }),
             ),
@@ -250,5 +251,5 @@ pub(super) fn collector(
             spec.data = spec.data.or(data.text("name")?);
         }
     }
-    Ok(Some(spec).filter(|spec| spec.requests || spec.answers))
+    Ok(Some(spec).filter(|spec| spec.requests || spec.responses))
 }

@@ -58,7 +58,7 @@ fn secrets_leave_the_job() {
         "secrets": [{"name": "A", "value": "sesame3"}, {"name": "B", "valueSecretReference": {"secretUrl": "https://v/secrets/b/1"}}],
     }));
     let BatchAiTranslation { keys, shown, notes, needs, .. } =
-        BatchAiTranslation::of_job(&request, "r", "s").unwrap();
+        BatchAiTranslation::from_job(&request, "r", "s").unwrap();
     CommandJob::from_json(&keys).unwrap();
     assert!(!format!("{keys} {shown} {notes:?}").contains("sesame"));
     assert_eq!(
@@ -76,7 +76,7 @@ fn secrets_leave_the_job() {
 #[test]
 fn what_cannot_work_is_refused_at_its_key() {
     let setup = |task| json!({"properties": {"nodeSetup": {"setupTask": task}}});
-    for (file, words) in [
+    for (file, expected) in [
         (job(json!({})), "properties: a job has exactly one of"),
         (job(json!({"pytorchSettings": {}})), "did you mean `pyTorchSettings`?"),
         (
@@ -90,7 +90,7 @@ fn what_cannot_work_is_refused_at_its_key() {
         (setup(json!({"commandLine": "true", "secrets": [{"name": "A"}]})), "secrets: not supported yet"),
     ] {
         let error = read_str(&file.to_string(), "f.json", "/").unwrap_err().to_string();
-        assert!(error.starts_with("f.json:1:") && error.contains(words), "{error}");
+        assert!(error.starts_with("f.json:1:") && error.contains(expected), "{error}");
     }
 }
 
@@ -101,7 +101,7 @@ fn a_retired_size_is_replaced_with_a_warning() {
         ("Standard_NC24rs_v2", "Standard_NC24s_v3"),
         ("Standard_NV12s_v3", "Standard_NV12s_v3"),
     ] {
-        let pool = BatchAiTranslation::of_cluster(&json!({"properties": {"vmSize": size}}), "c").unwrap();
+        let pool = BatchAiTranslation::from_cluster(&json!({"properties": {"vmSize": size}}), "c").unwrap();
         assert_eq!((&pool.keys["size"], pool.notes.is_empty()), (&json!(now), size == now));
     }
 }
@@ -116,7 +116,7 @@ fn a_file_with_another_value_does_not_replace_the_secret_of_a_waiting_job() {
         file.as_file().set_modified(std::time::UNIX_EPOCH).unwrap();
         file.as_file().metadata().map(|metadata| (metadata.ctime(), metadata.ctime_nsec())).unwrap()
     };
-    let name = || tidegate_spec::BatchAiNeeds::of_file(file.path()).unwrap().secrets.remove(0).0;
+    let name = || tidegate_spec::BatchAiNeeds::from_file(file.path()).unwrap().secrets.remove(0).0;
     let written = write("ann");
     let first = name();
     assert_eq!(name(), first);

@@ -7,7 +7,7 @@ mod read_back;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tidegate_spec::{CommandJob, Document, PoolSpec, read_file, rest_body, unsupported};
+use tidegate_spec::{CommandJob, Document, PoolSpec, find_unsupported, read_file, rest_body};
 
 struct ExampleFile {
     path: String,
@@ -17,7 +17,7 @@ struct ExampleFile {
 }
 
 fn shared() -> Option<PathBuf> {
-    tidegate_skip::shared_folder("golden", "azureml")
+    tidegate_skip::find_shared_folder("golden", "azureml")
 }
 
 fn rows(azureml: &Path) -> Vec<ExampleFile> {
@@ -137,7 +137,7 @@ fn distributed_jobs_are_supported() {
         other => panic!("{path}: {other:?}"),
     };
     let refused = |path: &str| -> Vec<String> {
-        unsupported(&job(path)).iter().filter_map(|error| error.place().key.clone()).collect()
+        find_unsupported(&job(path)).iter().filter_map(|error| error.place().key.clone()).collect()
     };
     assert_eq!(refused("single-step/tensorflow/mnist-distributed/job.yml"), Vec::<String>::new());
     assert_eq!(refused("single-step/pytorch/cifar-distributed/job.yml"), Vec::<String>::new());
@@ -197,9 +197,10 @@ fn automl_for_tables_is_accepted_and_other_tasks_are_refused_by_name() {
     for row in rows {
         let document =
             read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|error| panic!("{error}"));
-        let said = document.findings().first().map(ToString::to_string);
-        let is_right = said.as_ref().map_or(row.class == "A1", |said| said.contains("the task `text_"));
-        assert!(is_right && document.kind() == row.kind, "{}: {said:?}", row.path);
+        let message = document.findings().first().map(ToString::to_string);
+        let is_right =
+            message.as_ref().map_or(row.class == "A1", |message| message.contains("the task `text_"));
+        assert!(is_right && document.kind() == row.kind, "{}: {message:?}", row.path);
     }
 }
 

@@ -143,7 +143,7 @@ jobs:
     assert_eq!([fit, last, reader].map(|step| Vec::from_iter(step.needs())), [[0], [1], [0]]);
     assert_eq!(json!(last.job.environment_variables), json!({"A": "all", "B": "own"}));
     assert_eq!([first, fit].map(|step| step.job.limits.unwrap().timeout), [Some(9), Some(5)]);
-    assert_eq!([first, last, reader].map(|step| step.why_it_differs().is_some()), [true, true, false]);
+    assert_eq!([first, last, reader].map(|step| step.explain_difference().is_some()), [true, true, false]);
     assert_eq!(reader.holes["i"].from.output, None);
 }
 
@@ -156,7 +156,7 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
         format!("  {step}:\n    command: x\n    inputs:\n      i: ${{{{parent.{what}}}}}\n")
     };
     let cycle = reads("b", "jobs.c.outputs.o") + &reads("c", "jobs.b.outputs.o");
-    for (steps, place, words) in [
+    for (steps, place, expected) in [
         (cycle, "p.yml:11", "b needs c needs b; take one of these inputs from elsewhere"),
         (reads("b", "jobs.a.outputs.fiel"), "p.yml:7", "no output `fiel`; did you mean `file`?"),
         (reads("b", "jobs.z.outputs.o"), "p.yml:7", "the pipeline has no step `z`"),
@@ -214,7 +214,7 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
             "type: pipeline\njobs:\n  a: {{command: x, outputs: {{file: {{type: uri_file}}}}}}\n{steps}\n"
         );
         let error = compile(&text).unwrap_err().to_string();
-        assert!(error.contains(&format!("{place}:")) && error.contains(words), "{words}: {error}");
+        assert!(error.contains(&format!("{place}:")) && error.contains(expected), "{expected}: {error}");
     }
 }
 
@@ -253,7 +253,7 @@ fn parallel(keys: &str) -> String {
 
 #[test]
 fn the_faults_of_a_parallel_step_have_their_lines() {
-    for (step, place, words) in [
+    for (step, place, expected) in [
         ("  b: {type: parallel}".to_owned(), "p.yml:4", "task"),
         (parallel("mini_batch_size: 5 cows"), "p.yml:6", "a number of files such as 10"),
         (parallel("partition_keys: [a], mini_batch_size: 5"), "p.yml:6", "each partition is one mini-batch"),
@@ -269,7 +269,7 @@ fn the_faults_of_a_parallel_step_have_their_lines() {
         let error = compile(&format!("type: pipeline\njobs:\n  a: {{command: x}}\n{step}\n"))
             .unwrap_err()
             .to_string();
-        assert!(error.contains(&format!("{place}:")) && error.contains(words), "{words}: {error}");
+        assert!(error.contains(&format!("{place}:")) && error.contains(expected), "{expected}: {error}");
     }
 }
 

@@ -66,6 +66,6 @@ fn a_field_without_a_counterpart_is_named() {
 #[test]
 fn an_answer_has_no_credential() {
     let store = json!({"type": "azure_blob", "credentials": {"account_key": "hunter2"}});
-    let answer = write_rest(RestKind::Datastore, &store, WORKSPACE);
-    assert_eq!(answer["properties"]["credentials"], json!({"credentialsType": "AccountKey"}));
+    let response = write_rest(RestKind::Datastore, &store, WORKSPACE);
+    assert_eq!(response["properties"]["credentials"], json!({"credentialsType": "AccountKey"}));
 }

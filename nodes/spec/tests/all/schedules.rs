@@ -121,7 +121,7 @@ fn a_file_overrides_its_job_and_its_faults_have_their_lines() {
     assert!(typo[0].to_string().contains("create_job.inputs.c: the job has no such input"), "{typo:?}");
     let Some((Document::Command(merged), _)) = file.job else { panic!("a job") };
     assert_eq!(json!(merged)["inputs"], json!({"a": 1, "b": 3}));
-    for (expression, rest, place, words) in [
+    for (expression, rest, place, expected) in [
         ("0 24 * * *", job, 1, "`24` is wrong for the hours"),
         ("0 0 1 * mon", job, 1, "write two schedules"),
         ("0 0 0 * * *", job, 1, "five fields"),
@@ -132,6 +132,6 @@ fn a_file_overrides_its_job_and_its_faults_have_their_lines() {
         (good, "import_data: {}", 2, "schedules that import data"),
     ] {
         let error = read(expression, rest).unwrap_err().to_string();
-        assert!(error.contains(&format!("s.yml:{place}:")) && error.contains(words), "{error}");
+        assert!(error.contains(&format!("s.yml:{place}:")) && error.contains(expected), "{error}");
     }
 }

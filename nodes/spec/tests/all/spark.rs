@@ -1,7 +1,7 @@
 //! Spark jobs and steps as command jobs.
 
 use serde_json::{Value, json};
-use tidegate_spec::{CommandJob, Document, SpecError, read_str, supported};
+use tidegate_spec::{CommandJob, Document, SpecError, check_supported, read_str};
 
 fn job(keys: &str) -> Result<Value, SpecError> {
     let Document::Command(job) = read_str(&format!("type: spark\ncode: ./absent\n{keys}"), "j.yml", "/")?
@@ -9,7 +9,7 @@ fn job(keys: &str) -> Result<Value, SpecError> {
         panic!("not a job")
     };
     assert_eq!(CommandJob::from_json(&json!(job)).unwrap(), *job);
-    supported(&job)?;
+    check_supported(&job)?;
     Ok(json!(job))
 }
 
@@ -48,16 +48,16 @@ fn mistakes_are_refused_at_their_line() {
         ("args: ${{inputs.nope}}", "nope"),
         ("resources: {runtime_version: 2.4}", "from 3.3"),
     ] {
-        let said = job(&format!("entry: {{file: a.py}}\n{line}")).unwrap_err().to_string();
-        assert!(said.starts_with("j.yml:4:") && said.contains(expected), "{line}: {said}");
+        let message = job(&format!("entry: {{file: a.py}}\n{line}")).unwrap_err().to_string();
+        assert!(message.starts_with("j.yml:4:") && message.contains(expected), "{line}: {message}");
     }
 }
 
 #[test]
 fn a_file_that_the_code_lacks_is_refused() {
     let text = "{type: spark, code: src, entry: {file: lib.rs}, archives: ['job.rs#a', no.zip]}";
-    let said = read_str(text, "j.yml", env!("CARGO_MANIFEST_DIR")).unwrap_err().to_string();
-    assert!(said.contains("archives[1]: there is no `no.zip`"), "{said}");
+    let message = read_str(text, "j.yml", env!("CARGO_MANIFEST_DIR")).unwrap_err().to_string();
+    assert!(message.contains("archives[1]: there is no `no.zip`"), "{message}");
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn a_seed_decides_the_points_and_the_bayesian_sampler_learns() {
 fn a_mistake_has_its_line_and_says_what_to_do() {
     let one = "search_space: {x: {values: [1]}}";
     let real = "search_space: {x: {type: uniform, min_value: 0, max_value: 1}}";
-    for (keys, line, words) in [
+    for (keys, line, expected) in [
         (real.to_owned(), 2, "has no end; set `limits.max_total_trials`"),
         (format!("{real}\nsampling_algorithm: grid"), 2, "a grid needs a finite number of values"),
         (real.replace("max_value: 1", "max_value: 0"), 2, "a number above `min_value`"),
@@ -106,7 +106,7 @@ fn a_mistake_has_its_line_and_says_what_to_do() {
         (format!("{one}\nresources: {{cpus: '${{{{search_space.x}}}}'}}"), 3, "the same for all trials"),
     ] {
         let error = compile(&keys).map(drop).expect_err(&keys).to_string();
-        assert!(error.starts_with(&format!("s.yml:{line}:")) && error.contains(words), "{error}");
+        assert!(error.starts_with(&format!("s.yml:{line}:")) && error.contains(expected), "{error}");
     }
     let slip =
         "search_space: {x: {type: loguniform, min_value: 1e-5, max_value: 0.1}}\nlimits: {timeout: 1h}";

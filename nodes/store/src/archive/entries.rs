@@ -26,7 +26,7 @@ impl ArchiveEntries {
     }
 
     pub(super) fn add_folder(&mut self, name: &[u8]) -> Result<(), ArchiveError> {
-        match path(name)? {
+        match normalize_path(name)? {
             path if path.is_empty() => Ok(()),
             path => self.add(path, TreeKind::Dir),
         }
@@ -41,7 +41,7 @@ impl ArchiveEntries {
         content: impl Read,
         store: &mut dyn ArchiveStore,
     ) -> Result<(), ArchiveError> {
-        let path = file_path(name)?;
+        let path = parse_file_path(name)?;
         let too_large = ArchiveError::TooLarge { limit: self.max_bytes };
         if size > self.left {
             return Err(too_large);
@@ -56,7 +56,7 @@ impl ArchiveEntries {
     }
 
     pub(super) fn add_link(&mut self, name: &[u8], target: impl Read) -> Result<(), ArchiveError> {
-        let path = file_path(name)?;
+        let path = parse_file_path(name)?;
         let mut text = Vec::new();
         target.take(MAX_LINK_BYTES).read_to_end(&mut text).map_err(ArchiveError::broken)?;
         match String::from_utf8(text) {
@@ -67,8 +67,8 @@ impl ArchiveEntries {
 
     /// Adds a second name of an earlier file.
     pub(super) fn add_hard_link(&mut self, name: &[u8], target: &[u8]) -> Result<(), ArchiveError> {
-        let path = file_path(name)?;
-        match self.entries.get(&self::path(target)?) {
+        let path = parse_file_path(name)?;
+        match self.entries.get(&normalize_path(target)?) {
             Some(kind @ (TreeKind::File { .. } | TreeKind::Symlink { .. })) => {
                 let kind = kind.clone();
                 // A run gets a copy of the file for each name.
@@ -109,14 +109,14 @@ impl ArchiveEntries {
     }
 }
 
-fn file_path(name: &[u8]) -> Result<String, ArchiveError> {
-    let path = path(name)?;
+fn parse_file_path(name: &[u8]) -> Result<String, ArchiveError> {
+    let path = normalize_path(name)?;
     check_path(&path)?;
     Ok(path)
 }
 
 /// The path of an entry without `.` and empty parts; empty for the folder itself.
-fn path(name: &[u8]) -> Result<String, ArchiveError> {
+fn normalize_path(name: &[u8]) -> Result<String, ArchiveError> {
     let refuse = |reason| Err(ArchiveError::entry(name, reason));
     let Ok(text) = std::str::from_utf8(name) else { return refuse("the name is not UTF-8; rename it") };
     if text.starts_with('/') || text.split('/').any(|part| part == "..") {

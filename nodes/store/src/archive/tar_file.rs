@@ -25,7 +25,7 @@ pub(super) fn read(
         let entry = entry.map_err(|error| {
             // The error may quote the bytes of a header.
             let text = error.to_string();
-            let is_readable = text.chars().all(|letter| matches!(letter, ' '..='~'));
+            let is_readable = text.chars().all(|c| matches!(c, ' '..='~'));
             let text = if is_readable { text } else { "a header is not valid".to_owned() };
             if is_first { ArchiveError::Unknown(text) } else { ArchiveError::Broken(text) }
         })?;

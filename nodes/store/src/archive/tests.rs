@@ -39,7 +39,7 @@ fn read(archive: &[u8]) -> Result<FolderTree, ArchiveError> {
 type TarEntry<'a> = (EntryType, &'a str, &'a str, u32, &'a [u8]);
 
 /// Writes a tar file, also with paths that the `tar` crate would refuse to write.
-fn tar_of(entries: &[TarEntry<'_>]) -> Vec<u8> {
+fn build_tar(entries: &[TarEntry<'_>]) -> Vec<u8> {
     let mut tar = Builder::new(Vec::new());
     for (kind, path, target, mode, content) in entries {
         let mut header = Header::new_ustar();
@@ -63,7 +63,7 @@ fn link<'a>(path: &'a str, target: &'a str) -> TarEntry<'a> {
 }
 
 fn sample() -> Vec<u8> {
-    tar_of(&[
+    build_tar(&[
         (EntryType::Directory, "./", "", 0o755, b""),
         file("./train.py", b"import model"),
         (EntryType::Regular, "bin/run", "", 0o755, b"#!/bin/sh\n"),
@@ -119,7 +119,7 @@ fn a_zip_file_gives_the_same_folder() {
 #[test]
 fn nothing_outside_of_the_folder_can_be_named() {
     let refused = |entries: &[TarEntry<'_>], reason: &str| {
-        let error = read(&tar_of(entries)).unwrap_err().to_string();
+        let error = read(&build_tar(entries)).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     };
     refused(&[file("../a", b"")], "leaves the directory");
@@ -137,7 +137,7 @@ fn nothing_outside_of_the_folder_can_be_named() {
 fn other_and_incomplete_files_are_refused() {
     assert!(matches!(read(b""), Err(ArchiveError::Unknown(_))));
     assert!(matches!(read(&[b'x'; 2000]), Err(ArchiveError::Unknown(_))));
-    let tar = tar_of(&[file("a", &[1; 2000])]);
+    let tar = build_tar(&[file("a", &[1; 2000])]);
     assert!(matches!(read(&tar[..1000]), Err(ArchiveError::Broken(_))));
     // Not compressed, so that the cut is within the file's content too.
     let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
@@ -175,7 +175,7 @@ fn a_damaged_tar_gz_file_never_gives_another_folder() {
 #[test]
 fn refusals_of_other_formats_are_readable() {
     let sparse = [(EntryType::XHeader, "x", "", 0o644, &b"22 GNU.sparse.major=1\n"[..]), file("a", b"map")];
-    assert!(read(&tar_of(&sparse)).unwrap_err().to_string().contains("--format=gnu"));
+    assert!(read(&build_tar(&sparse)).unwrap_err().to_string().contains("--format=gnu"));
     assert!(read(&[0xfd; 2000]).unwrap_err().to_string().is_ascii());
 }
 
@@ -196,17 +196,17 @@ fn a_zip_file_with_a_password_or_bzip2_is_not_called_damaged() {
 fn size_limits_hold_for_compressed_files_and_headers() {
     let zeros = vec![0; 2 << 20];
     for large in [
-        tar_of(&[file("a", &[1; LIMIT as usize]), file("b", b"1")]),
-        tar_of(&[file("a", &[1; LIMIT as usize - 1]), (EntryType::Link, "b", "a", 0o644, b"")]),
+        build_tar(&[file("a", &[1; LIMIT as usize]), file("b", b"1")]),
+        build_tar(&[file("a", &[1; LIMIT as usize - 1]), (EntryType::Link, "b", "a", 0o644, b"")]),
         // The name of the next entry.
-        tar_of(&[(EntryType::GNULongName, "././@LongLink", "", 0o644, &zeros), file("a", b"")]),
+        build_tar(&[(EntryType::GNULongName, "././@LongLink", "", 0o644, &zeros), file("a", b"")]),
     ] {
         let mut compressed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         compressed.write_all(&large).unwrap();
         let error = read(&compressed.finish().unwrap()).unwrap_err().to_string();
         assert!(error.contains("more than"), "{error}");
     }
-    assert!(read(&tar_of(&[file("a", &[1; LIMIT as usize])])).is_ok());
+    assert!(read(&build_tar(&[file("a", &[1; LIMIT as usize])])).is_ok());
 }
 
 #[test]
@@ -216,10 +216,10 @@ fn small_and_large_files_are_stored() {
     let store = BlobStore::open(folder.path().join("store"), options).unwrap();
     let large = vec![7; 101];
     let stored =
-        store.put_archive(&*tar_of(&[file("a", &large), file("b", b"small"), file("c", b"small")]), LIMIT);
+        store.put_archive(&*build_tar(&[file("a", &large), file("b", b"small"), file("c", b"small")]), LIMIT);
     let stored = stored.unwrap();
     assert_eq!((stored.files, stored.bytes, stored.contents.len()), (3, 111, 3));
-    assert_eq!(store.missing(&stored.contents).unwrap(), []);
+    assert_eq!(store.find_missing(&stored.contents).unwrap(), []);
     let tree = FolderTree::decode(&store.get(&stored.tree).unwrap().unwrap()).unwrap();
     assert_eq!(tree.get("b"), tree.get("c"));
     assert_eq!(store.get(&Digest::of(&large)).unwrap(), Some(large));

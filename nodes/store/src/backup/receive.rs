@@ -50,7 +50,7 @@ impl BackupReceiver {
             [CONTENT, "lock", "lost+found"].contains(&name) || target_of_draft(name) == Some(MANIFEST)
         };
         // This comes first, so that no lock file is left in a directory that is refused.
-        if read_earlier()?.is_none() && !entries(folder)?.iter().all(is_ours) {
+        if read_earlier()?.is_none() && !list_entries(folder)?.iter().all(is_ours) {
             return Err(BackupError::Occupied(folder.to_owned()));
         }
         let _lock = FolderLock::take(folder)?;
@@ -69,7 +69,7 @@ impl BackupReceiver {
     fn find_present(&mut self) -> Result<(), StoreError> {
         let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
         let checked = modified(&self.folder.join(MANIFEST));
-        for path in self.content()? {
+        for path in self.list_content()? {
             let Some(digest) = Digest::from_hex(name_of(&path).as_bytes()) else { continue };
             if modified(&path).zip(checked).is_none_or(|(modified, checked)| modified >= checked) {
                 let found = File::open(&path).and_then(|file| copy_hashed(file, &mut io::sink()));
@@ -84,10 +84,10 @@ impl BackupReceiver {
         Ok(())
     }
 
-    fn content(&self) -> Result<Vec<PathBuf>, StoreError> {
+    fn list_content(&self) -> Result<Vec<PathBuf>, StoreError> {
         let mut files = Vec::new();
-        for part in entries(&self.folder.join(CONTENT))?.iter().filter(|part| part.is_dir()) {
-            files.extend(entries(part)?);
+        for part in list_entries(&self.folder.join(CONTENT))?.iter().filter(|part| part.is_dir()) {
+            files.extend(list_entries(part)?);
         }
         Ok(files)
     }
@@ -97,21 +97,21 @@ impl BackupReceiver {
         self.present.iter().take(MAX_PRESENT).flat_map(|digest| *digest.as_bytes()).collect()
     }
 
-    /// Reads the stream. `begun` is told about how many bytes it has, and returns what counts them. Once the backup is whole, it replaces the earlier one.
+    /// Reads the stream. `on_start` is told about how many bytes it has, and returns what counts them. Once the backup is whole, it replaces the earlier one.
     ///
     /// # Errors
     /// When the stream ends early or is of another cluster, or the folder cannot be written.
     pub fn receive<C: Fn(u64)>(
         mut self,
         mut stream: impl Read,
-        begun: impl FnOnce(u64) -> C,
+        on_start: impl FnOnce(u64) -> C,
     ) -> Result<ReceivedBackup, BackupError> {
-        let count = begun(u64::from_le_bytes(field(&mut stream)?));
+        let count = on_start(u64::from_le_bytes(read_field(&mut stream)?));
         let mut copied = 0;
         loop {
-            let [kind] = field(&mut stream)?;
-            let digest = Digest::from_bytes(field(&mut stream)?);
-            let length = u64::from_le_bytes(field(&mut stream)?);
+            let [kind] = read_field(&mut stream)?;
+            let digest = Digest::from_bytes(read_field(&mut stream)?);
+            let length = u64::from_le_bytes(read_field(&mut stream)?);
             match kind {
                 CONTENT_RECORD => self.store(digest, stream.by_ref().take(length), &count)?,
                 MANIFEST_RECORD if length <= MANIFEST_MAX_BYTES => {
@@ -163,12 +163,12 @@ impl BackupReceiver {
                 return Err(BackupError::Newer(self.folder));
             }
         }
-        let needed: HashSet<Digest> = backup.files()?.into_iter().map(|(digest, _)| digest).collect();
+        let needed: HashSet<Digest> = backup.list_files()?.into_iter().map(|(digest, _)| digest).collect();
         self.sync().map_err(|error| StoreError::io("sync", &self.folder, error))?;
         let path = self.folder.join(MANIFEST);
         atomic_file::write(&path, manifest, PRIVATE, Durability::Synced)
             .map_err(|error| StoreError::io("write", &path, error))?;
-        for path in self.content()? {
+        for path in self.list_content()? {
             let name = name_of(&path);
             let is_unused = Digest::from_hex(name.as_bytes()).is_some_and(|digest| !needed.contains(&digest));
             if is_unused || target_of_draft(name).is_some() {
@@ -207,7 +207,7 @@ impl<R: Read> Read for StreamRecord<'_, R> {
     }
 }
 
-fn field<const N: usize>(stream: &mut impl Read) -> Result<[u8; N], BackupError> {
+fn read_field<const N: usize>(stream: &mut impl Read) -> Result<[u8; N], BackupError> {
     let mut bytes = [0; N];
     stream.read_exact(&mut bytes).map_err(BackupError::Interrupted)?;
     Ok(bytes)
@@ -229,7 +229,7 @@ fn remove(path: &Path) -> Result<(), StoreError> {
     fs::remove_file(path).map_err(|error| StoreError::io("remove", path, error))
 }
 
-fn entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
+fn list_entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let listed: io::Result<_> =
         fs::read_dir(folder).and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
     listed.map_err(|error| StoreError::io("list", folder, error))

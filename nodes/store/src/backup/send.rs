@@ -7,7 +7,7 @@ use super::{BackupManifest, BackupSubject, CONTENT_RECORD, FORMAT, MANIFEST_RECO
 use crate::{BlobInfo, BlobStore, Digest};
 
 /// State and history are cut into pieces of this size, so that only the changed ones are sent again.
-const PIECE_BYTES: u64 = 256 << 10;
+const CHUNK_BYTES: u64 = 256 << 10;
 
 /// A cluster at one log entry.
 pub struct BackupSource {
@@ -36,10 +36,11 @@ impl BackupSource {
     /// When `out` fails, or history cannot be read.
     pub fn send(mut self, present: &[u8], out: impl Write) -> io::Result<()> {
         let mut stream = BackupStream { out, present: present.as_chunks().0 };
-        let lacks = |digest: &Digest| !stream.has(digest);
-        let mut bytes: u64 = self.blobs.iter().filter(|blob| lacks(&blob.digest)).map(|blob| blob.size).sum();
-        let mut count = |digest, piece: &[u8]| {
-            bytes += if lacks(&digest) { piece.len() as u64 } else { 0 };
+        let is_missing = |digest: &Digest| !stream.has(digest);
+        let mut bytes: u64 =
+            self.blobs.iter().filter(|blob| is_missing(&blob.digest)).map(|blob| blob.size).sum();
+        let mut count = |digest, chunk: &[u8]| {
+            bytes += if is_missing(&digest) { chunk.len() as u64 } else { 0 };
             Ok(())
         };
         cut(self.state.as_slice(), &mut count)?;
@@ -47,9 +48,9 @@ impl BackupSource {
         self.history.rewind()?;
         stream.out.write_all(&bytes.to_le_bytes())?;
 
-        let keys = stream.pieces(self.keys.as_slice())?;
-        let state = stream.pieces(self.state.as_slice())?;
-        let history = stream.pieces(&self.history)?;
+        let keys = stream.send_chunks(self.keys.as_slice())?;
+        let state = stream.send_chunks(self.state.as_slice())?;
+        let history = stream.send_chunks(&self.history)?;
         // A blob that the cluster has lost stays in the backup.
         let mut all: Vec<Digest> = self.blobs.iter().map(|blob| blob.digest).chain(self.lost).collect();
         all.sort_unstable();
@@ -57,13 +58,13 @@ impl BackupSource {
         let mut list = Vec::new();
         let mut lost = 0;
         for digest in all {
-            if stream.has(&digest) || stream.blob(&self.store, digest)? {
+            if stream.has(&digest) || stream.send_blob(&self.store, digest)? {
                 list.extend(digest.as_bytes());
             } else {
                 lost += 1;
             }
         }
-        let blobs = stream.pieces(list.as_slice())?;
+        let blobs = stream.send_chunks(list.as_slice())?;
 
         let manifest =
             BackupManifest { format: FORMAT, subject: self.subject, keys, state, history, blobs, lost };
@@ -84,18 +85,18 @@ impl<W: Write> BackupStream<'_, W> {
         self.out.write_all(&[&[kind][..], digest.as_bytes(), &length.to_le_bytes()].concat())
     }
 
-    fn pieces(&mut self, part: impl Read) -> io::Result<Vec<Digest>> {
-        cut(part, |digest, piece| {
+    fn send_chunks(&mut self, part: impl Read) -> io::Result<Vec<Digest>> {
+        cut(part, |digest, chunk| {
             if self.has(&digest) {
                 return Ok(());
             }
-            self.begin(CONTENT_RECORD, digest, piece.len() as u64)?;
-            self.out.write_all(piece)
+            self.begin(CONTENT_RECORD, digest, chunk.len() as u64)?;
+            self.out.write_all(chunk)
         })
     }
 
     /// Returns whether the blob was sent whole. One damaged blob must not keep a cluster from having a backup.
-    fn blob(&mut self, store: &BlobStore, digest: Digest) -> io::Result<bool> {
+    fn send_blob(&mut self, store: &BlobStore, digest: Digest) -> io::Result<bool> {
         let lost = |error: &dyn std::fmt::Display| {
             tracing::warn!(%digest, %error, "a backup lacks this blob");
             false
@@ -108,14 +109,14 @@ impl<W: Write> BackupStream<'_, W> {
         let mut left = blob.len();
         self.begin(CONTENT_RECORD, digest, left)?;
         while left > 0 {
-            let mut piece = vec![0; left.min(PIECE_BYTES) as usize];
-            if let Err(error) = blob.read_exact(&mut piece) {
+            let mut chunk = vec![0; left.min(CHUNK_BYTES) as usize];
+            if let Err(error) = blob.read_exact(&mut chunk) {
                 // The record keeps its length, and the receiver drops it for its digest.
                 io::copy(&mut io::repeat(0).take(left), &mut self.out)?;
                 return Ok(lost(&error));
             }
-            self.out.write_all(&piece)?;
-            left -= piece.len() as u64;
+            self.out.write_all(&chunk)?;
+            left -= chunk.len() as u64;
         }
         Ok(true)
     }
@@ -127,12 +128,12 @@ fn cut(
     mut take: impl FnMut(Digest, &[u8]) -> io::Result<()>,
 ) -> io::Result<Vec<Digest>> {
     let mut digests = Vec::new();
-    let mut piece = Vec::new();
-    while part.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
-        let digest = Digest::of(&piece);
-        take(digest, &piece)?;
+    let mut chunk = Vec::new();
+    while part.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
+        let digest = Digest::of(&chunk);
+        take(digest, &chunk)?;
         digests.push(digest);
-        piece.clear();
+        chunk.clear();
     }
     Ok(digests)
 }

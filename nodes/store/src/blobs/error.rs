@@ -141,7 +141,7 @@ pub(crate) fn free_bytes(folder: &Path) -> io::Result<u64> {
 }
 
 /// Checks that `keep_free` bytes stay free on the file system of `folder` after writing `more` bytes.
-pub(crate) fn check_room(folder: &Path, keep_free: u64, more: u64) -> Result<(), StoreError> {
+pub(crate) fn check_free_space(folder: &Path, keep_free: u64, more: u64) -> Result<(), StoreError> {
     let free =
         free_bytes(folder).map_err(|error| StoreError::io("ask for the free space of", folder, error))?;
     if free < keep_free.saturating_add(more) {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tidegate_os::locked;
 
-use super::error::check_room;
+use super::error::check_free_space;
 use super::incoming::{STEP_BYTES, TemporaryName, remove_leftover};
 use super::parts::PART;
 use super::writer::TOUCH_AFTER;
@@ -161,7 +161,7 @@ impl BlobFiles {
     }
 
     /// How long ago a cached blob was hashed; `None` if it was not, or if its file has changed since.
-    pub(super) fn checked_ago(&self, digest: &Digest) -> Option<Duration> {
+    pub(super) fn time_since_check(&self, digest: &Digest) -> Option<Duration> {
         let now = BlobVersion::of(&fs::metadata(self.place(digest)).ok()?);
         locked(&self.checked).get(digest).filter(|(then, _)| *then == now).map(|(_, when)| when.elapsed())
     }
@@ -218,7 +218,7 @@ impl BlobFiles {
         let mut unchecked = STEP_BYTES;
         loop {
             if unchecked >= STEP_BYTES {
-                check_room(&self.incoming, self.keep_free, STEP_BYTES)?;
+                check_free_space(&self.incoming, self.keep_free, STEP_BYTES)?;
                 unchecked = 0;
             }
             let count = from.read(&mut buffer).map_err(|error| StoreError::Source(error.into()))?;
@@ -293,7 +293,7 @@ impl BlobFiles {
     pub(super) fn walk(&self, mut visit: impl FnMut(Digest, u64, u64)) -> Result<(), StoreError> {
         for folder in read_folder(&self.folder)? {
             for path in read_folder(&folder)? {
-                let Some(digest) = digest_of(&folder, &path) else {
+                let Some(digest) = parse_digest(&folder, &path) else {
                     tracing::warn!(path = %path.display(), "ignoring a file that is not a blob");
                     continue;
                 };
@@ -308,7 +308,7 @@ impl BlobFiles {
     }
 
     /// The next `limit` blobs after `after`, by digest.
-    pub(super) fn page(&self, after: Option<Digest>, limit: usize) -> Result<Vec<BlobInfo>, StoreError> {
+    pub(super) fn list_page(&self, after: Option<Digest>, limit: usize) -> Result<Vec<BlobInfo>, StoreError> {
         let mut found = Vec::new();
         let first = after.map_or(0, |digest| digest.as_bytes()[0]);
         let existing: HashSet<PathBuf> = read_folder(&self.folder)?.into_iter().collect();
@@ -316,7 +316,8 @@ impl BlobFiles {
             (first..=u8::MAX).map(|byte| self.subfolder(byte)).filter(|folder| existing.contains(folder))
         {
             let names = read_folder(&folder)?;
-            let mut digests: Vec<Digest> = names.iter().filter_map(|path| digest_of(&folder, path)).collect();
+            let mut digests: Vec<Digest> =
+                names.iter().filter_map(|path| parse_digest(&folder, path)).collect();
             digests.retain(|digest| Some(*digest) > after);
             digests.sort_unstable();
             for digest in digests {
@@ -420,7 +421,7 @@ pub(super) fn read_folder(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
         .map_err(|error| StoreError::io("list", folder, error))
 }
 
-fn digest_of(folder: &Path, path: &Path) -> Option<Digest> {
+fn parse_digest(folder: &Path, path: &Path) -> Option<Digest> {
     let mut hex = folder.file_name()?.to_str()?.to_owned();
     hex.push_str(path.file_name()?.to_str()?);
     Digest::from_hex(hex.as_bytes())

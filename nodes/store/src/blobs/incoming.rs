@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use tidegate_os::large_files::{clone_file, start_writeback};
 
-use super::error::check_room;
+use super::error::check_free_space;
 use super::{StoreError, StoreOptions};
 use crate::hashing::BackgroundDigest;
-use crate::{Digest, ReadPieces, digest_of};
+use crate::{Digest, ReadChunks, hash_reader};
 
 /// After this many bytes, the free space is checked again and the disk is given more to do.
 pub(super) const STEP_BYTES: u64 = 16 << 20;
@@ -28,12 +28,12 @@ pub(super) struct IncomingFile {
 impl IncomingFile {
     /// Creates the file, or continues it if it exists.
     pub(super) fn open(path: &Path, options: StoreOptions) -> Result<Self, StoreError> {
-        let mut file = writing()
+        let mut file = write_options()
             .append(true)
             .create(true)
             .open(path)
             .map_err(|error| StoreError::io("create", path, error))?;
-        check_room(folder_of(path), options.keep_free, 0)?;
+        check_free_space(folder_of(path), options.keep_free, 0)?;
         let mut digest = BackgroundDigest::default();
         digest.copy(&mut file, &mut io::sink()).map_err(|error| StoreError::io("read", path, error))?;
         Ok(Self { path: path.to_owned(), options, file: Some(file), digest, since_step: 0 })
@@ -43,33 +43,33 @@ impl IncomingFile {
         self.digest.length()
     }
 
-    pub(super) fn append(&mut self, piece: Vec<u8>) -> Result<(), StoreError> {
+    pub(super) fn append(&mut self, chunk: Vec<u8>) -> Result<(), StoreError> {
         let failed = |error| StoreError::io("write", &self.path, error);
         let file = match &mut self.file {
             Some(file) => file,
-            closed => closed.insert(writing().append(true).open(&self.path).map_err(failed)?),
+            closed => closed.insert(write_options().append(true).open(&self.path).map_err(failed)?),
         };
-        self.since_step += piece.len() as u64;
+        self.since_step += chunk.len() as u64;
         if self.since_step >= STEP_BYTES {
-            check_room(folder_of(&self.path), self.options.keep_free, self.since_step)?;
+            check_free_space(folder_of(&self.path), self.options.keep_free, self.since_step)?;
             self.since_step = 0;
             if self.options.durable {
                 start_writeback(file);
             }
         }
-        file.write_all(&piece).map_err(failed)?;
-        self.digest.update(piece);
+        file.write_all(&chunk).map_err(failed)?;
+        self.digest.update(chunk);
         Ok(())
     }
 
     /// Appends all that `from` has, unless the file would have more than `limit` bytes.
     pub(super) fn append_all(&mut self, from: &mut dyn Read, limit: u64) -> Result<(), StoreError> {
-        for piece in ReadPieces::new(from) {
-            let piece = piece.map_err(|error| StoreError::Source(error.into()))?;
-            if self.length() + piece.len() as u64 > limit {
+        for chunk in ReadChunks::new(from) {
+            let chunk = chunk.map_err(|error| StoreError::Source(error.into()))?;
+            if self.length() + chunk.len() as u64 > limit {
                 return Err(StoreError::TooLarge { limit });
             }
-            self.append(piece)?;
+            self.append(chunk)?;
         }
         Ok(())
     }
@@ -103,15 +103,15 @@ impl TemporaryName {
         options: StoreOptions,
     ) -> Result<(Digest, u64), StoreError> {
         let failed = |error| StoreError::io("write", &self.0, error);
-        let file = writing().create_new(true).open(&self.0).map_err(failed)?;
+        let file = write_options().create_new(true).open(&self.0).map_err(failed)?;
         if clone_file(from, &file) {
             file.set_len(len.min(file.metadata().map_err(failed)?.len())).map_err(failed)?;
             if options.durable {
                 file.sync_all().map_err(failed)?;
             }
-            return digest_of(&mut &file).map_err(failed);
+            return hash_reader(&mut &file).map_err(failed);
         }
-        check_room(folder_of(&self.0), options.keep_free, len)?;
+        check_free_space(folder_of(&self.0), options.keep_free, len)?;
         let mut incoming = IncomingFile::open(&self.0, options)?;
         incoming.append_all(&mut from.take(len), len)?;
         incoming.finish()
@@ -137,7 +137,7 @@ pub(super) fn check_digest(expected: Digest, actual: Digest) -> Result<(), Store
     if expected == actual { Ok(()) } else { Err(StoreError::Mismatch { expected, actual }) }
 }
 
-fn writing() -> OpenOptions {
+fn write_options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).mode(0o644);
     options

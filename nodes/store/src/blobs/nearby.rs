@@ -18,7 +18,7 @@ use tidegate_wire::bulk::StoreLocation;
 use super::files::{BLOBS, INCOMING, place_in};
 use super::incoming::{TemporaryName, check_digest};
 use super::{BlobStore, StoreError, StoreOptions};
-use crate::{BlobPart, Digest, digest_of};
+use crate::{BlobPart, Digest, hash_reader};
 
 /// The store of another process on this machine, which has the same user.
 #[derive(Debug, Clone)]
@@ -40,7 +40,7 @@ impl NearbyStore {
     pub fn at(location: &StoreLocation) -> Option<Self> {
         let folder = PathBuf::from(&location.folder);
         let options = StoreOptions { keep_free: location.keep_free, ..StoreOptions::default() };
-        (identity(&folder).ok()? == location.identity).then_some(Self { folder, options })
+        (compute_identity(&folder).ok()? == location.identity).then_some(Self { folder, options })
     }
 
     /// Puts the first `len` bytes of a file into the store, as the part `name`, and hashes them there.
@@ -83,7 +83,7 @@ impl BlobStore {
         let failed = |error| StoreError::io("look at", self.folder(), error);
         Ok(StoreLocation {
             folder: self.folder().canonicalize().map_err(failed)?.to_string_lossy().into_owned(),
-            identity: identity(self.folder()).map_err(failed)?,
+            identity: compute_identity(self.folder()).map_err(failed)?,
             keep_free: self.inner.options.keep_free,
         })
     }
@@ -123,7 +123,7 @@ impl BlobStore {
 }
 
 /// Is equal for processes of one user that see the same folder on one running kernel.
-fn identity(folder: &Path) -> io::Result<Digest> {
+fn compute_identity(folder: &Path) -> io::Result<Digest> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
     let found = fs::metadata(folder)?;
     Ok(Digest::of(format!("{boot} {} {} {}", found.dev(), found.ino(), geteuid().as_raw()).as_bytes()))
@@ -147,7 +147,7 @@ fn is_final(file: &File, len: u64, disposable: &Path) -> bool {
 fn sync_and_hash(file: &File, len: u64) -> io::Result<(Digest, u64)> {
     thread::scope(|scope| {
         let syncing = thread::Builder::new().spawn_scoped(scope, || file.sync_all())?;
-        let hashed = digest_of(&mut file.take(len));
+        let hashed = hash_reader(&mut file.take(len));
         syncing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(hashed)
     })
 }

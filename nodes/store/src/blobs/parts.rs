@@ -28,7 +28,7 @@ pub(super) const KEEP_PARTS_WHEN_FULL: Duration = Duration::from_secs(300);
 /// The parts that this process has worked on, by their names.
 pub(super) type OpenParts = Mutex<HashMap<Digest, Arc<Mutex<PartState>>>>;
 
-type ArrivingPieces<'a> = &'a mut dyn Iterator<Item = io::Result<Vec<u8>>>;
+type ArrivingChunks<'a> = &'a mut dyn Iterator<Item = io::Result<Vec<u8>>>;
 
 #[derive(Default)]
 pub(super) enum PartState {
@@ -45,7 +45,7 @@ impl BlobStore {
     ///
     /// # Errors
     /// When its file cannot be looked at.
-    pub fn received(&self, name: &Digest) -> Result<u64, StoreError> {
+    pub fn received_len(&self, name: &Digest) -> Result<u64, StoreError> {
         Ok(self.inner.files.metadata(&self.part_file(name))?.map_or(0, |found| found.len()))
     }
 
@@ -58,12 +58,12 @@ impl BlobStore {
         &self,
         part: BlobPart,
         offset: u64,
-        pieces: ArrivingPieces<'_>,
+        chunks: ArrivingChunks<'_>,
     ) -> Result<(), StoreError> {
         if part.len <= self.small_limit() as u64 && offset == 0 && part.digest.is_some() {
             let mut bytes = Vec::new();
-            for_each_piece(pieces, 0, part.len, &mut |_, piece| {
-                bytes.extend(piece);
+            for_each_chunk(chunks, 0, part.len, &mut |_, chunk| {
+                bytes.extend(chunk);
                 Ok(())
             })?;
             return self.put_expected(bytes, part.digest).map(drop);
@@ -72,9 +72,9 @@ impl BlobStore {
             tracing::info!(part = %part.name, offset, len = part.len, "resuming a transfer");
         }
         let state = self.part_state(part.name);
-        let mut append = |at, piece| self.append_to_part(&part.name, &mut locked(&state), at, piece);
+        let mut append = |at, chunk| self.append_to_part(&part.name, &mut locked(&state), at, chunk);
         let arrived =
-            append(offset, Vec::new()).and_then(|()| for_each_piece(pieces, offset, part.len, &mut append));
+            append(offset, Vec::new()).and_then(|()| for_each_chunk(chunks, offset, part.len, &mut append));
         // Keep the file open for another transfer that is under way.
         let is_shared = has_other_transfer(&state);
         let mut state = locked(&state);
@@ -139,7 +139,7 @@ impl BlobStore {
         name: &Digest,
         state: &mut PartState,
         at: u64,
-        mut piece: Vec<u8>,
+        mut chunk: Vec<u8>,
     ) -> Result<(), StoreError> {
         if matches!(state, PartState::Unread) {
             let opened = IncomingFile::open(&self.part_file(name), self.inner.options);
@@ -147,9 +147,9 @@ impl BlobStore {
         }
         match state {
             PartState::Growing(file) if at <= file.length() => {
-                let known = (file.length() - at).min(piece.len() as u64);
-                piece.drain(..known as usize);
-                file.append(piece).inspect_err(|_| self.end_part(name, state))
+                let known = (file.length() - at).min(chunk.len() as u64);
+                chunk.drain(..known as usize);
+                file.append(chunk).inspect_err(|_| self.end_part(name, state))
             }
             PartState::Stored(_) => Ok(()),
             _ => Err(StoreError::PartGone),
@@ -191,20 +191,20 @@ fn has_other_transfer(state: &Arc<Mutex<PartState>>) -> bool {
 }
 
 /// Passes the pieces from byte `at` to byte `len` to `take`, each with its position.
-fn for_each_piece(
-    pieces: ArrivingPieces<'_>,
+fn for_each_chunk(
+    chunks: ArrivingChunks<'_>,
     mut at: u64,
     len: u64,
     take: &mut dyn FnMut(u64, Vec<u8>) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     while at < len {
-        let piece = pieces.next().unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
-        let piece = piece.map_err(|error| StoreError::Source(error.into()))?;
-        let count = piece.len() as u64;
+        let chunk = chunks.next().unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
+        let chunk = chunk.map_err(|error| StoreError::Source(error.into()))?;
+        let count = chunk.len() as u64;
         if count > len - at {
             return Err(StoreError::TooLarge { limit: len });
         }
-        take(at, piece)?;
+        take(at, chunk)?;
         at += count;
     }
     Ok(())

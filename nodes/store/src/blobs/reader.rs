@@ -44,7 +44,7 @@ impl BlobReader {
         Self { len: bytes.len() as u64, content: BlobContent::Memory(Cursor::new(bytes)) }
     }
 
-    pub(super) fn of_file(file: File, found: Metadata, digest: Digest, files: Arc<BlobFiles>) -> Self {
+    pub(super) fn from_file(file: File, found: Metadata, digest: Digest, files: Arc<BlobFiles>) -> Self {
         let seen = Some((DigestWriter::new(), 0));
         Self {
             len: found.len(),

@@ -90,19 +90,19 @@ impl SmallBlobs {
 
     /// The path of the database, if this blob was found damaged and still is. The blob then counts as missing, so that it is
     /// fetched or uploaded again.
-    pub(super) fn quarantined(&self, digest: &Digest) -> Option<PathBuf> {
+    pub(super) fn quarantine_path(&self, digest: &Digest) -> Option<PathBuf> {
         let is_suspect = locked(&self.suspects).contains(digest);
         (is_suspect && self.get(digest).is_err()).then(|| self.readers.path().to_owned())
     }
 
     pub(super) fn all_quarantined(&self) -> Vec<Digest> {
         let suspects = locked(&self.suspects).clone();
-        suspects.into_iter().filter(|digest| self.quarantined(digest).is_some()).collect()
+        suspects.into_iter().filter(|digest| self.quarantine_path(digest).is_some()).collect()
     }
 
     /// The blob's size in bytes.
     pub(super) fn len(&self, digest: &Digest) -> Result<Option<u64>, StoreError> {
-        if self.quarantined(digest).is_some() {
+        if self.quarantine_path(digest).is_some() {
             return Ok(None);
         }
         self.readers.read(|db| {
@@ -113,8 +113,8 @@ impl SmallBlobs {
     }
 
     /// When the blob was last stored, in seconds since 1970.
-    pub(super) fn touched(&self, digest: &Digest) -> Result<Option<u64>, StoreError> {
-        if self.quarantined(digest).is_some() {
+    pub(super) fn touched_at(&self, digest: &Digest) -> Result<Option<u64>, StoreError> {
+        if self.quarantine_path(digest).is_some() {
             return Ok(None);
         }
         self.readers.read(|db| {
@@ -125,7 +125,7 @@ impl SmallBlobs {
     }
 
     /// The next `limit` blobs after `after`, by digest: digest, size and time of storing.
-    pub(super) fn page(
+    pub(super) fn list_page(
         &self,
         after: Option<Digest>,
         limit: u32,

@@ -74,7 +74,7 @@ impl BlobStore {
         let mut after = None;
         loop {
             // In pages, because a long read transaction would keep the write-ahead log from being truncated.
-            let page = self.inner.small.page(after, PAGE)?;
+            let page = self.inner.small.list_page(after, PAGE)?;
             after = page.last().map(|(digest, _, _)| *digest);
             let last = page.len() < PAGE as usize;
             for (digest, size, touched) in page {
@@ -97,7 +97,7 @@ impl BlobStore {
         let mut missing: HashSet<Digest> = HashSet::new();
         let mut old = Vec::new();
         for digest in digests {
-            match self.inner.small.touched(digest)? {
+            match self.inner.small.touched_at(digest)? {
                 Some(touched) if touched >= young => {}
                 Some(_) => old.push(*digest),
                 None if self.inner.files.touch(digest)? => {}

@@ -63,7 +63,7 @@ fn missing_blobs_are_reported() {
     let large = store.put(bytes(1, LARGE)).unwrap();
     let a = Digest::of(b"a");
     let b = Digest::of(b"b");
-    assert_eq!(store.missing(&[b, small, a, large]).unwrap(), [b, a]);
+    assert_eq!(store.find_missing(&[b, small, a, large]).unwrap(), [b, a]);
     assert_eq!(store.get(&a).unwrap(), None);
     assert_eq!(store.len(&a).unwrap(), None);
     assert!(store.open_blob(&a).unwrap().is_none());
@@ -203,11 +203,11 @@ fn a_damaged_row_is_never_returned_and_is_repaired_by_a_write() {
     for error in [store.get(&digest).unwrap_err(), store.open_blob(&digest).unwrap_err()] {
         assert!(matches!(&error, StoreError::Damaged { place, .. } if place.ends_with("small.db")));
     }
-    assert_eq!(store.missing(&[digest]).unwrap(), [digest], "a client is asked for it");
+    assert_eq!(store.find_missing(&[digest]).unwrap(), [digest], "a client is asked for it");
     assert_eq!(store.hold(&[digest]).unwrap(), [digest], "a node is asked for it");
     assert_eq!(store.all_quarantined().unwrap(), [digest]);
     store.put(b"content".to_vec()).unwrap();
-    assert!(store.missing(&[digest]).unwrap().is_empty());
+    assert!(store.find_missing(&[digest]).unwrap().is_empty());
     assert_eq!(store.get(&digest).unwrap().unwrap(), b"content");
 }
 
@@ -220,7 +220,7 @@ fn a_damaged_row_is_not_listed_and_does_not_shorten_its_page() {
     let db = rusqlite::Connection::open(store.folder().join("small.db")).unwrap();
     db.execute("UPDATE small SET data = x'00' WHERE digest = ?1", [digests[0].as_bytes()]).unwrap();
     assert!(!store.check(&digests[0]).unwrap());
-    assert_eq!(store.digests_after(None, 1).unwrap()[0].digest, digests[1]);
+    assert_eq!(store.list_after(None, 1).unwrap()[0].digest, digests[1]);
 }
 
 #[test]
@@ -229,10 +229,10 @@ fn recently_stored_blobs_are_not_removed() {
     let store = open(&folder);
     let all = [store.put(b"small".to_vec()).unwrap(), store.put(bytes(1, LARGE)).unwrap()];
     assert_eq!(store.remove(&all, Duration::from_secs(3600)).unwrap(), RemovedBlobs::default());
-    assert!(store.missing(&all).unwrap().is_empty());
+    assert!(store.find_missing(&all).unwrap().is_empty());
     let removed = store.remove(&all, Duration::ZERO).unwrap();
     assert_eq!(removed, RemovedBlobs { blobs: 2, bytes: 5 + LARGE as u64 });
-    assert_eq!(store.missing(&all).unwrap(), all);
+    assert_eq!(store.find_missing(&all).unwrap(), all);
     assert_eq!(store.remove(&all, Duration::ZERO).unwrap(), RemovedBlobs::default());
     let usage = store.usage().unwrap();
     assert_eq!((usage.small_blobs, usage.small_bytes, usage.file_blobs, usage.file_bytes), (0, 0, 0, 0));
@@ -277,7 +277,7 @@ fn storing_or_holding_a_blob_updates_its_time() {
 fn digests_after_lists_every_blob_once_in_order() {
     let folder = TempDir::new().unwrap();
     let store = open(&folder);
-    assert_eq!(store.digests_after(None, 10).unwrap(), []);
+    assert_eq!(store.list_after(None, 10).unwrap(), []);
     store.put_many((0..300_u32).map(|i| i.to_le_bytes().to_vec()).collect()).unwrap();
     store.put_many((0..40).map(|i| bytes(i, 65_537 + usize::from(i))).collect()).unwrap();
     let mut all = Vec::new();
@@ -288,7 +288,7 @@ fn digests_after_lists_every_blob_once_in_order() {
         let mut listed = Vec::new();
         let mut after = None;
         loop {
-            let page = store.digests_after(after, limit).unwrap();
+            let page = store.list_after(after, limit).unwrap();
             assert!(page.len() <= limit as usize);
             listed.extend_from_slice(&page);
             match page.last() {
@@ -298,8 +298,8 @@ fn digests_after_lists_every_blob_once_in_order() {
         }
         assert_eq!(listed, all, "{limit} at a time");
     }
-    assert_eq!(store.digests_after(None, 0).unwrap(), []);
-    assert_eq!(store.digests_after(Some(Digest::from_bytes([255; 32])), 9).unwrap(), []);
+    assert_eq!(store.list_after(None, 0).unwrap(), []);
+    assert_eq!(store.list_after(Some(Digest::from_bytes([255; 32])), 9).unwrap(), []);
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn a_sweep_removes_all_other_blobs() {
     let removed = store.sweep(Duration::ZERO, |digest| wanted.contains(digest)).unwrap();
     assert_eq!(removed.blobs, 2502);
     assert_eq!(removed.bytes, 2499 * 4 + 3 * LARGE as u64);
-    assert!(store.missing(&[small[7], large[2]]).unwrap().is_empty());
+    assert!(store.find_missing(&[small[7], large[2]]).unwrap().is_empty());
 }
 
 #[test]
@@ -329,7 +329,7 @@ fn shrinking_a_cache_removes_the_oldest_blobs() {
     file.set_times(fs::FileTimes::new().set_modified(SystemTime::now() - Duration::from_secs(60))).unwrap();
     let new = store.put(bytes(2, LARGE)).unwrap();
     assert_eq!(store.shrink_to(LARGE as u64 + 10).unwrap().blobs, 1);
-    assert_eq!(store.missing(&[old, new]).unwrap(), [old]);
+    assert_eq!(store.find_missing(&[old, new]).unwrap(), [old]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use tempfile::TempDir;
 
 use super::*;
-use crate::{BlobPart, FileMode, FolderTree, MaterializeError, ReadPieces, TreeEntry, TreeKind, materialize};
+use crate::{BlobPart, FileMode, FolderTree, MaterializeError, ReadChunks, TreeEntry, TreeKind, materialize};
 
 fn open(temp: &TempDir, name: &str) -> BlobStore {
     BlobStore::open(temp.path().join(name), StoreOptions { durable: false, ..StoreOptions::default() })
@@ -20,7 +20,7 @@ fn content() -> (Vec<u8>, BlobPart) {
 }
 
 fn send(store: &BlobStore, part: BlobPart, bytes: &[u8], offset: usize) -> Result<(), StoreError> {
-    store.put_part(part, offset as u64, &mut ReadPieces::new(&mut &bytes[offset..]))
+    store.put_part(part, offset as u64, &mut ReadChunks::new(&mut &bytes[offset..]))
 }
 
 fn has_no_leftovers(store: &BlobStore) -> bool {
@@ -41,7 +41,7 @@ fn a_broken_transfer_continues_also_after_a_restart() {
     drop(store);
     let store = open(&temp, "store");
     assert!(matches!(send(&store, part, &bytes, 1001), Err(StoreError::PartGone)));
-    assert_eq!(store.received(&part.name).unwrap(), 1000);
+    assert_eq!(store.received_len(&part.name).unwrap(), 1000);
     send(&store, part, &bytes[..5_000_000], 900).unwrap_err();
     send(&store, BlobPart { digest: None, ..part }, &bytes, 5_000_000).unwrap();
     assert_eq!(store.len(&part.name).unwrap(), None);
@@ -54,11 +54,11 @@ fn a_transfer_overtakes_one_that_hangs_and_both_succeed() {
     let temp = TempDir::new().unwrap();
     let (bytes, part) = content();
     let store = open(&temp, "store");
-    let mut slow = bytes.chunks(1_000_000).enumerate().map(|(index, piece)| {
+    let mut slow = bytes.chunks(1_000_000).enumerate().map(|(index, chunk)| {
         if index == 2 {
             send(&store, part, &bytes, 2_000_000).unwrap();
         }
-        Ok(piece.to_vec())
+        Ok(chunk.to_vec())
     });
     store.put_part(part, 0, &mut slow).unwrap();
     assert!(store.check(&part.name).unwrap() && has_no_leftovers(&store));
@@ -78,7 +78,7 @@ fn wrong_and_abandoned_parts_are_dropped() {
     assert!(has_no_leftovers(&store));
     send(&store, part, b"wrong", 0).unwrap_err();
     store.sweep(Duration::ZERO, |_| false).unwrap();
-    assert_eq!(store.received(&part.name).unwrap(), 5);
+    assert_eq!(store.received_len(&part.name).unwrap(), 5);
     store.drop_idle_parts(Duration::ZERO).unwrap();
     send(&store, part, &bytes, 0).unwrap();
 }
@@ -91,11 +91,11 @@ fn shrinking_drops_a_part_unless_it_is_arriving() {
     send(&cache, part, &bytes[..1000], 0).unwrap_err();
     cache.shrink_to(0).unwrap();
     assert!(has_no_leftovers(&cache));
-    let mut pieces = bytes.chunks(1_000_000).map(|piece| {
+    let mut chunks = bytes.chunks(1_000_000).map(|chunk| {
         cache.shrink_to(0).unwrap();
-        Ok(piece.to_vec())
+        Ok(chunk.to_vec())
     });
-    cache.put_part(part, 0, &mut pieces).unwrap();
+    cache.put_part(part, 0, &mut chunks).unwrap();
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior};
 
 use super::StoreError;
-use super::error::check_room;
+use super::error::check_free_space;
 use crate::{Digest, sqlite};
 
 /// Called on the writer's thread once the request is committed or has failed.
@@ -154,7 +154,7 @@ impl BlobWriter {
     fn ensure_space(&mut self, bytes: u64) -> Result<(), StoreError> {
         // The content of the write-ahead log will be written a second time, to the database.
         let (in_log, commits) = self.since_checkpoint;
-        let space = check_room(&self.folder, self.keep_free, in_log + bytes);
+        let space = check_free_space(&self.folder, self.keep_free, in_log + bytes);
         if space.is_ok() || commits == 0 {
             return space;
         }
@@ -164,7 +164,7 @@ impl BlobWriter {
         if let Err(error) = reclaimed {
             self.note(&StoreError::database(&self.path, error));
         }
-        check_room(&self.folder, self.keep_free, bytes)
+        check_free_space(&self.folder, self.keep_free, bytes)
     }
 
     fn commit(&mut self, mut batch: VecDeque<WriteRequest>) {

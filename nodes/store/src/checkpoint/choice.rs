@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::layout::{KnownSteps, mixed_saves, remove_remnants, step_of};
+use super::layout::{KnownSteps, find_mixed_saves, find_step, remove_remnants};
 use super::{CheckpointRecord, CheckpointSave, OTHER_RUN, SavedEntry};
 
 /// What an instance can resume from.
@@ -49,7 +49,7 @@ pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resuma
             remove_remnants(&mut joined.entries);
         } else {
             joined.incomplete = known.prune(&mut joined.entries);
-            joined.mixed = mixed_saves(&joined.entries);
+            joined.mixed = find_mixed_saves(&joined.entries);
         }
         candidates.push(joined);
     }
@@ -71,7 +71,7 @@ pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resuma
     let both = [Some(&latest), best(&older).map(|at| &older[at])].into_iter().flatten();
     Resumable {
         checkpoints: both
-            .map(|joined| joined.seen_by(rank, own))
+            .map(|joined| joined.build_view(rank, own))
             .take_while(CheckpointSave::has_files)
             .collect(),
         notes,
@@ -86,7 +86,8 @@ fn save_sets<'a>(records: &BTreeMap<u32, &'a CheckpointRecord>, rank: u32) -> Ve
     loop {
         let set: SaveSet<'a> =
             left.iter().filter_map(|(rank, saves)| Some((*rank, saves.first()?))).collect();
-        let Some(latest) = set.iter().max_by_key(|(_, save)| save.written()).map(|(rank, _)| *rank) else {
+        let Some(latest) = set.iter().max_by_key(|(_, save)| save.last_written_at()).map(|(rank, _)| *rank)
+        else {
             break;
         };
         sets.push(set);
@@ -138,7 +139,7 @@ fn best(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
 impl JoinedSaves<'_> {
     /// When the newest directory of a step was written.
     fn last_step(&self) -> Option<i64> {
-        let of_steps = self.entries.iter().filter(|entry| entry.is_state() && step_of(entry).is_some());
+        let of_steps = self.entries.iter().filter(|entry| entry.is_state() && find_step(entry).is_some());
         of_steps.map(|entry| entry.modified).max()
     }
 
@@ -152,7 +153,7 @@ impl JoinedSaves<'_> {
     }
 
     /// What one instance finds: of a path that several have written its own version, and only its own outputs.
-    fn seen_by(&self, rank: u32, otherwise: Option<&CheckpointSave>) -> CheckpointSave {
+    fn build_view(&self, rank: u32, otherwise: Option<&CheckpointSave>) -> CheckpointSave {
         let mut seen: BTreeMap<&str, &SavedEntry> = BTreeMap::new();
         for entry in &self.entries {
             seen.entry(&entry.path).or_insert(entry);

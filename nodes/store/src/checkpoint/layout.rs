@@ -11,12 +11,12 @@ pub const OUTPUTS: &str = ".outputs";
 /// In a save, what precedes the paths of the files that a batch script has written in its working directory.
 pub const WORKING_COPY: &str = ".work/";
 /// transformers keeps this file in a directory while it saves there after a signal.
-pub const INCOMPLETE_MARK: &str = "checkpoint-is-incomplete.txt";
+pub const INCOMPLETE_MARKER: &str = "checkpoint-is-incomplete.txt";
 
 const LOG_EXTENSIONS: [&str; 7] = ["log", "csv", "tsv", "jsonl", "out", "err", "wandb"];
 const LOG_NAMES: [&str; 5] = ["log", "log.txt", "metrics", "metrics.txt", "hparams.yaml"];
 /// The words that precede the number of a step.
-const STEP_WORDS: [&str; 6] = ["checkpoint", "ckpt", "step", "epoch", "iter", "iteration"];
+const STEP_PREFIXES: [&str; 6] = ["checkpoint", "ckpt", "step", "epoch", "iter", "iteration"];
 
 /// What an entry of a save is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,12 +48,12 @@ fn step_numbers(name: &str) -> (String, Vec<u64>) {
     let mut pattern = String::new();
     let mut numbers = Vec::new();
     let mut rest = name;
-    while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
+    while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
         let (before, from) = rest.split_at(start);
         let (digits, after) = from.split_at(from.bytes().take_while(u8::is_ascii_digit).count());
-        let word = before.trim_end_matches(['-', '_', '=']).to_ascii_lowercase();
+        let prefix = before.trim_end_matches(['-', '_', '=']).to_ascii_lowercase();
         pattern.push_str(before);
-        match digits.parse().ok().filter(|_| STEP_WORDS.iter().any(|known| word.ends_with(known))) {
+        match digits.parse().ok().filter(|_| STEP_PREFIXES.iter().any(|known| prefix.ends_with(known))) {
             Some(number) => numbers.push(number),
             None => pattern.push_str(digits),
         }
@@ -77,7 +77,7 @@ pub fn step_directory(path: &str) -> Option<&str> {
     above.find(|directory| numbers(directory) == numbers(innermost))
 }
 
-pub(super) fn step_of(entry: &SavedEntry) -> Option<&str> {
+pub(super) fn find_step(entry: &SavedEntry) -> Option<&str> {
     if entry.kind != TreeKind::Dir {
         return step_directory(&entry.path);
     }
@@ -101,13 +101,13 @@ struct StepFiles<'a> {
 /// Directories whose names differ only in the step, in the order of their steps.
 type StepSeries<'a> = BTreeMap<Vec<u64>, StepFiles<'a>>;
 
-fn series_of<'a>(entries: &[&'a SavedEntry]) -> BTreeMap<(&'a str, String), StepSeries<'a>> {
+fn group_series<'a>(entries: &[&'a SavedEntry]) -> BTreeMap<(&'a str, String), StepSeries<'a>> {
     let files = entries.iter().filter(|entry| entry.kind != TreeKind::Dir);
     let filled: BTreeSet<&str> =
         files.flat_map(|file| file.path.match_indices('/').map(|(end, _)| &file.path[..end])).collect();
     let mut all: BTreeMap<_, StepSeries<'a>> = BTreeMap::new();
     for entry in entries.iter().copied().filter(|entry| !entry.is_output()) {
-        let Some(path) = step_of(entry) else { continue };
+        let Some(path) = find_step(entry) else { continue };
         let (parent, name) = split(path);
         let (pattern, numbers) = step_numbers(name);
         let step = all.entry((parent, pattern)).or_default().entry(numbers).or_default();
@@ -131,8 +131,8 @@ pub(super) struct KnownSteps<'a> {
 
 impl<'a> KnownSteps<'a> {
     pub(super) fn of(mut entries: Vec<&'a SavedEntry>, instances: u32) -> Self {
-        entries.retain(|entry| !entry.path.ends_with(INCOMPLETE_MARK));
-        Self { series: series_of(&entries), instances }
+        entries.retain(|entry| !entry.path.ends_with(INCOMPLETE_MARKER));
+        Self { series: group_series(&entries), instances }
     }
 
     /// Removes the newest steps as far as they are incomplete, and says why. Also removes what other instances still have of
@@ -140,7 +140,7 @@ impl<'a> KnownSteps<'a> {
     pub(super) fn prune(&self, entries: &mut Vec<&'a SavedEntry>) -> Vec<String> {
         let mut removed = BTreeSet::new();
         let mut reasons = Vec::new();
-        for (key, mut series) in series_of(entries) {
+        for (key, mut series) in group_series(entries) {
             while let Some((numbers, newest)) = series.pop_last() {
                 let known =
                     self.series.get(&key).into_iter().flat_map(|known| known.range(..numbers.clone()));
@@ -154,14 +154,14 @@ impl<'a> KnownSteps<'a> {
                 break;
             }
         }
-        entries.retain(|entry| step_of(entry).is_none_or(|step| !removed.contains(step)));
+        entries.retain(|entry| find_step(entry).is_none_or(|step| !removed.contains(step)));
         reasons
     }
 
     /// `before` is the latest of the earlier steps to which the most instances have contributed.
     fn flaw(&self, step: &StepFiles<'_>, before: Option<&StepFiles<'_>>) -> Option<String> {
         let has = |end: &str| step.names.iter().any(|name| name.ends_with(end));
-        if !step.has_content || has(INCOMPLETE_MARK) {
+        if !step.has_content || has(INCOMPLETE_MARKER) {
             return Some("its save did not end".to_owned());
         }
         if has(".distcp") && !has(".metadata") {
@@ -193,11 +193,11 @@ impl<'a> KnownSteps<'a> {
 /// Removes only what other instances still have of steps that the first one has deleted.
 pub(super) fn remove_remnants(entries: &mut Vec<&SavedEntry>) {
     let mut removed = BTreeSet::new();
-    for series in series_of(entries).values() {
+    for series in group_series(entries).values() {
         let whole = series.values().rfind(|step| step.is_on_first);
         removed.extend(whole.into_iter().flat_map(|whole| remnants(series, whole)));
     }
-    entries.retain(|entry| step_of(entry).is_none_or(|step| !removed.contains(step)));
+    entries.retain(|entry| find_step(entry).is_none_or(|step| !removed.contains(step)));
 }
 
 fn remnants<'a>(series: &StepSeries<'a>, whole: &StepFiles<'_>) -> Vec<&'a str> {
@@ -211,15 +211,15 @@ fn remnants<'a>(series: &StepSeries<'a>, whole: &StepFiles<'_>) -> Vec<&'a str> 
 }
 
 /// Finds files that are overwritten at each save, and that are from different saves.
-pub(super) fn mixed_saves(entries: &[&SavedEntry]) -> Option<String> {
+pub(super) fn find_mixed_saves(entries: &[&SavedEntry]) -> Option<String> {
     let mut families: BTreeMap<(&str, String), Vec<&SavedEntry>> = BTreeMap::new();
     for entry in entries.iter().copied().filter(|entry| entry.is_state() && entry.writer != OTHER_RUN) {
-        let step = step_of(entry).unwrap_or_default();
+        let step = find_step(entry).unwrap_or_default();
         let rest = &entry.path[step.len()..];
         // The index of `torch.distributed.checkpoint` belongs to its shards.
         let family = match split(rest) {
             (directory, name) if name == ".metadata" || name.ends_with(".distcp") => format!("{directory}/"),
-            _ => rest.replace(|letter: char| letter.is_ascii_digit(), ""),
+            _ => rest.replace(|c: char| c.is_ascii_digit(), ""),
         };
         families.entry((step, family)).or_default().push(entry);
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::{INCOMPLETE_MARK, KnownSteps, step_directory};
+use super::layout::{INCOMPLETE_MARKER, KnownSteps, step_directory};
 use super::{CheckpointSave, OTHER_RUN, SavedEntry};
 use crate::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind, tree};
 
@@ -60,7 +60,7 @@ impl CheckpointRecord {
 
     /// Whether the attempt has written some state itself.
     pub fn has_progress(&self) -> bool {
-        self.saves.iter().any(|save| save.written().is_some())
+        self.saves.iter().any(|save| save.last_written_at().is_some())
     }
 
     /// Whether a save only lacks files that the newest one brought. A program that deletes its checkpoint before it writes the
@@ -73,7 +73,7 @@ impl CheckpointRecord {
         state.is_subset(&newest)
             && newest
                 .difference(&state)
-                .any(|gone| !before.contains(gone) && !gone.0.ends_with(INCOMPLETE_MARK))
+                .any(|gone| !before.contains(gone) && !gone.0.ends_with(INCOMPLETE_MARKER))
     }
 
     /// Adds a save, and forgets the oldest. One that only continues the newest takes its place.
@@ -84,7 +84,7 @@ impl CheckpointRecord {
         self.saves.insert(0, save);
         // Other instances may be a save behind.
         let is_uncertain = self.instances > 1 || !self.is_final && self.is_newest_incomplete();
-        let repeats_start = self.saves.last().is_some_and(|oldest| oldest.written().is_none());
+        let repeats_start = self.saves.last().is_some_and(|oldest| oldest.last_written_at().is_none());
         let kept = match (is_uncertain, self.is_final) {
             (false, true) => 1,
             _ => KEPT + usize::from(is_uncertain),
@@ -150,7 +150,7 @@ impl CheckpointRecord {
     }
 
     /// The blob that [`decode`](Self::decode) needs besides the tree. It has at most [`MAX_TREE_BYTES`].
-    pub fn description(stored: &FolderTree) -> Result<Option<Digest>, DamagedCheckpoint> {
+    pub fn find_description(stored: &FolderTree) -> Result<Option<Digest>, DamagedCheckpoint> {
         match stored.get(RECORD_FILE) {
             Some(TreeKind::File { digest, .. }) => Ok(Some(*digest)),
             _ => Ok(FileTimes::split_checkpoint(stored)?.1),
@@ -207,7 +207,7 @@ fn with_times(
     save: &CheckpointSave,
     mut blobs: Vec<Vec<u8>>,
 ) -> Result<(FolderTree, Vec<Vec<u8>>), DamagedCheckpoint> {
-    let (tree, times) = save.directory()?;
+    let (tree, times) = save.directory_tree()?;
     let times = times.encode();
     let tree = FileTimes::join_checkpoint(&tree, &times)?;
     blobs.push(times);

@@ -65,23 +65,23 @@ pub struct CheckpointSave {
 
 impl CheckpointSave {
     /// The checkpoint directory.
-    pub fn directory(&self) -> Result<(FolderTree, FileTimes), TreeError> {
+    pub fn directory_tree(&self) -> Result<(FolderTree, FileTimes), TreeError> {
         let entries = self.entries.iter().filter(|entry| entry.is_in_directory());
-        tree_of(entries.map(|entry| (entry.path.as_str(), entry)).collect())
+        build_tree(entries.map(|entry| (entry.path.as_str(), entry)).collect())
     }
 
     /// One named output. It is empty if the save has nothing of it.
     pub fn output(&self, name: &str) -> Result<(FolderTree, FileTimes), TreeError> {
-        self.below(&format!("{OUTPUTS}/{name}/"))
+        self.build_subtree(&format!("{OUTPUTS}/{name}/"))
     }
 
     /// What a batch script has written in its working directory.
-    pub fn working_copy(&self) -> Result<(FolderTree, FileTimes), TreeError> {
-        self.below(WORKING_COPY)
+    pub fn working_copy_tree(&self) -> Result<(FolderTree, FileTimes), TreeError> {
+        self.build_subtree(WORKING_COPY)
     }
 
-    fn below(&self, above: &str) -> Result<(FolderTree, FileTimes), TreeError> {
-        tree_of(
+    fn build_subtree(&self, above: &str) -> Result<(FolderTree, FileTimes), TreeError> {
+        build_tree(
             self.entries.iter().filter_map(|entry| Some((entry.path.strip_prefix(above)?, entry))).collect(),
         )
     }
@@ -102,14 +102,14 @@ impl CheckpointSave {
     }
 
     /// When the attempt last wrote some of its state.
-    pub(super) fn written(&self) -> Option<i64> {
+    pub(super) fn last_written_at(&self) -> Option<i64> {
         let written = self.entries.iter().filter(|entry| entry.is_state() && !entry.is_inherited);
         written.map(|entry| entry.modified).max()
     }
 }
 
 /// Entries of several instances need not fit together: one may have deleted a directory into which another has written.
-fn tree_of(entries: Vec<(&str, &SavedEntry)>) -> Result<(FolderTree, FileTimes), TreeError> {
+fn build_tree(entries: Vec<(&str, &SavedEntry)>) -> Result<(FolderTree, FileTimes), TreeError> {
     let mut all: BTreeMap<&str, (TreeKind, i64)> =
         entries.iter().map(|(path, entry)| (*path, (entry.kind.clone(), entry.modified))).collect();
     for (path, entry) in entries {
@@ -123,7 +123,8 @@ fn tree_of(entries: Vec<(&str, &SavedEntry)>) -> Result<(FolderTree, FileTimes),
             .map(|(path, (kind, _))| TreeEntry { path: (*path).to_owned(), kind: kind.clone() })
             .collect();
         // Links that leave the directory are dropped. The node warned of them when it stored the save.
-        let leaving: BTreeSet<&str> = tree::leaving(&entries).into_iter().map(|(path, _)| path).collect();
+        let leaving: BTreeSet<&str> =
+            tree::find_escaping(&entries).into_iter().map(|(path, _)| path).collect();
         if leaving.is_empty() {
             return Ok((FolderTree::new(entries)?, FileTimes(all.values().map(|(_, time)| *time).collect())));
         }

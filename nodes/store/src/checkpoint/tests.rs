@@ -8,14 +8,14 @@ use crate::{Digest, FolderTree, TreeKind};
 type Records = BTreeMap<u32, CheckpointRecord>;
 
 fn add(record: &mut CheckpointRecord, writer: u32, text: &str) {
-    let entry = |word: &str| {
-        let (path, time) = word.split_once('@').unwrap();
+    let entry = |token: &str| {
+        let (path, time) = token.split_once('@').unwrap();
         let modified = time.parse().unwrap();
         match record.entries().find(|known| known.path == path) {
             Some(known) if known.modified == modified => known.clone(),
             known => SavedEntry {
                 path: path.to_owned(),
-                kind: TreeKind::File { digest: Digest::of(word.as_bytes()), size: 1, executable: false },
+                kind: TreeKind::File { digest: Digest::of(token.as_bytes()), size: 1, executable: false },
                 modified,
                 replaced: known.map(|known| known.modified),
                 writer,
@@ -52,8 +52,8 @@ fn first(instances: &[&[&str]]) -> Records {
 }
 
 fn found(records: &Records, rank: u32) -> Vec<String> {
-    let word = |entry: &SavedEntry| format!("{}@{}", entry.path, entry.modified);
-    let text = |save: &CheckpointSave| save.entries.iter().map(word).collect::<Vec<_>>().join(" ");
+    let describe = |entry: &SavedEntry| format!("{}@{}", entry.path, entry.modified);
+    let text = |save: &CheckpointSave| save.entries.iter().map(describe).collect::<Vec<_>>().join(" ");
     resumable(records, rank).checkpoints.iter().map(text).collect()
 }
 

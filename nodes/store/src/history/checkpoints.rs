@@ -36,7 +36,11 @@ impl RunHistory {
     }
 
     /// The checkpoints of the elements of a run.
-    pub(super) fn checkpoints(&self, run: RunId, with_completed: bool) -> Result<Vec<Digest>, HistoryError> {
+    pub(super) fn list_checkpoints(
+        &self,
+        run: RunId,
+        with_completed: bool,
+    ) -> Result<Vec<Digest>, HistoryError> {
         let query = format!("SELECT content FROM checkpoints c WHERE run = ?1 AND (?2 OR {NOT_COMPLETED})");
         Ok(self.inner.readers.read(|db| {
             let content = |row: &rusqlite::Row<'_>| Ok(Digest::from_bytes(row.get(0)?));

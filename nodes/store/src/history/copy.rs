@@ -6,7 +6,7 @@
 //! history is inconsistent and marked as behind.
 
 mod cell;
-mod piece;
+mod chunk;
 mod tables;
 mod write;
 
@@ -15,7 +15,7 @@ use rusqlite::{Connection, TransactionBehavior};
 use super::gap::{self, HistoryProgress};
 use super::{HistoryError, RunHistory};
 use crate::StoreError;
-pub use piece::{CopyError, CopyPiece};
+pub use chunk::{CopyChunk, CopyError};
 use tidegate_wire::history::{CopyCursor, LogPosition, RowPosition};
 
 /// The start of a piece.
@@ -33,13 +33,13 @@ impl RunHistory {
     /// # Errors
     /// [`HistoryError::Behind`] if this history lacks events itself, or ends before a history that the other controller has
     /// already copied from; or when the database cannot be read.
-    pub fn export(&self, cursor: &CopyCursor, complete: u64) -> Result<CopyPiece, HistoryError> {
-        self.mark(complete)?;
-        self.export_up_to(cursor, piece::PIECE_BYTES)
+    pub fn export(&self, cursor: &CopyCursor, complete: u64) -> Result<CopyChunk, HistoryError> {
+        self.mark_applied(complete)?;
+        self.export_up_to(cursor, chunk::CHUNK_BYTES)
     }
 
     /// As [`export`](Self::export), with at most `full` bytes of changes per piece.
-    pub(super) fn export_up_to(&self, cursor: &CopyCursor, full: usize) -> Result<CopyPiece, HistoryError> {
+    pub(super) fn export_up_to(&self, cursor: &CopyCursor, full: usize) -> Result<CopyChunk, HistoryError> {
         self.inner.readers.read(|db| {
             let transaction = db.unchecked_transaction()?;
             let progress = HistoryProgress::read(&transaction)?;
@@ -48,7 +48,7 @@ impl RunHistory {
                 let needs = progress.needs.unwrap_or(cursor.seen.index);
                 return Ok(Err(HistoryError::Behind { applied: applied.index, needs }));
             }
-            Ok(Ok(read_piece(&transaction, cursor, &start(cursor, &progress), applied, full)?))
+            Ok(Ok(read_chunk(&transaction, cursor, &start(cursor, &progress), applied, full)?))
         })?
     }
 
@@ -60,32 +60,32 @@ impl RunHistory {
 
     /// Imports the next piece of a copy in one transaction. History is [behind](Self::is_behind) until the last piece, and
     /// stays so if that piece does not reach the end of the gap. Importing the latest piece again changes nothing. Blobs are
-    /// not included; see [`missing_blobs`](Self::missing_blobs).
+    /// not included; see [`find_missing_blobs`](Self::find_missing_blobs).
     ///
     /// # Errors
     /// [`HistoryError::Copy`] for a damaged piece or one from another position, or a write error. Then request the piece
     /// at [`copy_cursor`](Self::copy_cursor) again.
-    pub fn import(&self, piece: &CopyPiece) -> Result<(), HistoryError> {
-        let changes = write::decode_changes(&piece.changes)?;
+    pub fn import(&self, chunk: &CopyChunk) -> Result<(), HistoryError> {
+        let changes = write::decode_changes(&chunk.changes)?;
         let mut writer = self.writer();
         let expected = writer.copy.unwrap_or_else(|| CopyCursor::after(writer.applied));
-        if piece.from != expected {
-            return if piece.next == expected { Ok(()) } else { Err(CopyError::OutOfPlace.into()) };
+        if chunk.from != expected {
+            return if chunk.next == expected { Ok(()) } else { Err(CopyError::OutOfPlace.into()) };
         }
-        let needs = match piece.reached {
+        let needs = match chunk.reached {
             Some(place) => writer.needs.filter(|needs| place < LogPosition::whole(*needs)),
             None => writer.needs,
         };
-        let copy = if piece.is_last() { None } else { Some(piece.next) };
-        let applied = piece.reached.unwrap_or(writer.applied);
+        let copy = if chunk.is_last() { None } else { Some(chunk.next) };
+        let applied = chunk.reached.unwrap_or(writer.applied);
         let path = self.inner.readers.path();
         let packed = copy.as_ref().map(rmp_serde::to_vec).transpose();
         let packed = packed.map_err(|error| CopyError::Unreadable(error.to_string()))?;
         let write = || -> rusqlite::Result<()> {
             let transaction = writer.db.transaction_with_behavior(TransactionBehavior::Immediate)?;
-            if piece.anew {
+            if chunk.anew {
                 write::clear(&transaction)?;
-                transaction.execute("UPDATE applied SET floor = ?1", [piece.next.base])?;
+                transaction.execute("UPDATE applied SET floor = ?1", [chunk.next.base])?;
             }
             write::write_changes(&transaction, &changes)?;
             gap::write_place(&transaction, applied)?;
@@ -115,13 +115,13 @@ fn start(cursor: &CopyCursor, progress: &HistoryProgress) -> CopyStart {
     CopyStart { at, base: cursor.base, anew: false }
 }
 
-fn read_piece(
+fn read_chunk(
     db: &Connection,
     cursor: &CopyCursor,
     start: &CopyStart,
     applied: LogPosition,
     full: usize,
-) -> rusqlite::Result<CopyPiece> {
+) -> rusqlite::Result<CopyChunk> {
     let mut changes = Vec::new();
     let mut last = start.at;
     let mut failed = None;
@@ -147,7 +147,7 @@ fn read_piece(
         Some(place) => CopyCursor::after(place),
         None => CopyCursor { base: start.base, at: last, seen: applied },
     };
-    Ok(CopyPiece { from: *cursor, anew: start.anew, changes, reached, next })
+    Ok(CopyChunk { from: *cursor, anew: start.anew, changes, reached, next })
 }
 
 /// The queries for changed rows.

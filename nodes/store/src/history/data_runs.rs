@@ -22,7 +22,7 @@ pub fn tag_of_use(version: &str) -> String {
 }
 
 /// The tag that a property gives its run.
-pub(super) fn tag_of(key: &str, value: &str) -> Option<String> {
+pub(super) fn derive_tag(key: &str, value: &str) -> Option<String> {
     if key.starts_with(DATA_PROPERTY) {
         return Some(tag_of_use(value));
     }
@@ -54,7 +54,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn publishing_workspaces(&self) -> Result<Vec<(String, u64)>, HistoryError> {
+    pub fn list_publishing_workspaces(&self) -> Result<Vec<(String, u64)>, HistoryError> {
         Ok(self.inner.readers.read(|db| {
             db.prepare_cached(
                 "SELECT r.workspace, max(r.changed) FROM tags t CROSS JOIN runs r ON r.run = t.run WHERE t.key = ?1 GROUP BY 1",

@@ -16,14 +16,16 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn element(&self, slot: Slot) -> Result<Option<ElementRow>, HistoryError> {
+    pub fn load_element(&self, slot: Slot) -> Result<Option<ElementRow>, HistoryError> {
         let one = format!("SELECT {} FROM elements WHERE run = ?1 AND element = ?2", rows::ELEMENT_COLUMNS);
         Ok(self.inner.readers.read(|db| {
-            let found =
-                db.prepare_cached(&one)?.query_row((slot.run.0, slot.element), rows::element).optional()?;
+            let found = db
+                .prepare_cached(&one)?
+                .query_row((slot.run.0, slot.element), rows::read_element)
+                .optional()?;
             match found {
                 Some(row) => Ok(Some(row)),
-                None => Ok(canceled_together(db, slot.run, slot.element, 1)?
+                None => Ok(list_bulk_canceled(db, slot.run, slot.element, 1)?
                     .into_iter()
                     .find(|row| row.element == slot.element)),
             }
@@ -34,7 +36,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn elements(
+    pub fn list_elements(
         &self,
         run: RunId,
         ending: Option<Ending>,
@@ -55,10 +57,10 @@ impl RunHistory {
             let transaction = db.unchecked_transaction()?;
             let mut items: Vec<ElementRow> = transaction
                 .prepare_cached(&query)?
-                .query_map(values, rows::element)?
+                .query_map(values, rows::read_element)?
                 .collect::<Result<_, _>>()?;
             if together && let Ok(from) = u32::try_from(from) {
-                items.extend(canceled_together(&transaction, run, from, limit as usize + 1)?);
+                items.extend(list_bulk_canceled(&transaction, run, from, limit as usize + 1)?);
                 items.sort_unstable_by_key(|row| row.element);
                 items.truncate(limit as usize + 1);
             }
@@ -68,12 +70,12 @@ impl RunHistory {
     }
 }
 
-/// Up to `most` elements, starting at `from`, that were cancelled together and have no row of their own.
-fn canceled_together(
+/// Up to `limit` elements, starting at `from`, that were cancelled together and have no row of their own.
+fn list_bulk_canceled(
     db: &Connection,
     run: RunId,
     from: u32,
-    most: usize,
+    limit: usize,
 ) -> rusqlite::Result<Vec<ElementRow>> {
     let mut ranges = db.prepare_cached(
         "SELECT first, past, log_index, ended FROM canceled WHERE run = ?1 AND past > ?2 ORDER BY first",
@@ -88,12 +90,12 @@ fn canceled_together(
         let index = range.get(2)?;
         let ended = WallMicros(range.get(3)?);
         let mut first = first.max(from);
-        while first < past && found.len() < most {
+        while first < past && found.len() < limit {
             let window = past.min(first.saturating_add(PAGE));
             let own: BTreeSet<u32> =
                 own.query_map((run.0, first, window), |row| row.get(0))?.collect::<Result<_, _>>()?;
             let elements = (first..window).filter(|element| !own.contains(element));
-            found.extend(elements.take(most - found.len()).map(|element| ElementRow {
+            found.extend(elements.take(limit - found.len()).map(|element| ElementRow {
                 element,
                 index,
                 ended,

@@ -48,7 +48,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// [`HistoryError::Behind`], or when the database cannot be written.
-    pub fn mark(&self, index: u64) -> Result<(), HistoryError> {
+    pub fn mark_applied(&self, index: u64) -> Result<(), HistoryError> {
         let mut writer = self.writer();
         writer.check_gap()?;
         self.reach(&mut writer, LogPosition::whole(index))

@@ -32,7 +32,8 @@ pub(super) fn read(body: &[u8]) -> RunLabels {
     };
     let properties = properties.iter().filter_map(Value::as_object).flatten();
     tags.extend(
-        properties.filter_map(|(key, value)| Some((super::data_runs::tag_of(key, value.as_str()?)?, None))),
+        properties
+            .filter_map(|(key, value)| Some((super::data_runs::derive_tag(key, value.as_str()?)?, None))),
     );
     RunLabels { display_name: display_name.and_then(|name| name.as_str().map(str::to_owned)), tags }
 }

@@ -2,7 +2,7 @@
 
 use tidegate_scheduler::message::{End, Report};
 use tidegate_wire::artifacts::{Artifacts, StoredLog};
-use tidegate_wire::log_copy::LOG_MAY_LACK_END;
+use tidegate_wire::log_copy::LOG_MAY_BE_TRUNCATED;
 
 use super::AttemptRow;
 
@@ -39,11 +39,11 @@ pub(super) fn merge(attempt: &AttemptRow, late: &Report) -> Option<Report> {
     if report.started.0 == 0 {
         report.started = late.started;
     }
-    let is_partial = |report: &Report| report.notes.iter().any(|note| note == LOG_MAY_LACK_END);
+    let is_partial = |report: &Report| report.notes.iter().any(|note| note == LOG_MAY_BE_TRUNCATED);
     if !is_partial(late) && !is_shorter {
-        report.notes.retain(|note| note != LOG_MAY_LACK_END);
+        report.notes.retain(|note| note != LOG_MAY_BE_TRUNCATED);
     } else if is_partial(late) && is_longer && !is_partial(&report) {
-        report.notes.push(LOG_MAY_LACK_END.to_owned());
+        report.notes.push(LOG_MAY_BE_TRUNCATED.to_owned());
     }
     (attempt.report.as_ref() != Some(&report)).then_some(report)
 }
@@ -67,7 +67,7 @@ mod tests {
             max_rss_kib: 0,
             artifacts: Artifacts { stdout, default: Some(Digest::of(b"tree")), ..Artifacts::default() }
                 .encode(),
-            notes: is_partial.then(|| LOG_MAY_LACK_END.to_owned()).into_iter().collect(),
+            notes: is_partial.then(|| LOG_MAY_BE_TRUNCATED.to_owned()).into_iter().collect(),
         }
     }
 

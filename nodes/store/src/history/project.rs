@@ -12,8 +12,8 @@ use tidegate_scheduler::ids::{ContentId, Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::message::Report;
 
 use super::query::integer;
-use super::removed::{self, RemovedRows};
 use super::rows::{self, ending_name, pack};
+use super::tombstones::{self, RemovedRows};
 use super::tracking::{self, JudgedBatch};
 use super::{labels, late_report};
 
@@ -33,28 +33,28 @@ macro_rules! put_row {
 pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::Result<Option<JudgedBatch>> {
     let at = EventWriter { db, index: event.index, wall: event.wall.0, position };
     match &event.what {
-        What::Submitted { run, pool, submit } => at.submitted(*run, pool, submit),
-        What::Started { slot, fence, node, attempt } => at.started(*slot, *fence, *node, *attempt),
-        What::Ended { slot, ending, report, node: _, attempt: _ } => at.ended(*slot, *ending, report),
+        What::Submitted { run, pool, submit } => at.record_submit(*run, pool, submit),
+        What::Started { slot, fence, node, attempt } => at.record_start(*slot, *fence, *node, *attempt),
+        What::Ended { slot, ending, report, node: _, attempt: _ } => at.record_end(*slot, *ending, report),
         What::Requeued { slot, fence, reason, report } => {
             at.end_attempt(*slot, *fence, Some(reason), report.as_deref())
         }
-        What::ReportedLate { node, report } => at.reported_late(*node, report),
+        What::ReportedLate { node, report } => at.record_late_report(*node, report),
         What::Canceled { run, from, to } => {
-            at.canceled(*run, *from, *to)?;
-            at.event(Some(*run), None, event)
+            at.record_cancel(*run, *from, *to)?;
+            at.record_event(Some(*run), None, event)
         }
         What::Concluded { run, ending, why, reused, report } => {
-            at.concluded(Slot { run: *run, element: 0 }, *ending, why, report)?;
+            at.record_conclusion(Slot { run: *run, element: 0 }, *ending, why, report)?;
             reused
                 .iter()
                 .try_for_each(|(original, owner)| tracking::copy_job(db, event, *original, *run, owner))
         }
-        What::Abandoned { slot, reason } => at.abandoned(*slot, reason),
+        What::Abandoned { slot, reason } => at.record_abandon(*slot, reason),
         What::RunEnded { run, ending } => at.run_ended(*run, *ending),
         What::Retried { run, element } => {
-            at.retried(*run, *element)?;
-            at.event(Some(*run), None, event)
+            at.record_retry(*run, *element)?;
+            at.record_event(Some(*run), None, event)
         }
         What::CancelRequested { run, element } => {
             if element.is_none() {
@@ -64,28 +64,30 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
                     )?
                     .execute((run.0, at.index))?;
             }
-            at.event(Some(*run), None, event)
+            at.record_event(Some(*run), None, event)
         }
-        What::Checkpointed { slot, content, fence: _ } => at.checkpointed(*slot, *content),
-        What::Preempted { slot, .. } | What::Spent { slot, .. } => at.event(Some(slot.run), None, event),
-        What::Incomplete { run, node, .. } => at.event(Some(*run), Some(*node), event),
+        What::Checkpointed { slot, content, fence: _ } => at.record_checkpoint(*slot, *content),
+        What::Preempted { slot, .. } | What::Spent { slot, .. } => {
+            at.record_event(Some(slot.run), None, event)
+        }
+        What::Incomplete { run, node, .. } => at.record_event(Some(*run), Some(*node), event),
         What::Moved { run, pool } => {
-            at.moved(*run, pool)?;
-            at.event(Some(*run), None, event)
+            at.record_move(*run, pool)?;
+            at.record_event(Some(*run), None, event)
         }
         What::PrerequisiteNotMet { run, .. }
         | What::Promoted { run, .. }
         | What::Held { run, .. }
-        | What::RunSet { run, .. } => at.event(Some(*run), None, event),
+        | What::RunSet { run, .. } => at.record_event(Some(*run), None, event),
         What::Requested { .. }
         | What::PoolApplied { .. }
         | What::PoolSettings { .. }
         | What::PoolDeleted { .. }
         | What::WorkspaceSet { .. }
-        | What::QuotaSet { .. } => at.event(None, None, event),
-        What::Node { node, .. } => at.event(None, Some(*node), event),
+        | What::QuotaSet { .. } => at.record_event(None, None, event),
+        What::Node { node, .. } => at.record_event(None, Some(*node), event),
         What::Forgotten { runs } => runs.iter().try_for_each(|run| at.forgotten(*run)),
-        What::OwnerRenamed { from, to } => at.owner_renamed(from, to),
+        What::OwnerRenamed { from, to } => at.record_owner_rename(from, to),
         What::Tracked(batch) => return tracking::write_batch(db, position, event, batch),
     }?;
     Ok(None)
@@ -100,12 +102,12 @@ struct EventWriter<'a> {
 }
 
 impl EventWriter<'_> {
-    fn owner_renamed(&self, from: &str, to: &str) -> SqlResult {
+    fn record_owner_rename(&self, from: &str, to: &str) -> SqlResult {
         let rename = "UPDATE OR FAIL tracked SET owner = ?2, changed = ?3 WHERE owner = ?1";
         self.db.execute(rename, (from, to, self.index)).map(drop)
     }
 
-    fn submitted(&self, run: RunId, pool: &str, submit: &Submit) -> SqlResult {
+    fn record_submit(&self, run: RunId, pool: &str, submit: &Submit) -> SqlResult {
         let labels::RunLabels { display_name, tags } = labels::read(&submit.body);
         // A copy without the body, which may have 64 KiB.
         let bare = Submit {
@@ -135,7 +137,7 @@ impl EventWriter<'_> {
         Ok(())
     }
 
-    fn started(&self, slot: Slot, fence: Fence, node: NodeId, attempt: u32) -> SqlResult {
+    fn record_start(&self, slot: Slot, fence: Fence, node: NodeId, attempt: u32) -> SqlResult {
         put_row!(
             self.db,
             "INTO attempts (fence, log_index, run, element, attempt, node, placed, changed) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?2)",
@@ -145,7 +147,7 @@ impl EventWriter<'_> {
     }
 
     /// Replaces the element's previous checkpoint, which is no longer needed.
-    fn checkpointed(&self, slot: Slot, content: ContentId) -> SqlResult {
+    fn record_checkpoint(&self, slot: Slot, content: ContentId) -> SqlResult {
         self.db
             .prepare_cached(
                 "INSERT OR REPLACE INTO checkpoints (run, element, log_index, wall, content)
@@ -155,24 +157,24 @@ impl EventWriter<'_> {
         Ok(())
     }
 
-    fn moved(&self, run: RunId, pool: &str) -> SqlResult {
+    fn record_move(&self, run: RunId, pool: &str) -> SqlResult {
         self.db
             .prepare_cached("UPDATE OR FAIL runs SET pool = ?2, changed = ?3 WHERE run = ?1")?
             .execute((run.0, pool, self.index))?;
         Ok(())
     }
 
-    fn ended(&self, slot: Slot, ending: Ending, report: &Report) -> SqlResult {
+    fn record_end(&self, slot: Slot, ending: Ending, report: &Report) -> SqlResult {
         self.end_attempt(slot, report.fence, None, Some(report))?;
         self.end_element(slot, ending, Some(report.fence), None)
     }
 
     /// The result of a run that is never placed is stored as an attempt on no node, so all that reads outputs finds it.
-    fn concluded(&self, slot: Slot, ending: Ending, why: &str, report: &Report) -> SqlResult {
+    fn record_conclusion(&self, slot: Slot, ending: Ending, why: &str, report: &Report) -> SqlResult {
         let mut earlier =
             self.db.prepare_cached("SELECT count(*) FROM attempts WHERE run = ?1 AND fence < ?2")?;
         let earlier: u32 = earlier.query_row((slot.run.0, report.fence.0), |row| row.get(0))?;
-        self.started(slot, report.fence, NodeId::NONE, earlier + 1)?;
+        self.record_start(slot, report.fence, NodeId::NONE, earlier + 1)?;
         let report = Report { notes: vec![why.to_owned()], ..report.clone() };
         self.end_attempt(slot, report.fence, None, Some(&report))?;
         self.end_element(slot, ending, Some(report.fence), Some(why))
@@ -196,7 +198,7 @@ impl EventWriter<'_> {
     }
 
     /// A node's report counts only for an attempt that was on this node.
-    fn reported_late(&self, node: NodeId, late: &Report) -> SqlResult {
+    fn record_late_report(&self, node: NodeId, late: &Report) -> SqlResult {
         let query = format!("SELECT {} FROM attempts WHERE fence = ?1 AND node = ?2", rows::ATTEMPT_COLUMNS);
         let key = (integer(late.fence.0), node.0);
         let Some(attempt) = self.db.prepare_cached(&query)?.query_row(key, rows::attempt).optional()? else {
@@ -256,7 +258,7 @@ impl EventWriter<'_> {
         Ok(())
     }
 
-    fn canceled(&self, run: RunId, from: u32, to: u32) -> SqlResult {
+    fn record_cancel(&self, run: RunId, from: u32, to: u32) -> SqlResult {
         if to - from == 1 {
             let slot = Slot { run, element: from };
             self.lose_attempt(slot, "canceled")?;
@@ -290,7 +292,7 @@ impl EventWriter<'_> {
         Ok(())
     }
 
-    fn abandoned(&self, slot: Slot, reason: &str) -> SqlResult {
+    fn record_abandon(&self, slot: Slot, reason: &str) -> SqlResult {
         self.lose_attempt(slot, reason)?;
         self.end_element(slot, Ending::Failed, None, Some(reason))
     }
@@ -313,8 +315,8 @@ impl EventWriter<'_> {
         Ok(())
     }
 
-    fn retried(&self, run: RunId, element: Option<u32>) -> SqlResult {
-        removed::record(
+    fn record_retry(&self, run: RunId, element: Option<u32>) -> SqlResult {
+        tombstones::record(
             self.db,
             self.index,
             run,
@@ -377,11 +379,11 @@ impl EventWriter<'_> {
 
     fn forgotten(&self, run: RunId) -> SqlResult {
         tracking::forget_job(self.db, self.index, run)?;
-        removed::record(self.db, self.index, run, RemovedRows::Run)?;
-        removed::drop_run(self.db, integer(run.0))
+        tombstones::record(self.db, self.index, run, RemovedRows::Run)?;
+        tombstones::drop_run(self.db, integer(run.0))
     }
 
-    fn event(&self, run: Option<RunId>, node: Option<NodeId>, event: &Event) -> SqlResult {
+    fn record_event(&self, run: Option<RunId>, node: Option<NodeId>, event: &Event) -> SqlResult {
         self.db
             .prepare_cached(
                 "INSERT OR REPLACE INTO events (log_index, position, wall, run, node, what)

@@ -78,7 +78,7 @@ pub(super) struct QueryConditions {
 
 impl QueryConditions {
     /// Adds a parameter. Returns its placeholder.
-    pub(super) fn value(&mut self, value: impl Into<Value>) -> String {
+    pub(super) fn bind(&mut self, value: impl Into<Value>) -> String {
         self.values.push(value.into());
         format!("?{}", self.values.len())
     }
@@ -90,7 +90,7 @@ impl QueryConditions {
 
     /// Adds `left value`, as in `r.run < 7`.
     pub(super) fn compare(&mut self, left: &str, value: impl Into<Value>) {
-        let value = self.value(value);
+        let value = self.bind(value);
         self.add(&format!("{left} {value}"));
     }
 }
@@ -105,7 +105,7 @@ impl RunHistory {
     /// # Errors
     /// When the database cannot be read.
     pub fn run(&self, run: RunId) -> Result<Option<RunRow>, HistoryError> {
-        self.one_run("r.run = ?1", vec![integer(run.0).into()])
+        self.find_run_where("r.run = ?1", vec![integer(run.0).into()])
     }
 
     /// The run with this name in this workspace.
@@ -114,10 +114,10 @@ impl RunHistory {
     /// When the database cannot be read.
     pub fn find_run(&self, workspace: &str, name: &str) -> Result<Option<RunRow>, HistoryError> {
         let values = vec![workspace.to_owned().into(), name.to_owned().into()];
-        self.one_run("r.workspace = ?1 AND r.name = ?2 ORDER BY r.run DESC LIMIT 1", values)
+        self.find_run_where("r.workspace = ?1 AND r.name = ?2 ORDER BY r.run DESC LIMIT 1", values)
     }
 
-    fn one_run(&self, condition: &str, values: Vec<Value>) -> Result<Option<RunRow>, HistoryError> {
+    fn find_run_where(&self, condition: &str, values: Vec<Value>) -> Result<Option<RunRow>, HistoryError> {
         let query = format!("SELECT {} FROM {} WHERE {condition}", rows::RUN_COLUMNS, rows::RUN_TABLES);
         Ok(self.inner.readers.read(|db| {
             db.prepare_cached(&query)?.query_row(params_from_iter(values), rows::run).optional()
@@ -128,7 +128,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database or the blob store cannot be read.
-    pub fn body(&self, run: RunId) -> Result<Option<Vec<u8>>, HistoryError> {
+    pub fn load_body(&self, run: RunId) -> Result<Option<Vec<u8>>, HistoryError> {
         let Some(row) = self.run(run)? else { return Ok(None) };
         Ok(self.inner.blobs.get(&row.submit.digest.into())?)
     }
@@ -137,7 +137,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn tags(&self, run: RunId) -> Result<Vec<(String, Option<String>)>, HistoryError> {
+    pub fn list_tags(&self, run: RunId) -> Result<Vec<(String, Option<String>)>, HistoryError> {
         Ok(self.inner.readers.read(|db| {
             db.prepare_cached("SELECT key, value FROM tags WHERE run = ?1 ORDER BY key")?
                 .query_map([run.0], |row| Ok((row.get(0)?, row.get(1)?)))?
@@ -149,7 +149,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn attempts(&self, slot: Slot) -> Result<Vec<AttemptRow>, HistoryError> {
+    pub fn list_attempts(&self, slot: Slot) -> Result<Vec<AttemptRow>, HistoryError> {
         let query = format!(
             "SELECT {} FROM attempts WHERE run = ?1 AND element = ?2 ORDER BY fence",
             rows::ATTEMPT_COLUMNS
@@ -195,10 +195,10 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn accepted_attempts_with_words(
+    pub fn search_accepted_attempts(
         &self,
         run: RunId,
-        words: &[&str; 4],
+        keywords: &[&str; 4],
         limit: u32,
     ) -> Result<Vec<AttemptRow>, HistoryError> {
         // Reports are stored in MessagePack, which keeps text as plain bytes.
@@ -208,9 +208,9 @@ impl RunHistory {
              ORDER BY element LIMIT ?6",
             rows::ATTEMPT_COLUMNS
         );
-        let words = words.map(str::as_bytes);
+        let keywords = keywords.map(str::as_bytes);
         Ok(self.inner.readers.read(|db| {
-            let values = (run.0, words[0], words[1], words[2], words[3], limit);
+            let values = (run.0, keywords[0], keywords[1], keywords[2], keywords[3], limit);
             db.prepare_cached(&query)?.query_map(values, rows::attempt)?.collect()
         })?)
     }
@@ -220,7 +220,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn events(
+    pub fn list_events(
         &self,
         filter: EventFilter,
         cursor: Option<HistoryCursor>,
@@ -234,8 +234,8 @@ impl RunHistory {
             EventFilter::Node(node) => conditions.compare("node =", integer(node.0)),
         }
         if let Some(HistoryCursor(index, position)) = cursor {
-            let index = conditions.value(integer(index));
-            let position = conditions.value(integer(position));
+            let index = conditions.bind(integer(index));
+            let position = conditions.bind(integer(position));
             conditions.add(&format!("(log_index, position) < ({index}, {position})"));
         }
         let limit = limit.clamp(1, PAGE);
@@ -246,7 +246,9 @@ impl RunHistory {
             limit + 1
         );
         let found: Vec<(u64, Event)> = self.inner.readers.read(|db| {
-            db.prepare_cached(&query)?.query_map(params_from_iter(&conditions.values), rows::event)?.collect()
+            db.prepare_cached(&query)?
+                .query_map(params_from_iter(&conditions.values), rows::read_event)?
+                .collect()
         })?;
         let found = page(found, limit, |(position, event)| HistoryCursor(event.index, *position));
         Ok(HistoryPage { items: found.items.into_iter().map(|(_, event)| event).collect(), next: found.next })

@@ -18,7 +18,7 @@ pub struct RunRow {
     /// The log entry that accepted the run.
     pub index: u64,
     pub pool: String,
-    /// The submission, with an empty `body`; see [`RunHistory::body`](super::RunHistory::body).
+    /// The submission, with an empty `body`; see [`RunHistory::load_body`](super::RunHistory::load_body).
     pub submit: Submit,
     /// The name to show instead of the run's name.
     pub display_name: Option<String>,
@@ -102,7 +102,7 @@ pub(super) fn run(row: &Row<'_>) -> rusqlite::Result<RunRow> {
         submitted: WallMicros(row.get(5)?),
         started: row.get::<_, Option<u64>>(6)?.map(WallMicros),
         ended: row.get::<_, Option<u64>>(7)?.map(WallMicros),
-        ending: row.get::<_, Option<String>>(8)?.map(|name| ending(&name, 8)).transpose()?,
+        ending: row.get::<_, Option<String>>(8)?.map(|name| parse_ending(&name, 8)).transpose()?,
         cancel_requested: row.get(9)?,
         completed: row.get(10)?,
         failed: row.get(11)?,
@@ -112,15 +112,15 @@ pub(super) fn run(row: &Row<'_>) -> rusqlite::Result<RunRow> {
     })
 }
 
-/// The columns that [`element`] reads.
+/// The columns that [`read_element`] reads.
 pub(super) const ELEMENT_COLUMNS: &str = "element, log_index, ended, ending, fence, reason";
 
-pub(super) fn element(row: &Row<'_>) -> rusqlite::Result<ElementRow> {
+pub(super) fn read_element(row: &Row<'_>) -> rusqlite::Result<ElementRow> {
     Ok(ElementRow {
         element: row.get(0)?,
         index: row.get(1)?,
         ended: WallMicros(row.get(2)?),
-        ending: ending(&row.get::<_, String>(3)?, 3)?,
+        ending: parse_ending(&row.get::<_, String>(3)?, 3)?,
         fence: row.get::<_, Option<u64>>(4)?.map(Fence),
         reason: row.get(5)?,
     })
@@ -148,7 +148,7 @@ pub(super) fn attempt(row: &Row<'_>) -> rusqlite::Result<AttemptRow> {
 pub(super) const EVENT_COLUMNS: &str = "log_index, position, wall, what";
 
 /// Reads an event, with its number within its log entry.
-pub(super) fn event(row: &Row<'_>) -> rusqlite::Result<(u64, Event)> {
+pub(super) fn read_event(row: &Row<'_>) -> rusqlite::Result<(u64, Event)> {
     let event = Event { index: row.get(0)?, wall: WallMicros(row.get(2)?), what: unpack(row, 3)? };
     Ok((row.get(1)?, event))
 }
@@ -161,7 +161,7 @@ pub(super) fn ending_name(ending: Ending) -> &'static str {
     }
 }
 
-fn ending(name: &str, column: usize) -> rusqlite::Result<Ending> {
+fn parse_ending(name: &str, column: usize) -> rusqlite::Result<Ending> {
     let known = [Ending::Completed, Ending::Failed, Ending::Canceled];
     known.into_iter().find(|ending| ending_name(*ending) == name).ok_or_else(|| {
         let unknown = FromSqlError::Other(format!("unknown ending `{name}`").into());

@@ -48,20 +48,20 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn runs(
+    pub fn list_runs(
         &self,
         filter: &RunFilter,
         cursor: Option<HistoryCursor>,
         limit: u32,
     ) -> Result<HistoryPage<RunRow>, HistoryError> {
-        self.runs_except(|_| false, filter, cursor, limit)
+        self.list_runs_except(|_| false, filter, cursor, limit)
     }
 
-    /// As [`runs`](Self::runs), without the runs for which `except` holds.
+    /// As [`runs`](Self::list_runs), without the runs for which `except` holds.
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn runs_except(
+    pub fn list_runs_except(
         &self,
         except: impl Fn(RunId) -> bool,
         filter: &RunFilter,
@@ -94,7 +94,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn matching_runs(&self, filter: &RunFilter) -> Result<Vec<RunId>, HistoryError> {
+    pub fn find_matching_runs(&self, filter: &RunFilter) -> Result<Vec<RunId>, HistoryError> {
         Ok(self.inner.readers.read(|db| {
             let (query, values) = list_query(db, filter, None)?;
             db.prepare_cached(&query)?
@@ -107,7 +107,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn durations(&self) -> Result<HashMap<RunId, u64>, HistoryError> {
+    pub fn load_durations(&self) -> Result<HashMap<RunId, u64>, HistoryError> {
         let query = "SELECT run, max(ended - started, 0) FROM runs WHERE started NOTNULL AND ended NOTNULL";
         Ok(self.inner.readers.read(|db| {
             db.prepare_cached(query)?.query_map([], |row| Ok((RunId(row.get(0)?), row.get(1)?)))?.collect()
@@ -118,7 +118,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn runs_among(
+    pub fn filter_runs(
         &self,
         runs: &[RunId],
         filter: &RunFilter,
@@ -127,7 +127,7 @@ impl RunHistory {
         let limit = limit.clamp(1, PAGE);
         let mut conditions = conditions(filter);
         add_endings(&mut conditions, &filter.endings);
-        let run = conditions.value(0);
+        let run = conditions.bind(0);
         conditions.add(&format!("r.run = {run}"));
         let items = self.inner.readers.read(|db| {
             let mut one = db.prepare_cached(&run_query(&conditions.text))?;
@@ -161,7 +161,7 @@ pub(super) fn list_query(
     if let Some(cursor) = cursor {
         conditions.compare("r.run <", integer(cursor.run().0));
     }
-    for subquery in [runs_with_tag, runs_of_experiment] {
+    for subquery in [build_tag_query, build_experiment_query] {
         if is_rare(db, filter, subquery)?
             && let Some(runs) = subquery(filter, &mut conditions)
         {
@@ -173,12 +173,12 @@ pub(super) fn list_query(
             return Ok((query, conditions.values));
         }
     }
-    Ok((merged_by_ending(&filter.endings, &conditions.text), conditions.values))
+    Ok((build_endings_query(&filter.endings, &conditions.text), conditions.values))
 }
 
 /// A query for the numbers of runs with these endings, newest first. SQLite merges one sorted list for each ending, and reads
 /// no more of them than the caller takes.
-fn merged_by_ending(endings: &[Option<Ending>], conditions: &str) -> String {
+fn build_endings_query(endings: &[Option<Ending>], conditions: &str) -> String {
     let all = [None, Some(Ending::Completed), Some(Ending::Failed), Some(Ending::Canceled)];
     let wanted = all.iter().filter(|ending| endings.is_empty() || endings.contains(ending));
     let before = if conditions.is_empty() { "WHERE" } else { "AND" };
@@ -216,10 +216,10 @@ fn conditions(filter: &RunFilter) -> QueryConditions {
         }
     }
     if let Some(text) = &filter.text {
-        let text = conditions.value(text.to_ascii_lowercase());
+        let text = conditions.bind(text.to_ascii_lowercase());
         conditions.add(&format!("(instr(lower(r.name), {text}) OR instr(lower(r.display_name), {text}))"));
     }
-    if let Some(tagged) = runs_with_tag(filter, &mut conditions) {
+    if let Some(tagged) = build_tag_query(filter, &mut conditions) {
         conditions.add(&format!("EXISTS ({tagged} AND t.run = r.run)"));
     }
     if let Some(from) = filter.submitted_from {
@@ -234,16 +234,16 @@ fn conditions(filter: &RunFilter) -> QueryConditions {
 /// Writes a query for the runs that meet one condition, and adds its parameters; `None` if the filter lacks the condition.
 type RunSubquery = fn(&RunFilter, &mut QueryConditions) -> Option<String>;
 
-fn runs_with_tag(filter: &RunFilter, parameters: &mut QueryConditions) -> Option<String> {
+fn build_tag_query(filter: &RunFilter, parameters: &mut QueryConditions) -> Option<String> {
     let (key, value) = filter.tag.clone()?;
-    let key = parameters.value(key);
-    let value = value.map(|value| format!(" AND t.value = {}", parameters.value(value))).unwrap_or_default();
+    let key = parameters.bind(key);
+    let value = value.map(|value| format!(" AND t.value = {}", parameters.bind(value))).unwrap_or_default();
     Some(format!("SELECT t.run FROM tags t WHERE t.key = {key}{value}"))
 }
 
-fn runs_of_experiment(filter: &RunFilter, parameters: &mut QueryConditions) -> Option<String> {
-    let experiment = parameters.value(filter.experiment.clone()?);
-    let workspaces = filter.workspace.clone().map_or(WORKSPACES.to_owned(), |name| parameters.value(name));
+fn build_experiment_query(filter: &RunFilter, parameters: &mut QueryConditions) -> Option<String> {
+    let experiment = parameters.bind(filter.experiment.clone()?);
+    let workspaces = filter.workspace.clone().map_or(WORKSPACES.to_owned(), |name| parameters.bind(name));
     Some(format!(
         "SELECT e.run FROM runs e WHERE e.workspace IN ({workspaces}) AND e.experiment = {experiment}"
     ))

@@ -30,8 +30,8 @@ impl RunHistory {
             EventFilter::Node(node) => conditions.compare("node =", integer(node.0)),
         }
         if let Some(HistoryCursor(index, position)) = cursor {
-            let index = conditions.value(integer(index));
-            let position = conditions.value(integer(position));
+            let index = conditions.bind(integer(index));
+            let position = conditions.bind(integer(position));
             conditions.add(&format!("(log_index, position) < ({index}, {position})"));
         }
         let columns = rows::EVENT_COLUMNS;
@@ -43,7 +43,7 @@ impl RunHistory {
             format!("SELECT {columns} FROM events {index} {text} ORDER BY log_index DESC, position DESC");
         Ok(self.inner.readers.read(|db| {
             let mut query = db.prepare_cached(&query)?;
-            for row in query.query_map(params_from_iter(&conditions.values), rows::event)? {
+            for row in query.query_map(params_from_iter(&conditions.values), rows::read_event)? {
                 let (position, event) = row?;
                 let after = HistoryCursor(event.index, position);
                 if !visit(event) {
@@ -58,7 +58,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn runs_with_attempts(&self) -> Result<Vec<RunId>, HistoryError> {
+    pub fn list_attempted_runs(&self) -> Result<Vec<RunId>, HistoryError> {
         Ok(self.inner.readers.read(|db| {
             db.prepare_cached("SELECT DISTINCT run FROM attempts")?
                 .query_map([], |row| row.get(0).map(RunId))?
@@ -87,7 +87,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn newest_attempts_in(
+    pub fn list_newest_attempts(
         &self,
         workspace: &str,
         pool: &str,
@@ -109,7 +109,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn failed_attempts(&self, run: RunId, limit: u32) -> Result<Vec<AttemptRow>, HistoryError> {
+    pub fn list_failed_attempts(&self, run: RunId, limit: u32) -> Result<Vec<AttemptRow>, HistoryError> {
         let query = format!(
             "SELECT {} FROM attempts WHERE fence IN (
                  SELECT (SELECT max(a.fence) FROM attempts a WHERE a.run = e.run AND a.element = e.element)
@@ -128,7 +128,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn attempts_without_result(
+    pub fn list_lost_attempts(
         &self,
         from_entry: u64,
     ) -> Result<Vec<(AttemptRow, Option<WallMicros>)>, HistoryError> {

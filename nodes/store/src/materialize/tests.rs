@@ -177,7 +177,7 @@ fn random_entry() -> impl Strategy<Value = RandomEntry> {
 }
 
 /// Builds a tree. An entry whose path is the parent of another entry becomes a folder.
-fn tree_of(store: &BlobStore, entries_by_path: &BTreeMap<Vec<String>, RandomEntry>) -> FolderTree {
+fn build_tree(store: &BlobStore, entries_by_path: &BTreeMap<Vec<String>, RandomEntry>) -> FolderTree {
     let mut entries = BTreeMap::new();
     for (path, random_entry) in entries_by_path {
         let joined = path.join("/");
@@ -213,7 +213,7 @@ fn random_trees_round_trip() {
     let entries_by_path = proptest::collection::btree_map(path, random_entry(), 0..30);
     proptest!(ProptestConfig::with_cases(60), |(entries_by_path in entries_by_path)| {
         let dest = TempDir::new().unwrap();
-        let tree = tree_of(store, &entries_by_path);
+        let tree = build_tree(store, &entries_by_path);
         for mode in [FileMode::Copy, FileMode::HardLink] {
             let dest = dest.path().join(format!("{mode:?}"));
             fs::create_dir(&dest).unwrap();

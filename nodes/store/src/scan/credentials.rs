@@ -83,7 +83,7 @@ pub fn is_home_or_root(folder: &Path) -> bool {
 ///
 /// # Errors
 /// The directory or its ignore file cannot be read.
-pub fn credentials_among(folder: &Path, files: &[&str]) -> Result<BTreeSet<String>, ScanError> {
+pub fn find_credentials(folder: &Path, files: &[&str]) -> Result<BTreeSet<String>, ScanError> {
     let real = folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
     let servers = server_directories(&real, files);
     let mut found = BTreeSet::new();
@@ -105,9 +105,9 @@ pub fn credentials_among(folder: &Path, files: &[&str]) -> Result<BTreeSet<Strin
 /// Moves the files with credentials to the ignored ones.
 pub(super) fn leave_out(folder: &Path, contents: &mut FolderContents) -> Result<(), ScanError> {
     let files: Vec<&str> = contents.files.iter().map(|file| file.path.as_str()).collect();
-    let private = credentials_among(folder, &files)?;
+    let private = find_credentials(folder, &files)?;
     contents.files.retain(|file| !private.contains(&file.path));
-    let ignored = |path| IgnoredPath { path, rule: CREDENTIALS.to_owned(), usual: true };
+    let ignored = |path| IgnoredPath { path, rule: CREDENTIALS.to_owned(), is_default: true };
     contents.ignored.extend(private.into_iter().map(ignored));
     Ok(())
 }
@@ -122,21 +122,21 @@ fn has_credentials(path: &Path) -> bool {
     let name = split(&text).1.to_ascii_lowercase();
     match name.rsplit_once('.') {
         Some((stem, "example" | "sample" | "template")) if stem.starts_with(".env") => false,
-        Some((_, "env" | "envrc" | "npmrc") | (".env", _)) => beginning(path).lines().any(sets_secret),
+        Some((_, "env" | "envrc" | "npmrc") | (".env", _)) => read_head(path).lines().any(sets_secret),
         Some((_, "json")) => {
-            let text = beginning(path);
+            let text = read_head(path);
             text.contains("\"private_key\"") && text.contains(PRIVATE_KEY)
         }
-        Some((_, "pem")) => beginning(path).contains(PRIVATE_KEY),
-        None | Some(("", _) | (_, "key" | "token" | "txt")) => is_key_or_token(beginning(path).trim()),
-        Some(_) => name.starts_with(".env.") && beginning(path).lines().any(sets_secret),
+        Some((_, "pem")) => read_head(path).contains(PRIVATE_KEY),
+        None | Some(("", _) | (_, "key" | "token" | "txt")) => is_key_or_token(read_head(path).trim()),
+        Some(_) => name.starts_with(".env.") && read_head(path).lines().any(sets_secret),
     }
 }
 
 fn is_key_or_token(text: &str) -> bool {
     let is_key = text.starts_with("-----BEGIN") && text.contains(PRIVATE_KEY);
-    let is_one_word = text.len() >= MIN_TOKEN_BYTES && !text.contains([' ', '\n', '/']);
-    is_key || (is_one_word && TOKEN_PREFIXES.iter().any(|prefix| text.starts_with(prefix)))
+    let is_one_token = text.len() >= MIN_TOKEN_BYTES && !text.contains([' ', '\n', '/']);
+    is_key || (is_one_token && TOKEN_PREFIXES.iter().any(|prefix| text.starts_with(prefix)))
 }
 
 /// The data directories of servers, which hold the keys of a cluster and the runs of all its workspaces.
@@ -159,7 +159,7 @@ fn sets_secret(line: &str) -> bool {
 }
 
 /// Empty for a file that cannot be read: its upload will fail and say why.
-fn beginning(path: &Path) -> String {
+fn read_head(path: &Path) -> String {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(INSPECTED_BYTES).read_to_end(&mut bytes));
     read.map(|_| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()

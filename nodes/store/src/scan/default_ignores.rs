@@ -13,7 +13,7 @@ const CACHES: [&str; 6] =
 
 /// An empty folder of this name marks a folder that `tidegate run download` has made. Git and most other tools take no notice
 /// of it.
-pub const DOWNLOAD_MARK: &str = ".tidegate-download";
+pub const DOWNLOAD_MARKER: &str = ".tidegate-download";
 /// The rule that leaves out a directory with that mark.
 pub const DOWNLOAD: &str = "the download of a run";
 /// The rule that leaves out the folder of `tidegate up --data`, and that of `tidegate backup create`, also an unfinished one.
@@ -36,7 +36,7 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
     if has("lock") && (has("token") || has("tls") || has(CONTENT)) {
         return Some(DATA_FOLDER);
     }
-    if has(DOWNLOAD_MARK) {
+    if has(DOWNLOAD_MARKER) {
         return Some(DOWNLOAD);
     }
     let is_named_venv = matches!(name, "venv" | "env" | ".env") && has("bin/python");

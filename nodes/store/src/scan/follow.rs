@@ -41,7 +41,7 @@ impl LinkedFolder<'_> {
         let mut found =
             walk(&root, self.folder, self.at, self.ignored, self.verdict, UnsupportedFiles::Refuse)?;
         let leaving: BTreeSet<String> =
-            tree::leaving(&found.others).into_iter().map(|(path, _)| path.to_owned()).collect();
+            tree::find_escaping(&found.others).into_iter().map(|(path, _)| path.to_owned()).collect();
         found.others.retain(|entry| !leaving.contains(&entry.path));
         for link in leaving {
             self.follow(&root, link, &mut found)?;
@@ -81,10 +81,10 @@ impl LinkedFolder<'_> {
         }
         // The target is a folder, so the ignore rules for folders apply to it.
         let at = if self.at.is_empty() { link.clone() } else { format!("{}/{link}", self.at) };
-        let usual = default_ignore(root, &link, true)
+        let default_rule = default_ignore(root, &link, true)
             .filter(|why| self.ignored.file().is_some() && !self.ignored.is_needed(&at, why));
-        let verdict = self.ignored.judge(&at, true, usual.is_some(), self.verdict);
-        let describe = || self.ignored.describe(format!("{at}/"), verdict, usual);
+        let verdict = self.ignored.judge(&at, true, default_rule.is_some(), self.verdict);
+        let describe = || self.ignored.describe(format!("{at}/"), verdict, default_rule);
         if verdict.wholly {
             found.ignored.push(describe());
             return Ok(());

@@ -44,7 +44,7 @@ impl GitIgnores {
     }
 
     /// Fails if git has timed out, because the scan could then include files that only git knows to be ignored.
-    pub(super) fn check_answered(&self) -> Result<(), ScanError> {
+    pub(super) fn check_timeout(&self) -> Result<(), ScanError> {
         self.timeout.take().map_or(Ok(()), Err)
     }
 
@@ -84,12 +84,12 @@ impl GitIgnores {
         FolderIgnores {
             is_repository,
             is_link: folder.is_symlink(),
-            listed: is_repository.then(|| self.ask_git(folder)).flatten(),
+            listed: is_repository.then(|| self.query_git(folder)).flatten(),
             patterns: if is_foreign { Gitignore::empty() } else { patterns },
         }
     }
 
-    fn ask_git(&self, repository: &Path) -> Option<HashSet<PathBuf>> {
+    fn query_git(&self, repository: &Path) -> Option<HashSet<PathBuf>> {
         if self.timeout.borrow().is_some() {
             return None;
         }
@@ -97,15 +97,15 @@ impl GitIgnores {
         let mut git = Command::new("git");
         git.current_dir(start).args(["--no-optional-locks", "status", "--porcelain", "-z", "--no-renames"]);
         git.args(["--ignored=matching", "--untracked-files=all", "--ignore-submodules=all", "."]);
-        let answer = match exchange_up_to(&mut git, Vec::new(), GIT_LIMIT, MAX_STATUS_BYTES) {
-            Ok(answer) if answer.status.success() => answer.stdout,
+        let output = match exchange_up_to(&mut git, Vec::new(), GIT_LIMIT, MAX_STATUS_BYTES) {
+            Ok(output) if output.status.success() => output.stdout,
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 *self.timeout.borrow_mut() = Some(ScanError::io("run `git status` in", start, "", error));
                 return None;
             }
             Ok(_) | Err(_) => return None,
         };
-        let ignored = answer.split(|byte| *byte == 0).filter_map(|line| line.strip_prefix(b"!! "));
+        let ignored = output.split(|byte| *byte == 0).filter_map(|line| line.strip_prefix(b"!! "));
         let listed: HashSet<PathBuf> = ignored.map(|path| repository.join(OsStr::from_bytes(path))).collect();
         // If the scanned folder is ignored as a whole, git names nothing in it.
         (!start.ancestors().any(|folder| listed.contains(folder))).then_some(listed)

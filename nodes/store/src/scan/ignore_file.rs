@@ -58,7 +58,7 @@ pub struct IgnoredPath {
     /// The reason: the line of the ignore file, or a description such as `a cache`.
     pub rule: String,
     /// Left out by default, not by a line of the ignore file.
-    pub usual: bool,
+    pub is_default: bool,
 }
 
 impl IgnoreFile {
@@ -71,9 +71,8 @@ impl IgnoreFile {
     pub(super) fn read(folder: &Path, code: CodeRules<'_>) -> Result<Self, ScanError> {
         let mut read = Self::read_file(folder)?;
         if let Some(rules) = &mut read.0 {
-            let words =
-                code.command.split(|letter: char| letter.is_whitespace() || "'\"=,;<>|&()".contains(letter));
-            rules.named = words.map(|word| word.trim_start_matches("./").into()).collect();
+            let tokens = code.command.split(|c: char| c.is_whitespace() || "'\"=,;<>|&()".contains(c));
+            rules.named = tokens.map(|token| token.trim_start_matches("./").into()).collect();
             if code.as_git && !folder.join(AZURE).is_file() {
                 let real =
                     folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
@@ -86,7 +85,7 @@ impl IgnoreFile {
 
     /// Fails if git has timed out. Call it after all paths have been judged.
     pub(super) fn check_git(&self) -> Result<(), ScanError> {
-        self.0.as_ref().and_then(|rules| rules.git.as_ref()).map_or(Ok(()), GitIgnores::check_answered)
+        self.0.as_ref().and_then(|rules| rules.git.as_ref()).map_or(Ok(()), GitIgnores::check_timeout)
     }
 
     /// Whether a path stays although it is left out by default for this reason: a download that the command names.
@@ -157,13 +156,13 @@ impl IgnoreFile {
         self.0.as_ref().map(|rules| rules.file)
     }
 
-    /// Applies the rules to `path`. `above` is the result for its parent folder. With `usual`, the path is
+    /// Applies the rules to `path`. `above` is the result for its parent folder. With `is_default`, the path is
     /// left out by default, and only a line with its own name includes it.
     pub(super) fn judge(
         &self,
         path: &str,
         is_folder: bool,
-        usual: bool,
+        is_default: bool,
         above: IgnoreVerdict,
     ) -> IgnoreVerdict {
         let Some(rules) = &self.0 else { return IgnoreVerdict::default() };
@@ -174,9 +173,9 @@ impl IgnoreFile {
             let text = glob.original().trim_end();
             (rules.lines.get(text).copied().unwrap_or(usize::MAX), matched.is_ignore())
         });
-        if let Some(git) = rules.git.as_ref().filter(|_| !usual || own.is_none()) {
+        if let Some(git) = rules.git.as_ref().filter(|_| !is_default || own.is_none()) {
             let left_out = git.has(path, is_folder);
-            if left_out || !usual {
+            if left_out || !is_default {
                 let line = own.filter(|(_, is_ignored)| *is_ignored).map_or(BY_GIT, |(line, _)| line);
                 return IgnoreVerdict { left_out, wholly: left_out, line };
             }
@@ -185,11 +184,11 @@ impl IgnoreFile {
         let is_named = || matched.inner().is_some_and(|glob| glob.original().contains(split(path).1));
         let wholly = |left_out| left_out && !rules.looks_inside;
         match own {
-            Some((line, false)) if usual && is_named() => {
+            Some((line, false)) if is_default && is_named() => {
                 IgnoreVerdict { left_out: false, wholly: false, line }
             }
-            Some((line, true)) if usual => IgnoreVerdict { left_out: true, wholly: true, line },
-            _ if usual => IgnoreVerdict { left_out: true, wholly: true, line: 0 },
+            Some((line, true)) if is_default => IgnoreVerdict { left_out: true, wholly: true, line },
+            _ if is_default => IgnoreVerdict { left_out: true, wholly: true, line: 0 },
             Some((line, left_out)) if line > above.line => {
                 IgnoreVerdict { left_out, wholly: wholly(left_out), line }
             }
@@ -202,16 +201,16 @@ impl IgnoreFile {
         &self,
         path: String,
         verdict: IgnoreVerdict,
-        usual: Option<&'static str>,
+        default_rule: Option<&'static str>,
     ) -> IgnoredPath {
         let rules = self.0.as_ref().filter(|_| verdict.line > 0);
         let Some(rules) = rules else {
-            return IgnoredPath { path, rule: usual.unwrap_or_default().to_owned(), usual: true };
+            return IgnoredPath { path, rule: default_rule.unwrap_or_default().to_owned(), is_default: true };
         };
         if verdict.line == BY_GIT {
-            return IgnoredPath { path, rule: "git ignores it".to_owned(), usual: false };
+            return IgnoredPath { path, rule: "git ignores it".to_owned(), is_default: false };
         }
         let text = rules.lines.iter().find(|(_, line)| **line == verdict.line).map_or("", |(text, _)| text);
-        IgnoredPath { path, rule: format!("{} line {}: {text}", rules.file, verdict.line), usual: false }
+        IgnoredPath { path, rule: format!("{} line {}: {text}", rules.file, verdict.line), is_default: false }
     }
 }

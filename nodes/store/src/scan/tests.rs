@@ -253,7 +253,7 @@ fn ignored_paths_are_listed_with_the_reason() {
         .unwrap()
         .0
         .into_iter()
-        .map(|out| format!("{} {} {}", out.path, out.usual, out.rule))
+        .map(|out| format!("{} {} {}", out.path, out.is_default, out.rule))
         .collect();
     describe.sort();
     assert_eq!(
@@ -365,7 +365,7 @@ fn a_linked_download_is_kept_if_the_command_names_it() {
     let folder = TempDir::new().unwrap();
     let download = TempDir::new().unwrap();
     write(&download, "model.pt", "weights");
-    fs::create_dir(download.path().join(DOWNLOAD_MARK)).unwrap();
+    fs::create_dir(download.path().join(DOWNLOAD_MARKER)).unwrap();
     symlink(download.path(), folder.path().join("best")).unwrap();
     assert!(files(&code(&folder).unwrap()).is_empty());
     let rules = CodeRules { as_git: false, command: "python eval.py best/model.pt" };

@@ -57,25 +57,30 @@ pub(super) fn walk(
 ) -> Result<FolderContents, ScanError> {
     let real = folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
     let mut walk = Walk { folder, real, at, ignored, unsupported, found: FolderContents::default() };
-    walk.folder(root, "", verdict)?;
+    walk.visit_folder(root, "", verdict)?;
     Ok(walk.found)
 }
 
 impl Walk<'_> {
-    fn folder(&mut self, folder: &OwnedFd, prefix: &str, above: IgnoreVerdict) -> Result<(), ScanError> {
+    fn visit_folder(
+        &mut self,
+        folder: &OwnedFd,
+        prefix: &str,
+        above: IgnoreVerdict,
+    ) -> Result<(), ScanError> {
         let io = |error| ScanError::io("list", self.folder, prefix, error);
         let entries = Dir::read_from(folder).map_err(io)?;
         let entries: Vec<_> = entries.collect::<Result<_, _>>().map_err(io)?;
         for entry in entries {
             let name = entry.file_name().to_bytes();
             if !matches!(name, b"." | b"..") {
-                self.entry(folder, prefix, name, above)?;
+                self.visit_entry(folder, prefix, name, above)?;
             }
         }
         Ok(())
     }
 
-    fn entry(
+    fn visit_entry(
         &mut self,
         folder: &OwnedFd,
         prefix: &str,
@@ -96,7 +101,7 @@ impl Walk<'_> {
         };
         self.check(&path)?;
         match kind {
-            FileType::Directory => self.inner(folder, name, path, verdict),
+            FileType::Directory => self.visit_subfolder(folder, name, path, verdict),
             FileType::RegularFile => {
                 let size = u64::try_from(stat.st_size).unwrap_or(0);
                 let executable = stat.st_mode & 0o100 != 0;
@@ -104,9 +109,9 @@ impl Walk<'_> {
                 Ok(())
             }
             FileType::Symlink => self.link(folder, name, path),
-            FileType::Socket => self.unsupported(path, "a socket cannot be kept"),
-            FileType::Fifo => self.unsupported(path, "a named pipe cannot be kept"),
-            _ => self.unsupported(path, "a device cannot be kept"),
+            FileType::Socket => self.handle_unsupported(path, "a socket cannot be kept"),
+            FileType::Fifo => self.handle_unsupported(path, "a named pipe cannot be kept"),
+            _ => self.handle_unsupported(path, "a device cannot be kept"),
         }
     }
 
@@ -123,18 +128,18 @@ impl Walk<'_> {
             return IgnoreVerdict::default();
         }
         let mut whole = if self.at.is_empty() { path.to_owned() } else { format!("{}/{path}", self.at) };
-        let usual =
+        let default_rule =
             default_ignore(parent, name, is_folder).filter(|why| !self.ignored.is_needed(&whole, why));
-        let verdict = self.ignored.judge(&whole, is_folder, usual.is_some(), above);
+        let verdict = self.ignored.judge(&whole, is_folder, default_rule.is_some(), above);
         if verdict.left_out {
             whole.push_str(if is_folder { "/" } else { "" });
-            self.found.ignored.push(self.ignored.describe(whole, verdict, usual));
+            self.found.ignored.push(self.ignored.describe(whole, verdict, default_rule));
         }
         verdict
     }
 
     /// Lists a subfolder. An ignored folder is kept if a rule includes something in it again.
-    fn inner(
+    fn visit_subfolder(
         &mut self,
         parent: &OwnedFd,
         name: &str,
@@ -150,7 +155,7 @@ impl Walk<'_> {
         let count = |found: &FolderContents| found.files.len() + found.others.len();
         let before = count(&self.found);
         let ignored = self.found.ignored.len();
-        self.folder(&opened, &path, verdict)?;
+        self.visit_folder(&opened, &path, verdict)?;
         if verdict.left_out {
             if count(&self.found) == before {
                 // Everything in it is ignored, so record only the folder.
@@ -177,7 +182,7 @@ impl Walk<'_> {
         let target = readlinkat(folder.as_fd(), name, Vec::new())
             .map_err(|error| ScanError::io("read the link", self.folder, &path, error))?;
         let Ok(target) = target.into_string() else {
-            return self.unsupported(path, "the symbolic link's target is not UTF-8");
+            return self.handle_unsupported(path, "the symbolic link's target is not UTF-8");
         };
         let target = self.relative(&path, &target).unwrap_or(target);
         self.found.others.push(TreeEntry { path, kind: TreeKind::Symlink { target } });
@@ -196,7 +201,7 @@ impl Walk<'_> {
         Some(if relative.is_empty() { ".".into() } else { relative })
     }
 
-    fn unsupported(&mut self, path: String, reason: &'static str) -> Result<(), ScanError> {
+    fn handle_unsupported(&mut self, path: String, reason: &'static str) -> Result<(), ScanError> {
         match self.unsupported {
             UnsupportedFiles::LeaveOut => {
                 self.found.left_out.push((path, reason));

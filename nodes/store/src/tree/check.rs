@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::links::{MAX_PATH, leaving};
+use super::links::{MAX_PATH, find_escaping};
 use super::{TreeEntry, TreeKind};
 use crate::beneath::split;
 
@@ -62,7 +62,7 @@ pub(super) fn check(entries: &[TreeEntry]) -> Result<(), TreeError> {
             TreeKind::Symlink { .. } => {}
         }
     }
-    match leaving(entries).first() {
+    match find_escaping(entries).first() {
         Some((path, target)) => Err(TreeError::Link { path: short(path), target: short(target) }),
         None => Ok(()),
     }

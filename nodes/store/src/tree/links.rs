@@ -19,7 +19,7 @@ const MAX_PATH_BYTES: usize = 256 << 20;
 ///
 /// Links are followed as the kernel does, through other links of the tree: if `b` is a link too, `a -> b/..` does not lead to
 /// the folder that contains `b`.
-pub(crate) fn leaving(entries: &[TreeEntry]) -> Vec<(&str, &str)> {
+pub(crate) fn find_escaping(entries: &[TreeEntry]) -> Vec<(&str, &str)> {
     let links: HashMap<&str, &str> = entries
         .iter()
         .filter_map(|entry| match &entry.kind {

@@ -9,7 +9,7 @@ impl FolderTree {
     ///
     /// # Errors
     /// When a link leads out of that part.
-    pub fn part(&self, path: &str) -> Result<Option<(FolderTree, bool)>, TreeError> {
+    pub fn extract_part(&self, path: &str) -> Result<Option<(FolderTree, bool)>, TreeError> {
         let is_file = matches!(self.get(path), Some(TreeKind::File { .. }));
         let below = |entry: &TreeEntry| {
             let rest = match entry.path.strip_prefix(path)? {

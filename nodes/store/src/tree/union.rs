@@ -84,15 +84,15 @@ impl TreeUnion {
     /// The mark follows the extension, so that a loader of `*.safetensors` does not take a second copy for a shard.
     fn free_path(&self, path: &str, instance: u32) -> String {
         let name_starts = path.len() - split(path).1.len();
-        let mut mark = format!(".instance-{instance}");
+        let mut suffix = format!(".instance-{instance}");
         let mut number = self.entries.len();
         loop {
-            let end = path.floor_char_boundary(name_starts + MAX_NAME - mark.len());
-            let candidate = format!("{}{mark}", &path[..end]);
+            let end = path.floor_char_boundary(name_starts + MAX_NAME - suffix.len());
+            let candidate = format!("{}{suffix}", &path[..end]);
             if !self.entries.contains_key(&candidate) {
                 return candidate;
             }
-            mark = format!(".instance-{instance}.{number}");
+            suffix = format!(".instance-{instance}.{number}");
             number += 1;
         }
     }
@@ -135,22 +135,22 @@ mod tests {
     use crate::Digest;
 
     /// `PATH=CONTENT` is a file, and any other word a directory.
-    fn tree(words: &str) -> FolderTree {
-        let entry = |word: &str| match word.split_once('=') {
+    fn tree(spec: &str) -> FolderTree {
+        let entry = |token: &str| match token.split_once('=') {
             Some((path, content)) => {
                 let kind =
                     TreeKind::File { digest: Digest::of(content.as_bytes()), size: 1, executable: false };
                 TreeEntry { path: path.to_owned(), kind }
             }
-            None => TreeEntry { path: word.to_owned(), kind: TreeKind::Dir },
+            None => TreeEntry { path: token.to_owned(), kind: TreeKind::Dir },
         };
-        FolderTree::new(words.split(' ').map(entry).collect()).unwrap()
+        FolderTree::new(spec.split(' ').map(entry).collect()).unwrap()
     }
 
-    fn united(instances: &[&str]) -> FolderTree {
+    fn build_union(instances: &[&str]) -> FolderTree {
         let mut union = TreeUnion::default();
-        for (instance, words) in (0..).zip(instances) {
-            union.add_instance(instance, &tree(words)).unwrap();
+        for (instance, spec) in (0..).zip(instances) {
+            union.add_instance(instance, &tree(spec)).unwrap();
         }
         union.finish().unwrap().0
     }
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn equal_files_are_kept_once_and_different_ones_side_by_side() {
         assert_eq!(
-            united(&["d d/a=0 same=s", "d d/a=1 d/b=1 same=s"]),
+            build_union(&["d d/a=0 same=s", "d d/a=1 d/b=1 same=s"]),
             tree("d d/a=0 d/a.instance-1=1 d/b=1 same=s")
         );
     }
@@ -166,15 +166,18 @@ mod tests {
     #[test]
     fn a_file_and_a_directory_of_one_name_are_both_kept() {
         assert_eq!(
-            united(&["a=0 b b/x=0", "a a.txt=1 a/d a/d/x=1 b=1"]),
+            build_union(&["a=0 b b/x=0", "a a.txt=1 a/d a/d/x=1 b=1"]),
             tree("a=0 a.instance-1 a.instance-1/d a.instance-1/d/x=1 a.txt=1 b b/x=0 b.instance-1=1")
         );
     }
 
     #[test]
     fn a_displaced_file_gets_a_free_name_that_is_not_too_long() {
-        assert_eq!(united(&["a=0", "a=1", "a.instance-1=2"]), tree("a=0 a.instance-1=2 a.instance-1.2=1"));
+        assert_eq!(
+            build_union(&["a=0", "a=1", "a.instance-1=2"]),
+            tree("a=0 a.instance-1=2 a.instance-1.2=1")
+        );
         let long = "€".repeat(85);
-        assert_eq!(united(&[&format!("{long}=0"), &format!("{long}=1")]).files().count(), 2);
+        assert_eq!(build_union(&[&format!("{long}=0"), &format!("{long}=1")]).files().count(), 2);
     }
 }

@@ -73,7 +73,10 @@ fn check_after_reopening(store: BlobStore, options: StoreOptions, digests: &[Dig
 fn a_completely_full_disk_loses_no_blob() {
     for size in [5_000, 300_000] {
         let Some(disk) = StoreDisk::mount(8) else {
-            tidegate_skip::skipped("a_completely_full_disk_loses_no_blob", "a tmpfs cannot be mounted here");
+            tidegate_skip::report_skipped(
+                "a_completely_full_disk_loses_no_blob",
+                "a tmpfs cannot be mounted here",
+            );
             return;
         };
         let others = disk.path().join("others");
@@ -96,7 +99,7 @@ fn a_completely_full_disk_loses_no_blob() {
 fn a_full_store_with_free_space_left_can_remove_blobs() {
     for size in [5_000, 300_000] {
         let Some(disk) = StoreDisk::mount(12) else {
-            tidegate_skip::skipped(
+            tidegate_skip::report_skipped(
                 "a_full_store_with_free_space_left_can_remove_blobs",
                 "a tmpfs cannot be mounted here",
             );

@@ -56,8 +56,8 @@ fn wrong_files_are_refused_with_the_line_and_a_remedy() {
         (pool, "max_instances: 8\ncompare_with: [esay]", 7, "choose from first come first served"),
         (pool, "max_instances: 8\nlength: 1h\nwarm_up: 2h", 7, "ends before `warm_up`; make it longer"),
     ] {
-        let said = read_with(from, to).map(drop).expect_err(to);
-        let message = said.lines().next().unwrap_or_default();
+        let message = read_with(from, to).map(drop).expect_err(to);
+        let message = message.lines().next().unwrap_or_default();
         assert!(
             message.contains(&format!("plan.yml:{line}:")) && message.contains(remedy),
             "{to}\n{message}"
@@ -81,7 +81,7 @@ fn columns_are_a_map_a_list_or_a_text() {
     {
         let read = read_with("trace: jobs.csv", &format!("trace: jobs.csv\n  columns: {columns}"));
         let read = read.unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(read.cases[0].jobs.of_seed(1).unwrap().jobs[0].runs, Micros::seconds(3600), "{columns}");
+        assert_eq!(read.cases[0].jobs.for_seed(1).unwrap().jobs[0].runs, Micros::seconds(3600), "{columns}");
     }
 }
 

@@ -14,9 +14,9 @@ use tidegate_scheduler::time::Millis;
 /// In microseconds, as all moments here.
 const DAY: u64 = 86_400_000_000;
 /// The most rows of a report of costs.
-const MOST_DAYS: usize = 10_000;
+const MAX_DAYS: usize = 10_000;
 /// The attempts of each further element of a run take a request of their own.
-const MOST_ELEMENTS: u64 = 2000;
+const MAX_ELEMENTS: u64 = 2000;
 
 /// What the time of nodes is found from.
 pub(super) struct NodeTimeSources<'a> {
@@ -31,24 +31,24 @@ pub(super) struct NodeTimeSources<'a> {
 
 impl NodeTimeSources<'_> {
     /// The bill if there is one for these runs, or else the time in which nodes had them. `notes` is told why there is neither.
-    pub(super) fn recorded(&self, notes: &mut Vec<String>) -> Result<Option<RecordedNodes>, PlanError> {
+    pub(super) fn fetch_recorded(&self, notes: &mut Vec<String>) -> Result<Option<RecordedNodes>, PlanError> {
         let now = micros(server_now(self.client));
-        if let Some(billed) = self.billed(now)? {
+        if let Some(billed) = self.fetch_billed(now)? {
             return Ok(Some(billed));
         }
         let further_elements: u64 =
             self.runs.iter().map(|run| u64::from(run.summary.count.saturating_sub(1))).sum();
-        if further_elements > MOST_ELEMENTS {
+        if further_elements > MAX_ELEMENTS {
             notes.push(
                 "The back-test leaves out node hours: the runs have too many elements to ask where each ran."
                     .to_owned(),
             );
             return Ok(None);
         }
-        self.busy(now).map(Some)
+        self.compute_busy(now).map(Some)
     }
 
-    fn billed(&self, now: u64) -> Result<Option<RecordedNodes>, PlanError> {
+    fn fetch_billed(&self, now: u64) -> Result<Option<RecordedNodes>, PlanError> {
         let Some(begins) = self.workload.begins else { return Ok(None) };
         let rented: Vec<String> =
             self.pools.iter().filter(|pool| pool.rental.is_some()).map(|pool| pool.name.clone()).collect();
@@ -58,7 +58,7 @@ impl NodeTimeSources<'_> {
         // The bill has whole days. That on which the span begins may have runs from before it.
         let first_whole_day = now.saturating_sub(micros(self.span)) / DAY + 1;
         let from = first_whole_day.max(begins.0 / DAY) * DAY;
-        let mut days = self.client.costs("day", Some("all".to_owned()), MOST_DAYS)?.items;
+        let mut days = self.client.costs("day", Some("all".to_owned()), MAX_DAYS)?.items;
         days.retain(|day| {
             let midnight = Timestamp(format!("{}T00:00:00Z", day.name)).micros();
             midnight.is_some_and(|midnight| midnight >= from)
@@ -76,11 +76,11 @@ impl NodeTimeSources<'_> {
         }))
     }
 
-    fn busy(&self, now: u64) -> Result<RecordedNodes, PlanError> {
+    fn compute_busy(&self, now: u64) -> Result<RecordedNodes, PlanError> {
         // The keys are a pool and one of its nodes.
         let mut stays: BTreeMap<(String, String), Vec<(u64, u64)>> = BTreeMap::new();
         for run in self.runs {
-            for attempt in self.attempts_of_all_elements(run)? {
+            for attempt in self.fetch_all_attempts(run)? {
                 let Some(started) = moment(&attempt.started_at) else { continue };
                 let ended = moment(&attempt.ended_at).unwrap_or(now);
                 let on_node = stays.entry((run.summary.pool.clone(), attempt.node)).or_default();
@@ -89,12 +89,12 @@ impl NodeTimeSources<'_> {
         }
         let mut busy: BTreeMap<String, Millis> = BTreeMap::new();
         for ((pool, _), on_node) in stays {
-            busy.entry(pool).or_default().0 += covered(on_node) / 1000;
+            busy.entry(pool).or_default().0 += sum_covered_time(on_node) / 1000;
         }
         Ok(RecordedNodes::Busy(busy))
     }
 
-    fn attempts_of_all_elements(&self, run: &RunDetails) -> Result<Vec<AttemptView>, PlanError> {
+    fn fetch_all_attempts(&self, run: &RunDetails) -> Result<Vec<AttemptView>, PlanError> {
         if run.summary.count <= 1 {
             return Ok(run.attempts.clone());
         }
@@ -107,7 +107,7 @@ impl NodeTimeSources<'_> {
 }
 
 /// The time within any of these spans: runs that share a node count once.
-fn covered(mut spans: Vec<(u64, u64)>) -> u64 {
+fn sum_covered_time(mut spans: Vec<(u64, u64)>) -> u64 {
     spans.sort_unstable();
     let mut total = 0;
     let mut counted_until: u64 = 0;

@@ -16,12 +16,12 @@ fn has_gpus(size: &PricedSize) -> bool {
 
 impl Sizes {
     /// The sizes of a cloud that suit any program.
-    fn usual(&self, cloud: &Catalogue) -> Vec<PricedSize> {
+    fn list_general_sizes(&self, cloud: &Catalogue) -> Vec<PricedSize> {
         // The list of EC2 has no others.
         let of_ec2 = cloud.sizes().filter(|size| Sizes::is_of_ec2(&size.name));
         let of_azure = cloud.general_purpose_sizes().filter(|size| !Sizes::is_of_ec2(&size.name));
         // Sizes with an FPGA have a model and no GPU.
-        let all = of_ec2.chain(of_azure).map(|size| self.priced(size));
+        let all = of_ec2.chain(of_azure).map(|size| self.price_size(size));
         all.filter(|size| has_gpus(size) || size.gpu_model.is_none()).collect()
     }
 
@@ -44,8 +44,8 @@ impl Sizes {
     }
 
     /// What a value of an option selects: one size, a cloud, or `[CLOUD:]MODEL[:GPUS]` in the first cloud that has it.
-    pub(crate) fn selected(&self, option: &'static str, text: &str) -> Result<Vec<PricedSize>, PlanError> {
-        let unknown = match self.named(text) {
+    pub(crate) fn select(&self, option: &'static str, text: &str) -> Result<Vec<PricedSize>, PlanError> {
+        let unknown = match self.find_by_name(text) {
             Ok(size) => return Ok(vec![size]),
             Err(unknown) => unknown,
         };
@@ -64,7 +64,7 @@ impl Sizes {
                 && count.is_none_or(|count| count.parse() == Ok(size.capacity.gpu_milli / 1000))
         };
         let mut known = BTreeSet::new();
-        for sizes in clouds.into_iter().map(|cloud| self.usual(cloud)) {
+        for sizes in clouds.into_iter().map(|cloud| self.list_general_sizes(cloud)) {
             let selected: Vec<PricedSize> =
                 sizes.iter().filter(|size| gpus.is_empty() || is_selected(size)).cloned().collect();
             if !selected.is_empty() {
@@ -79,19 +79,19 @@ impl Sizes {
     }
 
     /// What `--sizes` selects. A model of GPU brings along its cloud's sizes without GPUs, for the jobs that need none.
-    fn chosen(&self, spec: Option<&PlanSpec>) -> Result<Vec<PricedSize>, PlanError> {
+    fn resolve_selection(&self, spec: Option<&PlanSpec>) -> Result<Vec<PricedSize>, PlanError> {
         let mut sizes = Vec::new();
         let mut by_model = Vec::new();
         for text in &self.choices {
-            match spec.map_or_else(|| self.named(text), |spec| self.find(text, spec)) {
+            match spec.map_or_else(|| self.find_by_name(text), |spec| self.find(text, spec)) {
                 Ok(size) => sizes.push(size),
                 Err(_) if own::is_named(text) => return Err(PlanError::OwnServerAmongSizes(text.clone())),
-                Err(_) => by_model.extend(self.selected("--sizes", text)?),
+                Err(_) => by_model.extend(self.select("--sizes", text)?),
             }
         }
         if !by_model.is_empty() && sizes.iter().all(has_gpus) {
             let [cloud, _] = self.clouds(by_model.iter().map(|size| &size.name));
-            sizes.extend(self.usual(cloud).into_iter().filter(|size| !has_gpus(size)));
+            sizes.extend(self.list_general_sizes(cloud).into_iter().filter(|size| !has_gpus(size)));
         }
         Ok([sizes, by_model].concat())
     }
@@ -99,11 +99,11 @@ impl Sizes {
     /// What can be bought for a trace. A model of GPU that one cloud lacks comes from the other.
     pub(crate) fn for_trace(&self, workload: &Workload) -> Result<Vec<PricedSize>, PlanError> {
         if !self.choices.is_empty() {
-            return self.chosen(None);
+            return self.resolve_selection(None);
         }
         let ran_on = &workload.reading.vm_sizes;
-        let [mut sizes, elsewhere] = self.clouds(ran_on.iter()).map(|cloud| self.usual(cloud));
-        sizes.extend(ran_on.iter().filter_map(|name| self.named(name).ok()).filter(has_gpus));
+        let [mut sizes, elsewhere] = self.clouds(ran_on.iter()).map(|cloud| self.list_general_sizes(cloud));
+        sizes.extend(ran_on.iter().filter_map(|name| self.find_by_name(name).ok()).filter(has_gpus));
         let models: BTreeSet<&str> =
             workload.jobs.iter().filter_map(|job| job.gpu_model.as_deref()).collect();
         let has = |size: &PricedSize, model: &str| size.matches(Some(model)) > GpuMatch::Other;
@@ -114,9 +114,10 @@ impl Sizes {
         }
         // Jobs that name no model have run on the same cluster as the others.
         let is_named = |size: &PricedSize| models.iter().any(|model| has(size, model));
-        let most = sizes.iter().filter(|size| is_named(size)).map(|size| size.capacity.gpu_milli).max();
+        let max_gpu_milli =
+            sizes.iter().filter(|size| is_named(size)).map(|size| size.capacity.gpu_milli).max();
         let has_all = models.iter().all(|model| sizes.iter().any(|size| has(size, model)));
-        if has_all && most >= workload.jobs.iter().map(|job| job.needs.gpu_milli).max() {
+        if has_all && max_gpu_milli >= workload.jobs.iter().map(|job| job.needs.gpu_milli).max() {
             sizes.retain(|size| !has_gpus(size) || is_named(size));
         }
         Ok(sizes)
@@ -129,13 +130,13 @@ impl Sizes {
         in_use: &[PricedSize],
     ) -> Result<Vec<PricedSize>, PlanError> {
         if !self.choices.is_empty() {
-            return self.chosen(spec);
+            return self.resolve_selection(spec);
         }
         let own = spec
             .into_iter()
             .flat_map(|spec| spec.sizes.iter().filter_map(|size| self.find(&size.name, spec).ok()));
         let [cloud, _] = self.clouds(in_use.iter().map(|size| &size.name));
-        Ok(in_use.iter().cloned().chain(own).chain(self.usual(cloud)).collect())
+        Ok(in_use.iter().cloned().chain(own).chain(self.list_general_sizes(cloud)).collect())
     }
 
     /// The `choices` with all their prices. Other sizes in use are there only to tell theirs.

@@ -40,7 +40,7 @@ fn parse(text: &str) -> Option<PricedSize> {
 }
 
 impl Sizes {
-    pub(crate) fn own_server(&self, text: &str) -> Result<PricedSize, PlanError> {
+    pub(crate) fn parse_own_server(&self, text: &str) -> Result<PricedSize, PlanError> {
         parse(text)
             .map(|size| self.with_given_price(size))
             .ok_or_else(|| PlanError::OwnServer(text.to_owned()))

@@ -165,20 +165,20 @@ impl AgentActor {
                 Action::Prepare(assignment) => self.prepare(assignment, ctx.address()),
                 Action::CancelPreparing(fence) => self.cancel_preparing(fence),
                 Action::Order(order) => {
-                    self.tell_time_limit(&order);
+                    self.send_time_limit(&order);
                     self.order(order);
                 }
                 Action::Notify(fence, notice) => self.notify(fence, notice),
                 Action::KeepStacks(fence) => self.keep_stacks(fence),
                 Action::Finish(finish) => self.finish(finish, ctx.address()),
                 Action::Follow(link) => self.link.do_send(Follow(link)),
-                Action::Say(message @ FromWorker::Attach { .. }) => {
+                Action::Send(message @ FromWorker::Attach { .. }) => {
                     // The leader must know the node's address and health before it regards the node as ready.
                     self.link.do_send(ReportAddress);
                     self.report_health(self.clock.now().wall);
                     self.send_to_leader(FromNode::Say(message));
                 }
-                Action::Say(message) => self.send_to_leader(FromNode::Say(message)),
+                Action::Send(message) => self.send_to_leader(FromNode::Say(message)),
                 Action::Deliver(Parcel { report, blobs }) => {
                     self.send_to_leader(FromNode::Ended { report, blobs })
                 }
@@ -295,11 +295,11 @@ impl Handler<AgentEvent> for AgentActor {
     fn handle(&mut self, event: AgentEvent, ctx: &mut Context<AgentActor>) {
         let now = self.clock.now();
         match event {
-            AgentEvent::KeeperUp { orders, list } => self.keeper_up(now, orders, list),
+            AgentEvent::KeeperUp { orders, list } => self.on_keeper_up(now, orders, list),
             AgentEvent::KeeperMessages(messages) => {
                 messages.into_iter().for_each(|message| self.attempts.on_keeper(now, message));
             }
-            AgentEvent::KeeperDown => self.keeper_down(now),
+            AgentEvent::KeeperDown => self.on_keeper_down(now),
             AgentEvent::NoKeeper(error) => self.exit(Err(error)),
             AgentEvent::ControllerMessages { link, messages } => {
                 messages.into_iter().for_each(|message| self.on_controller(now, link, message, ctx));
@@ -345,9 +345,9 @@ impl AgentActor {
             ToNode::Body { id, body } => self.preparer.bodies().put(id, &body),
             ToNode::SetUp { command } => self.set_up(command, ctx.address()),
             ToNode::RenewCertificates => (self.renew)(),
-            ToNode::StallAfter(least) => self.attempts.set_stall_after(least),
+            ToNode::StallAfter(threshold) => self.attempts.set_stall_after(threshold),
             ToNode::Configure(from_leader) => {
-                match crate::config::live::LiveConfig::merged(&self.preparer.config, &from_leader) {
+                match crate::config::live::LiveConfig::merge(&self.preparer.config, &from_leader) {
                     Ok(live) => self.preparer.environments.configure(live),
                     Err(error) => {
                         tracing::error!(%error, "the cluster's environments cannot be read; upgrade this agent")
@@ -357,7 +357,7 @@ impl AgentActor {
         }
     }
 
-    fn keeper_up(&mut self, now: Moment, orders: KeeperOrders, list: Vec<AttemptStatus>) {
+    fn on_keeper_up(&mut self, now: Moment, orders: KeeperOrders, list: Vec<AttemptStatus>) {
         self.confinement = orders.confinement;
         self.limits_memory = orders.limits_memory;
         self.keeper_pid = Some(orders.pid);
@@ -377,11 +377,11 @@ impl AgentActor {
         if self.keeper_is_outdated && self.orders.is_some() && !self.attempts.has_live() {
             tracing::info!("replacing the keeper, which is older than this agent or runs as another user");
             self.order(Arc::new(ToKeeper::Shutdown));
-            self.keeper_down(now);
+            self.on_keeper_down(now);
         }
     }
 
-    fn keeper_down(&mut self, now: Moment) {
+    fn on_keeper_down(&mut self, now: Moment) {
         self.orders = None;
         self.attempts.on_keeper_down(now);
     }
@@ -412,7 +412,7 @@ impl Handler<ListPrinting> for AgentActor {
         let limit_bytes = self.preparer.environments.live().log_limit_bytes;
         MessageResult(PrintingAttempts {
             now: self.clock.now().wall,
-            attempts: self.attempts.printing(),
+            attempts: self.attempts.list_printing(),
             limit_bytes,
         })
     }
@@ -427,19 +427,19 @@ impl Handler<FindCommand> for AgentActor {
     type Result = MessageResult<FindCommand>;
 
     fn handle(&mut self, FindCommand(fence): FindCommand, _: &mut Context<AgentActor>) -> Self::Result {
-        MessageResult(self.running_command(fence))
+        MessageResult(self.find_running_command(fence))
     }
 }
 
 impl AgentActor {
-    fn running_command(&self, fence: Fence) -> Result<RunningCommand, EnterRefusal> {
+    fn find_running_command(&self, fence: Fence) -> Result<RunningCommand, EnterRefusal> {
         let pid = self.attempts.command_pid(fence)?;
         let keeper = self.keeper_pid.ok_or(EnterRefusal::NodeStarting)?;
         Ok(RunningCommand { fence, pid, keeper, program: self.keeper.launch.program.clone() })
     }
 
     fn keep_stacks(&self, fence: Fence) {
-        match self.running_command(fence) {
+        match self.find_running_command(fence) {
             Ok(command) => {
                 drop(actix::spawn(stacks::keep(command, self.preparer.node.attempt(fence).stacks())))
             }

@@ -17,13 +17,13 @@ pub(super) struct CopyRefusals {
 
 impl CopyRefusals {
     /// Notes a refusal. Returns the pause before the next attempt, in addition to the dialer's own.
-    pub(super) fn refused(&mut self, now: Instant) -> Duration {
+    pub(super) fn record_refusal(&mut self, now: Instant) -> Duration {
         let first = *self.first.get_or_insert(now);
         if now.duration_since(first) < REBOOT { REBOOT_PAUSE } else { PAUSE }
     }
 
     /// Notes a link that a controller accepted.
-    pub(super) fn accepted(&mut self) {
+    pub(super) fn record_accepted(&mut self) {
         self.first = None;
     }
 }
@@ -35,11 +35,11 @@ mod tests {
     #[test]
     fn a_copy_dials_rarely_and_a_machine_after_a_reboot_does_not() {
         let mut refusals = CopyRefusals::default();
-        let begun = Instant::now();
-        let at = |seconds| begun + Duration::from_secs(seconds);
-        assert_eq!([0, 4, 9].map(|second| refusals.refused(at(second))), [REBOOT_PAUSE; 3]);
-        assert_eq!([10, 70].map(|second| refusals.refused(at(second))), [PAUSE; 2]);
-        refusals.accepted();
-        assert_eq!(refusals.refused(at(500)), REBOOT_PAUSE);
+        let started = Instant::now();
+        let at = |seconds| started + Duration::from_secs(seconds);
+        assert_eq!([0, 4, 9].map(|second| refusals.record_refusal(at(second))), [REBOOT_PAUSE; 3]);
+        assert_eq!([10, 70].map(|second| refusals.record_refusal(at(second))), [PAUSE; 2]);
+        refusals.record_accepted();
+        assert_eq!(refusals.record_refusal(at(500)), REBOOT_PAUSE);
     }
 }

@@ -88,9 +88,11 @@ impl ControllerDialer {
                 Some(CloseReason::Peer { code: CloseCode::Removed, reason }) => {
                     return self.agent.do_send(AgentEvent::RemovedFromCluster { reason });
                 }
-                Some(CloseReason::Peer { code: CloseCode::Copy, .. }) => copies.refused(Instant::now()),
+                Some(CloseReason::Peer { code: CloseCode::Copy, .. }) => {
+                    copies.record_refusal(Instant::now())
+                }
                 _ => {
-                    copies.accepted();
+                    copies.record_accepted();
                     Duration::ZERO
                 }
             };
@@ -159,7 +161,7 @@ async fn serve_bulk(link: Link, node: WorkerFolder, agent: Addr<AgentActor>) {
                 let node = node.clone();
                 let agent = agent.clone();
                 actix::spawn(async move {
-                    if let Err(error) = answer(request, stream, &node, &agent).await {
+                    if let Err(error) = handle_request(request, stream, &node, &agent).await {
                         tracing::debug!(%error, "a request from a controller was not completed");
                     }
                 });
@@ -170,7 +172,7 @@ async fn serve_bulk(link: Link, node: WorkerFolder, agent: Addr<AgentActor>) {
     }
 }
 
-async fn answer(
+async fn handle_request(
     request: BulkRequest,
     mut stream: BulkStream,
     node: &WorkerFolder,
@@ -186,22 +188,22 @@ async fn answer(
             return enter::attend(find(fence).await, &node.attempt(Fence(fence)), order, stream).await;
         }
         BulkRequest::Stacks { fence, of_stall: true } => {
-            return stacks::send(stacks::kept(node.attempt(Fence(fence)).stacks()).await, stream).await;
+            return stacks::send(stacks::read_kept(node.attempt(Fence(fence)).stacks()).await, stream).await;
         }
         BulkRequest::Stacks { fence, of_stall: false } => {
             return stacks::send(Ok(stacks::take(find(fence).await).await), stream).await;
         }
         _ => {
             let reason = "a node only serves logs: send other requests to a controller".to_owned();
-            stream.send.message(&BulkReply::Refused { reason: BulkRefusal::Other(reason) }).await?;
-            return stream.send.delivered().await;
+            stream.send.send_message(&BulkReply::Refused { reason: BulkRefusal::Other(reason) }).await?;
+            return stream.send.wait_delivered().await;
         }
     };
     let request = LogRequest { fence: Fence(fence), stream: log, offset, follow };
     // If the agent has ended, answer as for an unknown attempt.
     let is_over = |fence| async move { agent.send(IsOver(fence)).await.ok().flatten() };
-    let began = Instant::now();
+    let started = Instant::now();
     let served = serve(request, &node.attempt(request.fence), stream, is_over).await;
-    tracing::debug!(fence = %request.fence, took = ?began.elapsed(), "a log was read");
+    tracing::debug!(fence = %request.fence, took = ?started.elapsed(), "a log was read");
     served
 }

@@ -18,7 +18,7 @@ use crate::{
     attempts::PreparationFailure,
     health::{CheckOccasion, HealthChecks, OperatorCheck},
     setup::{self, Setup},
-    threads::detached,
+    threads::run_detached,
 };
 
 /// How often a machine is checked.
@@ -152,7 +152,7 @@ impl AgentActor {
         }
         self.setup.send_replace(Setup::Running);
         actix::spawn(async move {
-            let ended = detached(move || setup::set_up(&folder, &command)).await;
+            let ended = run_detached(move || setup::set_up(&folder, &command)).await;
             agent.do_send(AgentEvent::SetUp(ended.unwrap_or_else(|error| Setup::Failed(error.to_string()))));
         });
     }

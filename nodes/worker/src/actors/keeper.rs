@@ -50,11 +50,11 @@ pub(super) fn stay_connected(location: KeeperLocation, agent: Addr<AgentActor>) 
                     pause = FIRST_PAUSE;
                     was_connected = true;
                     relay_messages(handle, &agent).await;
-                    tell(&agent, AgentEvent::KeeperDown).await;
+                    notify(&agent, AgentEvent::KeeperDown).await;
                 }
                 // Without a first keeper this process ends, so that the user who started it sees the error.
                 Err(error) if !was_connected => {
-                    return tell(&agent, AgentEvent::NoKeeper(error.into())).await;
+                    return notify(&agent, AgentEvent::NoKeeper(error.into())).await;
                 }
                 Err(error) => log_retry(&error, pause),
             }
@@ -68,7 +68,7 @@ fn log_retry(error: &KeeperClientError, pause: Duration) {
     tracing::error!(%error, next_in = ?pause, "cannot connect to a keeper or start one; trying again");
 }
 
-async fn tell(agent: &Addr<AgentActor>, event: AgentEvent) {
+async fn notify(agent: &Addr<AgentActor>, event: AgentEvent) {
     if agent.send(event).await.is_err() {
         tracing::debug!("the agent ended before it received an event from the keeper");
     }
@@ -87,11 +87,11 @@ async fn relay_messages(handle: KeeperHandle, agent: &Addr<AgentActor>) {
     let (sender, waiting) = mpsc::unbounded_channel();
     actix::spawn(forward(orders, waiting, agent.clone(), can_switch_user, version));
     let orders = KeeperOrders { sender, pid, confinement, limits_memory, freezes, is_outdated };
-    tell(agent, AgentEvent::KeeperUp { orders, list }).await;
-    tell(agent, AgentEvent::KeeperMessages(rest)).await;
+    notify(agent, AgentEvent::KeeperUp { orders, list }).await;
+    notify(agent, AgentEvent::KeeperMessages(rest)).await;
     let mut batch = Vec::new();
     while messages.recv_many(&mut batch, BATCH_MESSAGES).await > 0 {
-        tell(agent, AgentEvent::KeeperMessages(std::mem::take(&mut batch))).await;
+        notify(agent, AgentEvent::KeeperMessages(std::mem::take(&mut batch))).await;
     }
 }
 

@@ -48,9 +48,9 @@ impl LeaderSender {
     }
 
     /// Sends the messages that are still queued, then closes the link.
-    pub(super) async fn finish(self, why: &str, patience: Duration) {
+    pub(super) async fn finish(self, why: &str, timeout: Duration) {
         let Self { link, queue, sending, .. } = self;
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         drop(queue);
         let sent_all = matches!(timeout_at(deadline, sending).await, Ok(Ok(())));
         let left = deadline.saturating_duration_since(Instant::now());

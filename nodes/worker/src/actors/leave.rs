@@ -19,8 +19,8 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// Leaves the cluster. With `keep_results`, ends that no controller has acknowledged stay on disk.
 pub(super) fn leave_cluster(agent: &mut AgentActor, keep_results: bool, ctx: &mut Context<AgentActor>) {
-    let keep_runs = keep_results && agent.attempts.undelivered() > 0;
-    let patience = Duration::from_millis(agent.attempts.longest_grace().0) + KEEPER_EXIT_TIMEOUT;
+    let keep_runs = keep_results && agent.attempts.count_undelivered() > 0;
+    let timeout = Duration::from_millis(agent.attempts.longest_grace().0) + KEEPER_EXIT_TIMEOUT;
     let reason = if keep_results { ExitReason::NoController } else { ExitReason::Left };
     tracing::info!(?reason, "leaving the cluster: stopping all runs");
     agent.keeper.leaving.set(true);
@@ -31,7 +31,7 @@ pub(super) fn leave_cluster(agent: &mut AgentActor, keep_results: bool, ctx: &mu
     let node = agent.preparer.node.clone();
     let link = agent.link.clone();
     let leaving = async move {
-        wait_for_keeper(stopping_pid, &location, patience).await;
+        wait_for_keeper(stopping_pid, &location, timeout).await;
         if link.send(CloseLinks).await.is_err() {
             tracing::debug!("there is no link to close");
         }
@@ -42,7 +42,7 @@ pub(super) fn leave_cluster(agent: &mut AgentActor, keep_results: bool, ctx: &mu
 
 /// Waits until the keeper's process has ended: it removes its socket and its cgroups last. `stopping_pid` is the process id
 /// of a keeper that already has the order to shut down. Without it, a keeper that is running gets the order now.
-async fn wait_for_keeper(stopping_pid: Option<u32>, location: &KeeperLocation, patience: Duration) {
+async fn wait_for_keeper(stopping_pid: Option<u32>, location: &KeeperLocation, timeout: Duration) {
     let mut connected = None;
     if stopping_pid.is_none() {
         connected = KeeperHandle::connect(&location.folder).await.unwrap_or_else(|error| {
@@ -57,17 +57,17 @@ async fn wait_for_keeper(stopping_pid: Option<u32>, location: &KeeperLocation, p
     }
     let pid = stopping_pid.or(connected.as_ref().map(|keeper| keeper.pid));
     if let Some(pid) = pid {
-        wait_for_end(pid, patience).await;
+        wait_for_end(pid, timeout).await;
     }
 }
 
 /// Waits until the keeper with this process id has ended.
-pub(crate) async fn wait_for_end(keeper: u32, patience: Duration) {
+pub(crate) async fn wait_for_end(keeper: u32, timeout: Duration) {
     let Some(pid) = Pid::from_raw(keeper.cast_signed()) else { return };
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     while is_running(pid) {
         if Instant::now() >= deadline {
-            return tracing::error!(?pid, "the keeper has not exited within {patience:?}");
+            return tracing::error!(?pid, "the keeper has not exited within {timeout:?}");
         }
         time::sleep(POLL).await;
     }

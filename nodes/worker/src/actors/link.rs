@@ -132,8 +132,8 @@ impl ControllerLinksActor {
 
     /// Sends messages on this link from now on; with `None`, on no link.
     fn send_on(&mut self, id: Option<LinkId>) {
-        if let Some(former) = self.sender.take() {
-            former.abort();
+        if let Some(previous) = self.sender.take() {
+            previous.abort();
         }
         let link = id.and_then(|id| Some((id, self.open.get(&id)?.1.clone())));
         self.dialing.current.send_replace(link.clone().map(|(id, link)| LeaderLink { id, link }));

@@ -23,7 +23,7 @@ use crate::{
     folder::DiskSpace,
     gpus::NodeGpus,
     stalls::{StallWatch, WatchedCommand},
-    threads::detached,
+    threads::run_detached,
     usage::{GpuQueryError, MeasuredCommand, NodeMeter, QueriedGpu, query_gpus},
 };
 
@@ -44,7 +44,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 pub(super) type LatestSample = watch::Receiver<Arc<NodeSample>>;
 
 /// How long a call of `nvidia-smi` took, and its answer.
-type TimedGpuAnswer = (Duration, Result<Vec<QueriedGpu>, GpuQueryError>);
+type TimedGpuResult = (Duration, Result<Vec<QueriedGpu>, GpuQueryError>);
 
 /// The paths from which the node's vitals are read.
 #[derive(Clone)]
@@ -69,7 +69,7 @@ struct GpuPoller {
     /// Whether the machine has GPUs, which runs may use without holding them.
     sees_gpus: bool,
     /// The call under way, with the attempts that ran when it began.
-    call: Option<(Vec<u64>, JoinHandle<TimedGpuAnswer>)>,
+    call: Option<(Vec<u64>, JoinHandle<TimedGpuResult>)>,
     /// When the last call began, and how long it took.
     last: Option<(Instant, Duration)>,
 }
@@ -78,35 +78,35 @@ impl GpuPoller {
     /// Gives the meter an answer if there is one, and begins the next call if it is due.
     async fn poll(&mut self, meter: &mut NodeMeter, commands: &[MeasuredCommand]) {
         if let Some((fences, call)) = self.call.take_if(|(_, call)| call.is_finished())
-            && let Ok((took, answer)) = call.await
+            && let Ok((took, result)) = call.await
         {
-            self.last = self.last.map(|(began, _)| (began, took));
-            meter.add_gpus(answer, &fences);
+            self.last = self.last.map(|(started, _)| (started, took));
+            meter.add_gpus(result, &fences);
         }
         let is_held = commands.iter().any(|command| !command.gpus.is_empty());
         let interval = if is_held { GPU_INTERVAL } else { IDLE_GPU_INTERVAL };
         let is_wanted = self.offered > 0 || (self.sees_gpus && !commands.is_empty());
         if !is_wanted
             || self.call.is_some()
-            || self.last.is_some_and(|(began, took)| began.elapsed() < pause(interval, took))
+            || self.last.is_some_and(|(started, took)| started.elapsed() < pause(interval, took))
         {
             return;
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let with_processes = commands.iter().any(|command| !command.has_whole_gpus);
         let node = self.node.clone();
         let offered = self.offered;
         let call = actix::spawn(async move {
-            let answer = detached(move || query_gpus(&node, offered, with_processes)).await;
-            (began.elapsed(), answer.unwrap_or_else(|error| Err(error.into())))
+            let result = run_detached(move || query_gpus(&node, offered, with_processes)).await;
+            (started.elapsed(), result.unwrap_or_else(|error| Err(error.into())))
         });
         self.call = Some((commands.iter().map(|command| command.fence).collect(), call));
-        self.last = Some((began, Duration::ZERO));
+        self.last = Some((started, Duration::ZERO));
     }
 }
 
-fn pause(least: Duration, took: Duration) -> Duration {
-    (took * PAUSE_FACTOR).clamp(least, LONGEST_PAUSE)
+fn pause(min_pause: Duration, took: Duration) -> Duration {
+    (took * PAUSE_FACTOR).clamp(min_pause, LONGEST_PAUSE)
 }
 
 impl AgentActor {
@@ -161,36 +161,36 @@ async fn sample(
         sleep(INTERVAL).await;
         let Ok(listed) = agent.send(ListMeasured).await else { return Ok(()) };
         let Some(SamplingTargets { commands, watched, unlimited }) = listed else { continue };
-        let began = Instant::now();
+        let started = Instant::now();
         let is_busy = !commands.is_empty();
-        if began >= next_reading
-            && (is_busy || began >= next_idle_reading || !meter.sample.attempts.is_empty())
+        if started >= next_reading
+            && (is_busy || started >= next_idle_reading || !meter.sample.attempts.is_empty())
         {
             let commands = commands.clone();
-            let saves = is_busy && began >= next_save;
+            let saves = is_busy && started >= next_save;
             let read = move || {
                 meter.read(commands);
                 let stalls = stall_watch.read(&watched, &mut meter);
-                let took = began.elapsed();
+                let took = started.elapsed();
                 if saves && let Err(error) = meter.save().and_then(|()| stall_watch.save()) {
                     tracing::debug!(%error, "the readings of running attempts would not survive a restart now");
                 }
                 (meter, stall_watch, stalls, took)
             };
-            let (read, watching, stalls, took) = detached(read).await?;
+            let (read, watching, stalls, took) = run_detached(read).await?;
             meter = read;
             stall_watch = watching;
             agent.do_send(AgentEvent::Stalls(stalls));
-            next_reading = began + pause(INTERVAL, took);
-            next_idle_reading = began + IDLE_INTERVAL;
+            next_reading = started + pause(INTERVAL, took);
+            next_idle_reading = started + IDLE_INTERVAL;
             if saves {
-                next_save = began + SAVE_INTERVAL;
+                next_save = started + SAVE_INTERVAL;
             }
         }
-        if began >= next_vitals {
+        if started >= next_vitals {
             let files = files.clone();
-            meter.sample.vitals = Some(detached(move || read_vitals(&files, unlimited)).await?);
-            next_vitals = began + VITALS_INTERVAL;
+            meter.sample.vitals = Some(run_detached(move || read_vitals(&files, unlimited)).await?);
+            next_vitals = started + VITALS_INTERVAL;
         }
         gpus.poll(&mut meter, &commands).await;
         if **samples.borrow() != meter.sample {
@@ -225,7 +225,7 @@ pub(super) async fn send_samples(
         if link.protocol() < STALLS_PROTOCOL {
             sample.attempts.values_mut().for_each(|usage| usage.saves = None);
         }
-        stream.send.message(&sample).await?;
+        stream.send.send_message(&sample).await?;
         tokio::select! {
             Ok(()) = latest.changed() => {}
             _ = link.closed() => return Ok(()),
@@ -258,7 +258,7 @@ impl Handler<ListMeasured> for AgentActor {
         let commands = old_enough.map(|(assignment, pid, _)| measured(assignment, pid)).collect();
         MessageResult(Some(SamplingTargets {
             commands,
-            watched: self.attempts.watched_commands(),
+            watched: self.attempts.list_watched_commands(),
             unlimited,
         }))
     }

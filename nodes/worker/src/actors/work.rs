@@ -122,7 +122,7 @@ impl AgentActor {
     }
 
     /// If an order changes a time limit, tells the attempt's launcher too, which signals a batch script before that limit.
-    pub(super) fn tell_time_limit(&self, order: &ToKeeper) {
+    pub(super) fn send_time_limit(&self, order: &ToKeeper) {
         let ToKeeper::Timeout { fence, timeout_ms } = order else { return };
         let folder = self.preparer.node.attempt(Fence(*fence));
         let files = RanksFiles::new(folder.files());
@@ -147,7 +147,7 @@ impl AgentActor {
             agent,
         };
         self.threads.run(move || {
-            let reasons = finisher.preparer.why_not_started(&finish);
+            let reasons = finisher.preparer.diagnose_start_failure(&finish);
             finish.notes.extend(reasons);
             finisher.preparer.explain_timeout(&mut finish);
             finisher.preparer.add_launchers_reports(&mut finish);

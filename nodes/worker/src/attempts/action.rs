@@ -31,7 +31,7 @@ pub(crate) enum Action {
     /// Send messages on this link from now on: its controller leads.
     Follow(LinkId),
     /// Send a message to the leader.
-    Say(FromWorker),
+    Send(FromWorker),
     /// Send a report with its small contents to the leader.
     Deliver(Parcel),
     /// Send the report that is stored in the attempt's folder to the leader.

@@ -7,42 +7,42 @@ fn with_waiting(waiting: u64) -> AttemptsBench {
     let mut bench = AttemptsBench::new();
     for fence in 1..=2 {
         bench.start(fence);
-        bench.prepared(fence);
-        bench.exited(fence, CommandOutcome::Code(0));
+        bench.mark_prepared(fence);
+        bench.mark_exited(fence, CommandOutcome::Code(0));
     }
     (3..3 + waiting).for_each(|fence| drop(bench.start(fence)));
     bench
 }
 
-fn delivered(bench: &mut AttemptsBench) -> Vec<u64> {
+fn take_delivered(bench: &mut AttemptsBench) -> Vec<u64> {
     let fence =
         |action| if let Action::Deliver(parcel) = action { Some(parcel.report.fence.0) } else { None };
     bench.attempts.take().into_iter().filter_map(fence).collect()
 }
 
 #[test]
-fn an_end_is_sent_at_once_unless_the_processors_have_enough_to_start() {
-    assert!(with_waiting(8).finished(1, End::Succeeded, 0).contains("deliver"));
+fn an_end_is_sent_at_once_unless_the_cpus_have_enough_to_start() {
+    assert!(with_waiting(8).mark_finished(1, End::Succeeded, 0).contains("deliver"));
     let mut busy = with_waiting(9);
     for fence in 1..=2 {
-        assert!(!busy.finished(fence, End::Succeeded, 0).contains("deliver"));
+        assert!(!busy.mark_finished(fence, End::Succeeded, 0).contains("deliver"));
     }
     busy.attempts.on_report_phases(busy.now);
-    assert_eq!(delivered(&mut busy), [1, 2]);
+    assert_eq!(take_delivered(&mut busy), [1, 2]);
 }
 
 #[test]
 fn a_new_leader_gets_a_held_end_once() {
     let mut busy = with_waiting(9);
-    busy.finished(1, End::Succeeded, 0);
+    busy.mark_finished(1, End::Succeeded, 0);
     busy.attempts.on_controller(busy.now, LinkId(9), ToWorker::Attach { term: 9 });
     busy.attempts.on_report_phases(busy.now);
-    assert_eq!(delivered(&mut busy), [1]);
+    assert_eq!(take_delivered(&mut busy), [1]);
 }
 
 #[test]
 fn a_busy_node_reports_only_phases_that_last() {
-    let is_phase = |action: &Action| matches!(action, Action::Say(FromWorker::Phase { .. }));
+    let is_phase = |action: &Action| matches!(action, Action::Send(FromWorker::Phase { .. }));
     let mut busy = with_waiting(9);
     busy.attempts.on_report_phases(busy.now);
     assert!(matches!(busy.attempts.take()[..], [Action::ReportPhasesSoon]));

@@ -6,7 +6,7 @@ use tidegate_keeper::protocol::{AttemptStatus, FromKeeper, KeeperPhase};
 
 use super::{
     Action, AttemptEnding, AttemptStage, Attempts, Cause, End, Fence, Moment, StopReason, ToKeeper,
-    WallMicros, notices::ending,
+    WallMicros, notices::classify_exit,
 };
 
 impl Attempts {
@@ -27,7 +27,7 @@ impl Attempts {
             if let Some(stopping) = attempt.stopping
                 && matches!(attempt.stage, AttemptStage::Starting(_) | AttemptStage::Running)
             {
-                self.give_notice(fence, stopping.why());
+                self.give_notice(fence, stopping.notice_reason());
                 self.order_stop(fence);
             }
         }
@@ -97,7 +97,7 @@ impl Attempts {
                     attempt.stopping.get_or_insert(StopReason::LeaseEnds);
                 }
                 attempt.frozen = exit.frozen;
-                let mut ending = ending(exit, attempt.noticed);
+                let mut ending = classify_exit(exit, attempt.noticed);
                 attempt.excuse_after_thaw(&mut ending.end);
                 self.finish(fence, ending);
             }

@@ -31,14 +31,14 @@ impl Attempts {
     }
 
     /// Asks the leader to renew the lease, if an attempt needs one.
-    pub(super) fn ask_for_lease(&mut self) {
+    pub(super) fn request_lease(&mut self) {
         if self.needs_lease() {
-            self.say(FromWorker::Renew { sent: self.now.elapsed });
+            self.send(FromWorker::Renew { sent: self.now.elapsed });
         }
     }
 
     /// Asks for a lease when the first leased attempt is assigned. While others are live, each tick renews the lease anyway.
-    pub(super) fn ask_for_first_lease(&mut self) {
+    pub(super) fn request_first_lease(&mut self) {
         if self.needs_lease() {
             return;
         }
@@ -47,7 +47,7 @@ impl Attempts {
             .lease
             .filter(|lease| self.now.elapsed.0 + MIN_GRACE_PERIODS_LEFT * lease.grace_max_ms < lease.end_ms);
         if self.lease.is_none() {
-            self.say(FromWorker::Renew { sent: self.now.elapsed });
+            self.send(FromWorker::Renew { sent: self.now.elapsed });
         }
     }
 
@@ -55,13 +55,13 @@ impl Attempts {
         let end = sent.after(Millis(lost_after.0 - lost_after.0 / MARGIN_DIVISOR));
         self.lease = Some(Lease { end_ms: end.0, grace_max_ms: lost_after.0 / GRACE_DIVISOR });
         // A leader of an earlier release sends no list of valid attempts, so none is frozen.
-        let (asked, mut named) = std::mem::take(&mut self.valid);
+        let (requested, mut named) = std::mem::take(&mut self.valid);
         let may_freeze = |fence: &Fence| {
             self.known
                 .get(fence)
                 .is_some_and(|attempt| attempt.assignment.on_disconnect != OnDisconnect::Stop)
         };
-        named.retain(|fence| asked == sent && may_freeze(fence));
+        named.retain(|fence| requested == sent && may_freeze(fence));
         self.freezable = named;
         self.order_lease();
         self.prepare_next();

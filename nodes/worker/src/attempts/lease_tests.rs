@@ -9,26 +9,26 @@ fn leased(fence: u64, grace: u64) -> Assignment {
 }
 
 /// The leader answers the request that was sent at this second.
-fn renewed(bench: &mut AttemptsBench, sent: u64, lost_after: u64) -> String {
+fn renew(bench: &mut AttemptsBench, sent: u64, lost_after: u64) -> String {
     let (sent, lost_after) = (Millis::seconds(sent), Millis::seconds(lost_after));
-    bench.says(ToWorker::Renewed { sent, lost_after })
+    bench.receive(ToWorker::Renewed { sent, lost_after })
 }
 
 /// Checks the lease at this millisecond.
 fn check(bench: &mut AttemptsBench, at: u64) -> String {
     bench.now.elapsed = Millis(at);
     bench.attempts.on_lease_check(bench.now);
-    bench.done()
+    bench.take_actions()
 }
 
 /// Attempt 1 runs, with a lease since second 0 that ends with `lost_after`.
-fn running(assignment: Assignment, lost_after: u64) -> AttemptsBench {
+fn start_leased_attempt(assignment: Assignment, lost_after: u64) -> AttemptsBench {
     let mut bench = AttemptsBench::new();
-    bench.says(ToWorker::Start(Box::new(assignment)));
-    renewed(&mut bench, 0, lost_after);
-    bench.prepared(1);
-    bench.running(1);
-    bench.tell();
+    bench.receive(ToWorker::Start(Box::new(assignment)));
+    renew(&mut bench, 0, lost_after);
+    bench.mark_prepared(1);
+    bench.mark_running(1);
+    bench.report_phases();
     bench
 }
 
@@ -36,30 +36,30 @@ fn running(assignment: Assignment, lost_after: u64) -> AttemptsBench {
 fn a_leased_attempt_begins_once_the_leader_has_granted_a_lease() {
     let mut bench = AttemptsBench::new();
     let start = |fence| ToWorker::Start(Box::new(leased(fence, 20)));
-    assert_eq!(bench.says(start(1)), "say Renew { sent: 0ms }");
-    assert_eq!(bench.says(start(2)), "");
+    assert_eq!(bench.receive(start(1)), "say Renew { sent: 0ms }");
+    assert_eq!(bench.receive(start(2)), "");
     assert_eq!(bench.start(3), "prepare 3; tell soon", "an attempt without a lease does not wait");
-    assert_eq!(renewed(&mut bench, 0, 60), format!("{LEASE}; prepare 1; check lease in 42000"));
+    assert_eq!(renew(&mut bench, 0, 60), format!("{LEASE}; prepare 1; check lease in 42000"));
     assert_eq!(bench.after(1), "say Renew { sent: 1000ms }");
     // The machine slept during the preparation. Nothing may start before the leader answers.
     bench.now.elapsed = Millis::seconds(500);
-    assert!(bench.prepared(1).starts_with("finish 1 stopped"));
+    assert!(bench.mark_prepared(1).starts_with("finish 1 stopped"));
 }
 
 #[test]
 fn an_attempt_does_not_begin_under_the_rest_of_an_old_lease() {
     for (second, expected) in [(1, "prepare 1; tell soon"), (41, "say Renew { sent: 41000ms }")] {
         let mut bench = AttemptsBench::new();
-        renewed(&mut bench, 0, 60);
+        renew(&mut bench, 0, 60);
         bench.now.elapsed = Millis::seconds(second);
-        assert_eq!(bench.says(ToWorker::Start(Box::new(leased(1, 20)))), expected);
+        assert_eq!(bench.receive(ToWorker::Start(Box::new(leased(1, 20)))), expected);
     }
 }
 
 #[test]
 fn attempts_end_before_their_lease_and_as_late_as_possible() {
     for (lost_after, stop, grace) in [(60, 42_000, 15_000), (5, 3500, 1250)] {
-        let mut bench = running(leased(1, 20), lost_after);
+        let mut bench = start_leased_attempt(leased(1, 20), lost_after);
         bench.detach();
         assert_eq!(check(&mut bench, stop - 1), "check lease in 1");
         let stopped = check(&mut bench, stop);
@@ -67,26 +67,26 @@ fn attempts_end_before_their_lease_and_as_late_as_possible() {
         assert_eq!(check(&mut bench, stop + 1), "");
         let exit = exit(1, CommandOutcome::Signal(15), Cause::LeaseEnded);
         bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
-        let ended = bench.done();
+        let ended = bench.take_actions();
         assert!(ended.starts_with("finish 1 stopped") && ended.contains("heard no controller"), "{ended}");
     }
 }
 
 #[test]
 fn only_answered_requests_renew_the_lease() {
-    let mut bench = running(leased(1, 20), 60);
+    let mut bench = start_leased_attempt(leased(1, 20), 60);
     assert_eq!(bench.after(10), "say Renew { sent: 10000ms }");
-    assert_eq!(renewed(&mut bench, 10, 60), LEASE.replace("57000", "67000"));
+    assert_eq!(renew(&mut bench, 10, 60), LEASE.replace("57000", "67000"));
     assert_eq!(check(&mut bench, 42_000), "check lease in 10000");
     // The leader is heard, but it does not hear this machine.
-    bench.says(ToWorker::CheckpointKept { fence: Fence(1), content: ContentId([1; 32]) });
+    bench.receive(ToWorker::CheckpointKept { fence: Fence(1), content: ContentId([1; 32]) });
     assert_eq!(check(&mut bench, 52_000), "notify 1 Disconnected 15000; order stop 1 15000");
 }
 
 #[test]
 fn a_stop_after_a_lost_connection_ends_with_the_lease() {
     let stops = Assignment { on_disconnect: OnDisconnect::Stop, ..leased(1, 100) };
-    let mut bench = running(stops, 60);
+    let mut bench = start_leased_attempt(stops, 60);
     bench.detach();
     assert_eq!(bench.after(3), "notify 1 Disconnected 54000; order stop 1 54000");
 }
@@ -99,17 +99,17 @@ fn each_keeper_gets_the_lease_and_a_new_agent_asks_for_one() {
     let list = || vec![(1, KeeperPhase::Running { pid: 1, started_unix_us: 200 })];
     assert_eq!(bench.keeper_up(list()), "", "the keeper has the lease that the former agent sent");
     assert_eq!(bench.attach(), "attach [1 Running]; say Renew { sent: 0ms }");
-    assert_eq!(renewed(&mut bench, 0, 60), format!("{LEASE}; check lease in 42000"));
+    assert_eq!(renew(&mut bench, 0, 60), format!("{LEASE}; check lease in 42000"));
     bench.attempts.on_keeper_down(bench.now);
     assert_eq!(bench.keeper_up(list()), LEASE);
 }
 
 /// Attempt 1 runs, and a lease since second 0 names it.
 fn named(assignment: Assignment, keeper_freezes: bool) -> (AttemptsBench, String) {
-    let mut bench = running(assignment, 60);
+    let mut bench = start_leased_attempt(assignment, 60);
     bench.attempts.set_keeper_freezes(keeper_freezes);
-    bench.says(ToWorker::Valid { sent: Millis(0), fences: vec![Fence(1)] });
-    let order = renewed(&mut bench, 0, 60);
+    bench.receive(ToWorker::Valid { sent: Millis(0), fences: vec![Fence(1)] });
+    let order = renew(&mut bench, 0, 60);
     (bench, order)
 }
 
@@ -119,8 +119,8 @@ fn only_a_named_attempt_is_left_to_a_keeper_that_can_freeze() {
     assert!(order.contains("fences: [1]"), "{order}");
     assert_eq!(check(&mut bench, 100_000), "");
     // The names of an earlier answer do not count for this one.
-    bench.says(ToWorker::Valid { sent: Millis(0), fences: vec![Fence(1)] });
-    assert!(renewed(&mut bench, 100, 60).contains("fences: []"));
+    bench.receive(ToWorker::Valid { sent: Millis(0), fences: vec![Fence(1)] });
+    assert!(renew(&mut bench, 100, 60).contains("fences: []"));
 
     let stops = Assignment { on_disconnect: OnDisconnect::Stop, ..leased(1, 20) };
     for (mut bench, _) in [named(leased(1, 20), false), named(stops, true)] {
@@ -141,7 +141,7 @@ fn a_gang_that_fails_soon_after_a_thaw_has_failed_by_the_system() {
         });
         let exit = Exit { frozen, ..exit(1, CommandOutcome::Code(1), Cause::Natural) };
         bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
-        let ended = bench.done();
+        let ended = bench.take_actions();
         assert_eq!(ended.contains("system failure"), is_excused, "{ended}");
         assert!(ended.contains("frozen for 9"), "{ended}");
     }
@@ -149,6 +149,6 @@ fn a_gang_that_fails_soon_after_a_thaw_has_failed_by_the_system() {
 
 #[test]
 fn runs_of_a_machine_that_leaves_get_a_notice() {
-    let mut bench = running(leased(1, 20), 60);
-    assert_eq!(bench.says(ToWorker::Leave), "notify 1 Leaving 20000; leave keeping=false");
+    let mut bench = start_leased_attempt(leased(1, 20), 60);
+    assert_eq!(bench.receive(ToWorker::Leave), "notify 1 Leaving 20000; leave keeping=false");
 }

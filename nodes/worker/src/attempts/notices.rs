@@ -42,7 +42,7 @@ impl Attempts {
             && let Some(evicted_at) = self.evicted_at
         {
             let notice = evicted_at.since(self.now.elapsed);
-            self.actions.push(Action::Say(FromWorker::Evicted { notice }));
+            self.actions.push(Action::Send(FromWorker::Evicted { notice }));
         }
     }
 
@@ -92,7 +92,7 @@ impl Attempts {
         let grace_ms = self.grace(attempt).0;
         let cause = match attempt.stopping {
             Some(StopReason::LeaseEnds) => Cause::LeaseEnded,
-            Some(StopReason::Asked(_) | StopReason::Unheard) | None => Cause::Stopped,
+            Some(StopReason::Requested(_) | StopReason::Unheard) | None => Cause::Stopped,
         };
         tracing::debug!(parent: &attempt.span, grace_ms, ?cause, "ordering the keeper to stop the command");
         let order = ToKeeper::Stop { fence: fence.0, grace_ms, cause };
@@ -102,9 +102,9 @@ impl Attempts {
 
 impl StopReason {
     /// The reason that the notice file gives.
-    pub(super) fn why(self) -> NoticeReason {
+    pub(super) fn notice_reason(self) -> NoticeReason {
         match self {
-            StopReason::Asked(cause) => cause.into(),
+            StopReason::Requested(cause) => cause.into(),
             StopReason::Unheard | StopReason::LeaseEnds => NoticeReason::Disconnected,
         }
     }
@@ -112,7 +112,7 @@ impl StopReason {
 
 /// The end of an attempt whose command has exited. If the command ended by itself after a notice that another attempt will
 /// continue, it counts as stopped and not as finished: it may have read the notice before the signal came.
-pub(super) fn ending(exit: Exit, noticed: Option<(NoticeReason, WallMicros)>) -> AttemptEnding {
+pub(super) fn classify_exit(exit: Exit, noticed: Option<(NoticeReason, WallMicros)>) -> AttemptEnding {
     let killed = |signal| End::Signaled { signal, out_of_memory: true };
     let obeyed = noticed.is_some_and(|(why, at)| why.will_be_resumed() && exit.ended_unix_us >= at.0);
     let returned = matches!(exit.outcome, CommandOutcome::Code(_));

@@ -26,7 +26,7 @@ impl Attempts {
         self.now = now;
         if let Some(attempt) = self.known.get_mut(&fence).filter(|attempt| attempt.stage.is_live()) {
             attempt.progress = Some(progress.clone());
-            self.say(FromWorker::Progress { fence, progress });
+            self.send(FromWorker::Progress { fence, progress });
         }
     }
 
@@ -36,7 +36,7 @@ impl Attempts {
         if let Some(attempt) = self.known.get_mut(&fence) {
             attempt.saved = Some(content);
             tracing::debug!(parent: &attempt.span, %content, "a checkpoint is stored");
-            self.say(FromWorker::Checkpoint { fence, content });
+            self.send(FromWorker::Checkpoint { fence, content });
         }
     }
 
@@ -54,16 +54,16 @@ impl Attempts {
         }
     }
 
-    pub(super) fn say(&mut self, message: FromWorker) {
+    pub(super) fn send(&mut self, message: FromWorker) {
         if self.leader.current().is_some() {
-            self.actions.push(Action::Say(message));
+            self.actions.push(Action::Send(message));
         }
     }
 }
 
 impl AgentAttempt {
     /// What a new leader is told about the attempt before its end.
-    pub(super) fn repeated_reports(&self, fence: Fence) -> impl Iterator<Item = FromWorker> + use<> {
+    pub(super) fn collect_repeated_reports(&self, fence: Fence) -> impl Iterator<Item = FromWorker> + use<> {
         let saved = self.saved.map(|content| FromWorker::Checkpoint { fence, content });
         let progress = self.progress.clone().filter(|_| self.stage.is_live());
         saved.into_iter().chain(progress.map(|progress| FromWorker::Progress { fence, progress }))

@@ -8,13 +8,13 @@ impl Attempts {
     pub(crate) fn on_tick(&mut self, now: Moment) {
         self.now = now;
         if !self.leaving {
-            self.ask_for_lease();
+            self.request_lease();
             self.check_lease();
         }
         if self.leader.current().is_some() || self.leaving {
             return;
         }
-        let silence = now.elapsed.since(self.last_heard);
+        let silence = now.elapsed.since(self.last_seen);
         if silence >= self.settings.lease {
             self.stop_disconnected();
         }

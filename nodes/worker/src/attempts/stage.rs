@@ -50,7 +50,7 @@ pub(super) enum ReportLocation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StopReason {
     /// A controller ordered it.
-    Asked(StopCause),
+    Requested(StopCause),
     /// No leader was heard for a few seconds, and the run has `on_disconnect: stop`.
     Unheard,
     /// No leader has renewed the lease of this machine, and the run may soon start elsewhere.
@@ -123,7 +123,7 @@ impl AgentAttempt {
     /// Whether its last checkpoint is stored: for a later attempt, a retry, or as a result.
     pub(super) fn keeps_checkpoint(&self, end: &End) -> bool {
         !matches!(end, End::CannotStart { .. })
-            && self.stopping != Some(StopReason::Asked(StopCause::Superseded))
+            && self.stopping != Some(StopReason::Requested(StopCause::Superseded))
     }
 
     /// Treats the failure of a gang member soon after a thaw as a system failure, which costs no retry: the freeze has

@@ -26,7 +26,7 @@ impl Attempts {
         }
     }
 
-    pub(crate) fn watched_commands(&self) -> Vec<WatchedCommand> {
+    pub(crate) fn list_watched_commands(&self) -> Vec<WatchedCommand> {
         let setting = self.stall_after.filter(|after| after.0 > 0);
         let watched = |attempt: &AgentAttempt| {
             let purpose =
@@ -62,7 +62,7 @@ impl Attempts {
     /// A restarted agent says nothing before its first reading: an empty list would end the stalls that go on.
     pub(super) fn report_stalls(&mut self) {
         if let Some(stalls) = self.stalls.clone().filter(|_| self.stall_after.is_some()) {
-            self.say(FromWorker::Stalls(stalls));
+            self.send(FromWorker::Stalls(stalls));
         }
     }
 }

@@ -4,12 +4,12 @@ use tidegate_scheduler::message::Progress;
 
 use super::*;
 
-fn evicted(bench: &mut AttemptsBench, notice: u64) -> String {
-    bench.says(ToWorker::Evicted { notice: Millis(notice) })
+fn evict(bench: &mut AttemptsBench, notice: u64) -> String {
+    bench.receive(ToWorker::Evicted { notice: Millis(notice) })
 }
 
-fn stopped_for(bench: &mut AttemptsBench, fence: u64, cause: StopCause) -> String {
-    bench.says(ToWorker::Stop { fence: Fence(fence), cause })
+fn stop_with_cause(bench: &mut AttemptsBench, fence: u64, cause: StopCause) -> String {
+    bench.receive(ToWorker::Stop { fence: Fence(fence), cause })
 }
 
 #[test]
@@ -19,11 +19,11 @@ fn an_eviction_notifies_all_running_attempts_and_shortens_their_grace() {
         bench.run(fence);
     }
     bench.start(3);
-    assert_eq!(stopped_for(&mut bench, 2, StopCause::Canceled), "notify 2 Canceled 50; order stop 2 50");
+    assert_eq!(stop_with_cause(&mut bench, 2, StopCause::Canceled), "notify 2 Canceled 50; order stop 2 50");
     // Attempt 1 gets a notice. Attempt 2 ends sooner than its notice said. Attempt 3 has not started.
-    assert_eq!(evicted(&mut bench, 40), "notify 1 Evicted 30; order stop 2 30");
-    assert_eq!(stopped_for(&mut bench, 1, StopCause::Evicted), "order stop 1 30");
-    assert_eq!(stopped_for(&mut bench, 3, StopCause::Evicted), "cancel 3");
+    assert_eq!(evict(&mut bench, 40), "notify 1 Evicted 30; order stop 2 30");
+    assert_eq!(stop_with_cause(&mut bench, 1, StopCause::Evicted), "order stop 1 30");
+    assert_eq!(stop_with_cause(&mut bench, 3, StopCause::Evicted), "cancel 3");
 }
 
 #[test]
@@ -31,10 +31,10 @@ fn a_machine_that_was_removed_leaves_once() {
     let mut bench = AttemptsBench::new();
     bench.run(1);
     bench.attempts.on_removed_from_cluster();
-    let left = bench.done();
+    let left = bench.take_actions();
     assert_eq!(left, "notify 1 Leaving 50; leave keeping=false");
     bench.attempts.on_removed_from_cluster();
-    assert_eq!(bench.done(), "");
+    assert_eq!(bench.take_actions(), "");
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_command_that_ends_after_its_notice_counts_as_stopped() {
     ] {
         let mut bench = AttemptsBench::new();
         bench.run(1);
-        stopped_for(&mut bench, 1, cause);
+        stop_with_cause(&mut bench, 1, cause);
         let exit = Exit { ended_unix_us: ended, ..exit(1, CommandOutcome::Code(code), Cause::Natural) };
         bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
         let done = bench.attempts.take();
@@ -64,25 +64,25 @@ fn each_leader_is_told_of_a_checkpoint_until_it_is_acknowledged() {
     bench.run(1);
     let [first, second] = [1, 2].map(|byte| ContentId([byte; 32]));
     bench.attempts.on_saved(bench.now, Fence(1), first);
-    let said = bench.done();
-    assert!(said.starts_with("say Checkpoint"), "{said}");
+    let actions = bench.take_actions();
+    assert!(actions.starts_with("say Checkpoint"), "{actions}");
     let progress = Progress { permille: 400, message: "epoch 4".into() };
     bench.attempts.on_progress(bench.now, Fence(1), progress);
-    assert!(bench.done().contains("epoch 4"));
+    assert!(bench.take_actions().contains("epoch 4"));
     bench.attempts.on_saved(bench.now, Fence(1), second);
-    bench.done();
+    bench.take_actions();
     // The acknowledgement of an earlier checkpoint says nothing of the later one.
-    assert_eq!(bench.says(ToWorker::CheckpointKept { fence: Fence(1), content: first }), "");
+    assert_eq!(bench.receive(ToWorker::CheckpointKept { fence: Fence(1), content: first }), "");
     let again = bench.attach();
     assert!(again.starts_with("attach [1 Running]; say Checkpoint") && again.contains("epoch 4"), "{again}");
-    stopped_for(&mut bench, 1, StopCause::Evicted);
+    stop_with_cause(&mut bench, 1, StopCause::Evicted);
     bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit(1, CommandOutcome::Code(0), Cause::Stopped)));
-    bench.done();
-    bench.finished(1, End::Stopped, 0);
+    bench.take_actions();
+    bench.mark_finished(1, End::Stopped, 0);
     let again = bench.attach();
     assert!(again.starts_with("attach [1 Finalizing]; say Checkpoint"), "{again}");
     assert!(again.ends_with("; deliver 1 0") && !again.contains("epoch 4"), "{again}");
-    bench.says(ToWorker::CheckpointKept { fence: Fence(1), content: second });
+    bench.receive(ToWorker::CheckpointKept { fence: Fence(1), content: second });
     assert_eq!(bench.attach(), "attach [1 Finalizing]; deliver 1 0");
 }
 
@@ -92,6 +92,6 @@ fn a_node_that_leaves_does_not_prepare_its_waiting_attempts() {
     for fence in [1, 2, 3] {
         bench.start(fence);
     }
-    assert_eq!(bench.says(ToWorker::Leave), "cancel 1; cancel 2; leave keeping=false");
-    assert_eq!(bench.refused(1, End::Stopped), "finish 1 stopped");
+    assert_eq!(bench.receive(ToWorker::Leave), "cancel 1; cancel 2; leave keeping=false");
+    assert_eq!(bench.fail_preparation(1, End::Stopped), "finish 1 stopped");
 }

@@ -55,47 +55,47 @@ impl AttemptsBench {
 
     fn start_with(&mut self, fence: u64, on_disconnect: OnDisconnect) -> String {
         let assignment = assignment(fence, on_disconnect);
-        self.says(ToWorker::Start(Box::new(assignment)))
+        self.receive(ToWorker::Start(Box::new(assignment)))
     }
 
-    fn says(&mut self, message: ToWorker) -> String {
-        self.says_on(self.link, message)
+    fn receive(&mut self, message: ToWorker) -> String {
+        self.receive_on(self.link, message)
     }
 
-    fn says_on(&mut self, link: LinkId, message: ToWorker) -> String {
+    fn receive_on(&mut self, link: LinkId, message: ToWorker) -> String {
         self.attempts.on_controller(self.now, link, message);
-        self.done()
+        self.take_actions()
     }
 
     fn stop(&mut self, fence: u64) -> String {
-        self.says(ToWorker::Stop { fence: Fence(fence), cause: StopCause::Canceled })
+        self.receive(ToWorker::Stop { fence: Fence(fence), cause: StopCause::Canceled })
     }
 
     fn acknowledge(&mut self, fence: u64) -> String {
-        self.says(ToWorker::Acknowledge { fence: Fence(fence) })
+        self.receive(ToWorker::Acknowledge { fence: Fence(fence) })
     }
 
-    fn prepared(&mut self, fence: u64) -> String {
-        self.attempts.on_prepared(self.now, Fence(fence), Ok(prepared(fence)));
-        self.done()
+    fn mark_prepared(&mut self, fence: u64) -> String {
+        self.attempts.on_prepared(self.now, Fence(fence), Ok(make_prepared(fence)));
+        self.take_actions()
     }
 
-    fn refused(&mut self, fence: u64, end: End) -> String {
+    fn fail_preparation(&mut self, fence: u64, end: End) -> String {
         self.attempts.on_prepared(self.now, Fence(fence), Err(PreparationFailure { end, record: None }));
-        self.done()
+        self.take_actions()
     }
 
-    fn running(&mut self, fence: u64) -> String {
+    fn mark_running(&mut self, fence: u64) -> String {
         self.attempts.on_keeper(self.now, FromKeeper::Started { fence, pid: 1, started_unix_us: 200 });
-        self.done()
+        self.take_actions()
     }
 
-    fn exited(&mut self, fence: u64, outcome: CommandOutcome) -> String {
+    fn mark_exited(&mut self, fence: u64, outcome: CommandOutcome) -> String {
         self.attempts.on_keeper(self.now, FromKeeper::Exited(exit(fence, outcome, Cause::Natural)));
-        self.done()
+        self.take_actions()
     }
 
-    fn finished(&mut self, fence: u64, end: End, blobs: usize) -> String {
+    fn mark_finished(&mut self, fence: u64, end: End, blobs: usize) -> String {
         let report = Report {
             fence: Fence(fence),
             end,
@@ -108,47 +108,47 @@ impl AttemptsBench {
         };
         let blobs = vec![serde_bytes::ByteBuf::from(vec![0; 3]); blobs];
         self.attempts.on_finished(self.now, Parcel { report: Box::new(report), blobs }, true);
-        self.done()
+        self.take_actions()
     }
 
     fn keeper_up(&mut self, list: Vec<(u64, KeeperPhase)>) -> String {
         let list = list.into_iter().map(|(fence, phase)| AttemptStatus { fence, phase }).collect();
         self.attempts.on_keeper_up(self.now, list);
-        self.done()
+        self.take_actions()
     }
 
     fn attach(&mut self) -> String {
         self.link.0 += 1;
-        let said = self.says(ToWorker::Attach { term: self.term });
+        let actions = self.receive(ToWorker::Attach { term: self.term });
         let follow = format!("follow {}; ", self.link.0);
-        said.strip_prefix(&follow).expect("the new link is followed").to_owned()
+        actions.strip_prefix(&follow).expect("the new link is followed").to_owned()
     }
 
     fn detach(&mut self) {
         self.attempts.on_lost(self.now, self.link, Millis(0));
-        assert_eq!(self.done(), "");
+        assert_eq!(self.take_actions(), "");
     }
 
-    fn tell(&mut self) -> String {
+    fn report_phases(&mut self) -> String {
         self.attempts.on_report_phases(self.now);
-        self.done()
+        self.take_actions()
     }
 
     fn after(&mut self, seconds: u64) -> String {
         self.now.elapsed = self.now.elapsed.after(Millis::seconds(seconds));
         self.attempts.on_tick(self.now);
-        self.done()
+        self.take_actions()
     }
 
     /// Takes an attempt to the point where its command runs.
     fn run(&mut self, fence: u64) {
         self.start(fence);
-        self.prepared(fence);
-        self.running(fence);
-        self.tell();
+        self.mark_prepared(fence);
+        self.mark_running(fence);
+        self.report_phases();
     }
 
-    fn done(&mut self) -> String {
+    fn take_actions(&mut self) -> String {
         self.attempts.take().iter().map(text).collect::<Vec<_>>().join("; ")
     }
 }
@@ -187,7 +187,7 @@ fn record(fence: u64) -> AttemptRecord {
     }
 }
 
-fn prepared(fence: u64) -> Prepared {
+fn make_prepared(fence: u64) -> Prepared {
     let start = StartRequest {
         fence,
         argv: vec!["true".into()],
@@ -236,13 +236,13 @@ fn text(action: &Action) -> String {
             format!("finish {} {}{notes}", finish.assignment.fence.0, finish.ending.end)
         }
         Action::Follow(link) => format!("follow {}", link.0),
-        Action::Say(FromWorker::Attach { attempts, .. }) => {
+        Action::Send(FromWorker::Attach { attempts, .. }) => {
             let attempts: Vec<String> =
                 attempts.iter().map(|(fence, phase, _)| format!("{} {phase:?}", fence.0)).collect();
             format!("attach [{}]", attempts.join(", "))
         }
-        Action::Say(FromWorker::Phase { fence, phase, at }) => format!("say {} {phase:?} {}", fence.0, at.0),
-        Action::Say(other) => format!("say {other:?}"),
+        Action::Send(FromWorker::Phase { fence, phase, at }) => format!("say {} {phase:?} {}", fence.0, at.0),
+        Action::Send(other) => format!("say {other:?}"),
         Action::Deliver(parcel) => format!("deliver {} {}", parcel.report.fence.0, parcel.blobs.len()),
         Action::DeliverFile(fence) => format!("deliver file {}", fence.0),
         Action::ReportPhasesSoon => "tell soon".to_owned(),
@@ -256,24 +256,24 @@ fn text(action: &Action) -> String {
 fn an_attempt_is_reported_from_start_to_acknowledgement() {
     let mut bench = AttemptsBench::new();
     assert_eq!(bench.start(1), "prepare 1; tell soon");
-    assert_eq!(bench.prepared(1), "order start 1");
-    assert_eq!(bench.tell(), "say 1 Starting 100");
-    assert_eq!(bench.running(1), "tell soon");
-    assert_eq!(bench.tell(), "say 1 Running 200");
+    assert_eq!(bench.mark_prepared(1), "order start 1");
+    assert_eq!(bench.report_phases(), "say 1 Starting 100");
+    assert_eq!(bench.mark_running(1), "tell soon");
+    assert_eq!(bench.report_phases(), "say 1 Running 200");
     assert_eq!(
-        bench.exited(1, CommandOutcome::Code(0)),
+        bench.mark_exited(1, CommandOutcome::Code(0)),
         r#"finish 1 exit code 0 ["on the host"]; tell soon"#
     );
     assert_eq!(bench.attempts.is_over(Fence(1)), Some(true));
-    assert_eq!(bench.finished(1, End::Succeeded, 0), "deliver 1 0");
+    assert_eq!(bench.mark_finished(1, End::Succeeded, 0), "deliver 1 0");
     // The report of the end made the phase unnecessary.
-    assert_eq!(bench.tell(), "");
+    assert_eq!(bench.report_phases(), "");
     assert_eq!(bench.acknowledge(1), "remove 1");
     assert_eq!(bench.acknowledge(1), "");
     assert_eq!(bench.attempts.is_over(Fence(1)), None);
     assert_eq!(bench.attach(), "attach []");
     bench.attempts.on_removed(bench.now, &[Fence(1)]);
-    assert_eq!(bench.done(), "order forget [1]");
+    assert_eq!(bench.take_actions(), "order forget [1]");
     assert_eq!(bench.attempts.is_over(Fence(1)), None);
 }
 
@@ -282,21 +282,21 @@ fn an_attempt_that_is_assigned_twice_starts_once() {
     let mut bench = AttemptsBench::new();
     bench.run(1);
     assert_eq!(bench.start(1), "tell soon");
-    assert_eq!(bench.tell(), "say 1 Running 200");
-    bench.exited(1, CommandOutcome::Code(0));
-    bench.finished(1, End::Succeeded, 0);
+    assert_eq!(bench.report_phases(), "say 1 Running 200");
+    bench.mark_exited(1, CommandOutcome::Code(0));
+    bench.mark_finished(1, End::Succeeded, 0);
     assert_eq!(bench.start(1), "");
-    assert_eq!(bench.tell(), "");
+    assert_eq!(bench.report_phases(), "");
 }
 
 #[test]
 fn attempts_are_prepared_in_order_and_few_at_once() {
     let mut bench = AttemptsBench::new();
-    let said: Vec<String> = [5, 3, 4, 1].map(|fence| bench.start(fence)).into();
-    assert_eq!(said, ["prepare 5; tell soon", "prepare 3", "", ""]);
-    assert_eq!(bench.prepared(3), "prepare 4; order start 3");
+    let actions: Vec<String> = [5, 3, 4, 1].map(|fence| bench.start(fence)).into();
+    assert_eq!(actions, ["prepare 5; tell soon", "prepare 3", "", ""]);
+    assert_eq!(bench.mark_prepared(3), "prepare 4; order start 3");
     assert_eq!(
-        bench.refused(5, End::CannotStart { reason: "no".into() }),
+        bench.fail_preparation(5, End::CannotStart { reason: "no".into() }),
         "prepare 1; finish 5 could not start: no"
     );
     assert_eq!(bench.attach(), "attach [1 Preparing, 3 Starting, 4 Preparing, 5 Finalizing]");
@@ -311,9 +311,9 @@ fn an_attempt_that_is_stopped_before_it_runs_never_runs() {
     assert_eq!(bench.stop(3), "finish 3 stopped");
     assert_eq!(bench.stop(1), "cancel 1");
     assert_eq!(bench.stop(1), "");
-    assert_eq!(bench.prepared(1), r#"finish 1 stopped ["on the host"]"#);
+    assert_eq!(bench.mark_prepared(1), r#"finish 1 stopped ["on the host"]"#);
     assert_eq!(bench.stop(2), "cancel 2");
-    assert_eq!(bench.refused(2, End::System { reason: "broken off".into() }), "finish 2 stopped");
+    assert_eq!(bench.fail_preparation(2, End::System { reason: "broken off".into() }), "finish 2 stopped");
     assert_eq!(bench.stop(99), "");
 }
 
@@ -325,7 +325,7 @@ fn the_keeper_stops_a_running_attempt() {
     assert_eq!(bench.stop(1), "");
     let exit = exit(1, CommandOutcome::Signal(15), Cause::Stopped);
     bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
-    assert_eq!(bench.done(), r#"finish 1 stopped ["on the host"]; tell soon"#);
+    assert_eq!(bench.take_actions(), r#"finish 1 stopped ["on the host"]; tell soon"#);
     assert_eq!(bench.stop(1), "");
 }
 
@@ -334,12 +334,12 @@ fn an_end_is_sent_on_every_connection_until_it_is_acknowledged() {
     let mut bench = AttemptsBench::new();
     for fence in [1, 2] {
         bench.run(fence);
-        bench.exited(fence, CommandOutcome::Code(3));
+        bench.mark_exited(fence, CommandOutcome::Code(3));
     }
     bench.detach();
-    assert_eq!(bench.finished(1, End::Exited { code: 3 }, 0), "");
-    assert_eq!(bench.finished(2, End::Exited { code: 3 }, 2), "");
-    assert_eq!(bench.attempts.undelivered(), 2);
+    assert_eq!(bench.mark_finished(1, End::Exited { code: 3 }, 0), "");
+    assert_eq!(bench.mark_finished(2, End::Exited { code: 3 }, 2), "");
+    assert_eq!(bench.attempts.count_undelivered(), 2);
     for _ in 0..2 {
         assert_eq!(bench.attach(), "attach [1 Finalizing, 2 Finalizing]; deliver 1 0; deliver file 2");
         bench.detach();
@@ -356,13 +356,13 @@ fn a_keeper_and_an_agent_that_reconnect_catch_up_with_each_other() {
         bench.run(fence);
     }
     bench.start(6);
-    bench.prepared(6);
+    bench.mark_prepared(6);
     bench.start(7);
     bench.attempts.on_keeper_down(bench.now);
-    assert_eq!(bench.prepared(7), "");
+    assert_eq!(bench.mark_prepared(7), "");
     assert_eq!(bench.stop(2), "notify 2 Canceled 50");
     bench.start(8);
-    bench.prepared(8);
+    bench.mark_prepared(8);
     assert_eq!(bench.stop(8), "notify 8 Canceled 50");
     let running = || KeeperPhase::Running { pid: 1, started_unix_us: 200 };
     let list = vec![
@@ -373,7 +373,7 @@ fn a_keeper_and_an_agent_that_reconnect_catch_up_with_each_other() {
         (90, KeeperPhase::Exited(exit(90, CommandOutcome::Code(0), Cause::Natural))),
         (91, running()),
     ];
-    bench.tell();
+    bench.report_phases();
     assert_eq!(
         bench.keeper_up(list).replace(r#" ["on the host"]"#, ""),
         "order stop 2 50; finish 3 exit code 0; tell soon; finish 4 system failure: it died; \
@@ -381,7 +381,7 @@ fn a_keeper_and_an_agent_that_reconnect_catch_up_with_each_other() {
          order start 6; order start 7; finish 8 stopped; order stop 91 0; order forget [90]"
     );
     // Attempt 91 ends, as ordered, and is forgotten.
-    assert_eq!(bench.exited(91, CommandOutcome::Signal(9)), "order forget [91]");
+    assert_eq!(bench.mark_exited(91, CommandOutcome::Signal(9)), "order forget [91]");
 }
 
 #[test]
@@ -395,20 +395,20 @@ fn a_restarted_agent_takes_over_the_attempts_on_disk() {
         (Fence(5), RecoveredAttempt::Reported(Box::new(assignment(5, OnDisconnect::Continue)))),
     ];
     bench.attempts.on_recovered(bench.now, found);
-    let said = bench.keeper_up(vec![
+    let actions = bench.keeper_up(vec![
         (1, KeeperPhase::Running { pid: 1, started_unix_us: 200 }),
         (2, KeeperPhase::Exited(exit(2, CommandOutcome::Code(0), Cause::Natural))),
         (3, KeeperPhase::Starting),
     ]);
     // Attempt 4 never started: the controller sends it again if it is still wanted.
-    assert_eq!(said, r#"finish 2 exit code 0 ["on the host"]; remove 4"#);
+    assert_eq!(actions, r#"finish 2 exit code 0 ["on the host"]; remove 4"#);
     assert_eq!(bench.attach(), "attach [1 Running, 2 Finalizing, 3 Running, 5 Finalizing]; deliver file 5");
-    assert_eq!(bench.finished(2, End::Succeeded, 0), "deliver 2 0");
+    assert_eq!(bench.mark_finished(2, End::Succeeded, 0), "deliver 2 0");
     assert_eq!(
-        bench.exited(1, CommandOutcome::Code(0)),
+        bench.mark_exited(1, CommandOutcome::Code(0)),
         r#"finish 1 exit code 0 ["on the host"]; tell soon"#
     );
-    assert_eq!(bench.exited(3, CommandOutcome::Code(1)), r#"finish 3 exit code 1 ["on the host"]"#);
+    assert_eq!(bench.mark_exited(3, CommandOutcome::Code(1)), r#"finish 3 exit code 1 ["on the host"]"#);
 }
 
 #[test]
@@ -424,10 +424,10 @@ fn an_attempt_that_an_earlier_agent_never_started_starts_anew_if_assigned_again(
     assert_eq!(bench.stop(3), "");
     assert_eq!(bench.attach(), "attach [1 Preparing, 3 Preparing]");
     bench.attempts.on_removed(bench.now, &[Fence(1), Fence(2), Fence(3)]);
-    assert_eq!(bench.done(), "order forget [1, 2, 3]; prepare 1; tell soon; prepare 3; cancel 3");
+    assert_eq!(bench.take_actions(), "order forget [1, 2, 3]; prepare 1; tell soon; prepare 3; cancel 3");
     // ... and after.
     assert_eq!(bench.start(2), "");
-    assert_eq!(bench.prepared(1), "prepare 2; order start 1");
+    assert_eq!(bench.mark_prepared(1), "prepare 2; order start 1");
 }
 
 #[test]
@@ -435,22 +435,22 @@ fn silence_stops_only_attempts_with_on_disconnect_stop() {
     let mut bench = AttemptsBench::new();
     bench.run(1);
     bench.start_with(2, OnDisconnect::Stop);
-    bench.prepared(2);
-    bench.running(2);
+    bench.mark_prepared(2);
+    bench.mark_running(2);
     bench.detach();
     assert_eq!(bench.after(2), "");
     assert_eq!(bench.after(1), "notify 2 Disconnected 50; order stop 2 50");
     assert_eq!(bench.after(1), "");
     let exit = exit(2, CommandOutcome::Signal(15), Cause::Stopped);
     bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
-    assert!(bench.done().contains("no controller was heard"));
+    assert!(bench.take_actions().contains("no controller was heard"));
 }
 
 #[test]
 fn the_time_before_a_link_timed_out_counts_as_silence() {
     let mut bench = AttemptsBench::new();
     bench.start_with(1, OnDisconnect::Stop);
-    bench.prepared(1);
+    bench.mark_prepared(1);
     bench.after(10);
     bench.attempts.on_lost(bench.now, bench.link, Millis::seconds(3));
     assert_eq!(bench.after(0), "notify 1 Disconnected 50; order stop 1 50");
@@ -462,14 +462,14 @@ fn a_node_without_a_leader_leaves_once_nothing_runs() {
     bench.run(1);
     bench.detach();
     assert_eq!(bench.after(700), "");
-    bench.exited(1, CommandOutcome::Code(0));
+    bench.mark_exited(1, CommandOutcome::Code(0));
     assert_eq!(bench.after(1), "leave keeping=true");
     assert_eq!(bench.after(1), "");
-    let mut heard = AttemptsBench::new();
-    assert_eq!(heard.after(700), "");
-    assert_eq!(heard.start(1), "prepare 1; tell soon");
-    assert_eq!(heard.says(ToWorker::Leave), "cancel 1; leave keeping=false");
-    assert_eq!(heard.start(2), "");
+    let mut connected = AttemptsBench::new();
+    assert_eq!(connected.after(700), "");
+    assert_eq!(connected.start(1), "prepare 1; tell soon");
+    assert_eq!(connected.receive(ToWorker::Leave), "cancel 1; leave keeping=false");
+    assert_eq!(connected.start(2), "");
 }
 
 #[test]
@@ -478,8 +478,8 @@ fn attempts_that_ran_while_the_disk_was_full_say_so() {
     bench.run(1);
     bench.attempts.on_disk_full();
     bench.run(2);
-    assert!(bench.exited(1, CommandOutcome::Code(0)).contains("disk was full"));
-    assert!(!bench.exited(2, CommandOutcome::Code(0)).contains("disk was full"));
+    assert!(bench.mark_exited(1, CommandOutcome::Code(0)).contains("disk was full"));
+    assert!(!bench.mark_exited(2, CommandOutcome::Code(0)).contains("disk was full"));
 }
 
 #[test]
@@ -499,33 +499,33 @@ fn each_exit_becomes_the_right_end() {
         let mut bench = AttemptsBench::new();
         bench.run(1);
         bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
-        assert_eq!(bench.done(), format!(r#"finish 1 {expected} ["on the host"]; tell soon"#));
+        assert_eq!(bench.take_actions(), format!(r#"finish 1 {expected} ["on the host"]; tell soon"#));
     }
     let mut bench = AttemptsBench::new();
     bench.run(1);
     bench.attempts.on_keeper(bench.now, FromKeeper::Exited(oom(CommandOutcome::Code(0))));
-    let done = bench.done();
+    let done = bench.take_actions();
     assert!(done.starts_with("finish 1 exit code 0") && done.contains("out of memory"), "{done}");
 }
 
 #[test]
-fn a_new_leader_is_told_of_all_attempts_and_the_former_one_is_ignored() {
+fn a_new_leader_is_notified_of_all_attempts_and_the_previous_one_is_ignored() {
     let mut bench = AttemptsBench::new();
     for fence in [1, 2] {
         bench.run(fence);
     }
-    bench.exited(1, CommandOutcome::Code(0));
-    assert_eq!(bench.finished(1, End::Succeeded, 0), "deliver 1 0");
-    let former = bench.link;
+    bench.mark_exited(1, CommandOutcome::Code(0));
+    assert_eq!(bench.mark_finished(1, End::Succeeded, 0), "deliver 1 0");
+    let previous = bench.link;
     bench.term = 4;
     assert_eq!(bench.attach(), "attach [1 Finalizing, 2 Running]; deliver 1 0");
     let start = ToWorker::Start(Box::new(assignment(3, OnDisconnect::Continue)));
     let stop = ToWorker::Stop { fence: Fence(2), cause: StopCause::Canceled };
     let acknowledge = ToWorker::Acknowledge { fence: Fence(1) };
     for order in [start, stop, acknowledge, ToWorker::Leave, ToWorker::Attach { term: 3 }] {
-        assert_eq!(bench.says_on(former, order), "");
+        assert_eq!(bench.receive_on(previous, order), "");
     }
-    assert_eq!(bench.says(ToWorker::Attach { term: 4 }), "attach [1 Finalizing, 2 Running]; deliver 1 0");
+    assert_eq!(bench.receive(ToWorker::Attach { term: 4 }), "attach [1 Finalizing, 2 Running]; deliver 1 0");
     assert_eq!(bench.acknowledge(1), "remove 1");
     assert_eq!(bench.stop(2), "notify 2 Canceled 50; order stop 2 50");
 }
@@ -534,22 +534,22 @@ fn a_new_leader_is_told_of_all_attempts_and_the_former_one_is_ignored() {
 fn a_phase_that_changed_between_two_leaders_is_reported_once() {
     let mut bench = AttemptsBench::new();
     bench.start(1);
-    bench.tell();
-    assert_eq!(bench.prepared(1), "order start 1; tell soon");
+    bench.report_phases();
+    assert_eq!(bench.mark_prepared(1), "order start 1; tell soon");
     bench.term = 4;
     assert_eq!(bench.attach(), "attach [1 Starting]");
-    assert_eq!(bench.tell(), "");
-    assert_eq!(bench.running(1), "tell soon");
-    assert_eq!(bench.tell(), "say 1 Running 200");
+    assert_eq!(bench.report_phases(), "");
+    assert_eq!(bench.mark_running(1), "tell soon");
+    assert_eq!(bench.report_phases(), "say 1 Running 200");
 }
 
 #[test]
 fn only_the_silence_of_the_leader_counts() {
     let mut bench = AttemptsBench::new();
     bench.start_with(1, OnDisconnect::Stop);
-    bench.prepared(1);
-    bench.running(1);
-    bench.tell();
+    bench.mark_prepared(1);
+    bench.mark_running(1);
+    bench.report_phases();
     let others = LinkId(90);
     // The loss of another controller's link does not count as silence.
     bench.attempts.on_lost(bench.now, others, Millis::seconds(3));
@@ -561,6 +561,6 @@ fn only_the_silence_of_the_leader_counts() {
     assert_eq!(bench.after(10), "");
     // A former leader does not end the silence, even if it sends messages.
     bench.detach();
-    assert_eq!(bench.says_on(others, ToWorker::Attach { term: 2 }), "");
+    assert_eq!(bench.receive_on(others, ToWorker::Attach { term: 2 }), "");
     assert_eq!(bench.after(3), "notify 1 Disconnected 50; order stop 1 50");
 }

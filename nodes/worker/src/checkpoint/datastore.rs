@@ -22,7 +22,7 @@ use tidegate_spec::{AllowedPlaces, CommandJob, RemotePath};
 use tidegate_store::{
     Digest,
     checkpoint::{CheckpointRecord, CheckpointSave},
-    digest_of,
+    hash_reader,
 };
 
 use super::{CheckpointError, rank, snapshot::ScratchDirectory, stable_name};
@@ -30,7 +30,7 @@ use crate::{
     data,
     environments::PreparationLog,
     prepare::Preparer,
-    threads::{detached, spawn_blocking},
+    threads::{run_detached, spawn_blocking},
 };
 
 /// The datastore of one attempt, without its secrets.
@@ -43,7 +43,7 @@ pub(super) struct CheckpointDatastore {
     attempt: u32,
     allowed: AllowedPlaces,
     rclone: Option<PathBuf>,
-    patience: Duration,
+    timeout: Duration,
     user: Option<RunUser>,
 }
 
@@ -66,8 +66,12 @@ impl CheckpointDatastore {
             directory: format!("{}/{}", stable_name(&preparer.config.cluster, assignment), rank(assignment)),
             attempt: assignment.attempt,
             allowed: data.allowed.clone(),
-            rclone: if root.store.needs_rclone() { Some(data::rclone(preparer, log).await?) } else { None },
-            patience: job.tidegate.data_timeout.map_or(RemoteAccess::default().patience, Duration::from_secs),
+            rclone: if root.store.needs_rclone() {
+                Some(data::ensure_rclone(preparer, log).await?)
+            } else {
+                None
+            },
+            timeout: job.tidegate.data_timeout.map_or(RemoteAccess::default().timeout, Duration::from_secs),
             user: account.map(|account| account.rights.clone()),
             root,
         }))
@@ -92,11 +96,11 @@ impl CheckpointDatastore {
     /// superseded attempt from writing.
     async fn access(&self, preparer: &Preparer, fence: Fence) -> Result<RemoteAccess, CheckpointError> {
         let names = self.root.store.secrets();
-        let values = preparer.remote.secrets(fence, &names).await?;
+        let values = preparer.remote.fetch_secrets(fence, &names).await?;
         let secrets =
             names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?.0))).collect();
-        let Self { allowed, rclone, patience, user, .. } = self.clone();
-        Ok(RemoteAccess { allowed, secrets, rclone, patience, user })
+        let Self { allowed, rclone, timeout, user, .. } = self.clone();
+        Ok(RemoteAccess { allowed, secrets, rclone, timeout, user })
     }
 
     /// Checks that the datastore is writable, so that a wrong key shows before the command has worked for hours.
@@ -107,7 +111,7 @@ impl CheckpointDatastore {
     ) -> Result<Option<String>, CheckpointError> {
         let access = self.access(preparer, fence).await?;
         let root = self.root.clone();
-        Ok(detached(move || Remote::open(&root, &access)?.check_writing(false)).await??)
+        Ok(run_detached(move || Remote::open(&root, &access)?.check_writing(false)).await??)
     }
 
     pub(super) async fn upload(
@@ -119,7 +123,8 @@ impl CheckpointDatastore {
         let access = self.access(preparer, fence).await?;
         let own = self.root.join(&self.directory);
         // Ignore the upload's notes: they are about lost execute bits, which the checkpoint's record preserves.
-        Ok(detached(move || Remote::open(&own, &access)?.upload(&objects, &mut |_| ()).map(drop)).await??)
+        Ok(run_detached(move || Remote::open(&own, &access)?.upload(&objects, &mut |_| ()).map(drop))
+            .await??)
     }
 
     /// Deletes what an acknowledged record does not name, including what lost attempts have left.
@@ -144,7 +149,7 @@ impl CheckpointDatastore {
             remote
                 .delete(&listing.files().map(|file| file.path.clone()).filter(is_unused).collect::<Vec<_>>())
         };
-        Ok(detached(delete).await??)
+        Ok(run_detached(delete).await??)
     }
 
     fn may_delete(&self, name: &str) -> bool {
@@ -185,7 +190,7 @@ impl CheckpointDatastore {
                 let paths: Vec<_> = files.iter().map(|(name, _)| arrived.join(name)).collect();
                 let bytes =
                     paths.iter().filter_map(|path| path.metadata().ok()).map(|found| found.len()).sum();
-                let digests = map_files(&paths, bytes, &|path| digest_of(&mut File::open(path)?))?;
+                let digests = map_files(&paths, bytes, &|path| hash_reader(&mut File::open(path)?))?;
                 for ((name, expected), (digest, _)) in files.into_iter().zip(digests) {
                     if digest != expected {
                         return Err(CheckpointError::WrongContent(from.join(&name).address));
@@ -195,6 +200,6 @@ impl CheckpointDatastore {
             }
             Ok(scratch)
         };
-        detached(download).await?
+        run_detached(download).await?
     }
 }

@@ -174,7 +174,7 @@ impl CheckpointPaths {
     }
 
     /// The name of an attempt's directory, if it was moved.
-    fn held_name(&self, assignment: &Assignment, folder: &AttemptFolder) -> Option<String> {
+    fn find_held_name(&self, assignment: &Assignment, folder: &AttemptFolder) -> Option<String> {
         let name = stable_name(&self.cluster, assignment);
         let inode = |path: PathBuf| fs::symlink_metadata(path).ok().map(|found| (found.dev(), found.ino()));
         (inode(self.holder(&name))? == inode(folder.assignment())?).then_some(name)
@@ -182,7 +182,7 @@ impl CheckpointPaths {
 
     /// Lets the agent find a moved directory at its former place. Short runs end before they need this.
     pub(crate) fn link_back(&self, assignment: &Assignment, folder: &AttemptFolder) {
-        if let Some(name) = self.held_name(assignment, folder)
+        if let Some(name) = self.find_held_name(assignment, folder)
             && let Err(error) = symlink(self.home.join(name), folder.checkpoint())
             && error.kind() != io::ErrorKind::AlreadyExists
         {
@@ -192,7 +192,7 @@ impl CheckpointPaths {
 
     /// Moves the directory of a command that has ended back into the attempt's folder, and leaves the path to the next attempt.
     pub(super) fn release(&self, assignment: &Assignment, folder: &AttemptFolder) -> io::Result<()> {
-        let Some(name) = self.held_name(assignment, folder) else { return Ok(()) };
+        let Some(name) = self.find_held_name(assignment, folder) else { return Ok(()) };
         if self.shown != self.home {
             remove_any(&self.shown.join(&name))?;
         }

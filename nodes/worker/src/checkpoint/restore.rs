@@ -25,7 +25,7 @@ use super::{
     ledger::CheckpointLedger,
     rank,
     snapshot::{ScratchDirectory, scan},
-    working_copy::{WorkingCopy, make_room},
+    working_copy::{WorkingCopy, remove_replaced_files},
 };
 use crate::{
     environments::PreparationLog,
@@ -55,9 +55,9 @@ impl FetchedCheckpoint {
         let mut fetched = Self::default();
         if let Some(datastore) = CheckpointDatastore::of(preparer, &job.spec, assignment, &log).await? {
             let checked = datastore.check(preparer, assignment.fence).await;
-            fetched
-                .notes
-                .extend(checked.map_err(|error| end_of("cannot write to the `checkpoint_store`", &error))?);
+            fetched.notes.extend(
+                checked.map_err(|error| classify_error("cannot write to the `checkpoint_store`", &error))?,
+            );
             fetched.ledger.record.store = Some(datastore.root.address.clone());
             fetched.ledger.datastore = Some(datastore);
         }
@@ -65,7 +65,7 @@ impl FetchedCheckpoint {
             fetched.choose(preparer, job, assignment).await?;
             fetched.fetch_contents(preparer, assignment).await
         };
-        fetching.await.map_err(|error| end_of("cannot fetch the run's checkpoint", &error))?;
+        fetching.await.map_err(|error| classify_error("cannot fetch the run's checkpoint", &error))?;
         fetched.notes.iter().for_each(|note| log.line(note));
         Ok(fetched)
     }
@@ -166,13 +166,13 @@ impl FetchedCheckpoint {
         let parts = outputs.iter().map(|name| (save.output(name), folder.output(name)));
         let objects = save.objects();
         let mut placed = BTreeMap::new();
-        for (part, place) in
-            parts.chain([(save.directory(), folder.checkpoint()), (save.working_copy(), folder.work())])
+        for (part, place) in parts
+            .chain([(save.directory_tree(), folder.checkpoint()), (save.working_copy_tree(), folder.work())])
         {
             let damaged =
-                |error: tidegate_store::TreeError| end_of("the checkpoint is damaged", &error.into());
+                |error: tidegate_store::TreeError| classify_error("the checkpoint is damaged", &error.into());
             let (tree, times) = part.map_err(damaged)?;
-            make_room(&tree, &place).map_err(in_folder)?;
+            remove_replaced_files(&tree, &place).map_err(in_folder)?;
             let is_downloaded = |entry: &TreeEntry| matches!(&entry.kind, TreeKind::File { digest, .. } if objects.contains_key(digest));
             let (downloaded, cached): (Vec<_>, Vec<_>) =
                 tree.entries().iter().cloned().partition(is_downloaded);
@@ -228,14 +228,14 @@ async fn read_record(
 ) -> Result<CheckpointRecord, CheckpointError> {
     let get = |digest| preparer.remote.get(digest, MAX_TREE_BYTES as u64);
     let tree = FolderTree::decode(&get(tree).await?)?;
-    let description = match CheckpointRecord::description(&tree)? {
+    let description = match CheckpointRecord::find_description(&tree)? {
         Some(digest) => Some(get(digest).await?),
         None => None,
     };
     Ok(CheckpointRecord::decode(&tree, description.as_deref(), rank)?)
 }
 
-fn end_of(what: &str, error: &CheckpointError) -> End {
+fn classify_error(what: &str, error: &CheckpointError) -> End {
     let reason = format!("{what}: {error}");
     match error {
         CheckpointError::Datastore(error) if !error.is_lasting() => End::System { reason },

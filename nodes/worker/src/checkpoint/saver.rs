@@ -14,7 +14,7 @@ use tidegate_scheduler::message::End;
 use tidegate_store::{
     Digest, TreeKind,
     checkpoint::{
-        CheckpointSave, INCOMPLETE_MARK, OTHER_RUN, OUTPUTS, SavedEntry, SavedRole, WORKING_COPY,
+        CheckpointSave, INCOMPLETE_MARKER, OTHER_RUN, OUTPUTS, SavedEntry, SavedRole, WORKING_COPY,
         step_directory,
     },
 };
@@ -23,7 +23,7 @@ use super::{
     CheckpointError,
     ledger::CheckpointLedger,
     rank,
-    snapshot::{FileStamp, FileStamps, Snapshot, StampKind, place_of, scan, with_role},
+    snapshot::{FileStamp, FileStamps, Snapshot, StampKind, resolve_entry_path, scan, with_role},
     timing::SaveTimer,
     unfinished::{is_part_of_save, is_whole, open_files},
 };
@@ -41,7 +41,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const WAIT_FOR_PARTIAL: Duration = Duration::from_secs(600);
 const WAIT_FOR_CHANGING: Duration = Duration::from_secs(5);
 /// The user is told of a file that is unfinished for this long.
-const TELL_AFTER: Duration = Duration::from_secs(30);
+const WARN_AFTER: Duration = Duration::from_secs(30);
 /// Files that a killed command wrote this shortly before its end may be incomplete.
 const DOUBTFUL_NANOS: i64 = 1_000_000_000;
 /// A working directory may hold a whole data set, so the pause after a scan is this many times as long as the scan.
@@ -120,7 +120,7 @@ impl CheckpointSaver {
     }
 
     /// Tells the user at once, in the run's standard error, but only once for each topic.
-    pub(super) fn tell(&mut self, topic: &str, text: String) {
+    pub(super) fn warn_once(&mut self, topic: &str, text: String) {
         if self.notes.len() < MAX_NOTES && !self.notes.contains_key(topic) {
             self.log(&text);
             self.notes.insert(topic.to_owned(), text);
@@ -140,7 +140,7 @@ impl CheckpointSaver {
         self.ledger = ledger;
         self.timer.count(&self.ledger.stamps, &mut self.ledger.times);
         if let Some(caveat) = self.attempt.checkpoint_caveat.take() {
-            self.tell("path", caveat);
+            self.warn_once("path", caveat);
         }
         self.ledger.write(&self.folder)
     }
@@ -167,24 +167,24 @@ impl CheckpointSaver {
     /// Begins a check of a running command: takes a snapshot if files have changed. Returns whether it took one.
     pub(super) fn begin(&mut self, command: Option<u32>) -> Result<bool, CheckpointError> {
         self.pending = None;
-        let began = Instant::now();
-        if began < self.scan_due {
+        let started = Instant::now();
+        if started < self.scan_due {
             return Ok(false);
         }
         let acting = self.folder.act_as_owner()?;
-        let with_outputs = self.is_secondary_rank() && began >= self.logs_due;
+        let with_outputs = self.is_secondary_rank() && started >= self.logs_due;
         let outputs = if with_outputs { &self.attempt.outputs[..] } else { &[] };
         let mut left_out = Vec::new();
         let stamps = scan(&self.folder, outputs, &self.ledger, &mut left_out)?;
         if self.ledger.working_copy.is_some() {
-            self.scan_due = began + began.elapsed() * SCAN_PAUSE;
+            self.scan_due = started + started.elapsed() * SCAN_PAUSE;
         }
         self.timer.observe(&self.folder, &stamps, &self.ledger.stamps);
         let take = || Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger);
         let snapshot = self.has_changes(&stamps).then(take).transpose()?;
         drop(acting);
         if let Some(text) = left_out.pop() {
-            self.tell("left out", format!("a later attempt would miss files; {text}"));
+            self.warn_once("left out", format!("a later attempt would miss files; {text}"));
         }
         if let Some(snapshot) = snapshot {
             self.pending = Some((snapshot, command.map(open_files).transpose()?.unwrap_or_default()));
@@ -209,7 +209,7 @@ impl CheckpointSaver {
         let slow = self
             .unfinished
             .iter()
-            .find(|(path, file)| file.since.elapsed() > TELL_AFTER && is_part_of_save(path));
+            .find(|(path, file)| file.since.elapsed() > WARN_AFTER && is_part_of_save(path));
         if let Some(path) = slow.map(|(path, _)| path.clone()) {
             let what = match step_directory(&path) {
                 Some(step) => format!("`{step}` is not stored"),
@@ -221,7 +221,7 @@ impl CheckpointSaver {
             let text = format!(
                 "`{path}` in the checkpoint directory is still being written, so {what}; if it is a log, name it `*.log`"
             );
-            self.tell(&path.replace(|letter: char| letter.is_ascii_digit(), ""), text);
+            self.warn_once(&path.replace(|c: char| c.is_ascii_digit(), ""), text);
         }
         if self.withhold(&mut snapshot.stamps) && self.has_changes(&snapshot.stamps) {
             self.make_save(snapshot, None)
@@ -231,7 +231,7 @@ impl CheckpointSaver {
     }
 
     /// Makes the save of a command that has ended.
-    pub(super) fn last(&mut self, ending: &AttemptEnding) -> Result<Option<NewSave>, CheckpointError> {
+    pub(super) fn save_final(&mut self, ending: &AttemptEnding) -> Result<Option<NewSave>, CheckpointError> {
         self.pending = None;
         // The working directory is now among the results. Only a gang may still start again.
         if ending.end == End::Succeeded && self.attempt.assignment.gang.is_none() {
@@ -245,7 +245,7 @@ impl CheckpointSaver {
             let text = format!(
                 "`{path}` was still being written when the command ended, so the checkpoint has what was stored before in its place"
             );
-            self.tell("cut", text);
+            self.warn_once("cut", text);
         }
         if !ending.returned {
             let late = ending.ended.0.cast_signed().saturating_mul(1000) - DOUBTFUL_NANOS;
@@ -283,7 +283,7 @@ impl CheckpointSaver {
     /// Guesses whether a command ended in the middle of writing this file. All of its files are closed by now, complete or
     /// not.
     fn doubt_after(&self, ending: &AttemptEnding, path: &str, stamp: &FileStamp) -> Option<FileDoubt> {
-        let place = place_of(&self.folder, path);
+        let place = resolve_entry_path(&self.folder, path);
         if ending.end == End::Succeeded || !self.is_new(path, stamp) {
             return None;
         }
@@ -321,7 +321,7 @@ impl CheckpointSaver {
         for (path, stamp) in
             with_role(&snapshot.stamps, SavedRole::State).filter(|(_, stamp)| stamp.is_file())
         {
-            let marks_step = path.ends_with(INCOMPLETE_MARK).then_some(FileDoubt::Partial);
+            let marks_step = path.ends_with(INCOMPLETE_MARKER).then_some(FileDoubt::Partial);
             if let Some(doubt) = marks_step.or_else(|| doubt(self, path, stamp)) {
                 if !self.unfinished.contains_key(path) {
                     tracing::debug!(?path, ?doubt, "a file of the checkpoint is still being written");
@@ -339,9 +339,8 @@ impl CheckpointSaver {
     fn withhold(&self, stamps: &mut FileStamps) -> bool {
         let mut withheld = BTreeSet::new();
         for (path, file) in &self.unfinished {
-            let patience =
-                if file.doubt == FileDoubt::Partial { WAIT_FOR_PARTIAL } else { WAIT_FOR_CHANGING };
-            let may_belong_to_save = file.since.elapsed() < patience && is_part_of_save(path);
+            let timeout = if file.doubt == FileDoubt::Partial { WAIT_FOR_PARTIAL } else { WAIT_FOR_CHANGING };
+            let may_belong_to_save = file.since.elapsed() < timeout && is_part_of_save(path);
             match step_directory(path) {
                 Some(step) if may_belong_to_save || file.doubt == FileDoubt::Partial => {
                     withheld.insert(Path::new(step))
@@ -386,13 +385,13 @@ impl CheckpointSaver {
             self.mark_handled(new.ledger.stamps);
             return Ok(None);
         }
-        let (tree, _) = save.directory()?;
+        let (tree, _) = save.directory_tree()?;
         if let Some((path, _)) = with_role(&new.ledger.stamps, SavedRole::State)
             .find(|(path, _)| !path.starts_with(WORKING_COPY) && tree.get(path).is_none())
         {
             let rule =
                 "a checkpoint has only files, directories and links within itself, with names in UTF-8";
-            self.tell("unsupported", format!("`checkpoint/{path}` was not kept: {rule}"));
+            self.warn_once("unsupported", format!("`checkpoint/{path}` was not kept: {rule}"));
         }
         let assignment = &self.attempt.assignment;
         let record = &mut new.ledger.record;

@@ -77,7 +77,7 @@ pub(super) fn with_role(stamps: &FileStamps, role: SavedRole) -> impl Iterator<I
 }
 
 /// Where an entry of a save is in the attempt's folder.
-pub(super) fn place_of(folder: &AttemptFolder, path: &str) -> PathBuf {
+pub(super) fn resolve_entry_path(folder: &AttemptFolder, path: &str) -> PathBuf {
     if let Some(rest) = path.strip_prefix(WORKING_COPY) {
         return folder.work().join(rest);
     }
@@ -207,7 +207,7 @@ impl Snapshot {
     }
 
     fn make_link(&self, folder: &AttemptFolder, path: &str) -> io::Result<Option<FileStamp>> {
-        match fs::hard_link(place_of(folder, path), self.link(path)) {
+        match fs::hard_link(resolve_entry_path(folder, path), self.link(path)) {
             Ok(()) => FileStamp::of(&self.link(path)).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(io::Error::new(error.kind(), format!("cannot link `{path}`: {error}"))),

@@ -6,7 +6,7 @@ use tidegate_scheduler::time::WallMicros;
 use tidegate_store::checkpoint::SavedRole;
 use tidegate_wire::usage::SaveTimes;
 
-use super::snapshot::{FileStamp, FileStamps, place_of, with_role};
+use super::snapshot::{FileStamp, FileStamps, resolve_entry_path, with_role};
 use crate::folder::AttemptFolder;
 
 /// Files that are written with a shorter gap belong to one save.
@@ -15,7 +15,7 @@ const GAP_MICROS: u64 = 500_000;
 #[derive(Debug, Default)]
 pub(super) struct SaveTimer {
     /// When the program began to write each file that is not stored yet.
-    begun: BTreeMap<String, u64>,
+    started_at: BTreeMap<String, u64>,
     /// The end of the last save that was counted.
     counted_to: u64,
     pub(super) last_write: WallMicros,
@@ -35,7 +35,7 @@ pub(super) fn at_start(restored: &FileStamps) -> SaveTimes {
 impl SaveTimer {
     /// Notes the files that differ from the `stored` ones. Blocks.
     pub(super) fn observe(&mut self, folder: &AttemptFolder, found: &FileStamps, stored: &FileStamps) {
-        let mut known = std::mem::take(&mut self.begun);
+        let mut known = std::mem::take(&mut self.started_at);
         for (path, stamp) in with_role(found, SavedRole::State) {
             let before = stored.get(path);
             if !stamp.is_file() || before == Some(stamp) {
@@ -43,29 +43,30 @@ impl SaveTimer {
             }
             // A file that is overwritten keeps its time of birth, so its write is dated from the first change that is seen.
             let born = || {
-                let time = fs::symlink_metadata(place_of(folder, path)).ok()?.created().ok()?;
+                let time = fs::symlink_metadata(resolve_entry_path(folder, path)).ok()?.created().ok()?;
                 let is_new = before.is_none_or(|before| before.inode != stamp.inode);
                 Some(time.duration_since(UNIX_EPOCH).ok().filter(|_| is_new)?.as_micros() as u64)
             };
-            self.begun.insert(path.clone(), known.remove(path).or_else(born).unwrap_or(modified(stamp)));
+            self.started_at.insert(path.clone(), known.remove(path).or_else(born).unwrap_or(modified(stamp)));
             self.last_write = self.last_write.max(WallMicros(modified(stamp)));
         }
     }
 
     /// Adds the time in which the files of a stored save were written.
     pub(super) fn count(&mut self, saved: &FileStamps, times: &mut SaveTimes) {
-        let is_saved =
-            |path: &String, begun: &mut u64| saved.get(path).is_some_and(|stamp| modified(stamp) >= *begun);
+        let is_saved = |path: &String, started: &mut u64| {
+            saved.get(path).is_some_and(|stamp| modified(stamp) >= *started)
+        };
         let mut writes: Vec<(u64, u64)> = self
-            .begun
+            .started_at
             .extract_if(.., is_saved)
-            .map(|(path, begun)| (begun, modified(&saved[&path])))
+            .map(|(path, started)| (started, modified(&saved[&path])))
             .collect();
         writes.sort_unstable();
-        for (begun, ended) in writes {
-            if begun > self.counted_to + GAP_MICROS {
+        for (started, ended) in writes {
+            if started > self.counted_to + GAP_MICROS {
                 times.count += 1;
-                self.counted_to = begun;
+                self.counted_to = started;
             }
             times.millis += ended.saturating_sub(self.counted_to) / 1000;
             self.counted_to = self.counted_to.max(ended);
@@ -82,9 +83,10 @@ mod tests {
     fn files_that_are_written_together_are_one_save() {
         let mut timer = SaveTimer::default();
         let mut saved = FileStamps::new();
-        for (path, begun, ended) in [("1/model", 100, 104), ("1/optimizer", 102, 110), ("2/model", 200, 206)]
+        for (path, started, ended) in
+            [("1/model", 100, 104), ("1/optimizer", 102, 110), ("2/model", 200, 206)]
         {
-            timer.begun.insert(path.to_owned(), begun * 1_000_000);
+            timer.started_at.insert(path.to_owned(), started * 1_000_000);
             let kind = StampKind::File { executable: false };
             saved.insert(
                 path.to_owned(),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use serde_json::Value;
-use tidegate_keeper::terminate::family;
+use tidegate_keeper::terminate::find_process_family;
 use tidegate_store::checkpoint::{WORKING_COPY, step_directory};
 
 use crate::link::open_log;
@@ -23,7 +23,7 @@ const TENSOR_EXTENSIONS: [&str; 7] = ["pkl", "pickle", "pt", "pth", "ckpt", "saf
 /// the whole run, but do not count, since they are opened for appending or for reading too.
 pub(super) fn open_files(command: u32) -> io::Result<BTreeSet<(u64, u64)>> {
     let mut open = BTreeSet::new();
-    for process in family(command.cast_signed(), Vec::new())? {
+    for process in find_process_family(command.cast_signed(), Vec::new())? {
         let process = Path::new("/proc").join(process.as_raw_nonzero().to_string());
         // Processes end, and close files, meanwhile.
         for entry in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {

@@ -62,14 +62,14 @@ pub(crate) fn store_while_running(
             let kept = attempt.kept.subscribe();
             let mut turn =
                 SaverTurn { preparer: &preparer, fence, saver: &mut saver, kept, announce: &*announce };
-            let began = Instant::now();
+            let started = Instant::now();
             let looked = match turn.with(move |saver| saver.begin(command)).await {
                 // Discard the snapshot if the command has ended: its exit may have closed a half-written file.
                 Ok(true) if timeout(QUIET, &mut ended).await.is_ok() => return,
                 Ok(true) => turn.store(Box::new(CheckpointSaver::complete)).await,
-                begun => begun.map(drop),
+                started => started.map(drop),
             };
-            let pause = looked.map_or_else(|error| turn.tell_failure(&error, began), |()| Duration::ZERO);
+            let pause = looked.map_or_else(|error| turn.report_failure(&error, started), |()| Duration::ZERO);
             drop(saver);
             sleep(pause).await;
             // All instances check on the full second, so that they see the same save even if there are several per second.
@@ -99,7 +99,7 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
     let mut saver = attempt.saver.lock().await;
     let mut turn = SaverTurn { preparer, fence, saver: &mut saver, kept: attempt.kept.subscribe(), announce };
     let ending = finish.ending.clone();
-    if let Err(error) = turn.store(Box::new(move |saver| saver.last(&ending))).await {
+    if let Err(error) = turn.store(Box::new(move |saver| saver.save_final(&ending))).await {
         finish.notes.push(format!("the last checkpoint was not stored: {error}"));
         // The checkpoint may be the run's model, so losing it fails the run. A retry resumes from the previous checkpoint.
         if finish.ending.end == End::Succeeded
@@ -175,10 +175,10 @@ impl SaverTurn<'_> {
     }
 
     /// Reports a failed save, and returns the pause before the next try.
-    fn tell_failure(&mut self, error: &CheckpointError, began: Instant) -> Duration {
+    fn report_failure(&mut self, error: &CheckpointError, started: Instant) -> Duration {
         tracing::warn!(%error, "cannot store a checkpoint; trying again");
         if let Some(saver) = self.saver {
-            saver.tell(
+            saver.warn_once(
                 FAILING,
                 format!("the newest checkpoint is not stored, and would be lost with the node: {error}"),
             );
@@ -186,7 +186,7 @@ impl SaverTurn<'_> {
         if matches!(error, CheckpointError::Overwritten(_)) {
             Duration::ZERO
         } else {
-            began.elapsed().clamp(RETRY_AFTER, RETRY_AFTER * 10)
+            started.elapsed().clamp(RETRY_AFTER, RETRY_AFTER * 10)
         }
     }
 
@@ -215,7 +215,7 @@ impl SaverTurn<'_> {
         if is_kept
             && let Err(error) = datastore.delete_unused(self.preparer, self.fence, &saver.ledger.record).await
         {
-            saver.tell("deleting", format!("old checkpoints stay in the datastore: {error}"));
+            saver.warn_once("deleting", format!("old checkpoints stay in the datastore: {error}"));
         }
         Ok(())
     }

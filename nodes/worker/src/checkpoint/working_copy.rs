@@ -76,7 +76,7 @@ impl WorkingCopy {
 }
 
 /// Removes the files of the code that a saved tree replaces. A directory precedes its entries, so no link is followed.
-pub(super) fn make_room(saved: &FolderTree, place: &Path) -> io::Result<()> {
+pub(super) fn remove_replaced_files(saved: &FolderTree, place: &Path) -> io::Result<()> {
     saved.entries().iter().try_for_each(|entry| {
         let path = place.join(&entry.path);
         ignore_absent(fs::symlink_metadata(&path).and_then(|found| match found.is_dir() {

@@ -27,7 +27,7 @@ impl LiveConfig {
 
     /// Applies the leader's settings. On a machine that joined they go on top of the file, which its owner may have edited.
     /// The file of a local node only has older values of the leader, and is ignored.
-    pub(crate) fn merged(
+    pub(crate) fn merge(
         file: &WorkerConfig,
         from_leader: &NodeConfiguration,
     ) -> serde_json::Result<LiveConfig> {

@@ -27,15 +27,15 @@ const REMEMBERED_TAGS: usize = 1000;
 
 /// The tags that a node has looked up in their registries, by run. The elements of an array ask once: registries limit requests.
 #[derive(Debug, Default)]
-pub(super) struct AskedTags(Mutex<BTreeSet<(RunId, ImageName)>>);
+pub(super) struct RequestedTags(Mutex<BTreeSet<(RunId, ImageName)>>);
 
-impl AskedTags {
+impl RequestedTags {
     fn is_first(&self, run: RunId, image: &ImageName) -> bool {
-        let mut asked = tidegate_os::locked(&self.0);
-        if asked.len() >= REMEMBERED_TAGS {
-            asked.pop_first();
+        let mut requested = tidegate_os::locked(&self.0);
+        if requested.len() >= REMEMBERED_TAGS {
+            requested.pop_first();
         }
-        asked.insert((run, image.clone()))
+        requested.insert((run, image.clone()))
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) struct ImageBuild<'a> {
     pub(super) outside: &'a OutsideAccess,
     /// Where the machine unpacks images.
     pub(super) folder: &'a Path,
-    pub(super) asked: &'a AskedTags,
+    pub(super) requested: &'a RequestedTags,
     pub(super) requester: EnvironmentUser<'a>,
 }
 
@@ -66,7 +66,7 @@ impl ImageBuild<'_> {
         let Dockerfile { text, images } = Dockerfile::read(&original, self.outside).map_err(cannot_start)?;
         let mut key = format!("{}\n{written}\n{text}", context.file_name().unwrap_or_default().display());
         for (image, is_fetched) in &images {
-            let id = self.base(image, *is_fetched).await?;
+            let id = self.find_base_image(image, *is_fetched).await?;
             key.extend(id.filter(|_| *is_fetched));
         }
         let images: Vec<ImageName> = images.into_keys().collect();
@@ -97,12 +97,12 @@ impl ImageBuild<'_> {
     }
 
     /// The id of an image that the Dockerfile names, if the engine has it and the requester may use it.
-    async fn base(&self, name: &ImageName, is_fetched: bool) -> Result<Option<String>, End> {
+    async fn find_base_image(&self, name: &ImageName, is_fetched: bool) -> Result<Option<String>, End> {
         let Self { engine, folder, requester, .. } = *self;
         let facts = if is_fetched {
             let fetch = ImageFetch { engine, name, requester, folder, shared_folder: None };
-            let is_first = || requester.logins.is_none_or(|source| self.asked.is_first(source.run, name));
-            Some(fetch.newest(is_first).await?)
+            let is_first = || requester.logins.is_none_or(|source| self.requested.is_first(source.run, name));
+            Some(fetch.fetch_newest(is_first).await?)
         } else {
             engine.inspect(&name.to_string()).await.map_err(cannot_start)?
         };

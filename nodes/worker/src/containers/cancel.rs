@@ -15,7 +15,7 @@ use tokio::{
 };
 
 /// How long the engine has to clean up. docker's steps belong to its daemon, which ends them when the client is gone.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
 
 /// The engine's process during a build. Dropping it ends the build.
@@ -38,7 +38,7 @@ impl Drop for RunningBuild {
                     sleep(POLL).await;
                 }
             };
-            if timeout(PATIENCE, async { tokio::join!(stdout, stderr, ending) }).await.is_err() {
+            if timeout(CLEANUP_TIMEOUT, async { tokio::join!(stdout, stderr, ending) }).await.is_err() {
                 tracing::debug!(engine, "the engine has not ended a cancelled build, and is killed");
             }
         });
@@ -58,7 +58,7 @@ fn kill_steps(engine: i32) {
     let program = |process: i32| fs::read_link(format!("/proc/{process}/exe")).ok();
     let own = program(engine);
     let mut tree = vec![engine];
-    procfs::add_descendants(&mut tree, &procfs::processes().unwrap_or_default());
+    procfs::add_descendants(&mut tree, &procfs::list_processes().unwrap_or_default());
     for step in tree.into_iter().filter(|process| program(*process) != own).filter_map(Pid::from_raw) {
         let _ended = kill_process(step, Signal::KILL);
     }

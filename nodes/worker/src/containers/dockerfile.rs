@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, ops::Range};
 use tidegate_spec::{ImageName, OutsideAccess, OutsideForbidden};
 
 use super::images::own_architecture;
-use syntax::{Instruction, expand, instructions, words};
+use syntax::{Instruction, expand, instructions, tokenize};
 
 /// A Dockerfile as the engine gets it.
 #[derive(Debug)]
@@ -108,10 +108,10 @@ fn mentions(instructions: &[Instruction]) -> (Vec<ImageMention<'_>>, Vec<Option<
     let mut global = platform_variables();
     let mut staged = BTreeMap::new();
     for instruction in instructions {
-        let words = words(&instruction.text);
-        let Some(((_, keyword), words)) = words.split_first() else { continue };
+        let tokens = tokenize(&instruction.text);
+        let Some(((_, keyword), tokens)) = tokens.split_first() else { continue };
         let (flags, rest) =
-            words.split_at(words.iter().take_while(|(_, word)| word.starts_with("--")).count());
+            tokens.split_at(tokens.iter().take_while(|(_, token)| token.starts_with("--")).count());
         let mention =
             |at: usize, written: &str, variables: &BTreeMap<String, String>, stages: usize| ImageMention {
                 instruction,
@@ -135,14 +135,14 @@ fn mentions(instructions: &[Instruction]) -> (Vec<ImageMention<'_>>, Vec<Option<
                 });
             }
             ("ARG" | "ENV", _) => {
-                for (_, word) in rest {
-                    let (name, value) = match word.split_once('=') {
+                for (_, token) in rest {
+                    let (name, value) = match token.split_once('=') {
                         // `$` stands for a value that cannot be expanded, and makes any image name that uses it invalid.
                         Some((name, value)) => {
                             let known = if stages.is_empty() { &global } else { &staged };
                             (name, Some(expand(value, known).unwrap_or_else(|| "$".to_owned())))
                         }
-                        None => (*word, global.get(*word).cloned()),
+                        None => (*token, global.get(*token).cloned()),
                     };
                     let variables = if stages.is_empty() { &mut global } else { &mut staged };
                     variables.extend(value.map(|value| (name.to_owned(), value)));
@@ -216,8 +216,8 @@ mod tests {
             ("ARG V=3.1\nARG W=${V%.1}\nFROM python:3$W", "gives no name"),
             ("FROM docker-archive:/file", "gives no name"),
         ] {
-            let said = read(text).unwrap_err().to_string();
-            assert!(said.contains(expected), "{said}");
+            let message = read(text).unwrap_err().to_string();
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

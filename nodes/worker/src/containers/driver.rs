@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::Value;
 use tidegate_launch::container::GpuDriver;
-use tidegate_os::command::ask;
+use tidegate_os::command::run_with_timeout;
 
 /// Where `nvidia-ctk cdi generate` writes. Files that are made at each boot come first.
 const CDI_FOLDERS: [&str; 2] = ["/var/run/cdi", "/etc/cdi"];
@@ -26,7 +26,7 @@ pub(crate) fn ready_driver() -> Option<GpuDriver> {
         files
     });
     let mut files = files.filter(|file| file.extension().is_some_and(|end| end == "yaml" || end == "json"));
-    files.find_map(|file| described_in(&file))
+    files.find_map(|file| read_cdi_file(&file))
 }
 
 /// Loads the kernel module `nvidia-uvm`. The first CUDA program after a reboot usually does that, but cannot from a
@@ -35,8 +35,8 @@ fn load_unified_memory() {
     if !Path::new("/dev/nvidiactl").exists() || Path::new("/dev/nvidia-uvm").exists() {
         return;
     }
-    match ask(Command::new("nvidia-modprobe").args(["-u", "-c=0"]), MODPROBE) {
-        Ok(answer) if answer.succeeded => {}
+    match run_with_timeout(Command::new("nvidia-modprobe").args(["-u", "-c=0"]), MODPROBE) {
+        Ok(output) if output.succeeded => {}
         Ok(_) => tracing::warn!("`nvidia-modprobe -u -c=0` has failed: CUDA may not work in containers"),
         Err(error) => {
             tracing::warn!(%error, "cannot execute `nvidia-modprobe`: CUDA may not work in containers")
@@ -44,7 +44,7 @@ fn load_unified_memory() {
     }
 }
 
-fn described_in(file: &Path) -> Option<GpuDriver> {
+fn read_cdi_file(file: &Path) -> Option<GpuDriver> {
     let read =
         tidegate_spec::read_keys(file).inspect_err(|error| tracing::warn!(%error, "cannot read a CDI file"));
     let description = Value::Object(read.ok()?);
@@ -64,10 +64,10 @@ fn described_in(file: &Path) -> Option<GpuDriver> {
     }
     // The hooks need a container runtime, so the launcher does their work.
     for hook in listed("hooks") {
-        let words: Vec<&str> =
+        let args: Vec<&str> =
             hook["args"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        driver.allows_compat |= words.contains(&"enable-cuda-compat");
-        for pair in words.windows(2) {
+        driver.allows_compat |= args.contains(&"enable-cuda-compat");
+        for pair in args.windows(2) {
             match (pair[0], pair[1].split_once("::")) {
                 ("--link", Some((target, link))) => driver.links.push((target.into(), link.into())),
                 ("--folder", _) => driver.folders.push(pair[1].into()),

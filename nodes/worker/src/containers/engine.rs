@@ -83,10 +83,10 @@ impl ImageFacts {
     /// The variable that tells an instance of a deployment the image's entry point and working directory.
     pub(super) fn start_variable(&self) -> (String, String) {
         let config = self.config.as_ref();
-        let words =
+        let args =
             config.into_iter().flat_map(|config| config.entrypoint.iter().chain(&config.cmd).flatten());
         let folder = config.and_then(|config| config.working_dir.as_deref()).unwrap_or_default();
-        let start = serde_json::json!([words.collect::<Vec<_>>(), folder]);
+        let start = serde_json::json!([args.collect::<Vec<_>>(), folder]);
         (env_vars::TIDEGATE_IMAGE_COMMAND.to_owned(), start.to_string())
     }
 
@@ -106,7 +106,7 @@ pub(super) enum ImageEngineError {
     #[error("{engine} does not work on this node: {printed}")]
     Broken { engine: String, printed: String },
     #[error("`{engine} image inspect {image}` has an unknown form: {error}")]
-    UnknownAnswer { engine: String, image: String, error: serde_json::Error },
+    UnknownOutput { engine: String, image: String, error: serde_json::Error },
     #[error("{last_lines}")]
     Failed { last_lines: String },
     #[error("cannot make {folder}: {error}")]
@@ -159,7 +159,7 @@ impl ImageEngine {
             };
         }
         let facts: Vec<ImageFacts> = serde_json::from_slice(&output.stdout).map_err(|error| {
-            ImageEngineError::UnknownAnswer { engine: self.name(), image: image.to_owned(), error }
+            ImageEngineError::UnknownOutput { engine: self.name(), image: image.to_owned(), error }
         })?;
         Ok(facts.into_iter().next())
     }

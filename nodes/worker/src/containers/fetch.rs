@@ -55,16 +55,16 @@ impl ImageFetch<'_> {
         self.fetch().await
     }
 
-    /// Fetches the image, or updates the engine's copy if `may_ask` allows a request to the registry. If that request fails,
+    /// Fetches the image, or updates the engine's copy if `may_query` allows a request to the registry. If that request fails,
     /// the engine's copy is used.
-    pub(super) async fn newest(&self, may_ask: impl FnOnce() -> bool) -> Result<ImageFacts, End> {
+    pub(super) async fn fetch_newest(&self, may_query: impl FnOnce() -> bool) -> Result<ImageFacts, End> {
         let name = self.name;
         let log = self.requester.log;
         let _lock = lock_image(self.folder, name, log).await?;
-        let may_ask = name.digest.is_none() && !name.has_no_registry() && may_ask();
+        let may_query = name.digest.is_none() && !name.has_no_registry() && may_query();
         let known = match self.find().await? {
             None => return Ok(self.fetch().await?.facts),
-            Some(known) if !may_ask => return Ok(known),
+            Some(known) if !may_query => return Ok(known),
             Some(known) => known,
         };
         let login = LoginFile::fetch(self.requester.logins, std::slice::from_ref(name)).await?;
@@ -103,9 +103,9 @@ impl ImageFetch<'_> {
         } else {
             // A mark that cannot be read admits no login.
             self.shared_file()
-                .map(|file| private_mark(&file))
-                .filter(|mark| mark.exists())
-                .map(|mark| fs::read_to_string(mark).unwrap_or_default())
+                .map(|file| private_marker(&file))
+                .filter(|marker| marker.exists())
+                .map(|marker| fs::read_to_string(marker).unwrap_or_default())
         };
         if let Some(fingerprint) = &private {
             ImageLogins::of(&self.folder.join(facts.id_digits())).restrict(fingerprint)?;
@@ -165,7 +165,7 @@ impl ImageFetch<'_> {
             self.engine.execute(&["tag", &self.name.to_string(), &tag], None, log).await?;
             make_private(file.parent().unwrap_or(&file), None)?;
             if let Some(fingerprint) = fingerprint {
-                fs::write(private_mark(&file), fingerprint)?;
+                fs::write(private_marker(&file), fingerprint)?;
             }
             self.engine
                 .execute(&["save", "--output", &draft.path().display().to_string(), &tag], None, log)
@@ -179,7 +179,7 @@ impl ImageFetch<'_> {
 }
 
 /// The file with the fingerprint of the login with which a shared image was fetched.
-fn private_mark(shared: &Path) -> PathBuf {
+fn private_marker(shared: &Path) -> PathBuf {
     shared.with_extension("private")
 }
 

@@ -56,10 +56,10 @@ pub(super) fn explain(
     folder: &Path,
 ) -> String {
     let lower = printed.to_lowercase();
-    let says = |texts: &[&str]| texts.iter().any(|text| lower.contains(text));
+    let contains_any = |texts: &[&str]| texts.iter().any(|text| lower.contains(text));
     let registry = &name.registry;
     let secret = name.login_secret();
-    if says(&["no space left"]) {
+    if contains_any(&["no space left"]) {
         let space = DiskSpace::of(folder).map(|space| format!(" ({space})")).unwrap_or_default();
         return format!(
             "the disk of the node is full{space}, so the image {name} cannot be fetched: `{engine} image prune --all` on the node \
@@ -78,7 +78,7 @@ pub(super) fn explain(
             "the registry {registry} refuses to give the image {name}. Either it does not exist, or {advice}. {engine} says: {printed}"
         );
     }
-    if says(&ABSENCES) {
+    if contains_any(&ABSENCES) {
         return format!(
             "the registry {registry} has no image {name}: check its name and tag. {engine} says: {printed}"
         );

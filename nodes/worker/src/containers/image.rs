@@ -48,10 +48,10 @@ impl PreparedImage {
     ///
     /// How the attempt ends: the image has no shell.
     pub(crate) fn command_line(&self, command: &str) -> Result<Vec<String>, End> {
-        Ok([self.shell()?, "-c", command].map(str::to_owned).into())
+        Ok([self.find_shell()?, "-c", command].map(str::to_owned).into())
     }
 
-    pub(crate) fn shell(&self) -> Result<&'static str, End> {
+    pub(crate) fn find_shell(&self) -> Result<&'static str, End> {
         shell_in(&self.root).ok_or_else(|| End::CannotStart {
             reason: format!("the image {} has no shell: its `/bin` has neither bash nor sh", self.name),
         })

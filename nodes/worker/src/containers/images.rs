@@ -15,7 +15,7 @@ use tidegate_spec::{ImageName, InlineEnvironment};
 
 use super::{
     PreparedImage,
-    build::{AskedTags, ImageBuild},
+    build::{ImageBuild, RequestedTags},
     cannot_start,
     engine::{ImageEngine, ImageEngineError, ImageFacts},
     fetch::{EngineImage, ImageFetch},
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     config::PreparationSettings,
-    environments::{BuildError, EnvironmentUser, MadeFolder, PreparationLog, made_folders, make_once},
+    environments::{BuildError, EnvironmentUser, MadeFolder, PreparationLog, list_made_folders, make_once},
     folder::DiskSpace,
     threads::spawn_blocking,
 };
@@ -36,12 +36,12 @@ pub(crate) struct Images {
     folder: PathBuf,
     /// The prepared images whose names have a digest, and so can never mean another image.
     known: Mutex<BTreeMap<ImageName, PreparedImage>>,
-    asked: AskedTags,
+    requested: RequestedTags,
 }
 
 impl Images {
     pub(crate) fn new(settings: PreparationSettings, folder: PathBuf) -> Self {
-        Self { settings, folder, known: Mutex::default(), asked: AskedTags::default() }
+        Self { settings, folder, known: Mutex::default(), requested: RequestedTags::default() }
     }
 
     /// The image that an environment names or builds. It is fetched or built first if necessary. Dropping the future cancels that.
@@ -59,9 +59,10 @@ impl Images {
         let folder = self.folder.as_path();
         let Some(image) = &environment.image else {
             let engine = self.engine()?;
-            let build = ImageBuild { engine: &engine, outside, folder, asked: &self.asked, requester };
+            let build =
+                ImageBuild { engine: &engine, outside, folder, requested: &self.requested, requester };
             let (name, built) = build.run(environment.build.as_ref()).await?;
-            return self.unpacked(&engine, &name, built, requester.log).await;
+            return self.ensure_unpacked(&engine, &name, built, requester.log).await;
         };
         let name = ImageName::resolve(image, outside).map_err(|error| cannot_start(error.to_string()))?;
         let known = self.known().get(&name).filter(|image| is_complete(&image.root)).cloned();
@@ -77,7 +78,7 @@ impl Images {
         ImageLogins::of(&folder.join(fetched.facts.id_digits()))
             .admit(|| self.engine(), &name, requester)
             .await?;
-        let image = self.unpacked(&engine, &name.to_string(), fetched, requester.log).await?;
+        let image = self.ensure_unpacked(&engine, &name.to_string(), fetched, requester.log).await?;
         if name.digest.is_some() {
             self.known().insert(name, image.clone());
         }
@@ -86,8 +87,8 @@ impl Images {
 
     /// Lists the unpacked images. An image that was pulled for a run counts twice, since the engine stores a copy too.
     /// Blocks.
-    pub(crate) fn unpacked_folders(&self) -> io::Result<Vec<MadeFolder>> {
-        let mut folders = made_folders(&self.folder)?;
+    pub(crate) fn list_unpacked_folders(&self) -> io::Result<Vec<MadeFolder>> {
+        let mut folders = list_made_folders(&self.folder)?;
         for folder in folders.iter_mut().filter(|folder| own_names_file(&folder.path).exists()) {
             folder.bytes *= 2;
         }
@@ -110,7 +111,7 @@ impl Images {
         tidegate_os::locked(&self.known)
     }
 
-    async fn unpacked(
+    async fn ensure_unpacked(
         &self,
         engine: &ImageEngine,
         name: &str,

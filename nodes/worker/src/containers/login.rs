@@ -43,7 +43,7 @@ impl LoginFile {
     ) -> Result<Option<Self>, End> {
         let Some(source) = source.filter(|_| !images.is_empty()) else { return Ok(None) };
         let names: Vec<String> = images.iter().map(ImageName::login_secret).collect();
-        let values = source.remote.secrets(source.fence, &names).await;
+        let values = source.remote.fetch_secrets(source.fence, &names).await;
         let values = values.map_err(|error| End::System {
             reason: format!("cannot get the logins of registries: {error}"),
         })?;

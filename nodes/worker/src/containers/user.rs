@@ -16,7 +16,7 @@ impl ImageUser {
     /// `written` is `USER` or `USER:GROUP`, by name or number, or empty for root. The image's files are in `root`.
     pub(super) fn find(root: &Path, written: &str) -> Self {
         let user = written.split(':').next().filter(|user| !user.is_empty()).unwrap_or("0");
-        let users = users_of(root).unwrap_or_default();
+        let users = read_passwd(root).unwrap_or_default();
         let found = users.lines().find_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
             [name, _, id, group, _, home, ..] if name == user || id == user => {
                 Some(((id.parse().ok()?, group.parse().ok()?), home))
@@ -29,7 +29,7 @@ impl ImageUser {
 }
 
 /// Reads the image's `/etc/passwd`, unless a link leads out of the image to a file of the host.
-fn users_of(root: &Path) -> Option<String> {
+fn read_passwd(root: &Path) -> Option<String> {
     let file = root.join("etc/passwd").canonicalize().ok()?;
     if !file.starts_with(root.canonicalize().ok()?) || !file.is_file() {
         return None;

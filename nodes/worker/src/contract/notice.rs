@@ -35,7 +35,7 @@ pub(crate) struct Notice {
 }
 
 impl NoticeReason {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             NoticeReason::Evicted => "evicted",
             NoticeReason::Preempted => "preempted",
@@ -77,7 +77,7 @@ impl From<StopCause> for NoticeReason {
 
 impl Notice {
     fn text(self) -> String {
-        format!("{{\"why\":\"{}\",\"seconds\":{}}}\n", self.why.word(), self.left.0 / 1000)
+        format!("{{\"why\":\"{}\",\"seconds\":{}}}\n", self.why.as_str(), self.left.0 / 1000)
     }
 
     /// Writes the file atomically, so that the command never reads half of it.

@@ -21,7 +21,7 @@ pub fn parse(text: &str) -> Option<Progress> {
     let (percent, message) = text.lines().next()?.split_once('%')?;
     let percent: f64 = percent.trim().parse().ok()?;
     let permille = (0.0..=100.0).contains(&percent).then_some((percent * 10.0).round() as u16)?;
-    let message = message.trim().chars().filter(|letter| !letter.is_control()).take(MESSAGE).collect();
+    let message = message.trim().chars().filter(|c| !c.is_control()).take(MESSAGE).collect();
     Some(Progress { permille, message })
 }
 

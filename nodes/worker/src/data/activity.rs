@@ -22,7 +22,7 @@ pub(super) struct TransferActivity {
     pub(super) plan: TransferPlan,
     pub(super) folder: TransferFolder,
     status: Mutex<TransferStatus>,
-    patience: Mutex<Duration>,
+    timeout: Mutex<Duration>,
     /// The step under way, and until when it must show a sign of life.
     step: Mutex<Option<(String, Instant)>>,
 }
@@ -31,9 +31,9 @@ impl TransferActivity {
     pub(super) fn read(folder: TransferFolder) -> std::io::Result<Self> {
         let plan = folder.plan()?;
         Ok(Self {
-            patience: Mutex::new(Duration::from_secs(plan.patience_seconds)),
+            timeout: Mutex::new(Duration::from_secs(plan.timeout_seconds)),
             plan,
-            status: Mutex::new(folder.status()?),
+            status: Mutex::new(folder.read_status()?),
             step: Mutex::default(),
             folder,
         })
@@ -84,19 +84,19 @@ impl TransferActivity {
     }
 
     /// How long a store may be silent.
-    pub(super) fn patience(&self) -> Duration {
-        *locked(&self.patience)
+    pub(super) fn timeout(&self) -> Duration {
+        *locked(&self.timeout)
     }
 
-    pub(super) fn limit_patience(&self, most: Duration) {
-        let least = self.patience().min(most);
-        *locked(&self.patience) = least;
+    pub(super) fn limit_timeout(&self, max: Duration) {
+        let limited = self.timeout().min(max);
+        *locked(&self.timeout) = limited;
     }
 
     /// Begins a step, which counts as hanging if it is silent for `times` the timeout of a store.
     pub(super) fn begin(&self, what: String, times: u32) {
         // The store's own limit comes first, and has the better message.
-        let limit = self.patience() * times + Duration::from_secs(10);
+        let limit = self.timeout() * times + Duration::from_secs(10);
         *locked(&self.step) = Some((what, Instant::now() + limit));
     }
 

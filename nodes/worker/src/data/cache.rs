@@ -26,7 +26,9 @@ use super::{
     stamps::DownloadStamps,
 };
 use crate::{
-    environments::once::{is_ready, made_folders, note_use, open_lock, remove_unused, try_lock, write_mark},
+    environments::once::{
+        is_ready, list_made_folders, note_use, open_lock, remove_unused, try_lock, write_marker,
+    },
     finish::size,
 };
 
@@ -88,9 +90,9 @@ pub(super) fn fetch(
         if is_cached {
             activity.log(&format!("{}: {all}, from the cache of this machine", item.title()));
         } else {
-            let began = Instant::now();
+            let started = Instant::now();
             let fetched = fill(activity, item, remote, listing, &entry, &family, &mut stamps)?;
-            let seconds = began.elapsed().as_secs();
+            let seconds = started.elapsed().as_secs();
             activity.log(&format!(
                 "{}: {all}; {} fetched from {} in {seconds} s",
                 item.title(),
@@ -118,14 +120,15 @@ fn fill(
     let place = entry.join("files");
     DirBuilder::new().recursive(true).mode(0o700).create(&place)?;
     files::write(&entry.join("listing"), listing)?;
-    let lacks = |file: &&ListedFile| place.join(&file.path).symlink_metadata().is_err();
-    for other in entries(&activity.plan.cache, family)?.iter().filter(|other| *other != entry) {
+    let is_missing = |file: &&ListedFile| place.join(&file.path).symlink_metadata().is_err();
+    for other in list_entries(&activity.plan.cache, family)?.iter().filter(|other| *other != entry) {
         // Reuse unchanged files of other versions of this source. Such an entry may be incomplete, or be deleted meanwhile.
         let Ok(theirs) = files::read::<RemoteListing>(&other.join("listing")) else { continue };
         let theirs: HashSet<&ListedFile> = theirs.files().collect();
         let their_files = other.join("files");
         let their_stamps = DownloadStamps::read(other);
-        for file in listing.files().filter(|file| theirs.contains(file) && file.link.is_none()).filter(lacks)
+        for file in
+            listing.files().filter(|file| theirs.contains(file) && file.link.is_none()).filter(is_missing)
         {
             let to = place.join(&file.path);
             fs::create_dir_all(to.parent().unwrap_or(&place))?;
@@ -141,10 +144,10 @@ fn fill(
         bytes: sum.bytes.saturating_add(file.size),
         files: sum.files + 1,
     };
-    let lacking = listing.files().filter(lacks).fold(Moved::default(), sum);
-    make_room(activity, lacking.bytes)?;
+    let missing = listing.files().filter(is_missing).fold(Moved::default(), sum);
+    free_up_space(activity, missing.bytes)?;
     let what = format!("{}: fetching {}", item.title(), item.source.address);
-    remote.download(listing, &place, &mut activity.progress(what, Some(lacking)))?;
+    remote.download(listing, &place, &mut activity.progress(what, Some(missing)))?;
     activity.end_step();
     let listed: HashSet<PathBuf> = listing
         .entries
@@ -154,8 +157,8 @@ fn fill(
     let bytes = seal(&place, &listed)?;
     stamps.add_new(&place, listing)?;
     stamps.write(entry)?;
-    write_mark(entry, bytes)?;
-    Ok(lacking.bytes)
+    write_marker(entry, bytes)?;
+    Ok(missing.bytes)
 }
 
 /// Makes files read-only, and deletes the leftovers of interrupted downloads. Returns the disk space that the rest takes.
@@ -181,7 +184,7 @@ fn seal(folder: &Path, listed: &HashSet<PathBuf>) -> io::Result<u64> {
     Ok(bytes)
 }
 
-fn entries(cache: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
+fn list_entries(cache: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
     let all = fs::read_dir(cache)?
         .flatten()
         .filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
@@ -195,7 +198,7 @@ pub(super) struct CacheDisk {
     pub(super) reserved_bytes: u64,
 }
 
-pub(super) fn disk_space(folder: &Path) -> io::Result<CacheDisk> {
+pub(super) fn read_disk_space(folder: &Path) -> io::Result<CacheDisk> {
     let disk = rustix::fs::statvfs(folder)?;
     Ok(CacheDisk {
         free_bytes: disk.f_bavail * disk.f_frsize,
@@ -204,9 +207,9 @@ pub(super) fn disk_space(folder: &Path) -> io::Result<CacheDisk> {
 }
 
 /// Deletes the downloads that were unused for longest until these bytes fit.
-fn make_room(activity: &TransferActivity, bytes: u64) -> Result<(), TransferFailure> {
+fn free_up_space(activity: &TransferActivity, bytes: u64) -> Result<(), TransferFailure> {
     let cache = &activity.plan.cache;
-    let ours = entries(cache, PREFIX)?;
+    let ours = list_entries(cache, PREFIX)?;
     for partial in ours.iter().filter(|entry| !is_ready(entry)) {
         let age = fs::metadata(partial)
             .and_then(|found| found.modified())
@@ -217,15 +220,15 @@ fn make_room(activity: &TransferActivity, bytes: u64) -> Result<(), TransferFail
             remove_folder(partial)?;
         }
     }
-    let mut made = made_folders(cache)?;
+    let mut made = list_made_folders(cache)?;
     made.compact_sort_by_key(|folder| folder.used);
     for folder in made.iter().filter(|folder| ours.contains(&folder.path)) {
-        let disk = disk_space(cache)?;
+        let disk = read_disk_space(cache)?;
         if disk.free_bytes < bytes.saturating_add(disk.reserved_bytes) {
             remove_unused(&folder.path, || Ok(()))?;
         }
     }
-    let free = disk_space(cache)?.free_bytes.saturating_sub(activity.plan.keep_free_bytes);
+    let free = read_disk_space(cache)?.free_bytes.saturating_sub(activity.plan.keep_free_bytes);
     if bytes > free {
         let bytes = size(bytes);
         let free = size(free);
@@ -238,7 +241,7 @@ fn make_room(activity: &TransferActivity, bytes: u64) -> Result<(), TransferFail
 
 /// Makes a view of an entry in which a run can add, replace and delete files. Returns `point` if an overlay is mounted there,
 /// and otherwise `own`, a new folder of links or copies.
-pub(super) fn view(
+pub(super) fn create_view(
     activity: &TransferActivity,
     files: &Path,
     listing: &RemoteListing,

@@ -42,7 +42,7 @@ const SECRETS_INTERVAL: Duration = Duration::from_secs(15);
 pub(crate) const UNSENT: i32 = 74;
 const DIED: &str = "the process that moves the run's data has died";
 
-fn folder_of(preparer: &Preparer, fence: Fence) -> TransferFolder {
+fn transfer_folder(preparer: &Preparer, fence: Fence) -> TransferFolder {
     // Nodes of several clusters may share the machine's folder for mounts.
     let node = Digest::of(preparer.node.root().as_os_str().as_encoded_bytes());
     let node = data_encoding::HEXLOWER.encode(&node.as_bytes()[..6]);
@@ -62,7 +62,7 @@ pub(crate) async fn stage(
         return Ok(TransferStatus::default());
     };
     let system = |error: io::Error| End::System { reason: format!("cannot prepare the run's data: {error}") };
-    let folder = folder_of(preparer, assignment.fence);
+    let folder = transfer_folder(preparer, assignment.fence);
     let attempt = preparer.node.new_attempt(assignment.fence, false);
     let log = PreparationLog::new(attempt.stderr());
     // If this attempt was prepared before, wait until its earlier process has cleaned up.
@@ -84,13 +84,13 @@ pub(crate) async fn stage(
         let needs_rclone =
             items.iter().any(|item| item.mode != ItemMode::Direct && item.source.store.needs_rclone());
         let plan = TransferPlan {
-            rclone: if needs_rclone { Some(rclone(preparer, &log).await?) } else { None },
+            rclone: if needs_rclone { Some(ensure_rclone(preparer, &log).await?) } else { None },
             items,
             warnings: overwrite_warnings(job),
             allowed: data.allowed.clone(),
             run: assignment.run.clone(),
             workspace: assignment.workspace.clone(),
-            patience_seconds: job.tidegate.data_timeout.unwrap_or(RemoteAccess::default().patience.as_secs()),
+            timeout_seconds: job.tidegate.data_timeout.unwrap_or(RemoteAccess::default().timeout.as_secs()),
             grace_ms: assignment.grace.0,
             keep_free_bytes: preparer.config.keep_free_mib.max(256) << 20,
             cache: preparer.environments.folder().to_owned(),
@@ -105,11 +105,11 @@ pub(crate) async fn stage(
             .map_err(|error| system(error.into()))?
             .map_err(system)?;
     }
-    let secrets = secrets(preparer, assignment.fence, &folder).await;
+    let secrets = fetch_secrets(preparer, assignment.fence, &folder).await;
     let secrets = secrets.map_err(|error| End::System {
         reason: format!("cannot get the secrets of its datastores: {error}"),
     })?;
-    tell(preparer, &folder, TransferOrder::Secrets(secrets)).await.map_err(system)?;
+    send_order(preparer, &folder, TransferOrder::Secrets(secrets)).await.map_err(system)?;
     tracing::debug!(directory = %folder.0.display(), "waiting for downloads and mounts");
     let status = wait(&folder, |status| status.is_ready || status.failure.is_some()).await.map_err(system)?;
     match status.failure.clone() {
@@ -182,15 +182,15 @@ fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
 }
 
 /// The machine's rclone, or else one from conda-forge, which the node makes as it makes any environment.
-pub(crate) async fn rclone(preparer: &Preparer, log: &PreparationLog) -> Result<PathBuf, End> {
+pub(crate) async fn ensure_rclone(preparer: &Preparer, log: &PreparationLog) -> Result<PathBuf, End> {
     let system =
         |error: &dyn std::error::Error| End::System { reason: format!("cannot get rclone: {error}") };
-    let lack = match spawn_blocking(|| find_rclone(None)).await.map_err(|error| system(&error))? {
+    let missing = match spawn_blocking(|| find_rclone(None)).await.map_err(|error| system(&error))? {
         Ok(program) => return Ok(program),
-        Err(lack) => lack,
+        Err(missing) => missing,
     };
     let refuse = |why: &str| End::CannotStart {
-        reason: format!("{lack}: install it on the node, which cannot fetch it itself: {why}"),
+        reason: format!("{missing}: install it on the node, which cannot fetch it itself: {why}"),
     };
     if !preparer.environments.live().conda {
         return Err(refuse(
@@ -235,7 +235,7 @@ fn create(folder: &TransferFolder, plan: &TransferPlan) -> io::Result<()> {
 }
 
 /// Fetches the secrets of the attempt's datastores, and skips missing ones. The leader refuses a superseded attempt.
-async fn secrets(
+async fn fetch_secrets(
     preparer: &Preparer,
     fence: Fence,
     folder: &TransferFolder,
@@ -244,7 +244,7 @@ async fn secrets(
         folder.plan()?.items.iter().flat_map(|item| item.source.store.secrets()).collect();
     names.sort();
     names.dedup();
-    let values = preparer.remote.secrets(fence, &names).await?;
+    let values = preparer.remote.fetch_secrets(fence, &names).await?;
     Ok(names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?.0))).collect())
 }
 
@@ -256,7 +256,7 @@ fn is_alive(folder: &TransferFolder) -> bool {
     open_orders(folder).is_ok()
 }
 
-async fn tell(preparer: &Preparer, folder: &TransferFolder, order: TransferOrder) -> io::Result<()> {
+async fn send_order(preparer: &Preparer, folder: &TransferFolder, order: TransferOrder) -> io::Result<()> {
     let program = preparer.node.programs().join("tidegate");
     let folder = folder.clone();
     spawn_blocking(move || send(program, &folder, &order)).await?
@@ -288,7 +288,7 @@ async fn wait(
 ) -> io::Result<TransferStatus> {
     loop {
         let was_alive = is_alive(folder);
-        let status = folder.status()?;
+        let status = folder.read_status()?;
         if until(&status) {
             return Ok(status);
         }
@@ -301,14 +301,14 @@ async fn wait(
 
 /// While the command runs: passes new secrets on, and returns if a mount is lost.
 pub(crate) async fn watch(preparer: &Preparer, fence: Fence) {
-    let folder = folder_of(preparer, fence);
+    let folder = transfer_folder(preparer, fence);
     if !folder.orders().exists() {
         return std::future::pending().await;
     }
     let renew = async {
         loop {
-            if let Ok(secrets) = secrets(preparer, fence, &folder).await
-                && let Err(error) = tell(preparer, &folder, TransferOrder::Secrets(secrets)).await
+            if let Ok(secrets) = fetch_secrets(preparer, fence, &folder).await
+                && let Err(error) = send_order(preparer, &folder, TransferOrder::Secrets(secrets)).await
             {
                 tracing::warn!(%error, "cannot pass the secrets of datastores on");
             }
@@ -325,7 +325,7 @@ pub(crate) async fn watch(preparer: &Preparer, fence: Fence) {
         }
     };
     let fail = async {
-        while !folder.status().is_ok_and(|status| status.failure.is_some()) {
+        while !folder.read_status().is_ok_and(|status| status.failure.is_some()) {
             sleep(WATCH).await;
         }
     };
@@ -342,22 +342,22 @@ pub(crate) fn is_staged(preparer: &Preparer, finish: &Finish) -> bool {
         parsed.is_none_or(|job| job.as_ref().as_ref().is_ok_and(|job| job.spec.tidegate.data.is_some()));
     may_have_data
         && finish.ending.has_started()
-        && folder_of(preparer, finish.assignment.fence).orders().exists()
+        && transfer_folder(preparer, finish.assignment.fence).orders().exists()
 }
 
 /// Waits until the outputs of an ended command are in their datastores, and fails the attempt if they do not arrive.
 pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
     let fence = finish.assignment.fence;
-    let folder = folder_of(preparer, fence);
+    let folder = transfer_folder(preparer, fence);
     let finished = async {
-        if !folder.status()?.is_done {
-            let secrets = match secrets(preparer, fence, &folder).await {
+        if !folder.read_status()?.is_done {
+            let secrets = match fetch_secrets(preparer, fence, &folder).await {
                 Ok(secrets) => Some(secrets),
                 Err(BlobTransferError::Refused(_)) => None,
                 Err(error) => return Err(io::Error::other(error)),
             };
             tracing::debug!(is_superseded = secrets.is_none(), "waiting for the uploads to datastores");
-            tell(preparer, &folder, TransferOrder::Finish(secrets)).await?;
+            send_order(preparer, &folder, TransferOrder::Finish(secrets)).await?;
         }
         wait(&folder, |status| status.is_done).await
     };
@@ -395,7 +395,7 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
 /// Lets the process of an attempt, if it has one, detach its mounts, delete its files and end. Blocks.
 pub(crate) fn release(preparer: &Preparer, fence: Fence) {
     let program = preparer.node.programs().join("tidegate");
-    let folder = folder_of(preparer, fence);
+    let folder = transfer_folder(preparer, fence);
     match File::create(folder.released()).and_then(|_| send(program, &folder, &TransferOrder::Release)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!(%error, "cannot release the data of an attempt")

@@ -41,7 +41,8 @@ pub(super) struct TransferPlan {
     pub(super) workspace: String,
     pub(super) user: Option<RunUser>,
     pub(super) rclone: Option<PathBuf>,
-    pub(super) patience_seconds: u64,
+    #[serde(rename = "patience_seconds")]
+    pub(super) timeout_seconds: u64,
     pub(super) grace_ms: u64,
     pub(super) keep_free_bytes: u64,
     /// Where the machine keeps downloads.
@@ -214,7 +215,7 @@ impl TransferFolder {
         write(&self.0.join("plan"), plan)
     }
 
-    pub(super) fn status(&self) -> io::Result<TransferStatus> {
+    pub(super) fn read_status(&self) -> io::Result<TransferStatus> {
         match read(&self.0.join("status")) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(TransferStatus::default()),
             status => status,

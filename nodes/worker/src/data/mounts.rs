@@ -20,7 +20,7 @@ use rustix::{
     mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount},
     process::{Signal, geteuid, set_parent_process_death_signal},
 };
-use tidegate_os::{closed_folders::mounts_below, env_vars, search_path::find_program};
+use tidegate_os::{closed_folders::list_mounts_below, env_vars, search_path::find_program};
 use tidegate_spec::RemoteStore;
 
 use super::files::{ItemRole, TransferFailure, TransferFolder, TransferItem, TransferPlan};
@@ -75,7 +75,7 @@ impl MountFolder {
                     .unwrap_or_else(|failure| warn(failure.reason));
             }
         }
-        for point in mounts_below(&self.0).unwrap_or_default().iter().rev() {
+        for point in list_mounts_below(&self.0).unwrap_or_default().iter().rev() {
             detach(point, true).unwrap_or_else(|failure| warn(failure.reason));
         }
         for folder in [&self.sockets(), &self.named(), &self.0] {
@@ -96,11 +96,11 @@ pub(super) fn open_to_user(folder: &Path, plan: &TransferPlan) -> io::Result<()>
 
 /// Whether something is mounted at `point`. This reads the mount table, since the mount itself may hang.
 pub(super) fn is_mounted(point: &Path) -> bool {
-    mounts_below(point).is_ok_and(|mounts| mounts.iter().any(|mount| mount == point))
+    list_mounts_below(point).is_ok_and(|mounts| mounts.iter().any(|mount| mount == point))
 }
 
 /// Why rclone cannot mount on this machine, if that is so.
-pub(super) fn why_no_fuse() -> Option<String> {
+pub(super) fn diagnose_fuse() -> Option<String> {
     if let Err(error) = File::options().read(true).write(true).open("/dev/fuse") {
         return Some(format!("/dev/fuse cannot be opened ({error})"));
     }
@@ -139,19 +139,19 @@ pub(super) fn end_command_mount(
     point: &Path,
 ) -> Result<(), TransferFailure> {
     match &item.source.store {
-        RemoteStore::Command { unmount: Some(words), .. } => run_operator_command(words, plan, item, point),
+        RemoteStore::Command { unmount: Some(args), .. } => run_operator_command(args, plan, item, point),
         _ => detach(point, false),
     }
 }
 
 pub(super) fn run_operator_command(
-    words: &[String],
+    args: &[String],
     plan: &TransferPlan,
     item: &TransferItem,
     point: &Path,
 ) -> Result<(), TransferFailure> {
     let (program, arguments) =
-        words.split_first().ok_or_else(|| TransferFailure::permanent("its command is empty"))?;
+        args.split_first().ok_or_else(|| TransferFailure::permanent("its command is empty"))?;
     let mut command = Command::new(program);
     command.env(env_vars::TIDEGATE_RUN, &plan.run).env(env_vars::TIDEGATE_WORKSPACE, &plan.workspace);
     command.env(env_vars::TIDEGATE_MOUNT_MODE, if item.is_written { "rw" } else { "ro" });
@@ -171,10 +171,10 @@ pub(super) fn run(command: &mut Command) -> Result<(), TransferFailure> {
     if status.success() {
         return Ok(());
     }
-    let mut said = Vec::new();
-    printed.rewind().and_then(|()| printed.take(1000).read_to_end(&mut said))?;
+    let mut output = Vec::new();
+    printed.rewind().and_then(|()| printed.take(1000).read_to_end(&mut output))?;
     Err(TransferFailure::transient(format!(
         "{program} has failed ({status}): {}",
-        String::from_utf8_lossy(&said).trim()
+        String::from_utf8_lossy(&output).trim()
     )))
 }

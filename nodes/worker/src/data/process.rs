@@ -61,17 +61,17 @@ pub fn run_transfers(folder: &Path, is_released: bool) -> io::Result<()> {
 
 fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
     let mut staging = DataStaging::new(activity);
-    let mut has_begun = activity.status().is_ready;
+    let mut has_started = activity.status().is_ready;
     let mut noticed = None;
     let fail = |failure| activity.change(|status| status.failure = status.failure.take().or(Some(failure)));
-    if has_begun && !activity.status().is_done {
+    if has_started && !activity.status().is_done {
         staging.check_inherited_mounts().unwrap_or_else(fail);
     }
     while !activity.status().is_done {
         match orders.recv_timeout(TICK) {
-            Ok(TransferOrder::Secrets(secrets)) if has_begun => staging.replace_secrets(secrets),
+            Ok(TransferOrder::Secrets(secrets)) if has_started => staging.replace_secrets(secrets),
             Ok(TransferOrder::Secrets(secrets)) => {
-                has_begun = true;
+                has_started = true;
                 staging.begin(secrets).unwrap_or_else(fail);
             }
             Ok(TransferOrder::Finish(secrets)) => staging.finish(secrets),
@@ -127,7 +127,7 @@ fn clean_up(folder: &TransferFolder) -> io::Result<()> {
         thread::sleep(TICK / 20);
     }
     MountFolder::of(folder)?.clear(folder.plan().ok().as_ref());
-    if !folder.status()?.keeps_outputs {
+    if !folder.read_status()?.keeps_outputs {
         // A new start of the same attempt may make the folder again at once.
         let old = folder.0.with_extension(std::process::id().to_string());
         return remove_folder(if fs::rename(&folder.0, &old).is_ok() { &old } else { &folder.0 });

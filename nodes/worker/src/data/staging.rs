@@ -18,7 +18,7 @@ use std::{
 use rustix::process::geteuid;
 use tidegate_remote::{
     MountPlaces, RcloneMount, Remote, RemoteAccess, RemoteError, RemoteFault, RemoteListing,
-    checked_addresses, unsent_files,
+    list_unsent_files, resolve_allowed,
 };
 use tidegate_spec::{RemotePath, RemoteStore};
 
@@ -54,7 +54,7 @@ impl<'a> DataStaging<'a> {
             allowed: plan.allowed.clone(),
             secrets: StoreSecrets::new(),
             rclone: plan.rclone.clone(),
-            patience: activity.patience(),
+            timeout: activity.timeout(),
             user: plan.user.clone(),
         };
         Self { activity, access, by_rclone: Vec::new(), by_command: Vec::new() }
@@ -120,7 +120,7 @@ impl<'a> DataStaging<'a> {
         }
         let remote = self.open(item)?;
         let no_fuse = (item.mode == ItemMode::Mount && item.source.store.needs_rclone())
-            .then(mounts::why_no_fuse)
+            .then(mounts::diagnose_fuse)
             .flatten();
         let can_mount = item.mode == ItemMode::Mount
             && no_fuse.is_none()
@@ -141,7 +141,7 @@ impl<'a> DataStaging<'a> {
             self.activity.note(format!("{} is {instead}, since this node cannot mount: {why}", item.title()));
         }
         if can_mount && let Some((opened, real)) = remote.on_this_machine()? {
-            return self.part_of(
+            return self.link_selected_files(
                 item,
                 &listing,
                 self.show_folder(item, &opened, real, point, listing.is_file)?,
@@ -149,7 +149,7 @@ impl<'a> DataStaging<'a> {
         }
         if can_mount && !listing.is_file {
             let mount = self.mount_by_rclone(item, remote, mounts)?;
-            return self.part_of(item, &listing, mount);
+            return self.link_selected_files(item, &listing, mount);
         }
         if item.is_written {
             return self.make_output(item);
@@ -165,7 +165,8 @@ impl<'a> DataStaging<'a> {
         point: &Path,
     ) -> Staged<PathBuf> {
         let cached = cache::fetch(self.activity, item, remote, listing)?;
-        let view = self.show(cache::view(self.activity, &cached.files, listing, &self.place(item), point)?);
+        let view =
+            self.show(cache::create_view(self.activity, &cached.files, listing, &self.place(item), point)?);
         if item.role == ItemRole::Input {
             self.watch_download(item, cached)?;
         }
@@ -292,7 +293,7 @@ impl<'a> DataStaging<'a> {
                 "only a node that is root mounts NFS; mount it on the machine, and use a directory",
             ));
         }
-        let checked = checked_addresses(&self.access, server, port.unwrap_or(2049));
+        let checked = resolve_allowed(&self.access, server, port.unwrap_or(2049));
         let address =
             checked.map_err(|fault| RemoteError { address: item.source.address.clone(), fault })?[0];
         let host = match address.ip() {
@@ -313,11 +314,11 @@ impl<'a> DataStaging<'a> {
     fn mount_by_command(
         &mut self,
         item: &'a TransferItem,
-        words: &[String],
+        args: &[String],
         point: PathBuf,
     ) -> Staged<PathBuf> {
         fs::create_dir(&point)?;
-        mounts::run_operator_command(words, &self.activity.plan, item, &point)?;
+        mounts::run_operator_command(args, &self.activity.plan, item, &point)?;
         if !is_mounted(&point) {
             return Err(TransferFailure::permanent(
                 "its command has succeeded, but has mounted nothing at its last argument",
@@ -344,13 +345,13 @@ impl<'a> DataStaging<'a> {
             .mode(0o700)
             .create(&point)
             .and_then(|()| DirBuilder::new().mode(0o700).create(&cache))?;
-        let keep_free_bytes = cache::disk_space(&cache)?.reserved_bytes;
+        let keep_free_bytes = cache::read_disk_space(&cache)?.reserved_bytes;
         self.activity
             .change(|status| drop(status.cached_below.insert(item.key(), remote.cached_below().into())));
         let mut rclone = remote
             .mount(&MountPlaces { point: point.clone(), cache, socket, keep_free_bytes }, item.is_written)?;
         while !is_mounted(&point) {
-            let ended = rclone.ended();
+            let ended = rclone.try_wait();
             thread::sleep(Duration::from_millis(20));
             if let Some(status) = ended {
                 let fault = rclone
@@ -403,7 +404,7 @@ impl<'a> DataStaging<'a> {
                 mount.has_failed = true;
                 self.activity.note(format!("{}: {}: {fault}", mount.item.title(), mount.item.source.address));
             }
-            if let Some(status) = mount.rclone.ended() {
+            if let Some(status) = mount.rclone.try_wait() {
                 return Err(died(mount.item, &format!("rclone has ended ({status})")));
             }
         }
@@ -414,8 +415,8 @@ impl<'a> DataStaging<'a> {
         }
         for LiveMount { item, .. } in self.by_rclone.iter().filter(|mount| mount.item.is_written) {
             let cache = self.cache(item);
-            if cache::disk_space(&cache)?.free_bytes < self.activity.plan.keep_free_bytes
-                && unsent_files(&cache).is_ok_and(|all| !all.is_empty())
+            if cache::read_disk_space(&cache)?.free_bytes < self.activity.plan.keep_free_bytes
+                && list_unsent_files(&cache).is_ok_and(|all| !all.is_empty())
             {
                 return Err(TransferFailure::transient(
                     "the run writes faster than its files arrive, and the node's disk is nearly full",

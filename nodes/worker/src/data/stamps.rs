@@ -78,7 +78,7 @@ impl DownloadStamps {
     }
 
     /// The files of a run's view that are still shared with other runs, and that one of them has written to.
-    pub(super) fn written_in(&self, view: &Path) -> Vec<String> {
+    pub(super) fn find_written_files(&self, view: &Path) -> Vec<String> {
         let is_written = |(path, before): &(&String, &DownloadStamp)| {
             DownloadStamp::of(&view.join(path)).is_ok_and(|now| {
                 now.inode == before.inode && (now.size != before.size || now.modified != before.modified)
@@ -111,7 +111,7 @@ mod tests {
         for name in ["replaced", "written"] {
             fs::write(view.path().join(name), "new").unwrap();
         }
-        assert_eq!(stamps.written_in(view.path()), ["written"]);
+        assert_eq!(stamps.find_written_files(view.path()), ["written"]);
         assert_eq!(stamps.remove_damaged(cache.path(), &listing, true).unwrap(), ["written"]);
         assert!(!cache.path().join("written").exists());
     }

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use tidegate_remote::unsent_files;
+use tidegate_remote::list_unsent_files;
 
 use super::files::{TransferFolder, TransferStatus};
 
@@ -29,7 +29,7 @@ pub(super) fn find(transfer: &TransferFolder, status: &TransferStatus) -> io::Re
     for item in items.iter().filter(|item| item.is_written && !status.arrived.contains(&item.key())) {
         let name = format!("unsent-{}", item.key().to_lowercase());
         let cache = transfer.cache(item);
-        let files = unsent_files(&cache).map_err(io::Error::other)?;
+        let files = list_unsent_files(&cache).map_err(io::Error::other)?;
         if let Some((remote, _)) = files.first().and_then(|(path, _)| path.split_once('/')) {
             let root =
                 Path::new(remote).join(status.cached_below.get(&item.key()).cloned().unwrap_or_default());

@@ -17,14 +17,12 @@ pub(super) fn resolve_all(text: &str, outside: &OutsideAccess) -> Result<String,
     let mut resolved = String::new();
     let mut rest = text;
     while let Some(colon) = rest.find("://") {
-        let is_scheme = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
+        let is_scheme = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
         let start = rest[..colon].trim_end_matches(is_scheme).len();
         // pip takes a short option without a space: `-ihttps://...`.
         let start = if rest[start..].starts_with('-') { colon.min(start + "-i".len()) } else { start };
         let address = &rest[start..];
-        let length = address
-            .find(|letter: char| letter.is_whitespace() || ENDS.contains(&letter))
-            .unwrap_or(address.len());
+        let length = address.find(|c: char| c.is_whitespace() || ENDS.contains(&c)).unwrap_or(address.len());
         let local = resolve(&address[..length], outside)?;
         resolved.push_str(&rest[..start]);
         // Where a URL stands, a plain path may mean something else.

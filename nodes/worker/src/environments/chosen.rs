@@ -35,7 +35,7 @@ impl ChosenEnvironment {
     }
 
     /// A virtual environment of the node's table.
-    pub(super) fn of_venv(name: String, venv: PathBuf) -> Self {
+    pub(super) fn from_venv(name: String, venv: PathBuf) -> Self {
         let sets = vec![(env_vars::VIRTUAL_ENV.to_owned(), venv.display().to_string())];
         Self { name, venv: Some(venv), sets, ..Self::default() }
     }

@@ -32,7 +32,7 @@ pub(super) struct PlainPython {
     /// The tools that the file names beside it, such as `pip==20.3.4`.
     pub(super) tools: Vec<String>,
     /// The tools that conda would bring unasked.
-    pub(super) usual_tools: Vec<&'static str>,
+    pub(super) default_tools: Vec<&'static str>,
 }
 
 /// What is wrong with a conda file.
@@ -48,7 +48,7 @@ pub(super) enum CondaFileError {
 
 impl CondaFileContent {
     /// A conda file that installs this Python, and these packages by pip.
-    pub(super) fn of_index(python: &str, packages: &[&str]) -> Self {
+    pub(super) fn from_index(python: &str, packages: &[&str]) -> Self {
         Self {
             is_curated: true,
             packages: vec![format!("python{python}")],
@@ -98,13 +98,13 @@ impl CondaFileContent {
         if self.packages == ["python", "pip"] && self.channels.is_empty() {
             return Some(found);
         }
-        found.usual_tools = vec!["setuptools", "wheel"];
+        found.default_tools = vec!["setuptools", "wheel"];
         for package in &self.packages {
             let (name, version) = pip_version(package)?;
             match name {
                 "python" => found.version = (!version.is_empty()).then(|| python_version(&version)),
                 _ if WITH_PYTHON.contains(&name) => {
-                    found.usual_tools.retain(|usual| *usual != name);
+                    found.default_tools.retain(|tool| *tool != name);
                     found.tools.push(format!("{name}{version}"));
                 }
                 _ => return None,
@@ -129,9 +129,8 @@ fn without_comment(line: &str) -> &str {
 
 /// The name of a conda package, and its version in the form of pip; `None` if pip has no such form.
 fn pip_version(package: &str) -> Option<(&str, String)> {
-    let is_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_' | '.');
-    let (name, version) =
-        package.split_at(package.find(|letter: char| !is_name(letter)).unwrap_or(package.len()));
+    let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    let (name, version) = package.split_at(package.find(|c: char| !is_name(c)).unwrap_or(package.len()));
     let version: String = version.split_whitespace().collect();
     // pip cannot express alternatives, build strings or channels.
     if version.contains(['|', '[', ':'])
@@ -175,7 +174,7 @@ mod tests {
         let python = file.without_conda().unwrap();
         assert_eq!(python.version.as_deref(), Some("3.10"));
         assert_eq!(
-            (python.tools, python.usual_tools),
+            (python.tools, python.default_tools),
             (vec!["pip==20.3.4.*".into()], vec!["setuptools", "wheel"])
         );
         assert!(read(r#"{"dependencies":[{"npm":["x"]}]}"#).unwrap_err().to_string().contains("npm"));

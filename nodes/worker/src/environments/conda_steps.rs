@@ -13,7 +13,7 @@ use super::{
     conda_file::CondaFileContent,
     in_image::real_path,
     program_choice::UNKNOWN_CUDA,
-    steps::{BuildStep, EnvironmentBuilder, needed},
+    steps::{BuildStep, EnvironmentBuilder, require_program},
 };
 
 /// The channel of a machine that has configured none.
@@ -57,7 +57,10 @@ impl EnvironmentBuilder<'_> {
 
     /// Resolves the channels and packages. As in conda, the machine's channels follow those of the file. All are passed
     /// explicitly, so that `mirrors` and `outside` apply to them.
-    pub(super) async fn conda_order(&self, content: &CondaFileContent) -> Result<CondaOrder, BuildError> {
+    pub(super) async fn resolve_conda_order(
+        &self,
+        content: &CondaFileContent,
+    ) -> Result<CondaOrder, BuildError> {
         let forbidden = |error: OutsideForbidden| BuildError::Refused {
             step: "the choice of its channels".to_owned(),
             last_lines: error.to_string(),
@@ -77,7 +80,7 @@ impl EnvironmentBuilder<'_> {
         }
         order.packages.extend((!content.pip.is_empty()).then(|| "pip".to_owned()));
         if order.channels.is_empty() || !content.channels.iter().any(|channel| channel == NO_DEFAULTS) {
-            for channel in self.machine_channels(content).await? {
+            for channel in self.query_machine_channels(content).await? {
                 match resolve(&channel, self.outside) {
                     Ok(channel) if order.channels.contains(&channel) => {}
                     Ok(channel) => order.channels.push(channel),
@@ -92,15 +95,15 @@ impl EnvironmentBuilder<'_> {
     }
 
     /// The channels that the program is configured for, or else the usual one.
-    async fn machine_channels(&self, content: &CondaFileContent) -> Result<Vec<String>, BuildError> {
+    async fn query_machine_channels(&self, content: &CondaFileContent) -> Result<Vec<String>, BuildError> {
         // micromamba and mamba 2 know the first form, conda knows the second.
         for question in [["list", "channels", "--sources"].as_slice(), &["--show", "channels"]] {
-            let ask = BuildStep::new(self.conda()?).args(["config"]).args(question).args(["--json"]);
-            let answer = self.answer(ask.on_host()).await?;
-            let Some(answer) = answer.and_then(|text| serde_json::from_str::<Value>(&text).ok()) else {
+            let query = BuildStep::new(self.conda()?).args(["config"]).args(question).args(["--json"]);
+            let output = self.capture_output(query.on_host()).await?;
+            let Some(output) = output.and_then(|text| serde_json::from_str::<Value>(&text).ok()) else {
                 continue;
             };
-            let found = &answer["channels"];
+            let found = &output["channels"];
             let channels = found.get("value").unwrap_or(found).as_array().into_iter().flatten();
             let channels: Vec<String> = channels.filter_map(Value::as_str).map(str::to_owned).collect();
             if !channels.is_empty() && found["source"][0] != "default" {
@@ -120,7 +123,7 @@ impl EnvironmentBuilder<'_> {
             self.programs.log.line(&format!("a channel of the machine is not used: {channel}"));
         }
         let mut create = self
-            .conda_for_image()
+            .choose_conda_step()
             .await?
             .args(["create", "--yes", "--override-channels", "--prefix"])
             .path(prefix);
@@ -139,17 +142,18 @@ impl EnvironmentBuilder<'_> {
 
     /// The step that runs the conda program, inside the image if it starts there. Otherwise, as for `conda` without its
     /// Python, it runs on the host and is told the image's glibc version.
-    async fn conda_for_image(&self) -> Result<BuildStep, BuildError> {
+    async fn choose_conda_step(&self) -> Result<BuildStep, BuildError> {
         let on_host = BuildStep::new(self.conda()?).on_host();
         let inside = BuildStep::new(real_path(self.conda()?));
         if self.image.is_none() {
             return Ok(on_host);
         }
-        if self.answer(inside.clone().args(["--version"])).await?.is_some() {
+        if self.capture_output(inside.clone().args(["--version"])).await?.is_some() {
             return Ok(inside);
         }
-        let said = self.answer(BuildStep::new(self.shell()).args(["-c", GLIBC])).await?.unwrap_or_default();
-        let version = said.lines().next().and_then(|line| line.split(' ').next_back()).unwrap_or_default();
+        let output =
+            self.capture_output(BuildStep::new(self.shell()).args(["-c", GLIBC])).await?.unwrap_or_default();
+        let version = output.lines().next().and_then(|line| line.split(' ').next_back()).unwrap_or_default();
         let version = if version.starts_with("2.") { version.trim_end_matches('.') } else { "" };
         let library = if version.is_empty() { "no glibc".to_owned() } else { format!("glibc {version}") };
         self.programs.log.line(&format!(
@@ -159,7 +163,7 @@ impl EnvironmentBuilder<'_> {
     }
 
     fn conda(&self) -> Result<&Path, BuildError> {
-        needed(self.conda.as_deref(), "micromamba")
+        require_program(self.conda.as_deref(), "micromamba")
     }
 
     fn shell(&self) -> &'static str {

@@ -9,7 +9,7 @@ use tidegate_store::BlobStore;
 
 use super::{
     BuildError, ChosenEnvironment, MadeFolder, NodeEnvironments,
-    once::{bytes, is_ready, made_folders, note_use, on_thread, remove_unused, write_mark},
+    once::{is_ready, list_made_folders, measure_bytes, note_use, on_thread, remove_unused, write_marker},
 };
 
 impl NodeEnvironments {
@@ -34,7 +34,11 @@ impl NodeEnvironments {
     /// Notes how much space downloaded packages take.
     pub(super) async fn measure(&self, downloads: PathBuf) -> Result<(), BuildError> {
         let measure = move || {
-            if downloads.is_dir() { write_mark(&downloads, bytes(&downloads, true)?) } else { Ok(()) }
+            if downloads.is_dir() {
+                write_marker(&downloads, measure_bytes(&downloads, true)?)
+            } else {
+                Ok(())
+            }
         };
         on_thread("measure the downloaded packages", measure).await
     }
@@ -42,8 +46,8 @@ impl NodeEnvironments {
     /// Deletes what was unused for longest until the rest is within the limit. Blocks.
     pub(crate) fn shrink(&self, contents: Option<&BlobStore>) -> io::Result<()> {
         let Some(limit) = self.settings.limit_mib.map(|limit| limit << 20) else { return Ok(()) };
-        let mut made = made_folders(&self.folder)?;
-        made.extend(self.images.unpacked_folders()?);
+        let mut made = list_made_folders(&self.folder)?;
+        made.extend(self.images.list_unpacked_folders()?);
         let usage = contents.map(BlobStore::usage).transpose().map_err(io::Error::other)?.unwrap_or_default();
         let of_contents = usage.small_bytes + usage.file_bytes;
         let all = made.iter().map(|folder| folder.bytes).sum::<u64>() + of_contents;

@@ -86,7 +86,7 @@ impl EnvironmentBuilder<'_> {
             root: build.image.root.clone(),
             changes: files.changes(),
             files: self.files.clone(),
-            writable: self.shared_paths(step),
+            writable: self.list_shared_paths(step),
             work: self.files.clone(),
             user: self.programs.user.clone(),
             command: [step.program.display().to_string()].into_iter().chain(step.arguments.clone()).collect(),
@@ -113,7 +113,7 @@ impl EnvironmentBuilder<'_> {
 
     /// What a step sees of the host: the environments, its program, and the settings, caches and local copies of packages. The launcher
     /// opens these as root, so a job names none of them unless it has the rights of the agent.
-    fn shared_paths(&self, step: &BuildStep) -> Vec<PathBuf> {
+    fn list_shared_paths(&self, step: &BuildStep) -> Vec<PathBuf> {
         // These come from files that the run's user may have written.
         let indexes =
             self.indexes.for_pip.iter().chain(&self.indexes.for_uv).filter(|_| self.programs.user.is_none());
@@ -131,7 +131,7 @@ impl EnvironmentBuilder<'_> {
                     .iter()
                     .chain(&content.pip)
                     .flat_map(|line| line.split(' '))
-                    .filter(|word| word.starts_with("file://")),
+                    .filter(|arg| arg.starts_with("file://")),
             );
             named.extend(content.channels.iter().map(String::as_str));
         }

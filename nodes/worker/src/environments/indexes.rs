@@ -65,29 +65,32 @@ impl MachineIndexes {
             default: get(env_vars::UV_DEFAULT_INDEX).or(get(env_vars::UV_INDEX_URL)),
             extra: get(env_vars::UV_INDEX).or(get(env_vars::UV_EXTRA_INDEX_URL)),
         };
-        let usual =
+        let default =
             || vec![config.join("uv/uv.toml"), "/etc/xdg/uv/uv.toml".into(), "/etc/uv/uv.toml".into()];
-        for file in get(env_vars::UV_CONFIG_FILE).map_or_else(usual, |own| vec![own.into()]) {
+        for file in get(env_vars::UV_CONFIG_FILE).map_or_else(default, |own| vec![own.into()]) {
             // uv itself reports a file that is invalid.
             let Some(table) = text(&file).and_then(|text| text.parse::<Table>().ok()) else { continue };
             for table in table.get("pip").and_then(Value::as_table).into_iter().chain([&table]) {
-                let found = PackageIndexes::of_uv(table);
+                let found = PackageIndexes::from_uv(table);
                 uv =
                     PackageIndexes { default: uv.default.or(found.default), extra: uv.extra.or(found.extra) };
             }
         }
-        let mut for_uv = uv.lacks(&pip, [env_vars::UV_DEFAULT_INDEX, env_vars::UV_INDEX]);
+        let mut for_uv = uv.missing_variables(&pip, [env_vars::UV_DEFAULT_INDEX, env_vars::UV_INDEX]);
         if value(&for_uv, env_vars::UV_INDEX).is_some() && get(env_vars::UV_INDEX_STRATEGY).is_none() {
             // These are pip's indexes, and pip looks at all of them.
             for_uv.push((env_vars::UV_INDEX_STRATEGY.to_owned(), "unsafe-best-match".to_owned()));
         }
-        Self { for_pip: pip.lacks(&uv, [env_vars::PIP_INDEX_URL, env_vars::PIP_EXTRA_INDEX_URL]), for_uv }
+        Self {
+            for_pip: pip.missing_variables(&uv, [env_vars::PIP_INDEX_URL, env_vars::PIP_EXTRA_INDEX_URL]),
+            for_uv,
+        }
     }
 }
 
 impl PackageIndexes {
     /// Reads the indexes from a `uv.toml`, or from the table `tool.uv` of a project.
-    pub(super) fn of_uv(settings: &Table) -> Self {
+    pub(super) fn from_uv(settings: &Table) -> Self {
         let list = |key: &str| settings.get(key).and_then(Value::as_array).into_iter().flatten();
         let is = |index: &Value, key: &str| index.get(key).and_then(Value::as_bool) == Some(true);
         let default = list("index").find(|index| is(index, "default")).and_then(|index| index.get("url"));
@@ -101,7 +104,7 @@ impl PackageIndexes {
     }
 
     /// Variables for the indexes that only `other` has. `names` are those for the default index and for the additional ones.
-    fn lacks(&self, other: &Self, names: [&str; 2]) -> Vec<(String, String)> {
+    fn missing_variables(&self, other: &Self, names: [&str; 2]) -> Vec<(String, String)> {
         // uv also takes `NAME=URL`.
         fn address(index: &str) -> &str {
             index
@@ -110,9 +113,9 @@ impl PackageIndexes {
                 .map_or(index, |(_, address)| address)
         }
         let both = [(&self.default, &other.default), (&self.extra, &other.extra)];
-        let lacking = names.into_iter().zip(both).filter(|(_, (own, _))| own.is_none());
+        let missing = names.into_iter().zip(both).filter(|(_, (own, _))| own.is_none());
         let addresses = |indexes: &str| Vec::from_iter(indexes.split_whitespace().map(address)).join(" ");
-        lacking.filter_map(|(name, (_, other))| Some((name.to_owned(), addresses(other.as_ref()?)))).collect()
+        missing.filter_map(|(name, (_, other))| Some((name.to_owned(), addresses(other.as_ref()?)))).collect()
     }
 }
 

@@ -68,13 +68,13 @@ impl PreparationLog {
         Ok(())
     }
 
-    /// What was printed since the log had this length, without its beginning if it is longer than `most` bytes.
-    pub(crate) fn end_since(&self, length: u64, most: u64) -> io::Result<String> {
+    /// What was printed since the log had this length, without its beginning if it is longer than `max_bytes` bytes.
+    pub(crate) fn end_since(&self, length: u64, max_bytes: u64) -> io::Result<String> {
         let mut file = File::open(&self.path)?;
-        let from = length.max(file.metadata()?.len().saturating_sub(most));
+        let from = length.max(file.metadata()?.len().saturating_sub(max_bytes));
         file.seek(SeekFrom::Start(from))?;
         let mut bytes = Vec::new();
-        file.take(most).read_to_end(&mut bytes)?;
+        file.take(max_bytes).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 }

@@ -40,7 +40,7 @@ impl NodeEnvironments {
         // code.
         let (mut variables, downloads) = match recipe.content {
             Described::Packages { .. } => (all.collect(), None),
-            _ => self.for_job(variables::of_machine(all), requester),
+            _ => self.for_job(variables::filter_machine_variables(all), requester),
         };
         variables.extend(variables::for_pythons(&self.settings.outside));
         variables.extend(self.passed.iter().cloned());
@@ -68,7 +68,7 @@ impl NodeEnvironments {
             matches!(&maker.recipe.content, Described::Conda(content) if content.without_conda().is_none());
         let is_installer = |uv: &PathBuf| uv.read_link().is_ok_and(|target| target.ends_with(UV_INSTALLER));
         let Some(uv) = maker.uv.clone().filter(|uv| !needs_conda && is_installer(uv)) else { return Ok(()) };
-        let mut variables = variables::of_machine(agent_variables());
+        let mut variables = variables::filter_machine_variables(agent_variables());
         variables.extend(self.passed.iter().cloned());
         variables.extend(MachineIndexes::read(&variables, None).for_pip);
         let programs = Programs { log: maker.programs.log, variables, user: None, pauses: &self.pauses };
@@ -97,7 +97,7 @@ impl NodeEnvironments {
             variables.retain(|(name, _)| name != env_vars::XDG_CONFIG_HOME);
             variables.extend(account.variables());
         }
-        let shared = self.shared_downloads(requester);
+        let shared = self.ensure_shared_downloads(requester);
         let is_limited = self.settings.limit_mib.is_some() && requester.account.is_none() && shared.is_none();
         let downloads = is_limited.then(|| self.folder.join("downloads"));
         if shared.is_some() {
@@ -121,7 +121,7 @@ impl NodeEnvironments {
     }
 
     /// The folder in which machines share downloaded packages. Each Unix user has one, since its packages could be changed there.
-    fn shared_downloads(&self, requester: EnvironmentUser<'_>) -> Option<PathBuf> {
+    fn ensure_shared_downloads(&self, requester: EnvironmentUser<'_>) -> Option<PathBuf> {
         let shared = self.settings.shared_folder.as_ref()?;
         let owner = requester.account.map(|account| (account.rights.user, account.rights.group));
         let folder = shared.join(owner.map_or("packages".to_owned(), |(user, _)| format!("packages-{user}")));

@@ -23,10 +23,10 @@ const LOCK_MAX_BYTES: u64 = 1 << 20;
 
 /// Whether a folder is complete.
 pub(crate) fn is_ready(folder: &Path) -> bool {
-    mark(folder).exists()
+    marker_path(folder).exists()
 }
 
-fn mark(folder: &Path) -> PathBuf {
+fn marker_path(folder: &Path) -> PathBuf {
     folder.join(".ready")
 }
 
@@ -53,7 +53,10 @@ pub(crate) async fn make_once(
         on_thread("delete the remains of a failed build", move || remove_folder(&partial)).await?;
         build.await.inspect_err(|error| note_failure(folder, error))?;
         let made = folder.to_owned();
-        on_thread("mark an environment as complete", move || write_mark(&made, bytes(&made, false)?)).await?;
+        on_thread("mark an environment as complete", move || {
+            write_marker(&made, measure_bytes(&made, false)?)
+        })
+        .await?;
     }
     drop(lock);
     Ok(())
@@ -132,17 +135,17 @@ pub(crate) fn note_use(folder: &Path, attempt: &Path) -> io::Result<bool> {
         return Ok(false);
     }
     let mut lines: String =
-        users(&mut file)?.into_iter().map(|user| format!("{}\n", user.display())).collect();
+        read_users(&mut file)?.into_iter().map(|user| format!("{}\n", user.display())).collect();
     lines.push_str(&format!("{}\n", attempt.display()));
     file.seek(SeekFrom::Start(0))?;
     file.write_all(lines.as_bytes())?;
     file.set_len(lines.len() as u64)?;
-    open_mark(folder)?.set_modified(SystemTime::now())?;
+    open_marker(folder)?.set_modified(SystemTime::now())?;
     Ok(true)
 }
 
 /// The attempts that use the folder of a lock file.
-fn users(file: &mut File) -> io::Result<Vec<PathBuf>> {
+fn read_users(file: &mut File) -> io::Result<Vec<PathBuf>> {
     let mut text = String::new();
     file.seek(SeekFrom::Start(0))?;
     file.take(LOCK_MAX_BYTES).read_to_string(&mut text)?;
@@ -153,12 +156,12 @@ fn users(file: &mut File) -> io::Result<Vec<PathBuf>> {
 /// from, so that no run begins to make it again from that. Blocks.
 pub(crate) fn remove_unused(folder: &Path, first: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
     let mut file = open_lock(folder)?;
-    if !try_lock(&file)? || !is_ready(folder) || !users(&mut file)?.is_empty() {
+    if !try_lock(&file)? || !is_ready(folder) || !read_users(&mut file)?.is_empty() {
         return Ok(false);
     }
     first()?;
     // Without its mark, a folder that is deleted only in part is made again.
-    fs::remove_file(mark(folder))?;
+    fs::remove_file(marker_path(folder))?;
     remove_folder(folder)?;
     Ok(true)
 }
@@ -173,7 +176,7 @@ pub(crate) struct MadeFolder {
 }
 
 /// All complete folders in a place. Blocks.
-pub(crate) fn made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
+pub(crate) fn list_made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
     let entries = match fs::read_dir(place) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -181,9 +184,9 @@ pub(crate) fn made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
     let mut made = Vec::new();
     for entry in entries {
         let path = entry?.path();
-        let Ok(found) = fs::symlink_metadata(mark(&path)) else { continue };
+        let Ok(found) = fs::symlink_metadata(marker_path(&path)) else { continue };
         let used = found.modified()?.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        match recorded_bytes(&path) {
+        match read_recorded_bytes(&path) {
             Ok(bytes) => made.push(MadeFolder { path, used, bytes }),
             // Another process of the machine is deleting it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -194,19 +197,19 @@ pub(crate) fn made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
 }
 
 /// The size that the folder's mark records. Earlier releases recorded none, so their folders are measured.
-fn recorded_bytes(folder: &Path) -> io::Result<u64> {
-    fs::read_to_string(mark(folder))?.trim().parse().or_else(|_| bytes(folder, false))
+fn read_recorded_bytes(folder: &Path) -> io::Result<u64> {
+    fs::read_to_string(marker_path(folder))?.trim().parse().or_else(|_| measure_bytes(folder, false))
 }
 
 /// Marks a folder as complete.
-pub(crate) fn write_mark(folder: &Path, bytes: u64) -> io::Result<()> {
-    let mut file = open_mark(folder)?;
+pub(crate) fn write_marker(folder: &Path, bytes: u64) -> io::Result<()> {
+    let mut file = open_marker(folder)?;
     file.set_len(0)?;
     file.write_all(bytes.to_string().as_bytes())
 }
 
 /// Opens the mark, but not through a link that the folder's owner has put in its place.
-fn open_mark(folder: &Path) -> io::Result<File> {
+fn open_marker(folder: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options
         .write(true)
@@ -214,18 +217,18 @@ fn open_mark(folder: &Path) -> io::Result<File> {
         .truncate(false)
         .mode(0o644)
         .custom_flags(libc::O_NOFOLLOW)
-        .open(mark(folder))
+        .open(marker_path(folder))
 }
 
 /// The disk space of a folder. With `only_own`, hard-linked files do not count.
-pub(crate) fn bytes(folder: &Path, only_own: bool) -> io::Result<u64> {
+pub(crate) fn measure_bytes(folder: &Path, only_own: bool) -> io::Result<u64> {
     let mut sum = 0;
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         // A temporary file may be gone already.
         let Ok(found) = entry.metadata() else { continue };
         sum += match found.is_dir() {
-            true => bytes(&entry.path(), only_own)?,
+            true => measure_bytes(&entry.path(), only_own)?,
             false if only_own && found.nlink() > 1 => 0,
             false => found.blocks() * 512,
         };
@@ -255,9 +258,9 @@ mod tests {
             fs::create_dir(made).unwrap();
         }
         assert!(!note_use(&folder, &first).unwrap(), "it is not complete");
-        write_mark(&folder, 5).unwrap();
+        write_marker(&folder, 5).unwrap();
         assert!(note_use(&folder, &first).unwrap() && note_use(&folder, &second).unwrap());
-        assert_eq!(made_folders(temp.path()).unwrap()[0].bytes, 5);
+        assert_eq!(list_made_folders(temp.path()).unwrap()[0].bytes, 5);
         fs::remove_dir(&first).unwrap();
         assert!(!remove_unused(&folder, || Ok(())).unwrap());
         fs::remove_dir(&second).unwrap();
@@ -265,7 +268,7 @@ mod tests {
         assert!(!remove_unused(&folder, || Ok(())).unwrap());
         drop(build);
         assert!(remove_unused(&folder, || Ok(())).unwrap() && !folder.exists());
-        assert_eq!(made_folders(temp.path()).unwrap(), []);
+        assert_eq!(list_made_folders(temp.path()).unwrap(), []);
     }
 
     /// Two runs need the same folder. The first build ends when the second run has said that it waits.
@@ -273,11 +276,11 @@ mod tests {
         let folder = place.join("made");
         let log = |name: &str| PreparationLog::new(place.join(name).join("stdout"));
         let builds = std::cell::Cell::new(0);
-        let (begun, waiting) = (Notify::new(), place.join("b/stdout"));
+        let (started, waiting) = (Notify::new(), place.join("b/stdout"));
         let build = || async {
             assert!(!folder.exists());
             builds.set(builds.get() + 1);
-            begun.notify_one();
+            started.notify_one();
             while !waiting.exists() {
                 tokio::task::yield_now().await;
             }
@@ -289,7 +292,7 @@ mod tests {
         };
         let (log_a, log_b) = (log("a"), log("b"));
         let second = async {
-            begun.notified().await;
+            started.notified().await;
             make_once(&folder, &log_b, build()).await
         };
         let (one, two) = tokio::join!(make_once(&folder, &log_a, build()), second);
@@ -331,7 +334,7 @@ mod tests {
         let folder = temp.path().join("made");
         fs::create_dir(&folder).unwrap();
         // A dangling link is found and then cannot be read, like a file that was deleted in between.
-        std::os::unix::fs::symlink("gone", mark(&folder)).unwrap();
-        assert_eq!(made_folders(temp.path()).unwrap(), []);
+        std::os::unix::fs::symlink("gone", marker_path(&folder)).unwrap();
+        assert_eq!(list_made_folders(temp.path()).unwrap(), []);
     }
 }

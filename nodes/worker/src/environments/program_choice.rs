@@ -3,7 +3,7 @@
 use std::{path::PathBuf, process::Command, time::Duration};
 
 use tidegate_os::{
-    command::{CommandAnswer, ask},
+    command::{CommandResponseBody, run_with_timeout},
     env_vars,
     search_path::{CONDA_PROGRAMS, find_program, find_uv},
 };
@@ -17,7 +17,7 @@ const NVIDIA_SMI: Duration = Duration::from_secs(15);
 pub(super) const UNKNOWN_CUDA: &str = "unknown";
 
 impl NodeEnvironments {
-    pub(super) fn installs_packages_of(&self, wanted: &EnvironmentRef) -> bool {
+    pub(super) fn can_install_packages(&self, wanted: &EnvironmentRef) -> bool {
         let live = self.live();
         live.conda || (live.packages && wanted.needs_only_uv() && find_uv(self.uv.as_deref()).is_some())
     }
@@ -35,7 +35,7 @@ impl NodeEnvironments {
     }
 
     /// The version of CUDA for conda packages: that of the driver if runs see GPUs, and else none.
-    pub(super) async fn cuda(&self) -> &str {
+    pub(super) async fn detect_cuda(&self) -> &str {
         let own = self
             .passed
             .iter()
@@ -45,16 +45,16 @@ impl NodeEnvironments {
             match own.or_else(|| std::env::var(env_vars::CONDA_OVERRIDE_CUDA).ok()) {
                 Some(own) => own,
                 None if !self.has_gpus => String::new(),
-                None => spawn_blocking(ask_driver).await.unwrap_or_default(),
+                None => spawn_blocking(query_driver).await.unwrap_or_default(),
             }
         };
         self.cuda.get_or_init(find).await
     }
 }
 
-fn ask_driver() -> String {
-    match ask(&mut Command::new("nvidia-smi"), NVIDIA_SMI) {
-        Ok(CommandAnswer { succeeded: true, text: Some(text) }) => {
+fn query_driver() -> String {
+    match run_with_timeout(&mut Command::new("nvidia-smi"), NVIDIA_SMI) {
+        Ok(CommandResponseBody { succeeded: true, text: Some(text) }) => {
             cuda_version(&text).unwrap_or(UNKNOWN_CUDA).to_owned()
         }
         _ => String::new(),
@@ -64,7 +64,7 @@ fn ask_driver() -> String {
 /// The version in the table that `nvidia-smi` prints: `CUDA Version: 12.4`, and from driver 610 on `CUDA UMD Version: 13.3`.
 fn cuda_version(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("CUDA UMD Version:").or_else(|| text.split_once("CUDA Version:"))?;
-    let version = rest.trim_start().split(|letter: char| !letter.is_ascii_digit() && letter != '.').next()?;
+    let version = rest.trim_start().split(|c: char| !c.is_ascii_digit() && c != '.').next()?;
     Some(version).filter(|version| !version.is_empty())
 }
 

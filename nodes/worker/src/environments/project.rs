@@ -78,7 +78,7 @@ pub(super) fn has_own_index(recipe: &Recipe) -> bool {
     settings
         .as_ref()
         .and_then(Value::as_table)
-        .is_some_and(|settings| PackageIndexes::of_uv(settings).default.is_some())
+        .is_some_and(|settings| PackageIndexes::from_uv(settings).default.is_some())
 }
 
 /// The project's Python as a conda file; `None` if it is of a kind that only `uv` has, such as `pypy@3.10`.
@@ -86,7 +86,7 @@ pub(super) fn python_for_conda(pyproject: &str, recipe: &Recipe) -> Option<Conda
     let pinned = recipe.files.get(".python-version").and_then(|text| text.split_whitespace().next());
     let version =
         match pinned.map(|pinned| pinned.trim_start_matches("cpython").trim_start_matches(['@', '-'])) {
-            Some(pinned) if pinned.chars().all(|letter| letter.is_ascii_digit() || letter == '.') => {
+            Some(pinned) if pinned.chars().all(|c| c.is_ascii_digit() || c == '.') => {
                 format!("={pinned}")
             }
             Some(_) => return None,
@@ -122,13 +122,13 @@ impl fmt::Debug for OwnPackage {
 
 /// The project's own package, if `uv` takes the project for one.
 pub(super) fn own_package(pyproject: &str, maker: &EnvironmentBuilder<'_>) -> Option<OwnPackage> {
-    let is_package = find(pyproject, &["tool", "uv", "package"]).and_then(|said| said.as_bool());
+    let is_package = find(pyproject, &["tool", "uv", "package"]).and_then(|value| value.as_bool());
     if !is_package.unwrap_or_else(|| find(pyproject, &["build-system"]).is_some()) {
         return None;
     }
-    let uv = maker.uv().ok()?;
+    let uv = maker.build_uv_step().ok()?;
     let is_for_uv = |name: &str| {
-        let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
+        let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         let is_of_host = maker.image.is_some() && name == env_vars::UV_CACHE_DIR;
         let is_network_related = name.starts_with("SSL_CERT_") || name.to_lowercase().ends_with("_proxy");
         is_plain
@@ -180,8 +180,8 @@ impl OwnPackage {
     ) -> (Vec<String>, (String, String)) {
         let paths = [&self.uv, &self.settings, &venv.join("bin/python"), project]
             .map(|path: &Path| path.display().to_string());
-        let words = [shell, "-c", INSTALL, "tidegate-project"].map(str::to_owned).into_iter().chain(paths);
-        (words.collect(), (env_vars::TIDEGATE_PROJECT_SETTINGS.to_owned(), self.variables.clone()))
+        let args = [shell, "-c", INSTALL, "tidegate-project"].map(str::to_owned).into_iter().chain(paths);
+        (args.collect(), (env_vars::TIDEGATE_PROJECT_SETTINGS.to_owned(), self.variables.clone()))
     }
 }
 

@@ -10,7 +10,7 @@ use super::{
     conda_file::{CondaFileContent, PlainPython},
     in_image::real_path,
     project,
-    steps::{BuildStep, EnvironmentBuilder, LIST, needed},
+    steps::{BuildStep, EnvironmentBuilder, LIST, require_program},
 };
 
 /// Copies the wheels that `ensurepip` would install into the folder `seed`, and prints their names. `uv` installs them in a tenth
@@ -34,7 +34,7 @@ impl EnvironmentBuilder<'_> {
         python: Option<&str>,
         requirements: &[String],
     ) -> Result<(), BuildError> {
-        self.announce(needed(self.uv.as_deref(), "uv")?);
+        self.announce(require_program(self.uv.as_deref(), "uv")?);
         self.make_venv(python).await?;
         if !requirements.is_empty() {
             self.install_by_uv(["-r", LIST]).await?;
@@ -45,11 +45,11 @@ impl EnvironmentBuilder<'_> {
     /// Conda is needed only for its own packages, or for a Python that `uv` does not find.
     pub(super) async fn build_conda_file(&self, content: &CondaFileContent) -> Result<(), BuildError> {
         let (Some(python), Some(uv)) = (content.without_conda(), &self.uv) else {
-            return self.build_with_conda(content, self.conda_order(content).await?).await;
+            return self.build_with_conda(content, self.resolve_conda_order(content).await?).await;
         };
         if self.conda.is_some()
             && !self.has_python(python.version.as_deref()).await?
-            && let Ok(order) = self.conda_order(content).await
+            && let Ok(order) = self.resolve_conda_order(content).await
         {
             return self.build_with_conda(content, order).await;
         }
@@ -65,13 +65,13 @@ impl EnvironmentBuilder<'_> {
 
     /// Installs the dependencies of a project. Each run installs the project's own package from its code.
     pub(super) async fn build_project(&self, pyproject: &str, is_locked: bool) -> Result<(), BuildError> {
-        self.announce(needed(self.uv.as_deref(), "uv")?);
-        let mut sync = self.uv()?.args(["sync", "--no-install-project", "--compile-bytecode"]);
+        self.announce(require_program(self.uv.as_deref(), "uv")?);
+        let mut sync = self.build_uv_step()?.args(["sync", "--no-install-project", "--compile-bytecode"]);
         sync = sync.args(is_locked.then_some("--frozen")).args(self.is_rebuild.then_some("--refresh"));
         if self.conda.is_some()
             && !self.has_python(None).await?
             && let Some(python) = project::python_for_conda(pyproject, self.recipe)
-            && let Ok(order) = self.conda_order(&python).await
+            && let Ok(order) = self.resolve_conda_order(&python).await
         {
             let base = self.place.join("python");
             self.create(&order, &base).await?;
@@ -98,8 +98,8 @@ impl EnvironmentBuilder<'_> {
     }
 
     /// `uv`, with the machine's indexes unless a project has a default of its own.
-    pub(super) fn uv(&self) -> Result<BuildStep, BuildError> {
-        let mut step = BuildStep::new(real_path(needed(self.uv.as_deref(), "uv")?));
+    pub(super) fn build_uv_step(&self) -> Result<BuildStep, BuildError> {
+        let mut step = BuildStep::new(real_path(require_program(self.uv.as_deref(), "uv")?));
         if !project::has_own_index(self.recipe) {
             step.variables.clone_from(&self.indexes.for_uv);
         }
@@ -112,18 +112,18 @@ impl EnvironmentBuilder<'_> {
 
     /// Whether `uv` finds a Python without a download. Without a version it looks for that of the project.
     async fn has_python(&self, version: Option<&str>) -> Result<bool, BuildError> {
-        let find = self.uv()?.args(["python", "find", "--system", "--no-python-downloads"]);
-        Ok(self.answer(find.args(version)).await?.is_some())
+        let find = self.build_uv_step()?.args(["python", "find", "--system", "--no-python-downloads"]);
+        Ok(self.capture_output(find.args(version)).await?.is_some())
     }
 
     async fn make_venv(&self, python: Option<&str>) -> Result<(), BuildError> {
-        let venv = self.uv()?.args(["venv", "--no-project", "--allow-existing"]);
+        let venv = self.build_uv_step()?.args(["venv", "--no-project", "--allow-existing"]);
         let venv = venv.args(python.map(|python| format!("--python={python}")));
         self.run("uv venv", venv.args(["--"]).path(self.place)).await
     }
 
     fn uv_install(&self, python: &Path) -> Result<BuildStep, BuildError> {
-        Ok(self.uv()?.args(["pip", "install", "--python"]).path(python))
+        Ok(self.build_uv_step()?.args(["pip", "install", "--python"]).path(python))
     }
 
     /// Runs cannot keep bytecode in the environment, so it is compiled now.
@@ -143,7 +143,7 @@ impl EnvironmentBuilder<'_> {
         if !tools.is_empty() {
             self.install_by_uv(tools).await?;
         }
-        self.install_optional(&python.usual_tools).await
+        self.install_optional(&python.default_tools).await
     }
 
     /// Adds pip to the environment if possible, so that `pip` in a run is not the machine's.
@@ -154,14 +154,16 @@ impl EnvironmentBuilder<'_> {
     /// Installs the pip that comes with Python, and for `venv` all that `python -m venv` would. Returns whether there is one.
     async fn seed(&self, like: &str) -> Result<bool, BuildError> {
         let copy = BuildStep::new(self.python()).args(["-I", "-c", SEED, like]);
-        let Some(names) = self.answer(copy).await? else { return Ok(false) };
+        let Some(names) = self.capture_output(copy).await? else { return Ok(false) };
         let install = self.uv_install(&self.python())?.args(["--no-config", "--no-cache", "--no-index"]);
-        Ok(self.answer(install.args(["--find-links=seed"]).args(names.lines())).await?.is_some())
+        Ok(self.capture_output(install.args(["--find-links=seed"]).args(names.lines())).await?.is_some())
     }
 
     /// Installs tools that the user has not asked for. A failure is logged, and the build continues.
     async fn install_optional(&self, tools: &[&str]) -> Result<(), BuildError> {
-        if !tools.is_empty() && self.answer(self.uv_install(&self.python())?.args(tools)).await?.is_none() {
+        if !tools.is_empty()
+            && self.capture_output(self.uv_install(&self.python())?.args(tools)).await?.is_none()
+        {
             let tools = tools.join(" and ");
             self.programs
                 .log

@@ -53,7 +53,7 @@ impl Recipe {
 
 pub(super) fn short_digest(text: &str) -> String {
     let digest = Digest::of(text.as_bytes()).to_string();
-    digest.chars().skip_while(|letter| *letter != '-').skip(1).take(DIGEST_CHARS).collect()
+    digest.chars().skip_while(|c| *c != '-').skip(1).take(DIGEST_CHARS).collect()
 }
 
 #[cfg(test)]

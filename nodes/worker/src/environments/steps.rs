@@ -13,7 +13,7 @@ use tokio::process::Command;
 
 use super::{
     BuildError,
-    described::NAMELESS,
+    from_job::NAMELESS,
     in_image::BuildImage,
     indexes::{MachineIndexes, value},
     once::{keep, on_thread},
@@ -65,7 +65,7 @@ impl BuildStep {
     }
 
     pub(super) fn args(mut self, arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
-        self.arguments.extend(arguments.into_iter().map(|word| word.as_ref().to_owned()));
+        self.arguments.extend(arguments.into_iter().map(|arg| arg.as_ref().to_owned()));
         self
     }
 
@@ -143,7 +143,7 @@ impl EnvironmentBuilder<'_> {
     }
 
     /// What a step prints, if it succeeds. The log gets nothing.
-    pub(super) async fn answer(&self, step: BuildStep) -> Result<Option<String>, BuildError> {
+    pub(super) async fn capture_output(&self, step: BuildStep) -> Result<Option<String>, BuildError> {
         self.prepare(&step)?;
         let output = self.command(&step).stderr(Stdio::null()).output().await.ok();
         Ok(output
@@ -184,8 +184,11 @@ impl EnvironmentBuilder<'_> {
     }
 }
 
-/// The program, or the error that says how to get `usual`.
-pub(super) fn needed<'a>(program: Option<&'a Path>, usual: &str) -> Result<&'a Path, BuildError> {
+/// The program, or the error that says how to get `default_name`.
+pub(super) fn require_program<'a>(
+    program: Option<&'a Path>,
+    default_name: &str,
+) -> Result<&'a Path, BuildError> {
     let error = || io::Error::other("this node has no program that can build the environment");
-    program.ok_or_else(|| BuildError::NoProgram { program: usual.into(), error: error() })
+    program.ok_or_else(|| BuildError::NoProgram { program: default_name.into(), error: error() })
 }

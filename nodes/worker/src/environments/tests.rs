@@ -133,7 +133,7 @@ async fn packages_of_conda_are_installed_from_their_channels_and_not_on_the_host
 }
 
 #[tokio::test]
-async fn the_usual_channel_follows_those_of_the_file() {
+async fn the_default_channel_follows_those_of_the_file() {
     let mut node = TestNode::with_conda(CONDA);
     node.all.settings.outside.mirrors.insert("conda-forge".to_owned(), "file:///srv/conda".to_owned());
     for (channels, expected) in [
@@ -209,7 +209,10 @@ async fn the_limit_deletes_what_is_unused_and_keeps_what_a_run_uses() {
 #[tokio::test]
 async fn packages_are_installed_with_the_rights_of_the_runs_user() {
     if !rustix::process::geteuid().is_root() {
-        tidegate_skip::skipped("packages_are_installed_with_the_rights_of_the_runs_user", "needs root");
+        tidegate_skip::report_skipped(
+            "packages_are_installed_with_the_rights_of_the_runs_user",
+            "needs root",
+        );
         return;
     }
     let account = tidegate_os::unix_user::Accounts::new(None).find(Some("daemon")).unwrap().unwrap();

@@ -38,7 +38,7 @@ const OF_ACTIVE_ENVIRONMENT: [&str; 5] = [
 const PYTHONS: &str = "https://github.com/astral-sh/python-build-standalone/releases/download";
 
 /// The variables for builds of packages that a job names.
-pub(super) fn of_machine(all: impl Iterator<Item = (String, String)>) -> Vec<(String, String)> {
+pub(super) fn filter_machine_variables(all: impl Iterator<Item = (String, String)>) -> Vec<(String, String)> {
     let is_passed = |name: &str| {
         let begins = PASSED_PREFIXES.iter().any(|beginning| name.starts_with(beginning));
         (begins || PASSED.contains(&name)) && !OF_ACTIVE_ENVIRONMENT.contains(&name)
@@ -72,7 +72,9 @@ mod tests {
             ("PIP_INDEX_URL", "http://pypi.local/simple"),
             ("CONDA_PREFIX", "/opt/conda"),
         ];
-        let passed = of_machine(all.map(|(name, value)| (name.to_owned(), value.to_owned())).into_iter());
+        let passed = filter_machine_variables(
+            all.map(|(name, value)| (name.to_owned(), value.to_owned())).into_iter(),
+        );
         let names: Vec<&str> = passed.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["PATH", "PIP_INDEX_URL"]);
     }

@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use tidegate_store::{Digest, digest_of};
+use tidegate_store::{Digest, hash_reader};
 use tidegate_wire::{artifacts::StoredLog, log_copy::hole_text};
 
 use crate::link::{ContentSource, FilePart, UploadContents, open_log, open_parts};
@@ -18,11 +18,11 @@ const SMALL_BYTES: u64 = 64 << 10;
 ///
 /// # Errors
 ///
-/// The log cannot be read, or is larger than `most` bytes (`FileTooLarge`).
+/// The log cannot be read, or is larger than `max_bytes` bytes (`FileTooLarge`).
 pub(super) fn collect(
     path: &Path,
     cut: Option<u64>,
-    most: u64,
+    max_bytes: u64,
     contents: &mut UploadContents,
 ) -> io::Result<Option<StoredLog>> {
     // Most logs of short runs are empty, which one system call tells.
@@ -39,7 +39,7 @@ pub(super) fn collect(
     if written == 0 {
         return Ok(None);
     }
-    if written > most {
+    if written > max_bytes {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     let (digest, kept, source) = match cut.filter(|limit| written > *limit) {
@@ -49,7 +49,7 @@ pub(super) fn collect(
             (Digest::of(&bytes), bytes.len() as u64, ContentSource::Memory(bytes.into()))
         }
         None => stream(path, vec![FilePart::Bytes { from: 0, len: written }])?,
-        Some(limit) => stream(path, parts(&file, written, limit)?)?,
+        Some(limit) => stream(path, find_parts(&file, written, limit)?)?,
     };
     contents.add(digest, kept, source);
     Ok(Some(StoredLog { digest, kept, written }))
@@ -57,12 +57,12 @@ pub(super) fn collect(
 
 /// Reads parts of a file. Returns their digest, how many bytes they have, and where to read them again.
 fn stream(path: &Path, parts: Vec<FilePart>) -> io::Result<(Digest, u64, ContentSource)> {
-    let (digest, kept) = digest_of(&mut open_parts(path, &parts, 0)?)?;
+    let (digest, kept) = hash_reader(&mut open_parts(path, &parts, 0)?)?;
     Ok((digest, kept, ContentSource::File(path.to_owned(), parts)))
 }
 
 /// The remaining parts of a log past its limit: all but its holes. On a file system without holes, its start and its end.
-fn parts(file: &File, len: u64, limit: u64) -> io::Result<Vec<FilePart>> {
+fn find_parts(file: &File, len: u64, limit: u64) -> io::Result<Vec<FilePart>> {
     let mut parts = Vec::new();
     let mut at = 0;
     while at < len {
@@ -119,7 +119,7 @@ mod tests {
 
     use super::*;
 
-    fn stored(path: &Path, cut: Option<u64>) -> Option<(StoredLog, Vec<u8>)> {
+    fn collect_stored(path: &Path, cut: Option<u64>) -> Option<(StoredLog, Vec<u8>)> {
         let mut contents = UploadContents::default();
         let log = collect(path, cut, u64::MAX, &mut contents).unwrap()?;
         let bytes = contents.read_all().unwrap().remove(0).into_vec();
@@ -131,13 +131,13 @@ mod tests {
     fn a_log_is_stored_whole_and_an_empty_one_not_at_all() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("log");
-        assert_eq!(stored(&path, None), None);
+        assert_eq!(collect_stored(&path, None), None);
         std::fs::write(&path, "").unwrap();
-        assert_eq!(stored(&path, None), None);
+        assert_eq!(collect_stored(&path, None), None);
         for len in [1, 64 << 10, (64 << 10) + 1, 1 << 20] {
             let content = vec![b'x'; len];
             std::fs::write(&path, &content).unwrap();
-            let (log, bytes) = stored(&path, None).unwrap();
+            let (log, bytes) = collect_stored(&path, None).unwrap();
             assert!(bytes == content && log.written == len as u64);
         }
     }
@@ -157,7 +157,7 @@ mod tests {
         ]
         .concat();
         // The log has no hole, as on a file system without holes.
-        let (log, bytes) = stored(&path, Some(64 << 10)).unwrap();
+        let (log, bytes) = collect_stored(&path, Some(64 << 10)).unwrap();
         assert!(bytes == expected && log.written == 1 << 20);
         fallocate(
             &file,
@@ -166,7 +166,7 @@ mod tests {
             (1 << 20) - (64 << 10),
         )
         .unwrap();
-        let (log, bytes) = stored(&path, Some(64 << 10)).unwrap();
+        let (log, bytes) = collect_stored(&path, Some(64 << 10)).unwrap();
         assert!(bytes == expected && log.written == 1 << 20);
     }
 

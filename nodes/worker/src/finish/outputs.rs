@@ -97,12 +97,12 @@ pub(super) fn collect_named(
         notes.push(format!("output `{name}` is not a directory any more: it was not kept"));
         return Ok(add_blob(FolderTree::default().encode(), contents));
     }
-    let tree = folder_tree(&path, name, contents, notes)?;
+    let tree = collect_folder_tree(&path, name, contents, notes)?;
     Ok(add_blob(tree.encode(), contents))
 }
 
 /// Adds the files of a folder, and returns its tree. Errors and notes call it `shown`.
-pub(super) fn folder_tree(
+pub(super) fn collect_folder_tree(
     path: &Path,
     shown: &str,
     contents: &mut UploadContents,

@@ -6,7 +6,7 @@ use tidegate_scheduler::message::{Assignment, End, Report};
 use tidegate_store::CodeFiles;
 use tidegate_wire::{artifacts::Artifacts, node::INLINE_BYTES};
 
-use super::{beside, logs, outputs};
+use super::{logs, outputs, stray_files};
 use crate::{
     attempts::{Finish, Parcel},
     data::UNSENT,
@@ -133,8 +133,11 @@ pub(crate) fn collect(
         found.contents.send_early(EarlySender::new(&preparer.remote, Some(folder.files().to_owned()), known));
     }
     let limit = found.finish.assignment.settings.keep_bytes;
-    let beside =
-        if has_beside { beside::select(&folder.work(), &code, limit, &mut found.notes) } else { Vec::new() };
+    let beside = if has_beside {
+        stray_files::select(&folder.work(), &code, limit, &mut found.notes)
+    } else {
+        Vec::new()
+    };
     match outputs::collect_default(&folder, &rest, &beside, &code, &mut found.contents, &mut found.notes) {
         Ok(default) => found.artifacts.default = default,
         Err(error) => found.notes.push(error.to_string()),
@@ -172,8 +175,8 @@ impl CollectedResults {
         let cut = self.finish.ending.log_cut.then_some(limit);
         let may_have_stalled =
             self.finish.ending.ended.0.abs_diff(self.finish.ending.started.0) >= WATCHED_MICROS;
-        let most = if effort == Effort::Light { LIGHT_BYTES } else { u64::MAX };
-        let mut log = |path: PathBuf, name| match logs::collect(&path, cut, most, &mut self.contents) {
+        let max_bytes = if effort == Effort::Light { LIGHT_BYTES } else { u64::MAX };
+        let mut log = |path: PathBuf, name| match logs::collect(&path, cut, max_bytes, &mut self.contents) {
             Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
                 self.too_much = true;
                 None

@@ -92,13 +92,13 @@ impl TreeCollector {
         let Some(real) = root.canonicalize().ok().filter(|_| !self.undecided.is_empty()) else { return };
         let kept: BTreeSet<_> = self.entries.iter().map(|entry| real.join(&entry.path)).collect();
         for (path, reason) in std::mem::take(&mut self.undecided) {
-            let has_room = self.entries.len() < MAX_COLLECTED_ENTRIES
+            let has_capacity = self.entries.len() < MAX_COLLECTED_ENTRIES
                 && self.bytes + path.len() + ENTRY_BYTES <= MAX_TREE_BYTES;
             let link = root.join(&path);
             let is_kept = link.is_symlink() && link.canonicalize().is_ok_and(|target| kept.contains(&target));
             let target =
                 relative_target(root, Path::new(&path)).and_then(|way| way.to_str().map(str::to_owned));
-            match target.filter(|_| is_kept && has_room && obstacle(&path).is_none()) {
+            match target.filter(|_| is_kept && has_capacity && obstacle(&path).is_none()) {
                 Some(target) => self.push(path, TreeKind::Symlink { target }),
                 None => self.leave_out(&path, &reason),
             }
@@ -246,8 +246,11 @@ fn read_entry(place: &Path, contents: &mut UploadContents) -> Result<TreeKind, E
 /// Scans a folder. If the command made something unreadable, it is opened again, since its files belong to us.
 fn scan(place: &Path, contents: &UploadContents) -> Result<ScannedFolder, ScanError> {
     let options = ScanOptions::output(u64::MAX);
-    let scan_once =
-        || scan_folder_with(place, &options, CodeRules::default(), &|file, most| contents.hash(file, most));
+    let scan_once = || {
+        scan_folder_with(place, &options, CodeRules::default(), &|file, max_bytes| {
+            contents.hash(file, max_bytes)
+        })
+    };
     for _ in 0..OPENED_MAX {
         match scan_once() {
             Err(ScanError::Io { path, source, .. })

@@ -4,7 +4,7 @@ use std::io;
 
 use tidegate_store::{Digest, FolderTree};
 
-use super::{beside::size, outputs::add_blob, report::CollectedResults, tree_collector::TreeCollector};
+use super::{outputs::add_blob, report::CollectedResults, stray_files::size, tree_collector::TreeCollector};
 use crate::{data::UnsentOutput, environments::once};
 
 /// What goes to a datastore can be far more than controllers have room for. `keep_files` replaces this limit.
@@ -46,7 +46,7 @@ impl CollectedResults {
     fn add_unsent(&mut self, UnsentOutput { name, folder, cached, .. }: &UnsentOutput) -> io::Result<Digest> {
         let bytes = match cached {
             Some(files) => files.iter().map(|file| Ok(folder.join(file).metadata()?.len())).sum(),
-            None => once::bytes(folder, false),
+            None => once::measure_bytes(folder, false),
         }?;
         let limit = self.finish.assignment.settings.keep_bytes.unwrap_or(KEEP_BYTES);
         if bytes > limit {

@@ -71,7 +71,7 @@ pub(crate) fn give(folder: &Path, user: &FileUser) -> io::Result<()> {
 }
 
 /// The first folder on the way to a file that the user may not pass. `None`: the user can reach the file.
-pub(crate) fn closed_folder(path: &Path, user: &FileUser) -> io::Result<Option<PathBuf>> {
+pub(crate) fn find_closed_folder(path: &Path, user: &FileUser) -> io::Result<Option<PathBuf>> {
     let path = path.canonicalize()?;
     let mut folders: Vec<&Path> = path.ancestors().collect();
     folders.reverse();
@@ -120,7 +120,7 @@ mod tests {
         mine.give_to(&nobody).unwrap();
         node.let_users_pass().unwrap();
 
-        let closed = |path: &Path| closed_folder(path, &nobody).unwrap();
+        let closed = |path: &Path| find_closed_folder(path, &nobody).unwrap();
         let real = temp.path().canonicalize().unwrap();
         assert_eq!(closed(&mine.work()), Some(real), "the directory above the node's is not ours to open");
         make_traversable(temp.path()).unwrap();

@@ -20,7 +20,7 @@ use super::{DiskSpace, KEPT_FOLDERS};
 const MAX_ENTRIES: usize = 200_000;
 const MAX_DEPTH: usize = 256;
 /// A copy reports progress after so many bytes.
-const PIECE_BYTES: u64 = 4 << 20;
+const CHUNK_BYTES: u64 = 4 << 20;
 /// A link stays until its copy is complete.
 const PARTIAL: &str = ".tidegate-linked";
 
@@ -179,7 +179,7 @@ impl InputCopy<'_> {
         if DiskSpace::of(to)?.is_less_than(found.len().saturating_add(self.links.keep_free_bytes)) {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "it does not fit the node's disk"));
         }
-        while io::copy(&mut (&from).take(PIECE_BYTES), &mut copy)? > 0 {
+        while io::copy(&mut (&from).take(CHUNK_BYTES), &mut copy)? > 0 {
             (self.links.progress)();
         }
         Ok(())
@@ -199,7 +199,10 @@ mod tests {
     use super::*;
 
     /// Runs a script in an attempt's directory, which has the input `mounted`, and replaces its links.
-    fn after(script: &str, keep_free_bytes: u64) -> (tempfile::TempDir, Result<(), LinkNotCopied>) {
+    fn replace_after_script(
+        script: &str,
+        keep_free_bytes: u64,
+    ) -> (tempfile::TempDir, Result<(), LinkNotCopied>) {
         let temp = tempfile::tempdir().unwrap();
         let script = format!(
             "mkdir -p named/o mounted/d other; echo rows > mounted/d/a; echo private > other/b; {script}"
@@ -227,7 +230,7 @@ mod tests {
     #[test]
     fn only_what_lies_in_an_input_is_copied() {
         let script = "ln -s other inputs; ln -s . mounted/d/cycle; ln -s $PWD/other mounted/d/out; ln -s $PWD/mounted/d $PWD/inputs/b named/o";
-        let (temp, done) = after(script, 0);
+        let (temp, done) = replace_after_script(script, 0);
         done.unwrap();
         let output = temp.path().join("named/o");
         fs::remove_dir_all(temp.path().join("mounted")).unwrap();
@@ -239,9 +242,9 @@ mod tests {
 
     #[test]
     fn a_copy_that_does_not_fit_is_an_error_and_leaves_nothing() {
-        let (temp, done) = after("ln -s $PWD/mounted/d named/o", u64::MAX);
-        let said = done.unwrap_err().to_string();
-        assert!(said.contains("`named/o/d`") && said.contains("does not fit"), "{said}");
+        let (temp, done) = replace_after_script("ln -s $PWD/mounted/d named/o", u64::MAX);
+        let message = done.unwrap_err().to_string();
+        assert!(message.contains("`named/o/d`") && message.contains("does not fit"), "{message}");
         assert_eq!(fs::read_dir(temp.path().join("named/o")).unwrap().count(), 1);
     }
 }

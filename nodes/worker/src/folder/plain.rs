@@ -27,13 +27,13 @@ pub(super) struct PlainLink {
     target: PathBuf,
 }
 
-fn is_plain(letter: char) -> bool {
-    letter.is_alphanumeric() || "._-+=,@%~".contains(letter)
+fn is_plain(c: char) -> bool {
+    c.is_alphanumeric() || "._-+=,@%~".contains(c)
 }
 
 /// The name with `_` in place of each character that a shell may interpret.
 pub(crate) fn plain_name(name: &str) -> String {
-    name.chars().map(|letter| if is_plain(letter) { letter } else { '_' }).collect()
+    name.chars().map(|c| if is_plain(c) { c } else { '_' }).collect()
 }
 
 /// A plain path to the same folder, with the link that it uses, if it needs one. If no link can be made, the path stays.

@@ -19,12 +19,12 @@ use std::{
 
 use super::{
     AttemptFolder,
-    untouched::{FolderStamps, UntouchedFolder},
+    change_detection::{FolderStamps, UntouchedFolder},
 };
 use tidegate_os::locked;
 
 /// At most this many spare folders are kept.
-const MOST: usize = 256;
+const MAX_SPARE_FOLDERS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct SpareFolders {
@@ -67,7 +67,7 @@ impl SpareFolders {
     /// whether it did; otherwise the folder is still where it was.
     pub(super) fn put(&self, place: &Path, folder: &AttemptFolder) -> io::Result<bool> {
         let stamps = locked(&self.taken).remove(folder.root().as_os_str()).unwrap_or_default();
-        if locked(&self.free).len() >= MOST {
+        if locked(&self.free).len() >= MAX_SPARE_FOLDERS {
             return Ok(false);
         }
         let Some(untouched) = UntouchedFolder::check(folder.root(), stamps)? else { return Ok(false) };
@@ -134,7 +134,7 @@ mod tests {
     }
 
     /// A folder as it is when its run has ended.
-    fn made(node: &WorkerFolder, fence: u64, printed: &str) -> AttemptFolder {
+    fn make_used_folder(node: &WorkerFolder, fence: u64, printed: &str) -> AttemptFolder {
         let folder = node.attempt(Fence(fence));
         node.make(&folder).unwrap();
         folder.write_record(&record(fence)).unwrap();
@@ -149,7 +149,7 @@ mod tests {
     /// Uses a spare folder until all of its parts have stamps.
     fn stamp_a_spare_folder(node: &WorkerFolder) {
         let is_stamped = || {
-            node.release(&made(node, 9, ""))?;
+            node.release(&make_used_folder(node, 9, ""))?;
             Ok(locked(&node.spares.free)[0].1.are_complete().then_some(()))
         };
         tidegate_tests::wait::until("the directory to be old enough for stamps", is_stamped).unwrap();
@@ -159,7 +159,7 @@ mod tests {
     fn a_later_agent_does_not_take_the_old_record_of_a_spare_folder_for_that_of_its_attempt() {
         let temp = tempfile::tempdir().unwrap();
         let node = WorkerFolder::open(temp.path()).unwrap();
-        node.release(&made(&node, 1, "")).unwrap();
+        node.release(&make_used_folder(&node, 1, "")).unwrap();
         let second = node.attempt(Fence(2));
         node.make(&second).unwrap();
         assert!(node.recover().unwrap().is_empty() && !second.root().exists());
@@ -169,15 +169,15 @@ mod tests {
     fn an_unchanged_folder_is_used_again() {
         let temp = tempfile::tempdir().unwrap();
         let node = WorkerFolder::open(temp.path()).unwrap();
-        let first = made(&node, 1_000_000, "output of the first run");
+        let first = make_used_folder(&node, 1_000_000, "output of the first run");
         let first_inode = inode(&first);
         node.release(&first).unwrap();
         assert!(!first.root().exists());
-        let second = made(&node, 2, "");
+        let second = make_used_folder(&node, 2, "");
         assert_eq!(inode(&second), first_inode);
         assert_eq!(fs::read(second.stdout()).unwrap(), b"");
         // There is no other spare folder. A later agent finds the right record in each folder.
-        let third = made(&node, 3, "");
+        let third = make_used_folder(&node, 3, "");
         assert_ne!(inode(&third), first_inode);
         let found = node.recover().unwrap();
         let fences: Vec<u64> = found.iter().map(|(fence, _)| fence.0).collect();
@@ -189,18 +189,18 @@ mod tests {
         node.release(&second).unwrap();
         node.recover().unwrap();
         assert!(!temp.path().join("spare").exists());
-        made(&WorkerFolder::open(temp.path()).unwrap(), 4, "");
+        make_used_folder(&WorkerFolder::open(temp.path()).unwrap(), 4, "");
     }
 
     #[test]
     fn a_reader_of_a_log_never_gets_the_output_of_another_run() {
         let temp = tempfile::tempdir().unwrap();
         let node = WorkerFolder::open(temp.path()).unwrap();
-        let first = made(&node, 1, "");
+        let first = make_used_folder(&node, 1, "");
         let mut log = first.open_log(&first.stdout()).unwrap();
         node.release(&first).unwrap();
         assert!(!first.root().exists() && first.open_log(&first.stdout()).is_err());
-        made(&node, 2, "output of the second run");
+        make_used_folder(&node, 2, "output of the second run");
         let mut text = String::new();
         log.read_to_string(&mut text).unwrap();
         assert_eq!(text, "");
@@ -248,7 +248,7 @@ mod tests {
             if is_stamped {
                 stamp_a_spare_folder(&node);
             }
-            let folder = made(&node, 1, "");
+            let folder = make_used_folder(&node, 1, "");
             touch(&folder).unwrap();
             if what == "an output" {
                 assert!(!folder.is_empty("outputs").unwrap() && folder.is_empty("logs").unwrap());

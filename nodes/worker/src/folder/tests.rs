@@ -109,13 +109,13 @@ fn the_incarnation_is_drawn_once_and_clearing_deletes_the_folder() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path().join("node");
     let node = WorkerFolder::open(&root).unwrap();
-    let lost = node.incarnation().unwrap();
+    let lost = node.ensure_incarnation().unwrap();
     fs::write(root.join("incarnation"), "").unwrap();
-    let drawn = node.incarnation().unwrap();
+    let drawn = node.ensure_incarnation().unwrap();
     assert_ne!(drawn, lost, "the file is empty after a power failure");
-    assert_eq!(WorkerFolder::open(&root).unwrap().incarnation().unwrap(), drawn);
+    assert_eq!(WorkerFolder::open(&root).unwrap().ensure_incarnation().unwrap(), drawn);
     node.attempt(Fence(1)).make().unwrap();
     node.clear(false).unwrap();
     assert!(!root.exists());
-    assert_ne!(WorkerFolder::open(&root).unwrap().incarnation().unwrap(), drawn);
+    assert_ne!(WorkerFolder::open(&root).unwrap().ensure_incarnation().unwrap(), drawn);
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::folder::DiskSpace;
 
 /// On a large disk, more free space than this is always enough.
-const MOST_KEPT: u64 = 10 << 30;
+const MAX_KEPT_BYTES: u64 = 10 << 30;
 
 #[derive(Debug)]
 pub(super) struct DiskCheck {
@@ -24,24 +24,24 @@ impl DiskCheck {
         self.is_full
     }
 
-    pub(super) fn problem(&mut self) -> Option<String> {
+    pub(super) fn find_problem(&mut self) -> Option<String> {
         let space = match DiskSpace::of(&self.folder) {
             Ok(space) => space,
             Err(error) => return Some(format!("its disk cannot be read: {error}")),
         };
-        let least = least_free(space.total_bytes(), self.keep_free);
+        let min_free = min_free_bytes(space.total_bytes(), self.keep_free);
         // A quarter more must be free again, so that the node does not change its state with each small file.
-        self.is_full = space.is_less_than(if self.is_full { least + least / 4 } else { least });
+        self.is_full = space.is_less_than(if self.is_full { min_free + min_free / 4 } else { min_free });
         self.is_full.then(|| {
             let folder = self.folder.display();
-            format!("its disk is nearly full: less than {} MiB are free for {folder}", least >> 20)
+            format!("its disk is nearly full: less than {} MiB are free for {folder}", min_free >> 20)
         })
     }
 }
 
 /// The space that must be free: a twentieth of the disk, and what a run needs to start.
-fn least_free(total: u64, keep_free: u64) -> u64 {
-    (total / 20).min(MOST_KEPT).max(keep_free)
+fn min_free_bytes(total: u64, keep_free: u64) -> u64 {
+    (total / 20).min(MAX_KEPT_BYTES).max(keep_free)
 }
 
 #[cfg(test)]
@@ -50,18 +50,18 @@ mod tests {
 
     #[test]
     fn a_twentieth_of_the_disk_must_be_free() {
-        assert_eq!(least_free(100 << 30, 16 << 20), 5 << 30);
-        assert_eq!(least_free(4 << 40, 16 << 20), MOST_KEPT);
-        assert_eq!(least_free(100 << 20, 16 << 20), 16 << 20);
+        assert_eq!(min_free_bytes(100 << 30, 16 << 20), 5 << 30);
+        assert_eq!(min_free_bytes(4 << 40, 16 << 20), MAX_KEPT_BYTES);
+        assert_eq!(min_free_bytes(100 << 20, 16 << 20), 16 << 20);
     }
 
     #[test]
     fn a_disk_without_enough_space_is_a_problem() {
         let folder = tempfile::tempdir().unwrap();
-        let check = |keep_free| DiskCheck::new(folder.path().to_owned(), keep_free).problem();
+        let check = |keep_free| DiskCheck::new(folder.path().to_owned(), keep_free).find_problem();
         let problem = check(1 << 60).expect("no disk is that large");
         assert!(problem.starts_with("its disk is nearly full"), "{problem}");
-        let absent = DiskCheck::new(folder.path().join("absent"), 0).problem().unwrap();
+        let absent = DiskCheck::new(folder.path().join("absent"), 0).find_problem().unwrap();
         assert!(absent.starts_with("its disk cannot be read"), "{absent}");
     }
 }

@@ -9,12 +9,12 @@ use std::{
 };
 
 use rustix::fs::{Access, access};
-use tidegate_os::command::{CommandAnswer, ask};
+use tidegate_os::command::{CommandResponseBody, run_with_timeout};
 
 use crate::{
     gpus::GpuLimits,
     machine::{GpuList, gpu_files},
-    threads::detached,
+    threads::run_detached,
 };
 
 /// Time limit for `nvidia-smi`. Without a persistent driver it initialises every GPU first, which takes seconds.
@@ -37,11 +37,11 @@ impl GpuCheck {
         Self { wanted, command: vec!["nvidia-smi", "-L"], root: "/".into(), limits }
     }
 
-    pub(super) async fn problem(self) -> Option<String> {
+    pub(super) async fn check(self) -> Option<String> {
         if self.wanted == 0 {
             return None;
         }
-        let checked = detached(move || self.find_problem()).await;
+        let checked = run_detached(move || self.find_problem()).await;
         checked.unwrap_or_else(|error| Some(format!("its GPUs cannot be checked: {error}")))
     }
 
@@ -55,14 +55,14 @@ impl GpuCheck {
             return self.incomplete(&by_files).or_else(|| self.try_access(&by_files));
         }
         let [program, arguments @ ..] = &self.command[..] else { return None };
-        match ask(Command::new(program).args(arguments), LIMIT) {
-            Ok(CommandAnswer { succeeded: true, text }) => {
+        match run_with_timeout(Command::new(program).args(arguments), LIMIT) {
+            Ok(CommandResponseBody { succeeded: true, text }) => {
                 let listed = self.limits.list(Some(&text.unwrap_or_default()), &self.root);
                 self.incomplete(&listed)
             }
-            Ok(CommandAnswer { succeeded: false, text }) => {
-                let said = text.as_ref().and_then(|text| text.lines().next()).unwrap_or("no message");
-                Some(format!("`nvidia-smi` fails ({said}); {ADVICE}"))
+            Ok(CommandResponseBody { succeeded: false, text }) => {
+                let message = text.as_ref().and_then(|text| text.lines().next()).unwrap_or("no message");
+                Some(format!("`nvidia-smi` fails ({message}); {ADVICE}"))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.try_files(),
             Err(error) => {

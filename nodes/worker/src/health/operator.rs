@@ -13,7 +13,7 @@ use tidegate_os::{command::exchange, env_vars};
 use tidegate_scheduler::{ids::NodeId, message::Assignment};
 use tokio::sync::Notify;
 
-use crate::threads::detached;
+use crate::threads::run_detached;
 
 /// How much of the command's last line is shown.
 const LINE_CHARACTERS: usize = 300;
@@ -100,7 +100,7 @@ impl OperatorCheck {
     }
 
     async fn execute(&self, occasion: &CheckOccasion) -> Option<String> {
-        let (word, when, run) = match occasion {
+        let (label, when, run) = match occasion {
             CheckOccasion::Start => ("start", "at the agent's start", None),
             CheckOccasion::Before(run) => ("before", "before a run", Some(run)),
             CheckOccasion::After(run) => ("after", "after a run", Some(run)),
@@ -109,7 +109,7 @@ impl OperatorCheck {
         // One stream keeps the order of the lines.
         shell.arg("-c").arg(format!("exec 2>&1\n{}", self.settings.command)).current_dir(&self.folder);
         shell
-            .env(env_vars::TIDEGATE_HEALTH_CHECK, word)
+            .env(env_vars::TIDEGATE_HEALTH_CHECK, label)
             .env(env_vars::TIDEGATE_NODE, self.node.0.to_string());
         if let Some(run) = run {
             let gpus: Vec<String> = run.devices.iter().map(|device| device.to_string()).collect();
@@ -117,12 +117,12 @@ impl OperatorCheck {
             shell.env(env_vars::TIDEGATE_GPUS, gpus.join(","));
         }
         let limit = Duration::from_secs(self.settings.timeout.get().into());
-        let said = match detached(move || exchange(&mut shell, Vec::new(), limit)).await.flatten() {
+        let output = match run_detached(move || exchange(&mut shell, Vec::new(), limit)).await.flatten() {
             Ok(output) if output.status.success() => return None,
             Ok(output) => last_line(&output.stdout).unwrap_or_else(|| output.status.to_string()),
             Err(error) => error.to_string(),
         };
-        Some(format!("its health check failed {when}: {said}"))
+        Some(format!("its health check failed {when}: {output}"))
     }
 
     fn failed(&self) -> MutexGuard<'_, Vec<(CheckOccasion, String)>> {
@@ -133,10 +133,5 @@ impl OperatorCheck {
 fn last_line(output: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(output);
     let line = text.split(['\n', '\r']).map(str::trim).rfind(|line| !line.is_empty())?;
-    Some(
-        line.chars()
-            .map(|letter| if letter.is_control() { ' ' } else { letter })
-            .take(LINE_CHARACTERS)
-            .collect(),
-    )
+    Some(line.chars().map(|c| if c.is_control() { ' ' } else { c }).take(LINE_CHARACTERS).collect())
 }

@@ -10,7 +10,7 @@ use tidegate_os::search_path::is_executable;
 use super::loader::{self, Loading};
 
 /// First words that a shell handles itself, in bash or in a POSIX shell.
-const SHELL_WORDS: &[&str] = &[
+const SHELL_KEYWORDS: &[&str] = &[
     ".",
     ":",
     "[",
@@ -93,7 +93,7 @@ const SHELL_WORDS: &[&str] = &[
 ];
 
 /// The words of a command that needs no shell; `None` if it needs one, or may need one.
-pub(super) fn words(command: &str) -> Option<Vec<&str>> {
+pub(super) fn split_words(command: &str) -> Option<Vec<&str>> {
     let command = command.trim_matches([' ', '\t', '\n']);
     if command.is_empty() || !command.bytes().all(is_plain) {
         return None;
@@ -101,7 +101,8 @@ pub(super) fn words(command: &str) -> Option<Vec<&str>> {
     let words: Vec<&str> = command.split([' ', '\t']).filter(|word| !word.is_empty()).collect();
     let program = words.first()?;
     // An assignment, an option without a program, the number of a job, or a word that only a shell knows.
-    let odd = program.contains('=') || program.starts_with(['-', '%', '+']) || SHELL_WORDS.contains(program);
+    let odd =
+        program.contains('=') || program.starts_with(['-', '%', '+']) || SHELL_KEYWORDS.contains(program);
     (!odd).then_some(words)
 }
 
@@ -146,7 +147,7 @@ mod tests {
             ("./run.sh a,b user@host:/x 50% +x", vec!["./run.sh", "a,b", "user@host:/x", "50%", "+x"]),
             ("g++ -o x x.cc", vec!["g++", "-o", "x", "x.cc"]),
         ] {
-            assert_eq!(words(command), Some(expected), "{command}");
+            assert_eq!(split_words(command), Some(expected), "{command}");
         }
     }
 
@@ -201,20 +202,20 @@ mod tests {
             "a{b",
             "a}b",
         ] {
-            assert_eq!(words(command), None, "{command:?}");
+            assert_eq!(split_words(command), None, "{command:?}");
         }
     }
 
     #[test]
     fn every_word_of_this_machines_bash_is_known() {
         let Ok(output) = Command::new("bash").args(["-c", "compgen -b; compgen -k"]).output() else {
-            tidegate_skip::skipped("every_word_of_this_machines_bash_is_known", "there is no bash");
+            tidegate_skip::report_skipped("every_word_of_this_machines_bash_is_known", "there is no bash");
             return;
         };
         let listed = String::from_utf8(output.stdout).unwrap();
         assert!(listed.lines().count() > 50);
         for word in listed.lines() {
-            assert_eq!(words(word), None, "{word}");
+            assert_eq!(split_words(word), None, "{word}");
         }
     }
 
@@ -230,7 +231,7 @@ mod tests {
         };
         for _ in 0..100 {
             let tail: String = (0..draw(30)).map(|_| alphabet[draw(alphabet.len())]).collect();
-            let ours = words(&format!("/usr/bin/x {tail}")).map(|words| words[1..].join("\n"));
+            let ours = split_words(&format!("/usr/bin/x {tail}")).map(|words| words[1..].join("\n"));
             let script = format!("for word in {tail}; do printf '%s\\n' $word; done");
             let shell = Command::new("sh").args(["-c", &script]).output().unwrap();
             let theirs = String::from_utf8(shell.stdout).unwrap();

@@ -60,7 +60,7 @@ fn script(line: &[u8], depth: u32) -> Loading {
             line.trim_matches([' ', '\t'])
         ));
     }
-    let interpreter = line.split([' ', '\t']).find(|word| !word.is_empty());
+    let interpreter = line.split([' ', '\t']).find(|token| !token.is_empty());
     let Some(interpreter) = interpreter.filter(|path| path.starts_with('/')) else { return Loading::Unclear };
     let place = PathBuf::from(interpreter);
     if !place.exists() {
@@ -77,7 +77,7 @@ fn script(line: &[u8], depth: u32) -> Loading {
 
 /// Checks a binary program: it must be built for this kind of processor, and its loader must exist.
 fn program(head: &[u8]) -> Loading {
-    let (Some(target), Some(ours)) = (processor(head), own_processor()) else { return Loading::Unclear };
+    let (Some(target), Some(ours)) = (parse_cpu_kind(head), own_cpu_kind()) else { return Loading::Unclear };
     if target != ours {
         return Loading::Refused(format!(
             "it was built for {}, but this node has {}",
@@ -99,13 +99,13 @@ fn program(head: &[u8]) -> Loading {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ProcessorKind {
+struct CpuKind {
     bits: u8,
     order: u8,
     kind: u16,
 }
 
-impl ProcessorKind {
+impl CpuKind {
     fn name(self) -> String {
         match self.kind {
             3 => "x86 with 32 bits".to_owned(),
@@ -118,18 +118,18 @@ impl ProcessorKind {
     }
 }
 
-fn processor(head: &[u8]) -> Option<ProcessorKind> {
+fn parse_cpu_kind(head: &[u8]) -> Option<CpuKind> {
     let bits = *head.get(4)?;
     let order = *head.get(5)?;
     let kind = [*head.get(18)?, *head.get(19)?];
     let kind = if order == 1 { u16::from_le_bytes(kind) } else { u16::from_be_bytes(kind) };
-    Some(ProcessorKind { bits, order, kind })
+    Some(CpuKind { bits, order, kind })
 }
 
 /// What this program itself was built for.
-fn own_processor() -> Option<ProcessorKind> {
-    static OWN: OnceLock<Option<ProcessorKind>> = OnceLock::new();
-    *OWN.get_or_init(|| processor(&head(Path::new("/proc/self/exe"))?))
+fn own_cpu_kind() -> Option<CpuKind> {
+    static OWN: OnceLock<Option<CpuKind>> = OnceLock::new();
+    *OWN.get_or_init(|| parse_cpu_kind(&head(Path::new("/proc/self/exe"))?))
 }
 
 /// The loader that a program names, if any; the outer `None` if `head` ends before the answer.
@@ -171,9 +171,9 @@ mod tests {
         check(&place)
     }
 
-    fn refused(content: &[u8], word: &str) {
-        let Loading::Refused(why) = of(content) else { panic!("{word}: {:?}", of(content)) };
-        assert!(why.contains(word), "{why}");
+    fn assert_refused(content: &[u8], expected: &str) {
+        let Loading::Refused(why) = of(content) else { panic!("{expected}: {:?}", of(content)) };
+        assert!(why.contains(expected), "{why}");
     }
 
     #[test]
@@ -181,13 +181,13 @@ mod tests {
         assert_eq!(of(b"#!/bin/sh\n"), Loading::Works);
         assert_eq!(of(b"#! /bin/sh -e\n"), Loading::Works);
         assert_eq!(of(b"echo hello\n"), Loading::Unclear);
-        refused(b"#!/bin/sh\r\necho\r\n", "Windows");
-        refused(b"#!/no/such/shell\n", "/no/such/shell");
+        assert_refused(b"#!/bin/sh\r\necho\r\n", "Windows");
+        assert_refused(b"#!/no/such/shell\n", "/no/such/shell");
         let own = fs::read("/bin/true").unwrap();
         assert_eq!(of(&own), Loading::Works);
         let mut other = own.clone();
         other[18] = if other[18] == 183 { 62 } else { 183 };
-        refused(&other, "this node has");
+        assert_refused(&other, "this node has");
         assert_eq!(of(&own[..100]), Loading::Unclear);
     }
 
@@ -195,10 +195,10 @@ mod tests {
     fn a_missing_loader_is_named() {
         let mut own = fs::read("/bin/true").unwrap();
         let Some(Some(name)) = loader(&own) else {
-            return tidegate_skip::skipped("a_missing_loader_is_named", "/bin/true needs no loader");
+            return tidegate_skip::report_skipped("a_missing_loader_is_named", "/bin/true needs no loader");
         };
         let at = own.windows(name.len()).position(|part| part == name.as_bytes()).unwrap();
         own[at + name.len() - 1] = b'?';
-        refused(&own, "C library");
+        assert_refused(&own, "C library");
     }
 }

@@ -71,9 +71,9 @@ impl JobPlan {
     /// Parses a body.
     pub(crate) fn read(body: &[u8]) -> Result<JobPlan, JobPlanError> {
         let spec = CommandJob::from_json_bytes(body).map_err(JobPlanError::Unreadable)?;
-        tidegate_spec::supported(&spec).map_err(JobPlanError::Unsupported)?;
+        tidegate_spec::check_supported(&spec).map_err(JobPlanError::Unsupported)?;
         let template = spec.template()?;
-        let preparation = spec.preparation()?;
+        let preparation = spec.parse_preparation()?;
         let code = match spec.code.as_ref().map(InputContent::at) {
             None => None,
             Some(Some(InputContent::Tree(digest))) => Some(digest),
@@ -115,7 +115,7 @@ impl JobPlan {
     }
 
     /// The command with its expressions expanded. `run` is the run's name, and `paths` has the path of each input.
-    pub(crate) fn command(
+    pub(crate) fn render_command(
         &self,
         run: &str,
         folder: &AttemptFolder,
@@ -125,7 +125,7 @@ impl JobPlan {
     }
 
     /// The script that runs before the command, if there is one.
-    pub(crate) fn preparation(
+    pub(crate) fn render_preparation(
         &self,
         run: &str,
         folder: &AttemptFolder,
@@ -135,7 +135,7 @@ impl JobPlan {
     }
 
     /// A part of the value of the variable `name`, with its expressions expanded. `None` if it has none.
-    pub(crate) fn variable(
+    pub(crate) fn render_variable(
         &self,
         name: &str,
         part: &str,
@@ -143,10 +143,7 @@ impl JobPlan {
         folder: &AttemptFolder,
         paths: &[(String, String)],
     ) -> Result<Option<String>, SpecError> {
-        self.spec
-            .variable_template(name, part)?
-            .map(|value| self.render(&value, run, folder, paths))
-            .transpose()
+        self.spec.parse_variable(name, part)?.map(|value| self.render(&value, run, folder, paths)).transpose()
     }
 
     fn render(
@@ -249,7 +246,7 @@ mod tests {
         let paths = [("data".to_owned(), "/in/data".to_owned()), ("file".to_owned(), "/in/file".to_owned())];
         let root = folder.root().display();
         assert_eq!(
-            job.command("r1", &folder, &paths).unwrap(),
+            job.render_command("r1", &folder, &paths).unwrap(),
             format!("t 0.1 /in/data /in/file {root}/named/model {root}/named/one/one r1 ")
         );
     }

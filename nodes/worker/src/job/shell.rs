@@ -9,7 +9,7 @@ use super::direct;
 
 /// Program and arguments for a command. `variables` is the run's whole environment, and `folder` its working folder.
 pub(crate) fn command_line(command: &str, variables: &CommandVariables, folder: &Path) -> Vec<String> {
-    direct_words(command, variables, folder).unwrap_or_else(|| shell_line(command))
+    resolve_direct_args(command, variables, folder).unwrap_or_else(|| shell_line(command))
 }
 
 /// A shell with the command.
@@ -17,13 +17,13 @@ pub(crate) fn shell_line(command: &str) -> Vec<String> {
     vec![shell_program().to_owned(), "-c".to_owned(), command.to_owned()]
 }
 
-fn direct_words(command: &str, variables: &CommandVariables, folder: &Path) -> Option<Vec<String>> {
-    let words = direct::words(command)?;
+fn resolve_direct_args(command: &str, variables: &CommandVariables, folder: &Path) -> Option<Vec<String>> {
+    let args = direct::split_words(command)?;
     if variables.iter().any(|(name, _)| direct::changes_shell(name)) {
         return None;
     }
     let path = variables.get(env_vars::PATH)?;
-    direct::can_start(words.first()?, path, folder).then(|| words.into_iter().map(str::to_owned).collect())
+    direct::can_start(args.first()?, path, folder).then(|| args.into_iter().map(str::to_owned).collect())
 }
 
 #[cfg(test)]

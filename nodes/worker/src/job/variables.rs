@@ -98,8 +98,8 @@ pub(crate) fn variables(
         folder.temporary()
     });
     all.set(env_vars::TMPDIR, temporary.to_string_lossy());
-    contract_paths(&mut all, folder, paths);
-    identity(&mut all, assignment);
+    set_contract_paths(&mut all, folder, paths);
+    set_identity(&mut all, assignment);
     let element = job.spec.tidegate.array.as_ref().and_then(|array| array.get(assignment.slot.element));
     if let Some((index, value)) = element {
         all.set(env_vars::TIDEGATE_ARRAY_INDEX, index.to_string());
@@ -119,9 +119,9 @@ pub(crate) fn variables(
             all.set(name, value);
         }
     }
-    data_paths(&mut all, job, folder, paths);
+    set_data_paths(&mut all, job, folder, paths);
     for (name, value) in job_variables {
-        set_with_former(&mut all, name, value);
+        set_with_previous(&mut all, name, value);
     }
     let of_job =
         |name: &str| job_variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
@@ -139,7 +139,7 @@ pub(crate) fn variables(
     all
 }
 
-fn contract_paths(all: &mut CommandVariables, folder: &AttemptFolder, paths: &[(String, String)]) {
+fn set_contract_paths(all: &mut CommandVariables, folder: &AttemptFolder, paths: &[(String, String)]) {
     let lasting = paths.iter().find(|(key, _)| key == CHECKPOINT_PATH);
     for (name, place) in [
         (
@@ -154,7 +154,12 @@ fn contract_paths(all: &mut CommandVariables, folder: &AttemptFolder, paths: &[(
     }
 }
 
-fn data_paths(all: &mut CommandVariables, job: &JobPlan, folder: &AttemptFolder, paths: &[(String, String)]) {
+fn set_data_paths(
+    all: &mut CommandVariables,
+    job: &JobPlan,
+    folder: &AttemptFolder,
+    paths: &[(String, String)],
+) {
     for name in job.spec.inputs.keys() {
         if let Some(text) = job.input_text(name, paths) {
             all.set(&format!("AZURE_ML_INPUT_{name}"), text);
@@ -172,7 +177,7 @@ fn data_paths(all: &mut CommandVariables, job: &JobPlan, folder: &AttemptFolder,
     }
 }
 
-fn identity(all: &mut CommandVariables, assignment: &Assignment) {
+fn set_identity(all: &mut CommandVariables, assignment: &Assignment) {
     let Assignment { run, workspace, slot, count, gang, .. } = assignment;
     // The members of a gang are one run.
     let array = *count > 1 && gang.is_none();
@@ -194,12 +199,12 @@ fn identity(all: &mut CommandVariables, assignment: &Assignment) {
 }
 
 /// Sets a list such as `/opt/bin:$PATH`, in which the variable's own name stands for the value that it had.
-fn set_with_former(all: &mut CommandVariables, name: &str, value: &str) {
+fn set_with_previous(all: &mut CommandVariables, name: &str, value: &str) {
     let own = [format!("${name}"), format!("${{{name}}}")];
-    let former = all.get(name).filter(|former| !former.is_empty());
+    let previous = all.get(name).filter(|previous| !previous.is_empty());
     let parts = value
         .split(':')
-        .filter_map(|part| if own.iter().any(|own| own == part) { former } else { Some(part) });
+        .filter_map(|part| if own.iter().any(|own| own == part) { previous } else { Some(part) });
     all.set(name, parts.collect::<Vec<_>>().join(":"));
 }
 
@@ -211,10 +216,10 @@ mod tests {
     use crate::folder::{WorkerFolder, assignment};
 
     fn all(body: &str, count: u32) -> std::collections::BTreeMap<String, String> {
-        all_of(body, count, |_| {})
+        build_variables(body, count, |_| {})
     }
 
-    fn all_of(
+    fn build_variables(
         body: &str,
         count: u32,
         change: impl FnOnce(&mut Assignment),
@@ -277,8 +282,8 @@ mod tests {
 
     #[test]
     fn variables_of_the_job_replace_the_defaults() {
-        let usual = all(r#"{"command":"x","environment":"azureml:e"}"#, 1);
-        assert_eq!((usual["PYTHONUNBUFFERED"].as_str(), usual["MKL_NUM_THREADS"].as_str()), ("1", "1"));
+        let defaults = all(r#"{"command":"x","environment":"azureml:e"}"#, 1);
+        assert_eq!((defaults["PYTHONUNBUFFERED"].as_str(), defaults["MKL_NUM_THREADS"].as_str()), ("1", "1"));
         let set = r#"{"PYTHONUNBUFFERED":"","MKL_NUM_THREADS":7}"#;
         let own =
             all(&format!(r#"{{"command":"x","environment":"azureml:e","environment_variables":{set}}}"#), 1);
@@ -288,7 +293,7 @@ mod tests {
     #[test]
     fn a_gang_member_is_no_array_element_and_sees_only_its_own_gpus() {
         let body = r#"{"command":"x","environment":"azureml:e","distribution":{"type":"pytorch"}}"#;
-        let member = all_of(body, 2, |assignment| {
+        let member = build_variables(body, 2, |assignment| {
             let addresses = vec!["10.0.0.4".to_owned(), "10.0.0.5".to_owned()];
             assignment.gang = Some(Rendezvous { addresses, port: 20_005 });
             assignment.devices = Gpus::idle(4).and_then(|gpus| gpus.unused(2)).unwrap();

@@ -33,7 +33,7 @@ pub(crate) struct AddressChanges {
 impl AddressFile {
     /// Reads the file: one `ip:port` per line. Empty lines and lines that begin with `#` are skipped.
     pub(crate) fn read(file: &Path) -> Self {
-        match text(file) {
+        match read_text(file) {
             Ok(text) => Self::parse(&text, file),
             Err(error) => Self {
                 named: BTreeSet::new(),
@@ -90,7 +90,7 @@ pub(crate) fn write_addresses(file: &Path, addresses: &[String]) -> io::Result<(
     let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
     let named = AddressFile::parse(&text, file);
     let is_usable = named.problem.is_none() && text.len() as u64 <= FILE_MAX_BYTES;
-    if !is_usable || self::text(file).is_ok_and(|known| known == text) {
+    if !is_usable || read_text(file).is_ok_and(|known| known == text) {
         return Ok(());
     }
     atomic_file::write(file, text, PRIVATE, Durability::Unsynced)
@@ -98,7 +98,7 @@ pub(crate) fn write_addresses(file: &Path, addresses: &[String]) -> io::Result<(
 
 /// The controllers' URLs for clients, as the leader has last sent them. None if the file cannot be read, which the agent reports.
 pub fn controller_urls(file: &Path) -> Vec<String> {
-    let text = text(file).unwrap_or_default();
+    let text = read_text(file).unwrap_or_default();
     text.lines().filter_map(|line| line.strip_prefix(CONTROLLER_URL)).map(str::to_owned).collect()
 }
 
@@ -113,7 +113,7 @@ pub fn own_address(peer: SocketAddr) -> Option<String> {
     Some(socket.local_addr().ok()?.ip().to_canonical().to_string())
 }
 
-fn text(file: &Path) -> io::Result<String> {
+fn read_text(file: &Path) -> io::Result<String> {
     let mut text = String::new();
     File::open(file)?.take(FILE_MAX_BYTES + 1).read_to_string(&mut text)?;
     if text.len() as u64 > FILE_MAX_BYTES {

@@ -43,7 +43,7 @@ impl Cache {
         let folder = self.0.folder.clone();
         let keep_free = self.0.keep_free;
         let options = StoreOptions { durable: false, keep_free, ..StoreOptions::default() };
-        let store = blocking(move || BlobStore::open(folder, options)).await?;
+        let store = run_blocking(move || BlobStore::open(folder, options)).await?;
         Ok(self.0.store.get_or_init(|| store).clone())
     }
 
@@ -57,7 +57,7 @@ impl Cache {
     pub(crate) async fn shrink(&self) -> Result<(), StoreError> {
         let Some(store) = self.0.store.get().cloned() else { return Ok(()) };
         let limit = self.0.limit;
-        blocking(move || {
+        run_blocking(move || {
             store.drop_expired_parts()?;
             let usage = store.usage()?;
             if usage.small_bytes + usage.file_bytes > limit {
@@ -79,12 +79,12 @@ impl Cache {
             return Ok(());
         }
         let store = self.open().await?;
-        blocking(move || store.shrink_to(0).map(drop)).await
+        run_blocking(move || store.shrink_to(0).map(drop)).await
     }
 }
 
 /// Does work on a store in a thread of its own.
-pub(super) async fn blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let done = spawn_blocking(work).await;

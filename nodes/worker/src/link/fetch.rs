@@ -7,14 +7,14 @@ use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, PARTS_PROTOCOL};
 use tokio::sync::mpsc;
 
 use super::{
-    cache::blocking,
-    remote::{BlobTransferError, LeaderClient, RequestFailure, ask},
+    cache::run_blocking,
+    remote::{BlobTransferError, LeaderClient, RequestFailure, call},
 };
 
 /// Blobs that are fetched at the same time.
 const AT_ONCE: usize = 16;
 /// Pieces of a blob that may wait to be written to disk.
-const PIECES: usize = 4;
+const QUEUED_CHUNKS: usize = 4;
 /// The largest blob there is, in bytes.
 const LARGEST: u64 = 1 << 40;
 
@@ -42,8 +42,8 @@ impl LeaderClient {
         digests: Vec<Digest>,
     ) -> Result<(), BlobTransferError> {
         let known = cache.clone();
-        let missing = blocking(move || known.missing(&digests)).await?;
-        let nearby = if missing.is_empty() { None } else { self.nearby_store().await };
+        let missing = run_blocking(move || known.find_missing(&digests)).await?;
+        let nearby = if missing.is_empty() { None } else { self.find_nearby_store().await };
         stream::iter(missing)
             .map(|digest| self.fetch_whole(cache, nearby.as_ref(), digest))
             .buffer_unordered(AT_ONCE)
@@ -82,7 +82,7 @@ impl LeaderClient {
             let cache = cache.clone();
             // An agent that is root gives its runs only copies. Any other gives them links, which must not reach the controller's file.
             let may_link = rustix::process::geteuid().is_root();
-            if blocking(move || cache.take_from(&store, digest, may_link)).await? {
+            if run_blocking(move || cache.take_from(&store, digest, may_link)).await? {
                 return Ok(());
             }
         }
@@ -94,7 +94,7 @@ async fn report_damage(link: Link, digest: Digest) -> Result<(), RequestFailure>
     if link.protocol() < PARTS_PROTOCOL {
         return Ok(());
     }
-    match ask(&link, BulkRequest::CheckBlob { digest }).await? {
+    match call(&link, BulkRequest::CheckBlob { digest }).await? {
         BulkReply::Stored | BulkReply::Missing => Ok(()),
         reply => Err(unexpected(reply)),
     }
@@ -102,29 +102,29 @@ async fn report_damage(link: Link, digest: Digest) -> Result<(), RequestFailure>
 
 async fn get_whole(link: Link, digest: Digest, limit: u64) -> Result<Vec<u8>, RequestFailure> {
     let mut stream = link.open_bulk(&BulkRequest::GetBlob { digest, offset: 0 }).await?;
-    let len = found(&mut stream, digest).await?;
+    let len = receive_found(&mut stream, digest).await?;
     if len > limit {
         return Err(BlobTransferError::TooLarge { digest, len, limit }.into());
     }
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < len {
-        let piece = data(&mut stream, len - bytes.len() as u64).await?;
-        bytes.extend_from_slice(&piece);
+        let chunk = receive_data(&mut stream, len - bytes.len() as u64).await?;
+        bytes.extend_from_slice(&chunk);
     }
     Ok(bytes)
 }
 
 /// Fetches what the cache lacks of a blob. An earlier try, or an earlier agent, may have left a part of it.
 async fn get_rest(link: Link, cache: BlobStore, digest: Digest) -> Result<(), RequestFailure> {
-    let offset = cache.received(&digest)?;
+    let offset = cache.received_len(&digest)?;
     let mut stream = link.open_bulk(&BulkRequest::GetBlob { digest, offset }).await?;
-    let len = found(&mut stream, digest).await?;
+    let len = receive_found(&mut stream, digest).await?;
     if len > LARGEST {
         return Err(BlobTransferError::TooLarge { digest, len, limit: LARGEST }.into());
     }
     let mut left = len.saturating_sub(offset);
-    let (pieces, mut arriving) = mpsc::channel(PIECES);
-    let storing = tokio::spawn(blocking(move || {
+    let (chunks, mut arriving) = mpsc::channel(QUEUED_CHUNKS);
+    let storing = tokio::spawn(run_blocking(move || {
         // Another attempt may have fetched the blob in the meantime.
         if cache.len(&digest)?.is_some() {
             return Ok(());
@@ -134,18 +134,18 @@ async fn get_rest(link: Link, cache: BlobStore, digest: Digest) -> Result<(), Re
         cache.put_part(BlobPart::of(digest, len), offset, &mut arriving)
     }));
     while left > 0 {
-        let piece = data(&mut stream, left).await?;
-        left -= piece.len() as u64;
+        let chunk = receive_data(&mut stream, left).await?;
+        left -= chunk.len() as u64;
         // If the cache has stopped reading, its result says why.
-        if pieces.send(piece).await.is_err() {
+        if chunks.send(chunk).await.is_err() {
             break;
         }
     }
-    drop(pieces);
+    drop(chunks);
     Ok(storing.await??)
 }
 
-async fn found(stream: &mut BulkStream, digest: Digest) -> Result<u64, RequestFailure> {
+async fn receive_found(stream: &mut BulkStream, digest: Digest) -> Result<u64, RequestFailure> {
     match stream.recv.message().await? {
         BulkReply::Found { len } => Ok(len),
         BulkReply::Missing => Err(RequestFailure::Final(BlobTransferError::Missing(digest))),
@@ -155,9 +155,9 @@ async fn found(stream: &mut BulkStream, digest: Digest) -> Result<u64, RequestFa
     }
 }
 
-async fn data(stream: &mut BulkStream, most: u64) -> Result<Vec<u8>, RequestFailure> {
+async fn receive_data(stream: &mut BulkStream, max_bytes: u64) -> Result<Vec<u8>, RequestFailure> {
     match stream.recv.message().await? {
-        BulkReply::Data(BlobData(piece)) if !piece.is_empty() && piece.len() as u64 <= most => Ok(piece),
+        BulkReply::Data(BlobData(chunk)) if !chunk.is_empty() && chunk.len() as u64 <= max_bytes => Ok(chunk),
         reply => Err(unexpected(reply)),
     }
 }

@@ -112,7 +112,7 @@ mod tests {
         let (before, accepted) = connect().await;
         assert_eq!(accepted.peer().name, "n2");
 
-        let new = ca.successor().unwrap();
+        let new = ca.create_successor().unwrap();
         controller.set_authorities(&issue(&new, PeerRole::Controller, "c1"), &new.trusted()).unwrap();
         issue(&new, PeerRole::Worker, "n3").save(&path).unwrap();
         files.follow(&node);

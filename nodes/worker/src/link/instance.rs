@@ -27,12 +27,12 @@ pub(crate) async fn join(folder: &AttemptFolder, stream: BulkStream) -> Result<(
     let (from, mut to) = match connect(folder) {
         Ok(socket) => socket.into_split(),
         Err(error) => {
-            send.message(&FromInstance::Declined).await?;
+            send.send_message(&FromInstance::Declined).await?;
             return send.finish().and(Err(BulkError::Local(error)));
         }
     };
     let is_written = Cell::new(false);
-    let asking = async {
+    let requesting = async {
         loop {
             let message: ToInstance = recv.message().await?;
             // What the instance said before it closed is still passed on.
@@ -41,7 +41,7 @@ pub(crate) async fn join(folder: &AttemptFolder, stream: BulkStream) -> Result<(
             }
         }
     };
-    let answering = async {
+    let responding = async {
         let mut from = BufReader::new(from);
         let mut next = read_message::<FromInstance>(&mut from).await;
         // A socket that is closed with unread bytes is reset.
@@ -49,17 +49,17 @@ pub(crate) async fn join(folder: &AttemptFolder, stream: BulkStream) -> Result<(
             .as_ref()
             .is_err_and(|error| !is_written.get() || error.kind() == io::ErrorKind::ConnectionReset)
         {
-            send.message(&FromInstance::Declined).await?;
+            send.send_message(&FromInstance::Declined).await?;
         }
         while let Ok(message) = next {
-            send.message(&message).await?;
+            send.send_message(&message).await?;
             next = read_message(&mut from).await;
         }
         send.finish()
     };
     tokio::select! {
-        ended = asking => ended,
-        ended = answering => ended,
+        ended = requesting => ended,
+        ended = responding => ended,
     }
 }
 

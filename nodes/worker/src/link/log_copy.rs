@@ -16,7 +16,7 @@ use tidegate_scheduler::{ids::Fence, time::WallMicros};
 use tidegate_transport::{bulk::BulkStream, error::BulkError};
 use tidegate_wire::{
     bulk::{BlobData, LogStream, MAX_DATA},
-    log_copy::{CopiedPiece, LogPieces, PiecesTaken},
+    log_copy::{ChunksAccepted, CopiedChunk, LogChunks},
 };
 
 use crate::folder::WorkerFolder;
@@ -24,7 +24,7 @@ use crate::folder::WorkerFolder;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A command's logs are copied once it has run for this long, so that short runs cost nothing.
 const FIRST_COPY_MICROS: u64 = 2_000_000;
-const PIECE_BYTES: u64 = 64 << 10;
+const CHUNK_BYTES: u64 = 64 << 10;
 /// The approximate overhead of a piece in a message.
 const HEAD_BYTES: usize = 48;
 /// The most messages that are sent without a pause, so that a command that floods its log does not saturate the link.
@@ -76,19 +76,19 @@ pub(crate) async fn copy_logs<F: Future<Output = Option<PrintingAttempts>>>(
             }
             let wanted: Vec<_> = due.iter().map(|id| (*id, logs[id])).collect();
             let node = node.clone();
-            let read = tokio::task::spawn_blocking(move || read_pieces(&node, &wanted, limit)).await;
-            let Ok((count, pieces)) = read else { return Ok(()) };
+            let read = tokio::task::spawn_blocking(move || read_chunks(&node, &wanted, limit)).await;
+            let Ok((count, chunks)) = read else { return Ok(()) };
             due.drain(..count);
-            if pieces.is_empty() {
+            if chunks.is_empty() {
                 continue;
             }
-            let message = LogPieces { limit, pieces };
-            stream.send.message(&message).await?;
-            let PiecesTaken { ends } = stream.recv.message().await?;
-            for (piece, end) in message.pieces.iter().zip(ends) {
-                let id = (Fence(piece.fence), piece.stream);
+            let message = LogChunks { limit, pieces: chunks };
+            stream.send.send_message(&message).await?;
+            let ChunksAccepted { ends } = stream.recv.message().await?;
+            for (chunk, end) in message.pieces.iter().zip(ends) {
+                let id = (Fence(chunk.fence), chunk.stream);
                 let Some(log) = logs.get_mut(&id).filter(|_| end.is_some()) else { continue };
-                if log.end.is_none() || piece.bytes.0.len() as u64 == PIECE_BYTES {
+                if log.end.is_none() || chunk.bytes.0.len() as u64 == CHUNK_BYTES {
                     due.push(id);
                 }
                 log.end = end;
@@ -111,36 +111,36 @@ fn select(logs: &mut BTreeMap<LogId, CopyPosition>, printing: &PrintingAttempts)
 }
 
 /// Reads the next piece of each log until a message is full. Returns how many logs it has looked at, too.
-fn read_pieces(node: &WorkerFolder, logs: &[(LogId, CopyPosition)], limit: u64) -> (usize, Vec<CopiedPiece>) {
-    let mut pieces = Vec::new();
+fn read_chunks(node: &WorkerFolder, logs: &[(LogId, CopyPosition)], limit: u64) -> (usize, Vec<CopiedChunk>) {
+    let mut chunks = Vec::new();
     let mut size = 0;
     for (count, ((fence, stream), position)) in logs.iter().enumerate() {
-        if size + PIECE_BYTES as usize > MAX_DATA {
-            return (count, pieces);
+        if size + CHUNK_BYTES as usize > MAX_DATA {
+            return (count, chunks);
         }
         let folder = node.attempt(*fence);
         let path = if *stream == LogStream::Stdout { folder.stdout() } else { folder.stderr() };
         let read = match position.end {
             None => Ok(Some((0, Vec::new()))),
-            Some(end) => folder.open_log(&path).and_then(|file| read_piece(&file, end, limit)),
+            Some(end) => folder.open_log(&path).and_then(|file| read_chunk(&file, end, limit)),
         };
         match read {
             Ok(Some((offset, bytes))) => {
                 size += HEAD_BYTES + bytes.len();
                 let fence = fence.0;
                 let started = position.started.0;
-                pieces.push(CopiedPiece { fence, started, stream: *stream, offset, bytes: BlobData(bytes) });
+                chunks.push(CopiedChunk { fence, started, stream: *stream, offset, bytes: BlobData(bytes) });
             }
             Ok(None) => {}
             // The report of the attempt tells its owner of a log that cannot be read.
             Err(error) => tracing::debug!(%fence, %error, "a log cannot be copied now"),
         }
     }
-    (logs.len(), pieces)
+    (logs.len(), chunks)
 }
 
 /// The next piece after `end`, and its offset. It skips the middle of a log past its limit, which the keeper cuts out.
-fn read_piece(file: &File, end: u64, limit: u64) -> io::Result<Option<(u64, Vec<u8>)>> {
+fn read_chunk(file: &File, end: u64, limit: u64) -> io::Result<Option<(u64, Vec<u8>)>> {
     let len = file.metadata()?.len();
     let half = limit / 2;
     let (offset, until) = if len <= limit {
@@ -153,7 +153,7 @@ fn read_piece(file: &File, end: u64, limit: u64) -> io::Result<Option<(u64, Vec<
     if offset >= until {
         return Ok(None);
     }
-    let mut bytes = vec![0; (until - offset).min(PIECE_BYTES) as usize];
+    let mut bytes = vec![0; (until - offset).min(CHUNK_BYTES) as usize];
     file.read_exact_at(&mut bytes, offset)?;
     // What the keeper has cut out meanwhile was read as zeros.
     let hole = seek(file, SeekFrom::Hole(offset))?;
@@ -184,10 +184,10 @@ mod tests {
     fn the_middle_of_a_log_past_its_limit_is_skipped() {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"0123456789").unwrap();
-        let piece = |end, limit| read_piece(&file, end, limit).unwrap();
-        assert_eq!(piece(3, 10), Some((3, b"3456789".to_vec())));
-        assert_eq!(piece(0, 4), Some((0, b"01".to_vec())));
-        assert_eq!(piece(2, 4), Some((8, b"89".to_vec())));
-        assert_eq!(piece(10, 4), None);
+        let chunk = |end, limit| read_chunk(&file, end, limit).unwrap();
+        assert_eq!(chunk(3, 10), Some((3, b"3456789".to_vec())));
+        assert_eq!(chunk(0, 4), Some((0, b"01".to_vec())));
+        assert_eq!(chunk(2, 4), Some((8, b"89".to_vec())));
+        assert_eq!(chunk(10, 4), None);
     }
 }

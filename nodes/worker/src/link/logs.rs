@@ -44,7 +44,7 @@ pub(crate) async fn serve<F: Future<Output = Option<bool>>>(
     };
     let mut log: Option<AttemptLog> = None;
     let mut offset = request.offset;
-    let mut reader_left = std::pin::pin!(stream.send.left());
+    let mut reader_left = std::pin::pin!(stream.send.stopped());
     loop {
         // Ask before reading: so everything that was written before the end is read.
         let over = is_over(request.fence).await;
@@ -66,9 +66,9 @@ pub(crate) async fn serve<F: Future<Output = Option<bool>>>(
             loop {
                 match log.read(offset) {
                     Ok(None) => break,
-                    Ok(Some((piece, next))) => {
+                    Ok(Some((chunk, next))) => {
                         offset = next;
-                        stream.send.message(&BulkReply::Data(BlobData(piece))).await?;
+                        stream.send.send_message(&BulkReply::Data(BlobData(chunk))).await?;
                     }
                     Err(error) => return end(stream, refused(&error)).await,
                 }
@@ -88,8 +88,8 @@ pub(crate) async fn serve<F: Future<Output = Option<bool>>>(
 }
 
 async fn end(mut stream: BulkStream, last: BulkReply) -> Result<(), BulkError> {
-    stream.send.message(&last).await?;
-    stream.send.delivered().await
+    stream.send.send_message(&last).await?;
+    stream.send.wait_delivered().await
 }
 
 fn refused(error: &io::Error) -> BulkReply {
@@ -121,10 +121,10 @@ impl AttemptLog {
             return Ok(Some((hole_text(data - offset).into_bytes(), data)));
         }
         let hole = seek(&self.file, SeekFrom::Hole(offset))?;
-        let mut piece = vec![0; usize::try_from(hole - offset).unwrap_or(MAX_DATA).min(MAX_DATA)];
-        let count = self.file.read_at(&mut piece, offset)?;
-        piece.truncate(count);
-        Ok((count > 0).then_some((piece, offset + count as u64)))
+        let mut chunk = vec![0; usize::try_from(hole - offset).unwrap_or(MAX_DATA).min(MAX_DATA)];
+        let count = self.file.read_at(&mut chunk, offset)?;
+        chunk.truncate(count);
+        Ok((count > 0).then_some((chunk, offset + count as u64)))
     }
 }
 
@@ -138,8 +138,8 @@ mod tests {
 
     fn drain(log: &AttemptLog, mut offset: u64) -> (Vec<u8>, u64) {
         let mut all = Vec::new();
-        while let Some((piece, next)) = log.read(offset).unwrap() {
-            all.extend(piece);
+        while let Some((chunk, next)) = log.read(offset).unwrap() {
+            all.extend(chunk);
             offset = next;
         }
         (all, offset)

@@ -11,13 +11,13 @@ use std::{
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tidegate_os::unix_user::FileUser;
-use tidegate_store::{BlobPart, Digest, ReadPieces, ScannedFolder, digest_of};
+use tidegate_store::{BlobPart, Digest, ReadChunks, ScannedFolder, hash_reader};
 use tidegate_transport::{error::BulkError, link::Link};
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS, PARTS_PROTOCOL};
 use tokio::sync::mpsc;
 
 use super::{
-    early::EarlySender,
+    eager_upload::EarlySender,
     fetch::unexpected,
     remote::{BlobTransferError, LeaderClient, RequestFailure},
 };
@@ -26,7 +26,7 @@ use crate::threads::spawn_blocking;
 /// Blobs up to this size are sent together in one request.
 const SMALL_BYTES: u64 = 32 << 10;
 /// Pieces that are read ahead of the network.
-const PIECES: usize = 4;
+const READ_AHEAD_CHUNKS: usize = 4;
 /// Large blobs that are sent at the same time. The controller hashes each on a core of its own.
 pub(super) const AT_ONCE: usize = 4;
 
@@ -64,11 +64,11 @@ impl UploadContents {
         self.early = Some(Arc::new(sender));
     }
 
-    /// The digest and number of the first bytes of a file, up to `most`, which are about to be added. Blocks.
-    pub(crate) fn hash(&self, file: File, most: u64) -> io::Result<(Digest, u64)> {
+    /// The digest and number of the first bytes of a file, up to `max_bytes`, which are about to be added. Blocks.
+    pub(crate) fn hash(&self, file: File, max_bytes: u64) -> io::Result<(Digest, u64)> {
         match &self.early {
-            Some(early) => early.hash(file, most),
-            None => digest_of(&mut file.take(most)),
+            Some(early) => early.hash(file, max_bytes),
+            None => hash_reader(&mut file.take(max_bytes)),
         }
     }
 
@@ -141,7 +141,7 @@ impl LeaderClient {
     pub(crate) async fn put(&self, contents: &UploadContents) -> Result<(), BlobTransferError> {
         let digests: Vec<Digest> = contents.sources.keys().copied().collect();
         for chunk in digests.chunks(MAX_DIGESTS) {
-            let missing = self.retry(|link| missing(link, chunk.to_vec())).await?;
+            let missing = self.retry(|link| query_missing(link, chunk.to_vec())).await?;
             let (small, large): (Vec<Digest>, Vec<Digest>) = missing
                 .into_iter()
                 .partition(|digest| contents.sources.get(digest).is_some_and(|(len, _)| *len <= SMALL_BYTES));
@@ -194,7 +194,7 @@ async fn read_batch(batch: &[Digest], contents: &UploadContents) -> Result<Vec<B
     spawn_blocking(read).await?
 }
 
-async fn missing(link: Link, digests: Vec<Digest>) -> Result<Vec<Digest>, RequestFailure> {
+async fn query_missing(link: Link, digests: Vec<Digest>) -> Result<Vec<Digest>, RequestFailure> {
     let mut stream = link.open_bulk(&BulkRequest::HasBlobs { digests }).await?;
     match stream.recv.message().await? {
         BulkReply::MissingBlobs { digests } => Ok(digests),
@@ -204,7 +204,7 @@ async fn missing(link: Link, digests: Vec<Digest>) -> Result<Vec<Digest>, Reques
 
 async fn put_small(link: Link, blobs: Vec<BlobData>) -> Result<(), RequestFailure> {
     let mut stream = link.open_bulk(&BulkRequest::PutSmall { blobs }).await?;
-    stored(stream.recv.message().await?)
+    expect_stored(stream.recv.message().await?)
 }
 
 /// Sends what the controller lacks of a part.
@@ -219,33 +219,33 @@ pub(super) async fn put_part(
         if resumes { BulkRequest::PutPart(part) } else { BulkRequest::PutBlob { digest, len: part.len } };
     let mut stream = link.open_bulk(&request).await?;
     let first = if resumes { stream.recv.message().await? } else { BulkReply::Resume { offset: 0 } };
-    let BulkReply::Resume { offset } = first else { return stored(first) };
-    let (give, mut pieces) = mpsc::channel(PIECES);
+    let BulkReply::Resume { offset } = first else { return expect_stored(first) };
+    let (give, mut chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
     let mut left = part.len.saturating_sub(offset);
     // The receiver is gone once the controller needs no more pieces.
     drop(spawn_blocking(move || match source.open(offset) {
-        Ok(reader) => ReadPieces::new(&mut reader.take(left))
-            .all(|piece| give.blocking_send(piece.map_err(BlobTransferError::Io)).is_ok()),
+        Ok(reader) => ReadChunks::new(&mut reader.take(left))
+            .all(|chunk| give.blocking_send(chunk.map_err(BlobTransferError::Io)).is_ok()),
         Err(error) => give.blocking_send(Err(error)).is_ok(),
     }));
     while left > 0 {
-        let piece: Vec<u8> = match pieces.recv().await {
-            Some(Ok(piece)) => piece,
+        let chunk: Vec<u8> = match chunks.recv().await {
+            Some(Ok(chunk)) => chunk,
             Some(Err(error)) => return Err(error.into()),
             None => return Err(BlobTransferError::Changed(digest).into()),
         };
-        left = left.saturating_sub(piece.len() as u64);
-        match stream.send.message(&BlobData(piece)).await {
+        left = left.saturating_sub(chunk.len() as u64);
+        match stream.send.send_message(&BlobData(chunk)).await {
             Ok(()) => {}
             // The controller already has the blob, or no space for it. Its reply says which.
             Err(BulkError::Abandoned) => break,
             Err(error) => return Err(error.into()),
         }
     }
-    stored(stream.recv.message().await?)
+    expect_stored(stream.recv.message().await?)
 }
 
-fn stored(reply: BulkReply) -> Result<(), RequestFailure> {
+fn expect_stored(reply: BulkReply) -> Result<(), RequestFailure> {
     match reply {
         BulkReply::Stored => Ok(()),
         reply => Err(unexpected(reply)),

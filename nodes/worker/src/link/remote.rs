@@ -11,7 +11,7 @@ use tokio::{runtime::Handle, sync::watch, task::JoinError, time};
 use crate::{attempts::LinkId, config::WorkerConfig};
 
 /// How long a request may be refused or interrupted while its link works, before it fails.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pauses between tries. They grow from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -108,7 +108,7 @@ impl<E: Into<BlobTransferError>> From<E> for RequestFailure {
 }
 
 /// Sends a request that has one reply.
-pub(super) async fn ask(link: &Link, request: BulkRequest) -> Result<BulkReply, BulkError> {
+pub(super) async fn call(link: &Link, request: BulkRequest) -> Result<BulkReply, BulkError> {
     link.open_bulk(&request).await?.recv.message().await
 }
 
@@ -127,9 +127,9 @@ impl LeaderClient {
     }
 
     /// The leader's store, if this node can use its files. Otherwise, and after any failure, files go over the link.
-    pub(super) async fn nearby_store(&self) -> Option<NearbyStore> {
+    pub(super) async fn find_nearby_store(&self) -> Option<NearbyStore> {
         let link = self.link_with_parts().filter(|_| self.is_local)?;
-        match time::timeout(LOCATE_WITHIN, ask(&link, BulkRequest::LocateStore)).await {
+        match time::timeout(LOCATE_WITHIN, call(&link, BulkRequest::LocateStore)).await {
             Ok(Ok(BulkReply::Store(location))) => NearbyStore::at(&location),
             _ => None,
         }
@@ -173,7 +173,7 @@ impl LeaderClient {
             let leads = self.link.borrow().as_ref().is_some_and(|current| current.id == id);
             if leads && link.close_reason().is_none() {
                 let since = *failing_since.get_or_insert_with(time::Instant::now);
-                if since.elapsed() >= PATIENCE {
+                if since.elapsed() >= RETRY_TIMEOUT {
                     return Err(error);
                 }
                 tracing::warn!(%error, next_in = ?pause, "a transfer failed; trying again");

@@ -11,16 +11,20 @@ use super::{
 
 impl LeaderClient {
     /// The values of secrets, in the order of their names; `None` for a secret that does not exist.
-    pub(crate) async fn secrets(
+    pub(crate) async fn fetch_secrets(
         &self,
         fence: Fence,
         names: &[String],
     ) -> Result<Vec<Option<SecretText>>, BlobTransferError> {
-        self.retry(|link| ask(link, fence, names)).await
+        self.retry(|link| request_secrets(link, fence, names)).await
     }
 }
 
-async fn ask(link: Link, fence: Fence, names: &[String]) -> Result<Vec<Option<SecretText>>, RequestFailure> {
+async fn request_secrets(
+    link: Link,
+    fence: Fence,
+    names: &[String],
+) -> Result<Vec<Option<SecretText>>, RequestFailure> {
     let request = BulkRequest::GetSecrets { fence: fence.0, names: names.to_vec() };
     let mut stream = link.open_bulk(&request).await?;
     match stream.recv.message().await? {

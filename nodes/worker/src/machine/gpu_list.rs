@@ -57,7 +57,7 @@ pub(crate) struct GpuList {
 
 impl GpuList {
     /// All GPUs of NVIDIA, or else all of AMD. `listing` is what `nvidia-smi -L` prints, if that works.
-    pub(crate) fn of_machine(listing: Option<&str>, root: &Path) -> Self {
+    pub(crate) fn detect(listing: Option<&str>, root: &Path) -> Self {
         let nvidia = nvidia_gpus(listing, root);
         let amd = if nvidia.is_empty() { amd_gpus(root) } else { Vec::new() };
         if amd.is_empty() {
@@ -68,11 +68,11 @@ impl GpuList {
     }
 
     /// The devices of the kind that a pool names.
-    pub(crate) fn of_kind(accelerator: Option<&Accelerator>, listing: Option<&str>, root: &Path) -> Self {
+    pub(crate) fn detect_kind(accelerator: Option<&Accelerator>, listing: Option<&str>, root: &Path) -> Self {
         match accelerator {
-            None => Self::of_machine(listing, root),
+            None => Self::detect(listing, root),
             Some(Accelerator { devices: Some(pattern), .. }) => {
-                Self::new(matching(pattern, root), DeviceVendor::Other)
+                Self::new(find_device_files(pattern, root), DeviceVendor::Other)
             }
             Some(named) if named.is_nvidia() => {
                 let mut all = Self::new(nvidia_gpus(listing, root), DeviceVendor::Nvidia);
@@ -100,7 +100,7 @@ impl GpuList {
 
     /// A list of exactly these devices, with placeholders for missing ones. Otherwise a device that appears or vanishes would
     /// shift the numbers, and two runs could get the same device.
-    pub(crate) fn pinned(&self, identities: &[String]) -> Self {
+    pub(crate) fn pin_to(&self, identities: &[String]) -> Self {
         let find = |(number, identity): (usize, &String)| match self
             .gpus
             .iter()
@@ -149,7 +149,7 @@ impl GpuList {
     }
 
     /// The GPUs that a program sees among these, if its variables have the values of `value_of`.
-    pub(crate) fn limited(self, value_of: impl Fn(&str) -> Option<String>) -> Self {
+    pub(crate) fn filter_visible(self, value_of: impl Fn(&str) -> Option<String>) -> Self {
         let of_cuda = value_of(env_vars::CUDA_VISIBLE_DEVICES);
         // HIP chooses among the GPUs that ROCr shows.
         let values = match self.vendor {
@@ -160,11 +160,11 @@ impl GpuList {
             DeviceVendor::Nvidia => [of_cuda, None],
             DeviceVendor::Other => [None, None],
         };
-        values.into_iter().flatten().fold(self, |list, value| list.named_in(&value))
+        values.into_iter().flatten().fold(self, |list, value| list.select_named(&value))
     }
 
     /// As in CUDA, an entry is a number or the beginning of a UUID, and the first one that names no GPU ends the list.
-    fn named_in(&self, value: &str) -> Self {
+    fn select_named(&self, value: &str) -> Self {
         let mut positions = Vec::new();
         for entry in value.split(',').map(str::trim) {
             let is_named = |gpu: &ListedGpu| {
@@ -207,11 +207,11 @@ fn numbered(number: usize) -> ListedGpu {
 }
 
 fn nvidia_gpus(listing: Option<&str>, root: &Path) -> Vec<ListedGpu> {
-    listing.map_or_else(|| (0..gpu_devices(root) as usize).map(numbered).collect(), listed)
+    listing.map_or_else(|| (0..gpu_devices(root) as usize).map(numbered).collect(), parse_listing)
 }
 
 /// Reads lines such as `GPU 0: NVIDIA A100 (UUID: GPU-...)`. The slices of a GPU follow it, indented, and take its place.
-fn listed(text: &str) -> Vec<ListedGpu> {
+fn parse_listing(text: &str) -> Vec<ListedGpu> {
     let (mut gpus, mut whole): (Vec<ListedGpu>, Option<ListedGpu>) = (Vec::new(), None);
     for line in text.lines() {
         let uuid =
@@ -259,7 +259,7 @@ fn amd_gpus(root: &Path) -> Vec<ListedGpu> {
 
 /// The device files that fit a pattern. Each is named by what the `*` stands for, which begins with a digit: drivers put files
 /// such as `vfio` and `accel_controlD0` beside those of their devices.
-fn matching(pattern: &str, root: &Path) -> Vec<ListedGpu> {
+fn find_device_files(pattern: &str, root: &Path) -> Vec<ListedGpu> {
     let (folder, last) = pattern.trim_start_matches('/').rsplit_once('/').unwrap_or_default();
     let fitting = |entry: fs::DirEntry| {
         let whole = entry.file_name().into_string().ok()?;
@@ -268,7 +268,7 @@ fn matching(pattern: &str, root: &Path) -> Vec<ListedGpu> {
             Some((before, after)) => whole.strip_prefix(before)?.strip_suffix(after)?,
             None => (whole == last).then_some("0")?,
         };
-        (name.starts_with(|letter: char| letter.is_ascii_digit()) && !file.is_dir())
+        (name.starts_with(|c: char| c.is_ascii_digit()) && !file.is_dir())
             .then(|| (name.len(), name.to_owned(), file))
     };
     let mut found: Vec<_> =

@@ -9,7 +9,7 @@ use tidegate_os::unix_user::UnixAccount;
 use super::{
     Preparer,
     contents::{FolderFailure, folder_failure},
-    folder::{CommandSources, container_options},
+    folder::{CommandSources, parse_container_options},
 };
 use crate::{
     checkpoint::CheckpointPlace,
@@ -61,7 +61,7 @@ impl Preparer {
             work: folder.work(),
             user: account.map(|account| account.rights.clone()),
             command: start.argv,
-            shared_memory_bytes: container_options(job)?.shared_memory_bytes,
+            shared_memory_bytes: parse_container_options(job)?.shared_memory_bytes,
             image_user: image.user,
             driver: ready_driver(),
             temporary: folder.temporary_link(),
@@ -69,7 +69,7 @@ impl Preparer {
         };
         let plan = files.write_plan(&plan).map_err(in_folder)?;
         start.argv = [&self.node.programs().join("tidegate"), Path::new("contained"), &plan]
-            .map(|word: &Path| word.display().to_string())
+            .map(|arg: &Path| arg.display().to_string())
             .into();
         hold_variables(&mut start.env);
         Ok(ToKeeper::Start(start))

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io::Read, path::Path};
 
 use tidegate_os::is_disk_full;
 use tidegate_scheduler::message::{Assignment, End};
-use tidegate_spec::{FILE_LIMIT, TABLE_FILE, TableError, table_files};
+use tidegate_spec::{FILE_LIMIT, TABLE_FILE, TableError, select_table_files};
 use tidegate_store::{
     BlobStore, CodeFiles, Digest, FileMode, FileTimes, FolderTree, MAX_TREE_BYTES, MaterializeError,
     StoreError, TreeEntry, TreeError, TreeKind, materialize,
@@ -74,7 +74,7 @@ pub(super) async fn fetch(
     contents.dedup();
     let fetched = preparer.remote.fetch(&cache, contents).await;
     fetched.map_err(|error| {
-        let file = damaged_file(&error, &folders, &trees);
+        let file = describe_damaged_file(&error, &folders, &trees);
         let file = file.as_deref().unwrap_or("a file of the run's code or inputs");
         error.end_of_fetch(file)
     })?;
@@ -82,7 +82,7 @@ pub(super) async fn fetch(
 }
 
 /// Names the file that is damaged, and the key of its folder in the job.
-fn damaged_file(
+fn describe_damaged_file(
     error: &BlobTransferError,
     folders: &[(String, Digest)],
     trees: &BTreeMap<Digest, FolderTree>,
@@ -192,13 +192,13 @@ impl FetchedContents {
             InputContent::Tree(digest) => {
                 let tree = self.trees.get(&digest).ok_or(FolderFailure::Dropped)?;
                 single = if input.is_evaluated {
-                    Some(evaluated(tree, cache, &input.name)?)
+                    Some(evaluate_mltable(tree, cache, &input.name)?)
                 } else {
                     plainly_named(tree).filter(|_| input.is_file)
                 };
                 single.as_ref().unwrap_or(tree)
             }
-            InputContent::Blob(digest) => &one_file(cache, digest, &input.name)?,
+            InputContent::Blob(digest) => &build_single_file_tree(cache, digest, &input.name)?,
         };
         let mode = if input.writable {
             FileMode::Copy
@@ -215,7 +215,7 @@ impl FetchedContents {
         }
         // Where Spark is told to write a file, it writes a folder of parts.
         if let Some(parts) = tree.files().find_map(|(name, ..)| name.strip_suffix("/_SUCCESS"))
-            && parts.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
+            && parts.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
             && tree.files().all(|(name, ..)| Path::new(name).starts_with(parts))
         {
             return Ok(format!("{shown}/{parts}"));
@@ -239,7 +239,11 @@ impl InputContent {
     }
 }
 
-fn one_file(cache: &BlobStore, digest: Digest, name: &str) -> Result<FolderTree, FolderFailure> {
+fn build_single_file_tree(
+    cache: &BlobStore,
+    digest: Digest,
+    name: &str,
+) -> Result<FolderTree, FolderFailure> {
     let system = |reason: String| FolderFailure::End(End::System { reason });
     let size =
         cache.len(&digest).map_err(|error| system(error.to_string()))?.ok_or(FolderFailure::Dropped)?;
@@ -249,7 +253,7 @@ fn one_file(cache: &BlobStore, digest: Digest, name: &str) -> Result<FolderTree,
 }
 
 /// The part of an input that its MLTable names.
-fn evaluated(tree: &FolderTree, cache: &BlobStore, name: &str) -> Result<FolderTree, FolderFailure> {
+fn evaluate_mltable(tree: &FolderTree, cache: &BlobStore, name: &str) -> Result<FolderTree, FolderFailure> {
     let refuse =
         |error: &dyn std::error::Error| End::CannotStart { reason: format!("input `{name}`: {error}") };
     let definition = match tree.get(TABLE_FILE) {
@@ -259,8 +263,8 @@ fn evaluated(tree: &FolderTree, cache: &BlobStore, name: &str) -> Result<FolderT
     let definition = definition.map_err(|error| End::System { reason: error.to_string() })?;
     let files = tree.entries().iter().filter(|entry| entry.kind != TreeKind::Dir);
     let files: Vec<&str> = files.map(|entry| entry.path.as_str()).collect();
-    let kept =
-        table_files(definition.ok_or(FolderFailure::Dropped)?, &files).map_err(|error| refuse(&error))?;
+    let kept = select_table_files(definition.ok_or(FolderFailure::Dropped)?, &files)
+        .map_err(|error| refuse(&error))?;
     let entries = tree.entries().iter().filter(|entry| kept.contains(&entry.path)).cloned().collect();
     Ok(FolderTree::new(entries).map_err(|error| refuse(&error))?)
 }

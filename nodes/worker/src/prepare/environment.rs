@@ -69,7 +69,7 @@ impl Preparer {
         if names.is_empty() {
             return Ok(None);
         }
-        let values = self.remote.secrets(assignment.fence, &names).await;
+        let values = self.remote.fetch_secrets(assignment.fence, &names).await;
         let values = values.map_err(|error| End::System {
             reason: format!("cannot get the secrets of its environment: {error}"),
         })?;

@@ -57,7 +57,7 @@ impl Preparer {
         let AttemptInputs { chosen, contents, secrets, gang_key, data, checkpoint, .. } = gathered;
         self.node.ensure_link().map_err(|error| folder_failure(self.node.root(), &error))?;
         self.check_resources(assignment)?;
-        let account = self.account(assignment)?;
+        let account = self.find_account(assignment)?;
         let folder = self.node.new_attempt(assignment.fence, account.is_some());
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         match job.code {
@@ -89,7 +89,7 @@ impl Preparer {
         check(&start)?;
         let key = gang_key.as_ref().map(|SecretText(key)| key.clone());
         if let Some(plan) = ranks_plan(usable, job, &start.argv, key, self.config.joined) {
-            let launched = self.launcher(&folder, &plan, chosen.image.is_some());
+            let launched = self.prepare_launcher(&folder, &plan, chosen.image.is_some());
             start.argv = launched.map_err(in_folder)?;
         }
         add_preparation(&mut start, sources)?;
@@ -118,13 +118,13 @@ impl Preparer {
     fn with_whole_machine(&self, assignment: &Assignment, job: &JobPlan) -> Option<Assignment> {
         let Capacity { vcpu, memory_mib, .. } = self.config.capacity;
         let resources = Resources { vcpu, memory_mib, gpu_milli: 0 };
-        let names_amounts = matches!(&job.spec.resources, Some(asked) if asked.is_part_of_node());
+        let names_amounts = matches!(&job.spec.resources, Some(requested) if requested.is_part_of_node());
         (!names_amounts && assignment.resources == plain_share(&resources))
             .then(|| Assignment { resources, ..assignment.clone() })
     }
 
     /// The command that starts the launcher of a distributed run in place of the run's own command.
-    fn launcher(
+    fn prepare_launcher(
         &self,
         folder: &AttemptFolder,
         plan: &RanksPlan,
@@ -146,9 +146,11 @@ impl Preparer {
             reason: format!("cannot check the disk of {}: {error}", root.display()),
         })?;
         if disk_space.is_less_than(self.config.keep_free_mib << 20) || disk_space.is_exhausted() {
-            let least = self.config.keep_free_mib;
+            let min_free_mib = self.config.keep_free_mib;
             return Err(End::System {
-                reason: format!("{disk_space}, but {least} MiB must stay free: no run can start there"),
+                reason: format!(
+                    "{disk_space}, but {min_free_mib} MiB must stay free: no run can start there"
+                ),
             });
         }
         let Capacity { vcpu, memory_mib, gpu_milli } = self.config.capacity;
@@ -168,7 +170,7 @@ impl Preparer {
     ) -> Result<StartRequest, End> {
         let CommandSources { assignment, job, chosen, folder, paths } = sources;
         let command = job
-            .command(&assignment.run, folder, paths)
+            .render_command(&assignment.run, folder, paths)
             .map_err(|error| End::CannotStart { reason: error.to_string() })?;
         let path = shell.path(self.base.path());
         let of_account: Vec<(String, String)> =
@@ -179,8 +181,8 @@ impl Preparer {
             None => environment.extend(chosen.variables(&path).into_iter().chain(of_account)),
             Some(image) => environment.extend(image.variables(|path| chosen.variables(path), account)),
         }
-        environment.extend(container_options(job)?.variables);
-        let expand = |name: &str, part: &str| job.variable(name, part, &assignment.run, folder, paths);
+        environment.extend(parse_container_options(job)?.variables);
+        let expand = |name: &str, part: &str| job.render_variable(name, part, &assignment.run, folder, paths);
         let job_variables = secrets.fill(&job.spec, expand)?;
         let env = variables(&self.base, assignment, job, folder, paths, &environment, &job_variables);
         let cwd = folder.work();
@@ -209,7 +211,7 @@ impl Preparer {
 /// Puts the job's preparation in front of its command.
 fn add_preparation(start: &mut StartRequest, sources: CommandSources<'_>) -> Result<(), FolderFailure> {
     let CommandSources { assignment, job, chosen, folder, paths } = sources;
-    let script = job.preparation(&assignment.run, folder, paths);
+    let script = job.render_preparation(&assignment.run, folder, paths);
     let Some(script) = script.map_err(|error| End::CannotStart { reason: error.to_string() })? else {
         return Ok(());
     };
@@ -220,7 +222,7 @@ fn add_preparation(start: &mut StartRequest, sources: CommandSources<'_>) -> Res
     }
     start.argv = outcome.line(&script, std::mem::take(&mut start.argv));
     if let Some(image) = &chosen.image {
-        start.argv[0] = image.shell()?.to_owned();
+        start.argv[0] = image.find_shell()?.to_owned();
     }
     Ok(check(start)?)
 }
@@ -255,7 +257,7 @@ fn make_outputs(job: &JobPlan, folder: &AttemptFolder) -> io::Result<()> {
 }
 
 /// What the job says about its container.
-pub(super) fn container_options(job: &JobPlan) -> Result<ContainerOptions, End> {
+pub(super) fn parse_container_options(job: &JobPlan) -> Result<ContainerOptions, End> {
     let options = job.spec.resources.as_ref().map(ContainerOptions::of).transpose();
     let refuse = |unknown: UnknownContainerOption| End::CannotStart {
         reason: format!(
@@ -277,7 +279,7 @@ fn limits(resources: &Resources) -> CgroupLimits {
 
 /// Refuses what the system would refuse, with a clearer message.
 fn check(start: &StartRequest) -> Result<(), End> {
-    let mut named = start.argv.iter().map(|word| ("the command", word.as_str())).chain(start.env.iter());
+    let mut named = start.argv.iter().map(|arg| ("the command", arg.as_str())).chain(start.env.iter());
     if let Some((what, _)) = named.find(|(_, text)| text.contains('\0')) {
         let reason =
             format!("{what} contains a zero byte, which no program can receive: write `\\\\0` for `\\0`");
@@ -295,12 +297,12 @@ fn check_size(start: &StartRequest) -> Result<(), End> {
     // Linux allows a quarter of the stack limit in total, and at least one full argument. More than 2 MiB would not fit into
     // an order to the keeper.
     let stack = getrlimit(Resource::Stack).current.and_then(|bytes| usize::try_from(bytes).ok());
-    let most = (stack.unwrap_or(usize::MAX) / 4).clamp(ARGUMENT_MAX_BYTES + 1, 2 << 20);
-    if largest > ARGUMENT_MAX_BYTES || all > most {
+    let max_bytes = (stack.unwrap_or(usize::MAX) / 4).clamp(ARGUMENT_MAX_BYTES + 1, 2 << 20);
+    if largest > ARGUMENT_MAX_BYTES || all > max_bytes {
         return Err(End::CannotStart {
             reason: format!(
                 "the command is too long for the system: it and its environment variables have {all} bytes, the longest of \
-                 them {largest}, but the node accepts only {most} and {ARGUMENT_MAX_BYTES}: put long texts into a file"
+                 them {largest}, but the node accepts only {max_bytes} and {ARGUMENT_MAX_BYTES}: put long texts into a file"
             ),
         });
     }

@@ -43,7 +43,7 @@ impl Preparer {
         });
         let plan = plan.map_err(|error| folder_failure(folder.root(), &error))?;
         start.argv = [&self.node.programs().join("tidegate"), Path::new("contained"), &plan]
-            .map(|word: &Path| word.display().to_string())
+            .map(|arg: &Path| arg.display().to_string())
             .into();
         hold_variables(&mut start.env);
         Ok(ToKeeper::Start(start))
@@ -66,9 +66,9 @@ pub(super) fn add_own_package(
             "the package {name} is not installed, since its pyproject.toml is not in the job's `code`"
         )));
     };
-    let shell = chosen.image.as_ref().map_or(Ok(shell_program()), |image| image.shell())?;
-    let (words, (name, value)) = package.installer(shell, &project, venv);
-    start.argv.splice(..0, words);
+    let shell = chosen.image.as_ref().map_or(Ok(shell_program()), |image| image.find_shell())?;
+    let (args, (name, value)) = package.installer(shell, &project, venv);
+    start.argv.splice(..0, args);
     start.env.set(&name, value);
     Ok(None)
 }

@@ -30,12 +30,12 @@ impl SecretValues {
             return Ok(Self::default());
         }
         let values = remote
-            .secrets(assignment.fence, &names)
+            .fetch_secrets(assignment.fence, &names)
             .await
             .map_err(|error| End::System { reason: format!("cannot get the secrets of the run: {error}") })?;
         let known = names.into_iter().zip(values).map(|(name, value)| match value {
             Some(value) => Ok((name, value)),
-            None => Err(End::CannotStart { reason: gone(&name, &assignment.workspace) }),
+            None => Err(End::CannotStart { reason: format_missing_secret(&name, &assignment.workspace) }),
         });
         known.collect::<Result<_, _>>().map(Self)
     }
@@ -76,21 +76,21 @@ impl SecretValues {
 }
 
 /// The key that the members of an attempt's gang share. `None` if it is in no gang, or if the leader is of 0037fe1.
-pub(super) async fn gang_key(
+pub(super) async fn fetch_gang_key(
     remote: &LeaderClient,
     assignment: &Assignment,
 ) -> Result<Option<SecretText>, End> {
     if assignment.gang.is_none() {
         return Ok(None);
     }
-    let values = remote.secrets(assignment.fence, &[GANG_KEY.to_owned()]).await;
+    let values = remote.fetch_secrets(assignment.fence, &[GANG_KEY.to_owned()]).await;
     let values = values.map_err(|error| End::System {
         reason: format!("cannot get the key of the run's instances: {error}"),
     })?;
     Ok(values.into_iter().next().flatten())
 }
 
-fn gone(name: &str, workspace: &str) -> String {
+fn format_missing_secret(name: &str, workspace: &str) -> String {
     format!(
         "workspace {workspace} has no secret {name} any more; store it with `tidegate secret set {name} --workspace \
          {workspace}`, then retry the run"

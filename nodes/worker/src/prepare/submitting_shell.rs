@@ -30,7 +30,7 @@ impl SubmittingShell {
     ) -> Result<Self, End> {
         let Some(address) = job.environment_variables.get(TIDEGATE_SHELL) else { return Ok(Self::default()) };
         let values =
-            remote.secrets(assignment.fence, &[format!("{SHELL_PREFIX}{}", address.to_text())]).await;
+            remote.fetch_secrets(assignment.fence, &[format!("{SHELL_PREFIX}{}", address.to_text())]).await;
         let values = values.map_err(|error| End::System {
             reason: format!("cannot get the variables of the shell that has submitted the run: {error}"),
         })?;

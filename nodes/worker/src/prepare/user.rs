@@ -15,12 +15,12 @@ use super::{
 };
 use crate::{
     environments::ChosenEnvironment,
-    folder::{AttemptFolder, closed_folder, make_traversable},
+    folder::{AttemptFolder, find_closed_folder, make_traversable},
 };
 
 impl Preparer {
     /// The Unix user under which an attempt executes, on this machine; `None`: that of the agent. Blocks.
-    pub(crate) fn account(&self, assignment: &Assignment) -> Result<Option<Arc<UnixAccount>>, End> {
+    pub(crate) fn find_account(&self, assignment: &Assignment) -> Result<Option<Arc<UnixAccount>>, End> {
         self.accounts
             .find(assignment.unix_user.as_deref())
             .map_err(|error| End::CannotStart { reason: error.to_string() })
@@ -84,7 +84,7 @@ fn leave_out_closed_folders(start: &mut StartRequest, user: &FileUser) -> io::Re
 fn check_access(path: &Path, account: &UnixAccount, user: &FileUser) -> Result<(), End> {
     let name = &account.name;
     let shown = path.display();
-    match closed_folder(path, user) {
+    match find_closed_folder(path, user) {
         Ok(None) => Ok(()),
         Ok(Some(closed)) => {
             let closed = closed.display();

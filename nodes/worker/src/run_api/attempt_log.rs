@@ -16,13 +16,13 @@ use super::{
     known_runs::KnownRuns,
     locked,
     metric_sources::MetricSources,
-    relay::{ApiRelay, JsonAnswer},
+    relay::{ApiRelay, JsonResponse},
     spool::{self, LoggingCall, Spool},
 };
 use crate::{attempts::attempt_span, clock::AgentClock, folder::AttemptFolder};
 
 /// How long a run waits for a controller before its node answers.
-pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(5);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Nothing waits for a call from the spool, so a busy controller gets more time.
 const DELIVERY_WAIT: Duration = Duration::from_secs(30);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -48,7 +48,7 @@ pub(super) struct AttemptCalls {
     /// Held while points of event files are named and logged, and while a name changes its source.
     pub(super) naming: tokio::sync::Mutex<()>,
     /// The idempotency keys of requests that their client was told to send again.
-    pub(super) unanswered: Mutex<HashMap<Digest, u128>>,
+    pub(super) retry_keys: Mutex<HashMap<Digest, u128>>,
     pub(super) last: Mutex<LastCalls>,
     spool: Mutex<Spool>,
     /// Changes to or from `Empty` only while the spool is locked.
@@ -70,7 +70,7 @@ impl AttemptCalls {
             runs: Mutex::new(KnownRuns::new(&assignment, &folder)),
             sources: Mutex::new(MetricSources::open(folder.root().join("metric-sources"))),
             naming: tokio::sync::Mutex::default(),
-            unanswered: Mutex::default(),
+            retry_keys: Mutex::default(),
             last: Mutex::default(),
             spool: Mutex::new(spool),
             state: watch::Sender::new(if is_empty { SpoolState::Empty } else { SpoolState::Stalled }),
@@ -83,7 +83,7 @@ impl AttemptCalls {
     }
 
     /// Sends a call and returns the controller's answer, or appends it to the spool and returns `None`.
-    pub(super) async fn write(self: &Arc<Self>, call: &LoggingCall) -> io::Result<Option<JsonAnswer>> {
+    pub(super) async fn write(self: &Arc<Self>, call: &LoggingCall) -> io::Result<Option<JsonResponse>> {
         // A thread of MLflow logs `system/` metrics, and goes on while the training hangs.
         if call
             .items("metrics")
@@ -94,9 +94,9 @@ impl AttemptCalls {
             locked(&self.last).metric = AgentClock.now().wall;
         }
         if locked(&self.spool).is_empty()
-            && let Some(answer) = self.send(call, 0, ANSWER_WAIT).await
+            && let Some(response) = self.send(call, 0, RESPONSE_TIMEOUT).await
         {
-            return Ok(Some(answer));
+            return Ok(Some(response));
         }
         {
             let mut spool = locked(&self.spool);
@@ -139,7 +139,7 @@ impl AttemptCalls {
         refused.get_or_insert((0, reason)).0 += 1;
     }
 
-    async fn send(&self, call: &LoggingCall, turn: usize, wait: Duration) -> Option<JsonAnswer> {
+    async fn send(&self, call: &LoggingCall, turn: usize, wait: Duration) -> Option<JsonResponse> {
         let sending = self.relay.call(self.fence, turn, &call.route, Some(&call.body));
         let sent = time::timeout(wait, sending).await.ok()?;
         sent.inspect_err(
@@ -169,11 +169,12 @@ impl AttemptCalls {
                 };
                 (call, end, merges)
             };
-            let answer = self.send(&call, turn, DELIVERY_WAIT).await;
-            if answer.as_ref().is_some_and(|answer| answer.status >= 500) {
+            let response = self.send(&call, turn, DELIVERY_WAIT).await;
+            if response.as_ref().is_some_and(|response| response.status >= 500) {
                 faults += 1;
             }
-            let Some(answer) = answer.filter(|answer| answer.status < 500 || faults >= FAULT_TRIES) else {
+            let Some(response) = response.filter(|response| response.status < 500 || faults >= FAULT_TRIES)
+            else {
                 self.state.send_replace(SpoolState::Stalled);
                 turn += 1;
                 time::sleep(RETRY_PAUSE).await;
@@ -181,15 +182,15 @@ impl AttemptCalls {
             };
             self.state.send_replace(SpoolState::Delivering);
             faults = 0;
-            is_superseded = answer.status == 401;
-            match answer.status {
+            is_superseded = response.status == 401;
+            match response.status {
                 200 => {}
                 // Send the calls of this batch one by one, so that one bad point does not lose the others.
                 400 if merges => {
                     merges_from = end;
                     continue;
                 }
-                _ => self.note_refusal(answer.message()),
+                _ => self.note_refusal(response.message()),
             }
             locked(&self.spool).advance(end);
         }

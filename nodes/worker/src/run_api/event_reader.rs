@@ -140,14 +140,14 @@ impl EventReader {
         let mut outdated = Vec::new();
         self.names = MetricNames::default();
         for ((folder, tag), known) in &mut self.keys {
-            let mut key = format!("{prefix}{}", self.names.key(folder, tag));
+            let mut key = format!("{prefix}{}", self.names.resolve_key(folder, tag));
             while sources.is(&key, &MetricSource::Api) {
                 key.insert_str(0, "tensorboard/");
             }
             if *known != key {
-                let former = std::mem::replace(known, key);
-                if !former.is_empty() {
-                    outdated.push(former);
+                let previous = std::mem::replace(known, key);
+                if !previous.is_empty() {
+                    outdated.push(previous);
                 }
             }
         }
@@ -162,7 +162,7 @@ impl EventReader {
         };
         let _acting = folder.act_as_owner()?;
         if self.is_search_due() {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             for path in
                 find_event_files(vec![folder.work(), folder.files().join("named"), folder.checkpoint()])
             {
@@ -174,7 +174,7 @@ impl EventReader {
                 }
             }
             self.next_search =
-                Some(begun + (begun.elapsed() * SEARCH_PAUSE_FACTOR).min(LONGEST_SEARCH_PAUSE));
+                Some(started_at + (started_at.elapsed() * SEARCH_PAUSE_FACTOR).min(LONGEST_SEARCH_PAUSE));
         }
         let mut scalars: Option<Vec<(Chart, EventScalar)>> = None;
         for (file, problem) in &mut self.files {
@@ -209,12 +209,12 @@ impl EventReader {
 
 impl MetricNames {
     /// The tag, with as much of its folder as tells two charts apart.
-    fn key(&mut self, folder: &Path, tag: &str) -> String {
+    fn resolve_key(&mut self, folder: &Path, tag: &str) -> String {
         // PyTorch's `add_scalars` writes each curve into a folder `TAG_CURVE`.
         let curve = folder
             .file_name()
             .and_then(|name| name.to_str()?.strip_prefix(&tag.replace('/', "_"))?.strip_prefix('_'));
-        let usual = match (
+        let default = match (
             curve,
             SPLITS.into_iter().find(|split| folder.ends_with(split) && !tag.starts_with(split)),
         ) {
@@ -222,17 +222,17 @@ impl MetricNames {
             (None, Some(split)) => format!("{split}/{tag}"),
             (None, None) => tag.to_owned(),
         };
-        let mut key = allowed_key(&usual);
+        let mut key = sanitize_key(&default);
         let mut number = 1;
         while let Some((known_folder, _)) = self.charts.get(&key) {
             number += 1;
             key = if number == 2 && known_folder != folder {
-                allowed_key(&format!("{}/{tag}", folder.display()))
+                sanitize_key(&format!("{}/{tag}", folder.display()))
             } else {
-                format!("{}_{number}", allowed_key(&usual))
+                format!("{}_{number}", sanitize_key(&default))
             };
         }
-        if key != usual {
+        if key != default {
             self.changed.push(format!("`{tag:.100}` in {} is `{key}`", folder.display()));
         }
         self.charts.insert(key.clone(), (folder.to_owned(), tag.to_owned()));
@@ -247,10 +247,9 @@ impl MetricNames {
 }
 
 /// A key in the letters that MLflow allows.
-fn allowed_key(key: &str) -> String {
-    let is_allowed = |letter: char| letter.is_alphanumeric() || "_-. :/".contains(letter);
-    let key: String =
-        key.chars().map(|letter| if is_allowed(letter) { letter } else { '_' }).take(230).collect();
+fn sanitize_key(key: &str) -> String {
+    let is_allowed = |c: char| c.is_alphanumeric() || "_-. :/".contains(c);
+    let key: String = key.chars().map(|c| if is_allowed(c) { c } else { '_' }).take(230).collect();
     let key = key
         .split('/')
         .map(|part| part.trim_start_matches('.'))

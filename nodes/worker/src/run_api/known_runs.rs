@@ -123,7 +123,7 @@ impl KnownRuns {
         }
         let KnownRun { run, data } = self.runs.entry(call.run().to_owned()).or_default();
         for (kind, known) in KINDS.into_iter().zip(&mut *data) {
-            known.extend(call.items(kind).iter().filter_map(keyed));
+            known.extend(call.items(kind).iter().filter_map(to_keyed_entry));
         }
         match call.route.as_str() {
             "create" | "update" => {
@@ -141,7 +141,8 @@ impl KnownRuns {
     /// Notes a run as a controller has described it.
     pub(super) fn learn(&mut self, run: &Value) {
         let Some(id) = run["info"]["run_id"].as_str().filter(|id| self.has(id)) else { return };
-        let items = |kind| run["data"][kind].as_array().into_iter().flatten().filter_map(keyed).collect();
+        let items =
+            |kind| run["data"][kind].as_array().into_iter().flatten().filter_map(to_keyed_entry).collect();
         let rest =
             ["info", "inputs", "outputs"].into_iter().filter_map(|part| Some((part, run.get(part)?.clone())));
         self.runs.insert(id.to_owned(), KnownRun { run: rest.collect(), data: KINDS.map(items) });
@@ -152,14 +153,14 @@ impl KnownRuns {
         let known = self.runs.get(id);
         let mut run = known.map(|known| known.run.clone()).unwrap_or_default();
         let uri = format!("mlflow-artifacts:/runs/{id}/artifacts");
-        let usual = [
+        let defaults = [
             ("run_id", id),
             ("run_uuid", id),
             ("artifact_uri", &uri),
             ("status", "RUNNING"),
             ("lifecycle_stage", "active"),
         ];
-        for (field, value) in usual.into_iter().chain([("experiment_id", "0")]) {
+        for (field, value) in defaults.into_iter().chain([("experiment_id", "0")]) {
             if run["info"][field].is_null() {
                 run["info"][field] = value.into();
             }
@@ -171,7 +172,7 @@ impl KnownRuns {
     }
 
     /// The answer that the node gives by itself to a spooled call.
-    pub(super) fn answer(&self, call: &LoggingCall) -> Value {
+    pub(super) fn build_response(&self, call: &LoggingCall) -> Value {
         match call.route.as_str() {
             "create" => json!({"run": self.view(call.run())}),
             "update" => json!({"run_info": self.view(call.run())["info"]}),
@@ -181,7 +182,7 @@ impl KnownRuns {
 }
 
 /// A metric, parameter or tag under its key, without the fields that belong to the call.
-fn keyed(item: &Value) -> Option<(String, Value)> {
+fn to_keyed_entry(item: &Value) -> Option<(String, Value)> {
     let fields = ["key", "value", "timestamp", "step"].into_iter();
     Some((
         item["key"].as_str()?.to_owned(),

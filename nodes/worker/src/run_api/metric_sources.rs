@@ -86,7 +86,7 @@ impl AttemptCalls {
 
     /// Writes a call that the command has not made, so a refusal becomes a note of the run.
     pub(super) async fn write_for_node(self: &Arc<Self>, call: &LoggingCall) -> io::Result<()> {
-        if let Some(refusal) = self.write(call).await?.filter(|answer| answer.status != 200) {
+        if let Some(refusal) = self.write(call).await?.filter(|response| response.status != 200) {
             self.note_refusal(refusal.message());
         }
         Ok(())

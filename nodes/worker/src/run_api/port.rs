@@ -17,9 +17,9 @@ use tokio::{net::TcpListener, time};
 
 use super::{
     RunApi,
-    attempt_log::{ANSWER_WAIT, AttemptCalls, RETRY_PAUSE, SpoolState},
+    attempt_log::{AttemptCalls, RESPONSE_TIMEOUT, RETRY_PAUSE, SpoolState},
     locked,
-    relay::{JsonAnswer, RUN_ROUTES, RelayedAnswer, Unanswered},
+    relay::{JsonResponse, RUN_ROUTES, RelayRetryReason, RelayedResponse},
     spool::LoggingCall,
 };
 
@@ -32,7 +32,7 @@ const LOGGING_BYTES: usize = 8 << 20;
 pub(super) async fn serve(listener: TcpListener, api: Arc<RunApi>) {
     let handler = fn_service(move |request| {
         let api = api.clone();
-        async move { Ok::<_, Infallible>(answer(&api, request).await.unwrap_or_else(respond)) }
+        async move { Ok::<_, Infallible>(handle_request(&api, request).await.unwrap_or_else(respond)) }
     });
     let factory = HttpService::build()
         // Closing an idle connection could cut a request that a client does not repeat.
@@ -57,8 +57,8 @@ pub(super) async fn serve(listener: TcpListener, api: Arc<RunApi>) {
     }
 }
 
-async fn answer(api: &RunApi, mut request: Request) -> Result<Response<BoxBody>, JsonAnswer> {
-    let refused = |why| JsonAnswer::error(401, "UNAUTHENTICATED", why);
+async fn handle_request(api: &RunApi, mut request: Request) -> Result<Response<BoxBody>, JsonResponse> {
+    let refused = |why| JsonResponse::error(401, "UNAUTHENTICATED", why);
     let given = request.head().headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let fence = given.and_then(|given| api.authenticate(given.strip_prefix("Bearer ")?));
     let fence = fence.ok_or_else(|| {
@@ -90,50 +90,54 @@ async fn answer(api: &RunApi, mut request: Request) -> Result<Response<BoxBody>,
     pass_on(&log, &request, body).await.map(stream)
 }
 
-async fn write(log: &Arc<AttemptCalls>, route: &str, body: Payload) -> Result<JsonAnswer, JsonAnswer> {
+async fn write(log: &Arc<AttemptCalls>, route: &str, body: Payload) -> Result<JsonResponse, JsonResponse> {
     let body = serde_json::from_slice(&read(body, LOGGING_BYTES).await?);
     let body = body.map_err(|error| invalid(format_args!("the body is no JSON object: {error}")))?;
     let mut call = LoggingCall { route: route.to_owned(), body: Value::Object(body) };
     locked(&log.runs).complete(&mut call);
-    let answer = async {
+    let response = async {
         log.claim_metrics(&call).await?;
         log.write(&call).await
     }
     .await;
-    let answer = answer.map_err(|error| {
+    let response = response.map_err(|error| {
         later(format_args!("no controller answers, and the node cannot keep more: {error}"))
     })?;
     let mut runs = locked(&log.runs);
-    if answer.as_ref().is_none_or(|answer| answer.status == 200) {
+    if response.as_ref().is_none_or(|response| response.status == 200) {
         runs.note(&call);
     }
-    Ok(match answer {
-        Some(answer) => {
-            runs.learn(&answer.body["run"]);
-            answer
+    Ok(match response {
+        Some(response) => {
+            runs.learn(&response.body["run"]);
+            response
         }
-        None => JsonAnswer { status: 200, body: runs.answer(&call) },
+        None => JsonResponse { status: 200, body: runs.build_response(&call) },
     })
 }
 
 /// MLflow's clients ask for a run when they log to it or end it, so this must not wait for a controller either.
-async fn get_run(log: &AttemptCalls, id: &str) -> JsonAnswer {
-    let ask = async {
+async fn get_run(log: &AttemptCalls, id: &str) -> JsonResponse {
+    let relay = async {
         if log.wait_for(|state| state != SpoolState::Delivering).await == SpoolState::Stalled {
             return None;
         }
         log.relay.call(log.fence, 0, &format!("get?run_id={id}"), None).await.ok()
     };
-    match time::timeout(ANSWER_WAIT, ask).await {
-        Ok(Some(answer)) => {
-            locked(&log.runs).learn(&answer.body["run"]);
-            answer
+    match time::timeout(RESPONSE_TIMEOUT, relay).await {
+        Ok(Some(response)) => {
+            locked(&log.runs).learn(&response.body["run"]);
+            response
         }
-        Ok(None) | Err(_) => JsonAnswer { status: 200, body: json!({"run": locked(&log.runs).view(id)}) },
+        Ok(None) | Err(_) => JsonResponse { status: 200, body: json!({"run": locked(&log.runs).view(id)}) },
     }
 }
 
-async fn pass_on(log: &AttemptCalls, request: &Request, body: Payload) -> Result<RelayedAnswer, JsonAnswer> {
+async fn pass_on(
+    log: &AttemptCalls,
+    request: &Request,
+    body: Payload,
+) -> Result<RelayedResponse, JsonResponse> {
     let given = &request.head().headers;
     let passed = given.iter().filter(|(name, _)| ![header::AUTHORIZATION, header::EXPECT].contains(name));
     let headers =
@@ -146,16 +150,16 @@ async fn pass_on(log: &AttemptCalls, request: &Request, body: Payload) -> Result
         let body = read(body, REPEATED_BYTES).await?;
         // Reuse the idempotency key of an unanswered request, so that a change is made once however often it is retried.
         let same = Digest::of(&[head.method.as_bytes(), head.path_and_query.as_bytes(), &body[..]].concat());
-        let key = locked(&log.unanswered).remove(&same).unwrap_or_else(rand::random);
+        let key = locked(&log.retry_keys).remove(&same).unwrap_or_else(rand::random);
         if !given.contains_key("idempotency-key") {
             head.headers.push(("idempotency-key".to_owned(), BlobData(format!("{key:032x}").into())));
         }
-        let answer =
+        let response =
             hold(log, async |turn| log.relay.send_bytes(log.fence, turn, &head, body.clone()).await).await;
-        if answer.is_err() {
-            locked(&log.unanswered).insert(same, key);
+        if response.is_err() {
+            locked(&log.retry_keys).insert(same, key);
         }
-        return answer;
+        return response;
     }
     // The body can be read only once, so it waits for a controller that has just answered.
     let probe = format!("get?run_id={}", locked(&log.runs).own);
@@ -163,7 +167,7 @@ async fn pass_on(log: &AttemptCalls, request: &Request, body: Payload) -> Result
         hold(log, async |turn| log.relay.call(log.fence, turn, &probe, None).await.map(|_| turn)).await?;
     let sent = log.relay.send(log.fence, turn, &head, body).await;
     sent.map_err(|error| {
-        JsonAnswer::error(503, "TEMPORARILY_UNAVAILABLE", format_args!("{error}; send it again"))
+        JsonResponse::error(503, "TEMPORARILY_UNAVAILABLE", format_args!("{error}; send it again"))
     })
 }
 
@@ -171,29 +175,29 @@ async fn pass_on(log: &AttemptCalls, request: &Request, body: Payload) -> Result
 /// because MLflow 3's client does not repeat a creating call that has timed out.
 async fn hold<T>(
     log: &AttemptCalls,
-    send: impl AsyncFn(usize) -> Result<T, Unanswered>,
-) -> Result<T, JsonAnswer> {
+    send: impl AsyncFn(usize) -> Result<T, RelayRetryReason>,
+) -> Result<T, JsonResponse> {
     let mut turn = 0;
-    let mut last = Unanswered::NoLink;
+    let mut last = RelayRetryReason::NoLink;
     let trying = async {
         log.wait_for(|state| state == SpoolState::Empty).await;
         loop {
             match send(turn).await {
-                Ok(answer) => return answer,
+                Ok(response) => return response,
                 Err(error) => last = error,
             }
             turn += 1;
             time::sleep(RETRY_PAUSE).await;
         }
     };
-    let answer = time::timeout(HOLD, trying).await;
-    answer.map_err(|_| later(last))
+    let response = time::timeout(HOLD, trying).await;
+    response.map_err(|_| later(last))
 }
 
-async fn read(mut body: Payload, limit: usize) -> Result<Bytes, JsonAnswer> {
+async fn read(mut body: Payload, limit: usize) -> Result<Bytes, JsonResponse> {
     let mut bytes = Vec::new();
-    while let Some(piece) = body.next().await {
-        bytes.extend(piece.map_err(|error| invalid(format_args!("the body cannot be read: {error}")))?);
+    while let Some(chunk) = body.next().await {
+        bytes.extend(chunk.map_err(|error| invalid(format_args!("the body cannot be read: {error}")))?);
         if bytes.len() > limit {
             return Err(invalid(format_args!("the body has more than {limit} bytes; log less in one call")));
         }
@@ -201,31 +205,31 @@ async fn read(mut body: Payload, limit: usize) -> Result<Bytes, JsonAnswer> {
     Ok(bytes.into())
 }
 
-fn invalid(message: impl std::fmt::Display) -> JsonAnswer {
-    JsonAnswer::error(400, "INVALID_PARAMETER_VALUE", message)
+fn invalid(message: impl std::fmt::Display) -> JsonResponse {
+    JsonResponse::error(400, "INVALID_PARAMETER_VALUE", message)
 }
 
 /// All of MLflow's clients repeat a request after this status.
-fn later(message: impl std::fmt::Display) -> JsonAnswer {
-    JsonAnswer::error(429, "RESOURCE_EXHAUSTED", message)
+fn later(message: impl std::fmt::Display) -> JsonResponse {
+    JsonResponse::error(429, "RESOURCE_EXHAUSTED", message)
 }
 
 fn status(code: u16) -> StatusCode {
     StatusCode::from_u16(code).unwrap_or(StatusCode::BAD_GATEWAY)
 }
 
-fn respond(answer: JsonAnswer) -> Response<BoxBody> {
-    let mut response = Response::build(status(answer.status));
+fn respond(reply: JsonResponse) -> Response<BoxBody> {
+    let mut response = Response::build(status(reply.status));
     response
         .insert_header((header::CONTENT_TYPE, "application/json"))
-        .body(answer.body.to_string())
+        .body(reply.body.to_string())
         .map_into_boxed_body()
 }
 
-fn stream(answer: RelayedAnswer) -> Response<BoxBody> {
-    let mut response = Response::build(status(answer.head.status));
+fn stream(reply: RelayedResponse) -> Response<BoxBody> {
+    let mut response = Response::build(status(reply.head.status));
     let mut length = None;
-    for (name, BlobData(value)) in &answer.head.headers {
+    for (name, BlobData(value)) in &reply.head.headers {
         if name == header::CONTENT_LENGTH.as_str() {
             length = str::from_utf8(value).ok().and_then(|length| length.parse().ok());
         } else {
@@ -233,7 +237,7 @@ fn stream(answer: RelayedAnswer) -> Response<BoxBody> {
         }
     }
     match length {
-        Some(length) => response.body(SizedStream::new(length, answer.body())).map_into_boxed_body(),
-        None => response.body(BodyStream::new(answer.body())).map_into_boxed_body(),
+        Some(length) => response.body(SizedStream::new(length, reply.into_body())).map_into_boxed_body(),
+        None => response.body(BodyStream::new(reply.into_body())).map_into_boxed_body(),
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct ApiRelay(pub(super) watch::Receiver<Vec<Link>>);
 
 /// Why a request must be sent again later.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unanswered {
+pub(super) enum RelayRetryReason {
     #[error("no controller answers")]
     NoLink,
     #[error("the controller is starting")]
@@ -37,13 +37,13 @@ pub(super) enum Unanswered {
 }
 
 /// A controller's response, whose body is still to be read.
-pub(super) struct RelayedAnswer {
+pub(super) struct RelayedResponse {
     pub(super) head: HttpResponse,
     recv: BulkRecv,
 }
 
 /// A whole response with a body of JSON.
-pub(super) struct JsonAnswer {
+pub(super) struct JsonResponse {
     pub(super) status: u16,
     pub(super) body: Value,
 }
@@ -61,10 +61,10 @@ impl ApiRelay {
         turn: usize,
         head: &HttpRequest,
         body: impl Stream<Item = Result<Bytes, E>>,
-    ) -> Result<RelayedAnswer, Unanswered> {
+    ) -> Result<RelayedResponse, RelayRetryReason> {
         let is_live = |link: &&Link| link.close_reason().is_none() && link.protocol() >= API_PROTOCOL;
         let live: Vec<Link> = self.0.borrow().iter().filter(is_live).cloned().collect();
-        let link = live.get(turn % live.len().max(1)).ok_or(Unanswered::NoLink)?;
+        let link = live.get(turn % live.len().max(1)).ok_or(RelayRetryReason::NoLink)?;
         let request = BulkRequest::Api { fence: fence.0, head: head.clone() };
         let BulkStream { send, mut recv } = link.open_bulk(&request).await?;
         let reply = {
@@ -78,12 +78,12 @@ impl ApiRelay {
         // The agent retries throttled MLflow calls, which must not fail a training. Clients of our own API back off by
         // themselves.
         let repeated: &[u16] = if head.path_and_query.starts_with("/api/v1/") { &[503] } else { &[429, 503] };
-        let PeerReply::Head(head) = reply? else { return Err(Unanswered::Starting) };
-        let answer = RelayedAnswer { head, recv };
-        if repeated.contains(&answer.head.status) {
-            return Err(Unanswered::Later(answer.json().await?.message()));
+        let PeerReply::Head(head) = reply? else { return Err(RelayRetryReason::Starting) };
+        let response = RelayedResponse { head, recv };
+        if repeated.contains(&response.head.status) {
+            return Err(RelayRetryReason::Later(response.read_json().await?.message()));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     pub(super) async fn send_bytes(
@@ -92,7 +92,7 @@ impl ApiRelay {
         turn: usize,
         head: &HttpRequest,
         body: Bytes,
-    ) -> Result<RelayedAnswer, Unanswered> {
+    ) -> Result<RelayedResponse, RelayRetryReason> {
         self.send(fence, turn, head, stream::iter([Ok::<_, Infallible>(body)])).await
     }
 
@@ -103,14 +103,14 @@ impl ApiRelay {
         turn: usize,
         route: &str,
         body: Option<&Value>,
-    ) -> Result<JsonAnswer, Unanswered> {
+    ) -> Result<JsonResponse, RelayRetryReason> {
         let method = if body.is_some() { "POST" } else { "GET" }.to_owned();
         let body = body.map(Value::to_string).unwrap_or_default();
         let headers =
             [("content-type", "application/json".to_owned()), ("content-length", body.len().to_string())];
         let headers = headers.map(|(name, value)| (name.to_owned(), BlobData(value.into_bytes()))).into();
         let head = HttpRequest { method, path_and_query: format!("{RUN_ROUTES}{route}"), headers };
-        self.send_bytes(fence, turn, &head, body.into()).await?.json().await
+        self.send_bytes(fence, turn, &head, body.into()).await?.read_json().await
     }
 }
 
@@ -126,8 +126,8 @@ async fn send_body<E: Display>(
     while let Some(bytes) = body.next().await {
         match bytes {
             Ok(bytes) => {
-                for piece in bytes.chunks(MAX_DATA) {
-                    send.message(&HttpPart::Data(BlobData(piece.to_vec()))).await?;
+                for chunk in bytes.chunks(MAX_DATA) {
+                    send.send_message(&HttpPart::Data(BlobData(chunk.to_vec()))).await?;
                 }
             }
             Err(reason) => {
@@ -136,13 +136,13 @@ async fn send_body<E: Display>(
             }
         }
     }
-    send.message(&last).await?;
+    send.send_message(&last).await?;
     send.finish()
 }
 
-impl RelayedAnswer {
+impl RelayedResponse {
     /// The body, which ends with an error unless it is complete.
-    pub(super) fn body(self) -> impl Stream<Item = io::Result<Bytes>> {
+    pub(super) fn into_body(self) -> impl Stream<Item = io::Result<Bytes>> {
         stream::try_unfold(self.recv, |mut recv| async move {
             match recv.message().await.map_err(io::Error::other)? {
                 HttpPart::Data(BlobData(bytes)) => Ok(Some((Bytes::from(bytes), recv))),
@@ -152,14 +152,14 @@ impl RelayedAnswer {
         })
     }
 
-    async fn json(self) -> Result<JsonAnswer, Unanswered> {
+    async fn read_json(self) -> Result<JsonResponse, RelayRetryReason> {
         let status = self.head.status;
-        let bytes: Vec<u8> = self.body().map_ok(Vec::from).try_concat().await?;
-        Ok(JsonAnswer { status, body: serde_json::from_slice(&bytes).map_err(io::Error::from)? })
+        let bytes: Vec<u8> = self.into_body().map_ok(Vec::from).try_concat().await?;
+        Ok(JsonResponse { status, body: serde_json::from_slice(&bytes).map_err(io::Error::from)? })
     }
 }
 
-impl JsonAnswer {
+impl JsonResponse {
     /// An error in MLflow's form.
     pub(super) fn error(status: u16, code: &str, message: impl Display) -> Self {
         Self { status, body: serde_json::json!({"error_code": code, "message": message.to_string()}) }

@@ -57,7 +57,7 @@ impl RunApi {
         let texts = shell_texts(command, work);
         // Setting the variable would override a default such as `${PYTHONPATH:-src}`.
         let is_hooked = !texts.iter().any(|text| has_default(text, PYTHONPATH));
-        let asks = || {
+        let is_requested = || {
             texts
                 .iter()
                 .cloned()
@@ -66,7 +66,7 @@ impl RunApi {
         };
         // Without its hook the variable breaks some scripts. So a command that turns the hook off gets it only if it asks for it.
         if all.get(MLFLOW_RUN_ID).is_some()
-            || (!is_hooked || texts.iter().any(|text| ignores_pythonpath(text))) && !asks()
+            || (!is_hooked || texts.iter().any(|text| ignores_pythonpath(text))) && !is_requested()
         {
             return;
         }
@@ -106,9 +106,9 @@ fn shell_texts(command: &str, work: &Path) -> Vec<String> {
 }
 
 fn scripts(command: &str, work: &Path, ending: &str) -> impl Iterator<Item = String> {
-    let words = command.split(|letter: char| letter.is_whitespace() || "'\";&|()".contains(letter));
-    let files = words.map(|word| if word == "make" { "Makefile" } else { word });
-    files.filter(move |word| word.ends_with(ending)).filter_map(move |file| script(work, Path::new(file)))
+    let tokens = command.split(|c: char| c.is_whitespace() || "'\";&|()".contains(c));
+    let files = tokens.map(|token| if token == "make" { "Makefile" } else { token });
+    files.filter(move |token| token.ends_with(ending)).filter_map(move |file| script(work, Path::new(file)))
 }
 
 fn ignores_pythonpath(text: &str) -> bool {

@@ -6,7 +6,7 @@ use tidegate_scheduler::{stall::StallKind, time::Millis};
 /// A pause becomes a stall only when it is this many times as long as the longest earlier pause.
 const PAUSE_FACTOR: u64 = 10;
 /// A command can stall only after it has advanced in this many readings.
-const LEAST_ADVANCES: u32 = 3;
+const MIN_ADVANCES: u32 = 3;
 /// Output that stops within `stall_after` divided by this may be only start-up messages.
 const START_DIVISOR: u64 = 6;
 /// A command counts as computing if it uses at least this many thousandths of a CPU on average.
@@ -91,9 +91,9 @@ impl CommandPace {
         self.quiet += reading.millis;
         self.quiet_cpu += reading.millis * reading.cpu_milli;
         let Some(stall_after) = stall_after.filter(|stall_after| self.quiet >= stall_after.0) else { return };
-        if self.quiet >= self.longest_pause * PAUSE_FACTOR && self.used_to_advance(stall_after) {
+        if self.quiet >= self.longest_pause * PAUSE_FACTOR && self.has_advanced_before(stall_after) {
             self.stall = Some(StallKind::NoProgress);
-        } else if !self.used_to_advance(stall_after) || self.instance > Some(0) {
+        } else if !self.has_advanced_before(stall_after) || self.instance > Some(0) {
             // Instances other than the first often write only a rare checkpoint or warning, so their pauses are ignored.
             self.stall.get_or_insert(StallKind::Silent);
         }
@@ -116,11 +116,11 @@ impl CommandPace {
     }
 
     /// A busy CPU excuses only a command that has printed nothing since its start: a waiting collective spins too.
-    fn used_to_advance(&self, stall_after: Millis) -> bool {
+    fn has_advanced_before(&self, stall_after: Millis) -> bool {
         let is_past_start = self.has_reported || self.age_at_advance >= stall_after.0 / START_DIVISOR;
         // An idle instance may be a driver whose workers compute.
         let is_idle = self.instance.is_none() && self.quiet_cpu < self.quiet * COMPUTING_MILLI;
-        self.advances >= LEAST_ADVANCES && (is_past_start || is_idle)
+        self.advances >= MIN_ADVANCES && (is_past_start || is_idle)
     }
 
     /// The kind of the current stall, and how long the command has been quiet.

@@ -60,8 +60,8 @@ fn starts_notebook_server(simple_command: &str) -> bool {
 
 /// The words of a shell command, without quotes and leading directories.
 fn base_names(command: &str) -> Vec<&str> {
-    let words = command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
-    words.filter_map(|word| word.rsplit('/').next()).filter(|name| !name.is_empty()).collect()
+    let tokens = command.split(|c: char| c.is_whitespace() || "'\";".contains(c));
+    tokens.filter_map(|token| token.rsplit('/').next()).filter(|name| !name.is_empty()).collect()
 }
 
 #[cfg(test)]

@@ -32,11 +32,11 @@ pub(super) fn parse_threads(json: &[u8], pid: i32) -> serde_json::Result<Vec<Dum
     if let Some(main) = threads.iter().position(is_main) {
         threads.swap(0, main);
     }
-    Ok(threads.iter().take(MAX_THREADS).map(SpiedThread::dumped).collect())
+    Ok(threads.iter().take(MAX_THREADS).map(SpiedThread::to_dumped).collect())
 }
 
 impl SpiedThread {
-    fn dumped(&self) -> DumpedThread {
+    fn to_dumped(&self) -> DumpedThread {
         let frame = |frame: &SpiedFrame| DumpedFrame {
             function: shortened(&frame.name),
             file: shortened(frame.short_filename.as_ref().unwrap_or(&frame.filename)),
@@ -51,7 +51,7 @@ impl SpiedThread {
 
 /// Makes text that a run controls short and safe to print.
 pub(super) fn shortened(text: &str) -> String {
-    text.chars().filter(|letter| !letter.is_control()).take(MAX_TEXT).collect()
+    text.chars().filter(|c| !c.is_control()).take(MAX_TEXT).collect()
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ use crate::{
     clock::AgentClock,
     enter::{EnterRefusal, RunningCommand},
     link::open_log,
-    threads::detached,
+    threads::run_detached,
 };
 
 const AT_ONCE: usize = 8;
@@ -75,13 +75,13 @@ enum DumpError {
 /// Returns an encoded [`StackDump`], which also says what has gone wrong.
 pub(crate) async fn take(command: Result<RunningCommand, EnterRefusal>) -> Vec<u8> {
     let mut dump = StackDump { taken: AgentClock.now().wall, ..StackDump::default() };
-    if let Err(error) = within(DUMP_LIMIT, fill(&mut dump, command)).await {
+    if let Err(error) = run_with_timeout(DUMP_LIMIT, fill(&mut dump, command)).await {
         dump.problems.push(error.to_string());
     }
     stored::write(&dump)
 }
 
-async fn within(
+async fn run_with_timeout(
     limit: Duration,
     filling: impl Future<Output = Result<(), DumpError>>,
 ) -> Result<(), DumpError> {
@@ -91,39 +91,39 @@ async fn within(
 /// Takes the stacks of a stall, and writes them to the file that is stored with the attempt's logs.
 pub(crate) async fn keep(command: RunningCommand, file: PathBuf) {
     let bytes = take(Ok(command)).await;
-    let written = detached(move || atomic_file::write(&file, bytes, PRIVATE, Durability::Unsynced)).await;
+    let written = run_detached(move || atomic_file::write(&file, bytes, PRIVATE, Durability::Unsynced)).await;
     if let Err(error) = written.flatten() {
         tracing::warn!(%error, "cannot keep the stacks of a stalled attempt");
     }
 }
 
 /// Reads what [`keep`] has written.
-pub(crate) async fn kept(file: PathBuf) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_kept(file: PathBuf) -> io::Result<Vec<u8>> {
     let read = move || {
         let mut bytes = Vec::new();
         open_log(&file)?.take(MAX_DUMP_BYTES as u64).read_to_end(&mut bytes)?;
         Ok(bytes)
     };
-    detached(read).await?
+    run_detached(read).await?
 }
 
 /// Answers a controller's request.
 pub(crate) async fn send(dump: io::Result<Vec<u8>>, mut stream: BulkStream) -> Result<(), BulkError> {
-    for piece in dump.as_deref().unwrap_or_default().chunks(MAX_DATA) {
-        stream.send.message(&BulkReply::Data(BlobData(piece.to_vec()))).await?;
+    for chunk in dump.as_deref().unwrap_or_default().chunks(MAX_DATA) {
+        stream.send.send_message(&BulkReply::Data(BlobData(chunk.to_vec()))).await?;
     }
     let end = match dump {
         Ok(bytes) => BulkReply::LogEnd { len: bytes.len() as u64, complete: true },
         Err(error) if error.kind() == io::ErrorKind::NotFound => BulkReply::Missing,
         Err(error) => BulkReply::Refused { reason: BulkRefusal::Other(error.to_string()) },
     };
-    stream.send.message(&end).await?;
-    stream.send.delivered().await
+    stream.send.send_message(&end).await?;
+    stream.send.wait_delivered().await
 }
 
 async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal>) -> Result<(), DumpError> {
     let command = command?;
-    let processes = detached(move || python_processes(&command)).await?;
+    let processes = run_detached(move || python_processes(&command)).await?;
     if processes.is_empty() {
         return Err(DumpError::NoPython);
     }
@@ -137,13 +137,13 @@ async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal
             let _permit = permit;
             dump_process(&program, process)
         };
-        (process, detached(call).await)
+        (process, run_detached(call).await)
     });
-    let mut answers = stream::iter(calls).buffered(AT_ONCE);
+    let mut results = stream::iter(calls).buffered(AT_ONCE);
     let mut left_out = processes.len().saturating_sub(MAX_PROCESSES);
     let mut bytes = PROBLEM_BYTES;
-    while let Some((process, answer)) = answers.next().await {
-        match answer? {
+    while let Some((process, result)) = results.next().await {
+        match result? {
             // The pid may have been reused, so these could be the stacks of another user's process.
             _ if !process.is_alive() => {}
             Ok(dumped) => {
@@ -184,7 +184,7 @@ fn dump_process(
     program: &Path,
     ProcfsProcess { pid, parent, .. }: ProcfsProcess,
 ) -> Result<DumpedProcess, DumpError> {
-    let threads = ask_py_spy(program, pid)?;
+    let threads = run_py_spy(program, pid)?;
     let number = |name: &str| procfs::environment_variable(pid, name)?.parse::<u32>().ok();
     Ok(DumpedProcess {
         pid,
@@ -197,7 +197,7 @@ fn dump_process(
     })
 }
 
-fn ask_py_spy(program: &Path, pid: i32) -> Result<Vec<DumpedThread>, DumpError> {
+fn run_py_spy(program: &Path, pid: i32) -> Result<Vec<DumpedThread>, DumpError> {
     let mut complaint = String::new();
     for _ in 0..TRIES {
         let mut command = Command::new(program);
@@ -224,7 +224,7 @@ mod tests {
 
     #[actix_rt::test]
     async fn a_hanging_dump_ends_at_its_deadline() {
-        let error = within(Duration::ZERO, std::future::pending()).await.unwrap_err();
+        let error = run_with_timeout(Duration::ZERO, std::future::pending()).await.unwrap_err();
         assert!(error.to_string().contains("the remaining processes are left out"), "{error}");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{fs, io, path::Path, process::Command, time::Duration};
 
-use tidegate_os::command::{CommandAnswer, ask};
+use tidegate_os::command::{CommandResponseBody, run_with_timeout};
 use tidegate_wire::usage::{GpuReading, MAX_GPUS};
 
 use crate::gpus::NodeGpus;
@@ -28,12 +28,12 @@ pub(crate) enum GpuQueryError {
     #[error("GPUs are not measured: `nvidia-smi` failed: {0}")]
     Io(#[from] io::Error),
     #[error("GPUs are not measured: `nvidia-smi {0}` answers: {1}")]
-    Answer(&'static str, String),
+    UnexpectedOutput(&'static str, String),
 }
 
 impl QueriedGpu {
     /// The MiB of these processes; `None` if none of them is on this GPU.
-    pub(super) fn memory_of(&self, pids: &[i32]) -> Option<u64> {
+    pub(super) fn sum_memory(&self, pids: &[i32]) -> Option<u64> {
         let own = self.processes.iter().filter(|(pid, _)| pids.contains(pid));
         own.map(|(_, mib)| *mib).reduce(u64::saturating_add)
     }
@@ -45,8 +45,8 @@ pub(crate) fn query_gpus(
     offered: usize,
     with_processes: bool,
 ) -> Result<Vec<QueriedGpu>, GpuQueryError> {
-    let (mut gpus, with_processes) = match node.of_other_vendor() {
-        None => (nvidia_gpus()?, with_processes),
+    let (mut gpus, with_processes) = match node.list_non_nvidia() {
+        None => (query_nvidia_gpus()?, with_processes),
         Some(list) if list.is_amd() => (list.files().filter_map(amd_gpu).take(MAX_GPUS).collect(), false),
         Some(_) => return Ok(Vec::new()),
     };
@@ -71,7 +71,7 @@ pub(crate) fn query_gpus(
     Ok(gpus)
 }
 
-fn nvidia_gpus() -> Result<Vec<QueriedGpu>, GpuQueryError> {
+fn query_nvidia_gpus() -> Result<Vec<QueriedGpu>, GpuQueryError> {
     let text = query(GPUS)?;
     let gpus: Vec<QueriedGpu> = text.lines().filter_map(gpu).take(MAX_GPUS).collect();
     if gpus.is_empty() { Err(unexpected(GPUS, &text)) } else { Ok(gpus) }
@@ -92,14 +92,17 @@ fn amd_gpu((name, file): (&str, &Path)) -> Option<QueriedGpu> {
 
 fn query(what: &'static str) -> Result<String, GpuQueryError> {
     let mut command = Command::new("nvidia-smi");
-    let CommandAnswer { succeeded, text } =
-        ask(command.args([what, "--format=csv,noheader,nounits"]), LIMIT)?;
+    let CommandResponseBody { succeeded, text } =
+        run_with_timeout(command.args([what, "--format=csv,noheader,nounits"]), LIMIT)?;
     let text = text.unwrap_or_default();
     if succeeded { Ok(text) } else { Err(unexpected(what, &text)) }
 }
 
 fn unexpected(what: &'static str, text: &str) -> GpuQueryError {
-    GpuQueryError::Answer(what, text.lines().next().unwrap_or("nothing").chars().take(200).collect())
+    GpuQueryError::UnexpectedOutput(
+        what,
+        text.lines().next().unwrap_or("nothing").chars().take(200).collect(),
+    )
 }
 
 /// A value that a GPU does not report is `[N/A]` or `[Not Supported]`.

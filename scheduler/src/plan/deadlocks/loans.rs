@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A place that has not become free in this time may be held for good, by an endpoint or by a reservation that waits for the
 /// lender.
-const PATIENCE: Millis = Millis::seconds(600);
+const RELEASE_TIMEOUT: Millis = Millis::seconds(600);
 
 /// A loan that starts a child of the lender's run now. `waiting` has the attempts that wait for their children.
 pub fn offer(state: &State, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<LoanOffer> {
@@ -66,7 +66,7 @@ fn could_borrow(state: &State, lender: Fence, child: RunId, waiting: &BTreeSet<F
     let is_single = state.run(child).is_some_and(|run| run.gang().is_none() && run.startable() > 0);
     let keeps = |fence: Fence, run: RunId| waiting.contains(&fence) && state.owner(run) != state.owner(child);
     let has_gpus = |node: NodeId| {
-        Some(state.need_on(child, node)?.gpu_milli <= left_beside(state, node, &keeps)?.gpu_milli)
+        Some(state.need_on(child, node)?.gpu_milli <= remaining_capacity(state, node, &keeps)?.gpu_milli)
     };
     state.version() >= version::LOANS
         && is_single
@@ -76,18 +76,18 @@ fn could_borrow(state: &State, lender: Fence, child: RunId, waiting: &BTreeSet<F
 /// Whether the child can expect memory and GPUs that no waiting attempt holds.
 fn has_other_place(state: &State, child: RunId, waiting: &BTreeSet<Fence>) -> bool {
     let Some(run) = state.run(child) else { return false };
-    if run.elements.counts().placed == 0 && state.now().since(run.waits_since) >= PATIENCE {
+    if run.elements.counts().placed == 0 && state.now().since(run.waits_since) >= RELEASE_TIMEOUT {
         return false;
     }
-    let has_room = |node: NodeId| {
+    let has_capacity = |node: NodeId| {
         let need = Resources { vcpu: 0, ..state.need_on(child, node)? };
-        Some(left_beside(state, node, &|fence, _| waiting.contains(&fence))?.fits(&need))
+        Some(remaining_capacity(state, node, &|fence, _| waiting.contains(&fence))?.fits(&need))
     };
-    state.nodes().any(|(id, node)| (node.is_ready() || node.is_coming()) && has_room(id) == Some(true))
+    state.nodes().any(|(id, node)| (node.is_ready() || node.is_coming()) && has_capacity(id) == Some(true))
 }
 
 /// The capacity of a node without the attempts that keep their place.
-fn left_beside(state: &State, id: NodeId, keeps: &dyn Fn(Fence, RunId) -> bool) -> Option<Resources> {
+fn remaining_capacity(state: &State, id: NodeId, keeps: &dyn Fn(Fence, RunId) -> bool) -> Option<Resources> {
     let node = state.node(id)?;
     let mut kept = state.attempts_on(id).filter(|(fence, attempt)| keeps(*fence, attempt.slot.run));
     kept.try_fold(*node.capacity(state.pool(node.pool)?), |left, (_, attempt)| left.minus(&attempt.resources))

@@ -6,14 +6,14 @@ use crate::state::elements::Tries;
 use crate::state::runs::{Run, RunExtras};
 
 /// The usual number of attempts of an element with this ending. Only other counts are stored, since arrays can be large.
-fn usual(retries: u16, ending: Ending) -> u32 {
+fn default_count(retries: u16, ending: Ending) -> u32 {
     if ending == Ending::Failed { u32::from(retries) + 1 } else { 0 }
 }
 
 /// Records the number of attempts of an element that is ending.
 pub(super) fn note_end(run: &mut Run, element: u32, ending: Ending, attempts: u32) {
     let is_gang = run.gang().is_some();
-    if is_gang || (ending != Ending::Completed && attempts != usual(run.retries, ending)) {
+    if is_gang || (ending != Ending::Completed && attempts != default_count(run.retries, ending)) {
         run.terms.get_or_insert_default().past.counts.insert(if is_gang { 0 } else { element }, attempts);
     }
 }
@@ -28,13 +28,13 @@ pub(super) fn note_cancel(run: &mut Run, only: Option<u32>) {
 }
 
 /// The attempt counters of a retried element: its retries are reset, and its numbering continues.
-pub(super) fn after_retry(
-    terms: &mut Option<Box<RunExtras>>,
+pub(super) fn tries_after_retry(
+    extras: &mut Option<Box<RunExtras>>,
     retries: u16,
     element: u32,
     ending: Ending,
 ) -> Tries {
-    let counted = terms.as_mut().and_then(|terms| terms.past.counts.remove(&element));
-    let earlier = counted.unwrap_or(usual(retries, ending));
+    let counted = extras.as_mut().and_then(|extras| extras.past.counts.remove(&element));
+    let earlier = counted.unwrap_or(default_count(retries, ending));
     Tries { earlier: if mutants::is(Mutant::NumberAnew) { 0 } else { earlier }, ..Tries::default() }
 }

@@ -32,7 +32,7 @@ impl Description {
         Description { target: format!("{}{separator}{values}", self.target), ..self }
     }
 
-    fn of_join_token(self, token: Option<&JoinToken>) -> Description {
+    fn with_join_token(self, token: Option<&JoinToken>) -> Description {
         match token.map(|token| &token.admits) {
             Some(Admits::Workers { workspace, pool, .. }) => {
                 self.within(Some(workspace)).with(&format!("pool {pool}"))
@@ -88,8 +88,8 @@ impl State {
             | ClientCommand::ResumeNode { node }
             | ClientCommand::MachineStopped { node }
             | ClientCommand::RevokeMachine { node } => plain.within(self.workspace_of_node(*node)),
-            ClientCommand::AddJoinToken { token, .. } => plain.of_join_token(Some(token)),
-            ClientCommand::RemoveJoinToken { id } => plain.of_join_token(self.machines.token(id)),
+            ClientCommand::AddJoinToken { token, .. } => plain.with_join_token(Some(token)),
+            ClientCommand::RemoveJoinToken { id } => plain.with_join_token(self.machines.token(id)),
             ClientCommand::SetQuota { key, allowance } => plain
                 .within(key.workspace.as_deref())
                 .with(&or_none(allowance.as_ref().map(allowance_values))),
@@ -97,7 +97,7 @@ impl State {
                 plain.with(&format!("max_running={}, max_open={}", or_none(*max_running), or_none(*max_open)))
             }
             ClientCommand::SetRun { settings, .. } => {
-                plain.with(&settings.iter().map(setting_value).collect::<Vec<_>>().join(", "))
+                plain.with(&settings.iter().map(format_setting).collect::<Vec<_>>().join(", "))
             }
             ClientCommand::Submit(_)
             | ClientCommand::SubmitJob(_)
@@ -179,8 +179,8 @@ impl State {
         rights: &GroupRights,
         plain: &Description,
     ) -> Vec<Description> {
-        let former = self.users.get(name).into_iter().flat_map(|user| user.roles.scopes());
-        let scopes: BTreeSet<Option<&str>> = former.chain(rights.roles.scopes()).collect();
+        let previous = self.users.get(name).into_iter().flat_map(|user| user.roles.scopes());
+        let scopes: BTreeSet<Option<&str>> = previous.chain(rights.roles.scopes()).collect();
         let in_scope = |scope: Option<&str>| {
             let teams = scope.and_then(|workspace| rights.teams.get(workspace));
             let teams = teams.map(|teams| format!(" teams={}", teams.join(","))).unwrap_or_default();
@@ -206,14 +206,14 @@ fn allowance_values(allowance: &Allowance) -> String {
     )
 }
 
-fn setting_value(setting: &RunSetting) -> String {
+fn format_setting(setting: &RunSetting) -> String {
     match setting {
         RunSetting::Priority(priority) => format!("priority={priority}"),
         RunSetting::Team(team) => format!("team={}", or_none(team.as_ref())),
         RunSetting::ExpectedTime(time) => {
             format!("expected_time={}", or_none(time.map(|time| format!("{}s", time.0 / 1000))))
         }
-        RunSetting::MaxConcurrent(most) => format!("max_concurrent={}", or_none(*most)),
+        RunSetting::MaxConcurrent(max) => format!("max_concurrent={}", or_none(*max)),
         RunSetting::Resume { from, .. } => format!("checkpoint={from:?}").to_lowercase(),
         RunSetting::TimeLimit(limit) => {
             format!("timeout={}", or_none((limit.0 > 0).then(|| format!("{}s", limit.0 / 1000))))

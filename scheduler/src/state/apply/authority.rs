@@ -35,8 +35,8 @@ impl State {
         Outcome::Done
     }
 
-    pub(super) fn node_certified(&mut self, node: NodeId, by: ContentId, context: &mut ApplyContext<'_>) {
-        if self.nodes.contains(&node) && self.authority.certified(node, by) {
+    pub(super) fn on_node_certified(&mut self, node: NodeId, by: ContentId, context: &mut ApplyContext<'_>) {
+        if self.nodes.contains(&node) && self.authority.record_certificate(node, by) {
             // The leader has to give it a new certificate.
             context.touch(IndexUpdate::Controllers);
         }

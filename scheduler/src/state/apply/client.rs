@@ -80,7 +80,7 @@ impl State {
             Asked::JoinMachine(joining) => self.join_machine(joining, context),
             Asked::JoinController { token } => self.join_controller(token, context),
             Asked::RevokeMachine { node } => self.revoke_machine(*node, context),
-            Asked::MachineStopped { node } => self.machine_stopped(*node, context),
+            Asked::MachineStopped { node } => self.on_machine_stopped(*node, context),
             Asked::Requested(request) => self.apply_client(&request.command, context),
             Asked::ChangeUser(change) => self.change_user(change, context),
             Asked::Act(act) => self.permit(act),
@@ -111,7 +111,7 @@ impl State {
         if is_new && self.version >= version::OWNERS {
             self.secrets.set_owner(workspace, name, user);
         }
-        self.workspace_or_new(workspace);
+        self.ensure_workspace(workspace);
         Ok(Outcome::Done)
     }
 
@@ -128,7 +128,7 @@ impl State {
         } else {
             self.assets.apply(command, revision, self.wall)?
         };
-        self.workspace_or_new(&command.key.workspace);
+        self.ensure_workspace(&command.key.workspace);
         if command.key.kind.properties().has_event_queue
             && !matches!(outcome, Outcome::Asset { known: true, .. })
         {
@@ -149,7 +149,7 @@ impl State {
     /// Checks that the target of an act exists. The user's role has already been checked.
     fn permit(&self, act: &Act) -> CommandReply {
         if let Act::EnterRun { workspace, run, .. } = act {
-            self.known_run(workspace, run)?;
+            self.resolve_run(workspace, run)?;
         }
         Ok(Outcome::Done)
     }
@@ -161,7 +161,7 @@ impl State {
         until: Option<WallMicros>,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        let id = self.known_run(workspace, run)?;
+        let id = self.resolve_run(workspace, run)?;
         for run in [id].into_iter().chain(self.descendants(id)) {
             self.settings.change(run, |settings| settings.keep_until = until);
         }
@@ -171,7 +171,7 @@ impl State {
     }
 
     /// The number of a run, or a refusal if it does not exist.
-    pub(super) fn known_run(&self, workspace: &str, run: &str) -> Result<RunId, Refusal> {
+    pub(super) fn resolve_run(&self, workspace: &str, run: &str) -> Result<RunId, Refusal> {
         let unknown = || Refusal::UnknownRun(run.chars().take(300).collect());
         self.find_run(workspace, run).map(|(id, _)| id).ok_or_else(unknown)
     }
@@ -199,7 +199,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         check_name("workspace", name)?;
-        let id = self.workspace_or_new(name);
+        let id = self.ensure_workspace(name);
         if let Some(workspace) = self.workspaces.get_mut(&id) {
             workspace.limits = limits;
         }
@@ -262,7 +262,7 @@ impl State {
             context.event(What::Canceled { run: id, from, to });
         }
         for (_, fence) in placed {
-            touched += u64::from(self.ask_to_stop(fence, StopCause::Canceled, context));
+            touched += u64::from(self.request_stop(fence, StopCause::Canceled, context));
         }
         if only.is_none() {
             touched += self.cancel_children(id, context);
@@ -294,7 +294,7 @@ impl State {
         let name = run.name.to_string();
         let nothing = || Refusal::NothingToRetry(name.clone());
         self.check_pool_remains(run)?;
-        let after = run.terms.as_ref().map(|terms| terms.after.clone()).unwrap_or_default();
+        let after = run.terms.as_ref().map(|extras| extras.after.clone()).unwrap_or_default();
         if let Some(unmet) = self.first_unmet(&after).and_then(|run| self.runs.get(run)) {
             let run = name.clone();
             let after = unmet.name.to_string();
@@ -308,7 +308,7 @@ impl State {
         let is_gang = run.gang().is_some();
         let keeps_numbering = self.version >= version::PAST_ATTEMPTS;
         let mut tries = |element, ending| {
-            let tries = attempt_numbers::after_retry(&mut run.terms, run.retries, element, ending);
+            let tries = attempt_numbers::tries_after_retry(&mut run.terms, run.retries, element, ending);
             if keeps_numbering { tries } else { Tries::default() }
         };
         let elements = match run.elements.ending() {
@@ -344,7 +344,7 @@ impl State {
             check_name("team", team)?;
         }
         pools::check(settings)?;
-        let workspace = self.workspace_or_new(&settings.workspace);
+        let workspace = self.ensure_workspace(&settings.workspace);
         let known = self.find_pool(workspace, &settings.name);
         let mut settings = settings.clone();
         // A pool that is addressed by its alias keeps its name.

@@ -52,7 +52,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn controller_seen(
+    pub(super) fn on_controller_seen(
         &mut self,
         id: ControllerId,
         card: &ControllerCard,

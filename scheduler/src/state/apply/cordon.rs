@@ -95,7 +95,7 @@ impl State {
         fences.extend(gangs.flat_map(|run| run.elements.placed()).map(|(_, fence)| fence));
         for fence in fences {
             if self.attempts.get(&fence).is_some_and(|attempt| attempt.stopping.is_none()) {
-                self.ask_to_stop(fence, StopCause::Drained, context);
+                self.request_stop(fence, StopCause::Drained, context);
             }
         }
         Some(())
@@ -153,7 +153,7 @@ impl State {
         let with_pool = |node: &Node| {
             node.is_ready() || matches!(node.phase, NodePhase::Cordoned { with_pool: true, .. })
         };
-        for node in self.nodes_of(id, with_pool) {
+        for node in self.filter_pool_nodes(id, with_pool) {
             self.cordon(node, true, &reason, context);
         }
         context.touch(IndexUpdate::Pool(id));
@@ -169,7 +169,7 @@ impl State {
         let id = self.open_pool(workspace, name)?;
         self.drained_pools.remove(&id);
         let with_pool = |node: &Node| matches!(node.phase, NodePhase::Cordoned { with_pool: true, .. });
-        for node in self.nodes_of(id, with_pool) {
+        for node in self.filter_pool_nodes(id, with_pool) {
             self.end_cordon(node, context);
         }
         context.touch(IndexUpdate::Pool(id));
@@ -192,7 +192,7 @@ impl State {
         Outcome::Done
     }
 
-    fn nodes_of(&self, pool: PoolId, is_wanted: impl Fn(&Node) -> bool) -> Vec<NodeId> {
+    fn filter_pool_nodes(&self, pool: PoolId, is_wanted: impl Fn(&Node) -> bool) -> Vec<NodeId> {
         let nodes = self.nodes.iter().filter(|(_, node)| node.pool == pool && is_wanted(node));
         nodes.map(|(id, _)| id).collect()
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 impl State {
     /// Looks up the runs that a submission depends on.
-    pub(super) fn prerequisites(
+    pub(super) fn resolve_prerequisites(
         &self,
         workspace: WorkspaceId,
         after: &[After],
@@ -38,7 +38,7 @@ impl State {
     /// Makes a run wait for its prerequisites that have not ended.
     pub(super) fn wait_for_prerequisites(&mut self, id: RunId) {
         let Some(run) = self.runs.get(id) else { return };
-        let after = run.terms.as_ref().map(|terms| terms.after.clone()).unwrap_or_default();
+        let after = run.terms.as_ref().map(|extras| extras.after.clone()).unwrap_or_default();
         let open = |run: &RunId| self.runs.get(*run).is_some_and(|run| run.ended.is_none());
         // A run that is named twice with different conditions is waited for once.
         let open: BTreeSet<RunId> = after.into_iter().map(|(run, _)| run).filter(open).collect();
@@ -54,7 +54,7 @@ impl State {
     pub(super) fn drop_dependencies(&mut self, id: RunId) {
         let Some(run) = self.runs.get_mut(id).filter(|run| run.pending > 0) else { return };
         run.pending = 0;
-        let after = run.terms.as_ref().map(|terms| terms.after.clone()).unwrap_or_default();
+        let after = run.terms.as_ref().map(|extras| extras.after.clone()).unwrap_or_default();
         for (prerequisite, _) in after {
             self.dependents.remove(&(prerequisite, id));
         }
@@ -77,8 +77,8 @@ impl State {
 
     /// The ends of `ended` that `dependent` requires.
     fn required_ends(&self, dependent: RunId, ended: RunId) -> impl Iterator<Item = DependsOn> + '_ {
-        let terms = self.runs.get(dependent).and_then(|run| run.terms.as_ref());
-        let after = terms.map(|terms| terms.after.as_slice()).unwrap_or_default();
+        let extras = self.runs.get(dependent).and_then(|run| run.terms.as_ref());
+        let after = extras.map(|extras| extras.after.as_slice()).unwrap_or_default();
         after.iter().filter(move |(run, _)| *run == ended).map(|(_, on)| *on)
     }
 

@@ -20,7 +20,7 @@ use crate::version;
 
 impl State {
     /// Handles an eviction by the provider. The node is gone after `notice`.
-    pub(super) fn node_evicted(&mut self, id: NodeId, notice: Millis, context: &mut ApplyContext<'_>) {
+    pub(super) fn on_node_evicted(&mut self, id: NodeId, notice: Millis, context: &mut ApplyContext<'_>) {
         let Some(node) = self.nodes.get(&id).filter(|node| node.is_up() || node.is_coming()) else { return };
         let had_notice = node.phase == (NodePhase::Draining { why: Draining::Evicted });
         if had_notice && notice.0 > 0 {
@@ -53,7 +53,7 @@ impl State {
             Draining::GivesWay => return,
         };
         for fence in self.fences_on(id) {
-            self.ask_to_stop(fence, cause, context);
+            self.request_stop(fence, cause, context);
         }
     }
 
@@ -68,7 +68,7 @@ impl State {
             return Err(Refusal::NotEvictable(id));
         }
         match self.nodes.get(&id).filter(|node| node.is_ready()) {
-            Some(_) => self.node_evicted(id, notice, context),
+            Some(_) => self.on_node_evicted(id, notice, context),
             None => return Err(Refusal::UnknownNode(id)),
         }
         Ok(Outcome::Done)
@@ -143,7 +143,7 @@ impl State {
             if let Some(attempt) = self.attempts.get(fence) {
                 context.event(What::Preempted { slot: attempt.slot, fence: *fence, by });
             }
-            self.ask_to_stop(*fence, StopCause::Preempted, context);
+            self.request_stop(*fence, StopCause::Preempted, context);
             if mutants::is(Mutant::KillAtOnce) {
                 self.attempt_lost(*fence, "it was preempted", context);
             }
@@ -194,18 +194,18 @@ impl State {
         let slot = attempt.slot;
         let node = attempt.node;
         let Some(run) = self.runs.get_mut(slot.run) else { return };
-        let terms = run.terms.get_or_insert_default();
+        let extras = run.terms.get_or_insert_default();
         // An agent may repeat a known checkpoint. Agents of earlier releases also report the checkpoint that they resume
         // from.
-        let is_new = terms.checkpoints.get(&slot.element).is_none_or(|kept| kept.content != content);
-        let counts = terms.deadline.is_some() && !mutants::is(Mutant::LoseWork);
+        let is_new = extras.checkpoints.get(&slot.element).is_none_or(|kept| kept.content != content);
+        let counts = extras.deadline.is_some() && !mutants::is(Mutant::LoseWork);
         if is_new && slot.element == 0 && counts {
-            terms.worked = terms.worked.after(now.since(attempt.saved));
+            extras.worked = extras.worked.after(now.since(attempt.saved));
         }
         if is_new || attempt.saved == attempt.placed {
             attempt.saved = now;
         }
-        let kept = &mut terms.checkpoints;
+        let kept = &mut extras.checkpoints;
         if mutants::is(Mutant::KeepFirstCheckpoint) && kept.contains_key(&slot.element) {
             return context.send(node, ToWorker::CheckpointKept { fence, content });
         }
@@ -221,7 +221,7 @@ impl State {
     }
 
     /// Handles a provider's refusal. All pools that the shortage affects back off.
-    pub(super) fn node_refused(
+    pub(super) fn on_node_refused(
         &mut self,
         id: NodeId,
         scarce: Scarcity,
@@ -235,7 +235,7 @@ impl State {
         let tier = pool.settings.tier;
         let source = match scarce {
             // Out of stock: only this pool waits, as after any VM that could not be created.
-            Scarcity::Stock if coming => return self.node_failed(id, reason, context),
+            Scarcity::Stock if coming => return self.on_node_failed(id, reason, context),
             Scarcity::Stock => return,
             Scarcity::Family => Source::Family { region, family: pool.settings.size.family.clone(), tier },
             Scarcity::Throttled => Source::Provider { region },

@@ -121,7 +121,7 @@ impl State {
     }
 
     /// How many nodes of a node's pool may be quarantined at once.
-    fn most_quarantined(&self, id: NodeId) -> usize {
+    fn max_quarantined(&self, id: NodeId) -> usize {
         let in_pool =
             self.node(id).and_then(|node| self.pool(node.pool)).map_or(0, |pool| pool.nodes as usize);
         (in_pool / 3).clamp(1, REMEMBERED - 1)
@@ -133,7 +133,7 @@ impl State {
         let is_of_pool = |other: NodeId| self.nodes.get(&other).is_some_and(|other| other.pool == node.pool);
         let is_quarantined =
             |(other, failing): &(NodeId, &FailingNode)| failing.until.is_some() && is_of_pool(*other);
-        self.failing.iter().filter(is_quarantined).count() < self.most_quarantined(id)
+        self.failing.iter().filter(is_quarantined).count() < self.max_quarantined(id)
             && self
                 .nodes()
                 .any(|(other_id, other)| other_id != id && other.pool == node.pool && other.is_ready())
@@ -165,8 +165,8 @@ impl State {
     }
 
     fn note_success(&mut self, attempt: &Attempt, context: &mut ApplyContext<'_>) {
-        if let Some(terms) = self.runs.get_mut(attempt.slot.run).and_then(|run| run.terms.as_mut()) {
-            let past = &mut terms.past;
+        if let Some(extras) = self.runs.get_mut(attempt.slot.run).and_then(|run| run.terms.as_mut()) {
+            let past = &mut extras.past;
             let had_failed = past.failed_on.remove(&attempt.node);
             past.own_failures += u32::from(had_failed);
             past.works_elsewhere = !past.failed_on.is_empty() && (past.works_elsewhere || !had_failed);
@@ -209,9 +209,9 @@ impl State {
         let Some(failing) = self.failing.get(&id).filter(|failing| failing.evidence.is_none()) else {
             return;
         };
-        let most = self.most_quarantined(id);
+        let max = self.max_quarantined(id);
         let counts = |(slot, lasted): &&(Slot, Millis)| {
-            self.works_elsewhere(slot.run, *lasted, most) || mutants::is(Mutant::BlameAnyNode)
+            self.works_elsewhere(slot.run, *lasted, max) || mutants::is(Mutant::BlameAnyNode)
         };
         let evidence: Vec<Slot> =
             failing.failures.iter().filter(counts).map(|(slot, _)| *slot).take(FAILURES).collect();
@@ -226,10 +226,10 @@ impl State {
         }
     }
 
-    /// Whether a run fails on at most `most` nodes, and has succeeded on another or lasts there twice as long.
-    fn works_elsewhere(&self, run: RunId, lasted: Millis, most: usize) -> bool {
+    /// Whether a run fails on at most `max` nodes, and has succeeded on another or lasts there twice as long.
+    fn works_elsewhere(&self, run: RunId, lasted: Millis, max: usize) -> bool {
         let Some(run) = self.runs.get(run) else { return false };
-        let Some(past) = run.terms.as_ref().map(|terms| &terms.past) else { return false };
+        let Some(past) = run.terms.as_ref().map(|extras| &extras.past) else { return false };
         let is_flaky = u64::from(past.own_failures) * 100 > run.elements.counts().completed.into();
         let outlasts = |other: &Attempt| {
             !past.failed_on.contains(&other.node) && self.now.since(other.placed) > lasted.after(lasted)
@@ -237,7 +237,7 @@ impl State {
         // One element alone is no evidence before it has succeeded: its next attempt may only be slower to start.
         let mut running = run.elements.placed().filter_map(|(_, fence)| self.attempts.get(&fence));
         !is_flaky
-            && past.failed_on.len() <= most
+            && past.failed_on.len() <= max
             && (past.works_elsewhere || (run.elements.count() > 1 && running.any(outlasts)))
     }
 

@@ -81,8 +81,8 @@ impl State {
     ) -> AttemptVerdict {
         let Some(run) = self.runs.get_mut(slot.run) else { return verdict };
         let canceled = run.cancel_requested;
-        let Some(terms) = run.terms.as_mut() else { return verdict };
-        match (verdict, terms.restart) {
+        let Some(extras) = run.terms.as_mut() else { return verdict };
+        match (verdict, extras.restart) {
             (AttemptVerdict::Ended(ending), _) if canceled => AttemptVerdict::Ended(ending),
             // The gang is starting again, so the member is queued however it ended.
             (_, Some(tries)) => {
@@ -97,7 +97,7 @@ impl State {
                 AttemptVerdict::Ended(ending)
             }
             (AttemptVerdict::Requeued(tries), None) => {
-                terms.restart = Some(tries);
+                extras.restart = Some(tries);
                 for element in run.elements.reopen(tries) {
                     context.event(What::Retried { run: slot.run, element: Some(element) });
                 }
@@ -114,7 +114,7 @@ impl State {
         let others = run.elements.placed().filter(|(element, _)| *element != except.element);
         let others: Vec<Fence> = others.map(|(_, fence)| fence).collect();
         for fence in others {
-            self.ask_to_stop(fence, StopCause::GangBroken, context);
+            self.request_stop(fence, StopCause::GangBroken, context);
         }
     }
 
@@ -122,9 +122,9 @@ impl State {
     pub(super) fn end_gang_restart(&mut self, id: RunId) {
         if let Some(run) = self.runs.get_mut(id)
             && run.elements.counts().placed == 0
-            && let Some(terms) = run.terms.as_mut()
+            && let Some(extras) = run.terms.as_mut()
         {
-            terms.restart = None;
+            extras.restart = None;
         }
     }
 

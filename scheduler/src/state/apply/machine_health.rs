@@ -9,7 +9,7 @@ use crate::version;
 
 impl State {
     /// A machine reports whether its health checks pass.
-    pub(super) fn machine_checked(
+    pub(super) fn on_machine_checked(
         &mut self,
         id: NodeId,
         problem: Option<&str>,
@@ -27,7 +27,7 @@ impl State {
             // A new VM that cannot take runs counts as a failed boot: the next one would be the same.
             Some(NodePhase::Requested | NodePhase::Booting) => {
                 if let Some(problem) = problem {
-                    self.node_failed(id, problem, context);
+                    self.on_node_failed(id, problem, context);
                 }
             }
             // A check that passes now and then does not refute a high rate of failures.

@@ -90,7 +90,7 @@ impl State {
     }
 
     /// What a token admits, if it can be used now.
-    fn usable_token(&self, id: &ContentId) -> Result<Admits, Refusal> {
+    fn check_join_token(&self, id: &ContentId) -> Result<Admits, Refusal> {
         let token = self.machines.token(id).filter(|token| token.expires > self.wall && token.uses > 0);
         token.map(|token| token.admits.clone()).ok_or(Refusal::BadJoinToken)
     }
@@ -106,7 +106,7 @@ impl State {
         token: &ContentId,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        let outcome = match self.usable_token(token)? {
+        let outcome = match self.check_join_token(token)? {
             Admits::Controllers { voter } => self.add_controller(voter, None, context),
             // The old controller may have been removed since the token was created.
             Admits::Successor { of } => {
@@ -131,7 +131,7 @@ impl State {
         if !known.is_empty() {
             return self.join_again(known, joining.capacity, context);
         }
-        let Admits::Workers { workspace, pool, node } = self.usable_token(&joining.token)? else {
+        let Admits::Workers { workspace, pool, node } = self.check_join_token(&joining.token)? else {
             return Err(Refusal::OtherJoinToken { admits: "controllers".into(), wanted: "worker".into() });
         };
         let found = self.workspace(&workspace).and_then(|id| Some(self.find_pool(id, &pool)?.0));
@@ -160,7 +160,7 @@ impl State {
         }
         let id = match found {
             Some(id) => id,
-            None => self.pool_for_machines(&workspace, &pool, offered, context)?,
+            None => self.ensure_machine_pool(&workspace, &pool, offered, context)?,
         };
         // A reinstalled machine replaces the old one of the same name. It could also be a different host, so the old
         // machine's runs are requeued only when their leases have expired.
@@ -182,7 +182,7 @@ impl State {
         Ok(Outcome::Machine { nodes })
     }
 
-    fn pool_for_machines(
+    fn ensure_machine_pool(
         &mut self,
         workspace: &str,
         name: &str,
@@ -198,7 +198,7 @@ impl State {
             ..PoolSettings::new(name, size, 0)
         };
         pools::check(&settings)?;
-        let workspace = self.workspace_or_new(workspace);
+        let workspace = self.ensure_workspace(workspace);
         let id = self.add_pool(workspace, settings.clone());
         if let Some(pool) = self.pools.get_mut(&id) {
             pool.sizes = offered.is_none().then(BTreeMap::new);
@@ -266,7 +266,11 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn machine_stopped(&mut self, node: NodeId, context: &mut ApplyContext<'_>) -> CommandReply {
+    pub(super) fn on_machine_stopped(
+        &mut self,
+        node: NodeId,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
         if self.machines.node(node).is_some_and(|machine| machine.is_revoked) {
             self.lose_attempts(node, "its machine was removed from the cluster", context);
             self.end_membership(node, "the machine was revoked", context);
@@ -285,9 +289,9 @@ impl State {
             self.cordon(id, false, why, context);
         } else if self.rentals.vm(id).is_some() {
             // It is billed until the cloud has deleted it.
-            self.node_failed(id, why, context);
+            self.on_node_failed(id, why, context);
         } else {
-            self.node_gone(id, context);
+            self.on_node_gone(id, context);
         }
     }
 }

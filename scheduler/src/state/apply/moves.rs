@@ -18,13 +18,13 @@ impl State {
             return None;
         }
         for fence in placed {
-            self.ask_to_stop(fence, StopCause::Postponed, context);
+            self.request_stop(fence, StopCause::Postponed, context);
         }
         Some(())
     }
 
     /// Moves a postponed run once all its elements have stopped.
-    pub(super) fn postponed(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
+    pub(super) fn move_postponed(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
         let cheaper = self.runs.get(id).and_then(|run| run.terms.as_ref()?.cheaper);
         if let Some(cheaper) = cheaper {
             self.move_run(id, cheaper, context);
@@ -40,7 +40,7 @@ impl State {
         let from = run.pool;
         let workspace = run.workspace;
         let pool = self.pools.get(&to)?;
-        let needs_machine = run.terms.as_ref().is_some_and(|terms| terms.require != 0);
+        let needs_machine = run.terms.as_ref().is_some_and(|extras| extras.require != 0);
         if needs_machine && !self.machines.has_pool(to) {
             return None;
         }
@@ -54,10 +54,10 @@ impl State {
         }
         let run = self.runs.get_mut(id)?;
         run.pool = to;
-        let terms = run.terms.get_or_insert_default();
-        terms.moved_from = Some(from);
+        let extras = run.terms.get_or_insert_default();
+        extras.moved_from = Some(from);
         if self.pools.get(&from).is_some_and(|from| from.settings.tier == Tier::LowPriority) {
-            terms.cheaper = Some(from);
+            extras.cheaper = Some(from);
         }
         context.touch(IndexUpdate::Moved(id, from));
         context.event(What::Moved { run: id, pool: name });

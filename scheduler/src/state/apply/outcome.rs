@@ -161,8 +161,8 @@ impl State {
         }
         // A completed element resumes no more, unless its gang starts again. History keeps its checkpoint for users.
         let may_start_again = run.gang().is_some() && self.version >= version::LASTING_CHECKPOINTS;
-        if let Some(terms) = run.terms.as_mut().filter(|_| ending == Ending::Completed && !may_start_again) {
-            terms.checkpoints.remove(&slot.element);
+        if let Some(extras) = run.terms.as_mut().filter(|_| ending == Ending::Completed && !may_start_again) {
+            extras.checkpoints.remove(&slot.element);
         }
         context.event(match source {
             EndSource::Reported(report) => What::Ended {
@@ -202,7 +202,7 @@ impl State {
         context.event(What::Requeued { slot, fence, reason, report });
         self.end_gang_restart(slot.run);
         if attempt.stopping == Some(StopCause::Postponed) {
-            self.postponed(slot.run, context);
+            self.move_postponed(slot.run, context);
         }
     }
 
@@ -263,7 +263,7 @@ impl State {
     }
 
     /// Asks the agent to stop an attempt. Returns whether this is the first such request, or the first cancel.
-    pub(super) fn ask_to_stop(
+    pub(super) fn request_stop(
         &mut self,
         fence: Fence,
         cause: StopCause,
@@ -316,7 +316,7 @@ impl State {
         self.notify_run_ended(id, ending, &context.changes.events);
         context.event(What::RunEnded { run: id, ending });
         self.drop_pool_if_empty(pool, context);
-        self.child_ended(id, context);
+        self.on_child_ended(id, context);
     }
 }
 

@@ -42,14 +42,14 @@ impl State {
     pub(super) fn set_descendants(
         &mut self,
         id: RunId,
-        former_priority: u8,
-        former_team: &str,
+        previous_priority: u8,
+        previous_team: &str,
         context: &mut ApplyContext<'_>,
     ) {
         let Some(run) = self.runs.get(id) else { return };
         let priority = run.priority;
         let team = Some(run.team().to_owned()).filter(|team| !team.is_empty());
-        let changes_team = run.team() != former_team;
+        let changes_team = run.team() != previous_team;
         let mut pools = BTreeSet::new();
         for child in self.descendants(id) {
             let Some(run) = self.runs.get_mut(child).filter(|run| run.ending() != Some(Ending::Completed))
@@ -57,12 +57,12 @@ impl State {
                 continue;
             };
             let mut settings = Vec::new();
-            if priority != former_priority && run.priority == former_priority {
+            if priority != previous_priority && run.priority == previous_priority {
                 run.priority = priority;
                 run.band = Band::of(priority);
                 settings.push(RunSetting::Priority(priority));
             }
-            if changes_team && run.team() == former_team && run.elements.counts().placed == 0 {
+            if changes_team && run.team() == previous_team && run.elements.counts().placed == 0 {
                 run.terms.get_or_insert_default().team = team.as_deref().map(Box::from);
                 settings.push(RunSetting::Team(team.clone()));
             }

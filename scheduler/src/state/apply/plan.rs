@@ -68,7 +68,7 @@ impl State {
     ) -> Option<(Resources, Gpus)> {
         let run = self.runs.get(id)?;
         let node = self.nodes.get(&place.node).filter(|node| node.pool == run.pool)?;
-        if run.terms.as_ref().is_some_and(|terms| terms.require != 0) && !self.fulfils(place.node, id) {
+        if run.terms.as_ref().is_some_and(|extras| extras.require != 0) && !self.fulfils(place.node, id) {
             return None;
         }
         if !node.is_ready() && !mutants::is(Mutant::StartAnywhere) {
@@ -187,10 +187,10 @@ impl State {
     /// Requests this many nodes: all, or none.
     fn request_nodes(&mut self, pool_id: PoolId, count: u32, context: &mut ApplyContext<'_>) -> Option<()> {
         let pool = self.pools.get(&pool_id)?;
-        let most = pool.settings.max_instances;
+        let max = pool.settings.max_instances;
         let allowed = !pool.deleting
             && self.drained_pools.get(&pool_id).is_none()
-            && pool.nodes.checked_add(count).is_some_and(|nodes| nodes <= most)
+            && pool.nodes.checked_add(count).is_some_and(|nodes| nodes <= max)
             && self.affordable(pool_id, self.wall) >= count.into()
             && self.now >= self.retry_at(pool);
         let account = pool.account();
@@ -222,7 +222,7 @@ impl State {
                 return false;
             }
             self.hold_runs_on(id, context);
-            if self.ask_all_to_stop(id, StopCause::Capped, context) {
+            if self.request_stop_all(id, StopCause::Capped, context) {
                 return true;
             }
             self.lose_attempts(id, requeue_reason::CAPPED, context);
@@ -230,7 +230,7 @@ impl State {
         if reason == ReleaseReason::Stopped {
             // Attempts are first asked to stop. They are given up only if the planner says so again.
             if self.version >= crate::version::DRAIN_WITH_NOTICE
-                && self.ask_all_to_stop(id, StopCause::NodeLeaving, context)
+                && self.request_stop_all(id, StopCause::NodeLeaving, context)
             {
                 return true;
             }
@@ -285,11 +285,11 @@ impl State {
     }
 
     /// Asks all attempts on a node to stop. Returns whether any of them was not stopping already.
-    fn ask_all_to_stop(&mut self, id: NodeId, cause: StopCause, context: &mut ApplyContext<'_>) -> bool {
+    fn request_stop_all(&mut self, id: NodeId, cause: StopCause, context: &mut ApplyContext<'_>) -> bool {
         let mut fences = self.fences_on(id);
         fences.retain(|fence| self.attempts.get(fence).is_some_and(|attempt| attempt.stopping.is_none()));
         for fence in &fences {
-            self.ask_to_stop(*fence, cause, context);
+            self.request_stop(*fence, cause, context);
         }
         !fences.is_empty()
     }

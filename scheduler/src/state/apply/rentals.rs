@@ -30,11 +30,11 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         match command {
-            RentalCommand::SetAccount { account, terms, cluster, key } => {
+            RentalCommand::SetAccount { account, terms: config, cluster, key } => {
                 check_name("provider", account)?;
                 check_name("id of the cluster", cluster)?;
                 self.secrets.set_key(key)?;
-                self.set_account(account, terms, cluster, context);
+                self.set_account(account, config, cluster, context);
             }
             RentalCommand::SetProblem { account, problem } => {
                 if let Some(account) = self.rentals.accounts.get_mut(account) {
@@ -46,8 +46,8 @@ impl State {
             RentalCommand::ImportQuota { account, limits, is_refresh } => {
                 self.import_quota(account, limits, *is_refresh, context)?;
             }
-            RentalCommand::ApplyPool { settings, terms } => {
-                self.apply_rented_pool(settings, terms, context)?
+            RentalCommand::ApplyPool { settings, terms: config } => {
+                self.apply_rented_pool(settings, config, context)?
             }
             RentalCommand::SetPrice { pool, price } => {
                 if let Some(known) =
@@ -65,7 +65,7 @@ impl State {
     fn set_account(
         &mut self,
         name: &str,
-        terms: &AccountTerms,
+        config: &AccountTerms,
         cluster: &str,
         context: &mut ApplyContext<'_>,
     ) {
@@ -73,14 +73,14 @@ impl State {
             self.rentals.cluster = cluster.to_owned();
         }
         let account = self.rentals.accounts.entry(name.to_owned()).or_default();
-        let location = if account.meter.vms > 0 { &account.terms.location } else { &terms.location }.clone();
-        account.terms = AccountTerms { location, ..terms.clone() };
+        let location = if account.meter.vms > 0 { &account.terms.location } else { &config.location }.clone();
+        account.terms = AccountTerms { location, ..config.clone() };
         for (pool, _) in self.rentals.pools.iter() {
             context.touch(IndexUpdate::Pool(pool));
         }
     }
 
-    fn known_account(&self, name: &str) -> Result<&AccountTerms, Refusal> {
+    fn resolve_account(&self, name: &str) -> Result<&AccountTerms, Refusal> {
         let unknown =
             || Refusal::Unavailable(format!("the leader has not read provider {name} from its file"));
         self.rentals.account(name).map(|account| &account.terms).ok_or_else(unknown)
@@ -94,7 +94,7 @@ impl State {
         is_refresh: bool,
         context: &mut ApplyContext<'_>,
     ) -> Result<(), Refusal> {
-        self.known_account(name)?;
+        self.resolve_account(name)?;
         let mut account = self.rentals.account(name).cloned().unwrap_or_default();
         let before = std::mem::replace(&mut account.imported, Arc::new(limits.to_vec()));
         let mut wanted = Vec::new();
@@ -115,7 +115,7 @@ impl State {
             let own = if known.is_some_and(|known| known.most() == last) { replaced } else { known };
             let of_cloud =
                 Allowance { budget: known.and_then(|known| known.budget), ..Allowance::limited(*vcpu) };
-            let allowance = own.filter(|own| own.most().is_some_and(|most| most < *vcpu)).unwrap_or(of_cloud);
+            let allowance = own.filter(|own| own.most().is_some_and(|max| max < *vcpu)).unwrap_or(of_cloud);
             account
                 .replaced
                 .extend(own.filter(|own| own.most() >= Some(*vcpu)).map(|own| (key.clone(), own)));
@@ -132,7 +132,7 @@ impl State {
     fn apply_rented_pool(
         &mut self,
         settings: &PoolSettings,
-        terms: &RentalTerms,
+        config: &RentalTerms,
         context: &mut ApplyContext<'_>,
     ) -> Result<(), Refusal> {
         let bad = |reason: String| Err(Refusal::BadPool { pool: settings.name.clone(), reason });
@@ -143,7 +143,7 @@ impl State {
         }
         let size = &settings.size.name;
         let price = settings.size.hourly_price_micros;
-        let limits = [terms.limits, self.known_account(&settings.region)?.limits];
+        let limits = [config.limits, self.resolve_account(&settings.region)?.limits];
         if price == 0 && limits.iter().any(|limits| limits.any()) {
             return bad(format!(
                 "a limit in money applies, but {size} has no {} price; add one to the provider's `prices` file",
@@ -160,11 +160,11 @@ impl State {
         if let Some(id) = find(self) {
             let known = self.rentals.pool(id).cloned();
             let known = known.unwrap_or_else(|| RentedPool {
-                meter: self.former_meter(settings),
+                meter: self.previous_meter(settings),
                 ..RentedPool::default()
             });
             // Users apply a pool again after fixing a problem, so forget its failures.
-            let pool = RentedPool { terms: terms.clone(), image_failure: None, failed_boots: 0, ..known };
+            let pool = RentedPool { terms: config.clone(), image_failure: None, failed_boots: 0, ..known };
             self.rentals.pools.insert(id, pool);
         }
         Ok(())
@@ -206,7 +206,7 @@ impl State {
         self.meter(pool, |meter| meter.request(price))
     }
 
-    pub(super) fn vm_created(&mut self, id: NodeId, vm: &str, ago: Millis) -> Option<()> {
+    pub(super) fn on_vm_created(&mut self, id: NodeId, vm: &str, ago: Millis) -> Option<()> {
         self.rentals.vms.get_mut(&id)?.id = vm.chars().take(agreed::REASON).collect();
         self.begin_billing(id, ago)
     }
@@ -226,7 +226,7 @@ impl State {
         self.meter(pool, |meter| meter.begin(price, from, wall))
     }
 
-    pub(super) fn vm_ready(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
+    pub(super) fn on_vm_ready(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
         self.bill(id);
         let vm = self.rentals.vms.get_mut(&id)?;
         vm.was_ready = true;
@@ -239,7 +239,7 @@ impl State {
     }
 
     /// A VM that was billed did not become ready. Unlike a stock-out, each further try costs money.
-    pub(super) fn vm_failed(&mut self, id: NodeId, reason: &str) -> Option<()> {
+    pub(super) fn on_vm_failed(&mut self, id: NodeId, reason: &str) -> Option<()> {
         let vm = self.rentals.vms.get(&id).filter(|vm| vm.billed_until.is_some())?;
         let node = self.nodes.get(&id)?;
         let pool = self.rentals.pools.get_mut(&node.pool)?;
@@ -255,7 +255,7 @@ impl State {
         Some(())
     }
 
-    pub(super) fn vm_gone(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
+    pub(super) fn on_vm_gone(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
         self.bill(id);
         let vm = self.rentals.vms.remove(&id)?;
         let wall = self.wall;

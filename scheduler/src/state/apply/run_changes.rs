@@ -19,7 +19,7 @@ impl State {
         held: bool,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        let id = self.known_run(workspace, name)?;
+        let id = self.resolve_run(workspace, name)?;
         match self.runs.get_mut(id) {
             Some(run) if run.ended.is_none() => run.elements.set_held(held),
             _ => return Err(Refusal::AlreadyEnded(name.to_owned())),
@@ -37,7 +37,7 @@ impl State {
         settings: &[RunSetting],
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        let id = self.known_run(workspace, name)?;
+        let id = self.resolve_run(workspace, name)?;
         // An ended run may get a longer time limit or another checkpoint, in preparation for a retry.
         let prepares_retry = settings
             .iter()
@@ -54,28 +54,28 @@ impl State {
             let reason = "it runs no command itself, so only its priority and team can change; change one of its steps";
             return Err(Refusal::BadRun { run: name.to_owned(), reason: reason.into() });
         }
-        let former_priority = run.priority;
-        let former_team = run.team().to_owned();
+        let previous_priority = run.priority;
+        let previous_team = run.team().to_owned();
         let mut priority = run.priority;
         let mut time_limit = None;
-        let mut terms = run.terms.as_deref().cloned().unwrap_or_default();
+        let mut extras = run.terms.as_deref().cloned().unwrap_or_default();
         for setting in settings {
             match setting {
                 RunSetting::Priority(new) => priority = *new,
-                RunSetting::Team(new) => terms.team = new.as_deref().map(Box::from),
-                RunSetting::ExpectedTime(new) => terms.expected_time = *new,
-                RunSetting::MaxConcurrent(new) => terms.max_concurrent = *new,
+                RunSetting::Team(new) => extras.team = new.as_deref().map(Box::from),
+                RunSetting::ExpectedTime(new) => extras.expected_time = *new,
+                RunSetting::MaxConcurrent(new) => extras.max_concurrent = *new,
                 RunSetting::TimeLimit(new) => time_limit = Some(*new),
-                RunSetting::Resume { element, from } => terms.resume_from(*element, *from),
+                RunSetting::Resume { element, from } => extras.resume_from(*element, *from),
             }
         }
-        check_change(run, &terms)?;
+        check_change(run, &extras)?;
         context.touch(IndexUpdate::Settings(id, run.demand()));
         if priority != run.priority {
             run.priority = priority;
             run.band = Band::of(priority);
         }
-        run.terms = (terms != RunExtras::default()).then(|| Box::new(terms));
+        run.terms = (extras != RunExtras::default()).then(|| Box::new(extras));
         if let Some(limit) = time_limit {
             self.settings.change(id, |settings| settings.attempts.time_limit = Some(limit));
             for (_, fence) in run.elements.placed() {
@@ -85,7 +85,7 @@ impl State {
             }
         }
         context.event(What::RunSet { run: id, settings: settings.to_vec() });
-        self.set_descendants(id, former_priority, &former_team, context);
+        self.set_descendants(id, previous_priority, &previous_team, context);
         Ok(Outcome::Done)
     }
 
@@ -96,7 +96,7 @@ impl State {
         name: &str,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        let id = self.known_run(workspace, name)?;
+        let id = self.resolve_run(workspace, name)?;
         if self.runs.get(id).is_some_and(|run| run.ended.is_none()) {
             return Err(Refusal::NotEnded(name.to_owned()));
         }
@@ -125,8 +125,8 @@ impl State {
 }
 
 /// Refuses settings with which the run could not have been submitted.
-fn check_change(run: &Run, terms: &RunExtras) -> Result<(), Refusal> {
-    let team = terms.team.as_deref();
+fn check_change(run: &Run, extras: &RunExtras) -> Result<(), Refusal> {
+    let team = extras.team.as_deref();
     if let Some(team) = team {
         check_name("team", team)?;
     }
@@ -134,5 +134,5 @@ fn check_change(run: &Run, terms: &RunExtras) -> Result<(), Refusal> {
         let reason = BrokenRule::TeamChangedWhileRunning.text();
         return Err(Refusal::BadRun { run: run.name.to_string(), reason: reason.into() });
     }
-    submit::check_terms(&run.name, run.elements.count(), terms)
+    submit::check_extras(&run.name, run.elements.count(), extras)
 }

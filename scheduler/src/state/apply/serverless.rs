@@ -27,13 +27,13 @@ struct SizeObstacles {
     /// The run would not fit even if all quota were free.
     exceeds_quota: bool,
     is_drained: bool,
-    lacks_free_quota: bool,
+    is_out_of_quota: bool,
 }
 
 impl State {
     /// The pool for a run that names none, and its [`suitable_pools`](crate::job::JobSettings::suitable_pools). Creates
     /// those that do not exist.
-    pub(super) fn serverless_pools(
+    pub(super) fn ensure_serverless_pools(
         &mut self,
         workspace: WorkspaceId,
         submit: &Submit,
@@ -50,9 +50,8 @@ impl State {
         // Check everything before the first pool is created.
         let mut choices = Vec::new();
         for account in &accounts {
-            choices.extend(
-                self.ranked_sizes(workspace, submit, account, is_rented)?.into_iter().take(sizes_each),
-            );
+            choices
+                .extend(self.rank_sizes(workspace, submit, account, is_rented)?.into_iter().take(sizes_each));
         }
         if accounts.len() > 1 {
             let rank = |choice: &PoolSettings| {
@@ -78,13 +77,13 @@ impl State {
         if serverless.tier == Tier::LowPriority && may_need_dedicated(&submit.scheduling) && !is_rented {
             // The run may move to this pool later. If no size fits, it stays where it is.
             let dedicated = Serverless { tier: Tier::Dedicated, ..serverless.clone() };
-            self.serverless_pools(workspace, submit, &dedicated, &[], context).ok();
+            self.ensure_serverless_pools(workspace, submit, &dedicated, &[], context).ok();
         }
         Ok((first, if spans_accounts { pools } else { Vec::new() }))
     }
 
     /// The pools of one account that could hold the run, the best first.
-    fn ranked_sizes(
+    fn rank_sizes(
         &self,
         workspace: WorkspaceId,
         submit: &Submit,
@@ -164,13 +163,13 @@ impl State {
         let account = choice.account();
         let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
         let vcpu = u64::from(choice.size.capacity.vcpu) * u64::from(members);
-        let lacks_free_quota = self.quota.room(&account, vcpu, self.moment()) == 0;
+        let is_out_of_quota = self.quota.room(&account, vcpu, self.moment()) == 0;
         let known = self.find_pool(workspace, &choice.name);
         let is_drained = known.is_some_and(|(id, _)| self.pool_drain(id).is_some());
         SizeObstacles {
-            exceeds_quota: lacks_free_quota && !self.quota.could_ever(&account, vcpu),
+            exceeds_quota: is_out_of_quota && !self.quota.could_ever(&account, vcpu),
             is_drained,
-            lacks_free_quota,
+            is_out_of_quota,
         }
     }
 }

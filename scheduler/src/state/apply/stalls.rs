@@ -33,7 +33,7 @@ impl State {
     }
 
     /// Replaces what is known about the stalls on a node. An attempt that is stopping keeps its stall until it ends.
-    pub(super) fn stalls_reported(
+    pub(super) fn on_stalls_reported(
         &mut self,
         node: NodeId,
         reports: &[StallReport],
@@ -114,7 +114,7 @@ impl State {
     fn notify_stall(&mut self, run: RunId, since: Millis) {
         let is_of_run = |fence| self.attempt(fence).is_some_and(|attempt| attempt.slot.run == run);
         if !self.webhooks.is_empty() && !self.stalled_attempts().any(|(fence, _)| is_of_run(fence)) {
-            let reason = format!("no progress for {}", duration::span_in_words(self.now.since(since).0));
+            let reason = format!("no progress for {}", duration::format_span(self.now.since(since).0));
             self.notify_of_run(run, "run.stalled", &reason);
         }
     }
@@ -131,7 +131,7 @@ impl State {
         for member in self.gang_members(fence).map(|(member, _)| member).collect::<Vec<_>>() {
             if let Some(stalls) = self.stalls.get_mut(&member) {
                 stalls.stop = Some(stop.clone());
-                self.ask_to_stop(member, StopCause::Stalled, context);
+                self.request_stop(member, StopCause::Stalled, context);
             }
         }
         Some(())

@@ -56,13 +56,13 @@ impl State {
         }
         // A workspace is created with its first pool, also if that pool is created for a run.
         let before = self.next_workspace;
-        let workspace = self.workspace_or_new(&submit.workspace);
-        let answer = self.submit_to(workspace, submit, settings, SubmittedAs::Run, context);
-        if answer.is_err() {
+        let workspace = self.ensure_workspace(&submit.workspace);
+        let result = self.submit_to(workspace, submit, settings, SubmittedAs::Run, context);
+        if result.is_err() {
             self.workspaces.remove(&workspace);
             self.next_workspace = before;
         }
-        answer
+        result
     }
 
     pub(super) fn submit_to(
@@ -89,13 +89,13 @@ impl State {
         }
         check_labels(&settings.require)?;
         let require = settings.requirement_hash();
-        if let Some(terms) = terms(submit, Vec::new(), require) {
-            check_terms(&submit.name, submit.count, &terms)?;
+        if let Some(extras) = build_extras(submit, Vec::new(), require) {
+            check_extras(&submit.name, submit.count, &extras)?;
         }
         if kind == SubmittedAs::Run {
             self.check_open_runs(workspace)?;
         }
-        let after = self.prerequisites(workspace, &submit.scheduling.after)?;
+        let after = self.resolve_prerequisites(workspace, &submit.scheduling.after)?;
         if let Some(unmet) = self.first_unmet(&after).and_then(|run| self.runs.get(run)) {
             let run = submit.name.clone();
             let after = unmet.name.to_string();
@@ -106,13 +106,17 @@ impl State {
         }
         let (pool_id, suitable_pools) = match (&submit.pool, &submit.scheduling.serverless) {
             _ if !has_pool => (PoolId::NONE, Vec::new()),
-            (None, Some(serverless)) => {
-                self.serverless_pools(workspace, submit, serverless, &settings.other_accounts, context)?
-            }
-            _ => (self.permitted_pool(workspace, submit, settings)?, Vec::new()),
+            (None, Some(serverless)) => self.ensure_serverless_pools(
+                workspace,
+                submit,
+                serverless,
+                &settings.other_accounts,
+                context,
+            )?,
+            _ => (self.find_permitted_pool(workspace, submit, settings)?, Vec::new()),
         };
-        let terms = terms(submit, after, require);
-        let run = self.runs.add(new_run(submit, workspace, pool_id, terms, self.now, context));
+        let extras = build_extras(submit, after, require);
+        let run = self.runs.add(new_run(submit, workspace, pool_id, extras, self.now, context));
         self.settings.add(run, &with_pools(settings, suitable_pools));
         if settings.tree.has_steps {
             self.trees.revisions.insert(run, self.applied);
@@ -134,13 +138,13 @@ impl State {
     }
 
     /// A pool spends the quota of its team, so the members of other teams cannot use it.
-    fn permitted_pool(
+    fn find_permitted_pool(
         &self,
         workspace: WorkspaceId,
         submit: &Submit,
         settings: &JobSettings,
     ) -> Result<PoolId, Refusal> {
-        let id = self.pool_for(workspace, submit)?;
+        let id = self.resolve_pool(workspace, submit)?;
         if let Some(team) = self.pools.get(&id).and_then(|pool| pool.settings.team.as_ref()) {
             self.check_owners_team(settings, &submit.workspace, team)?;
         }
@@ -150,7 +154,7 @@ impl State {
     /// Refuses a run that requires labels in a pool whose nodes have none.
     fn check_pool_has_labels(&self, workspace: WorkspaceId, submit: &Submit) -> Result<(), Refusal> {
         let is_serverless = submit.pool.is_none() && submit.scheduling.serverless.is_some();
-        if !is_serverless && self.machines.has_pool(self.pool_for(workspace, submit)?) {
+        if !is_serverless && self.machines.has_pool(self.resolve_pool(workspace, submit)?) {
             return Ok(());
         }
         let reason = "it requires labels, which only machines that joined have; name a pool of such machines as `compute`";
@@ -160,7 +164,7 @@ impl State {
     /// Refuses a run beyond the workspace's `max_open`.
     pub(super) fn check_open_runs(&self, id: WorkspaceId) -> Result<(), Refusal> {
         let Some(workspace) = self.workspaces.get(&id) else { return Ok(()) };
-        let is_full = |most: &u32| workspace.open >= *most && !mutants::is(Mutant::OpenTooMany);
+        let is_full = |max: &u32| workspace.open >= *max && !mutants::is(Mutant::OpenTooMany);
         match workspace.limits.max_open.filter(is_full) {
             Some(limit) => Err(Refusal::TooManyRuns {
                 workspace: workspace.name.to_string(),
@@ -191,7 +195,7 @@ impl State {
         }
     }
 
-    fn pool_for(&self, workspace: WorkspaceId, submit: &Submit) -> Result<PoolId, Refusal> {
+    fn resolve_pool(&self, workspace: WorkspaceId, submit: &Submit) -> Result<PoolId, Refusal> {
         let (id, pool) = match &submit.pool {
             Some(name) => {
                 self.find_pool(workspace, name).ok_or_else(|| Refusal::UnknownPool(name.clone()))?
@@ -230,7 +234,7 @@ fn new_run(
     submit: &Submit,
     workspace: WorkspaceId,
     pool: PoolId,
-    terms: Option<Box<RunExtras>>,
+    extras: Option<Box<RunExtras>>,
     now: crate::time::Millis,
     context: &ApplyContext<'_>,
 ) -> Run {
@@ -245,7 +249,7 @@ fn new_run(
         queued: now,
         waits_since: now,
         pending: 0,
-        terms,
+        terms: extras,
         retries: submit.retries,
         on_disconnect: submit.on_disconnect,
         grace: submit.grace,
@@ -258,7 +262,7 @@ fn new_run(
 }
 
 /// Rarely used settings; `None` for most runs.
-fn terms(submit: &Submit, after: Vec<(RunId, DependsOn)>, require: u64) -> Option<Box<RunExtras>> {
+fn build_extras(submit: &Submit, after: Vec<(RunId, DependsOn)>, require: u64) -> Option<Box<RunExtras>> {
     let Scheduling {
         team,
         after: _,
@@ -270,7 +274,7 @@ fn terms(submit: &Submit, after: Vec<(RunId, DependsOn)>, require: u64) -> Optio
         deadline,
         ..
     } = &submit.scheduling;
-    let terms = RunExtras {
+    let extras = RunExtras {
         team: team.as_deref().map(Box::from),
         after,
         max_concurrent: *max_concurrent,
@@ -283,7 +287,7 @@ fn terms(submit: &Submit, after: Vec<(RunId, DependsOn)>, require: u64) -> Optio
         require,
         ..RunExtras::default()
     };
-    (terms != RunExtras::default()).then(|| Box::new(terms))
+    (extras != RunExtras::default()).then(|| Box::new(extras))
 }
 
 /// Refuses submissions that are too large or could never start.
@@ -310,16 +314,16 @@ fn check_amounts(submit: &Submit) -> Result<(), Refusal> {
 }
 
 /// Refuses limits and times with which a run could never start.
-pub(super) fn check_terms(run: &str, count: u32, terms: &RunExtras) -> Result<(), Refusal> {
+pub(super) fn check_extras(run: &str, count: u32, extras: &RunExtras) -> Result<(), Refusal> {
     let bad = |reason: &str| Err(Refusal::BadRun { run: run.to_owned(), reason: reason.into() });
-    if terms.gang.is_some() && terms.max_concurrent.is_some_and(|most| most < count) {
+    if extras.gang.is_some() && extras.max_concurrent.is_some_and(|max| max < count) {
         return bad(BrokenRule::GangAboveConcurrency.text());
     }
-    if let Some(deadline) = terms.deadline {
-        if count > 1 && terms.gang.is_none() {
+    if let Some(deadline) = extras.deadline {
+        if count > 1 && extras.gang.is_none() {
             return bad(BrokenRule::ArrayWithDeadline.text());
         }
-        match terms.expected_time {
+        match extras.expected_time {
             None => {
                 return bad(
                     "a `deadline` needs an `expected_time`, which says how long the run takes; give both",
@@ -331,7 +335,7 @@ pub(super) fn check_terms(run: &str, count: u32, terms: &RunExtras) -> Result<()
             Some(_) => {}
         }
     }
-    if terms.max_concurrent == Some(0) {
+    if extras.max_concurrent == Some(0) {
         return bad(BrokenRule::NoConcurrency.text());
     }
     Ok(())

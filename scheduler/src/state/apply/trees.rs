@@ -21,7 +21,7 @@ impl State {
     pub(super) fn submit_job(&mut self, job: &Job, context: &mut ApplyContext<'_>) -> CommandReply {
         let Job { submit, settings } = job;
         let Some(name) = &settings.tree.parent else { return self.submit(submit, settings, context) };
-        let parent = self.known_run(&submit.workspace, name)?;
+        let parent = self.resolve_run(&submit.workspace, name)?;
         match self.find_run(&submit.workspace, &submit.name) {
             // A parent whose command is retried submits the same children again.
             Some((run, _)) if self.trees.parent(run) == Some(parent) => {
@@ -58,7 +58,7 @@ impl State {
         let mut seen = BTreeSet::new();
         while let Some(id) = next.pop() {
             if let Some(run) = self.runs.get(id).filter(|run| run.ended.is_none() && seen.insert(id)) {
-                next.extend(run.terms.iter().flat_map(|terms| &terms.after).map(|(run, _)| *run));
+                next.extend(run.terms.iter().flat_map(|extras| &extras.after).map(|(run, _)| *run));
                 next.extend(self.trees.children(id));
             }
         }
@@ -229,7 +229,7 @@ impl State {
     }
 
     /// Tells the tree that a run has ended, which may end its parent.
-    pub(super) fn child_ended(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
+    pub(super) fn on_child_ended(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
         self.trees.revisions.remove(&id);
         if !mutants::is(Mutant::MissEndOfStep) {
             self.trees.revise(self.trees.parent(id), self.applied);

@@ -46,20 +46,20 @@ impl State {
             *sizes.entry(added).or_default() += 1;
         }
         sizes.retain(|_, count| *count > 0);
-        let most = sizes.keys().fold(NO_MACHINE, |most, size| Resources {
-            vcpu: most.vcpu.max(size.vcpu),
-            memory_mib: most.memory_mib.max(size.memory_mib),
-            gpu_milli: most.gpu_milli.max(size.gpu_milli),
+        let max = sizes.keys().fold(NO_MACHINE, |max, size| Resources {
+            vcpu: max.vcpu.max(size.vcpu),
+            memory_mib: max.memory_mib.max(size.memory_mib),
+            gpu_milli: max.gpu_milli.max(size.gpu_milli),
         });
-        let before = std::mem::replace(&mut pool.settings.size.capacity, most);
-        if before == most {
+        let before = std::mem::replace(&mut pool.settings.size.capacity, max);
+        if before == max {
             return;
         }
         // The use of teams is counted in parts of that capacity.
         for (_, attempt) in self.attempts.iter() {
             if let Some(run) = self.runs.get(attempt.slot.run).filter(|run| run.pool == id) {
                 pool.remove_team_use(run.team(), attempt.resources.dominant_part(&before), self.now);
-                pool.add_team_use(run.team(), attempt.resources.dominant_part(&most), self.now);
+                pool.add_team_use(run.team(), attempt.resources.dominant_part(&max), self.now);
             }
         }
         let settings = pool.settings.clone();

@@ -2,8 +2,8 @@
 
 use super::{ApplyContext, State, audit};
 use crate::access::{
-    AccessReport, AccessRole, AuditedRefusal, FORMER, REFUSED_ACTION, Requester, SERVER_USER, User,
-    UserChange, principal,
+    AccessReport, AccessRole, AuditedRefusal, REFUSED_ACTION, REMOVED_USER_MARKER, Requester, SERVER_USER,
+    User, UserChange, principal,
 };
 use crate::command::{ClientCommand, Outcome};
 use crate::event::What;
@@ -28,7 +28,7 @@ impl State {
         }
         let is_new = before.get(name).is_none() && self.users.get(name).is_some();
         if is_new && self.version >= version::OWNERS {
-            self.rename_former_owner(name, before.unix_user(name), context);
+            self.rename_previous_owner(name, before.unix_user(name), context);
         }
         if self.version >= version::HOME_WORKSPACES {
             self.update_home(change, &before, context.user().unwrap_or(SERVER_USER))?;
@@ -41,27 +41,28 @@ impl State {
 
     /// Frees a name for a new user by moving everything that a deleted user of that name owned to a unique name. Owners can
     /// therefore be compared by name. Every table that stores an owner must be updated here.
-    fn rename_former_owner(&mut self, name: &str, unix_user: Option<&str>, context: &mut ApplyContext<'_>) {
-        let former = format!("{name}{FORMER}{}", self.applied);
+    fn rename_previous_owner(&mut self, name: &str, unix_user: Option<&str>, context: &mut ApplyContext<'_>) {
+        let previous = format!("{name}{REMOVED_USER_MARKER}{}", self.applied);
         // A reader owns nothing.
         for ceiling in [AccessRole::Contributor, AccessRole::Operator, AccessRole::Owner] {
             let from = principal::restricted(name, ceiling);
-            let to = principal::restricted(&former, ceiling);
+            let to = principal::restricted(&previous, ceiling);
             self.settings.rename_owner(&from, &to);
             self.assets.rename_owner(&from, &to, self.applied);
             self.secrets.rename_owner(&from, &to);
             context.event(What::OwnerRenamed { from, to });
         }
-        self.usage.rename_owner(name, &former);
-        self.rentals.ledger.rename_owner(name, &former);
-        self.users.rename_owner(name, &former, unix_user);
+        self.usage.rename_owner(name, &previous);
+        self.rentals.ledger.rename_owner(name, &previous);
+        self.users.rename_owner(name, &previous, unix_user);
         let with_runs: BTreeSet<&str> = self
             .settings
             .iter()
             .filter_map(|(_, settings)| settings.owner.as_deref())
             .map(principal::user_of)
             .collect();
-        self.users.retain_unix_users(&|owner| !owner.contains(FORMER) || with_runs.contains(owner));
+        self.users
+            .retain_unix_users(&|owner| !owner.contains(REMOVED_USER_MARKER) || with_runs.contains(owner));
     }
 
     /// A new role adds its workspace to the home only if the requester manages the user.

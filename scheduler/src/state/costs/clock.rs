@@ -160,12 +160,12 @@ impl State {
         let ledger = &self.rentals.ledger;
         for (name, account) in &mut self.rentals.accounts {
             account.meter.at = wall;
-            account.meter.spent = ledger.spent(month..next, &|key| *key.provider == **name);
+            account.meter.spent = ledger.sum_costs(month..next, &|key| *key.provider == **name);
         }
         for (id, pool) in self.pools.iter() {
             if let Some(rented) = self.rentals.pools.get_mut(&id) {
                 rented.meter.at = wall;
-                rented.meter.spent = ledger.spent(month..next, &|key| key.is_of(&pool.settings));
+                rented.meter.spent = ledger.sum_costs(month..next, &|key| key.is_of(&pool.settings));
             }
         }
     }

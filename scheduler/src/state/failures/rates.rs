@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// How many of a node's latest attempts are weighed. A pool remembers as many for each node, within the next two limits.
 const WINDOW: usize = 32;
 const FEWEST_REMEMBERED: usize = 256;
-const MOST_REMEMBERED: usize = 4096;
+const MAX_REMEMBERED: usize = 4096;
 /// At least this many unrelated runs must have failed on a node.
 const FEWEST_INCIDENTS: usize = 5;
 /// At most this many runs of one owner count although they have not succeeded elsewhere.
@@ -127,18 +127,18 @@ impl RecentOutcomes {
         debug_assert!(outcome.nodes.is_sorted(), "`ran_on` needs sorted nodes: {outcome:?}");
         // Another failure of the same element is no new evidence, but it clears the nodes that took no part in it.
         if outcome.is_failure()
-            && let Some(earlier) = self.failure_of(outcome.slot)
+            && let Some(earlier) = self.find_failure(outcome.slot)
         {
             earlier.nodes.retain(|node| outcome.ran_on(*node));
             return;
         }
         self.0.insert(self.0.last().map_or(0, |(number, _)| number + 1), outcome);
-        while self.0.len() > (pool_size as usize * WINDOW).clamp(FEWEST_REMEMBERED, MOST_REMEMBERED) {
+        while self.0.len() > (pool_size as usize * WINDOW).clamp(FEWEST_REMEMBERED, MAX_REMEMBERED) {
             self.0.pop_first();
         }
     }
 
-    fn failure_of(&mut self, slot: Slot) -> Option<&mut AttemptOutcome> {
+    fn find_failure(&mut self, slot: Slot) -> Option<&mut AttemptOutcome> {
         let (number, _) =
             self.0.iter().rev().find(|(_, outcome)| outcome.slot == slot && outcome.is_failure())?;
         self.0.get_mut(&number)

@@ -36,8 +36,8 @@ impl BudgetUse {
         if now.wall < self.period.1 {
             return self.used.saturating_add(self.rate.saturating_mul(since.0));
         }
-        let (began, _) = budget.period.around(now.wall);
-        let of_period = Millis((now.wall.0 - began.0) / 1000);
+        let (period_start, _) = budget.period.around(now.wall);
+        let of_period = Millis((now.wall.0 - period_start.0) / 1000);
         let of_period = if mutants::is(Mutant::CarryUseOver) { since } else { of_period };
         self.rate.saturating_mul(since.min(of_period).0)
     }

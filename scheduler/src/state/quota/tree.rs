@@ -70,14 +70,14 @@ impl Branch {
     }
 
     /// The most that the account may have; `None` without a borrowing limit.
-    fn most(&self) -> Option<i64> {
+    fn max_allowed(&self) -> Option<i64> {
         Some(self.subtree + self.borrowing_limit()?)
     }
 
     /// Whether the account uses more than it may, as after its quota was lowered.
     fn is_exceeded(&self, scope: &Scope) -> bool {
-        let most = if *scope == Scope::Region { Some(self.subtree) } else { self.most() };
-        most.is_some_and(|most| self.charged > most)
+        let max = if *scope == Scope::Region { Some(self.subtree) } else { self.max_allowed() };
+        max.is_some_and(|max| self.charged > max)
     }
 }
 
@@ -174,7 +174,7 @@ impl QuotaTree {
         let mut passed = signed(vcpu);
         for scope in path.iter().rev() {
             let branch = self.branches.entry(scope.clone()).or_default();
-            *branch.usage.at(stage) += vcpu;
+            *branch.usage.stage_mut(stage) += vcpu;
             let own = (branch.local - branch.charged).max(0);
             let before = branch.borrowed();
             branch.charged += passed;
@@ -190,7 +190,7 @@ impl QuotaTree {
         let mut passed = signed(vcpu);
         for scope in path.iter().rev() {
             let Some(branch) = self.branches.get_mut(scope) else { continue };
-            let at = branch.usage.at(stage);
+            let at = branch.usage.stage_mut(stage);
             debug_assert!(*at >= vcpu, "only charged vCPU can be refunded");
             *at = at.saturating_sub(vcpu);
             let over = (branch.charged - branch.local).max(0);
@@ -225,15 +225,15 @@ impl QuotaTree {
             // What the account never lends stays its own, however much others use.
             available = if own > 0 { own + upward.max(0) } else { upward };
         }
-        match self.region_room() {
-            Some(room) => available.min(room),
+        match self.region_headroom() {
+            Some(headroom) => available.min(headroom),
             None => available,
         }
     }
 
     /// Whether any account uses more than it may.
     pub(super) fn is_exceeded(&self) -> bool {
-        self.region_room().is_some_and(|room| room < 0)
+        self.region_headroom().is_some_and(|headroom| headroom < 0)
             || self.branches.iter().any(|(scope, branch)| branch.is_exceeded(scope))
     }
 
@@ -250,14 +250,14 @@ impl QuotaTree {
             is_passed_on &= branch.charged > branch.local;
             rank += u8::from(*scope != Scope::Region && branch.borrowed() == 0);
         }
-        self.region_room().is_some_and(|room| room < 0).then_some(rank)
+        self.region_headroom().is_some_and(|headroom| headroom < 0).then_some(rank)
     }
 
     /// How much more a region with a limit may have, counting all its use, lent or not.
-    fn region_room(&self) -> Option<i64> {
+    fn region_headroom(&self) -> Option<i64> {
         let root = self.branches.get(&Scope::Region)?;
-        let most = root.allowance?.most()?;
-        Some(signed(most) - signed(root.usage.total()))
+        let max = root.allowance?.most()?;
+        Some(signed(max) - signed(root.usage.total()))
     }
 
     /// Everything that blocks a grant of `vcpu`, from the region down.
@@ -274,8 +274,8 @@ impl QuotaTree {
             let used = branch.charged;
             if *scope == Scope::Region {
                 let total = signed(branch.usage.total());
-                let most = branch.allowance.and_then(|allowance| allowance.most()).map(signed);
-                match most {
+                let max = branch.allowance.and_then(|allowance| allowance.most()).map(signed);
+                match max {
                     Some(limit) if total + signed(vcpu) > limit => {
                         obstacles.push((scope.clone(), GrantObstacle::Limit { limit, used: total }));
                     }
@@ -284,7 +284,9 @@ impl QuotaTree {
                     }
                     _ => {}
                 }
-            } else if let Some(limit) = branch.most().filter(|limit| wanted > 0 && used + wanted > *limit) {
+            } else if let Some(limit) =
+                branch.max_allowed().filter(|limit| wanted > 0 && used + wanted > *limit)
+            {
                 obstacles.push((scope.clone(), GrantObstacle::Limit { limit, used }));
             }
             wanted = (wanted - (branch.local - branch.charged).max(0)).max(0);
@@ -295,7 +297,7 @@ impl QuotaTree {
 
     /// The fair-share position after a grant of `vcpu`: whether the workspace and the team would borrow, and how much
     /// for their weight, now and lately. Without `lately` only present use counts.
-    pub(super) fn standing(&self, scope: &Scope, vcpu: u64, lately: Option<Now>) -> Standing {
+    pub(super) fn compute_standing(&self, scope: &Scope, vcpu: u64, lately: Option<Now>) -> Standing {
         let none = Branch::default();
         let of = |scope: &Scope| self.branches.get(scope).unwrap_or(&none);
         let level = |branch: &Branch, passed: i64, parent: &Branch| {

@@ -27,7 +27,7 @@ impl Usage {
         self.reserved + self.provisioning + self.bound
     }
 
-    pub(super) fn at(&mut self, stage: Stage) -> &mut u64 {
+    pub(super) fn stage_mut(&mut self, stage: Stage) -> &mut u64 {
         match stage {
             Stage::Reserved => &mut self.reserved,
             Stage::Provisioning => &mut self.provisioning,

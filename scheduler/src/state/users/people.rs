@@ -32,8 +32,8 @@ impl Users {
     /// A free name for a new person, made from the name or address that the issuer knows.
     pub fn free_name(&self, claimed: &str) -> String {
         let local = claimed.split('@').next().unwrap_or_default();
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
-        let plain = format!("{local:.64}").to_ascii_lowercase().replace(|letter| !is_plain(letter), "-");
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        let plain = format!("{local:.64}").to_ascii_lowercase().replace(|c| !is_plain(c), "-");
         let stem =
             Some(plain.trim_matches(['-', '_', '.'])).filter(|stem| !stem.is_empty()).unwrap_or("user");
         let mut name = stem.to_owned();
@@ -113,7 +113,7 @@ impl Users {
         // The later expiry must not bring back the tokens that have ended.
         user.drop_expired_tokens(wall);
         user.expires = Some(wall.after(AFTER_SIGN_IN));
-        user.make_room_for_sign_in();
+        user.evict_oldest_sign_in();
         let expires = wall.after(new.lifetime.min(new.longest));
         let ends = if new.refresh_token.is_empty() { expires } else { wall.after(new.longest) };
         let sign_in = Some(SignIn {
@@ -183,7 +183,7 @@ impl User {
     }
 
     /// At the limit, the sign-in that was unused for longest ends. A refusal could lock the person out.
-    fn make_room_for_sign_in(&mut self) {
+    fn evict_oldest_sign_in(&mut self) {
         let sign_ins =
             || self.tokens().filter(|(_, token)| token.sign_in.is_some() && !token.is_signed_out());
         debug_assert!(

@@ -78,11 +78,11 @@ fn a_child_is_refused_if_it_is_another_users_or_would_never_end() {
     let mut circle = job("x", Some("low"));
     theirs.settings.owner = Some("ben".into());
     circle.submit.scheduling.after = vec![After { run: "behind".into(), on: DependsOn::Ended }];
-    for (job, words) in
+    for (job, expected) in
         [(theirs, "belongs to ann"), (circle, "waits for it"), (job("behind", Some("top")), "exists")]
     {
         let refusal = submit(&mut cluster, job).unwrap_err().to_string();
-        assert!(refusal.contains(words), "{refusal}");
+        assert!(refusal.contains(expected), "{refusal}");
     }
     let deeper = |depth: u32| {
         let parent = if depth == 3 { "low".to_owned() } else { format!("d{}", depth - 1) };

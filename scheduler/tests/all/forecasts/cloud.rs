@@ -25,7 +25,7 @@ pub(crate) const FAST: ProviderBehaviour = ProviderBehaviour { boot_ms: 300, dom
 impl ProviderBehaviour {
     fn read(settings: &PoolSettings) -> ProviderBehaviour {
         let text = std::str::from_utf8(&settings.provider).unwrap_or_default();
-        match *text.split(' ').filter_map(|word| word.parse().ok()).collect::<Vec<u64>>() {
+        match *text.split(' ').filter_map(|token| token.parse().ok()).collect::<Vec<u64>>() {
             [boot_ms, domains, stock] => ProviderBehaviour { boot_ms, domains, stock },
             _ => FAST,
         }
@@ -78,23 +78,23 @@ impl ForecastCloud {
         self.world.moment.elapsed
     }
 
-    pub(crate) fn ask(&mut self, command: ClientCommand) {
+    pub(crate) fn execute(&mut self, command: ClientCommand) {
         let token = self.world.send(command.clone());
         self.world.sync_all();
-        let answer = self.world.replies.remove(&token).expect("an answer");
-        answer.unwrap_or_else(|refusal| panic!("{command:?}: {refusal}"));
+        let reply = self.world.replies.remove(&token).expect("an answer");
+        reply.unwrap_or_else(|refusal| panic!("{command:?}: {refusal}"));
         self.settle();
     }
 
     pub(crate) fn pool(&mut self, settings: PoolSettings) {
-        self.ask(ClientCommand::ApplyPool(Box::new(settings)));
+        self.execute(ClientCommand::ApplyPool(Box::new(settings)));
     }
 
     /// Submits a run that takes `length` seconds.
     pub(crate) fn submit(&mut self, submit: Submit, length: u64) {
         self.lengths.insert(submit.name.clone(), length);
         self.submitted.insert(submit.name.clone(), submit.clone());
-        self.ask(ClientCommand::Submit(Box::new(submit)));
+        self.execute(ClientCommand::Submit(Box::new(submit)));
     }
 
     fn fork(&self) -> Fork {

@@ -1,7 +1,7 @@
 //! What the table of situations cannot show: dry runs, arrays of which a part runs, and pools that are deleted.
 
+use super::cases::{LONG, whole};
 use super::cloud::{FAST, ForecastCloud, ProviderBehaviour, fast};
-use super::situations::{LONG, whole};
 use crate::manual_cluster::{pool, run};
 use tidegate_scheduler::command::{PoolSettings, Scheduling, Submit};
 use tidegate_scheduler::policy::{PoolPolicy, Serverless};

@@ -9,8 +9,8 @@ use tidegate_scheduler::resources::{Need, Resources, Tier};
 use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
 
 /// The value after a flag.
-fn after<'a>(words: &[&'a str], flag: &str) -> Option<&'a str> {
-    words.iter().position(|word| *word == flag).map(|at| words[at + 1])
+fn after<'a>(args: &[&'a str], flag: &str) -> Option<&'a str> {
+    args.iter().position(|arg| *arg == flag).map(|at| args[at + 1])
 }
 
 fn number<T: std::str::FromStr>(text: &str) -> T {
@@ -19,43 +19,47 @@ fn number<T: std::str::FromStr>(text: &str) -> T {
 
 /// Types one command. Returns the name of the run that it submits, if it does.
 pub(crate) fn type_command(cloud: &mut ForecastCloud, command: &str) -> Option<String> {
-    let words: Vec<&str> = command.split(' ').collect();
-    match words[..3] {
-        ["tidegate", "run", "cancel"] => cloud.ask(ClientCommand::Cancel(select(words[3], None))),
-        ["tidegate", "submit", "--like"] => return Some(submit_like(cloud, &words)),
+    let args: Vec<&str> = command.split(' ').collect();
+    match args[..3] {
+        ["tidegate", "run", "cancel"] => cloud.execute(ClientCommand::Cancel(select(args[3], None))),
+        ["tidegate", "submit", "--like"] => return Some(submit_like(cloud, &args)),
         ["tidegate", "run", "set"] => {
-            let settings = vec![RunSetting::Priority(number(words[4].trim_start_matches("priority=")))];
-            cloud.ask(ClientCommand::SetRun { workspace: "default".into(), run: words[3].into(), settings });
+            let settings = vec![RunSetting::Priority(number(args[4].trim_start_matches("priority=")))];
+            cloud.execute(ClientCommand::SetRun {
+                workspace: "default".into(),
+                run: args[3].into(),
+                settings,
+            });
         }
         ["tidegate", "pool", "apply"] => {
-            let name = after(&words, "--name").expect("a name");
-            let most = after(&words, "--set").and_then(|set| set.strip_prefix("max_instances="));
+            let name = after(&args, "--name").expect("a name");
+            let max = after(&args, "--set").and_then(|set| set.strip_prefix("max_instances="));
             let state = cloud.world.core.state();
             let pools = state.pools().map(|(_, pool)| pool.settings.clone());
             let settings = pools.into_iter().find(|pool| pool.name == name).expect("a known pool");
-            let max_instances = number(most.expect("a setting"));
+            let max_instances = number(max.expect("a setting"));
             cloud.pool(PoolSettings { max_instances, ..settings });
         }
         ["tidegate", "workspace", "set"] => {
-            let most = after(&words, "--max-running").map(number);
-            let limits = RunLimits { max_running: most, max_open: None };
-            cloud.ask(ClientCommand::SetWorkspace { workspace: words[3].into(), limits });
+            let max = after(&args, "--max-running").map(number);
+            let limits = RunLimits { max_running: max, max_open: None };
+            cloud.execute(ClientCommand::SetWorkspace { workspace: args[3].into(), limits });
         }
-        ["tidegate", "quota", "set"] => set_quota(cloud, &words),
+        ["tidegate", "quota", "set"] => set_quota(cloud, &args),
         _ => panic!("unknown command: {command}"),
     }
     None
 }
 
-fn submit_like(cloud: &mut ForecastCloud, words: &[&str]) -> String {
-    let before = &cloud.submitted[words[3]];
-    let name = after(words, "--name").expect("a name").to_owned();
+fn submit_like(cloud: &mut ForecastCloud, args: &[&str]) -> String {
+    let before = &cloud.submitted[args[3]];
+    let name = after(args, "--name").expect("a name").to_owned();
     let mut submit = Submit { name: name.clone(), ..before.clone() };
     let need = |need: &Need| match need {
         Need::Part(part) => *part,
         Need::WholeNode => Resources::default(),
     };
-    for set in words.windows(2).filter(|pair| pair[0] == "--set").map(|pair| pair[1]) {
+    for set in args.windows(2).filter(|pair| pair[0] == "--set").map(|pair| pair[1]) {
         match set.split_once('=').expect("a key and a value") {
             ("compute", pool) => submit.pool = Some(pool.into()),
             ("resources.instance_count", count) => submit.count = number(count),
@@ -78,11 +82,11 @@ fn submit_like(cloud: &mut ForecastCloud, words: &[&str]) -> String {
     name
 }
 
-fn set_quota(cloud: &mut ForecastCloud, words: &[&str]) {
-    let text = |flag| after(words, flag).map(str::to_owned);
+fn set_quota(cloud: &mut ForecastCloud, args: &[&str]) {
+    let text = |flag| after(args, flag).map(str::to_owned);
     let key = QuotaKey {
         region: text("--region").expect("a region"),
-        family: Some(words[3].to_owned()).filter(|family| family != "all"),
+        family: Some(args[3].to_owned()).filter(|family| family != "all"),
         tier: if text("--tier").as_deref() == Some("dedicated") {
             Tier::Dedicated
         } else {
@@ -91,15 +95,15 @@ fn set_quota(cloud: &mut ForecastCloud, words: &[&str]) {
         workspace: text("--for-workspace"),
         team: text("--for-team"),
     };
-    let allowance = match words[4].parse() {
-        Ok(most) if key.workspace.is_some() => Allowance::capped(most),
-        Ok(most) => Allowance::limited(most),
+    let allowance = match args[4].parse() {
+        Ok(max) if key.workspace.is_some() => Allowance::capped(max),
+        Ok(max) => Allowance::limited(max),
         Err(_) => {
-            let budget = after(words, "--budget").and_then(|budget| budget.split_once('/'));
+            let budget = after(args, "--budget").and_then(|budget| budget.split_once('/'));
             Allowance {
-                nominal: after(words, "--nominal").map_or(0, number),
-                borrowing_limit: after(words, "--borrowing-limit").map(number),
-                lending_limit: after(words, "--lending-limit").map(number),
+                nominal: after(args, "--nominal").map_or(0, number),
+                borrowing_limit: after(args, "--borrowing-limit").map(number),
+                lending_limit: after(args, "--lending-limit").map(number),
                 budget: budget.map(|(hours, period)| Budget {
                     vcpu_hours: number(hours),
                     period: [Period::Day, Period::Week, Period::Month]
@@ -111,5 +115,5 @@ fn set_quota(cloud: &mut ForecastCloud, words: &[&str]) {
             }
         }
     };
-    cloud.ask(ClientCommand::SetQuota { key, allowance: Some(allowance) });
+    cloud.execute(ClientCommand::SetQuota { key, allowance: Some(allowance) });
 }

@@ -9,7 +9,7 @@ fn with_vm_of_seven_seconds() -> ManualCluster {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     cluster.submit(run("train", 1, Need::WholeNode));
-    created(&mut cluster, 1);
+    report_created(&mut cluster, 1);
     wait(&mut cluster, 7);
     cluster
 }

@@ -13,7 +13,7 @@ impl ReleasedVm {
         let mut cluster = with_account(SpendingLimits::default());
         apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
         submit(&mut cluster, "train", 1, Need::WholeNode);
-        created(&mut cluster, 1);
+        report_created(&mut cluster, 1);
         cluster.send(ClientCommand::DeletePool {
             workspace: "default".into(),
             pool: "spot".into(),
@@ -23,8 +23,8 @@ impl ReleasedVm {
         ReleasedVm { cluster, reconciler: Reconciler::new(Pacing::every(Millis::seconds(5))) }
     }
 
-    /// Plays a cloud that lists the VM in this state, and answers deletions with `says_gone`. Returns their number.
-    fn play(&mut self, seconds: u64, listed: Option<VmState>, says_gone: bool) -> usize {
+    /// Plays a cloud that lists the VM in this state, and answers deletions with `reports_gone`. Returns their number.
+    fn play(&mut self, seconds: u64, listed: Option<VmState>, reports_gone: bool) -> usize {
         let pools = [(PoolId(1), RentingPool { zones: Vec::new(), boot_timeout: Millis::NEVER })].into();
         let vm = |state| ListedVm {
             id: "i-1".into(),
@@ -39,13 +39,13 @@ impl ReleasedVm {
             let now = self.cluster.core.cluster_now();
             let step = self.reconciler.step(now, self.cluster.core.state(), &pools);
             for call in step.calls {
-                let answer = if let CloudCall::Delete { vm } = call {
+                let response = if let CloudCall::Delete { vm } = call {
                     deletions += 1;
-                    CloudAnswer::Deleted { vm, result: Ok(says_gone) }
+                    CloudAnswer::Deleted { vm, result: Ok(reports_gone) }
                 } else {
                     CloudAnswer::Listed(Ok(listed.map(vm).into_iter().collect()))
                 };
-                self.reconciler.answer(now, answer);
+                self.reconciler.answer(now, response);
             }
             for (node, event) in step.events {
                 provider_reports(&mut self.cluster, node.0, event);

@@ -99,7 +99,7 @@ impl RestartingGroup {
         cores.find(|core| core.is_leading()).expect("a controller leads")
     }
 
-    fn ask(&mut self, command: ClientCommand) {
+    fn send_command(&mut self, command: ClientCommand) {
         self.step(self.leader().id().0, Input::Client { token: ClientToken(0), key: None, command });
     }
 }
@@ -111,7 +111,7 @@ fn two_removals_leave_a_leader_whenever_the_remaining_controller_crashes() {
             let mut group = RestartingGroup::of(&[1, 2, 3]);
             group.slow_disk = stays;
             for id in (1..=3).filter(|id| *id != stays) {
-                group.ask(ClientCommand::RemoveController { id: ControllerId(id) });
+                group.send_command(ClientCommand::RemoveController { id: ControllerId(id) });
             }
             group.advance(crash_after);
             group.restart(stays);
@@ -126,7 +126,7 @@ fn two_removals_leave_a_leader_whenever_the_remaining_controller_crashes() {
 fn a_drain_survives_a_rolling_restart_and_on_request_that_of_all_controllers() {
     for persists in [false, true] {
         let mut group = RestartingGroup::of(&[1, 2, 3]);
-        group.ask(ClientCommand::SetDrain(Some(ClusterDrain { force: false, persists })));
+        group.send_command(ClientCommand::SetDrain(Some(ClusterDrain { force: false, persists })));
         group.advance(10);
         // Only the voters can tell this leader that they have kept running.
         let first = group.leader().id().0;
@@ -152,7 +152,7 @@ fn a_drain_survives_a_rolling_restart_and_on_request_that_of_all_controllers() {
         }
         group.advance(200);
         assert_eq!(group.leader().is_draining(), persists);
-        group.ask(ClientCommand::SetDrain(None));
+        group.send_command(ClientCommand::SetDrain(None));
         group.advance(10);
         assert!(!group.leader().is_draining());
     }

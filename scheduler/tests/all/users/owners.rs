@@ -1,7 +1,7 @@
 //! The rule of ownership, for every kind of asset, and for what earlier releases have stored.
 
 use super::{add, by};
-use crate::assets::{ask_with, raise};
+use crate::assets::{execute_with, raise};
 use tidegate_scheduler::access::AccessRole::{Contributor, Operator};
 use tidegate_scheduler::access::UserChange;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, Labels, OWNER, Ownership, WORKSPACE_DATASTORE};
@@ -14,20 +14,20 @@ fn team(machine_version: u32) -> State {
     raise(&mut state, machine_version);
     let users = [("ann", Contributor), ("ben", Contributor), ("cat", Contributor), ("olga", Operator)];
     for (token, (name, role)) in (1..).zip(users) {
-        ask_with(&mut state, None, add(name, token, None, &[("lab", role)])).unwrap();
+        execute_with(&mut state, None, add(name, token, None, &[("lab", role)])).unwrap();
     }
     state
 }
 
 fn give_name_again(state: &mut State, name: &str) {
-    ask_with(state, None, ClientCommand::ChangeUser(UserChange::Remove { name: name.into() })).unwrap();
-    ask_with(state, None, add(name, 99, None, &[("lab", Contributor)])).unwrap();
+    execute_with(state, None, ClientCommand::ChangeUser(UserChange::Remove { name: name.into() })).unwrap();
+    execute_with(state, None, add(name, 99, None, &[("lab", Contributor)])).unwrap();
 }
 
 /// Makes a change. Returns false if it is refused for want of a right.
 fn does(state: &mut State, user: &str, key: &AssetKey, change: AssetChange) -> bool {
     let command = ClientCommand::Asset(Box::new(AssetCommand::new(key.clone(), change)));
-    match ask_with(state, None, by(user, command)) {
+    match execute_with(state, None, by(user, command)) {
         Ok(_) => true,
         Err(Refusal::NotTheOwner { .. } | Refusal::NotAllowed { .. }) => false,
         Err(other) => panic!("{user}, {}: {other}", key.kind),

@@ -38,13 +38,13 @@ struct StudyOptions {
 }
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    if words.iter().any(|word| word == "--help" || word == "-h") {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
         println!("{USAGE}");
         return ExitCode::SUCCESS;
     }
     let simulated =
-        options(words).map_err(|what| anyhow!("{what}\n\n{USAGE}")).and_then(|options| simulate(&options));
+        options(args).map_err(|what| anyhow!("{what}\n\n{USAGE}")).and_then(|options| simulate(&options));
     match simulated {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
@@ -55,15 +55,15 @@ fn main() -> ExitCode {
     }
 }
 
-fn options(words: Vec<String>) -> Result<StudyOptions> {
+fn options(args: Vec<String>) -> Result<StudyOptions> {
     let mut files = Vec::new();
     let mut seeds = 10;
     let mut policies = None;
     let mut workload = None;
-    let mut words = words.into_iter();
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or_else(|| anyhow!("{word} needs a value"));
-        match word.as_str() {
+    let mut args = args.into_iter();
+    while let Some(arg) = args.next() {
+        let mut value = || args.next().ok_or_else(|| anyhow!("{arg} needs a value"));
+        match arg.as_str() {
             "--seeds" => {
                 let text = value()?;
                 let count = text.parse().ok().filter(|count| (1..=1000).contains(count));
@@ -71,8 +71,8 @@ fn options(words: Vec<String>) -> Result<StudyOptions> {
             }
             "--policies" => policies = Some(value()?.split(',').map(policy).collect::<Result<_, _>>()?),
             "--workload" => workload = Some(value()?),
-            _ if word.starts_with('-') => bail!("unknown option {word}"),
-            _ => files.push(PathBuf::from(word)),
+            _ if arg.starts_with('-') => bail!("unknown option {arg}"),
+            _ => files.push(PathBuf::from(arg)),
         }
     }
     let [nodes, pods, expected] = <[PathBuf; 3]>::try_from(files)

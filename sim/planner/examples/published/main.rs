@@ -19,13 +19,13 @@ const USAGE: &str = "usage: published LOG EXPECTED.json
             policies and tolerance. A policy or rule that is not known here is refused.";
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    if words.iter().any(|word| word == "--help" || word == "-h") {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
         println!("{USAGE}");
         return ExitCode::SUCCESS;
     }
-    let [log, expected] = &words[..] else {
-        eprintln!("published: 2 files are needed, not {}\n\n{USAGE}", words.len());
+    let [log, expected] = &args[..] else {
+        eprintln!("published: 2 files are needed, not {}\n\n{USAGE}", args.len());
         return ExitCode::from(2);
     };
     match compare(Path::new(log), Path::new(expected)) {

@@ -8,7 +8,7 @@ use tidegate_scheduler::time::Millis;
 use crate::cluster::{ClusterOutcome, PoolOutcome};
 use crate::scenario::{PlannedPool, Scenario};
 use crate::summary::Unit;
-use crate::summary::words::value;
+use crate::summary::text::value;
 
 const HOUR: f64 = 3_600_000.0;
 /// A prediction that is off by more than this part is not to be trusted.
@@ -66,7 +66,7 @@ impl RecordedNodes {
                 let ended = Millis(outcome.ended.0 / 1000);
                 let billed = sum(&|plan, pool| {
                     if pools.contains(&plan.name) {
-                        existed(plan, pool, *from, *until, outcome.window.first_job, ended)
+                        sum_vm_time(plan, pool, *from, *until, outcome.window.first_job, ended)
                     } else {
                         0.0
                     }
@@ -87,7 +87,7 @@ impl RecordedNodes {
 }
 
 /// Milliseconds of a pool's VMs between two moments. Those that always exist do so before the first job and after the last.
-fn existed(
+fn sum_vm_time(
     plan: &PlannedPool,
     pool: &PoolOutcome,
     from: Millis,
@@ -106,7 +106,7 @@ fn existed(
 
 impl ComparedNodes {
     /// The comparison as sentences.
-    pub fn in_words(&self) -> String {
+    pub fn describe(&self) -> String {
         let [happened, predicted] = [
             (self.node_hours.happened, self.cost.map(|cost| cost.happened)),
             (self.node_hours.predicted, self.cost.map(|cost| cost.predicted)),

@@ -41,11 +41,11 @@ impl<'a> Availability<'a> {
     }
 
     /// How long the VM at this place still exists; `None` for ever.
-    pub(super) fn lacks_in(&self, place: u32, now: Millis) -> Option<Millis> {
+    pub(super) fn time_until_unavailable(&self, place: u32, now: Millis) -> Option<Millis> {
         let (first, at) = self.step(now);
         let steps = self.steps.len();
-        let lacks = |step: &usize| self.count(step % steps) <= place;
-        let step = (first..=first + steps).find(lacks)?;
+        let is_missing = |step: &usize| self.count(step % steps) <= place;
+        let step = (first..=first + steps).find(is_missing)?;
         let begins = self.steps[step % steps].from.0 + (step / steps) as u64 * self.length.0;
         Some(Millis(begins.saturating_sub(at.0)))
     }
@@ -62,12 +62,15 @@ mod tests {
         let record = |times, begins| Availability::new(&steps, Millis(40), times, Millis(begins));
         let plain = record(1, 0);
         assert_eq!([0, 9, 10, 25, 39, 40, 50].map(|now| plain.at(Millis(now))), [2, 2, 0, 1, 3, 2, 0]);
-        assert_eq!(plain.lacks_in(0, Millis(3)), Some(Millis(7)));
-        assert_eq!(plain.lacks_in(0, Millis(25)), Some(Millis(25)), "in the next round");
-        assert_eq!(plain.lacks_in(2, Millis(35)), Some(Millis(5)));
+        assert_eq!(plain.time_until_unavailable(0, Millis(3)), Some(Millis(7)));
+        assert_eq!(plain.time_until_unavailable(0, Millis(25)), Some(Millis(25)), "in the next round");
+        assert_eq!(plain.time_until_unavailable(2, Millis(35)), Some(Millis(5)));
         assert_eq!(record(3, 35).at(Millis(0)), 9);
-        assert_eq!(record(3, 35).lacks_in(5, Millis(0)), Some(Millis(15)));
+        assert_eq!(record(3, 35).time_until_unavailable(5, Millis(0)), Some(Millis(15)));
         let always = [step(0, 4)];
-        assert_eq!(Availability::new(&always, Millis(40), 1, Millis(0)).lacks_in(3, Millis(5)), None);
+        assert_eq!(
+            Availability::new(&always, Millis(40), 1, Millis(0)).time_until_unavailable(3, Millis(5)),
+            None
+        );
     }
 }

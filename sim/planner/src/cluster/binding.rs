@@ -9,7 +9,7 @@ use super::gauge::{PoolGauge, VmUse};
 use super::waits::Limit;
 
 /// The limit for jobs that wait in a pool after the planner has decided.
-pub(super) fn binding_limit(state: &State, pool: &Pool, gauge: &PoolGauge, now: Millis) -> Limit {
+pub(super) fn find_binding_limit(state: &State, pool: &Pool, gauge: &PoolGauge, now: Millis) -> Limit {
     if gauge.vms(VmUse::Idle) > 0 {
         // They are reserved for another job, or too few for this one.
         return Limit::Fairness;

@@ -40,7 +40,7 @@ pub(super) struct PoolGauge {
     pub(super) limit: Option<Limit>,
     pub(super) waits: WaitsByLimit,
     pub(super) series: LoadSeries<QUANTITIES>,
-    pub(super) most: u32,
+    pub(super) peak: u32,
     /// Whether something has changed that may have changed the limit.
     pub(super) has_changed: bool,
 }
@@ -92,7 +92,7 @@ impl PoolGauge {
         if let Some(to) = to {
             self.vms[to as usize] += 1;
         }
-        self.most = self.most.max(self.size());
+        self.peak = self.peak.max(self.size());
         self.has_changed = true;
     }
 }

@@ -54,11 +54,11 @@ fn same(what: impl Into<String>, one: u64, other: u64) -> Result<(), BrokenIdent
     if one == other { Ok(()) } else { Err(BrokenIdentity { what: what.into(), one, other }) }
 }
 
-/// Checks a simulation that has ended. `asked` jobs were given to the core, each at its moment in `submitted`.
+/// Checks a simulation that has ended. `requested` jobs were given to the core, each at its moment in `submitted`.
 pub(super) fn check(
     ledger: &Ledger<'_>,
     counts: &StateCounts,
-    asked: u64,
+    requested: u64,
     submitted: &[Millis],
     outcome: &ClusterOutcome,
 ) -> Result<(), BrokenIdentity> {
@@ -78,7 +78,7 @@ pub(super) fn check(
             same(format!("the wait of job {number}"), job.waits.total().0, waited.0)?;
         }
     }
-    same("the number of jobs that the core has accepted", accepted, asked)?;
+    same("the number of jobs that the core has accepted", accepted, requested)?;
     same("the time of jobs in the system (Little's law)", sojourn, counts.in_system)?;
     same("the time of instances on VMs", ledger.held, counts.on_vms)?;
     for (pool, ledger) in outcome.pools.iter().zip(&ledger.vms.pools) {
@@ -87,7 +87,7 @@ pub(super) fn check(
             ledger.gauge.spent.iter().sum(),
             ledger.billed,
         )?;
-        let beyond = u64::from(pool.most_vms.saturating_sub(ledger.plan.max_nodes));
+        let beyond = u64::from(pool.max_vms.saturating_sub(ledger.plan.max_nodes));
         same(format!("the number of VMs of pool {} beyond its maximum", pool.name), beyond, 0)?;
     }
     let by_team: u64 = outcome.teams.iter().map(|team| team.vm_time).sum();
@@ -96,7 +96,7 @@ pub(super) fn check(
         same("the cost", cost.total(), by_team)?;
     }
     for (at, quota) in ledger.scenario.quotas.iter().enumerate() {
-        let beyond = ledger.vms.most_of_quota(at).saturating_sub(quota.vcpu + quota.borrow);
+        let beyond = ledger.vms.peak_quota_use(at).saturating_sub(quota.vcpu + quota.borrow);
         same(format!("the vCPU beyond quotas[{at}]"), beyond, 0)?;
     }
     Ok(())

@@ -75,7 +75,7 @@ pub(super) struct OpenJob {
 /// A job whose instances are on VMs.
 #[derive(Debug)]
 pub(super) struct JobAttempt {
-    began: Millis,
+    started_at: Millis,
     work: AttemptWork,
     /// The VM of each instance, and `None` for one that has ended.
     vms: Vec<Option<NodeId>>,
@@ -108,7 +108,7 @@ impl<'a> Ledger<'a> {
             vms,
             window,
             jobs: vec![SimulatedJob::default(); workload.jobs.len()],
-            left: workload.jobs.iter().map(|job| work_of(job, scenario).0).collect(),
+            left: workload.jobs.iter().map(|job| total_work(job, scenario).0).collect(),
             of_run: Vec::new(),
             open: BTreeMap::new(),
             held: 0,
@@ -129,7 +129,7 @@ impl<'a> Ledger<'a> {
         self.of_run.get(run.0.checked_sub(1)? as usize).copied()
     }
 
-    fn submitted(&mut self, job: u32, pool: usize, now: Millis) {
+    fn on_submitted(&mut self, job: u32, pool: usize, now: Millis) {
         self.of_run.push(job);
         self.jobs[job as usize].fate = Fate::Waiting;
         self.open
@@ -167,7 +167,7 @@ impl<'a> Ledger<'a> {
         self.jobs[number as usize].waits.add_all(&waits);
     }
 
-    fn started(&mut self, slot: Slot, vm: NodeId, now: Millis) {
+    fn on_started(&mut self, slot: Slot, vm: NodeId, now: Millis) {
         let Some(number) = self.job_of(slot.run) else { return };
         let booted = self.vms.start_job(vm, now);
         let job = &self.workload.jobs[number as usize];
@@ -177,10 +177,10 @@ impl<'a> Ledger<'a> {
         self.last_change = now;
         let left = self.left[number as usize];
         let attempt = open.attempt.get_or_insert_with(|| JobAttempt {
-            began: now,
+            started_at: now,
             work: AttemptWork::new(
                 left,
-                left == work_of(job, self.scenario).0,
+                left == total_work(job, self.scenario).0,
                 self.scenario.checkpoints.as_ref(),
             ),
             vms: Vec::with_capacity(job.instances as usize),
@@ -202,12 +202,12 @@ impl<'a> Ledger<'a> {
     }
 
     /// An instance has left its VM.
-    fn left(&mut self, slot: Slot, how: Leaves, now: Millis) {
+    fn on_left(&mut self, slot: Slot, how: Leaves, now: Millis) {
         let Some(number) = self.job_of(slot.run) else { return };
         let Some(open) = self.open.get_mut(&number) else { return };
         let Some(attempt) = &mut open.attempt else { return };
         let Some(vm) = attempt.vms.get_mut(slot.element as usize).and_then(Option::take) else { return };
-        let span = now.since(attempt.began);
+        let span = now.since(attempt.started_at);
         attempt.open -= 1;
         attempt.held += span.0;
         if how != Leaves::Done {
@@ -248,7 +248,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    fn job_ended(&mut self, run: RunId, ending: Ending, now: Millis) {
+    fn on_job_ended(&mut self, run: RunId, ending: Ending, now: Millis) {
         let Some(number) = self.job_of(run) else { return };
         self.ended += 1;
         if self.open.get(&number).is_some_and(|open| open.attempt.is_none())
@@ -262,7 +262,7 @@ impl<'a> Ledger<'a> {
         simulated.outcome.ended = Some(micros(now));
         simulated.fate = match ending {
             Ending::Failed | Ending::Canceled => Fate::Failed,
-            Ending::Completed if work_of(job, self.scenario) < Millis(job.runs.0.div_ceil(1000)) => {
+            Ending::Completed if total_work(job, self.scenario) < Millis(job.runs.0.div_ceil(1000)) => {
                 Fate::StoppedAtLimit
             }
             Ending::Completed => Fate::Completed,
@@ -279,7 +279,7 @@ impl<'a> Ledger<'a> {
                 self.jobs[*number as usize].waits.add_all(&waits);
                 continue;
             };
-            let span = end.since(attempt.began);
+            let span = end.since(attempt.started_at);
             let running = span.0 * u64::from(attempt.open);
             self.held += running;
             // What a running job has done counts as work, since nothing has taken it away.
@@ -290,7 +290,7 @@ impl<'a> Ledger<'a> {
 }
 
 /// How long a job works in all: perhaps no longer than its user has requested.
-pub(crate) fn work_of(job: &WorkloadJob, scenario: &Scenario) -> Millis {
+pub(crate) fn total_work(job: &WorkloadJob, scenario: &Scenario) -> Millis {
     let runs = if scenario.stops_at_requested { job.runs_within_limit() } else { job.runs };
     Millis(runs.0.div_ceil(1000).max(1))
 }
@@ -322,7 +322,7 @@ fn waits(
             waits
         }
     };
-    if job.instances > 1 { waits.of_gang() } else { waits }
+    if job.instances > 1 { waits.for_gang() } else { waits }
 }
 
 impl DurationModel for Ledger<'_> {
@@ -341,12 +341,12 @@ impl DurationModel for Ledger<'_> {
     }
 
     fn lost_in(&mut self, _: &State, node: NodeId, now: Millis) -> Option<(Millis, NodeLoss)> {
-        let (after, loss) = self.vms.lost_in(node, now)?;
+        let (after, loss) = self.vms.sample_loss(node, now)?;
         Some((self.until_multiple(now, after), loss))
     }
 
     fn gone_in(&self, node: NodeId) -> Millis {
-        self.until_multiple(self.now, self.vms.gone_in(node))
+        self.until_multiple(self.now, self.vms.release_delay(node))
     }
 
     fn ends_in(&mut self, _: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
@@ -369,7 +369,7 @@ impl DurationModel for Ledger<'_> {
             checkpoints.on_notice && checkpoints.cost <= notice && cause != Some(StopCause::GangBroken)
         });
         if let Some(attempt) = &mut open.attempt {
-            let span = now.since(attempt.began);
+            let span = now.since(attempt.started_at);
             attempt.stopped.get_or_insert_with(|| attempt.work.after(span, saves.is_some()));
         }
         let takes = saves.map_or(STOPS, |checkpoints| checkpoints.cost);
@@ -381,18 +381,20 @@ impl DurationModel for Ledger<'_> {
         match &event.what {
             What::Submitted { pool, submit, .. } => {
                 if let (Ok(job), Some(pool)) = (submit.name.parse(), pool_number(pool)) {
-                    self.submitted(job, pool, now);
+                    self.on_submitted(job, pool, now);
                 }
             }
-            What::Started { slot, node, .. } => self.started(*slot, *node, now),
-            What::Ended { slot, ending: Ending::Completed, .. } => self.left(*slot, Leaves::Done, now),
-            What::Ended { slot, .. } | What::Abandoned { slot, .. } => self.left(*slot, Leaves::Failed, now),
-            What::Requeued { slot, .. } => self.left(*slot, Leaves::Queued, now),
+            What::Started { slot, node, .. } => self.on_started(*slot, *node, now),
+            What::Ended { slot, ending: Ending::Completed, .. } => self.on_left(*slot, Leaves::Done, now),
+            What::Ended { slot, .. } | What::Abandoned { slot, .. } => {
+                self.on_left(*slot, Leaves::Failed, now)
+            }
+            What::Requeued { slot, .. } => self.on_left(*slot, Leaves::Queued, now),
             What::Canceled { run, from, to } => {
                 let slots = (*from..*to).map(|element| Slot { run: *run, element });
-                slots.for_each(|slot| self.left(slot, Leaves::Failed, now));
+                slots.for_each(|slot| self.on_left(slot, Leaves::Failed, now));
             }
-            What::RunEnded { run, ending } => self.job_ended(*run, *ending, now),
+            What::RunEnded { run, ending } => self.on_job_ended(*run, *ending, now),
             What::Moved { run, pool } => {
                 if let Some((job, pool)) = self.job_of(*run).zip(pool_number(pool)) {
                     self.unqueue(job, None, now);

@@ -109,7 +109,7 @@ pub struct PoolOutcome {
     /// VMs that existed.
     pub vms: u64,
     /// The most VMs at one moment.
-    pub most_vms: u32,
+    pub max_vms: u32,
     pub evictions: u64,
     /// VMs that the provider did not have.
     pub refused: u64,

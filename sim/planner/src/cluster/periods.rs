@@ -18,7 +18,7 @@ impl Moments {
     }
 
     /// The number of the first moment after `now`.
-    pub(super) fn first_after(&mut self, now: Millis) -> usize {
+    pub(super) fn find_first_after(&mut self, now: Millis) -> usize {
         while self.known.last().is_none_or(|last| *last <= now) {
             self.extend();
         }
@@ -80,10 +80,10 @@ mod tests {
         let moments = || Moments::new(Random::new(9), Millis::seconds(60));
         let mut one = moments();
         let mut other = moments();
-        let late = one.first_after(Millis::seconds(6000));
+        let late = one.find_first_after(Millis::seconds(6000));
         let far = one.get(late);
         assert!(far > Millis::seconds(6000));
-        assert_eq!(other.first_after(Millis(0)), 0);
+        assert_eq!(other.find_first_after(Millis(0)), 0);
         assert_eq!(other.get(late), far);
     }
 }

@@ -48,8 +48,8 @@ impl<'a> PoolProviderModel<'a> {
         });
         PoolProviderModel {
             plan,
-            boots: stream("boots").bits(),
-            losses: stream("losses").bits(),
+            boots: stream("boots").next_u64(),
+            losses: stream("losses").next_u64(),
             stock_outs: plan.stock_outs.map(|outs| Periods::new(stream("stock"), outs.every, outs.lasts)),
             shocks: shocks.collect(),
             available: available.next(),
@@ -76,12 +76,17 @@ impl<'a> PoolProviderModel<'a> {
     }
 
     pub(super) fn boots_in(&self, vm: u64) -> Millis {
-        draw(&self.plan.boot, &mut Random::of_entity(self.boots, vm))
+        draw(&self.plan.boot, &mut Random::for_entity(self.boots, vm))
     }
 
     /// When a VM that is ready now is lost, and how.
-    pub(super) fn lost_in(&mut self, vm: u64, place: Option<u32>, now: Millis) -> Option<(Millis, NodeLoss)> {
-        let mut random = Random::of_entity(self.losses, vm);
+    pub(super) fn sample_loss(
+        &mut self,
+        vm: u64,
+        place: Option<u32>,
+        now: Millis,
+    ) -> Option<(Millis, NodeLoss)> {
+        let mut random = Random::for_entity(self.losses, vm);
         let mut shocks = self.shocks.iter_mut();
         let mut first = Millis::NEVER;
         for evictions in &self.plan.evictions {
@@ -89,11 +94,11 @@ impl<'a> PoolProviderModel<'a> {
                 Evictions::Exponential { mean } => Some(Millis(random.exponential(mean.0))),
                 Evictions::Piecewise { phases } => survives(phases, random.exponential(UNIT)),
                 Evictions::Shocks { percent, .. } => {
-                    shocks.next().map(|shocks| first_hit(shocks, *percent, &mut random, now))
+                    shocks.next().map(|shocks| sample_first_hit(shocks, *percent, &mut random, now))
                 }
                 Evictions::Trace { .. } => {
                     let available = self.available.as_ref().zip(place);
-                    available.and_then(|(available, place)| available.lacks_in(place, now))
+                    available.and_then(|(available, place)| available.time_until_unavailable(place, now))
                 }
             };
             first = first.min(after.unwrap_or(Millis::NEVER));
@@ -137,8 +142,8 @@ fn survives(phases: &[HazardPhase], mut hazard: u64) -> Option<Millis> {
 }
 
 /// When a shock takes a VM that is ready now.
-fn first_hit(shocks: &mut Moments, percent: u32, random: &mut Random, now: Millis) -> Millis {
-    let mut at = shocks.first_after(now);
+fn sample_first_hit(shocks: &mut Moments, percent: u32, random: &mut Random, now: Millis) -> Millis {
+    let mut at = shocks.find_first_after(now);
     while !random.chance(percent * 10_000) {
         at += 1;
     }
@@ -160,7 +165,7 @@ mod tests {
     fn a_spread_has_its_ends_and_its_median() {
         let spread = Spread([40, 60, 180].map(Millis::seconds).to_vec());
         let mut times: Vec<u64> =
-            (0..10_001).map(|vm| draw(&spread, &mut Random::of_entity(7, vm)).0).collect();
+            (0..10_001).map(|vm| draw(&spread, &mut Random::for_entity(7, vm)).0).collect();
         times.sort_unstable();
         assert!(times[0] >= 40_000 && times[0] < 40_100 && times[10_000] > 179_000, "{times:?}");
         assert!(times[5000].abs_diff(60_000) < 1500, "{}", times[5000]);
@@ -176,7 +181,7 @@ mod tests {
         ];
         let ages = || {
             (0..40_000)
-                .map(|vm| Random::of_entity(3, vm).exponential(UNIT))
+                .map(|vm| Random::for_entity(3, vm).exponential(UNIT))
                 .map(|hazard| survives(&phases, hazard))
         };
         let ages: Vec<u64> = ages().map(|age| age.expect("each VM is evicted").0).collect();
@@ -198,7 +203,7 @@ mod tests {
         let mut one = PoolProviderModel::new(&one, 5);
         let mut other = PoolProviderModel::new(&other, 5);
         let moments = |provider: &mut PoolProviderModel<'_>| -> Vec<u64> {
-            (0..1000).filter_map(|vm| Some(provider.lost_in(vm, None, Millis(0))?.0.0)).collect()
+            (0..1000).filter_map(|vm| Some(provider.sample_loss(vm, None, Millis(0))?.0.0)).collect()
         };
         let one = moments(&mut one);
         let other = moments(&mut other);

@@ -40,7 +40,7 @@ fn the_entries_of_a_simulation_lead_a_fresh_state_to_the_same_end() {
     let mut simulation = ClusterSimulation::begin(&workload, &scenario, 3).unwrap();
     let mut again = simulation.simulation.state().fork();
     simulation.simulation.outside_mut().log.clear();
-    assert!(simulation.go_on(Millis::NEVER, &|_| ControlFlow::Continue(())).is_continue());
+    assert!(simulation.run_until(Millis::NEVER, &|_| ControlFlow::Continue(())).is_continue());
 
     let log = &simulation.simulation.outside().log;
     assert!(log.len() > 800, "each job is submitted and ends: {} entries", log.len());

@@ -22,7 +22,7 @@ fn pool(pool: &PoolLedger<'_>) -> PoolOutcome {
         gpus: of(pool.taken[1], pool.size.capacity.gpu_milli),
         busy: pool.gauge.spent[VmUse::Busy as usize],
         vms: pool.vms(),
-        most_vms: pool.gauge.most,
+        max_vms: pool.gauge.peak,
         evictions: pool.evictions,
         refused: pool.refused,
         series: pool.gauge.series.clone(),

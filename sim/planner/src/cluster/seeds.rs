@@ -53,11 +53,11 @@ pub fn simulate_seeds<T: Send>(
     let mut simulated = simulated.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     simulated.compact_sort_by_key(|(number, _)| *number);
     let simulated = simulated.into_iter().map(|(_, result)| result).collect::<Result<Vec<_>, _>>()?;
-    let (ended, mut begun): (Vec<_>, Vec<_>) =
+    let (ended, mut started): (Vec<_>, Vec<_>) =
         simulated.into_iter().partition(|(is_complete, ..)| *is_complete);
     if ended.is_empty() {
-        begun.compact_sort_by_key(|(_, ended, _)| *ended);
-        return Ok(begun.pop().map(|(.., summary)| summary).into_iter().collect());
+        started.compact_sort_by_key(|(_, ended, _)| *ended);
+        return Ok(started.pop().map(|(.., summary)| summary).into_iter().collect());
     }
     Ok(ended.into_iter().map(|(.., summary)| summary).collect())
 }

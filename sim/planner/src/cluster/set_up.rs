@@ -27,13 +27,13 @@ pub(super) fn set_up(
 ) -> Result<State, ScenarioError> {
     let mut state = State::new();
     for (field, key, allowance) in allowances(scenario, &ledger.teams) {
-        ask(&mut state, wall, ClientCommand::SetQuota { key, allowance: Some(allowance) })
+        execute(&mut state, wall, ClientCommand::SetQuota { key, allowance: Some(allowance) })
             .map_err(|refusal| ScenarioError { field, reason: refusal.to_string() })?;
     }
     for (number, plan) in scenario.pools.iter().enumerate() {
         let Some(size) = scenario.size(&plan.size) else { continue };
         let settings = settings(scenario, number, plan, size, &ledger.teams);
-        ask(&mut state, wall, ClientCommand::ApplyPool(Box::new(settings))).map_err(|refusal| {
+        execute(&mut state, wall, ClientCommand::ApplyPool(Box::new(settings))).map_err(|refusal| {
             ScenarioError { field: format!("pools[{number}]"), reason: refusal.to_string() }
         })?;
     }
@@ -58,7 +58,7 @@ fn apply(state: &mut State, wall: WallMicros, commands: Vec<Command>) -> (Option
     (changes.replies.into_iter().find_map(|(_, reply)| reply.err()), changes.events)
 }
 
-fn ask(state: &mut State, wall: WallMicros, command: ClientCommand) -> Result<(), Refusal> {
+fn execute(state: &mut State, wall: WallMicros, command: ClientCommand) -> Result<(), Refusal> {
     apply(state, wall, vec![Command::Client { key: None, command }]).0.map_or(Ok(()), Err)
 }
 

@@ -9,14 +9,14 @@ use tidegate_scheduler::forecast::{Fork, IndexedFork, Simulation};
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
 
-use super::binding::binding_limit;
+use super::arrival_jitter::arrival_jitter;
+use super::binding::find_binding_limit;
 use super::identities::{self, BrokenIdentity, StateCounts};
 use super::ledger::{Ledger, micros};
 use super::outcome::{ClusterOutcome, Fate, SimulatedJob};
 use super::overtaking::blame_overtaking;
 use super::results;
 use super::set_up::set_up;
-use super::shakes::shakes;
 use super::submission::PoolChoice;
 use super::teams::Teams;
 use super::vms::Vms;
@@ -27,7 +27,7 @@ use crate::workload::{Workload, WorkloadJob};
 /// After so many jobs the caller is told how far the simulation is, and ended runs are dropped.
 const ROUND: u64 = 4096;
 /// A simulation ends when jobs wait but nothing has happened to any for this long: what they wait for does not come.
-const PATIENCE: Millis = Millis::seconds(30 * 24 * 3600);
+const STALL_TIMEOUT: Millis = Millis::seconds(30 * 24 * 3600);
 /// It also ends when no job has come or ended for that long and so many times the longest run: jobs that are evicted again
 /// and again may never end.
 const LONGEST_RUNS: u64 = 20;
@@ -64,7 +64,7 @@ struct ClusterSimulation<'a> {
     /// Jobs that can never start.
     misfits: u64,
     /// Runs that have ended when the caller was last told.
-    told: u64,
+    reported: u64,
     /// How many runs had ended at the last step.
     ended: u64,
     /// When a job last came or ended.
@@ -87,7 +87,7 @@ pub fn simulate(
     scenario.check()?;
     let mut simulation = ClusterSimulation::begin(workload, scenario, seed)?;
     let end = scenario.length.unwrap_or(Millis::NEVER);
-    let is_complete = simulation.go_on(end, watch).is_continue();
+    let is_complete = simulation.run_until(end, watch).is_continue();
     simulation.finish(scenario.length.filter(|_| is_complete), is_complete)
 }
 
@@ -106,14 +106,14 @@ pub(crate) fn simulate_unless(
     let coming = simulation.coming.iter().step_by(workload.jobs.len() / 32 + 1).rev();
     let pauses: Vec<Millis> = coming.map(|(at, _)| *at).filter(|at| *at < end).collect();
     for pause in pauses {
-        if simulation.go_on(pause, watch).is_break() {
+        if simulation.run_until(pause, watch).is_break() {
             return simulation.finish(None, false).map(Some);
         }
         if is_lost(&simulation.simulation.outside().jobs, micros(pause)) {
             return Ok(None);
         }
     }
-    let is_complete = simulation.go_on(end, watch).is_continue();
+    let is_complete = simulation.run_until(end, watch).is_continue();
     simulation.finish(scenario.length.filter(|_| is_complete), is_complete).map(Some)
 }
 
@@ -137,21 +137,21 @@ impl<'a> ClusterSimulation<'a> {
             coming: submissions(workload, scenario, seed),
             pools: vec![None; workload.jobs.len()],
             misfits: 0,
-            told: 0,
+            reported: 0,
             ended: 0,
             last_progress: Millis(0),
-            endurance: Millis(longest.saturating_mul(LONGEST_RUNS).saturating_add(PATIENCE.0)),
+            endurance: Millis(longest.saturating_mul(LONGEST_RUNS).saturating_add(STALL_TIMEOUT.0)),
             seed,
         })
     }
 
     /// Simulates until this moment, or until all jobs have ended.
-    fn go_on(&mut self, end: Millis, watch: Watch<'_>) -> ControlFlow<()> {
+    fn run_until(&mut self, end: Millis, watch: Watch<'_>) -> ControlFlow<()> {
         loop {
             let next = self.coming.last().map_or(Millis::NEVER, |(at, _)| *at);
             while self.simulation.step_until(next.min(end)).is_some() {
                 self.count();
-                self.tell(watch)?;
+                self.report_progress(watch)?;
                 if next == Millis::NEVER && end == Millis::NEVER && self.is_over() {
                     return ControlFlow::Continue(());
                 }
@@ -159,7 +159,7 @@ impl<'a> ClusterSimulation<'a> {
             if next >= end {
                 return ControlFlow::Continue(());
             }
-            let requests = self.requests(next);
+            let requests = self.take_requests(next);
             self.simulation.ask_at(next, requests);
             self.last_progress = next;
             self.count();
@@ -167,12 +167,12 @@ impl<'a> ClusterSimulation<'a> {
     }
 
     /// The submissions at this moment.
-    fn requests(&mut self, now: Millis) -> Vec<ClientCommand> {
+    fn take_requests(&mut self, now: Millis) -> Vec<ClientCommand> {
         let mut requests = Vec::new();
         while let Some((_, number)) = self.coming.pop_if(|(at, _)| *at == now) {
             let ledger = self.simulation.outside_mut();
             let job = &ledger.workload.jobs[number as usize];
-            match self.choice.pool(job) {
+            match self.choice.choose_pool(job) {
                 Ok(pool) => {
                     self.pools[number as usize] = Some(pool as u16);
                     requests.push(self.choice.submission(number, job, pool, &ledger.teams));
@@ -204,7 +204,7 @@ impl<'a> ClusterSimulation<'a> {
             }
             let state = self.simulation.state();
             let pool = state.pools().nth(number).filter(|_| gauge.jobs_waiting > 0);
-            let limit = pool.map(|(_, pool)| binding_limit(state, pool, gauge, now));
+            let limit = pool.map(|(_, pool)| find_binding_limit(state, pool, gauge, now));
             let gauge = &mut self.simulation.outside_mut().vms.pools[number].gauge;
             gauge.advance(now);
             gauge.limit = limit;
@@ -213,12 +213,12 @@ impl<'a> ClusterSimulation<'a> {
     }
 
     /// Tells the caller how far the simulation is, once per round.
-    fn tell(&mut self, watch: Watch<'_>) -> ControlFlow<()> {
+    fn report_progress(&mut self, watch: Watch<'_>) -> ControlFlow<()> {
         let ended = self.simulation.outside().ended;
-        if ended < self.told + ROUND {
+        if ended < self.reported + ROUND {
             return ControlFlow::Continue(());
         }
-        self.told = ended;
+        self.reported = ended;
         self.simulation.forget_ended();
         watch(SimulationProgress {
             seed: self.seed,
@@ -239,7 +239,7 @@ impl<'a> ClusterSimulation<'a> {
         if self.simulation.now().since(self.last_progress) > self.endurance {
             return true;
         }
-        self.simulation.now().since(ledger.last_change) > PATIENCE
+        self.simulation.now().since(ledger.last_change) > STALL_TIMEOUT
             && ledger.open.values().all(|job| job.attempt.is_none())
     }
 
@@ -259,8 +259,8 @@ impl<'a> ClusterSimulation<'a> {
         let window = ledger.window;
         let ended = micros(end);
         let mut outcome = ClusterOutcome { seed: self.seed, jobs, pools, teams, window, ended, is_complete };
-        let asked = self.pools.iter().flatten().count() as u64;
-        identities::check(ledger, &self.counts, asked, &moments, &outcome)?;
+        let requested = self.pools.iter().flatten().count() as u64;
+        identities::check(ledger, &self.counts, requested, &moments, &outcome)?;
         // Such a cost pays for the time until the scenario's end, and not for the jobs that came in the window.
         if is_complete
             && ledger.scenario.length.is_some()
@@ -274,7 +274,7 @@ impl<'a> ClusterSimulation<'a> {
 
 /// When each job is submitted, the latest first. Each seed moves each job by another time of at most the scenario's `shake`.
 fn submissions(workload: &Workload, scenario: &Scenario, seed: u64) -> Vec<(Millis, u32)> {
-    let later = shakes(scenario, seed);
+    let later = arrival_jitter(scenario, seed);
     let moment = |number: u32, job: &WorkloadJob| {
         let submitted = job.submitted.after(later(number.into()));
         scenario.next_multiple(Millis(submitted.0 / 1000))

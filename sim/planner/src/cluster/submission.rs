@@ -46,7 +46,7 @@ impl<'a> PoolChoice<'a> {
     }
 
     /// The number of the pool for a job.
-    pub(super) fn pool(&self, job: &WorkloadJob) -> Result<usize, Misfit> {
+    pub(super) fn choose_pool(&self, job: &WorkloadJob) -> Result<usize, Misfit> {
         if job.instances > agreed::MEMBERS {
             return Err(Misfit::TooManyInstances);
         }
@@ -106,7 +106,7 @@ impl PoolLimit<'_> {
 /// Why each of these jobs can never start, if it cannot.
 pub(crate) fn misfits(scenario: &Scenario, jobs: &[WorkloadJob]) -> Vec<Option<Misfit>> {
     let choice = PoolChoice::of(scenario);
-    jobs.iter().map(|job| choice.pool(job).err()).collect()
+    jobs.iter().map(|job| choice.choose_pool(job).err()).collect()
 }
 
 /// The numbers of the pools that are open to a job: the one that it names, or else those of its team, or else those without a
@@ -135,6 +135,7 @@ pub fn sizes_of_jobs<'a>(
     jobs: &'a [WorkloadJob],
 ) -> impl Iterator<Item = (&'a WorkloadJob, &'a PricedSize)> {
     let choice = PoolChoice::of(scenario);
-    jobs.iter()
-        .filter_map(move |job| Some((job, scenario.size(&scenario.pools[choice.pool(job).ok()?].size)?)))
+    jobs.iter().filter_map(move |job| {
+        Some((job, scenario.size(&scenario.pools[choice.choose_pool(job).ok()?].size)?))
+    })
 }

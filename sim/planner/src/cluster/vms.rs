@@ -59,13 +59,13 @@ struct SimulatedVm {
     waits: WaitsByLimit,
     /// When it became ready; `None` once a job has started on it.
     fresh: Option<Millis>,
-    was_told: bool,
+    was_notified: bool,
     /// Its place in the provider's record, if there is one.
     place: Option<u32>,
 }
 
 impl SimulatedVm {
-    fn what(&self) -> Option<VmUse> {
+    fn current_use(&self) -> Option<VmUse> {
         match self.phase {
             VmPhase::Refused | VmPhase::Taken => None,
             VmPhase::Booting => Some(VmUse::Boot),
@@ -141,7 +141,7 @@ impl<'a> Vms<'a> {
     }
 
     /// The most vCPU that counted against a quota of the scenario at once.
-    pub(super) fn most_of_quota(&self, number: usize) -> u64 {
+    pub(super) fn peak_quota_use(&self, number: usize) -> u64 {
         self.quotas[number].1
     }
 
@@ -149,18 +149,18 @@ impl<'a> Vms<'a> {
         let pool = &self.pools[pool];
         let vcpu = u64::from(pool.size.capacity.vcpu);
         for quota in &pool.quotas {
-            let (used, most) = &mut self.quotas[*quota];
+            let (used, peak) = &mut self.quotas[*quota];
             *used = if exists { *used + vcpu } else { *used - vcpu };
-            *most = (*most).max(*used);
+            *peak = (*peak).max(*used);
         }
     }
 
     /// Changes a VM, and counts it anew.
     fn update(&mut self, id: NodeId, now: Millis, change: impl FnOnce(&mut SimulatedVm)) {
         let Some(vm) = self.vms.get_mut(&id) else { return };
-        let before = vm.what();
+        let before = vm.current_use();
         change(vm);
-        let after = vm.what();
+        let after = vm.current_use();
         let number = vm.pool;
         let pool = &mut self.pools[vm.pool];
         pool.gauge.change(now, before, after);
@@ -185,12 +185,12 @@ impl<'a> Vms<'a> {
             requested: now,
             waits: ledger.gauge.waits,
             fresh: None,
-            was_told: false,
+            was_notified: false,
             place: place.ok().flatten(),
         };
         ledger.requested += 1;
-        ledger.gauge.change(now, None, vm.what());
-        if vm.what().is_some() {
+        ledger.gauge.change(now, None, vm.current_use());
+        if vm.current_use().is_some() {
             self.count_quota(pool, true);
         }
         self.vms.insert(id, vm);
@@ -206,12 +206,12 @@ impl<'a> Vms<'a> {
             }),
             NodeChange::Stays | NodeChange::Resumed => self.update(id, now, |vm| vm.phase = VmPhase::Ready),
             NodeChange::Evicted { notice_ms } => {
-                let is_new = self.vms.get(&id).is_some_and(|vm| !vm.was_told);
+                let is_new = self.vms.get(&id).is_some_and(|vm| !vm.was_notified);
                 self.pools[pool].evictions += u64::from(is_new);
                 let phase = if *notice_ms == 0 { VmPhase::Taken } else { VmPhase::Leaving };
                 self.update(id, now, |vm| {
                     vm.phase = phase;
-                    vm.was_told = true;
+                    vm.was_notified = true;
                 });
             }
             NodeChange::Gone => {
@@ -257,12 +257,12 @@ impl<'a> Vms<'a> {
         Some((vm.requested, self.pools[vm.pool].provider.boots_in(vm.number)))
     }
 
-    pub(super) fn lost_in(&mut self, id: NodeId, now: Millis) -> Option<(Millis, NodeLoss)> {
+    pub(super) fn sample_loss(&mut self, id: NodeId, now: Millis) -> Option<(Millis, NodeLoss)> {
         let vm = self.vms.get(&id)?;
-        self.pools[vm.pool].provider.lost_in(vm.number, vm.place, now)
+        self.pools[vm.pool].provider.sample_loss(vm.number, vm.place, now)
     }
 
-    pub(super) fn gone_in(&self, id: NodeId) -> Millis {
+    pub(super) fn release_delay(&self, id: NodeId) -> Millis {
         let vm = self.vms.get(&id).filter(|vm| !matches!(vm.phase, VmPhase::Refused | VmPhase::Taken));
         vm.map_or(Millis(0), |vm| self.pools[vm.pool].plan.release)
     }
@@ -270,7 +270,7 @@ impl<'a> Vms<'a> {
     /// Counts everything until the end of the simulation.
     pub(super) fn finish(&mut self, end: Millis) {
         self.pools.iter_mut().for_each(|pool| pool.gauge.advance(end));
-        for vm in self.vms.values().filter(|vm| vm.what().is_some()) {
+        for vm in self.vms.values().filter(|vm| vm.current_use().is_some()) {
             self.pools[vm.pool].billed += end.since(vm.requested).0;
         }
     }

@@ -60,7 +60,7 @@ impl WaitsByLimit {
     }
 
     /// The same wait of a gang: VMs that were free were too few.
-    pub(super) fn of_gang(mut self) -> WaitsByLimit {
+    pub(super) fn for_gang(mut self) -> WaitsByLimit {
         self.0[Limit::Gang as usize] += std::mem::take(&mut self.0[Limit::Fairness as usize]);
         self
     }

@@ -5,7 +5,7 @@
 
 use tidegate_scheduler::time::Millis;
 
-use super::ledger::work_of;
+use super::ledger::total_work;
 use crate::scenario::Scenario;
 use crate::workload::Workload;
 
@@ -17,7 +17,7 @@ const OCCASION: Millis = Millis::seconds(3600);
 /// At each end, strays are at most one of so many jobs, and of so many hours in which jobs came.
 const STRAYS: usize = 10;
 /// Jobs that come on more occasions than this keep coming, however few they are.
-const MOST_OCCASIONS: usize = 5;
+const MAX_OCCASIONS: usize = 5;
 /// A pause sets strays apart if it is more than so many times the longest one within the bulk.
 const APART: u64 = 2;
 
@@ -57,9 +57,9 @@ impl CostWindow {
         moments.sort_unstable();
         let bulk = bulk(&moments);
         let (Some(first), Some(last)) = (bulk.first(), bulk.last()) else { return window(0, 0, 0, 0) };
-        let mut length = last - first + usual_pause(bulk);
+        let mut length = last - first + typical_pause(bulk);
         if length < BATCH.0 {
-            let mut runs: Vec<u64> = jobs().map(|job| work_of(job, scenario).0).collect();
+            let mut runs: Vec<u64> = jobs().map(|job| total_work(job, scenario).0).collect();
             let middle = (runs.len() - 1) / 2;
             length = length.max(*runs.select_nth_unstable(middle).1);
         }
@@ -92,7 +92,7 @@ fn pauses(moments: &[u64]) -> Vec<u64> {
 
 /// The pause into which a moment falls on average: a night, if jobs come by day only. One of more than a day is usual only
 /// if there were two.
-fn usual_pause(moments: &[u64]) -> u64 {
+fn typical_pause(moments: &[u64]) -> u64 {
     let mut pauses = pauses(moments);
     let squares: u128 = pauses.iter().map(|pause| u128::from(*pause).pow(2)).sum();
     let mean = squares.checked_div(pauses.iter().sum::<u64>().into()).unwrap_or(0) as u64;
@@ -106,7 +106,7 @@ fn bulk(moments: &[u64]) -> &[u64] {
         return moments;
     }
     let hours = moments.chunk_by(|one, next| one / OCCASION.0 == next / OCCASION.0).count();
-    let occasions = (hours / STRAYS).clamp(1, MOST_OCCASIONS);
+    let occasions = (hours / STRAYS).clamp(1, MAX_OCCASIONS);
     // How many of the first jobs may be strays.
     let few = |pauses: &[u64]| {
         let mut ends = (1..).zip(pauses).filter(|(_, pause)| **pause > OCCASION.0);

@@ -21,13 +21,13 @@ struct JobsAlike {
 /// The weight for WFP3, which goes by `(wait / estimate)^3 * processors` (Tang et al., CLUSTER'09). Its cube root has the
 /// same order.
 pub fn wfp3(request: &Request) -> f64 {
-    libm::cbrt(f64::from(request.processors)) / estimate(request)
+    libm::cbrt(f64::from(request.cpus)) / estimate(request)
 }
 
 /// The weight for UNICEP, which goes by `wait / (log2(processors) * estimate)` (Tang et al., CLUSTER'09).
 pub fn unicep(request: &Request) -> f64 {
     // The logarithm is 0 for one processor: such jobs come before all others.
-    let width = libm::log2(f64::from(request.processors.max(1))).max(1e-9);
+    let width = libm::log2(f64::from(request.cpus.max(1))).max(1e-9);
     1.0 / (width * estimate(request))
 }
 
@@ -45,7 +45,7 @@ impl<'a> ByWait<'a> {
         for JobsAlike { weight, jobs } in self.alike.values() {
             let Some(job) = jobs.front().copied() else { continue };
             let urgency = now.since(self.requests[job].submitted).0 as f64 * weight;
-            if first.is_none_or(|(most, other)| urgency > most || (urgency == most && job < other)) {
+            if first.is_none_or(|(max, other)| urgency > max || (urgency == max && job < other)) {
                 first = Some((urgency, job));
             }
         }
@@ -54,11 +54,11 @@ impl<'a> ByWait<'a> {
 }
 
 fn key(request: &Request) -> (u32, Micros) {
-    (request.processors, request.estimate)
+    (request.cpus, request.estimate)
 }
 
 impl Scheduler for ByWait<'_> {
-    fn submitted(&mut self, _: Micros, job: usize) {
+    fn on_submitted(&mut self, _: Micros, job: usize) {
         let request = &self.requests[job];
         let weight = self.weight;
         let alike = self.alike.entry(key(request));
@@ -68,12 +68,12 @@ impl Scheduler for ByWait<'_> {
             .push_back(job);
     }
 
-    fn ended(&mut self, _: Micros, _: usize) {}
+    fn on_ended(&mut self, _: Micros, _: usize) {}
 
     fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         while let Some(job) = self.first(now) {
             let request = &self.requests[job];
-            if request.processors > machine.free() {
+            if request.cpus > machine.free() {
                 return;
             }
             if let Some(alike) = self.alike.get_mut(&key(request)) {

@@ -1,11 +1,11 @@
 //! Conservative backfill: each waiting job has a reservation, and no later job may delay any of them.
 
-use super::freed::FreedTimes;
+use super::freed_capacity::FreedTimes;
 use super::machine::ReferenceMachine;
 use super::profile::FreeProfile;
 use super::request::{JobOrder, Request};
 use super::scheduler::Scheduler;
-use super::waiting::{Room, WaitingJobs};
+use super::waiting::{BackfillCapacity, WaitingJobs};
 use std::collections::{BTreeSet, VecDeque};
 use tidegate_sim_base::Micros;
 
@@ -32,14 +32,14 @@ pub struct Conservative<'a> {
 }
 
 impl<'a> Conservative<'a> {
-    pub fn new(requests: &'a [Request], processors: u32) -> Conservative<'a> {
+    pub fn new(requests: &'a [Request], cpus: u32) -> Conservative<'a> {
         Conservative {
             requests,
             unreserved: VecDeque::new(),
             reserved: WaitingJobs::new(JobOrder::by_submission(requests)),
             agenda: BTreeSet::new(),
             begins: vec![Micros(0); requests.len()],
-            profile: FreeProfile::new(processors),
+            profile: FreeProfile::new(cpus),
             freed: FreedTimes::default(),
             ended_early: false,
         }
@@ -50,29 +50,30 @@ impl<'a> Conservative<'a> {
         let mut freed = std::mem::take(&mut self.freed);
         let mut last = None;
         loop {
-            let room = Room { free: freed.most_before(FOREVER), ends_within: FOREVER, extra: 0 };
-            let Some(job) = self.reserved.next_fitting(last, &room) else { return };
+            let capacity =
+                BackfillCapacity { free: freed.max_before(FOREVER), ends_within: FOREVER, extra: 0 };
+            let Some(job) = self.reserved.next_fitting(last, &capacity) else { return };
             last = Some(job);
-            let Request { processors, estimate, .. } = self.requests[job];
+            let Request { cpus, estimate, .. } = self.requests[job];
             let begin = self.begins[job];
             let end = begin.after(estimate);
-            if freed.most_before(end) < processors {
+            if freed.max_before(end) < cpus {
                 continue;
             }
             // A place before the present one may overlap it, so the processors from there on count as free.
-            let earlier = self.profile.earliest(now, processors, estimate, begin);
+            let earlier = self.profile.earliest(now, cpus, estimate, begin);
             if earlier.is_none_or(|earlier| earlier.at >= begin) {
                 continue;
             }
-            self.profile.give_back(now, begin, end, processors);
-            let found = self.profile.earliest(now, processors, estimate, FOREVER);
+            self.profile.give_back(now, begin, end, cpus);
+            let found = self.profile.earliest(now, cpus, estimate, FOREVER);
             let at = found.map_or(begin, |found| found.at);
-            self.profile.take(now, at, at.after(estimate), processors);
+            self.profile.take(now, at, at.after(estimate), cpus);
             if at != begin {
                 self.agenda.remove(&(begin, job));
                 self.agenda.insert((at, job));
                 self.begins[job] = at;
-                let free = self.profile.most_free(begin, end);
+                let free = self.profile.max_free(begin, end);
                 freed.add(begin, free);
                 self.freed.add(begin, free);
             }
@@ -81,9 +82,9 @@ impl<'a> Conservative<'a> {
 
     fn reserve(&mut self, now: Micros) {
         while let Some(job) = self.unreserved.front().copied() {
-            let Request { processors, estimate, .. } = self.requests[job];
-            let Some(found) = self.profile.earliest(now, processors, estimate, FOREVER) else { return };
-            self.profile.take(now, found.at, found.at.after(estimate), processors);
+            let Request { cpus, estimate, .. } = self.requests[job];
+            let Some(found) = self.profile.earliest(now, cpus, estimate, FOREVER) else { return };
+            self.profile.take(now, found.at, found.at.after(estimate), cpus);
             self.begins[job] = found.at;
             self.agenda.insert((found.at, job));
             self.reserved.insert(job, &self.requests[job]);
@@ -93,18 +94,18 @@ impl<'a> Conservative<'a> {
 }
 
 impl Scheduler for Conservative<'_> {
-    fn submitted(&mut self, _: Micros, job: usize) {
+    fn on_submitted(&mut self, _: Micros, job: usize) {
         self.unreserved.push_back(job);
     }
 
-    fn ended(&mut self, now: Micros, job: usize) {
+    fn on_ended(&mut self, now: Micros, job: usize) {
         self.profile.advance(now);
-        let Request { processors, estimate, .. } = self.requests[job];
+        let Request { cpus, estimate, .. } = self.requests[job];
         let expected = self.begins[job].after(estimate);
-        self.profile.give_back(now, now, expected, processors);
+        self.profile.give_back(now, now, expected, cpus);
         if expected > now {
             self.ended_early = true;
-            self.freed.add(now, self.profile.most_free(now, expected));
+            self.freed.add(now, self.profile.max_free(now, expected));
         }
     }
 
@@ -136,12 +137,12 @@ mod tests {
     struct Thorough<'a>(Conservative<'a>);
 
     impl Scheduler for Thorough<'_> {
-        fn submitted(&mut self, now: Micros, job: usize) {
-            self.0.submitted(now, job);
+        fn on_submitted(&mut self, now: Micros, job: usize) {
+            self.0.on_submitted(now, job);
         }
 
-        fn ended(&mut self, now: Micros, job: usize) {
-            self.0.ended(now, job);
+        fn on_ended(&mut self, now: Micros, job: usize) {
+            self.0.on_ended(now, job);
         }
 
         fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
@@ -153,12 +154,12 @@ mod tests {
                 BTreeSet::new()
             };
             for job in jobs {
-                let Request { processors, estimate, .. } = all.requests[job];
+                let Request { cpus, estimate, .. } = all.requests[job];
                 let begin = all.begins[job];
-                all.profile.give_back(now, begin, begin.after(estimate), processors);
-                let found = all.profile.earliest(now, processors, estimate, FOREVER).expect("it fits").at;
+                all.profile.give_back(now, begin, begin.after(estimate), cpus);
+                let found = all.profile.earliest(now, cpus, estimate, FOREVER).expect("it fits").at;
                 assert!(found <= begin, "a reservation moved to a later time");
-                all.profile.take(now, found, found.after(estimate), processors);
+                all.profile.take(now, found, found.after(estimate), cpus);
                 all.agenda.remove(&(begin, job));
                 all.agenda.insert((found, job));
                 all.begins[job] = found;
@@ -175,8 +176,8 @@ mod tests {
             .map(|_| {
                 at += random.below(30);
                 let estimate = random.between(1..=200);
-                let processors = random.between(1..=16) as u32;
-                let request = Request { submitted: Micros(at), processors, estimate: Micros(estimate) };
+                let cpus = random.between(1..=16) as u32;
+                let request = Request { submitted: Micros(at), cpus, estimate: Micros(estimate) };
                 (request, Micros(random.between(1..=estimate)))
             })
             .unzip();

@@ -4,7 +4,7 @@ use super::machine::ReferenceMachine;
 use super::profile::FreeProfile;
 use super::request::{JobOrder, Request};
 use super::scheduler::Scheduler;
-use super::waiting::{Room, WaitingJobs};
+use super::waiting::{BackfillCapacity, WaitingJobs};
 use tidegate_sim_base::Micros;
 
 /// Counts processors by estimates alone. So no job may run longer than its estimate.
@@ -21,12 +21,12 @@ pub struct Easy<'a> {
 
 impl<'a> Easy<'a> {
     /// Jobs pass the first one in the order of submission.
-    pub fn new(requests: &'a [Request], processors: u32) -> Easy<'a> {
+    pub fn new(requests: &'a [Request], cpus: u32) -> Easy<'a> {
         Easy {
             requests,
             queue: WaitingJobs::new(JobOrder::by_submission(requests)),
             candidates: None,
-            running: FreeProfile::new(processors),
+            running: FreeProfile::new(cpus),
             expected_ends: vec![Micros(0); requests.len()],
         }
     }
@@ -43,27 +43,27 @@ impl<'a> Easy<'a> {
         }
         let end = now.after(self.requests[job].estimate);
         self.expected_ends[job] = end;
-        self.running.take(now, now, end, self.requests[job].processors);
+        self.running.take(now, now, end, self.requests[job].cpus);
         machine.start(job);
     }
 
     /// Starts jobs that do not delay `first`, which waits for processors.
     fn pass_by(&mut self, now: Micros, first: usize, machine: &mut ReferenceMachine) {
-        let needed = self.requests[first].processors;
+        let needed = self.requests[first].cpus;
         // If nobody knows when the first job can start, nobody knows either what would delay it.
         let Some(reserved) = self.running.earliest(now, needed, Micros(0), Micros(u64::MAX)) else { return };
-        let mut room = Room {
+        let mut capacity = BackfillCapacity {
             free: self.running.free_now(),
             ends_within: reserved.at.since(now),
             extra: reserved.free - needed,
         };
         let mut last = None;
-        while let Some(job) = self.candidates.as_ref().unwrap_or(&self.queue).next_fitting(last, &room) {
-            let Request { processors, estimate, .. } = self.requests[job];
+        while let Some(job) = self.candidates.as_ref().unwrap_or(&self.queue).next_fitting(last, &capacity) {
+            let Request { cpus, estimate, .. } = self.requests[job];
             self.start(now, job, machine);
-            room.free -= processors;
-            if estimate > room.ends_within {
-                room.extra -= processors;
+            capacity.free -= cpus;
+            if estimate > capacity.ends_within {
+                capacity.extra -= cpus;
             }
             last = Some(job);
         }
@@ -71,22 +71,22 @@ impl<'a> Easy<'a> {
 }
 
 impl Scheduler for Easy<'_> {
-    fn submitted(&mut self, _: Micros, job: usize) {
+    fn on_submitted(&mut self, _: Micros, job: usize) {
         self.queue.insert(job, &self.requests[job]);
         if let Some(candidates) = &mut self.candidates {
             candidates.insert(job, &self.requests[job]);
         }
     }
 
-    fn ended(&mut self, now: Micros, job: usize) {
+    fn on_ended(&mut self, now: Micros, job: usize) {
         self.running.advance(now);
-        self.running.give_back(now, now, self.expected_ends[job], self.requests[job].processors);
+        self.running.give_back(now, now, self.expected_ends[job], self.requests[job].cpus);
     }
 
     fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         self.running.advance(now);
         while let Some(first) = self.queue.first() {
-            if self.requests[first].processors > self.running.free_now() {
+            if self.requests[first].cpus > self.running.free_now() {
                 self.pass_by(now, first, machine);
                 return;
             }

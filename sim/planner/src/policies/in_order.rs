@@ -18,15 +18,15 @@ impl<'a> InOrder<'a> {
 }
 
 impl Scheduler for InOrder<'_> {
-    fn submitted(&mut self, _: Micros, job: usize) {
+    fn on_submitted(&mut self, _: Micros, job: usize) {
         self.waiting.insert(job, &self.requests[job]);
     }
 
-    fn ended(&mut self, _: Micros, _: usize) {}
+    fn on_ended(&mut self, _: Micros, _: usize) {}
 
     fn pass(&mut self, _: Micros, machine: &mut ReferenceMachine) {
         while let Some(job) = self.waiting.first()
-            && self.requests[job].processors <= machine.free()
+            && self.requests[job].cpus <= machine.free()
         {
             self.waiting.remove(job);
             machine.start(job);

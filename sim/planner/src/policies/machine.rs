@@ -23,7 +23,7 @@ pub struct ReferenceMachine {
 
 #[derive(Clone, Copy, Debug)]
 struct MachineJob {
-    processors: u32,
+    cpus: u32,
     /// Run time that was left when the job last started.
     left: Micros,
     /// When the job ends; `NEVER` unless it runs.
@@ -33,21 +33,16 @@ struct MachineJob {
 
 impl ReferenceMachine {
     /// An idle machine, for jobs that run this long. Its use is measured from `measured_from` on.
-    pub fn new(
-        processors: u32,
-        requests: &[Request],
-        runs: &[Micros],
-        measured_from: Micros,
-    ) -> ReferenceMachine {
+    pub fn new(cpus: u32, requests: &[Request], runs: &[Micros], measured_from: Micros) -> ReferenceMachine {
         let job = |(request, runs): (&Request, &Micros)| MachineJob {
-            processors: request.processors,
+            cpus: request.cpus,
             left: *runs,
             ends: NEVER,
             outcome: JobOutcome::default(),
         };
         ReferenceMachine {
             now: Micros(0),
-            free: processors,
+            free: cpus,
             jobs: requests.iter().zip(runs).map(job).collect(),
             ends: BinaryHeap::new(),
             starts: 0,
@@ -69,13 +64,13 @@ impl ReferenceMachine {
         let at = self.now;
         let started = &mut self.jobs[job];
         assert!(started.ends == NEVER, "job {job} runs already");
-        let free = self.free.checked_sub(started.processors);
+        let free = self.free.checked_sub(started.cpus);
         self.free = free.unwrap_or_else(|| panic!("job {job} does not fit into {} processors", self.free));
         started.ends = at.after(started.left);
         started.outcome.started.get_or_insert(at);
         self.starts += 1;
         self.ends.push(Reverse((started.ends, self.starts, job as u32)));
-        self.usage.add(at, started.processors.into());
+        self.usage.add(at, started.cpus.into());
     }
 
     /// Takes the processors of a running job, which can go on later and loses nothing.
@@ -84,8 +79,8 @@ impl ReferenceMachine {
         assert!(paused.ends != NEVER, "job {job} does not run");
         paused.left = paused.ends.since(self.now);
         paused.ends = NEVER;
-        self.free += paused.processors;
-        self.usage.remove(self.now, paused.processors.into());
+        self.free += paused.cpus;
+        self.usage.remove(self.now, paused.cpus.into());
     }
 
     /// Has the scheduler asked at this time, even if nothing else happens.
@@ -124,8 +119,8 @@ impl ReferenceMachine {
             if ended.ends == at {
                 ended.ends = NEVER;
                 ended.outcome.ended = Some(at);
-                self.free += ended.processors;
-                self.usage.remove(at, ended.processors.into());
+                self.free += ended.cpus;
+                self.usage.remove(at, ended.cpus.into());
                 return Some(job);
             }
         }

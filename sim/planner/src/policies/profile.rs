@@ -38,8 +38,8 @@ pub struct Opening {
 }
 
 impl FreeProfile {
-    pub fn new(processors: u32) -> FreeProfile {
-        FreeProfile { free_now: processors.into(), groups: Vec::new() }
+    pub fn new(cpus: u32) -> FreeProfile {
+        FreeProfile { free_now: cpus.into(), groups: Vec::new() }
     }
 
     /// Moves the beginning of the profile to `now`.
@@ -66,15 +66,15 @@ impl FreeProfile {
     }
 
     /// Takes processors from `begin` until `end`. Both may be in the past, which the profile has forgotten.
-    pub fn take(&mut self, now: Micros, begin: Micros, end: Micros, processors: u32) {
-        self.change(now, begin, -i64::from(processors));
-        self.change(now, end, i64::from(processors));
+    pub fn take(&mut self, now: Micros, begin: Micros, end: Micros, cpus: u32) {
+        self.change(now, begin, -i64::from(cpus));
+        self.change(now, end, i64::from(cpus));
     }
 
     /// Undoes what [`FreeProfile::take`] did with the same numbers.
-    pub fn give_back(&mut self, now: Micros, begin: Micros, end: Micros, processors: u32) {
-        self.change(now, begin, i64::from(processors));
-        self.change(now, end, -i64::from(processors));
+    pub fn give_back(&mut self, now: Micros, begin: Micros, end: Micros, cpus: u32) {
+        self.change(now, begin, i64::from(cpus));
+        self.change(now, end, -i64::from(cpus));
     }
 
     fn change(&mut self, now: Micros, at: Micros, change: i64) {
@@ -110,9 +110,9 @@ impl FreeProfile {
     }
 
     /// The most processors that are free at any time from `begin` until `end`.
-    pub fn most_free(&self, begin: Micros, end: Micros) -> u32 {
+    pub fn max_free(&self, begin: Micros, end: Micros) -> u32 {
         let mut free = self.free_now;
-        let mut most = 0;
+        let mut max = 0;
         for group in &self.groups {
             if group.steps.last().is_some_and(|last| last.at <= begin) {
                 free += group.sum;
@@ -120,21 +120,21 @@ impl FreeProfile {
             }
             for step in &group.steps {
                 if step.at > begin {
-                    most = most.max(free);
+                    max = max.max(free);
                 }
                 if step.at >= end {
-                    return u32::try_from(most).unwrap_or(0);
+                    return u32::try_from(max).unwrap_or(0);
                 }
                 free += step.change;
             }
         }
-        u32::try_from(most.max(free)).unwrap_or(0)
+        u32::try_from(max.max(free)).unwrap_or(0)
     }
 
-    /// The first time from which on `processors` are free for as long as `span`; `None` if that never happens. From
+    /// The first time from which on `cpus` are free for as long as `span`; `None` if that never happens. From
     /// `horizon` on, all processors count as free.
-    pub fn earliest(&self, now: Micros, processors: u32, span: Micros, horizon: Micros) -> Option<Opening> {
-        let needed = i64::from(processors);
+    pub fn earliest(&self, now: Micros, cpus: u32, span: Micros, horizon: Micros) -> Option<Opening> {
+        let needed = i64::from(cpus);
         let mut free = self.free_now;
         let mut opening = (free >= needed).then_some((now, free));
         let is_long = |(at, _): (Micros, i64), end: Micros| at.after(span) <= end || end >= horizon;
@@ -218,8 +218,8 @@ mod tests {
             assert_eq!(profile.free_now(), free[now]);
             let from = now + random.below(99) as usize;
             let long = random.between(1..=99) as usize;
-            let most = profile.most_free(Micros(from as u64), Micros((from + long) as u64));
-            assert_eq!(Some(&most), free[from..from + long].iter().max());
+            let max = profile.max_free(Micros(from as u64), Micros((from + long) as u64));
+            assert_eq!(Some(&max), free[from..from + long].iter().max());
             for _ in 0..3 {
                 let needed = random.between(1..=50) as u32;
                 let span = random.between(1..=90) as usize;
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn processors_of_a_job_without_estimate_never_become_free() {
+    fn cpus_of_a_job_without_estimate_never_become_free() {
         let now = Micros(0);
         let forever = Micros(u64::MAX);
         let mut profile = FreeProfile::new(4);

@@ -1,11 +1,11 @@
 //! Simulates the jobs of a workload by a reference policy.
 
 use super::Policy;
-use super::attained::LeastAttained;
 use super::by_wait::{ByWait, unicep, wfp3};
 use super::conservative::Conservative;
 use super::easy::Easy;
 use super::in_order::InOrder;
+use super::least_attained_service::LeastAttained;
 use super::machine::ReferenceMachine;
 use super::request::{JobOrder, Request, UNKNOWN, f1};
 use super::scheduler::{Scheduler, simulate};
@@ -16,7 +16,7 @@ use tidegate_sim_base::Micros;
 /// The machine, and the time that is simulated.
 #[derive(Clone, Copy, Debug)]
 pub struct PolicyOptions {
-    pub processors: u32,
+    pub cpus: u32,
     /// Jobs that are submitted earlier are simulated, but not in the figures: the machine fills up first.
     pub warm_up: Micros,
     /// When the simulation ends, if that is before the last job does.
@@ -35,7 +35,7 @@ pub struct PolicyReplay {
     pub stopped_at_limit: usize,
     /// Busy processors after the warm-up.
     pub usage: AmountOverTime,
-    pub processors: u32,
+    pub cpus: u32,
     /// The jobs in the figures, and the end of the simulation.
     pub span: Span,
 }
@@ -51,24 +51,24 @@ impl PolicyReplay {
 
     /// The part of the machine that was in use after the warm-up, from 0 to 1.
     pub fn utilisation(&self) -> f64 {
-        self.usage.mean(self.span.end) / f64::from(self.processors.max(1))
+        self.usage.mean(self.span.end) / f64::from(self.cpus.max(1))
     }
 }
 
 /// Simulates jobs by a policy. They may have any order, and those of one moment are served as they come.
 pub fn replay(jobs: &[WorkloadJob], policy: Policy, options: &PolicyOptions) -> PolicyReplay {
     let (mut order, too_large): (Vec<usize>, Vec<usize>) =
-        (0..jobs.len()).partition(|at| jobs[*at].processors() <= options.processors);
+        (0..jobs.len()).partition(|at| jobs[*at].cpus() <= options.cpus);
     order.sort_by_key(|at| jobs[*at].submitted);
     let runs: Vec<Micros> = order.iter().map(|at| jobs[*at].runs_within_limit()).collect();
     let request = |(at, runs): (&usize, &Micros)| Request {
         submitted: jobs[*at].submitted,
-        processors: jobs[*at].processors(),
+        cpus: jobs[*at].cpus(),
         estimate: if policy.sees_run_times() { *runs } else { jobs[*at].requested.unwrap_or(UNKNOWN) },
     };
     let requests: Vec<Request> = order.iter().zip(&runs).map(request).collect();
-    let mut machine = ReferenceMachine::new(options.processors, &requests, &runs, options.warm_up);
-    let mut scheduler = scheduler(policy, &requests, options.processors);
+    let mut machine = ReferenceMachine::new(options.cpus, &requests, &runs, options.warm_up);
+    let mut scheduler = scheduler(policy, &requests, options.cpus);
     let last = simulate(&mut machine, &requests, scheduler.as_mut(), options.until);
     let (simulated, usage) = machine.into_outcomes();
     let is_stopped = |(at, outcome): (&usize, &JobOutcome)| {
@@ -80,28 +80,20 @@ pub fn replay(jobs: &[WorkloadJob], policy: Policy, options: &PolicyOptions) -> 
         outcomes[at] = outcome;
     }
     let span = Span { warm_up: options.warm_up, end: options.until.unwrap_or(last) };
-    PolicyReplay {
-        policy,
-        outcomes,
-        too_large,
-        stopped_at_limit,
-        usage,
-        processors: options.processors,
-        span,
-    }
+    PolicyReplay { policy, outcomes, too_large, stopped_at_limit, usage, cpus: options.cpus, span }
 }
 
-fn scheduler<'a>(policy: Policy, requests: &'a [Request], processors: u32) -> Box<dyn Scheduler + 'a> {
+fn scheduler<'a>(policy: Policy, requests: &'a [Request], cpus: u32) -> Box<dyn Scheduler + 'a> {
     let in_order = |order| Box::new(InOrder::new(requests, order));
-    let easy = || Easy::new(requests, processors);
+    let easy = || Easy::new(requests, cpus);
     match policy {
         Policy::FirstComeFirstServed => in_order(JobOrder::by_submission(requests)),
         Policy::ShortestFirst => in_order(JobOrder::by_estimate(requests)),
         Policy::F1 => in_order(JobOrder::by_score(requests, f1)),
-        Policy::LeastAttainedService => Box::new(LeastAttained::new(requests, processors)),
+        Policy::LeastAttainedService => Box::new(LeastAttained::new(requests, cpus)),
         Policy::Easy | Policy::EasyClairvoyant => Box::new(easy()),
         Policy::EasyByShortest => Box::new(easy().passing_in(JobOrder::by_estimate(requests))),
-        Policy::Conservative => Box::new(Conservative::new(requests, processors)),
+        Policy::Conservative => Box::new(Conservative::new(requests, cpus)),
         Policy::Wfp3 => Box::new(ByWait::new(requests, wfp3)),
         Policy::Unicep => Box::new(ByWait::new(requests, unicep)),
     }

@@ -9,7 +9,7 @@ pub const UNKNOWN: Micros = Micros(u64::MAX);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
     pub submitted: Micros,
-    pub processors: u32,
+    pub cpus: u32,
     /// How long the job may run, or [`UNKNOWN`].
     pub estimate: Micros,
 }
@@ -77,6 +77,6 @@ impl JobOrder {
 /// The score of F1: the lower, the earlier (Carastan-Santos and de Camargo, SC'17).
 pub fn f1(request: &Request) -> f64 {
     let seconds = |time: Micros| if time.0 == 0 { 0.1 } else { time.0 as f64 / 1e6 };
-    libm::log10(seconds(request.estimate)) * f64::from(request.processors)
+    libm::log10(seconds(request.estimate)) * f64::from(request.cpus)
         + 870.0 * libm::log10(seconds(request.submitted))
 }

@@ -6,9 +6,9 @@ use tidegate_sim_base::Micros;
 
 /// Decides which jobs run. A job is named by its place among the requests, which are in the order of submission.
 pub trait Scheduler {
-    fn submitted(&mut self, now: Micros, job: usize);
+    fn on_submitted(&mut self, now: Micros, job: usize);
 
-    fn ended(&mut self, now: Micros, job: usize);
+    fn on_ended(&mut self, now: Micros, job: usize);
 
     /// Starts what should start now.
     fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine);
@@ -39,10 +39,10 @@ pub fn simulate(
         now = at;
         machine.advance(now);
         while let Some(job) = machine.end_next() {
-            scheduler.ended(now, job);
+            scheduler.on_ended(now, job);
         }
         while requests.get(next).is_some_and(|request| request.submitted <= now) {
-            scheduler.submitted(now, next);
+            scheduler.on_submitted(now, next);
             next += 1;
         }
         scheduler.pass(now, machine);

@@ -6,7 +6,7 @@ use tidegate_sim_base::Micros;
 /// A job may start if it needs no more than `free` processors, and either ends within `ends_within` or needs no
 /// more than `extra`.
 #[derive(Clone, Copy, Debug)]
-pub struct Room {
+pub struct BackfillCapacity {
     pub free: u32,
     pub ends_within: Micros,
     pub extra: u32,
@@ -14,18 +14,18 @@ pub struct Room {
 
 /// The least that any job below this point of the tree needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Least {
-    processors: u32,
+struct MinNeeds {
+    cpus: u32,
     estimate: Micros,
 }
 
-const NONE: Least = Least { processors: u32::MAX, estimate: Micros(u64::MAX) };
+const NONE: MinNeeds = MinNeeds { cpus: u32::MAX, estimate: Micros(u64::MAX) };
 
-impl Least {
+impl MinNeeds {
     /// Whether a job with this need may start. For several jobs: whether one of them might.
-    fn fits(&self, room: &Room) -> bool {
-        self.processors <= room.free
-            && (self.estimate <= room.ends_within || self.processors <= room.extra)
+    fn fits(&self, capacity: &BackfillCapacity) -> bool {
+        self.cpus <= capacity.free
+            && (self.estimate <= capacity.ends_within || self.cpus <= capacity.extra)
             && *self != NONE
     }
 }
@@ -35,7 +35,7 @@ impl Least {
 #[derive(Clone, Debug)]
 pub struct WaitingJobs {
     ranking: JobOrder,
-    tree: Vec<Least>,
+    tree: Vec<MinNeeds>,
     leaves: usize,
     len: usize,
 }
@@ -57,7 +57,7 @@ impl WaitingJobs {
 
     pub fn insert(&mut self, job: usize, request: &Request) {
         self.len += 1;
-        self.set(job, Least { processors: request.processors, estimate: request.estimate });
+        self.set(job, MinNeeds { cpus: request.cpus, estimate: request.estimate });
     }
 
     pub fn remove(&mut self, job: usize) {
@@ -65,35 +65,34 @@ impl WaitingJobs {
         self.set(job, NONE);
     }
 
-    fn set(&mut self, job: usize, least: Least) {
+    fn set(&mut self, job: usize, min: MinNeeds) {
         let mut at = self.leaves + self.ranking.rank(job);
-        self.tree[at] = least;
+        self.tree[at] = min;
         while at > 1 {
             at /= 2;
             let a = self.tree[2 * at];
             let b = self.tree[2 * at + 1];
-            let least =
-                Least { processors: a.processors.min(b.processors), estimate: a.estimate.min(b.estimate) };
-            if self.tree[at] == least {
+            let min = MinNeeds { cpus: a.cpus.min(b.cpus), estimate: a.estimate.min(b.estimate) };
+            if self.tree[at] == min {
                 break;
             }
-            self.tree[at] = least;
+            self.tree[at] = min;
         }
     }
 
     /// The first job of the queue.
     pub fn first(&self) -> Option<usize> {
-        self.search(0, |least| *least != NONE)
+        self.search(0, |min| *min != NONE)
     }
 
     /// The first job that may start, among those behind job `after`, or among all.
-    pub fn next_fitting(&self, after: Option<usize>, room: &Room) -> Option<usize> {
+    pub fn next_fitting(&self, after: Option<usize>, capacity: &BackfillCapacity) -> Option<usize> {
         let from = after.map_or(0, |job| self.ranking.rank(job) + 1);
-        self.search(from, |least| least.fits(room))
+        self.search(from, |min| min.fits(capacity))
     }
 
     /// The first job from a rank on that passes. A part of the tree that does not pass has no such job.
-    fn search(&self, from: usize, passes: impl Fn(&Least) -> bool) -> Option<usize> {
+    fn search(&self, from: usize, passes: impl Fn(&MinNeeds) -> bool) -> Option<usize> {
         if from >= self.leaves {
             return None;
         }
@@ -128,7 +127,7 @@ mod tests {
         let requests: Vec<Request> = (0..300)
             .map(|_| Request {
                 submitted: Micros(0),
-                processors: random.below(20) as u32,
+                cpus: random.below(20) as u32,
                 estimate: Micros(random.below(50)),
             })
             .collect();
@@ -143,7 +142,7 @@ mod tests {
                 waiting.insert(job, &requests[job])
             }
             here[job] = !here[job];
-            let room = Room {
+            let capacity = BackfillCapacity {
                 free: random.below(12) as u32,
                 ends_within: Micros(random.below(50)),
                 extra: random.below(6) as u32,
@@ -151,11 +150,11 @@ mod tests {
             let after = random.flip().then_some(job);
             let from = after.map_or(0, |job| ranking.rank(job) + 1);
             let fits = |job: &usize| {
-                let Request { processors, estimate, .. } = requests[*job];
-                processors <= room.free && (estimate <= room.ends_within || processors <= room.extra)
+                let Request { cpus, estimate, .. } = requests[*job];
+                cpus <= capacity.free && (estimate <= capacity.ends_within || cpus <= capacity.extra)
             };
             let walked = || (from..requests.len()).map(|rank| ranking.job(rank)).filter(|job| here[*job]);
-            assert_eq!(waiting.next_fitting(after, &room), walked().find(fits));
+            assert_eq!(waiting.next_fitting(after, &capacity), walked().find(fits));
             assert_eq!(waiting.len(), here.iter().filter(|here| **here).count());
         }
     }

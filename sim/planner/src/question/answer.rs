@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 
-use super::commands::{AnswerFile, QuotaRequest};
+use super::baseline::NeverStart;
+use super::commands::{QuotaRequest, SuggestedFile};
 use super::figures::ChoiceFigures;
 use super::forms::Question;
 use super::owning::Owning;
-use super::survey::NeverStart;
 use super::target::Target;
 use crate::cluster::CostWindow;
 use crate::scenario::Scenario;
@@ -63,7 +63,7 @@ pub struct Choice {
     /// The commands that make it from the scenario as it was given; none if nothing changes.
     pub commands: Vec<String>,
     /// The same as files for `tidegate apply`.
-    pub files: Vec<AnswerFile>,
+    pub files: Vec<SuggestedFile>,
     /// The quota to ask the provider for.
     pub quota_requests: Vec<QuotaRequest>,
     pub figures: ChoiceFigures,

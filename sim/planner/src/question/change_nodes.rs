@@ -16,8 +16,8 @@ const HELPS: f64 = 0.98;
 
 impl NodeSearch<'_, '_> {
     /// What so many more nodes in a pool do; below 0 for fewer.
-    pub(super) fn more_nodes(&mut self, pool: usize, more: i32) -> Result<Findings, Halt> {
-        let sizing = Sizing { pools: vec![pool], ..Sizing::of_nodes(self.scenario, self.survey) };
+    pub(super) fn evaluate_node_change(&mut self, pool: usize, more: i32) -> Result<Findings, Halt> {
+        let sizing = Sizing { pools: vec![pool], ..Sizing::of_nodes(self.scenario, self.baseline) };
         let today = &self.scenario.pools[pool];
         if today.size == THIS_MACHINE {
             let why = format!("pool {} is the server's own machine, and there is only one", today.name);
@@ -38,7 +38,7 @@ impl NodeSearch<'_, '_> {
         let less = with(more - 1);
         let twice = with(more * 2);
         let has_more_quota = changed.quotas != self.scenario.quotas;
-        let mut findings = self.changed(changed, &[pool], more > 0)?;
+        let mut findings = self.evaluate_change(changed, &[pool], more > 0)?;
         if has_more_quota {
             findings.notes.push(
                 "The quota of this pool rises with its nodes; the figures are those of both.".to_owned(),
@@ -59,15 +59,15 @@ impl NodeSearch<'_, '_> {
         let each = vcpu(self.scenario, today);
         for (quota, old) in changed.quotas.iter_mut().zip(&self.scenario.quotas) {
             let is_needed = added > 0 && counts(self.scenario, old, today);
-            let most = if is_needed { (old.vcpu + added * each).max(nodes * each) } else { old.vcpu };
-            quota.vcpu = quota.vcpu.min(most);
+            let max = if is_needed { (old.vcpu + added * each).max(nodes * each) } else { old.vcpu };
+            quota.vcpu = quota.vcpu.min(max);
         }
         cover_teams(&mut changed);
         changed
     }
 
     /// What a change does to the jobs of these pools. More that shortens no wait is no answer.
-    pub(super) fn changed(
+    pub(super) fn evaluate_change(
         &mut self,
         changed: Scenario,
         pools: &[usize],
@@ -86,7 +86,7 @@ impl NodeSearch<'_, '_> {
         }
         findings.targets = promise(self.simulations, &changed, &pools, Promise::Wait, Micros(0))?;
         if let ([pool], [target]) = (&*pools, &mut *findings.targets)
-            && self.survey.pools != pools
+            && self.baseline.pools != pools
         {
             target.jobs = JobsOf::Pool(changed.pools[*pool].name.clone());
         }
@@ -95,7 +95,7 @@ impl NodeSearch<'_, '_> {
         }
         for pool in &pools {
             let plan = &changed.pools[*pool];
-            let demand = &self.survey.demands[*pool];
+            let demand = &self.baseline.demands[*pool];
             let quota = changed.size(&plan.size).and_then(|size| changed.within_quota(plan, size));
             let nodes = quota.unwrap_or(u64::MAX).min(plan.max_nodes.into());
             if demand.overloads(nodes) && plan.policy.fallbacks.is_empty() {

@@ -1,12 +1,12 @@
 //! Finds out what more quota buys, and what less costs.
 
 use super::effort::Halt;
-use super::figures::binding;
+use super::figures::find_binding_limit;
 use super::find_nodes::NodeSearch;
 use super::findings::Findings;
 use super::forms::QuotaChange;
 use super::sizing::{counts, cover_teams, set_nodes, vcpu};
-use super::words::quota_in_words;
+use super::text::format_quota;
 use crate::cluster::Limit;
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
 use tidegate_scheduler::resources::Tier;
@@ -84,14 +84,14 @@ impl<'a> ChangedQuota<'a> {
         for pool in &self.pools {
             let of_vm = vcpu(self.scenario, &self.scenario.pools[*pool]).max(1);
             let pool = &mut scenario.pools[*pool];
-            let most = u32::try_from(allowed / of_vm).unwrap_or(u32::MAX);
+            let max = u32::try_from(allowed / of_vm).unwrap_or(u32::MAX);
             let more = u32::try_from(change.max(0) as u64 / of_vm).unwrap_or(u32::MAX);
             let is_fixed = pool.min_nodes == pool.max_nodes;
-            if change > 0 && pool.max_nodes < most && self.scenario.can_resize(pool) {
-                set_nodes(pool, pool.max_nodes.saturating_add(more).min(most));
-            } else if is_fixed && pool.max_nodes > most {
+            if change > 0 && pool.max_nodes < max && self.scenario.can_resize(pool) {
+                set_nodes(pool, pool.max_nodes.saturating_add(more).min(max));
+            } else if is_fixed && pool.max_nodes > max {
                 // Nodes that are always there must fit into the quota.
-                set_nodes(pool, most.max(1));
+                set_nodes(pool, max.max(1));
             }
         }
         if let Some(at) = self.at.filter(|_| change > 0 && self.usable(&scenario) <= self.quota.vcpu) {
@@ -120,7 +120,7 @@ impl<'a> ChangedQuota<'a> {
         quotas
     }
 
-    pub(super) fn answer(&self, search: &mut NodeSearch<'_, '_>, change: i64) -> Result<Findings, Halt> {
+    pub(super) fn evaluate(&self, search: &mut NodeSearch<'_, '_>, change: i64) -> Result<Findings, Halt> {
         let there = self.quota.limit();
         let Some(changed) = self.with(change) else {
             let why_none = Some(format!("there are only {there} vCPU, so {} less cannot be", -change));
@@ -131,8 +131,8 @@ impl<'a> ChangedQuota<'a> {
         let after = there.saturating_add_signed(change);
         let usable = self.usable(self.scenario);
         let judged: Vec<usize> =
-            self.pools.iter().copied().filter(|pool| search.survey.pools.contains(pool)).collect();
-        let mut findings = search.changed(changed.clone(), &judged, change > 0)?;
+            self.pools.iter().copied().filter(|pool| search.baseline.pools.contains(pool)).collect();
+        let mut findings = search.evaluate_change(changed.clone(), &judged, change > 0)?;
         if there / step == after / step {
             findings.notes.push(format!(
                 "This changes nothing: a VM has {step} vCPU, and the quota allows {} of them before and after.",
@@ -145,20 +145,18 @@ impl<'a> ChangedQuota<'a> {
                  are for as many more nodes."
             ));
         }
-        let bound = binding(search.simulations.known(&changed), judged.into_iter());
+        let bound = find_binding_limit(search.simulations.known(&changed), judged.into_iter());
         let bound = bound.filter(|(_, limit)| *limit == Limit::Quota).map(|(pool, _)| pool);
         let narrower = self.narrower(&changed, after, bound);
         findings.notes.extend(
-            narrower
-                .iter()
-                .map(|other| format!("Another quota is the bottleneck: {}.", quota_in_words(other))),
+            narrower.iter().map(|other| format!("Another quota is the bottleneck: {}.", format_quota(other))),
         );
         if let (None, Some(_), Some(other)) = (&findings.best, bound, narrower.first()) {
             let family = other.family.as_deref().unwrap_or(ALL).to_owned();
             let instead = QuotaChange { vcpu: change, tier: other.tier, family, team: other.team.clone() };
             findings.why_none = Some(format!(
                 "this shortens no wait, since jobs wait for another quota, {}; ask \"{instead}\"",
-                quota_in_words(other)
+                format_quota(other)
             ));
         }
         let is_low_priority = |other: &&PlannedQuota| other.tier == Tier::LowPriority;

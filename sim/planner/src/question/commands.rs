@@ -20,7 +20,7 @@ const REGION: &str = "local";
 
 /// A pool file or a quota file.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct AnswerFile {
+pub struct SuggestedFile {
     /// Without a folder, such as `pool-main.yml`.
     pub name: String,
     pub content: Value,
@@ -56,10 +56,10 @@ impl ScenarioChange<'_> {
         // Pools come after their fallbacks, which are mostly behind them.
         let new = self.after.pools.iter().rev().filter(|pool| self.old(pool).is_none()).map(|pool| {
             // JSON is YAML, too.
-            let AnswerFile { name, content, .. } = self.pool_file(pool);
+            let SuggestedFile { name, content, .. } = self.pool_file(pool);
             format!("echo {} > {name} && tidegate pool apply {name}", quoted(&content.to_string()))
         });
-        let changed = self.after.pools.iter().filter_map(|pool| changed_pool(self.old(pool)?, pool));
+        let changed = self.after.pools.iter().filter_map(|pool| format_pool_change(self.old(pool)?, pool));
         let machines = self.after.pools.iter().filter(|pool| pool.is_paid).filter_map(|pool| {
             let had = self
                 .before
@@ -77,12 +77,12 @@ impl ScenarioChange<'_> {
     }
 
     /// A file for each quota and each pool that is new or has changed.
-    pub(super) fn files(&self) -> Vec<AnswerFile> {
+    pub(super) fn files(&self) -> Vec<SuggestedFile> {
         let quotas = self.quotas();
         let quotas = quotas.iter().map(|quota| self.quota_file(quota));
         // No file says how many machines a pool has.
         let differs =
-            |pool: &&PlannedPool| self.old(pool).is_none_or(|old| changed_pool(old, pool).is_some());
+            |pool: &&PlannedPool| self.old(pool).is_none_or(|old| format_pool_change(old, pool).is_some());
         quotas.chain(self.after.pools.iter().filter(differs).map(|pool| self.pool_file(pool))).collect()
     }
 
@@ -157,7 +157,7 @@ impl ScenarioChange<'_> {
         Allowance { weight: weight.map_or(1, |team| team.weight), ..quota.allowance() }
     }
 
-    fn quota_file(&self, quota: &PlannedQuota) -> AnswerFile {
+    fn quota_file(&self, quota: &PlannedQuota) -> SuggestedFile {
         let QuotaKey { region, family, tier, workspace, team } = key(quota);
         let of = [Some(&*region), Some(family.as_deref().unwrap_or("all")), team.as_deref()];
         let name =
@@ -176,18 +176,18 @@ impl ScenarioChange<'_> {
         } else {
             content["limit"] = json!(quota.vcpu);
         }
-        AnswerFile { name, content, like: None }
+        SuggestedFile { name, content, like: None }
     }
 
-    fn pool_file(&self, pool: &PlannedPool) -> AnswerFile {
+    fn pool_file(&self, pool: &PlannedPool) -> SuggestedFile {
         let policy = &pool.policy;
-        let usual = PoolPolicy::default();
+        let defaults = PoolPolicy::default();
         let capacity = self.after.size(&pool.size).map(|size| size.capacity).unwrap_or_default();
         let own = [
             ("team", pool.team.is_some(), json!(pool.team)),
             ("order", pool.order != QueueOrder::default(), json!(pool.order)),
-            ("backfill", policy.backfill != usual.backfill, json!(policy.backfill)),
-            ("preemption", policy.preemption != usual.preemption, json!(policy.preemption)),
+            ("backfill", policy.backfill != defaults.backfill, json!(policy.backfill)),
+            ("preemption", policy.preemption != defaults.preemption, json!(policy.preemption)),
             ("min_run_time", policy.min_run_time.0 > 0, json!(policy.min_run_time.0.div_ceil(1000))),
             ("headroom", policy.headroom > 0 && !pool.is_paid, json!(policy.headroom)),
             ("fallbacks", !policy.fallbacks.is_empty(), json!(policy.fallbacks)),
@@ -219,7 +219,7 @@ impl ScenarioChange<'_> {
         let mut like =
             names.flatten().filter_map(|name| self.before.pools.iter().find(|old| old.name == *name));
         let like = like.find(|old| !self.is_new && old.is_paid == pool.is_paid).map(|old| old.name.clone());
-        AnswerFile { name: file_name(&format!("pool-{}", pool.name)), content, like }
+        SuggestedFile { name: file_name(&format!("pool-{}", pool.name)), content, like }
     }
 }
 
@@ -233,7 +233,7 @@ fn key(quota: &PlannedQuota) -> QuotaKey {
     }
 }
 
-fn changed_pool(old: &PlannedPool, pool: &PlannedPool) -> Option<String> {
+fn format_pool_change(old: &PlannedPool, pool: &PlannedPool) -> Option<String> {
     let mut settings = Vec::new();
     if old.min_nodes != pool.min_nodes && !pool.is_paid {
         settings.push(format!("min_instances={}", pool.min_nodes));

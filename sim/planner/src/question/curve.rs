@@ -48,7 +48,7 @@ pub(super) fn curve(
     }
     choices.compact_sort_by_key(|choice| {
         let nodes: u32 =
-            choice.scenario.pools.iter().map(|pool| choice.scenario.limited_by_quota(pool).max_nodes).sum();
+            choice.scenario.pools.iter().map(|pool| choice.scenario.limit_by_quota(pool).max_nodes).sum();
         (Reverse(wait(choice).round() as u64), nodes)
     });
     let point = |choice: &Choice| CurvePoint {

@@ -58,7 +58,7 @@ pub(super) struct PoolDemand {
     /// How many nodes they keep busy on average.
     pub(super) mean: f64,
     /// How many nodes the largest job needs at once.
-    pub(super) least: u32,
+    pub(super) min_nodes: u32,
     is_batch: bool,
 }
 
@@ -69,10 +69,10 @@ impl PoolDemand {
         let of = |job: usize| (subject.workload.jobs[job].submitted, subject.runs(job), subject.part(job));
         let jobs: Vec<_> = numbers.map(of).collect();
         let work: f64 = jobs.iter().map(|(_, runs, part)| runs.0 as f64 / 1e6 * *part as f64).sum();
-        let least = jobs.iter().map(|(.., part)| part.div_ceil(WHOLE) as u32).max().unwrap_or(1);
+        let min = jobs.iter().map(|(.., part)| part.div_ceil(WHOLE) as u32).max().unwrap_or(1);
         let runs: f64 = jobs.iter().map(|(_, runs, _)| runs.0 as f64 / 1e6).sum();
         let is_batch = is_batch(subject.seconds(), runs / jobs.len() as f64);
-        PoolDemand { jobs, mean: work / WHOLE as f64 / subject.seconds(), least, is_batch }
+        PoolDemand { jobs, mean: work / WHOLE as f64 / subject.seconds(), min_nodes: min, is_batch }
     }
 
     /// Whether the queue of so many nodes grows for as long as jobs come.
@@ -82,7 +82,7 @@ impl PoolDemand {
 
     /// Where a search begins: at the mean demand, or as far above it as a plain queue needs to keep the targets.
     pub(super) fn first_guess(&self, targets: &[Target], top: u32) -> u32 {
-        let mut from = (self.mean.ceil() as u32).max(self.least).min(top);
+        let mut from = (self.mean.ceil() as u32).max(self.min_nodes).min(top);
         let mut enough = top;
         while from < enough {
             let middle = from + (enough - from) / 2;

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use super::reply::AnswerError;
+use super::reply::QuestionFailure;
 use crate::cluster::SimulationError;
 use crate::workload::WorkloadJob;
 use crate::workload::generate::GeneratorError;
@@ -38,7 +38,7 @@ pub(super) enum Halt {
     Stopped,
     /// An optional part has used up the budget.
     Spent,
-    Failed(AnswerError),
+    Failed(QuestionFailure),
 }
 
 impl From<SimulationError> for Halt {
@@ -103,7 +103,7 @@ impl<'a> SearchEffort<'a> {
     }
 
     /// Whether the budget pays for the shortest possible search. One that cannot finish should not begin.
-    pub(super) fn has_room_for_a_search(&self) -> bool {
+    pub(super) fn can_afford_search(&self) -> bool {
         self.allows(1 + self.seeds + SHOWN * self.seeds_of_others)
     }
 
@@ -116,12 +116,13 @@ impl<'a> SearchEffort<'a> {
         let before = f64::from(self.done.get());
         let all = f64::from(self.budget.min(20 + 5 * self.seeds + 2 * self.fresh_seeds))
             .max(before + f64::from(count + SHOWN));
-        let tell = move |done: f64| watch(SearchProgress { done: before + done, left: all - before - done });
-        if tell(0.0).is_break() {
+        let report =
+            move |done: f64| watch(SearchProgress { done: before + done, left: all - before - done });
+        if report(0.0).is_break() {
             return Err(Halt::Stopped);
         }
         self.done.set(self.done.get() + count);
-        Ok(tell)
+        Ok(report)
     }
 
     /// Says what the search has left out.
@@ -139,7 +140,7 @@ impl<'a> SearchEffort<'a> {
         search: impl FnOnce() -> Result<T, Halt>,
     ) -> Result<Option<T>, Halt> {
         let before = self.is_optional.replace(true);
-        let found = if self.has_room_for_a_search() { search() } else { Err(Halt::Spent) };
+        let found = if self.can_afford_search() { search() } else { Err(Halt::Spent) };
         self.is_optional.set(before);
         if let Err(Halt::Spent) = found {
             self.skipped.borrow_mut().insert(what);

@@ -25,7 +25,7 @@ pub struct ChoiceFigures {
     /// The 90th percentile of how much later jobs end than on a free cluster.
     pub p90_delay: SeedBand,
     /// The times that the targets limit.
-    pub asked: Vec<AskedFigure>,
+    pub asked: Vec<RequestedFigure>,
     /// In the middle seed.
     pub largest_runs: Option<LargestRuns>,
     /// What the cost leaves out.
@@ -47,7 +47,7 @@ pub struct ChoiceFigures {
 
 /// A time that a target limits, in the pool in which it is longest.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct AskedFigure {
+pub struct RequestedFigure {
     /// Such as `mean wait for team vision`.
     pub name: String,
     pub seconds: SeedBand,
@@ -71,7 +71,7 @@ pub(super) fn choice_figures(
     let subject = &simulations.subject;
     let figures = simulations.known(scenario);
     let first = figures.first()?;
-    let demands = TargetSet::of_all(subject, pools, targets);
+    let demands = TargetSet::for_all(subject, pools, targets);
     let is_met =
         |simulation: &&SimulationFigures| demands.iter().all(|demand| demand.is_kept(subject, simulation));
     let teams: Vec<Option<usize>> = targets.iter().map(|target| subject.team_number(&target.jobs)).collect();
@@ -96,7 +96,7 @@ pub(super) fn choice_figures(
         p90_wait: times(|(waits, _)| pick(waits, Statistic::P90)),
         mean_wait: times(|(waits, _)| waits.mean),
         p90_delay: times(|(_, delays)| pick(delays, Statistic::P90)),
-        asked: asked(simulations, scenario, pools, &[targets, of_question].concat()),
+        asked: collect_requested(simulations, scenario, pools, &[targets, of_question].concat()),
         cost: costs.map(|costs| SeedBand { at_least: unpaid_work.is_much(), ..band(costs.into_iter()) }),
         nodes_needed: rate::nodes_needed(scenario, subject.window, |pool| {
             band(figures.iter().filter_map(|simulation| simulation.vm_hours.get(pool).copied())).p50
@@ -109,12 +109,12 @@ pub(super) fn choice_figures(
 }
 
 /// The times that these targets limit. Targets that differ only in their pool or their limit share one.
-fn asked(
+fn collect_requested(
     simulations: &Simulations<'_>,
     scenario: &Scenario,
     pools: &[usize],
     targets: &[Target],
-) -> Vec<AskedFigure> {
+) -> Vec<RequestedFigure> {
     let name = |target: &Target| {
         let text = target.to_string();
         let (figure, limit) = text.split_once(" < ").unwrap_or_default();
@@ -124,13 +124,13 @@ fn asked(
     let is_alike = |one: &Target, other: &Target| {
         name(one).0 == name(other).0 && (one.jobs == other.jobs || (is_of_pool(one) && is_of_pool(other)))
     };
-    let mut asked: Vec<AskedFigure> = Vec::new();
+    let mut requested: Vec<RequestedFigure> = Vec::new();
     for first in targets.iter().filter(|target| !target.is_cost()) {
-        if asked.iter().any(|known| is_alike(&known.target, first)) {
+        if requested.iter().any(|known| is_alike(&known.target, first)) {
             continue;
         }
         let alike: Vec<Target> = targets.iter().filter(|target| is_alike(target, first)).cloned().collect();
-        let demands = TargetSet::of_pools(&simulations.subject, pools, &alike);
+        let demands = TargetSet::for_pools(&simulations.subject, pools, &alike);
         let longest = |simulation: &SimulationFigures| {
             let concerned = demands.iter().filter(|demand| !demand.targets.is_empty());
             let times = concerned
@@ -143,13 +143,13 @@ fn asked(
         let loosest = alike.iter().max_by(|one, other| limit(one).total_cmp(&limit(other))).unwrap_or(first);
         let (figure, of) = name(first);
         let name = if alike.iter().all(|target| target.jobs == first.jobs) { figure + &of } else { figure };
-        asked.push(AskedFigure { name, seconds, worst, target: loosest.clone() });
+        requested.push(RequestedFigure { name, seconds, worst, target: loosest.clone() });
     }
-    asked
+    requested
 }
 
 /// The one of these pools whose jobs wait longest in all, and its limit.
-pub(super) fn binding(
+pub(super) fn find_binding_limit(
     figures: &[SimulationFigures],
     pools: impl Iterator<Item = usize>,
 ) -> Option<(usize, Limit)> {
@@ -159,17 +159,17 @@ pub(super) fn binding(
     Some((pool, main_limit(of(pool))?))
 }
 
-/// The result of [`binding`] in words.
+/// The result of [`find_binding_limit`] in words.
 pub(super) fn binds(
     scenario: &Scenario,
     figures: &[SimulationFigures],
     pools: impl Iterator<Item = usize>,
 ) -> Option<String> {
-    let (pool, main) = binding(figures, pools)?;
+    let (pool, main) = find_binding_limit(figures, pools)?;
     let pool = &scenario.pools[pool];
     let names: Vec<&str> =
         [&pool.name].into_iter().chain(&pool.policy.fallbacks).map(String::as_str).collect();
-    Some(format!("{} (pool {})", words(main), names.join(", then ")))
+    Some(format!("{} (pool {})", describe_limit(main), names.join(", then ")))
 }
 
 /// What most of the waiting time was for. The order of jobs binds only if nothing else does: it takes from some jobs what
@@ -184,7 +184,7 @@ pub(super) fn main_limit<'a>(limits: impl Iterator<Item = &'a [u64; Limit::ALL.l
 }
 
 /// What jobs wait for, in words.
-pub(super) fn words(limit: Limit) -> &'static str {
+pub(super) fn describe_limit(limit: Limit) -> &'static str {
     match limit {
         Limit::Quota => "quota",
         Limit::Capacity => "busy nodes, since the pool may have no more",

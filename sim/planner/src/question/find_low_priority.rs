@@ -1,17 +1,17 @@
 //! Finds out how many nodes can be low-priority, and from which discount that pays.
 
+use super::baseline::UnlimitedBaseline;
 use super::effort::Halt;
 use super::find_nodes::NodeSearch;
 use super::findings::{Findings, Promise, band, promise};
 use super::low_priority;
 use super::obstacle;
-use super::search::fewest;
+use super::search::find_min_nodes;
 use super::simulations::{Simulations, TargetSet};
 use super::sizing::{NodeMix, Sizing, can_be_low_priority};
-use super::survey::Survey;
 use super::target::Target;
 use crate::scenario::{Checkpoints, PlannedPool, Scenario};
-use crate::summary::{Unit, words::value};
+use crate::summary::{Unit, text::value};
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
@@ -23,19 +23,19 @@ impl NodeSearch<'_, '_> {
     /// The most low-priority nodes with which jobs keep the targets, or else end hardly later.
     pub(super) fn low_priority(&mut self, targets: &[Target]) -> Result<Findings, Halt> {
         let mut findings = Findings { targets: targets.to_vec(), ..Findings::default() };
-        let mut pools = self.survey.pools.clone();
+        let mut pools = self.baseline.pools.clone();
         pools.retain(|pool| can_be_low_priority(&self.scenario.pools[*pool]));
         if pools.is_empty() {
             let why = "no pool has dedicated nodes that are still to be paid";
             findings.why_none = Some(why.to_owned());
             return Ok(findings);
         }
-        let survey = Survey { pools, ..self.survey.clone() };
-        let sizing = Sizing::of_nodes(self.scenario, &survey);
+        let baseline = UnlimitedBaseline { pools, ..self.baseline.clone() };
+        let sizing = Sizing::of_nodes(self.scenario, &baseline);
         let nodes = |pool: &usize| {
             let twin = low_priority::twin(self.scenario, *pool);
             let nodes = twin.map_or(0, |twin| self.scenario.pools[twin].max_nodes);
-            (self.scenario.pools[*pool].max_nodes + nodes).min(self.survey.most_vms[*pool].max(1))
+            (self.scenario.pools[*pool].max_nodes + nodes).min(self.baseline.max_vms[*pool].max(1))
         };
         let mut all: Vec<u32> = sizing.pools.iter().map(nodes).collect();
         let mut dedicated = sizing.with(NodeMix::DedicatedOf(all.clone())).scenario(&all);
@@ -46,11 +46,12 @@ impl NodeSearch<'_, '_> {
                 return Ok(findings);
             }
         }
-        let demands = TargetSet::of_pools(&self.simulations.subject, &sizing.pools, &findings.targets);
+        let demands = TargetSet::for_pools(&self.simulations.subject, &sizing.pools, &findings.targets);
         if self.simulations.confirm(&dedicated, &demands)?.contains(&false) {
-            let Some(enough) = fewest(self.simulations, &sizing, &findings.targets, None)? else {
+            let Some(enough) = find_min_nodes(self.simulations, &sizing, &findings.targets, None)? else {
                 let free = sizing.scenario(&sizing.top());
-                let missed = obstacle::missed(self.simulations, &free, &sizing.pools, &findings.targets)?;
+                let missed =
+                    obstacle::describe_missed(self.simulations, &free, &sizing.pools, &findings.targets)?;
                 findings.why_none = Some(format!("dedicated nodes alone do not keep it: {}", missed.0));
                 return Ok(findings);
             };
@@ -61,8 +62,8 @@ impl NodeSearch<'_, '_> {
             dedicated = enough.scenario;
         }
         let mixed = sizing.with(NodeMix::DedicatedOf(all.clone()));
-        let found = fewest(self.simulations, &mixed, &findings.targets, Some(&vec![1; all.len()]))?;
-        let found = found.unwrap_or_else(|| mixed.found(all.clone()));
+        let found = find_min_nodes(self.simulations, &mixed, &findings.targets, Some(&vec![1; all.len()]))?;
+        let found = found.unwrap_or_else(|| mixed.to_found(all.clone()));
         if !self.pays(&found.scenario, targets)? {
             let unknown = obstacle::unknown_price(&found.scenario, found.scenario.pools.iter());
             findings.why_none =
@@ -112,7 +113,7 @@ pub(super) fn break_even(simulations: &mut Simulations<'_>, plan: &Scenario) -> 
     for (number, _) in &pools {
         dedicated.pools[*number].tier = Tier::Dedicated;
         dedicated.pools[*number].evictions.clear();
-        low_priority::turn(&evicted, &mut spot.pools[*number]);
+        low_priority::make_low_priority(&evicted, &mut spot.pools[*number]);
     }
     let seeds = simulations.effort.seeds_of_others;
     let mut at_list_prices = |scenario: &Scenario| -> Result<f64, Halt> {

@@ -6,7 +6,7 @@ use super::effort::Halt;
 use super::find_nodes::NodeSearch;
 use super::low_priority;
 use super::offers::how_to_give;
-use super::search::{Found, fewest};
+use super::search::{Found, find_min_nodes};
 use super::simulations::TargetSet;
 use super::sizing::{NodeMix, Sizing, can_be_low_priority};
 use super::target::{Target, TargetLimit};
@@ -19,28 +19,28 @@ pub(super) const SAVES: f64 = 0.99;
 
 impl NodeSearch<'_, '_> {
     /// More nodes than keep the wait, if they cost less: nodes are idle while a distributed job waits for further ones.
-    pub(super) fn more_for_less(&mut self, waits: &[Target], found: &Found) -> Result<Option<Found>, Halt> {
+    pub(super) fn try_more_nodes(&mut self, waits: &[Target], found: &Found) -> Result<Option<Found>, Halt> {
         let cost = |search: &Self, found: &Found| search.simulations.known(&found.scenario).first()?.cost;
-        let Some((mut least, unlimited)) = cost(self, found).zip(self.survey.cost) else { return Ok(None) };
+        let Some((mut min, unlimited)) = cost(self, found).zip(self.baseline.cost) else { return Ok(None) };
         if !self.buys
-            || unlimited >= least * SAVES
-            || self.survey.pools.iter().any(|pool| self.scenario.pools[*pool].is_paid)
+            || unlimited >= min * SAVES
+            || self.baseline.pools.iter().any(|pool| self.scenario.pools[*pool].is_paid)
         {
             return Ok(None);
         }
-        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+        let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let effort = self.simulations.effort;
-        let demands = TargetSet::of_pools(&self.simulations.subject, &sizing.pools, waits);
+        let demands = TargetSet::for_pools(&self.simulations.subject, &sizing.pools, waits);
         let search = || {
             let mut best = None;
             for quarters in 1..=4 {
                 let between = |(pool, nodes): (&usize, &u32)| {
-                    nodes + (self.survey.most_vms[*pool].saturating_sub(*nodes) * quarters).div_ceil(4)
+                    nodes + (self.baseline.max_vms[*pool].saturating_sub(*nodes) * quarters).div_ceil(4)
                 };
-                let more = sizing.found(sizing.pools.iter().zip(&found.nodes).map(between).collect());
+                let more = sizing.to_found(sizing.pools.iter().zip(&found.nodes).map(between).collect());
                 self.simulations.simulate(&more.scenario, 1)?;
-                if let Some(cost) = cost(self, &more).filter(|cost| *cost < least * SAVES) {
-                    least = cost;
+                if let Some(cost) = cost(self, &more).filter(|cost| *cost < min * SAVES) {
+                    min = cost;
                     best = Some(more);
                 }
             }
@@ -51,8 +51,8 @@ impl NodeSearch<'_, '_> {
     }
 
     /// The cheapest mix of reserved or owned nodes with on-demand ones, if a price makes it worth trying.
-    pub(super) fn committed(&mut self, waits: &[Target], found: &Found) -> Result<Option<Found>, Halt> {
-        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+    pub(super) fn try_committed(&mut self, waits: &[Target], found: &Found) -> Result<Option<Found>, Halt> {
+        let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let first: Vec<u32> = sizing.pools.iter().map(|pool| self.worth_committing(*pool, found)).collect();
         if first.iter().all(|fixed| *fixed == 0) {
             return Ok(None);
@@ -60,7 +60,8 @@ impl NodeSearch<'_, '_> {
         let with = |search: &mut Self, what, fixed: &[u32], near: &[u32]| {
             let mixed = sizing.with(NodeMix::Beyond(fixed.to_vec(), Tier::Dedicated));
             let effort = search.simulations.effort;
-            let found = effort.optional(what, || fewest(search.simulations, &mixed, waits, Some(near)))?;
+            let found =
+                effort.optional(what, || find_min_nodes(search.simulations, &mixed, waits, Some(near)))?;
             Ok::<_, Halt>(
                 found.flatten().map(|found| (search.simulations.weekly_cost(&found.scenario), found)),
             )
@@ -94,7 +95,7 @@ impl NodeSearch<'_, '_> {
         if pool.is_paid {
             return if self.buys { pool.max_nodes } else { 0 };
         }
-        let price = self.survey.commitments[number].and_then(|commitment| commitment.hourly);
+        let price = self.baseline.commitments[number].and_then(|commitment| commitment.hourly);
         let figures = self.simulations.known(&found.scenario).first();
         let (Some(price), Some(figures)) = (price, figures) else { return 0 };
         let pays = |used: &&f64| **used * rent as f64 >= price as f64 * NEARLY;
@@ -112,12 +113,12 @@ impl NodeSearch<'_, '_> {
     }
 
     /// Dedicated nodes in place of the low-priority ones that are evicted; `None` if there are no such.
-    pub(super) fn dedicated_instead(&mut self, waits: &[Target]) -> Result<Option<Found>, Halt> {
-        let sizing = Sizing::of_nodes(self.scenario, self.survey).with(NodeMix::Dedicated);
+    pub(super) fn try_dedicated(&mut self, waits: &[Target]) -> Result<Option<Found>, Halt> {
+        let sizing = Sizing::of_nodes(self.scenario, self.baseline).with(NodeMix::Dedicated);
         if !sizing.pools.iter().any(|pool| low_priority::can_be_dedicated(self.scenario, *pool)) {
             return Ok(None);
         }
-        fewest(self.simulations, &sizing, waits, None)
+        find_min_nodes(self.simulations, &sizing, waits, None)
     }
 
     /// The same jobs with as many low-priority nodes as the delays allow, if that costs less.
@@ -126,7 +127,7 @@ impl NodeSearch<'_, '_> {
         delays: &[Target],
         found: &Found,
     ) -> Result<Option<Found>, Halt> {
-        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+        let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let mut mixes = Vec::new();
         if self.has_cheaper_nodes() {
             mixes.push((NodeMix::DedicatedOf(found.nodes.clone()), vec![1; found.nodes.len()]));
@@ -139,13 +140,13 @@ impl NodeSearch<'_, '_> {
         }
         let effort = self.simulations.effort;
         let mut best = None;
-        let mut least = self.simulations.weekly_cost(&found.scenario);
+        let mut min = self.simulations.weekly_cost(&found.scenario);
         for (mix, near) in mixes {
-            let search = || fewest(self.simulations, &sizing.with(mix), delays, Some(&near));
+            let search = || find_min_nodes(self.simulations, &sizing.with(mix), delays, Some(&near));
             let Some(other) = effort.optional("more low-priority nodes", search)?.flatten() else { continue };
             let cost = self.simulations.weekly_cost(&other.scenario);
-            if cost < least {
-                least = cost;
+            if cost < min {
+                min = cost;
                 best = Some(other);
             }
         }
@@ -154,14 +155,14 @@ impl NodeSearch<'_, '_> {
 
     /// Whether low-priority nodes could stand in for all that are chosen, and cost less.
     pub(super) fn has_cheaper_nodes(&self) -> bool {
-        self.survey.pools.iter().map(|pool| &self.scenario.pools[*pool]).all(|pool| {
+        self.baseline.pools.iter().map(|pool| &self.scenario.pools[*pool]).all(|pool| {
             can_be_low_priority(pool) && self.scenario.size(&pool.size).is_some_and(low_priority::is_cheaper)
         })
     }
 
     /// Names the size whose missing price keeps low-priority nodes from being tried.
-    pub(super) fn lacks_low_priority_price(&self) -> Option<String> {
-        let pools = self.survey.pools.iter().map(|pool| &self.scenario.pools[*pool]);
+    pub(super) fn describe_missing_price(&self) -> Option<String> {
+        let pools = self.baseline.pools.iter().map(|pool| &self.scenario.pools[*pool]);
         let mut sizes =
             pools.filter(|pool| can_be_low_priority(pool)).filter_map(|pool| self.scenario.size(&pool.size));
         let size = &sizes.find(|size| size.low_priority.is_none())?.name;

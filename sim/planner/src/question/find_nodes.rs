@@ -1,17 +1,17 @@
 //! Finds the nodes for targets of waits and costs.
 
+use super::baseline::UnlimitedBaseline;
 use super::effort::Halt;
 use super::find_mix::as_delay;
 use super::findings::{Findings, Promise, promise};
 use super::low_priority;
 use super::obstacle;
-use super::search::{Found, fewest, lower_shared_quotas, most};
+use super::search::{Found, find_max_nodes, find_min_nodes, lower_shared_quotas};
 use super::simulations::{Simulations, TargetSet};
 use super::sizing::{NodeMix, Sizing};
-use super::survey::Survey;
 use super::target::Target;
 use crate::scenario::Scenario;
-use crate::summary::{Unit, words};
+use crate::summary::{Unit, text};
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
@@ -22,21 +22,24 @@ const AS_SOON: Micros = Micros::seconds(60);
 pub(super) struct NodeSearch<'p, 'a> {
     pub(super) simulations: &'p mut Simulations<'a>,
     pub(super) scenario: &'p Scenario,
-    pub(super) survey: &'p Survey,
+    pub(super) baseline: &'p UnlimitedBaseline,
     /// Whether the answer may also change how the nodes of a pool are had.
     pub(super) buys: bool,
 }
 
 impl NodeSearch<'_, '_> {
     /// The fewest nodes with which jobs start as soon as with any number.
-    pub(super) fn enough(&mut self) -> Result<Findings, Halt> {
-        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+    pub(super) fn find_enough(&mut self) -> Result<Findings, Halt> {
+        let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let free = sizing.scenario(&sizing.top());
         let targets = promise(self.simulations, &free, &sizing.pools, Promise::Wait, AS_SOON)?;
         let mut findings = Findings { targets, ..Findings::default() };
         let is_promised = findings.targets.len() == sizing.pools.len();
-        let found =
-            if is_promised { fewest(self.simulations, &sizing, &findings.targets, None)? } else { None };
+        let found = if is_promised {
+            find_min_nodes(self.simulations, &sizing, &findings.targets, None)?
+        } else {
+            None
+        };
         match found {
             Some(found) => findings.take(found),
             None => {
@@ -51,7 +54,7 @@ impl NodeSearch<'_, '_> {
     pub(super) fn as_they_are(&mut self, targets: &[Target]) -> Result<Findings, Halt> {
         let mut findings = Findings { targets: targets.to_vec(), ..Findings::default() };
         self.simulations.simulate(self.scenario, self.simulations.effort.seeds)?;
-        let demands = TargetSet::of_all(&self.simulations.subject, &self.survey.pools, targets);
+        let demands = TargetSet::for_all(&self.simulations.subject, &self.baseline.pools, targets);
         if self.simulations.confirm(self.scenario, &demands)?.contains(&false) {
             let why = "the jobs in question run on machines that are paid for, and the planner adds none";
             findings.why_none = Some(why.to_owned());
@@ -65,7 +68,7 @@ impl NodeSearch<'_, '_> {
     pub(super) fn for_targets(&mut self, targets: &[Target]) -> Result<Findings, Halt> {
         let (costs, waits): (Vec<Target>, Vec<Target>) =
             targets.iter().cloned().partition(|target| target.is_cost());
-        let used = self.scenario.pools.iter().zip(&self.survey.most_vms).filter(|(_, most)| **most > 0);
+        let used = self.scenario.pools.iter().zip(&self.baseline.max_vms).filter(|(_, max)| **max > 0);
         if !costs.is_empty()
             && let Some(why) = obstacle::unknown_price(self.scenario, used.map(|(pool, _)| pool))
         {
@@ -74,38 +77,38 @@ impl NodeSearch<'_, '_> {
         }
         let mut findings =
             if waits.is_empty() { self.for_money(&costs) } else { self.for_waits(&waits, &costs) }?;
-        match (self.lacks_low_priority_price(), &mut findings.why_none) {
-            (Some(lack), Some(why)) if !costs.is_empty() => *why = format!("{why}. {lack}"),
-            (Some(lack), None) => findings.notes.push(format!("{lack}.")),
+        match (self.describe_missing_price(), &mut findings.why_none) {
+            (Some(missing), Some(why)) if !costs.is_empty() => *why = format!("{why}. {missing}"),
+            (Some(missing), None) => findings.notes.push(format!("{missing}.")),
             _ => {}
         }
         Ok(findings)
     }
 
     fn for_waits(&mut self, waits: &[Target], costs: &[Target]) -> Result<Findings, Halt> {
-        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+        let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let delays: Vec<Target> = waits.iter().map(as_delay).collect();
-        let dedicated = self.dedicated_instead(waits)?.map(|dedicated| (dedicated, waits));
+        let dedicated = self.try_dedicated(waits)?.map(|dedicated| (dedicated, waits));
         // An early start is worth nothing if evictions let the run end late.
         let waits = if self.buys && dedicated.is_some() { &delays } else { waits };
         let mut findings = Findings { targets: [waits, costs].concat(), ..Findings::default() };
         findings.others.extend(dedicated.iter().map(|(dedicated, _)| dedicated.scenario.clone()));
         let mut ways: Vec<(Found, &[Target])> = dedicated.into_iter().filter(|_| self.buys).collect();
-        match fewest(self.simulations, &sizing, waits, None)? {
+        match find_min_nodes(self.simulations, &sizing, waits, None)? {
             Some(found) => self.add_ways(found, &mut ways, waits, &delays, costs, &mut findings)?,
-            None if ways.is_empty() => return self.kept_ready(waits, costs, findings),
+            None if ways.is_empty() => return self.try_warm_nodes(waits, costs, findings),
             None => {
                 findings
                     .notes
                     .push("With any number of low-priority nodes, runs would end too late.".to_owned());
             }
         }
-        if let Some(at) = self.cheapest(&mut ways, costs)? {
+        if let Some(at) = self.find_cheapest(&mut ways, costs)? {
             let (best, kept) = ways.remove(at);
             findings.targets = [kept, costs].concat();
             findings.take(best);
         } else {
-            let cost = words::value(Unit::Dollars, self.simulations.weekly_cost(&ways[0].0.scenario));
+            let cost = text::value(Unit::Dollars, self.simulations.weekly_cost(&ways[0].0.scenario));
             findings.why_none =
                 Some(format!("the cheapest nodes that keep the wait cost {cost} for the jobs of a week"));
         }
@@ -125,15 +128,15 @@ impl NodeSearch<'_, '_> {
     ) -> Result<(), Halt> {
         lower_shared_quotas(
             self.simulations,
-            &Sizing::of_nodes(self.scenario, self.survey),
+            &Sizing::of_nodes(self.scenario, self.baseline),
             waits,
             &mut found,
         )?;
         ways.push((found.clone(), waits));
-        ways.extend(self.more_for_less(waits, &found)?.map(|more| (more, waits)));
-        ways.extend(self.committed(waits, &found)?.map(|mixed| (mixed, waits)));
+        ways.extend(self.try_more_nodes(waits, &found)?.map(|more| (more, waits)));
+        ways.extend(self.try_committed(waits, &found)?.map(|mixed| (mixed, waits)));
         // What is cheaper only by an assumption is no more than a hint, unless nothing else is cheap enough.
-        if low_priority::is_known(self.scenario) || self.cheapest(ways, costs)?.is_none() {
+        if low_priority::is_known(self.scenario) || self.find_cheapest(ways, costs)?.is_none() {
             ways.extend(self.low_priority_with_note(delays, &found, findings)?.map(|low| (low, delays)));
         } else {
             findings.untried = Some(found);
@@ -142,17 +145,20 @@ impl NodeSearch<'_, '_> {
     }
 
     /// For waits that no number of nodes keeps. Nodes that never go away let no job wait for a boot.
-    fn kept_ready(
+    fn try_warm_nodes(
         &mut self,
         waits: &[Target],
         costs: &[Target],
         mut findings: Findings,
     ) -> Result<Findings, Halt> {
-        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+        let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let free = sizing.scenario(&sizing.top());
-        let (why, is_boot) = obstacle::missed(self.simulations, &free, &sizing.pools, waits)?;
-        let ready =
-            if is_boot { fewest(self.simulations, &sizing.with(NodeMix::Ready), waits, None)? } else { None };
+        let (why, is_boot) = obstacle::describe_missed(self.simulations, &free, &sizing.pools, waits)?;
+        let ready = if is_boot {
+            find_min_nodes(self.simulations, &sizing.with(NodeMix::Ready), waits, None)?
+        } else {
+            None
+        };
         match ready {
             Some(ready) if self.pays(&ready.scenario, costs)? => {
                 findings.notes.push(format!(
@@ -170,7 +176,7 @@ impl NodeSearch<'_, '_> {
     }
 
     /// Adds low-priority nodes as another choice, if they are still to be tried.
-    pub(super) fn hint(&mut self, findings: &mut Findings) -> Result<(), Halt> {
+    pub(super) fn add_hint(&mut self, findings: &mut Findings) -> Result<(), Halt> {
         let Some(found) = findings.untried.take() else { return Ok(()) };
         let delays: Vec<Target> = findings.targets.iter().map(as_delay).collect();
         let low = self.low_priority_with_note(&delays, &found, findings)?;
@@ -192,7 +198,11 @@ impl NodeSearch<'_, '_> {
     }
 
     /// Sorts these ways by their cost, and finds the first one that keeps the limits on costs.
-    fn cheapest(&mut self, ways: &mut [(Found, &[Target])], costs: &[Target]) -> Result<Option<usize>, Halt> {
+    fn find_cheapest(
+        &mut self,
+        ways: &mut [(Found, &[Target])],
+        costs: &[Target],
+    ) -> Result<Option<usize>, Halt> {
         let cost = |found: &Found| self.simulations.weekly_cost(&found.scenario);
         ways.compact_sort_by(|one, other| cost(&one.0).total_cmp(&cost(&other.0)));
         for (at, (found, _)) in ways.iter().enumerate() {
@@ -211,9 +221,9 @@ impl NodeSearch<'_, '_> {
     /// The most nodes for this money, but no more than jobs can use. If it does not pay for the work on dedicated nodes,
     /// as many as must are low-priority.
     fn for_money(&mut self, costs: &[Target]) -> Result<Findings, Halt> {
-        let enough = self.enough()?;
+        let enough = self.find_enough()?;
         let demand = TargetSet::of_costs(costs);
-        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+        let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let mut findings = Findings { targets: costs.to_vec(), ..Findings::default() };
         let all = enough.best.unwrap_or_else(|| sizing.scenario(&sizing.top()));
         let mut promised = Promise::Wait;
@@ -230,11 +240,11 @@ impl NodeSearch<'_, '_> {
             let work = obstacle::work_is_too_dear(self.simulations, &all, costs).filter(|_| is_rented);
             let mut found = match work {
                 Some(_) => None,
-                None => most(self.simulations, &sizing, &demand, &nodes)?,
+                None => find_max_nodes(self.simulations, &sizing, &demand, &nodes)?,
             };
             if found.is_none() && self.has_cheaper_nodes() {
                 promised = Promise::Delay;
-                found = most(
+                found = find_max_nodes(
                     self.simulations,
                     &sizing.with(NodeMix::DedicatedOf(nodes.clone())),
                     &demand,

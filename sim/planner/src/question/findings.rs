@@ -70,9 +70,9 @@ pub(super) fn promise(
         let value = |simulation: &SimulationFigures| simulation.value(subject, &target, Some(*pool));
         let values = band(figures.iter().map(value));
         let worst = figures.iter().map(value).filter(|value| value.is_finite()).fold(values.p95, f64::max);
-        let most = if figures.len() < FEW_SEEDS { 2.0 * values.p95 - values.p5 } else { worst };
-        if most.is_finite() {
-            let minutes = (most / MINUTE).floor() as u64 + 1;
+        let max = if figures.len() < FEW_SEEDS { 2.0 * values.p95 - values.p5 } else { worst };
+        if max.is_finite() {
+            let minutes = (max / MINUTE).floor() as u64 + 1;
             let jobs = match pools {
                 [_] => JobsOf::All,
                 _ => JobsOf::Pool(scenario.pools[*pool].name.clone()),

@@ -58,14 +58,14 @@ pub fn list_of_forms() -> String {
 /// What is asked of the planner. It is written and read in one of the [`FORMS`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    pub ask: Ask,
+    pub kind: QuestionKind,
     /// What must hold; may be empty unless targets are all that is asked.
     pub targets: Vec<Target>,
 }
 
 /// What an answer is looked for in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum QuestionKind {
     /// Nodes and quota that meet the targets.
     Targets,
     /// Sizes, pools and ways to pay that meet the targets.
@@ -93,30 +93,29 @@ pub struct QuotaChange {
 impl Question {
     /// Whether it asks what a change does. Its answer is then no advice.
     pub fn is_about_a_change(&self) -> bool {
-        matches!(self.ask, Ask::Quota(_) | Ask::MoreNodes(..))
+        matches!(self.kind, QuestionKind::Quota(_) | QuestionKind::MoreNodes(..))
     }
 
     /// Whether it can only be answered from the nodes of today.
     pub fn needs_today(&self) -> bool {
-        self.is_about_a_change() || self.ask == Ask::LowPriority
+        self.is_about_a_change() || self.kind == QuestionKind::LowPriority
     }
 }
 
 impl fmt::Display for Question {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let asked = match &self.ask {
-            Ask::Targets => None,
-            Ask::Buy => Some("what should we buy".to_owned()),
-            Ask::MoreNodes(nodes, pool) => {
+        let text = match &self.kind {
+            QuestionKind::Targets => None,
+            QuestionKind::Buy => Some("what should we buy".to_owned()),
+            QuestionKind::MoreNodes(nodes, pool) => {
                 let of = pool.as_ref().map_or(String::new(), |pool| format!(" for pool {pool}"));
                 Some(format!("{nodes:+} node{}{of}", if nodes.abs() == 1 { "" } else { "s" }))
             }
-            Ask::Nodes => Some("nodes".to_owned()),
-            Ask::Quota(change) => Some(change.to_string()),
-            Ask::LowPriority => Some("how much low-priority".to_owned()),
+            QuestionKind::Nodes => Some("nodes".to_owned()),
+            QuestionKind::Quota(change) => Some(change.to_string()),
+            QuestionKind::LowPriority => Some("how much low-priority".to_owned()),
         };
-        let parts: Vec<String> =
-            asked.into_iter().chain(self.targets.iter().map(Target::to_string)).collect();
+        let parts: Vec<String> = text.into_iter().chain(self.targets.iter().map(Target::to_string)).collect();
         f.write_str(&parts.join(", "))
     }
 }

@@ -8,10 +8,10 @@ use tidegate_sim_base::Micros;
 use super::answer::{Answer, Choice};
 use super::simulations::{ONE_IN, limit};
 use super::target::{JobsOf, Statistic, TargetLimit};
-use super::words::{MOST_POOLS, columns};
+use super::text::{MAX_POOLS, columns};
 use super::{duration, obstacle};
 use crate::scenario::PlannedPool;
-use crate::summary::words::{number, span, value};
+use crate::summary::text::{number, span, value};
 use crate::summary::{SeedBand, Unit, rate};
 use crate::workload::reading::MUCH_WORK;
 
@@ -35,7 +35,7 @@ pub(super) fn nodes(pools: &[&PlannedPool]) -> String {
             None => kinds.push((kind, pool.max_nodes)),
         }
     }
-    if kinds.len() > 2 * MOST_POOLS {
+    if kinds.len() > 2 * MAX_POOLS {
         return format!(
             "{} nodes in {} pools",
             kinds.iter().map(|(_, nodes)| nodes).sum::<u32>(),
@@ -51,7 +51,7 @@ pub(super) fn wait(choice: &Choice) -> (&str, SeedBand) {
         .figures
         .asked
         .first()
-        .map_or(("p90 wait", choice.figures.p90_wait), |asked| (&asked.name, asked.seconds))
+        .map_or(("p90 wait", choice.figures.p90_wait), |requested| (&requested.name, requested.seconds))
 }
 
 /// What to buy, what to ask for, what it costs and what it gives.
@@ -74,10 +74,10 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
     };
     let mut text = if question.is_about_a_change() { format!("With {question}: ") } else { String::new() };
     text.push_str(&best.nodes);
-    if let vcpu @ 1.. = requested_vcpu(best) {
+    if let vcpu @ 1.. = sum_requested_vcpu(best) {
         text.push_str(&format!(", ask for {} vCPU", number(vcpu as f64)));
     }
-    text.push_str(&format!(", {}", answer.cost_in_words(best)));
+    text.push_str(&format!(", {}", answer.format_cost(best)));
     text.push_str(&format!("; {}{}", promise(best), limits_of_promise(best)));
     let left = best.figures.unpaid_work.still_waits;
     if left > MUCH_WORK {
@@ -97,7 +97,7 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
 }
 
 /// The vCPU to ask for, of all regions and tiers. Where there is a request for all families, those of families are parts of it.
-fn requested_vcpu(best: &Choice) -> u64 {
+fn sum_requested_vcpu(best: &Choice) -> u64 {
     let mut sums = BTreeMap::new();
     for request in &best.quota_requests {
         let (all, families) = sums.entry((&request.region, request.tier)).or_insert((None, 0));
@@ -113,12 +113,12 @@ fn requested_vcpu(best: &Choice) -> u64 {
 fn limits_of_promise(best: &Choice) -> String {
     let figures = &best.figures;
     let mut text = String::new();
-    let Some(asked) = figures.asked.first() else { return text };
+    let Some(requested) = figures.asked.first() else { return text };
     if (figures.seeds - figures.met) as usize * ONE_IN > figures.seeds as usize {
         text.push_str(&format!(", but only {} of {} seeds keep the target", figures.met, figures.seeds));
     }
-    let is_of_starts = matches!(asked.target.limit, TargetLimit::Wait { .. });
-    let is_late = figures.p90_delay.p50 > limit(&asked.target).max(figures.p90_wait.p95);
+    let is_of_starts = matches!(requested.target.limit, TargetLimit::Wait { .. });
+    let is_late = figures.p90_delay.p50 > limit(&requested.target).max(figures.p90_wait.p95);
     if is_of_starts && is_late && figures.evictions.p95 > 0.0 {
         text.push_str(&format!(
             ", but with evictions one of ten ends {} late or more",
@@ -138,21 +138,21 @@ fn limits_of_promise(best: &Choice) -> String {
 /// above the target.
 fn promise(best: &Choice) -> String {
     let figures = &best.figures;
-    let Some(asked) = figures.asked.first().filter(|asked| !asked.seconds.at_least) else {
-        return format!("one of ten runs waits for {} or longer", in_words(figures.p90_wait.p50).1);
+    let Some(requested) = figures.asked.first().filter(|requested| !requested.seconds.at_least) else {
+        return format!("one of ten runs waits for {} or longer", format_duration(figures.p90_wait.p50).1);
     };
-    let SeedBand { p5, p95, .. } = asked.seconds;
-    let kept = limit(&asked.target);
-    let (seconds, rounded) = in_words((asked.worst.max(2.0 * p95 - p5) + 1.0).min(kept));
+    let SeedBand { p5, p95, .. } = requested.seconds;
+    let kept = limit(&requested.target);
+    let (seconds, rounded) = format_duration((requested.worst.max(2.0 * p95 - p5) + 1.0).min(kept));
     let time = if seconds <= kept { rounded } else { duration::write(Micros::seconds(kept as u64)) };
-    let (statistic, verb) = match asked.target.limit {
+    let (statistic, verb) = match requested.target.limit {
         TargetLimit::Delay { statistic, .. } => (statistic, format!("end at most {time} late")),
         TargetLimit::Wait { statistic, .. } => (statistic, format!("start within {time}")),
         TargetLimit::Cost { .. } => (Statistic::P90, format!("start within {time}")),
     };
-    let runs = match &asked.target.jobs {
+    let runs = match &requested.target.jobs {
         JobsOf::Team(team) => format!("runs of team {team}"),
-        JobsOf::Pool(pool) if asked.name.contains(" for pool ") => format!("runs of pool {pool}"),
+        JobsOf::Pool(pool) if requested.name.contains(" for pool ") => format!("runs of pool {pool}"),
         JobsOf::All | JobsOf::Pool(_) => "runs".to_owned(),
     };
     match statistic {
@@ -166,7 +166,7 @@ fn promise(best: &Choice) -> String {
 }
 
 /// A time in one unit, rounded up: its seconds, and its words.
-fn in_words(seconds: f64) -> (f64, String) {
+fn format_duration(seconds: f64) -> (f64, String) {
     let (unit, length) = match seconds {
         ..120.0 => ("second", 1.0),
         ..7_200.0 => ("minute", 60.0),
@@ -183,7 +183,7 @@ impl Answer {
     }
 
     /// The cost in the sentence: that of a month, unless the question limits that of a week.
-    fn cost_in_words(&self, best: &Choice) -> String {
+    fn format_cost(&self, best: &Choice) -> String {
         if let Some(no_price) = rate::no_price(best.figures.unpaid_work.never_starts) {
             return no_price;
         }
@@ -192,11 +192,13 @@ impl Answer {
         );
         let cost = match best.figures.cost.map(|cost| cost.p50) {
             None => "at an unknown cost".to_owned(),
-            Some(week) if !self.has_rate() => rate::of_these_runs(week * self.window.weeks(), self.window),
+            Some(week) if !self.has_rate() => {
+                rate::format_total_cost(week * self.window.weeks(), self.window)
+            }
             Some(week) if is_weekly => format!("{} a week", value(Unit::Dollars, week)),
             Some(week) => format!("{} a month", self.dollars(super::monthly(week))),
         };
-        let cost = format!("{}{cost}", best.figures.cost.as_ref().map_or("", rate::at_least));
+        let cost = format!("{}{cost}", best.figures.cost.as_ref().map_or("", rate::cost_prefix));
         let goes_on =
             self.window.is_batch() && best.scenario.pools.iter().any(|pool| pool.commitment.is_some());
         let after = if goes_on { " (owned and reserved nodes go on costing after them)" } else { "" };

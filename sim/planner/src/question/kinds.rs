@@ -21,13 +21,13 @@ use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
 /// The jobs of each model of GPU, and those without GPUs, get at most so many pools each.
-const MOST_SIZES: usize = 3;
+const MAX_SIZES: usize = 3;
 /// Each further pool must save this much.
 const FURTHER_POOL: f64 = 1.05;
 /// Sizes whose estimate is more than so many times the best one are not simulated.
 const DEARER: f64 = 1.5;
 /// The most sets of pools that are simulated.
-const MOST_LAYOUTS: usize = 6;
+const MAX_LAYOUTS: usize = 6;
 
 /// Sizes for one kind of job, the cheapest first, each with the most nodes that its jobs use at once.
 type SizeSet<'a> = Vec<(&'a OfferedSize, u32)>;
@@ -69,27 +69,26 @@ pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scen
     let mut kinds = Vec::new();
     let mut notes = Vec::new();
     for (number, pool) in scenario.pools.iter().enumerate().filter(|(_, pool)| !pool.is_paid) {
-        match kinds_of(subject, inquiry, number) {
+        match classify_jobs(subject, inquiry, number) {
             Ok(more) => kinds.extend(more),
             Err(why) => notes.push(format!("Pool {} keeps its VM size: {why}.", pool.name)),
         }
     }
     let listed = |offer: &OfferedSize, pool: &PlannedPool| pool.hourly_price(&offer.size);
-    let least =
-        |listed: Option<u64>, other: Option<u64>| listed.map(|price| price.min(other.unwrap_or(price)));
+    let min = |listed: Option<u64>, other: Option<u64>| listed.map(|price| price.min(other.unwrap_or(price)));
     let ranked = |price: PriceOf<'_>| -> Vec<_> {
-        kinds.iter().map(|kind| kind.ranked(&scenario.pools[kind.pool], price)).collect()
+        kinds.iter().map(|kind| kind.rank_sizes(&scenario.pools[kind.pool], price)).collect()
     };
     let on_demand = ranked(&listed);
     // Other sizes may be cheaper once they are reserved, owned or low-priority.
     let mut ways = Vec::new();
     if inquiry.offers.iter().any(|offer| offer.commitment().is_some()) {
         ways.push(ranked(&|offer, pool| {
-            least(listed(offer, pool), offer.commitment().and_then(|commitment| commitment.hourly))
+            min(listed(offer, pool), offer.commitment().and_then(|commitment| commitment.hourly))
         }));
     }
     if low_priority::is_known(scenario) {
-        ways.push(ranked(&|offer, pool| least(listed(offer, pool), offer.size.low_priority)));
+        ways.push(ranked(&|offer, pool| min(listed(offer, pool), offer.size.low_priority)));
     }
     let mut chosen: Vec<Vec<&SizeSet<'_>>> = [&on_demand]
         .into_iter()
@@ -102,14 +101,14 @@ pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scen
         swaps.extend(near.map(|(cost, set)| (cost - sets[0].0, at, set)));
     }
     swaps.compact_sort_by(|one, other| one.0.total_cmp(&other.0));
-    for (_, at, set) in swaps.into_iter().take(MOST_LAYOUTS) {
+    for (_, at, set) in swaps.into_iter().take(MAX_LAYOUTS) {
         let mut sets = chosen[0].clone();
         sets[at] = set;
         chosen.push(sets);
     }
     let mut layouts = Vec::new();
     for layout in chosen.iter().map(|sets| layout(inquiry, &kinds, sets)) {
-        if layouts.len() < MOST_LAYOUTS && !layouts.contains(&layout) {
+        if layouts.len() < MAX_LAYOUTS && !layouts.contains(&layout) {
             layouts.push(layout);
         }
     }
@@ -117,7 +116,7 @@ pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scen
 }
 
 /// The kinds of a pool's jobs, or why its size must stay. Jobs that no size holds are of no kind.
-fn kinds_of<'a>(
+fn classify_jobs<'a>(
     subject: &Subject<'a>,
     inquiry: &Inquiry<'a>,
     number: usize,
@@ -174,7 +173,7 @@ fn kinds_of<'a>(
 
 impl<'a> JobKind<'a> {
     /// Sets of sizes that hold all jobs, with their estimates, the cheapest first. There is at least one.
-    fn ranked(&self, pool: &PlannedPool, price: PriceOf<'_>) -> Vec<(f64, SizeSet<'a>)> {
+    fn rank_sizes(&self, pool: &PlannedPool, price: PriceOf<'_>) -> Vec<(f64, SizeSet<'a>)> {
         let matched = self.jobs.iter().filter(|job| job.best > GpuMatch::Other);
         let models = matched.map(|matched| &matched.job.gpu_model).collect::<BTreeSet<_>>().len();
         let sizes = self.worth_their_price(pool, price, models > 0);
@@ -200,7 +199,7 @@ impl<'a> JobKind<'a> {
                 held.min_by(|one, other| one.1.0.total_cmp(&other.1.0).then(one.0.len().cmp(&other.0.len())));
             let Some((best, _)) = best.filter(|_| tried.len() > before) else { break };
             let places =
-                if best.len() < MOST_SIZES * models.max(1) { 0..best.len() + 1 } else { 0..best.len() };
+                if best.len() < MAX_SIZES * models.max(1) { 0..best.len() + 1 } else { 0..best.len() };
             let with = |place: usize, size: usize| {
                 best.iter()
                     .enumerate()

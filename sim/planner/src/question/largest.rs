@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::summary::words::{number, span};
+use crate::summary::text::{number, span};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
@@ -45,9 +45,9 @@ impl LargestRuns {
         let size = |one: &JobWait<'_>| u64::from(each(one.job)) * u64::from(one.job.instances.max(1));
         let mut sizes: Vec<u64> = waits.iter().map(size).filter(|size| *size > 0).collect();
         sizes.sort_unstable();
-        let most = *sizes.last()?;
-        let usual = sizes[sizes.len() - 1 - sizes.len() / ONE_IN];
-        let from = sizes.into_iter().find(|size| *size > usual).unwrap_or(most);
+        let max = *sizes.last()?;
+        let typical = sizes[sizes.len() - 1 - sizes.len() / ONE_IN];
+        let from = sizes.into_iter().find(|size| *size > typical).unwrap_or(max);
         let largest = || waits.iter().filter(|one| size(one) >= from);
         let mut times: Vec<u64> = largest().map(|one| one.wait.0).collect();
         times.sort_unstable();
@@ -67,12 +67,12 @@ impl fmt::Display for LargestRuns {
         let size =
             format!("{} {}{}", number(self.from as f64), self.unit, if self.from == 1 { "" } else { "s" });
         let runs = format!("largest runs, with {size} or more,");
-        let [most, all] = [self.p90_wait_seconds, self.worst_wait_seconds].map(span);
+        let [max, all] = [self.p90_wait_seconds, self.worst_wait_seconds].map(span);
         match (self.runs, self.not_started) {
             (1, 0) => write!(f, "The largest run, with {size}, waits {all}."),
             (1, _) => write!(f, "The largest run, with {size}, has not started at the end."),
-            (_, 0) if most == all => write!(f, "The {runs} wait up to {all}."),
-            (_, 0) => write!(f, "The {runs} wait up to {all}; nine of ten start within {most}."),
+            (_, 0) if max == all => write!(f, "The {runs} wait up to {all}."),
+            (_, 0) => write!(f, "The {runs} wait up to {all}; nine of ten start within {max}."),
             (_, left) => write!(f, "Of the {runs} {left} had not started at the end."),
         }
     }

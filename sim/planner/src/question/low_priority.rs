@@ -26,7 +26,7 @@ pub(super) fn add(scenario: &mut Scenario, pool: usize, nodes: u32) -> usize {
     let mut twin =
         PlannedPool { name, min_nodes: 0, max_nodes: nodes, instead_of: None, ..dedicated.clone() };
     twin.policy.fallbacks.clear();
-    turn(scenario, &mut twin);
+    make_low_priority(scenario, &mut twin);
     scenario.pools[pool].policy.fallbacks.push(twin.name.clone());
     scenario.pools.push(twin);
     scenario.pools.len() - 1
@@ -57,7 +57,7 @@ pub(super) fn is_known(scenario: &Scenario) -> bool {
 }
 
 /// Makes a pool low-priority. Its VMs fare like those of the scenario's low-priority pool, or as is assumed.
-pub(super) fn turn(scenario: &Scenario, pool: &mut PlannedPool) {
+pub(super) fn make_low_priority(scenario: &Scenario, pool: &mut PlannedPool) {
     let known = scenario.pools.iter().find(|pool| pool.tier == Tier::LowPriority);
     pool.tier = Tier::LowPriority;
     if let Some(known) = known {

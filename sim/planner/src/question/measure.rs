@@ -14,7 +14,7 @@ use tidegate_sim_base::Micros;
 /// The wait of a job that has not started. Sums of it stay far below the limit of their type.
 const ENDLESS: Micros = Micros(u64::MAX / 4);
 /// If more of the jobs still wait, in percent, nothing can be said about their mean.
-const MOST_WAITING: u64 = 5;
+const MAX_WAITING: u64 = 5;
 
 /// The figures of one simulation.
 #[derive(Clone, Debug)]
@@ -227,7 +227,7 @@ fn times(
     let final_ = grouped(true);
     let both = so_far.into_iter().zip(final_.into_values());
     let times = both.map(|((group, so_far), final_)| {
-        let has_mean = so_far.still_waiting * 100 <= so_far.jobs * MOST_WAITING;
+        let has_mean = so_far.still_waiting * 100 <= so_far.jobs * MAX_WAITING;
         (group, Times { final_: final_.wait, so_far: so_far.wait, has_mean })
     });
     times.collect()

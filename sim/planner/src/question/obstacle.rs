@@ -11,19 +11,19 @@ use super::simulations::{Simulations, TargetSet, limit};
 use super::target::{JobsOf, Target, TargetLimit};
 use crate::cluster::Limit;
 use crate::scenario::{PlannedPool, Scenario};
-use crate::summary::{Unit, words};
+use crate::summary::{Unit, text};
 use tidegate_sim_base::Micros;
 
 pub(super) const ENDLESS_WAIT: &str = "with any number of nodes, many jobs still wait when the scenario ends; make it longer, or see what they wait for";
 
 /// The target that even unlimited nodes miss, and what jobs wait for then. Also tells whether that is the boot of VMs.
-pub(super) fn missed(
+pub(super) fn describe_missed(
     simulations: &mut Simulations<'_>,
     free: &Scenario,
     pools: &[usize],
     targets: &[Target],
 ) -> Result<(String, bool), Halt> {
-    let demands = TargetSet::of_pools(&simulations.subject, pools, targets);
+    let demands = TargetSet::for_pools(&simulations.subject, pools, targets);
     simulations.simulate(free, simulations.effort.seeds_of_others)?;
     let kept = simulations.confirm(free, &demands)?;
     let figures = simulations.known(free);
@@ -48,7 +48,7 @@ pub(super) fn missed(
         Some(Limit::Capacity) if plan.is_paid => {
             format!("its {} machines are paid for, and the planner adds none", plan.max_nodes)
         }
-        Some(limit) => format!("they wait for {}", super::figures::words(limit)),
+        Some(limit) => format!("they wait for {}", super::figures::describe_limit(limit)),
         None => "they lose work to evictions".to_owned(),
     };
     let value = target.map_or(f64::INFINITY, value);
@@ -99,7 +99,7 @@ pub(super) fn work_is_too_dear(
         _ => false,
     };
     costs.iter().any(is_too_dear).then(|| {
-        let work = words::value(Unit::Dollars, work);
+        let work = text::value(Unit::Dollars, work);
         format!("the work of a week takes {work} on dedicated nodes, without boots and idle time")
     })
 }

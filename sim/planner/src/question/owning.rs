@@ -9,7 +9,7 @@ use super::reply::Inquiry;
 use super::simulations::Simulations;
 use super::sizing::can_be_low_priority;
 use crate::scenario::Scenario;
-use crate::summary::{Unit, words::value};
+use crate::summary::{Unit, text::value};
 
 /// What decides whether the nodes of a pool should be rented by the hour.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -27,7 +27,7 @@ pub struct Owning {
 }
 
 /// An [`Owning`] for each of these pools of `layout` that rents dedicated VMs at a known price, with the jobs as `best` runs them.
-pub(super) fn owning(
+pub(super) fn compare_owning(
     inquiry: &Inquiry<'_>,
     simulations: &Simulations<'_>,
     layout: &Scenario,

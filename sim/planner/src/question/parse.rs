@@ -7,11 +7,11 @@ use tidegate_scheduler::allowance::Period;
 use tidegate_scheduler::resources::Tier;
 
 use super::duration;
-use super::forms::{Ask, Question, QuotaChange, list_of_forms};
+use super::forms::{Question, QuestionKind, QuotaChange, list_of_forms};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 
 /// The most money in a question: a trillion dollars.
-const MOST_MONEY: f64 = 1e12;
+const MAX_MONEY: f64 = 1e12;
 
 /// A text that is no question. Its message lists all that can be asked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,24 +31,25 @@ impl FromStr for Question {
     type Err = QuestionError;
 
     fn from_str(text: &str) -> Result<Question, QuestionError> {
-        let mut ask = Ask::Targets;
+        let mut kind = QuestionKind::Targets;
         let mut targets = Vec::new();
         for part in with_plain_commas(text).split(',').map(str::trim) {
             let refuse = |reason: &str| QuestionError { part: part.to_owned(), reason: reason.to_owned() };
             match read_part(part).map_err(refuse)? {
                 Part::Target(target) => targets.push(target),
-                Part::Ask(_) if ask != Ask::Targets => {
+                Part::Kind(_) if kind != QuestionKind::Targets => {
                     return Err(refuse("a question asks for one thing; ask this separately"));
                 }
-                Part::Ask(asked) => ask = asked,
+                Part::Kind(parsed) => kind = parsed,
             }
         }
-        let takes_targets = matches!(ask, Ask::Targets | Ask::Buy | Ask::LowPriority);
+        let takes_targets =
+            matches!(kind, QuestionKind::Targets | QuestionKind::Buy | QuestionKind::LowPriority);
         if !takes_targets && !targets.is_empty() {
             let reason = "this has no target; ask for the target alone".to_owned();
             return Err(QuestionError { part: text.to_owned(), reason });
         }
-        Ok(Question { ask, targets })
+        Ok(Question { kind, targets })
     }
 }
 
@@ -63,45 +64,47 @@ fn with_plain_commas(text: &str) -> String {
 }
 
 enum Part {
-    Ask(Ask),
+    Kind(QuestionKind),
     Target(Target),
 }
 
 fn read_part(part: &str) -> Result<Part, &'static str> {
-    let part = [" under ", " below "].iter().fold(part.to_owned(), |part, word| part.replace(word, " < "));
+    let part = [" under ", " below "].iter().fold(part.to_owned(), |part, token| part.replace(token, " < "));
     let part = part.trim_end_matches('?');
-    let (asked, limit) = part.split_once('<').unwrap_or((part, ""));
+    let (subject, limit) = part.split_once('<').unwrap_or((part, ""));
     let (limit, of) = limit.split_once(" for ").unwrap_or((limit, ""));
     // People write `<= 1 h` and `500 / week` too.
     let limit: String = limit.trim_start_matches('=').split_whitespace().collect();
-    let mut words: Vec<&str> = asked.split_whitespace().collect();
+    let mut tokens: Vec<&str> = subject.split_whitespace().collect();
     if part.contains('<') {
-        words.extend(["<", &limit]);
+        tokens.extend(["<", &limit]);
     }
     if !of.is_empty() {
-        words.push("for");
-        words.extend(of.split_whitespace());
+        tokens.push("for");
+        tokens.extend(of.split_whitespace());
     }
-    let (words, jobs) = match words.as_slice() {
-        [words @ .., "for", "team", team] => (words, JobsOf::Team((*team).to_owned())),
-        [words @ .., "for" | "in", "pool", pool] => (words, JobsOf::Pool((*pool).to_owned())),
-        words => (words, JobsOf::All),
+    let (tokens, jobs) = match tokens.as_slice() {
+        [tokens @ .., "for", "team", team] => (tokens, JobsOf::Team((*team).to_owned())),
+        [tokens @ .., "for" | "in", "pool", pool] => (tokens, JobsOf::Pool((*pool).to_owned())),
+        tokens => (tokens, JobsOf::All),
     };
-    let lower: Vec<String> = words.iter().map(|word| word.to_lowercase()).collect();
+    let lower: Vec<String> = tokens.iter().map(|token| token.to_lowercase()).collect();
     let lower: Vec<&str> = lower.iter().map(String::as_str).collect();
     let limit = match lower.as_slice() {
         [] => return Err("there is no question"),
-        ["nodes"] if jobs == JobsOf::All => return Ok(Part::Ask(Ask::Nodes)),
-        ["how", "much", "low-priority"] if jobs == JobsOf::All => return Ok(Part::Ask(Ask::LowPriority)),
+        ["nodes"] if jobs == JobsOf::All => return Ok(Part::Kind(QuestionKind::Nodes)),
+        ["how", "much", "low-priority"] if jobs == JobsOf::All => {
+            return Ok(Part::Kind(QuestionKind::LowPriority));
+        }
         ["what", "should", "we" | "i", "buy"] | ["what", "to", "buy"] | ["buy"] if jobs == JobsOf::All => {
-            return Ok(Part::Ask(Ask::Buy));
+            return Ok(Part::Kind(QuestionKind::Buy));
         }
-        [nodes, "node" | "nodes"] => return more_nodes(nodes, jobs),
-        [vcpu, "vcpu" | "vcpus", "of", _] => return quota(vcpu, Tier::Dedicated, words[3], jobs),
+        [nodes, "node" | "nodes"] => return parse_node_change(nodes, jobs),
+        [vcpu, "vcpu" | "vcpus", "of", _] => return parse_quota(vcpu, Tier::Dedicated, tokens[3], jobs),
         [vcpu, "low-priority", "vcpu" | "vcpus", "of", _] => {
-            return quota(vcpu, Tier::LowPriority, words[4], jobs);
+            return parse_quota(vcpu, Tier::LowPriority, tokens[4], jobs);
         }
-        ["cost", "<", amount] => cost(amount)?,
+        ["cost", "<", amount] => parse_cost(amount)?,
         [statistic, measure @ ("wait" | "delay"), "<", below] => {
             let known = Statistic::ALL.iter().find(|(_, name)| name == statistic);
             let (statistic, _) = *known.ok_or("begin with median, p90, p95, p99, worst or mean")?;
@@ -116,19 +119,19 @@ fn read_part(part: &str) -> Result<Part, &'static str> {
     Ok(Part::Target(Target { limit, jobs }))
 }
 
-fn more_nodes(nodes: &str, jobs: JobsOf) -> Result<Part, &'static str> {
+fn parse_node_change(nodes: &str, jobs: JobsOf) -> Result<Part, &'static str> {
     let is_change =
         |change: &i32| nodes.starts_with(['+', '-']) && (1..=100_000).contains(&change.unsigned_abs());
     let nodes =
         nodes.parse().ok().filter(is_change).ok_or("begin with the change in nodes, such as +2 or -1")?;
     match jobs {
-        JobsOf::All => Ok(Part::Ask(Ask::MoreNodes(nodes, None))),
-        JobsOf::Pool(pool) => Ok(Part::Ask(Ask::MoreNodes(nodes, Some(pool)))),
+        JobsOf::All => Ok(Part::Kind(QuestionKind::MoreNodes(nodes, None))),
+        JobsOf::Pool(pool) => Ok(Part::Kind(QuestionKind::MoreNodes(nodes, Some(pool)))),
         JobsOf::Team(_) => Err("a pool has nodes, not a team"),
     }
 }
 
-fn quota(vcpu: &str, tier: Tier, family: &str, jobs: JobsOf) -> Result<Part, &'static str> {
+fn parse_quota(vcpu: &str, tier: Tier, family: &str, jobs: JobsOf) -> Result<Part, &'static str> {
     let reason = "begin with the change in vCPU, such as +8 or -16";
     let team = match jobs {
         JobsOf::All => None,
@@ -141,18 +144,18 @@ fn quota(vcpu: &str, tier: Tier, family: &str, jobs: JobsOf) -> Result<Part, &'s
     let vcpu: i64 = vcpu.parse::<i32>().map_err(|_| reason)?.into();
     match vcpu {
         0 => Err(reason),
-        _ => Ok(Part::Ask(Ask::Quota(QuotaChange { vcpu, tier, family: family.to_owned(), team }))),
+        _ => Ok(Part::Kind(QuestionKind::Quota(QuotaChange { vcpu, tier, family: family.to_owned(), team }))),
     }
 }
 
-fn cost(amount: &str) -> Result<TargetLimit, &'static str> {
+fn parse_cost(amount: &str) -> Result<TargetLimit, &'static str> {
     let reason = "write the money like 500/week; the period is hour, day, week, month or year";
     let amount = amount.trim_start_matches('$');
     let (dollars, rest) =
         amount.split_at(amount.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(reason)?);
     let (thousands, rest) = rest.strip_prefix('k').map_or((1.0, rest), |rest| (1000.0, rest));
-    let after = |text: &'_ str, words: &[&str]| {
-        words.iter().find_map(|word| text.strip_prefix(word)).map(str::to_owned)
+    let after = |text: &'_ str, prefixes: &[&str]| {
+        prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).map(str::to_owned)
     };
     let rest = after(rest, &["$", "usd", "dollars"]).unwrap_or_else(|| rest.to_owned());
     let (per, times) = match after(&rest, &["/", "per", "an", "a"]).ok_or(reason)?.as_str() {
@@ -164,7 +167,7 @@ fn cost(amount: &str) -> Result<TargetLimit, &'static str> {
         _ => return Err(reason),
     };
     let dollars = dollars.parse::<f64>().map_err(|_| reason)? * thousands * times;
-    if (0.01..MOST_MONEY).contains(&dollars) {
+    if (0.01..MAX_MONEY).contains(&dollars) {
         Ok(TargetLimit::Cost { below: (dollars * 1e6).round() as u64, per })
     } else {
         Err(reason)

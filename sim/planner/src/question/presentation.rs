@@ -3,20 +3,20 @@
 use tidegate_scheduler::resources::Resources;
 
 use super::answer::{Answer, Choice};
+use super::baseline::{UnlimitedBaseline, never_start, pools_in_question};
 use super::commands::ScenarioChange;
 use super::curve::{beats, curve};
 use super::effort::Halt;
 use super::figures::choice_figures;
 use super::find_low_priority::break_even;
 use super::findings::Findings;
-use super::forms::{Ask, Question};
-use super::owning::owning;
-use super::reply::{AnswerError, Contender, Inquiry};
+use super::forms::{Question, QuestionKind};
+use super::owning::compare_owning;
+use super::reply::{Contender, Inquiry, QuestionFailure};
 use super::simulations::Simulations;
 use super::sizing::Sizing;
-use super::survey::{Survey, never_start, pools_in_question};
 use super::target::Target;
-use super::{headline, obstacle, words};
+use super::{headline, obstacle, text};
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
 use crate::summary::rate::OUTGROWN;
 
@@ -40,32 +40,33 @@ impl Presentation<'_> {
         mut contenders: Vec<Contender<'s>>,
         mut today: Simulations<'s>,
         mut notes: Vec<String>,
-    ) -> Result<Answer, AnswerError> {
-        let Contender { layout, mut simulations, survey, mut findings, .. } = contenders.remove(0);
+    ) -> Result<Answer, QuestionFailure> {
+        let Contender { layout, mut simulations, baseline, mut findings, .. } = contenders.remove(0);
         let mut around =
-            self.unbeaten(&mut simulations, &mut findings, &Sizing::of_nodes(&layout, &survey))?;
+            self.refine_choice(&mut simulations, &mut findings, &Sizing::of_nodes(&layout, &baseline))?;
         notes.append(&mut findings.notes);
         let effort = simulations.effort;
         let targets = &findings.targets;
-        let pools = &survey.pools;
+        let pools = &baseline.pools;
         let few = effort.seeds_of_others;
-        let best = self.choice(&mut simulations, findings.best.as_ref(), pools, targets, effort.seeds)?;
-        let one_less = self.choice(&mut simulations, findings.less.as_ref(), pools, targets, few)?;
+        let best =
+            self.build_choice(&mut simulations, findings.best.as_ref(), pools, targets, effort.seeds)?;
+        let one_less = self.build_choice(&mut simulations, findings.less.as_ref(), pools, targets, few)?;
         let given = Some(self.inquiry.scenario).filter(|_| self.inquiry.has_today);
         let of_today = pools_in_question(&today.subject, &self.question.targets);
         let (same, of_today) =
             if given == Some(&layout) { (&mut simulations, pools) } else { (&mut today, &of_today) };
-        let today = self.choice(same, given, of_today, targets, few)?;
+        let today = self.build_choice(same, given, of_today, targets, few)?;
         let mut others: Vec<Choice> = Vec::new();
         for other in &findings.others {
             let shown = [&best, &one_less, &today].into_iter().flatten().chain(&others);
             if shown.into_iter().all(|shown| shown.scenario != *other) {
-                others.extend(self.choice(&mut simulations, Some(other), pools, targets, few)?);
+                others.extend(self.build_choice(&mut simulations, Some(other), pools, targets, few)?);
             }
         }
-        for Contender { simulations, survey, findings, .. } in contenders.iter_mut().take(RUNNERS_UP) {
+        for Contender { simulations, baseline, findings, .. } in contenders.iter_mut().take(RUNNERS_UP) {
             let found = findings.best.as_ref();
-            others.extend(self.choice(simulations, found, &survey.pools, &findings.targets, 0)?);
+            others.extend(self.build_choice(simulations, found, &baseline.pools, &findings.targets, 0)?);
         }
         if findings.around.is_empty() {
             around.extend([&one_less, &today].into_iter().flatten().chain(&others).cloned());
@@ -77,7 +78,7 @@ impl Presentation<'_> {
         notes.extend(effort.notes(self.is_complete));
         notes.extend(best.as_ref().and_then(outgrown));
         let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
-        let owning = advised.map(|best| owning(self.inquiry, &simulations, &layout, pools, best));
+        let owning = advised.map(|best| compare_owning(self.inquiry, &simulations, &layout, pools, best));
         let curve = best.as_ref().map(|best| curve(&simulations, best, &around, advised.is_some()));
         let idle_gpus = advised.and_then(|best| self.idle_gpus(best, &simulations));
         let mut answer = Answer {
@@ -85,7 +86,7 @@ impl Presentation<'_> {
             sentence: String::new(),
             caveats: idle_gpus.into_iter().chain(spot).collect(),
             curve: curve.unwrap_or_default(),
-            curve_shows: best.as_ref().map(words::name_of_wait).unwrap_or_default(),
+            curve_shows: best.as_ref().map(text::name_of_wait).unwrap_or_default(),
             window_seconds: simulations.subject.seconds(),
             window: simulations.subject.window,
             never_start: never_start(&simulations.subject),
@@ -106,17 +107,17 @@ impl Presentation<'_> {
     }
 
     /// Moves an advice along its curve until no neighbour that keeps the targets beats it. Returns the neighbours.
-    fn unbeaten(
+    fn refine_choice(
         &mut self,
         simulations: &mut Simulations<'_>,
         findings: &mut Findings,
         sizing: &Sizing<'_>,
-    ) -> Result<Vec<Choice>, AnswerError> {
-        let pools = &sizing.survey.pools;
+    ) -> Result<Vec<Choice>, QuestionFailure> {
+        let pools = &sizing.baseline.pools;
         let mut tested: Vec<Scenario> = Vec::new();
         loop {
-            let best = self.choice(simulations, findings.best.as_ref(), pools, &findings.targets, 0)?;
-            let around = self.neighbours(simulations, findings, sizing.survey)?;
+            let best = self.build_choice(simulations, findings.best.as_ref(), pools, &findings.targets, 0)?;
+            let around = self.find_neighbours(simulations, findings, sizing.baseline)?;
             let Some(best) = best.filter(|_| self.is_complete && !self.question.is_about_a_change()) else {
                 return Ok(around);
             };
@@ -128,9 +129,9 @@ impl Presentation<'_> {
             // The few seeds of a neighbour may have been lucky.
             self.unless_stopped(simulations.with_fresh_seeds(&rival))?;
             let wins =
-                self.choice(simulations, Some(&rival), pools, &findings.targets, 0)?.is_some_and(|rival| {
-                    rival.figures.met >= best.figures.met && beats(simulations, &rival, &best)
-                });
+                self.build_choice(simulations, Some(&rival), pools, &findings.targets, 0)?.is_some_and(
+                    |rival| rival.figures.met >= best.figures.met && beats(simulations, &rival, &best),
+                );
             tested.push(rival.clone());
             if !wins {
                 continue;
@@ -153,9 +154,9 @@ impl Presentation<'_> {
         simulations: &mut Simulations<'_>,
         best: Option<&Choice>,
         notes: &mut Vec<String>,
-    ) -> Result<Option<String>, AnswerError> {
+    ) -> Result<Option<String>, QuestionFailure> {
         let Some(best) = best.filter(|_| self.is_complete) else { return Ok(None) };
-        if self.question.ask == Ask::LowPriority || best.figures.cost.is_none() {
+        if self.question.kind == QuestionKind::LowPriority || best.figures.cost.is_none() {
             return self.unless_stopped(break_even(simulations, &best.scenario));
         }
         let effort = simulations.effort;
@@ -165,7 +166,7 @@ impl Presentation<'_> {
         Ok(None)
     }
 
-    fn unless_stopped<T: Default>(&mut self, simulated: Result<T, Halt>) -> Result<T, AnswerError> {
+    fn unless_stopped<T: Default>(&mut self, simulated: Result<T, Halt>) -> Result<T, QuestionFailure> {
         if let Err(Halt::Stopped) = simulated {
             self.is_complete = false;
             return Ok(T::default());
@@ -174,31 +175,32 @@ impl Presentation<'_> {
     }
 
     /// The other points of the curve, as far as the budget pays for them.
-    fn neighbours(
+    fn find_neighbours(
         &mut self,
         simulations: &mut Simulations<'_>,
         findings: &Findings,
-        survey: &Survey,
-    ) -> Result<Vec<Choice>, AnswerError> {
+        baseline: &UnlimitedBaseline,
+    ) -> Result<Vec<Choice>, QuestionFailure> {
         let effort = simulations.effort;
         let mut around = Vec::new();
         for near in &findings.around {
             let seeds = if effort.allows(effort.seeds_of_others) { effort.seeds_of_others } else { 0 };
-            let near = self.choice(simulations, Some(near), &survey.pools, &findings.targets, seeds)?;
-            around.extend(near.map(|near| with_overload(near, survey)));
+            let near =
+                self.build_choice(simulations, Some(near), &baseline.pools, &findings.targets, seeds)?;
+            around.extend(near.map(|near| with_overload(near, baseline)));
         }
         Ok(around)
     }
 
     /// A scenario with the figures of at least so many seeds; `None` if none is known.
-    fn choice(
+    fn build_choice(
         &mut self,
         simulations: &mut Simulations<'_>,
         scenario: Option<&Scenario>,
         pools: &[usize],
         targets: &[Target],
         seeds: u32,
-    ) -> Result<Option<Choice>, AnswerError> {
+    ) -> Result<Option<Choice>, QuestionFailure> {
         let Some(scenario) = scenario else { return Ok(None) };
         if self.is_complete {
             self.unless_stopped(simulations.simulate(scenario, seeds).map(drop))?;
@@ -211,9 +213,9 @@ impl Presentation<'_> {
             |(number, pool): &(usize, &PlannedPool)| pools.contains(number) || !today.contains(pool);
         let shown: Vec<&PlannedPool> =
             scenario.pools.iter().enumerate().filter(is_shown).map(|(_, pool)| pool).collect();
-        let usable: Vec<PlannedPool> = shown.iter().map(|pool| scenario.limited_by_quota(pool)).collect();
+        let usable: Vec<PlannedPool> = shown.iter().map(|pool| scenario.limit_by_quota(pool)).collect();
         Ok(figures.map(|figures| Choice {
-            what: words::describe(&change, &shown, self.buys),
+            what: text::describe(&change, &shown, self.buys),
             nodes: headline::nodes(&Vec::from_iter(&usable)),
             commands: change.commands(),
             files: change.files(),
@@ -316,15 +318,15 @@ fn unknown_price<'a>(shown: impl Iterator<Item = &'a Choice>, why_none: Option<&
 }
 
 /// Marks a neighbour of the answer that has fewer nodes than its jobs keep busy.
-fn with_overload(mut near: Choice, survey: &Survey) -> Choice {
+fn with_overload(mut near: Choice, baseline: &UnlimitedBaseline) -> Choice {
     let pools = &near.scenario.pools;
     let is_overloaded = |number: &usize| {
         let pool = &pools[*number];
         let further = pools.iter().filter(|other| pool.policy.fallbacks.contains(&other.name));
         let nodes = pool.max_nodes + further.map(|other| other.max_nodes).sum::<u32>();
-        survey.demands[*number].overloads(nodes.into())
+        baseline.demands[*number].overloads(nodes.into())
     };
-    if survey.pools.iter().any(is_overloaded) {
+    if baseline.pools.iter().any(is_overloaded) {
         near.nodes.push_str(", overloaded");
     }
     near

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use super::answer::Answer;
+use super::baseline::{UnlimitedBaseline, measure_baseline, pools_with_jobs};
 use super::change_quota::ChangedQuota;
 use super::effort::{Halt, SearchEffort, SearchWatch};
 use super::find_nodes::NodeSearch;
 use super::findings::Findings;
-use super::forms::{Ask, Question};
+use super::forms::{Question, QuestionKind};
 use super::kinds::layouts;
 use super::offers::OfferedSize;
 use super::presentation::Presentation;
 use super::simulations::Simulations;
 use super::subject::Subject;
-use super::survey::{Survey, pools_with_jobs, survey};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::cluster::SimulationError;
 use crate::scenario::Scenario;
@@ -24,14 +24,14 @@ use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
 /// What is bought for if the question names no target.
-const USUAL_TARGET: Target = Target {
+const DEFAULT_TARGET: Target = Target {
     limit: TargetLimit::Wait { statistic: Statistic::P90, below: Micros::seconds(3600) },
     jobs: JobsOf::All,
 };
 
 /// Why a question cannot be answered at all.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum AnswerError {
+pub enum QuestionFailure {
     #[error(transparent)]
     ClusterSimulation(#[from] SimulationError),
     #[error("workload: {0}")]
@@ -77,7 +77,7 @@ impl<'a> Inquiry<'a> {
 pub(super) struct Contender<'a> {
     pub(super) layout: Scenario,
     pub(super) simulations: Simulations<'a>,
-    pub(super) survey: Survey,
+    pub(super) baseline: UnlimitedBaseline,
     pub(super) findings: Findings,
     /// False if the search was stopped.
     pub(super) is_complete: bool,
@@ -91,7 +91,7 @@ impl Contender<'_> {
 }
 
 /// The change that a question is about.
-enum AskedChange<'a> {
+enum RequestedChange<'a> {
     Quota(ChangedQuota<'a>, i64),
     Nodes(usize, i32),
 }
@@ -100,7 +100,7 @@ enum AskedChange<'a> {
 struct QuestionSearch<'a> {
     question: &'a Question,
     inquiry: &'a Inquiry<'a>,
-    change: Option<AskedChange<'a>>,
+    change: Option<RequestedChange<'a>>,
     targets: Vec<Target>,
     buys: bool,
 }
@@ -110,10 +110,10 @@ struct QuestionSearch<'a> {
 ///
 /// # Errors
 /// The question names what is not there, the scenario is refused, or the search was stopped too early.
-pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, AnswerError> {
+pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, QuestionFailure> {
     let scenario = inquiry.scenario;
     scenario.check().map_err(SimulationError::from)?;
-    let workload = inquiry.jobs.of_seed(scenario.seeds.first)?;
+    let workload = inquiry.jobs.for_seed(scenario.seeds.first)?;
     let change = check(question, scenario, &workload)?;
     let teams = question.targets.iter().filter_map(|target| match &target.jobs {
         JobsOf::Team(team) => Some(team.clone()),
@@ -121,7 +121,7 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Answ
     });
     let today = Subject::new(&workload, scenario, teams.collect::<BTreeSet<_>>().into_iter().collect());
     if workload.jobs.iter().all(|job| job.submitted < Micros::millis(scenario.warm_up.0)) {
-        return Err(AnswerError::NoJobs);
+        return Err(QuestionFailure::NoJobs);
     }
     let (search, layouts, notes) = QuestionSearch::of(question, inquiry, change, &today);
     let effort = SearchEffort::new(&workload.jobs, scenario.seeds.count, inquiry.threads, inquiry.watch);
@@ -129,7 +129,7 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Answ
     let mut is_complete = true;
     for layout in layouts {
         let subject = Subject::new(&workload, &layout, today.teams.clone());
-        let one = || search.contender(layout, Simulations::new(subject, inquiry.jobs, &effort));
+        let one = || search.build_contender(layout, Simulations::new(subject, inquiry.jobs, &effort));
         let found =
             if contenders.is_empty() { one().map(Some) } else { effort.optional("more VM sizes", one) };
         let contender = match found {
@@ -150,10 +150,10 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Answ
     contenders.compact_sort_by(|one, other| {
         order(one).0.cmp(&order(other).0).then(order(one).1.total_cmp(&order(other).1))
     });
-    let Contender { layout, simulations, survey, findings, .. } = &mut contenders[0];
+    let Contender { layout, simulations, baseline, findings, .. } = &mut contenders[0];
     if is_complete {
-        let mut nodes = NodeSearch { simulations, scenario: layout, survey, buys: search.buys };
-        match nodes.hint(findings).and_then(|()| nodes.settle(findings)) {
+        let mut nodes = NodeSearch { simulations, scenario: layout, baseline, buys: search.buys };
+        match nodes.add_hint(findings).and_then(|()| nodes.settle(findings)) {
             Err(Halt::Stopped) => is_complete = false,
             hinted => hinted?,
         }
@@ -167,17 +167,19 @@ impl<'a> QuestionSearch<'a> {
     fn of(
         question: &'a Question,
         inquiry: &'a Inquiry<'a>,
-        change: Option<AskedChange<'a>>,
+        change: Option<RequestedChange<'a>>,
         today: &Subject<'_>,
     ) -> (QuestionSearch<'a>, Vec<Scenario>, Vec<String>) {
         let mut targets = question.targets.clone();
         let mut notes = Vec::new();
-        if question.ask == Ask::Buy && targets.is_empty() {
-            notes
-                .push(format!("The target is {USUAL_TARGET}; `{question}, p95 wait < 10min` names another."));
-            targets.push(USUAL_TARGET);
+        if question.kind == QuestionKind::Buy && targets.is_empty() {
+            notes.push(format!(
+                "The target is {DEFAULT_TARGET}; `{question}, p95 wait < 10min` names another."
+            ));
+            targets.push(DEFAULT_TARGET);
         }
-        let mut buys = question.ask == Ask::Buy || (inquiry.is_size_open && !question.needs_today());
+        let mut buys =
+            question.kind == QuestionKind::Buy || (inquiry.is_size_open && !question.needs_today());
         if buys && targets.iter().any(|target| matches!(target.jobs, JobsOf::Pool(_))) {
             notes.push("The question names a pool, so the pools keep their VM sizes.".to_owned());
             buys = false;
@@ -188,30 +190,35 @@ impl<'a> QuestionSearch<'a> {
         (QuestionSearch { question, inquiry, change, targets, buys }, layouts, notes)
     }
 
-    fn contender<'s>(
+    fn build_contender<'s>(
         &self,
         layout: Scenario,
         mut simulations: Simulations<'s>,
     ) -> Result<Contender<'s>, Halt> {
-        let mut survey = survey(&simulations.subject, self.inquiry, &self.targets, simulations.effort)?;
+        let mut baseline =
+            measure_baseline(&simulations.subject, self.inquiry, &self.targets, simulations.effort)?;
         if self.targets.iter().any(|target| matches!(target.jobs, JobsOf::Pool(_))) {
             // The figures of a pool would miss the nodes that are moved out of it.
-            survey.commitments.fill(None);
+            baseline.commitments.fill(None);
         }
-        if let Some(AskedChange::Nodes(pool, _)) = self.change
-            && !survey.pools.contains(&pool)
+        if let Some(RequestedChange::Nodes(pool, _)) = self.change
+            && !baseline.pools.contains(&pool)
         {
-            survey.pools.push(pool);
+            baseline.pools.push(pool);
         }
-        let are_fixed = survey.pools.is_empty() && self.change.is_none();
+        let are_fixed = baseline.pools.is_empty() && self.change.is_none();
         if are_fixed {
-            survey.pools = pools_with_jobs(&simulations.subject, &self.targets);
+            baseline.pools = pools_with_jobs(&simulations.subject, &self.targets);
         }
-        let mut nodes =
-            NodeSearch { simulations: &mut simulations, scenario: &layout, survey: &survey, buys: self.buys };
-        let found = match (&self.change, &self.question.ask) {
-            (Some(AskedChange::Nodes(pool, more)), _) => nodes.more_nodes(*pool, *more),
-            _ if survey.pools.is_empty() => {
+        let mut nodes = NodeSearch {
+            simulations: &mut simulations,
+            scenario: &layout,
+            baseline: &baseline,
+            buys: self.buys,
+        };
+        let found = match (&self.change, &self.question.kind) {
+            (Some(RequestedChange::Nodes(pool, more)), _) => nodes.evaluate_node_change(*pool, *more),
+            _ if baseline.pools.is_empty() => {
                 let why = if nodes.simulations.subject.never.iter().all(Option::is_none) {
                     "no job in question uses nodes that could be bought"
                 } else {
@@ -219,10 +226,10 @@ impl<'a> QuestionSearch<'a> {
                 };
                 Ok(Findings { why_none: Some(why.to_owned()), ..Findings::default() })
             }
-            (Some(AskedChange::Quota(quota, more)), _) => quota.answer(&mut nodes, *more),
+            (Some(RequestedChange::Quota(quota, more)), _) => quota.evaluate(&mut nodes, *more),
             (None, _) if are_fixed => nodes.as_they_are(&self.targets),
-            (None, Ask::LowPriority) => nodes.low_priority(&self.targets),
-            (None, _) if self.targets.is_empty() => nodes.enough(),
+            (None, QuestionKind::LowPriority) => nodes.low_priority(&self.targets),
+            (None, _) if self.targets.is_empty() => nodes.find_enough(),
             (None, _) => nodes.for_targets(&self.targets),
         };
         let (findings, is_complete) = match (found, simulations.best_so_far.take()) {
@@ -231,7 +238,7 @@ impl<'a> QuestionSearch<'a> {
             }
             (found, _) => (found?, true),
         };
-        Ok(Contender { layout, simulations, survey, findings, is_complete })
+        Ok(Contender { layout, simulations, baseline, findings, is_complete })
     }
 }
 
@@ -240,15 +247,15 @@ fn check<'a>(
     question: &Question,
     scenario: &'a Scenario,
     workload: &Workload,
-) -> Result<Option<AskedChange<'a>>, AnswerError> {
+) -> Result<Option<RequestedChange<'a>>, QuestionFailure> {
     let list = |known: BTreeSet<&str>| {
         if known.is_empty() { "none".to_owned() } else { known.into_iter().collect::<Vec<_>>().join(", ") }
     };
     let unknown = |what, name: &str, known| {
         if what == "pool" && workload.jobs.iter().any(|job| job.pool.as_deref() == Some(name)) {
-            return AnswerError::PoolOfJobs { name: name.to_owned(), known };
+            return QuestionFailure::PoolOfJobs { name: name.to_owned(), known };
         }
-        AnswerError::Unknown { what, name: name.to_owned(), known }
+        QuestionFailure::Unknown { what, name: name.to_owned(), known }
     };
     let pools = || scenario.pools.iter().map(|pool| &*pool.name);
     for Target { jobs, .. } in &question.targets {
@@ -257,21 +264,23 @@ fn check<'a>(
             JobsOf::Team(team) => {
                 ("team", team, workload.jobs.iter().filter_map(|job| job.team.as_deref()).collect())
             }
-            JobsOf::Pool(pool) if scenario.named_pool(pool).is_some() => continue,
+            JobsOf::Pool(pool) if scenario.find_pool(pool).is_some() => continue,
             JobsOf::Pool(pool) => ("pool", pool, pools().collect()),
         };
         if !known.contains(&**name) {
             return Err(unknown(what, name, list(known)));
         }
     }
-    let change = match &question.ask {
-        Ask::MoreNodes(more, Some(name)) => {
-            let pool = scenario.named_pool(name);
-            AskedChange::Nodes(pool.ok_or_else(|| unknown("pool", name, list(pools().collect())))?, *more)
+    let change = match &question.kind {
+        QuestionKind::MoreNodes(more, Some(name)) => {
+            let pool = scenario.find_pool(name);
+            RequestedChange::Nodes(pool.ok_or_else(|| unknown("pool", name, list(pools().collect())))?, *more)
         }
-        Ask::MoreNodes(more, None) if scenario.pools.len() == 1 => AskedChange::Nodes(0, *more),
-        Ask::MoreNodes(..) => return Err(AnswerError::WhichPool { known: list(pools().collect()) }),
-        Ask::Quota(change) => {
+        QuestionKind::MoreNodes(more, None) if scenario.pools.len() == 1 => RequestedChange::Nodes(0, *more),
+        QuestionKind::MoreNodes(..) => {
+            return Err(QuestionFailure::WhichPool { known: list(pools().collect()) });
+        }
+        QuestionKind::Quota(change) => {
             let teams: BTreeSet<&str> =
                 scenario.pools.iter().filter_map(|pool| pool.team.as_deref()).collect();
             if let Some(team) = change.team.as_deref().filter(|team| !teams.contains(team)) {
@@ -280,20 +289,22 @@ fn check<'a>(
             let sizes = scenario.pools.iter().filter(|pool| pool.tier == change.tier);
             let known = list(sizes.filter_map(|pool| Some(&*scenario.size(&pool.size)?.family)).collect());
             let quota = ChangedQuota::find(scenario, change);
-            AskedChange::Quota(
+            RequestedChange::Quota(
                 quota.ok_or_else(|| unknown("pool with VMs of family", &change.family, known))?,
                 change.vcpu,
             )
         }
-        Ask::Targets | Ask::Buy | Ask::Nodes | Ask::LowPriority => return Ok(None),
+        QuestionKind::Targets | QuestionKind::Buy | QuestionKind::Nodes | QuestionKind::LowPriority => {
+            return Ok(None);
+        }
     };
     Ok(Some(change))
 }
 
-impl From<Halt> for AnswerError {
-    fn from(halt: Halt) -> AnswerError {
+impl From<Halt> for QuestionFailure {
+    fn from(halt: Halt) -> QuestionFailure {
         match halt {
-            Halt::Stopped | Halt::Spent => AnswerError::Stopped,
+            Halt::Stopped | Halt::Spent => QuestionFailure::Stopped,
             Halt::Failed(error) => error,
         }
     }

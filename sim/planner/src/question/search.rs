@@ -57,22 +57,22 @@ impl NodeBracket {
 
 /// The fewest nodes in each pool with which its jobs keep the targets; `None` if the most that the sizing allows do not.
 /// The search begins at `near`, or else near the mean demand.
-pub(super) fn fewest(
+pub(super) fn find_min_nodes(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
     targets: &[Target],
     near: Option<&[u32]>,
 ) -> Result<Option<Found>, Halt> {
-    let demands = TargetSet::of_pools(&simulations.subject, &sizing.pools, targets);
+    let demands = TargetSet::for_pools(&simulations.subject, &sizing.pools, targets);
     let bracket = |at: usize| {
-        let (least, top) = sizing.range(at);
+        let (min, top) = sizing.range(at);
         let next = match near {
-            Some(near) => near[at].clamp(least, top),
-            None => sizing.survey.demands[sizing.pools[at]].first_guess(&demands[at].targets, top),
+            Some(near) => near[at].clamp(min, top),
+            None => sizing.baseline.demands[sizing.pools[at]].first_guess(&demands[at].targets, top),
         };
         // The answer is seldom near an end of the range, so steps from there are long.
-        let step = if next == least { (top - least) / 8 } else { next / 24 };
-        NodeBracket { missed: least - 1, kept: None, next, step: step.max(1), top }
+        let step = if next == min { (top - min) / 8 } else { next / 24 };
+        NodeBracket { missed: min - 1, kept: None, next, step: step.max(1), top }
     };
     let mut brackets: Vec<NodeBracket> = (0..demands.len()).map(bracket).collect();
     walk(simulations, sizing, &demands, false, &mut brackets)?;
@@ -86,7 +86,7 @@ pub(super) fn fewest(
     loop {
         walk(simulations, sizing, &demands, true, &mut brackets)?;
         let Some(nodes) = brackets.iter().map(|bracket| bracket.kept).collect() else { return Ok(None) };
-        let found = sizing.found(nodes);
+        let found = sizing.to_found(nodes);
         let holds = simulations.confirm(&found.scenario, &demands)?;
         if !holds.contains(&false) {
             simulations.best_so_far = Some(found.scenario.clone());
@@ -115,11 +115,11 @@ fn walk(
         }
         let nodes: Vec<u32> = brackets.iter().map(|bracket| bracket.next).collect();
         let scenario = sizing.scenario(&nodes);
-        let asked: Vec<TargetSet> = open.iter().map(|at| demands[*at].clone()).collect();
+        let pending: Vec<TargetSet> = open.iter().map(|at| demands[*at].clone()).collect();
         let holds = if all_seeds {
-            simulations.confirm(&scenario, &asked)?
+            simulations.confirm(&scenario, &pending)?
         } else {
-            simulations.probe(&scenario, &asked)?
+            simulations.probe(&scenario, &pending)?
         };
         open.iter().zip(&holds).for_each(|(at, holds)| brackets[*at].learn(*holds));
         if !holds.contains(&false) && brackets.iter().all(|bracket| bracket.kept.is_some()) {
@@ -135,7 +135,7 @@ pub(super) fn lower_shared_quotas(
     targets: &[Target],
     found: &mut Found,
 ) -> Result<(), Halt> {
-    let demands = TargetSet::of_pools(&simulations.subject, &sizing.pools, targets);
+    let demands = TargetSet::for_pools(&simulations.subject, &sizing.pools, targets);
     let effort = simulations.effort;
     for at in 0..sizing.base.quotas.len() {
         let before = sizing.base.quotas[at].vcpu;
@@ -176,7 +176,7 @@ pub(super) fn lower_shared_quotas(
 }
 
 /// The most nodes, up to `top`, with which costs stay within their limits; `None` if the fewest cost too much.
-pub(super) fn most(
+pub(super) fn find_max_nodes(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
     costs: &TargetSet,
@@ -184,11 +184,11 @@ pub(super) fn most(
 ) -> Result<Option<Found>, Halt> {
     let ranges: Vec<(u32, u32)> =
         top.iter().enumerate().map(|(at, top)| (sizing.range(at).0.min(*top), *top)).collect();
-    let steps = ranges.iter().map(|(least, top)| top - least).max().unwrap_or(0);
+    let steps = ranges.iter().map(|(min, top)| top - min).max().unwrap_or(0);
     // The search is for the fewest steps down from the top. The top itself is step 1.
     let nodes = |step: u32| -> Vec<u32> {
         let less = |all: u32| (u64::from(all) * u64::from(step - 1)).div_ceil(steps.max(1).into()) as u32;
-        ranges.iter().map(|(least, top)| top - less(top - least)).collect()
+        ranges.iter().map(|(min, top)| top - less(top - min)).collect()
     };
     let demands = std::slice::from_ref(costs);
     let mut bracket = NodeBracket { missed: 0, kept: None, next: steps + 1, step: steps + 1, top: steps + 1 };
@@ -200,5 +200,5 @@ pub(super) fn most(
     while bracket.is_open() && bracket.kept.is_none() {
         bracket.learn(simulations.confirm(&sizing.scenario(&nodes(bracket.next)), demands)?[0]);
     }
-    Ok(bracket.kept.map(|step| sizing.found(nodes(step))))
+    Ok(bracket.kept.map(|step| sizing.to_found(nodes(step))))
 }

@@ -25,8 +25,8 @@ impl NodeSearch<'_, '_> {
         if let Some(found) = findings.found.clone() {
             let pools = found.pools.clone();
             let mix = found.mix.clone();
-            let sizing = Sizing { pools, mix, ..Sizing::of_nodes(self.scenario, self.survey) };
-            let found = self.cheaper_neighbour(&sizing, found, &findings.targets)?;
+            let sizing = Sizing { pools, mix, ..Sizing::of_nodes(self.scenario, self.baseline) };
+            let found = self.find_cheaper_neighbour(&sizing, found, &findings.targets)?;
             let found = grown(self.simulations, &sizing, found, &findings.targets)?;
             findings.take(found);
         }
@@ -34,7 +34,7 @@ impl NodeSearch<'_, '_> {
     }
 
     /// Moves along the curve to more nodes for as long as these cost less.
-    fn cheaper_neighbour(
+    fn find_cheaper_neighbour(
         &mut self,
         sizing: &Sizing<'_>,
         mut found: Found,
@@ -42,21 +42,22 @@ impl NodeSearch<'_, '_> {
     ) -> Result<Found, Halt> {
         let effort = self.simulations.effort;
         let simulations = &mut *self.simulations;
-        let demands = TargetSet::of_all(&simulations.subject, &sizing.pools, targets);
+        let demands = TargetSet::for_all(&simulations.subject, &sizing.pools, targets);
         let few = effort.seeds_of_others;
         for _ in 0..ROUNDS {
-            if !self.buys || !effort.has_room_for_a_search() {
+            if !self.buys || !effort.can_afford_search() {
                 break;
             }
             simulations.simulate(&found.scenario, few)?;
-            let mut least = simulations.cost_of_first(&found.scenario, few) * SAVES;
+            let mut min = simulations.cost_of_first(&found.scenario, few) * SAVES;
             let mut cheaper = None;
             for steps in [1, 3] {
-                let more = sizing.found(sizing.moved(&found.nodes, |nodes| steps * Sizing::step(nodes)));
+                let more =
+                    sizing.to_found(sizing.shift_nodes(&found.nodes, |nodes| steps * Sizing::step(nodes)));
                 simulations.simulate(&more.scenario, few)?;
                 let cost = simulations.cost_of_first(&more.scenario, few);
-                if cost < least {
-                    least = cost;
+                if cost < min {
+                    min = cost;
                     cheaper = Some(more);
                 }
             }
@@ -81,7 +82,7 @@ fn grown(
     if simulations.fresh_seeds(&found.scenario) == 0 {
         return Ok(found);
     }
-    let demands = TargetSet::of_all(&simulations.subject, &sizing.pools, targets);
+    let demands = TargetSet::for_all(&simulations.subject, &sizing.pools, targets);
     let mut missed = misses(simulations, &found.scenario, &demands)?;
     let mut best = found.clone();
     let mut fewest = missed.iter().sum::<usize>();
@@ -95,7 +96,7 @@ fn grown(
         if nodes == found.nodes || in_vain == IN_VAIN {
             break;
         }
-        found = sizing.found(nodes);
+        found = sizing.to_found(nodes);
         missed = misses(simulations, &found.scenario, &demands)?;
         let all = missed.iter().sum::<usize>();
         // More nodes must not break a limit on costs.

@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use super::early_exit::is_lost;
 use super::effort::{Halt, SearchEffort};
 use super::findings::band;
-use super::lost::is_lost;
 use super::measure::SimulationFigures;
 use super::subject::Subject;
 use super::target::{JobsOf, Target, TargetLimit};
@@ -73,12 +73,12 @@ impl<'a> Simulations<'a> {
     fn extend(&mut self, scenario: &Scenario, seeds: u32, demands: &[TargetSet]) -> Result<(), Halt> {
         let numbers: Vec<u32> = (self.known(scenario).len() as u32..seeds).collect();
         for numbers in numbers.chunks(self.effort.threads) {
-            let tell = self.effort.begin(numbers.len() as u32)?;
+            let report = self.effort.begin(numbers.len() as u32)?;
             let parts = Mutex::new(BTreeMap::new());
             let watch = |progress: SimulationProgress| {
                 let mut parts = parts.lock().unwrap_or_else(PoisonError::into_inner);
                 parts.insert(progress.seed, progress.done as f64 / progress.jobs.max(1) as f64);
-                tell(parts.values().sum())
+                report(parts.values().sum())
             };
             let subject = &self.subject;
             let draws = self.draws;
@@ -169,7 +169,7 @@ fn simulate_seed(
     watch: &(dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync),
 ) -> Result<Option<SimulationFigures>, Halt> {
     let seed = scenario.seeds.first.wrapping_add(number.into());
-    let drawn = draws.filter(|_| number > 0).map(|jobs| jobs.of_seed(seed)).transpose()?;
+    let drawn = draws.filter(|_| number > 0).map(|jobs| jobs.for_seed(seed)).transpose()?;
     let drawn = drawn.as_deref().map(|workload| Subject::new(workload, &first.free, first.teams.clone()));
     let subject = drawn.as_ref().unwrap_or(first);
     let outcome = simulate_unless(subject.workload, scenario, seed, watch, &|jobs, now| {
@@ -183,7 +183,7 @@ fn simulate_seed(
 
 impl TargetSet {
     /// The demands on each of these pools.
-    pub(super) fn of_pools(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
+    pub(super) fn for_pools(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
         let of = |pool: usize| {
             let concerns = |target: &&Target| match &target.jobs {
                 // A pool that the planner has made is not among those of today.
@@ -197,8 +197,8 @@ impl TargetSet {
     }
 
     /// The demands on each of these pools, and last that on costs.
-    pub(super) fn of_all(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
-        let mut demands = TargetSet::of_pools(subject, pools, targets);
+    pub(super) fn for_all(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
+        let mut demands = TargetSet::for_pools(subject, pools, targets);
         demands.push(TargetSet::of_costs(targets));
         demands
     }

@@ -3,9 +3,9 @@
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::resources::Tier;
 
+use super::baseline::UnlimitedBaseline;
 use super::low_priority;
 use super::search::Found;
-use super::survey::Survey;
 use crate::scenario::{Commitment, CommitmentKind, PlannedPool, PlannedQuota, Scenario};
 
 /// No quota counts machines of one's own, so they are in a region that has none.
@@ -33,14 +33,14 @@ pub(super) enum NodeMix {
 #[derive(Clone, Debug)]
 pub(super) struct Sizing<'a> {
     pub(super) base: &'a Scenario,
-    pub(super) survey: &'a Survey,
+    pub(super) baseline: &'a UnlimitedBaseline,
     pub(super) pools: Vec<usize>,
     pub(super) mix: NodeMix,
 }
 
 impl<'a> Sizing<'a> {
-    pub(super) fn of_nodes(base: &'a Scenario, survey: &'a Survey) -> Sizing<'a> {
-        Sizing { base, survey, pools: survey.pools.clone(), mix: NodeMix::Alike }
+    pub(super) fn of_nodes(base: &'a Scenario, baseline: &'a UnlimitedBaseline) -> Sizing<'a> {
+        Sizing { base, baseline, pools: baseline.pools.clone(), mix: NodeMix::Alike }
     }
 
     pub(super) fn with(&self, mix: NodeMix) -> Sizing<'a> {
@@ -49,13 +49,13 @@ impl<'a> Sizing<'a> {
 
     /// The fewest nodes that a pool can do with, and as many as its jobs can use with any seed.
     pub(super) fn range(&self, at: usize) -> (u32, u32) {
-        let least = self.survey.demands[self.pools[at]].least;
-        let used = self.survey.most_vms[self.pools[at]];
-        let top = |more: u32| (used + used / 2 + more).clamp(least, agreed::INSTANCES);
+        let min = self.baseline.demands[self.pools[at]].min_nodes;
+        let used = self.baseline.max_vms[self.pools[at]];
+        let top = |more: u32| (used + used / 2 + more).clamp(min, agreed::INSTANCES);
         match &self.mix {
-            NodeMix::Alike | NodeMix::Ready | NodeMix::Dedicated => (least, top(0)),
+            NodeMix::Alike | NodeMix::Ready | NodeMix::Dedicated => (min, top(0)),
             NodeMix::DedicatedOf(all) => (1, all[at]),
-            NodeMix::Beyond(fixed, _) => (least, top(fixed[at])),
+            NodeMix::Beyond(fixed, _) => (min, top(fixed[at])),
         }
     }
 
@@ -70,18 +70,18 @@ impl<'a> Sizing<'a> {
     }
 
     /// So many more nodes in each pool, as far as its range goes.
-    pub(super) fn moved(&self, nodes: &[u32], by: impl Fn(u32) -> i32) -> Vec<u32> {
+    pub(super) fn shift_nodes(&self, nodes: &[u32], by: impl Fn(u32) -> i32) -> Vec<u32> {
         let one = |(at, nodes): (usize, &u32)| {
-            let (least, top) = self.range(at);
-            nodes.saturating_add_signed(by(*nodes)).clamp(least.min(*nodes), top.max(*nodes))
+            let (min, top) = self.range(at);
+            nodes.saturating_add_signed(by(*nodes)).clamp(min.min(*nodes), top.max(*nodes))
         };
         nodes.iter().enumerate().map(one).collect()
     }
 
     /// These nodes as the result of a search, with their neighbours.
-    pub(super) fn found(&self, nodes: Vec<u32>) -> Found {
+    pub(super) fn to_found(&self, nodes: Vec<u32>) -> Found {
         let moved = |by: &dyn Fn(u32) -> i32| {
-            let moved = self.moved(&nodes, by);
+            let moved = self.shift_nodes(&nodes, by);
             (moved != nodes).then(|| self.scenario(&moved))
         };
         let steps = NEIGHBOURS.into_iter();
@@ -99,7 +99,8 @@ impl<'a> Sizing<'a> {
     /// This neighbour of a result as a result of its own.
     pub(super) fn neighbour(&self, of: &Found, near: &Scenario) -> Option<Found> {
         let sizing = Sizing { pools: of.pools.clone(), mix: of.mix.clone(), ..self.clone() };
-        let moved = |steps: i32| sizing.found(sizing.moved(&of.nodes, |nodes| steps * Sizing::step(nodes)));
+        let moved =
+            |steps: i32| sizing.to_found(sizing.shift_nodes(&of.nodes, |nodes| steps * Sizing::step(nodes)));
         NEIGHBOURS.into_iter().map(moved).find(|found| found.scenario == *near)
     }
 
@@ -144,14 +145,14 @@ impl<'a> Sizing<'a> {
             rented.instead_of = instead_of.clone();
         }
         if tier == Tier::LowPriority {
-            low_priority::turn(self.base, &mut rented);
+            low_priority::make_low_priority(self.base, &mut rented);
         }
         if fixed == 0 {
             scenario.pools[number] = rented;
             return None;
         }
         let mut first = PlannedPool { min_nodes: fixed, max_nodes: fixed, ..whole };
-        if let Some(commitment) = self.survey.commitments[number].filter(|_| !first.is_paid) {
+        if let Some(commitment) = self.baseline.commitments[number].filter(|_| !first.is_paid) {
             first.name = free_name(scenario, format!("{name}-{}", commitment.kind));
             first.commitment = Some(commitment);
             first.instead_of = instead_of;
@@ -175,7 +176,7 @@ impl<'a> Sizing<'a> {
         let today = &self.base.pools[number];
         let pool = &mut scenario.pools[number];
         if today.is_paid && today.commitment.is_none() && pool.max_nodes > today.max_nodes {
-            let given = self.survey.commitments[number].and_then(|commitment| commitment.hourly);
+            let given = self.baseline.commitments[number].and_then(|commitment| commitment.hourly);
             let price = given.or_else(|| self.base.size(&pool.size)?.dedicated);
             let added = u64::from(pool.max_nodes - today.max_nodes);
             let all = u64::from(pool.max_nodes);
@@ -192,7 +193,7 @@ impl<'a> Sizing<'a> {
             }
             let counted = scenario.pools.iter().enumerate().filter(|(_, pool)| counts(scenario, quota, pool));
             let vcpu = counted.map(|(number, pool)| {
-                let used = self.survey.most_vms.get(number).filter(|_| !chosen.contains(&number));
+                let used = self.baseline.max_vms.get(number).filter(|_| !chosen.contains(&number));
                 u64::from(used.map_or(pool.max_nodes, |used| pool.max_nodes.min(*used)))
                     * vcpu(scenario, pool)
             });

@@ -86,7 +86,7 @@ impl<'a> Subject<'a> {
 
     pub(super) fn pool_number(&self, jobs: &JobsOf) -> Option<usize> {
         match jobs {
-            JobsOf::Pool(pool) => self.free.named_pool(pool),
+            JobsOf::Pool(pool) => self.free.find_pool(pool),
             JobsOf::All | JobsOf::Team(_) => None,
         }
     }

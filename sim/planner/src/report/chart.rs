@@ -5,7 +5,7 @@ use std::fmt::Write;
 use tidegate_scheduler::time::WallMicros;
 use time::OffsetDateTime;
 
-use super::words::{number, span};
+use super::text::{number, span};
 use crate::study::PoolSupply;
 
 /// The most points of a line: more cannot be told apart.
@@ -13,19 +13,19 @@ const POINTS: usize = 240;
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 200.0;
 /// Demand beyond so many times the limit is cut, since everything else would be flat.
-const MOST_TIMES: f64 = 3.0;
+const MAX_TIMES: f64 = 3.0;
 
 /// Demand of a pool over time, with its nodes and its limit.
 pub(super) fn supply(supply: &PoolSupply, begins: Option<WallMicros>) -> String {
     let demand: Vec<f64> =
         supply.running.iter().zip(&supply.waiting).map(|(one, other)| one + other).collect();
     let [nodes, running, demand] = [&supply.nodes, &supply.running, &demand].map(|values| shorten(values));
-    let most = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
+    let max = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
     let limit = supply
         .within_quota
         .map_or(f64::from(supply.max_nodes), |quota| f64::from(supply.max_nodes).min(quota as f64));
-    let needed = most(&demand).max(most(&nodes));
-    let top = round_up(needed.min(limit.max(most(&nodes)) * MOST_TIMES).max(1.0));
+    let needed = max(&demand).max(max(&nodes));
+    let top = round_up(needed.min(limit.max(max(&nodes)) * MAX_TIMES).max(1.0));
     let mut svg = format!(
         r#"<svg viewBox="0 0 {WIDTH} {HEIGHT}" preserveAspectRatio="none" role="img" aria-label="Demand and nodes of pool {} over time">"#,
         super::page::escape(&supply.pool)

@@ -6,7 +6,7 @@ use tidegate_scheduler::time::Millis;
 
 use super::part::date;
 use super::rows::cell;
-use crate::cluster::{ClusterOutcome, Fate, Limit, SimulatedJob, shakes};
+use crate::cluster::{ClusterOutcome, Fate, Limit, SimulatedJob, arrival_jitter};
 use crate::study::Case;
 use crate::workload::Workload;
 use tidegate_sim_base::Micros;
@@ -20,7 +20,7 @@ pub const JOB_COLUMNS: &str = "plan,seed,job,team,pool,state,submitted_at,submit
 ///
 /// # Errors
 /// Those of the writer.
-pub fn job_rows(
+pub fn write_job_rows(
     to: &mut impl Write,
     case: &Case,
     workload: &Workload,
@@ -28,7 +28,7 @@ pub fn job_rows(
 ) -> io::Result<()> {
     let plan = cell(&case.name);
     let scenario = &case.scenario;
-    let later = shakes(scenario, outcome.seed);
+    let later = arrival_jitter(scenario, outcome.seed);
     let seconds = |time: Millis| (time.0 as f64 / 1000.0).to_string();
     let moment = |at: Option<Micros>| at.map(|at| seconds(Millis(at.0 / 1000))).unwrap_or_default();
     for (number, (job, simulated)) in (0..).zip(workload.jobs.iter().zip(&outcome.jobs)) {

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use tidegate_scheduler::sorting::CompactSort;
 
-use super::words::{self, band, difference, number, span};
+use super::text::{self, band, difference, number, span};
 use super::{PlanPart, PlanReport};
 use crate::back_test::BackTest;
 use crate::summary::{Figure, FigureChange, Group, SeedBand};
@@ -16,7 +16,7 @@ mod curve;
 mod verdicts;
 
 /// The page shows so many teams; JSON and CSV have all.
-const MOST_TEAMS: usize = 20;
+const MAX_TEAMS: usize = 20;
 
 const STYLE: &str = include_str!("page/style.css");
 
@@ -35,7 +35,7 @@ pub fn page(report: &PlanReport) -> String {
     page.push_str(&answers::answers(report));
     page.push_str(&verdicts::binds(report));
     if let Some(back_test) = &report.back_test {
-        page.push_str(&predicted_and_happened(back_test));
+        page.push_str(&render_back_test(back_test));
     }
     page.push_str(&plans(report));
     page.push_str(&costs::by_reason(report));
@@ -69,7 +69,7 @@ fn headings<const N: usize>(names: [&str; N]) -> Vec<String> {
     names.map(escape).to_vec()
 }
 
-fn predicted_and_happened(test: &BackTest) -> String {
+fn render_back_test(test: &BackTest) -> String {
     let row = |pool: &crate::back_test::ComparedWaits| {
         let name = pool.pool.as_deref().map_or("all".to_owned(), escape);
         let was = &pool.happened;
@@ -88,7 +88,7 @@ fn predicted_and_happened(test: &BackTest) -> String {
             &headings(["pool", "jobs", "median wait", "90th percentile", "mean"]),
             test.pools.iter().map(row)
         ),
-        test.nodes.as_ref().map(|nodes| format!("<p>{}</p>\n", nodes.in_words())).unwrap_or_default()
+        test.nodes.as_ref().map(|nodes| format!("<p>{}</p>\n", nodes.describe())).unwrap_or_default()
     )
 }
 
@@ -148,7 +148,7 @@ fn plans(report: &PlanReport) -> String {
             ]),
             report.plans.iter().map(row)
         ),
-        caveats::how_to_read(report)
+        caveats::render_legend(report)
     )
 }
 
@@ -187,7 +187,7 @@ fn waits(report: &PlanReport) -> String {
     let rows = ["all", "pool", "team"].into_iter().flat_map(|kind| {
         let rows: Vec<Vec<String>> =
             plan.groups.iter().filter(|part| part.kind == kind).filter_map(row).collect();
-        if kind == "all" || (2..=MOST_TEAMS).contains(&rows.len()) { rows } else { Vec::new() }
+        if kind == "all" || (2..=MAX_TEAMS).contains(&rows.len()) { rows } else { Vec::new() }
     });
     format!(
         "<section><h2>The longest waits <small>{}</small></h2>\n{}</section>\n",
@@ -208,8 +208,8 @@ fn teams(report: &PlanReport) -> String {
     let mut teams: Vec<(f64, &Group)> = first.groups.iter().filter_map(team_size).collect();
     // The largest first; teams of equal size by name.
     teams.compact_sort_by(|one, other| other.0.total_cmp(&one.0));
-    let more = teams.len().saturating_sub(MOST_TEAMS);
-    teams.truncate(MOST_TEAMS);
+    let more = teams.len().saturating_sub(MAX_TEAMS);
+    teams.truncate(MAX_TEAMS);
     if teams.is_empty() {
         return String::new();
     }
@@ -220,7 +220,7 @@ fn teams(report: &PlanReport) -> String {
             let part = plan.groups.iter().find(|part| part.group == **team);
             let text = |figure: Figure| {
                 part.and_then(|part| part.figures.get(&figure))
-                    .map(|found| words::value(figure.unit(), found.p50))
+                    .map(|found| text::value(figure.unit(), found.p50))
             };
             let wait = text(Figure::WaitP90).unwrap_or_else(|| "-".to_owned());
             let cost = text(Figure::CostPerWeek).map(|cost| format!("<br><small>{cost} a week</small>"));

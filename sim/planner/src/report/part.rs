@@ -76,7 +76,7 @@ impl JobsPart {
             rows_repaired: reasons(repaired),
             rows_left_out: reasons(left_out),
             is_doubtful: workload.rows.are_doubtful(),
-            rows_lost: workload.rows.lost(),
+            rows_lost: workload.rows.count_lost(),
             read: None,
         }
     }

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use tidegate_sim_base::Micros;
 
-use super::words::{number, span};
+use super::text::{number, span};
 use super::{JobsPart, ReasonPart};
 use crate::cluster::sizes_of_jobs;
 use crate::scenario::Scenario;
@@ -11,7 +11,7 @@ use crate::workload::reading::{TraceReading, UsedColumn, WorkHours};
 use crate::workload::{Workload, WorkloadJob};
 
 /// JSON has all ignored columns; a sentence names this many.
-const MOST_IGNORED: usize = 20;
+const MAX_IGNORED: usize = 20;
 
 /// How the trace was understood, and how much of its work is simulated.
 #[derive(Clone, Debug, Serialize)]
@@ -65,7 +65,7 @@ impl JobsPart {
     }
 
     /// The format, the columns with their units, and the hours of work.
-    pub fn what_was_read(&self) -> Vec<String> {
+    pub fn describe_reading(&self) -> Vec<String> {
         let Some(ReadingPart { trace, .. }) = &self.read else { return Vec::new() };
         let dates = self.from.as_ref().zip(self.until.as_ref());
         let dates =
@@ -77,7 +77,7 @@ impl JobsPart {
             lines.push(format!("columns used: {}", used.join(", ")));
         }
         if !trace.columns_ignored.is_empty() {
-            let (named, more) = trace.columns_ignored.split_at(trace.columns_ignored.len().min(MOST_IGNORED));
+            let (named, more) = trace.columns_ignored.split_at(trace.columns_ignored.len().min(MAX_IGNORED));
             let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
             lines.push(format!(
                 "columns ignored: {}{more}; `--columns FIELD=COLUMN` uses one",
@@ -114,9 +114,9 @@ impl JobsPart {
             }
             let lines: Vec<String> = part.lines.iter().map(u64::to_string).collect();
             let more = if part.rows > lines.len() as u64 { ", ..." } else { "" };
-            let word = if part.rows == 1 { "line" } else { "lines" };
+            let noun = if part.rows == 1 { "line" } else { "lines" };
             format!(
-                "{} {done}: {} ({word} {}{more})",
+                "{} {done}: {} ({noun} {}{more})",
                 number(part.rows as f64),
                 part.reason,
                 lines.join(", ")

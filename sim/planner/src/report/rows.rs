@@ -17,8 +17,8 @@ pub fn rows(report: &PlanReport) -> String {
                     cell(&plan.played_by),
                     group.kind.to_owned(),
                     cell(&group.name),
-                    word(figure),
-                    word(&figure.unit()),
+                    variant_name(figure),
+                    variant_name(&figure.unit()),
                     band.p5.to_string(),
                     band.p50.to_string(),
                     band.p95.to_string(),
@@ -33,7 +33,7 @@ pub fn rows(report: &PlanReport) -> String {
 }
 
 /// The spelling of an enum in JSON, without its quotes.
-fn word(value: &impl serde::Serialize) -> String {
+fn variant_name(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default().trim_matches('"').to_owned()
 }
 

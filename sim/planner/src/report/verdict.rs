@@ -3,13 +3,13 @@
 use serde::Serialize;
 use tidegate_scheduler::resources::Tier;
 
-use super::words::{number, span, value};
+use super::text::{number, span, value};
 use crate::cluster::{CostWindow, Limit};
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
 use crate::summary::{Bands, Figure, Group, Unit, rate};
 
 /// A plan with more kinds of nodes is described by their number.
-const MOST_KINDS: usize = 3;
+const MAX_KINDS: usize = 3;
 
 /// A plan in a few sentences.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -34,13 +34,13 @@ struct JudgedPlan<'a> {
 impl PlanVerdict {
     pub(super) fn of(scenario: &Scenario, bands: &Bands, window: CostWindow) -> PlanVerdict {
         let plan = JudgedPlan { scenario, bands };
-        let overloaded = plan.worst(|pool| plan.of_pool(pool, Figure::Overload));
+        let overloaded = plan.worst(|pool| plan.pool_figure(pool, Figure::Overload));
         let waits = |pool: &PlannedPool| {
-            Figure::WAITS_BY_LIMIT.map(|wait| plan.of_pool(pool, wait)).iter().sum::<f64>()
+            Figure::WAITS_BY_LIMIT.map(|wait| plan.pool_figure(pool, wait)).iter().sum::<f64>()
         };
         let slowest = overloaded.or_else(|| plan.worst(waits));
         let needed =
-            rate::nodes_needed(scenario, window, |at| plan.of_pool(&scenario.pools[at], Figure::VmHours));
+            rate::nodes_needed(scenario, window, |at| plan.pool_figure(&scenario.pools[at], Figure::VmHours));
         PlanVerdict {
             sentence: plan.sentence(overloaded.is_some(), window, needed.as_deref()),
             nodes_needed: needed,
@@ -51,7 +51,7 @@ impl PlanVerdict {
 }
 
 impl<'a> JudgedPlan<'a> {
-    fn of_pool(&self, pool: &PlannedPool, figure: Figure) -> f64 {
+    fn pool_figure(&self, pool: &PlannedPool, figure: Figure) -> f64 {
         let figures = self.bands.get(&Group::Pool(pool.name.as_str().into()));
         figures.and_then(|figures| figures.get(&figure)).map_or(0.0, |band| band.p50)
     }
@@ -69,10 +69,12 @@ impl<'a> JudgedPlan<'a> {
                 "paid for already".to_owned()
             }
             Some((cost, _)) if rate::has_rate(window, needed) => {
-                format!("{}{} a week", rate::at_least(cost), value(Unit::Dollars, cost.p50))
+                format!("{}{} a week", rate::cost_prefix(cost), value(Unit::Dollars, cost.p50))
             }
-            Some((_, cost)) => format!("{}{}", rate::at_least(cost), rate::of_these_runs(cost.p50, window)),
-            None => format!("cost unknown (`--prices` can give that of {})", self.unpriced()),
+            Some((_, cost)) => {
+                format!("{}{}", rate::cost_prefix(cost), rate::format_total_cost(cost.p50, window))
+            }
+            None => format!("cost unknown (`--prices` can give that of {})", self.describe_unpriced()),
         };
         let cost = all(Figure::WorkThatNeverFits).and_then(|part| rate::no_price(part.p50)).unwrap_or(cost);
         let wait = match all(Figure::WaitP90) {
@@ -107,7 +109,7 @@ impl<'a> JudgedPlan<'a> {
             }
         }
         let up_to = if pools.iter().all(|pool| pool.min_nodes == pool.max_nodes) { "" } else { "Up to " };
-        if kinds.len() > MOST_KINDS {
+        if kinds.len() > MAX_KINDS {
             let nodes: u64 = kinds.iter().map(|(_, nodes)| nodes).sum();
             return format!("{up_to}{} nodes of {} sizes", number(nodes as f64), kinds.len());
         }
@@ -115,18 +117,20 @@ impl<'a> JudgedPlan<'a> {
         format!("{up_to}{}", kinds.collect::<Vec<_>>().join(" and "))
     }
 
-    fn unpriced(&self) -> String {
-        let lacks = |pool: &&PlannedPool| {
+    fn describe_unpriced(&self) -> String {
+        let is_unpriced = |pool: &&PlannedPool| {
             self.scenario.size(&pool.size).and_then(|size| pool.hourly_price(size)).is_none()
         };
-        let mut sizes: Vec<&str> = self.scenario.pools.iter().filter(lacks).map(|pool| &*pool.size).collect();
+        let mut sizes: Vec<&str> =
+            self.scenario.pools.iter().filter(is_unpriced).map(|pool| &*pool.size).collect();
         sizes.sort_unstable();
         sizes.dedup();
         sizes.join(", ")
     }
 
     fn overload(&self, pool: &PlannedPool, window: CostWindow) -> String {
-        let [needed, had] = [Figure::NodesOfWork, Figure::MostVms].map(|figure| self.of_pool(pool, figure));
+        let [needed, had] =
+            [Figure::NodesOfWork, Figure::MostVms].map(|figure| self.pool_figure(pool, figure));
         let why = if needed >= had {
             "so waits grow as long as jobs come like this"
         } else {
@@ -136,7 +140,7 @@ impl<'a> JudgedPlan<'a> {
             "Pool {} is overloaded: {} of the work that came in {} still waits at the end of that time. The work would keep \
              {} nodes busy throughout; the pool had {}, {why}.",
             pool.name,
-            value(Unit::Part, self.of_pool(pool, Figure::Overload)),
+            value(Unit::Part, self.pool_figure(pool, Figure::Overload)),
             span(window.length().0 as f64 / 1000.0),
             value(Unit::Times, needed),
             number(had)
@@ -144,11 +148,11 @@ impl<'a> JudgedPlan<'a> {
     }
 
     fn binds(&self, pool: &PlannedPool) -> Option<String> {
-        let hours = Figure::WAITS_BY_LIMIT.map(|wait| self.of_pool(pool, wait));
-        let (limit, most) =
+        let hours = Figure::WAITS_BY_LIMIT.map(|wait| self.pool_figure(pool, wait));
+        let (limit, max) =
             Limit::ALL.into_iter().zip(hours).max_by(|one, other| one.1.total_cmp(&other.1))?;
         // Less than a second for each job is the scheduler's own delay.
-        if most * 3600.0 <= self.of_pool(pool, Figure::Jobs) {
+        if max * 3600.0 <= self.pool_figure(pool, Figure::Jobs) {
             return None;
         }
         let nodes = format!("its limit of {} nodes (`max_instances`)", number(pool.max_nodes.into()));
@@ -164,7 +168,7 @@ impl<'a> JudgedPlan<'a> {
             (Limit::Gang, _) => format!("{nodes}, of which too few are free at once for a distributed job"),
             (Limit::Fairness, _) => format!("{nodes}, of which the free ones are held for a larger job"),
         };
-        let part = value(Unit::Part, most / hours.iter().sum::<f64>());
+        let part = value(Unit::Part, max / hours.iter().sum::<f64>());
         Some(format!("In pool {}, {part} of the waiting is due to {what}.", pool.name))
     }
 
@@ -179,7 +183,7 @@ impl<'a> JudgedPlan<'a> {
                 .scenario
                 .pools
                 .iter()
-                .map(|pool| vcpu(quota, pool) * self.of_pool(pool, Figure::MostVms));
+                .map(|pool| vcpu(quota, pool) * self.pool_figure(pool, Figure::MostVms));
             vcpu(quota, pool) > 0.0
                 && used.sum::<f64>() + vcpu(quota, pool) > (quota.vcpu + quota.borrow) as f64
         };

@@ -4,7 +4,7 @@ use serde::Serialize;
 use tidegate_scheduler::time::WallMicros;
 
 use super::part::date;
-use super::words::span;
+use super::text::span;
 use crate::cluster::CostWindow;
 use tidegate_sim_base::Micros;
 
@@ -34,7 +34,7 @@ impl WindowPart {
     }
 
     /// What a cost a week means, as sentences.
-    pub fn in_words(&self) -> String {
+    pub fn describe(&self) -> String {
         let from = match &self.from {
             Some(date) => date.replace('T', " ").replace('Z', " UTC"),
             None => format!("second {:.0}", self.from_seconds),

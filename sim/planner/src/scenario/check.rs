@@ -16,10 +16,10 @@ const LONGEST: Millis = Millis::seconds(10 * 366 * 24 * 3600);
 const SHORTEST: Millis = Millis::seconds(1);
 /// Coarser simulations would say nothing about waits.
 const COARSEST: Millis = Millis::seconds(60);
-const MOST_POOLS: usize = 1000;
-const MOST_SEEDS: u32 = 10_000;
+const MAX_POOLS: usize = 1000;
+const MAX_SEEDS: u32 = 10_000;
 /// A million dollars an hour.
-const MOST_EXPENSIVE: u64 = 1_000_000_000_000;
+const MAX_PRICE: u64 = 1_000_000_000_000;
 
 /// What is wrong in a scenario.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -78,8 +78,8 @@ impl Scenario {
     pub fn check(&self) -> Checked {
         unique("sizes", self.sizes.iter().map(|size| &size.name))?;
         unique("pools", self.pools.iter().map(|pool| &pool.name))?;
-        if self.pools.is_empty() || self.pools.len() > MOST_POOLS {
-            let reason = format!("has {} pools; give 1 to {MOST_POOLS}", self.pools.len());
+        if self.pools.is_empty() || self.pools.len() > MAX_POOLS {
+            let reason = format!("has {} pools; give 1 to {MAX_POOLS}", self.pools.len());
             return refuse("pools", reason);
         }
         for (at, size) in self.sizes.iter().enumerate() {
@@ -106,8 +106,8 @@ impl Scenario {
             }
         }
         match self.seeds.count {
-            1..=MOST_SEEDS => Ok(()),
-            count => refuse("seeds.count", format!("is {count}; give 1 to {MOST_SEEDS}")),
+            1..=MAX_SEEDS => Ok(()),
+            count => refuse("seeds.count", format!("is {count}; give 1 to {MAX_SEEDS}")),
         }
     }
 
@@ -191,13 +191,13 @@ fn check_size(field: &str, size: &PricedSize) -> Checked {
     if size.capacity.vcpu == 0 {
         return refuse(format!("{field}.capacity.vcpu"), "is 0; a VM has at least 1");
     }
-    let most = 1000 * Gpus::COUNT as u32;
-    if size.capacity.gpu_milli > most || !size.capacity.gpu_milli.is_multiple_of(1000) {
-        let reason = format!("is {}; give whole GPUs in thousandths, up to {most}", size.capacity.gpu_milli);
+    let max = 1000 * Gpus::COUNT as u32;
+    if size.capacity.gpu_milli > max || !size.capacity.gpu_milli.is_multiple_of(1000) {
+        let reason = format!("is {}; give whole GPUs in thousandths, up to {max}", size.capacity.gpu_milli);
         return refuse(format!("{field}.capacity.gpu_milli"), reason);
     }
     for (name, price) in [("dedicated", size.dedicated), ("low_priority", size.low_priority)] {
-        if price.is_some_and(|price| price > MOST_EXPENSIVE) {
+        if price.is_some_and(|price| price > MAX_PRICE) {
             let reason = "is more than a million dollars an hour; is it in millionths of a dollar?";
             return refuse(format!("{field}.{name}"), reason);
         }

@@ -5,7 +5,7 @@ use crate::scenario::{PlannedPool, PricedSize, Scenario};
 use tidegate_scheduler::sorting::CompactSort;
 
 /// Each pool costs two more simulations a seed, so only the largest ones are changed.
-const MOST_POOLS: usize = 3;
+const MAX_POOLS: usize = 3;
 
 /// A case for one node more and one for one node less in each of the largest pools.
 pub fn steps(base: &Case) -> Vec<Case> {
@@ -17,21 +17,21 @@ pub fn steps(base: &Case) -> Vec<Case> {
         size(pool).map_or(0, |size| u64::from(size.capacity.vcpu) * u64::from(pool.max_nodes))
     };
     pools.compact_sort_by_key(|at| std::cmp::Reverse(vcpu(at)));
-    pools.truncate(MOST_POOLS);
+    pools.truncate(MAX_POOLS);
     let changed = |at: usize, more: bool| {
-        let name = in_words(&scenario.pools[at], size(&scenario.pools[at])?, more);
-        Some(Case { name, scenario: changed(scenario, at, more)?, ..base.clone() })
+        let name = describe_step(&scenario.pools[at], size(&scenario.pools[at])?, more);
+        Some(Case { name, scenario: apply_step(scenario, at, more)?, ..base.clone() })
     };
     pools.into_iter().flat_map(|at| [changed(at, true), changed(at, false)]).flatten().collect()
 }
 
-fn in_words(pool: &PlannedPool, size: &PricedSize, more: bool) -> String {
-    let (sign, word) = if more { ('+', "more") } else { ('-', "less") };
-    format!("{sign}{} vCPU of {}: one node {word} in pool {}", size.capacity.vcpu, size.family, pool.name)
+fn describe_step(pool: &PlannedPool, size: &PricedSize, more: bool) -> String {
+    let (sign, label) = if more { ('+', "more") } else { ('-', "less") };
+    format!("{sign}{} vCPU of {}: one node {label} in pool {}", size.capacity.vcpu, size.family, pool.name)
 }
 
 /// `None` if the pool would have no node. Each quota of the pool changes by the node's vCPU.
-fn changed(scenario: &Scenario, at: usize, more: bool) -> Option<Scenario> {
+fn apply_step(scenario: &Scenario, at: usize, more: bool) -> Option<Scenario> {
     let mut changed = scenario.clone();
     let pool = &mut changed.pools[at];
     let nodes = if more { pool.max_nodes + 1 } else { pool.max_nodes - 1 };

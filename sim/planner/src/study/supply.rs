@@ -31,7 +31,7 @@ impl PoolSupply {
     }
 }
 
-pub(super) fn of_pools(scenario: &Scenario, outcome: &ClusterOutcome) -> Vec<PoolSupply> {
+pub(super) fn collect_supply(scenario: &Scenario, outcome: &ClusterOutcome) -> Vec<PoolSupply> {
     let pools = scenario.pools.iter().zip(&outcome.pools);
     let supply = pools.map(|(plan, pool)| {
         let points: Vec<[u64; 3]> = pool.series.points().map(|(_, values)| values).collect();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tidegate_scheduler::policy::Backfill;
 
 use super::{Case, Jobs, Simulated, StudyWorkload};
-use crate::summary::words::{number, span};
+use crate::summary::text::{number, span};
 use crate::summary::{Figure, Group};
 use crate::workload::Workload;
 use tidegate_sim_base::Micros;
@@ -64,7 +64,7 @@ impl<'a> MissingTimeLimits<'a> {
     }
 
     /// The same with what limits would save, by the first seed of both simulations.
-    pub fn saving(&self, without: &Simulated, with: &Simulated) -> Option<String> {
+    pub fn describe_saving(&self, without: &Simulated, with: &Simulated) -> Option<String> {
         let without = first(without, Figure::WaitMean)?;
         let with = first(with, Figure::WaitMean)?;
         Some(format!(

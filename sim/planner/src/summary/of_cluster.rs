@@ -9,7 +9,7 @@ use super::overload::PoolLoad;
 use super::{Figure, Group, SimulationFigures};
 use crate::cluster::{
     ByReason, ClusterOutcome, Fate, Limit, PoolOutcome, ResourceUse, SimulatedJob, UnpaidWork, WaitsByLimit,
-    shakes,
+    arrival_jitter,
 };
 use crate::outcome::{Figures, Measured, Sample, Span};
 use crate::scenario::Scenario;
@@ -20,7 +20,11 @@ const HOUR_MILLIS: f64 = 3_600_000.0;
 const DOLLAR_MICROS: f64 = 1e6;
 
 /// Figures of all jobs, and of each pool and team.
-pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOutcome) -> SimulationFigures {
+pub fn summarize_cluster(
+    workload: &Workload,
+    scenario: &Scenario,
+    outcome: &ClusterOutcome,
+) -> SimulationFigures {
     let span = Span { warm_up: Micros::millis(scenario.warm_up.0), end: outcome.ended };
     let pools = PoolsByName::of(scenario);
     let names: Vec<Arc<str>> = scenario.pools.iter().map(|pool| Arc::from(&*pool.name)).collect();
@@ -29,7 +33,7 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
     let jobs = || workload.jobs.iter().zip(&outcome.jobs);
     let groups = |job: &WorkloadJob, simulated: &SimulatedJob| {
         let queued_in = || Some(Arc::clone(&names[usize::from(simulated.pool?)]));
-        let pool = pools.of_job(job).or_else(queued_in).map(Group::Pool);
+        let pool = pools.find_for_job(job).or_else(queued_in).map(Group::Pool);
         let team = has_teams.then(|| job.team.clone().map_or(Group::NoTeam, Group::Team));
         std::iter::once(Group::All).chain(pool).chain(team)
     };
@@ -37,7 +41,7 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
         groups(job, simulated).for_each(|group| sums.entry(group).or_default().add(simulated));
     }
     let simulated = |simulated: &SimulatedJob| !matches!(simulated.fate, Fate::Later | Fate::NeverFits(_));
-    let later = shakes(scenario, outcome.seed);
+    let later = arrival_jitter(scenario, outcome.seed);
     let numbered = (0..).zip(jobs()).filter(|(_, (_, job))| simulated(job));
     let samples = numbered.flat_map(|(number, (job, simulated))| {
         let submitted = job.submitted.after(later(number));
@@ -56,7 +60,7 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
     write_costs(outcome, has_teams, &mut all);
     write_unpaid_work(outcome.unpaid_work(workload), &mut all);
     let mut worst = 0.0_f64;
-    for (name, load) in names.into_iter().zip(PoolLoad::of_pools(workload, scenario, outcome)) {
+    for (name, load) in names.into_iter().zip(PoolLoad::for_pools(workload, scenario, outcome)) {
         // The jobs that a stopped simulation leaves waiting say nothing.
         let overload = if outcome.is_complete { load.overload() } else { 0.0 };
         worst = overload.max(worst);
@@ -79,7 +83,7 @@ impl<'a> PoolsByName<'a> {
         }
     }
 
-    fn of_job(&self, job: &WorkloadJob) -> Option<Arc<str>> {
+    fn find_for_job(&self, job: &WorkloadJob) -> Option<Arc<str>> {
         let named = job.pool.as_deref().and_then(|name| self.names.get(name));
         let only = || self.names.values().next().filter(|_| self.names.len() == 1);
         named.or_else(only).cloned()
@@ -146,7 +150,7 @@ fn write_costs(outcome: &ClusterOutcome, has_teams: bool, all: &mut SimulationFi
     for pool in &outcome.pools {
         let figures = all.entry(Group::Pool(Arc::from(&*pool.name))).or_default();
         put_nodes(figures, std::slice::from_ref(pool));
-        figures.insert(Figure::MostVms, exactly(f64::from(pool.most_vms)));
+        figures.insert(Figure::MostVms, exactly(f64::from(pool.max_vms)));
     }
     put_nodes(all.entry(Group::All).or_default(), &outcome.pools);
     for team in &outcome.teams {

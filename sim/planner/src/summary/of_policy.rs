@@ -9,7 +9,7 @@ use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
 /// Figures of all jobs, and of each team.
-pub fn of_policy(jobs: &[WorkloadJob], replay: &PolicyReplay) -> SimulationFigures {
+pub fn summarize_policy(jobs: &[WorkloadJob], replay: &PolicyReplay) -> SimulationFigures {
     let has_teams = jobs.iter().any(|job| job.team.is_some());
     let mut too_large = replay.too_large.iter().peekable();
     let fits = |at: &usize| too_large.next_if(|large| *large == at).is_none();

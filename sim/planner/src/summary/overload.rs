@@ -1,11 +1,11 @@
 //! Whether a pool gets more work than it can do. A simulation goes on until all jobs have ended, so its end does not tell.
 
-use crate::cluster::{ClusterOutcome, Limit, part_of_vm, work_of};
+use crate::cluster::{ClusterOutcome, Limit, part_of_vm, total_work};
 use crate::scenario::Scenario;
 use crate::workload::Workload;
 
 /// A backlog of less than this part of the jobs, or of their work, may be chance.
-const LEAST: f64 = 0.02;
+const MIN_BACKLOG: f64 = 0.02;
 
 /// Whether jobs come within twice their mean run time. Their rate then says nothing about the nodes that they need.
 pub(crate) fn is_batch(window: f64, mean_run_time: f64) -> bool {
@@ -32,7 +32,7 @@ pub(super) struct PoolLoad {
 
 impl PoolLoad {
     /// In the order of the scenario.
-    pub(super) fn of_pools(
+    pub(super) fn for_pools(
         workload: &Workload,
         scenario: &Scenario,
         outcome: &ClusterOutcome,
@@ -46,7 +46,7 @@ impl PoolLoad {
             let pool = simulated.pool.map(usize::from).filter(|_| (from..until).contains(&submitted));
             let Some((pool, size)) = pool.and_then(|pool| Some((pool, sizes[pool]?))) else { continue };
             let vms = part_of_vm(job, &size.capacity) as f64 / 1000.0 * f64::from(job.instances);
-            let runs = work_of(job, scenario).0 as f64;
+            let runs = total_work(job, scenario).0 as f64;
             let work = vms * runs;
             // More nodes would boot no faster, so a boot is no backlog.
             let waited = simulated.waits.total().since(simulated.waits.of(Limit::Boot)).0;
@@ -78,7 +78,8 @@ impl PoolLoad {
     /// window, or if the jobs are a batch that gets done: a peak is no overload.
     pub(super) fn overload(&self) -> f64 {
         let lasts = self.queue.1.saturating_sub(self.queue.0) >= self.window / 2;
-        let is_large = self.waiting_jobs > LEAST * self.jobs && self.waiting_work > LEAST * self.work;
+        let is_large =
+            self.waiting_jobs > MIN_BACKLOG * self.jobs && self.waiting_work > MIN_BACKLOG * self.work;
         let is_batch = is_batch(self.window as f64, self.runs / self.jobs);
         if lasts && is_large && (self.is_cut_off || !is_batch) { self.waiting_work / self.work } else { 0.0 }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::words::{number, span, value};
+use super::text::{number, span, value};
 use super::{SeedBand, Unit};
 use crate::cluster::CostWindow;
 use crate::scenario::Scenario;
@@ -44,7 +44,7 @@ pub(crate) fn has_rate(window: CostWindow, needed: Option<&str>) -> bool {
 }
 
 /// The cost of all jobs, with their window.
-pub(crate) fn of_these_runs(dollars: f64, window: CostWindow) -> String {
+pub(crate) fn format_total_cost(dollars: f64, window: CostWindow) -> String {
     let cost = value(Unit::Dollars, dollars);
     // The window of a batch may be its run time.
     let time = if window.is_batch() {
@@ -63,7 +63,7 @@ pub(crate) fn no_price(never_starts: f64) -> Option<String> {
 }
 
 /// What stands before a cost.
-pub(crate) fn at_least(cost: &SeedBand) -> &'static str {
+pub(crate) fn cost_prefix(cost: &SeedBand) -> &'static str {
     if cost.at_least { "at least " } else { "" }
 }
 

@@ -9,7 +9,7 @@ use tidegate_scheduler::resources::Resources;
 
 use super::{Workload, WorkloadJob};
 use crate::scenario::PricedSize;
-use crate::summary::words::number;
+use crate::summary::text::number;
 
 /// What a job with GPUs may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,8 +36,8 @@ impl Workload {
             "The CPUs or memory of {} of {} runs were cut to what comes with their GPUs, at most from {} to {}.",
             number(cuts.len() as f64),
             number(self.jobs.len() as f64),
-            in_words(&self.jobs[deepest].needs),
-            in_words(&kept)
+            format_needs(&self.jobs[deepest].needs),
+            format_needs(&kept)
         ));
         for (at, needs) in cuts {
             workload.jobs[at].needs = needs;
@@ -65,7 +65,7 @@ fn cut(job: &WorkloadJob, sizes: &[&PricedSize], limit: CutTo) -> Option<Resourc
     sizes.iter().filter_map(on).max().map(|(.., kept)| kept)
 }
 
-fn in_words(needs: &Resources) -> String {
+fn format_needs(needs: &Resources) -> String {
     match needs.memory_mib {
         0 => format!("{} vCPU", needs.vcpu),
         mib => format!("{} vCPU and {} GiB", needs.vcpu, number(mib.div_ceil(1024) as f64)),

@@ -172,7 +172,7 @@ impl RunTimes {
 
 /// A normally distributed number by the method of Box and Muller. The functions of `libm` give the same on every machine.
 fn normal(random: &mut Random) -> f64 {
-    let mut uniform = || ((random.bits() >> 11) + 1) as f64 / (1u64 << 53) as f64;
+    let mut uniform = || ((random.next_u64() >> 11) + 1) as f64 / (1u64 << 53) as f64;
     let radius = uniform();
     let angle = uniform();
     libm::sqrt(-2.0 * libm::log(radius)) * libm::cos(std::f64::consts::TAU * angle)
@@ -232,8 +232,8 @@ mod tests {
         for (at, (ours, expected)) in shares.into_iter().enumerate() {
             assert!((ours - expected).abs() < 0.016, "share {at} is {ours} instead of {expected}");
         }
-        assert!(jobs.iter().all(|job| job.requested.is_some_and(|asked| asked.0 >= job.runs.0)));
-        assert!(jobs.iter().all(|job| job.requested.is_some_and(|asked| asked.0 <= 10 * job.runs.0)));
+        assert!(jobs.iter().all(|job| job.requested.is_some_and(|limit| limit.0 >= job.runs.0)));
+        assert!(jobs.iter().all(|job| job.requested.is_some_and(|limit| limit.0 <= 10 * job.runs.0)));
     }
 
     #[test]

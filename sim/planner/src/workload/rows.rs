@@ -60,7 +60,7 @@ impl RowCounts {
     }
 
     /// The rows that were left out although they stand for jobs.
-    pub fn lost(&self) -> u64 {
+    pub fn count_lost(&self) -> u64 {
         let harmless = [RowRule::STEP, RowRule::TWICE, RowRule::NO_JOB];
         self.left_out.iter().filter(|(rule, _)| !harmless.contains(rule)).map(|(_, rows)| rows.count).sum()
     }
@@ -68,7 +68,7 @@ impl RowCounts {
     /// Whether so many jobs were left out that the others may not represent the trace.
     pub fn are_doubtful(&self) -> bool {
         let kept = self.used + self.repaired.values().map(|rows| rows.count).sum::<u64>();
-        self.lost() * 100 > (kept + self.lost()) * DOUBTFUL_PERCENT
+        self.count_lost() * 100 > (kept + self.count_lost()) * DOUBTFUL_PERCENT
     }
 
     /// The number of rows of the trace.

@@ -71,7 +71,7 @@ pub fn scale(workload: &Workload, percent: u32, seed: u64) -> (Workload, ScaledL
         begins: workload.begins,
         drawn_for: workload.drawn_for,
         is_history: workload.is_history,
-        processors: workload.processors,
+        cpus: workload.cpus,
         rows: workload.rows.clone(),
         notes: workload.notes.clone(),
         reading: workload.reading.clone(),

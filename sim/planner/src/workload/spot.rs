@@ -107,11 +107,12 @@ fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError>
     let mut traces = SpotTraces::default();
     let mut first = None;
     while table.next(&mut row)? {
-        let cell =
-            |column: Option<usize>| table.cell(&row, column.unwrap_or(usize::MAX)).map_err(RowRefusal::Trace);
+        let cell = |column: Option<usize>| {
+            table.read_cell(&row, column.unwrap_or(usize::MAX)).map_err(RowRefusal::Trace)
+        };
         let mut read = || -> Result<(), RowRefusal> {
-            let from = values.duration(&cell(from)?)?.ok_or(NO_VALUE)?;
-            let until = values.duration(&cell(until)?)?.ok_or(NO_VALUE)?;
+            let from = values.parse_duration(&cell(from)?)?.ok_or(NO_VALUE)?;
+            let until = values.parse_duration(&cell(until)?)?.ok_or(NO_VALUE)?;
             if from < 0 || until <= from {
                 return Err(NO_SPAN.into());
             }
@@ -123,7 +124,7 @@ fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError>
                     continue;
                 }
                 let value = if is_price {
-                    values.number(&cell(column)?)?.map(dollars)
+                    values.parse_number(&cell(column)?)?.map(dollars)
                 } else {
                     values.count(&cell(column)?)?.map(u64::from)
                 };

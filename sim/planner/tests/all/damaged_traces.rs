@@ -18,7 +18,7 @@ fn damage(text: &[u8], random: &mut Random) -> Vec<u8> {
         let new = match random.below(5) {
             0 => Vec::new(),
             1 => part.repeat(2),
-            2 => vec![random.bits() as u8],
+            2 => vec![random.next_u64() as u8],
             3 => b"99999999999999999999".to_vec(),
             _ => random
                 .pick(&[&b"-1"[..], b"\"", b"\n", b",", b";", b"1e308", b"nan", b"0", b":"])

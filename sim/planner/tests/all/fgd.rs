@@ -8,7 +8,7 @@ use study::{Fill, JUDGED_AT, PodPolicy, Pods, PolicyResult, PublishedResults, Tr
 
 /// The published lists, if they are available next to the repository.
 fn lists() -> Option<PathBuf> {
-    tidegate_skip::shared_folder("fgd", "data/openb")
+    tidegate_skip::find_shared_folder("fgd", "data/openb")
 }
 
 #[test]

@@ -11,7 +11,7 @@ mod typed_commands;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use tidegate_planner::question::{Answer, AnswerError, Inquiry, SearchProgress, answer};
+use tidegate_planner::question::{Answer, Inquiry, QuestionFailure, SearchProgress, answer};
 use tidegate_planner::scenario::{PlannedPool, PlannedQuota, PricedSize, Scenario, Seeds};
 use tidegate_planner::study::{Jobs, StudyWorkload};
 use tidegate_planner::workload::{Workload, WorkloadJob};
@@ -92,7 +92,7 @@ fn inquiry<'a>(scenario: &'a Scenario, jobs: &'a Jobs) -> Inquiry<'a> {
     }
 }
 
-fn ask(question: &str, scenario: &Scenario, workload: &Workload) -> Result<Answer, AnswerError> {
+fn query(question: &str, scenario: &Scenario, workload: &Workload) -> Result<Answer, QuestionFailure> {
     let question = question.parse().unwrap_or_else(|error| panic!("{error}"));
     let answer = answer(&question, &inquiry(scenario, &trace(workload)));
     match &answer {

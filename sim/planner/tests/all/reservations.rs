@@ -11,7 +11,7 @@ use tidegate_scheduler::event::{Event, What};
 use tidegate_scheduler::forecast::{DurationModel, Simulation};
 use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::index::Index;
-use tidegate_scheduler::plan::{self, DrainMode, ReservedNodes, Situation};
+use tidegate_scheduler::plan::{self, DrainMode, PlanInput, ReservedNodes};
 use tidegate_scheduler::policy::{Backfill, Gang, PoolPolicy};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Attempt;
@@ -56,9 +56,9 @@ fn reservations(simulation: &Simulation<Exact>) -> Vec<ReservedNodes> {
     let silent = BTreeSet::new();
     let now = simulation.now();
     let wall = state.wall();
-    let situation = Situation { state, now, wall, silent: &silent, drain: DrainMode::No, limits: &limits };
+    let input = PlanInput { state, now, wall, silent: &silent, drain: DrainMode::No, limits: &limits };
     let pools = state.pools().map(|(id, _)| id).collect();
-    plan::plan(&situation, &mut Index::of(state), &pools).kept
+    plan::plan(&input, &mut Index::of(state), &pools).kept
 }
 
 /// Returns how many runs got a reservation, and how many of them started later than reserved.

@@ -9,7 +9,7 @@ use tidegate_sim_base::Micros;
 
 /// A trace of the shared data, if it is there.
 fn open(name: &str) -> Option<BufReader<File>> {
-    let path = tidegate_skip::shared_folder("traces", &format!("data/{name}"))?;
+    let path = tidegate_skip::find_shared_folder("traces", &format!("data/{name}"))?;
     Some(BufReader::new(File::open(path).expect("the trace can be opened")))
 }
 
@@ -31,7 +31,7 @@ fn hours(workload: &Workload) -> u128 {
 #[test]
 fn kth_sp2_has_its_28481_jobs() {
     let Some(log) = trace("swf/kth_sp2_raw.swf.gz", &TraceOptions::default()) else { return };
-    assert_eq!((log.rows.total(), log.jobs.len(), log.processors), (28_489, 28_481, Some(100)));
+    assert_eq!((log.rows.total(), log.jobs.len(), log.cpus), (28_489, 28_481, Some(100)));
     assert_eq!(log.begins.expect("the log has dates").0, 843_480_031_000_000);
     assert_eq!(
         changes(&log),
@@ -48,7 +48,7 @@ fn kth_sp2_has_its_28481_jobs() {
 fn lublin_256_has_its_10000_jobs_under_both_rules() {
     let zhang = TraceOptions { swf: SwfRules::Zhang, ..TraceOptions::default() };
     let Some(log) = trace("swf/lublin_256.swf.gz", &zhang) else { return };
-    assert_eq!((log.rows.total(), log.jobs.len(), log.processors), (10_000, 10_000, Some(256)));
+    assert_eq!((log.rows.total(), log.jobs.len(), log.cpus), (10_000, 10_000, Some(256)));
     assert!(log.jobs.iter().all(|job| job.requested == Some(job.runs)));
     let Some(log) = trace("swf/lublin_256.swf.gz", &TraceOptions::default()) else { return };
     assert_eq!(log.jobs.len(), 10_000);
@@ -59,7 +59,7 @@ fn lublin_256_has_its_10000_jobs_under_both_rules() {
 fn batsim_has_its_801_jobs() {
     let Some(jobs) = trace("batsim/medium_late_jobs.csv", &TraceOptions::default()) else { return };
     assert_eq!((jobs.rows.used, jobs.rows.total(), jobs.jobs.len()), (801, 801, 801));
-    assert_eq!((jobs.jobs[1].submitted, jobs.jobs[1].processors()), (Micros(4_709_164), 2));
+    assert_eq!((jobs.jobs[1].submitted, jobs.jobs[1].cpus()), (Micros(4_709_164), 2));
     assert!(jobs.jobs.iter().any(|job| &*job.name == "424242" && job.submitted == Micros::seconds(16_000)));
 }
 

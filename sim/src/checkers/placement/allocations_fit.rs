@@ -19,7 +19,7 @@ pub(crate) struct AllocationsFit {
 }
 
 /// GPUs of a node that are allocated more than once.
-fn overbooked(state: &State, node: NodeId) -> Vec<usize> {
+fn find_overbooked(state: &State, node: NodeId) -> Vec<usize> {
     let mut taken: BTreeMap<usize, u32> = BTreeMap::new();
     for (_, attempt) in state.attempts().filter(|(_, attempt)| attempt.node == node) {
         let each = attempt.resources.gpu_milli.min(1000);
@@ -69,7 +69,7 @@ impl AllocationsFit {
                 at.index, entry.phase
             ));
         }
-        let overbooked = if sum.gpu_milli > 0 { overbooked(at.after, node) } else { Vec::new() };
+        let overbooked = if sum.gpu_milli > 0 { find_overbooked(at.after, node) } else { Vec::new() };
         if !overbooked.is_empty() {
             problems.push(format!(
                 "S4 allocations: entry {}: GPUs {overbooked:?} of {node} are allocated more than once",

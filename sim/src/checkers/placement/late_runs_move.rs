@@ -24,7 +24,7 @@ pub(crate) struct LateRunsMove {
 }
 
 fn is_late(run: &Run, now: Millis) -> bool {
-    let deadline = run.terms.as_ref().and_then(|terms| terms.deadline);
+    let deadline = run.terms.as_ref().and_then(|extras| extras.deadline);
     startable(run) > 0 && deadline.is_some_and(|deadline| run.queued.after(deadline) < now)
 }
 

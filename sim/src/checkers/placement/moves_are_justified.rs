@@ -13,21 +13,21 @@ use tidegate_scheduler::time::Millis;
 
 pub(crate) struct MovesAreJustified;
 
-fn was_evicted_too_often(run: &Run, most: u16) -> bool {
+fn was_evicted_too_often(run: &Run, max: u16) -> bool {
     let evicted = |element| match run.elements.state(element) {
         Some(ElementState::Waiting(tries)) => tries.evicted,
         _ => 0,
     };
-    (0..run.elements.count()).any(|element| evicted(element) >= most)
+    (0..run.elements.count()).any(|element| evicted(element) >= max)
 }
 
 /// Whether a run leaves a pool that has a node on its way or can request one.
 fn leaves_nodes(state: &State, id: RunId, now: Millis) -> bool {
     let Some(run) = state.run(id) else { return false };
-    let terms = run.terms.as_ref();
-    let is_tired = terms.and_then(|terms| terms.dedicated_after);
-    if terms.is_some_and(|terms| terms.deadline.is_some())
-        || is_tired.is_some_and(|most| was_evicted_too_often(run, most))
+    let extras = run.terms.as_ref();
+    let is_tired = extras.and_then(|extras| extras.dedicated_after);
+    if extras.is_some_and(|extras| extras.deadline.is_some())
+        || is_tired.is_some_and(|max| was_evicted_too_often(run, max))
     {
         return false;
     }

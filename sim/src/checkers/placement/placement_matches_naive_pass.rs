@@ -24,7 +24,7 @@ pub(crate) struct PlacementMatchesNaivePass;
 type PlannedStart = (RunId, u32, Vec<Place>);
 
 /// The starts that a plan contains, by pool.
-fn decided(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDeque<PlannedStart>> {
+fn collect_starts(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDeque<PlannedStart>> {
     let mut decided: BTreeMap<PoolId, VecDeque<PlannedStart>> = BTreeMap::new();
     for command in commands {
         let Command::Plan(plan) = command else { continue };
@@ -135,7 +135,7 @@ fn judge(
 ) -> Vec<String> {
     let now = context.now;
     let planned = commands.iter().filter(|command| matches!(command, Command::Plan(_))).count();
-    let mut decided = decided(commands, state);
+    let mut decided = collect_starts(commands, state);
     let mut broken = Vec::new();
     let mut limits: BTreeMap<WorkspaceId, NaiveRunningLimit> = BTreeMap::new();
     // Each pass begins with another pool.
@@ -175,7 +175,7 @@ fn judge(
 impl Checker for PlacementMatchesNaivePass {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let Some(silent) = at.silent else { return };
-        let context = PassContext { silent, now: at.after.now(), patience: at.limits.patience };
+        let context = PassContext { silent, now: at.after.now(), reserve_after: at.limits.patience };
         let broken = judge(at.commands, at.before, &context, at.limits.placements_per_pass, coverage);
         problems.extend(broken.into_iter().map(|what| format!("S2 placement: entry {}: {what}", at.index)));
     }
@@ -184,7 +184,7 @@ impl Checker for PlacementMatchesNaivePass {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, part, pool, request, submit};
+    use crate::example::{add_node, apply, part, pool, request, submit};
     use tidegate_scheduler::command::{ClientCommand, RunLimits, Scheduling, Submit};
     use tidegate_scheduler::ids::{NodeId, Slot};
     use tidegate_scheduler::resources::Need;
@@ -201,14 +201,19 @@ mod tests {
         let submit = |submit| request(ClientCommand::Submit(Box::new(submit)));
         apply(&mut state, vec![request(pool("main", 4)), submit(first)]);
         let id = state.pools().next().expect("the pool").0;
-        node(&mut state, id);
+        add_node(&mut state, id);
         apply(&mut state, vec![start(1, 0, 1)]);
-        node(&mut state, id);
+        add_node(&mut state, id);
         state
     }
 
-    fn judged(commands: &[Command], state: &State, silent: &BTreeSet<NodeId>, budget: usize) -> Vec<String> {
-        let context = PassContext { silent, now: Millis(0), patience: Millis::seconds(3600) };
+    fn run_judge(
+        commands: &[Command],
+        state: &State,
+        silent: &BTreeSet<NodeId>,
+        budget: usize,
+    ) -> Vec<String> {
+        let context = PassContext { silent, now: Millis(0), reserve_after: Millis::seconds(3600) };
         judge(commands, state, &context, budget, &mut Coverage::default())
     }
 
@@ -224,7 +229,7 @@ mod tests {
     #[test]
     fn wrong_nodes_and_a_wrong_order_are_found() {
         let none = BTreeSet::new();
-        let is_right = |state: &State, commands: &[Command]| judged(commands, state, &none, 9).is_empty();
+        let is_right = |state: &State, commands: &[Command]| run_judge(commands, state, &none, 9).is_empty();
         let small = with(part(1), &[50, 90]);
         assert!(is_right(&small, &[start(3, 0, 1), start(2, 0, 1)]));
         assert!(!is_right(&small, &[start(2, 0, 1), start(3, 0, 1)]), "the wrong order");
@@ -239,11 +244,11 @@ mod tests {
     #[test]
     fn a_pass_may_run_out_of_steps_and_avoids_silent_nodes() {
         let state = with(part(1), &[50, 90]);
-        assert!(judged(&[start(3, 0, 1)], &state, &BTreeSet::new(), 1).is_empty());
-        assert!(!judged(&[start(2, 0, 1)], &state, &BTreeSet::new(), 1).is_empty());
+        assert!(run_judge(&[start(3, 0, 1)], &state, &BTreeSet::new(), 1).is_empty());
+        assert!(!run_judge(&[start(2, 0, 1)], &state, &BTreeSet::new(), 1).is_empty());
         let silent = [NodeId(1)].into();
-        assert!(judged(&[start(3, 0, 2), start(2, 0, 2)], &state, &silent, 9).is_empty());
-        assert!(!judged(&[start(3, 0, 1), start(2, 0, 1)], &state, &silent, 9).is_empty());
+        assert!(run_judge(&[start(3, 0, 2), start(2, 0, 2)], &state, &silent, 9).is_empty());
+        assert!(!run_judge(&[start(3, 0, 1), start(2, 0, 1)], &state, &silent, 9).is_empty());
     }
 
     #[test]
@@ -256,15 +261,15 @@ mod tests {
         let commands = vec![request(pool("main", 4)), of_team("a", "x"), of_team("b", "y")];
         apply(&mut state, commands);
         let id = state.pools().next().expect("the pool").0;
-        node(&mut state, id);
+        add_node(&mut state, id);
         let none = BTreeSet::new();
         let pass = [start(1, 0, 1), start(2, 0, 1), start(1, 1, 1), start(2, 1, 1)];
-        assert_eq!(judged(&pass, &state, &none, 9), Vec::<String>::new());
+        assert_eq!(run_judge(&pass, &state, &none, 9), Vec::<String>::new());
         let one_team = [start(1, 0, 1), start(1, 1, 1), start(2, 0, 1), start(2, 1, 1)];
-        assert!(!judged(&one_team, &state, &none, 9).is_empty());
+        assert!(!run_judge(&one_team, &state, &none, 9).is_empty());
         let limits = RunLimits { max_running: Some(3), max_open: None };
         apply(&mut state, vec![request(ClientCommand::SetWorkspace { workspace: "default".into(), limits })]);
-        assert!(!judged(&pass, &state, &none, 9).is_empty());
-        assert_eq!(judged(&pass[..3], &state, &none, 9), Vec::<String>::new());
+        assert!(!run_judge(&pass, &state, &none, 9).is_empty());
+        assert_eq!(run_judge(&pass[..3], &state, &none, 9), Vec::<String>::new());
     }
 }

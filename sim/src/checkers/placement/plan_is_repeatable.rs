@@ -7,7 +7,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, PlanCommand};
 use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::index::Index;
-use tidegate_scheduler::plan::{self, DrainMode, Situation};
+use tidegate_scheduler::plan::{self, DrainMode, PlanInput};
 use tidegate_scheduler::time::Millis;
 
 /// How long decisions that depend on other pools may be late: a little longer than the planner's pause
@@ -22,7 +22,7 @@ pub(crate) struct PlanIsRepeatable {
 }
 
 /// The pool that a decision concerns.
-fn pool_of(command: &PlanCommand, state: &State) -> Option<PoolId> {
+fn find_pool(command: &PlanCommand, state: &State) -> Option<PoolId> {
     match command {
         PlanCommand::Start { slot, .. } => state.run(slot.run).map(|run| run.pool),
         PlanCommand::StartGang { run, .. } => state.run(*run).map(|run| run.pool),
@@ -95,23 +95,23 @@ impl Checker for PlanIsRepeatable {
         let state = at.before;
         let wall = at.after.wall();
         let limits = at.limits;
-        let situation = Situation { state, now, wall, silent, drain: DrainMode::No, limits };
-        let fresh = plan::plan(&situation, &mut index, &dirty);
+        let input = PlanInput { state, now, wall, silent, drain: DrainMode::No, limits };
+        let fresh = plan::plan(&input, &mut index, &dirty);
         if !fresh.unfinished.is_empty() || fresh.commands.len() >= at.limits.placements_per_pass {
             return;
         }
         // Free quota may come and go with other pools, and may be held for an earlier run: requests for nodes
         // are then not due at once.
-        let asks = |plan: &PlanCommand| {
+        let is_request = |plan: &PlanCommand| {
             matches!(plan, PlanCommand::RequestNode { .. } | PlanCommand::RequestNodes { .. })
         };
         let is_due = |plan: &PlanCommand| {
-            due(plan) == DecisionDeadline::Now && (fresh.holds.is_empty() || !asks(plan))
+            due(plan) == DecisionDeadline::Now && (fresh.holds.is_empty() || !is_request(plan))
         };
         let all = |commands: &[PlanCommand]| {
             let mut by_pool: BTreeMap<Option<PoolId>, Vec<PlanCommand>> = BTreeMap::new();
             for command in commands.iter().filter(|plan| due(plan) != DecisionDeadline::Elsewhere) {
-                let pool = if is_due(command) { pool_of(command, at.before) } else { None };
+                let pool = if is_due(command) { find_pool(command, at.before) } else { None };
                 by_pool.entry(pool).or_default().push(command.clone());
             }
             by_pool

@@ -59,7 +59,7 @@ pub(crate) struct ScanContext<'a> {
     /// Nodes whose agent the leader has not heard for a while, by the messages that really arrived.
     pub(crate) silent: &'a dyn Fn(NodeId) -> bool,
     pub(crate) now: Millis,
-    pub(crate) patience: Millis,
+    pub(crate) timeout: Millis,
 }
 
 fn waiting(state: &State, pool: PoolId) -> impl Iterator<Item = (RunId, &Run)> {
@@ -190,7 +190,7 @@ fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Op
     }
     let silent: BTreeSet<NodeId> =
         nodes(state, id).map(|(node, _)| node).filter(|node| (context.silent)(*node)).collect();
-    let seen = PassContext { silent: &silent, now: context.now, patience: context.patience };
+    let seen = PassContext { silent: &silent, now: context.now, reserve_after: context.timeout };
     let limit = NaiveRunningLimit::of(state, pool.workspace, &seen);
     let mut pass = NaivePass::of(state, id, &seen, limit)?;
     if let Some(next_start) = pass.next() {

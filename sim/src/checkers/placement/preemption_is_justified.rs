@@ -41,7 +41,7 @@ fn may_go(state: &State, pool: &Pool, waits: &Run, victim: Fence, now: Millis) -
     if attempt.stopping.is_some() {
         return Err("it is stopping already");
     }
-    if run.terms.as_ref().is_some_and(|terms| terms.protected) {
+    if run.terms.as_ref().is_some_and(|extras| extras.protected) {
         return Err("it is protected");
     }
     if now < attempt.placed.after(policy.min_run_time) || attempt.tries.preempted >= agreed::PREEMPTIONS {
@@ -134,7 +134,7 @@ impl Checker for PreemptionIsJustified {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, part, request, settings, submit};
+    use crate::example::{add_node, apply, part, request, settings, submit};
     use tidegate_scheduler::command::{ClientCommand, PoolSettings, Submit};
     use tidegate_scheduler::ids::{PoolId, Slot};
     use tidegate_scheduler::policy::PoolPolicy;
@@ -148,7 +148,7 @@ mod tests {
             request(ClientCommand::Submit(Box::new(Submit { priority, ..submit(name, 1, part(vcpu)) })))
         };
         apply(&mut state, vec![request(ClientCommand::ApplyPool(Box::new(pool)))]);
-        let on = node(&mut state, PoolId(1));
+        let on = add_node(&mut state, PoolId(1));
         apply(&mut state, vec![run("a", 0, 2), run("b", 0, 1), run("c", 90, 1)]);
         let start = |run| PlanCommand::Start {
             slot: Slot { run: RunId(run), element: 0 },

@@ -37,7 +37,7 @@ fn pool_of(state: &State, node: NodeId) -> Option<&PoolSettings> {
 }
 
 impl BackOffEnds {
-    fn refused(&mut self, pool: &PoolSettings, scarce: Scarcity, now: Millis) {
+    fn on_refused(&mut self, pool: &PoolSettings, scarce: Scarcity, now: Millis) {
         let which = match scarce {
             // Only the pool that was refused backs off.
             Scarcity::Stock => return,
@@ -50,7 +50,7 @@ impl BackOffEnds {
         }
     }
 
-    fn asks(&self, pool: &PoolSettings, now: Millis) -> bool {
+    fn may_request(&self, pool: &PoolSettings, now: Millis) -> bool {
         let open = |which: ScarcityKey| self.until.get(&which).is_none_or(|until| *until <= now);
         open(of_family(pool)) && open(of_region(pool))
     }
@@ -65,7 +65,7 @@ impl Checker for BackOffEnds {
                 && at.after.node(*node).is_some()
                 && let Some(pool) = pool_of(at.before, *node)
             {
-                self.refused(pool, *scarce, now);
+                self.on_refused(pool, *scarce, now);
             }
         }
         for event in &at.changes.events {
@@ -76,7 +76,7 @@ impl Checker for BackOffEnds {
                     self.until.remove(&of_family(pool));
                     self.until.remove(&of_region(pool));
                 }
-                NodeChange::Requested if !self.asks(pool, now) => {
+                NodeChange::Requested if !self.may_request(pool, now) => {
                     problems.push(format!(
                         "L9 back-off: entry {}: {node} is requested before the back-off ends",
                         at.index
@@ -107,11 +107,11 @@ mod tests {
         let mut back_off = BackOffEnds::default();
         let one = settings("a", 1);
         let mut other = settings("b", 1);
-        back_off.refused(&one, Scarcity::Family, Millis(500));
-        assert!(!back_off.asks(&other, Millis(1499)) && back_off.asks(&other, Millis(1500)));
+        back_off.on_refused(&one, Scarcity::Family, Millis(500));
+        assert!(!back_off.may_request(&other, Millis(1499)) && back_off.may_request(&other, Millis(1500)));
         other.size.family = "another".into();
-        assert!(back_off.asks(&other, Millis(600)));
-        back_off.refused(&one, Scarcity::Throttled, Millis(600));
-        assert!(!back_off.asks(&other, Millis(700)));
+        assert!(back_off.may_request(&other, Millis(600)));
+        back_off.on_refused(&one, Scarcity::Throttled, Millis(600));
+        assert!(!back_off.may_request(&other, Millis(700)));
     }
 }

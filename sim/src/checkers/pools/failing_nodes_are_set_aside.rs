@@ -25,7 +25,7 @@ pub(crate) struct FailingNodesAreSetAside {
 
 impl FailingNodesAreSetAside {
     /// Notes a reported end. Returns the node that it proves to be the only one on which its run fails.
-    fn ended(&mut self, report: &Report, at: &AppliedEntry<'_>) -> Option<NodeId> {
+    fn on_ended(&mut self, report: &Report, at: &AppliedEntry<'_>) -> Option<NodeId> {
         let attempt = at.before.attempt(report.fence)?;
         let node = attempt.node;
         let slot = attempt.slot;
@@ -95,7 +95,7 @@ impl Checker for FailingNodesAreSetAside {
                 }
             } else if let What::Ended { report, .. } | What::Requeued { report: Some(report), .. } =
                 &event.what
-                && let Some(id) = self.ended(report, at)
+                && let Some(id) = self.on_ended(report, at)
                 && let Some(node) = at.after.node(id).filter(|node| node.is_ready() && at.commands.len() == 1)
                 && has_other_node(at.after, id, node)
                 && !at.before.nodes().any(|(other, _)| at.before.set_aside_until(other).is_some())

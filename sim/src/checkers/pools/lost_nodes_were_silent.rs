@@ -11,14 +11,14 @@ use tidegate_sim_base::Micros;
 /// When each leader last heard each node, and since when each controller has led.
 #[derive(Default)]
 pub(crate) struct LostNodesWereSilent {
-    heard: BTreeMap<(u64, NodeId), Micros>,
+    last_seen: BTreeMap<(u64, NodeId), Micros>,
     leads_since: BTreeMap<u64, Micros>,
 }
 
 impl LostNodesWereSilent {
     /// Notes that a message of an agent reached a leader.
-    pub(crate) fn heard(&mut self, controller: u64, node: NodeId, now: Micros) {
-        self.heard.insert((controller, node), now);
+    pub(crate) fn record_seen(&mut self, controller: u64, node: NodeId, now: Micros) {
+        self.last_seen.insert((controller, node), now);
     }
 
     pub(crate) fn leads(&mut self, controller: u64, now: Micros) {
@@ -28,8 +28,8 @@ impl LostNodesWereSilent {
     /// Whether no message of this node has reached the controller for so long that a leader may avoid the
     /// node. Clocks may run at double speed.
     pub(crate) fn is_silent(&self, controller: u64, node: NodeId, now: Micros, limits: &Limits) -> bool {
-        let heard = self.heard.get(&(controller, node));
-        heard.is_none_or(|heard| now.since(*heard) > Micros::millis(limits.lease.0 / 2))
+        let last_seen = self.last_seen.get(&(controller, node));
+        last_seen.is_none_or(|last_seen| now.since(*last_seen) > Micros::millis(limits.lease.0 / 2))
     }
 
     /// Checks an entry that a leader proposes.
@@ -45,8 +45,8 @@ impl LostNodesWereSilent {
         for command in &content.commands {
             let Command::Observed(Observation::NodeLost { node }) = command else { continue };
             let led = self.leads_since.get(&controller).copied().unwrap_or_default();
-            let heard = self.heard.get(&(controller, *node)).copied().unwrap_or_default();
-            let silent = now.since(led.max(heard));
+            let last_seen = self.last_seen.get(&(controller, *node)).copied().unwrap_or_default();
+            let silent = now.since(led.max(last_seen));
             if silent < Micros::millis(limits.lost_after.0 / 2) {
                 problems.push(format!(
                     "lost nodes were silent: controller {controller} gives up {node} in entry {} after {silent:?} of silence, instead of {}",

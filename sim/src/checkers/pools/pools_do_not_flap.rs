@@ -37,13 +37,13 @@ fn disturbs(command: &Command) -> bool {
 }
 
 /// Whether nodes for a waiting gang may be requested again at once.
-fn asks_at_once(state: &State, run: RunId) -> bool {
+fn may_request_at_once(state: &State, run: RunId) -> bool {
     state.run(run).is_some_and(|run| startable(run) > 0 && run.gang_at() <= state.now())
 }
 
 impl PoolsDoNotFlap {
     /// Notes a released node; returns how many of its pool were released unused.
-    fn released(&mut self, node: NodeId, pool: PoolId, reason: ReleaseReason) -> u32 {
+    fn on_released(&mut self, node: NodeId, pool: PoolId, reason: ReleaseReason) -> u32 {
         let idle = matches!(reason, ReleaseReason::Idle | ReleaseReason::Incomplete { .. });
         let count = self.useless.entry(pool).or_default();
         *count += u32::from(idle && !self.served.contains(&node));
@@ -68,9 +68,9 @@ impl Checker for PoolsDoNotFlap {
                 }
                 What::Node { node, change: NodeChange::Released { reason }, .. } => {
                     let Some(pool) = at.before.node(*node).map(|node| node.pool) else { continue };
-                    let most = at.before.pool(pool).map_or(0, |pool| pool.settings.max_instances);
-                    let count = self.released(*node, pool, *reason);
-                    if count > 2 * most {
+                    let max = at.before.pool(pool).map_or(0, |pool| pool.settings.max_instances);
+                    let count = self.on_released(*node, pool, *reason);
+                    if count > 2 * max {
                         problems.push(format!(
                             "L8 flapping: entry {}: {count} nodes of {pool} were released one after another, and \
                              none had run anything",
@@ -79,7 +79,7 @@ impl Checker for PoolsDoNotFlap {
                     }
                 }
                 What::Node { node, change: NodeChange::Gone, .. } => drop(self.served.remove(node)),
-                What::Incomplete { run, .. } if asks_at_once(at.after, *run) => {
+                What::Incomplete { run, .. } if may_request_at_once(at.after, *run) => {
                     problems.push(format!(
                         "L8 flapping: entry {}: gang {run} did not get all its nodes, and may request them again without a pause",
                         at.index
@@ -99,9 +99,9 @@ mod tests {
     fn only_unused_nodes_are_counted() {
         let mut nodes = PoolsDoNotFlap { served: [NodeId(1)].into(), ..PoolsDoNotFlap::default() };
         let pool = PoolId(1);
-        assert_eq!(nodes.released(NodeId(1), pool, ReleaseReason::Idle), 0);
-        assert_eq!(nodes.released(NodeId(2), pool, ReleaseReason::Unusable), 0);
-        assert_eq!(nodes.released(NodeId(3), pool, ReleaseReason::Incomplete { run: RunId(1) }), 1);
-        assert_eq!(nodes.released(NodeId(4), pool, ReleaseReason::Idle), 2);
+        assert_eq!(nodes.on_released(NodeId(1), pool, ReleaseReason::Idle), 0);
+        assert_eq!(nodes.on_released(NodeId(2), pool, ReleaseReason::Unusable), 0);
+        assert_eq!(nodes.on_released(NodeId(3), pool, ReleaseReason::Incomplete { run: RunId(1) }), 1);
+        assert_eq!(nodes.on_released(NodeId(4), pool, ReleaseReason::Idle), 2);
     }
 }

@@ -28,7 +28,7 @@ struct PoolDecisions {
     releases: Vec<(NodeId, ReleaseReason)>,
 }
 
-fn decided(commands: &[Command], state: &State) -> BTreeMap<PoolId, PoolDecisions> {
+fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, PoolDecisions> {
     let mut decided: BTreeMap<PoolId, PoolDecisions> = BTreeMap::new();
     for command in commands {
         let Command::Plan(plan) = command else { continue };
@@ -81,19 +81,19 @@ fn serves(node: &Node) -> bool {
 }
 
 /// The situation of a pool when one of its nodes is released.
-struct PoolSituation<'a> {
+struct PoolAtRelease<'a> {
     pool: &'a Pool,
     /// Nodes that are ready or on their way.
     serving: u32,
     /// Number of nodes that the pool keeps in any case.
-    least: u32,
+    min_nodes: u32,
     /// Waiting elements that start one by one and fit on any idle node.
     left: u64,
     now: Millis,
 }
 
 /// Why this node must not be released for this reason, if so.
-fn release(node: &Node, reason: ReleaseReason, at: &PoolSituation<'_>) -> Option<&'static str> {
+fn release(node: &Node, reason: ReleaseReason, at: &PoolAtRelease<'_>) -> Option<&'static str> {
     let idle = node.is_idle() || (at.pool.deleting && node.is_cordoned() && node.attempts.is_empty());
     let settings = &at.pool.settings;
     let drained = |reason| node.phase == NodePhase::Draining { why: reason } && node.attempts.is_empty();
@@ -112,7 +112,7 @@ fn release(node: &Node, reason: ReleaseReason, at: &PoolSituation<'_>) -> Option
             Some("a run waits for its pool")
         }
         ReleaseReason::Idle | ReleaseReason::Incomplete { .. }
-            if !at.pool.deleting && at.serving <= at.least =>
+            if !at.pool.deleting && at.serving <= at.min_nodes =>
         {
             Some("its pool has no more nodes than it keeps")
         }
@@ -140,7 +140,7 @@ fn release(node: &Node, reason: ReleaseReason, at: &PoolSituation<'_>) -> Option
 fn judge(commands: &[Command], state: &State, context: &PassContext<'_>) -> Vec<String> {
     let now = context.now;
     let mut broken = Vec::new();
-    let decided = decided(commands, state);
+    let decided = collect_decisions(commands, state);
     let mut all_starts: BTreeMap<WorkspaceId, u64> = BTreeMap::new();
     for (id, PoolDecisions { starts, .. }) in &decided {
         if let Some(pool) = state.pool(*id) {
@@ -164,28 +164,29 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>) -> Vec<
         let waiting = count(&singles) + count(&gangs);
         let left = waiting.saturating_sub(starts).min(limit.saturating_sub(starts));
         let all_taken = limit <= all_starts.get(&pool.workspace).copied().unwrap_or_default();
-        let least = runs::nodes_to_keep(state, id, pool, &busy);
+        let min = runs::nodes_to_keep(state, id, pool, &busy);
         // A waiting gang may hold up other runs, and has no use for single nodes.
         let holds = all_taken || !gangs.is_empty();
-        let mut situation = PoolSituation { pool, serving, least, left: if holds { 0 } else { left }, now };
+        let mut pool_state =
+            PoolAtRelease { pool, serving, min_nodes: min, left: if holds { 0 } else { left }, now };
         for (node, reason) in releases {
             let Some(entry) = state.node(node) else { continue };
             let is_shed =
                 reason == ReleaseReason::PoolShrunk && entry.is_idle() && over_quota(state).contains(&node);
-            if let Some(why) = release(entry, reason, &situation).filter(|_| !is_shed) {
+            if let Some(why) = release(entry, reason, &pool_state).filter(|_| !is_shed) {
                 broken.push(format!("{node} of {id} is released as {reason:?}, but {why}"));
             }
-            situation.serving -= u32::from(serves(entry));
+            pool_state.serving -= u32::from(serves(entry));
         }
-        let missing = u64::from(least.saturating_sub(situation.serving)).max(left);
-        let most = pool.settings.max_instances.saturating_sub(nodes.len() as u32);
+        let missing = u64::from(min.saturating_sub(pool_state.serving)).max(left);
+        let max = pool.settings.max_instances.saturating_sub(nodes.len() as u32);
         let failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
         let is_closed = pool.deleting || state.pool_drain(id).is_some();
         let alone = is_closed || state.retry_at(pool) > now || (failed && requests > 1);
         // A gang without quota requests nodes all the same, as lent quota may be reclaimed for it; so do the
         // runs behind it.
-        let most = if gangs.is_empty() { most } else { u32::MAX };
-        if requests > 0 && (alone || requests > most || u64::from(requests) > missing) {
+        let max = if gangs.is_empty() { max } else { u32::MAX };
+        if requests > 0 && (alone || requests > max || u64::from(requests) > missing) {
             broken.push(format!(
                 "{id} with {} nodes requests {requests} more for {left} waiting elements: {pool:?}",
                 nodes.len()
@@ -199,7 +200,7 @@ impl Checker for PoolsKeepTheirBounds {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let mut broken = Vec::new();
         if let Some(silent) = at.silent {
-            let context = PassContext { silent, now: at.after.now(), patience: at.limits.patience };
+            let context = PassContext { silent, now: at.after.now(), reserve_after: at.limits.patience };
             broken = judge(at.commands, at.before, &context);
         }
         // Whatever was decided, the result must be within bounds.
@@ -233,7 +234,7 @@ impl Checker for PoolsKeepTheirBounds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, request, run, settings};
+    use crate::example::{add_node, apply, request, run, settings};
     use tidegate_scheduler::command::{ClientCommand, Observation, PoolSettings};
     use tidegate_scheduler::ids::{RunId, Slot};
 
@@ -251,18 +252,19 @@ mod tests {
         let settings = PoolSettings { min_instances: 1, ..settings("main", 3) };
         let pool = request(ClientCommand::ApplyPool(Box::new(settings)));
         apply(&mut state, vec![pool, request(run("a", 1))]);
-        let first = node(&mut state, PoolId(1));
+        let first = add_node(&mut state, PoolId(1));
         let slot = Slot { run: RunId(1), element: 0 };
         apply(
             &mut state,
             vec![Command::Plan(PlanCommand::Start { slot, node: first, devices: Default::default() })],
         );
-        node(&mut state, PoolId(1));
+        add_node(&mut state, PoolId(1));
         state
     }
 
     fn is_right(state: &State, commands: &[Command], now: u64) -> bool {
-        let context = PassContext { silent: &BTreeSet::new(), now: Millis(now), patience: Millis::NEVER };
+        let context =
+            PassContext { silent: &BTreeSet::new(), now: Millis(now), reserve_after: Millis::NEVER };
         judge(commands, state, &context).is_empty()
     }
 

@@ -71,10 +71,10 @@ impl QuotaMoves {
         if !owns_quota(state, claimant) {
             return Some("the claimant owns no quota");
         }
-        let mut least =
+        let mut min =
             NaiveQuota::of(state, |id| !self.departing.contains(&id) && !self.reclaimed.contains_key(&id));
-        least.add(claimant);
-        let (claimant_borrows, _) = least.share(claimant, are_siblings);
+        min.add(claimant);
+        let (claimant_borrows, _) = min.share(claimant, are_siblings);
         if claimant_borrows {
             return Some("the claimant would exceed its own quota");
         }
@@ -87,14 +87,14 @@ impl QuotaMoves {
                 && self.reclaimed.contains_key(&id)
                 && state.node(id).is_some_and(|other| other.pool == from)
         };
-        let mut most = NaiveQuota::of(state, |id| !is_lost(id));
+        let mut max = NaiveQuota::of(state, |id| !is_lost(id));
         for pool in self.requested.iter().filter_map(|pool| state.pool(*pool)) {
-            most.add(&pool.settings);
+            max.add(&pool.settings);
         }
-        let (team_borrows, _) = most.share(victim, true);
-        let (workspace_borrows, _) = most.share(victim, false);
+        let (team_borrows, _) = max.share(victim, true);
+        let (workspace_borrows, _) = max.share(victim, false);
         let borrows = team_borrows && (are_siblings || workspace_borrows);
-        (most.has_owners(victim) && !borrows).then_some("the victim is within its own quota")
+        (max.has_owners(victim) && !borrows).then_some("the victim is within its own quota")
     }
 }
 
@@ -129,7 +129,7 @@ impl Checker for ReclaimsAreEntitled {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, key, node, request, settings};
+    use crate::example::{add_node, apply, key, request, settings};
     use tidegate_scheduler::command::ClientCommand;
     use tidegate_scheduler::state::quota::Allowance;
 
@@ -141,7 +141,7 @@ mod tests {
         apply(state, vec![request(ClientCommand::ApplyPool(Box::new(pool))), request(set_quota)]);
         let id = PoolId(state.pools().count() as u32);
         for _ in 0..used {
-            node(state, id);
+            add_node(state, id);
         }
         id
     }

@@ -117,7 +117,7 @@ impl Checker for TakenNodesAreJustified {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let mut pools: BTreeMap<PoolId, TakenNodes> = BTreeMap::new();
         let mut others = OtherNodes::default();
-        let mut asks = false;
+        let mut has_request = false;
         for command in at.commands {
             match command {
                 Command::Plan(PlanCommand::ReclaimNode { node, pool }) => {
@@ -133,14 +133,14 @@ impl Checker for TakenNodesAreJustified {
                 Command::Plan(PlanCommand::ReleaseNode { node, .. }) => drop(others.released.insert(*node)),
                 Command::Plan(PlanCommand::Stay { node }) => drop(others.stay.insert(*node)),
                 Command::Plan(PlanCommand::RequestNode { .. } | PlanCommand::RequestNodes { .. }) => {
-                    asks = true
+                    has_request = true
                 }
                 _ => {}
             }
         }
         // Nodes taken for one pool, or granted in the same pass, change what others lack: an entry is judged
         // only if it takes nodes for a single pool and requests none.
-        if let Some((pool, taken)) = pools.first_key_value().filter(|_| pools.len() == 1 && !asks) {
+        if let Some((pool, taken)) = pools.first_key_value().filter(|_| pools.len() == 1 && !has_request) {
             let judged = judge(at.before, *pool, taken, &others);
             problems.extend(
                 judged.err().map(|why| format!("S10 taken nodes: entry {}: for {pool}: {why}", at.index)),
@@ -152,7 +152,7 @@ impl Checker for TakenNodesAreJustified {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, key, limit, node, request, run, settings};
+    use crate::example::{add_node, apply, key, limit, request, run, settings};
     use tidegate_scheduler::command::{ClientCommand, QuotaKey, ReleaseReason};
     use tidegate_scheduler::state::quota::Allowance;
 
@@ -166,7 +166,7 @@ mod tests {
     fn a_node_in_a_fair_share_drain_may_be_reclaimed() {
         let mut state = State::new();
         apply(&mut state, vec![team_pool("a", 4), team_pool("b", 4)]);
-        let node = node(&mut state, PoolId(1));
+        let node = add_node(&mut state, PoolId(1));
         apply(&mut state, vec![request(limit(Some(4)))]);
         apply(&mut state, vec![Command::Plan(PlanCommand::GiveWay { node, pool: PoolId(2) })]);
         let taken = TakenNodes { nodes: [node].into(), fair_share: BTreeSet::new() };
@@ -192,7 +192,7 @@ mod tests {
             request(ClientCommand::SetQuota { key, allowance: Some(Allowance::limited(vcpu)) })
         };
         apply(&mut state, vec![pool("a", "d"), pool("b", "e"), limit(None, 8), limit(Some("e"), 4)]);
-        let [stays, leaves] = [PoolId(1), PoolId(1)].map(|pool| node(&mut state, pool));
+        let [stays, leaves] = [PoolId(1), PoolId(1)].map(|pool| add_node(&mut state, pool));
         let taken = TakenNodes { nodes: [stays].into(), fair_share: BTreeSet::new() };
         assert_eq!(judge(&state, PoolId(2), &taken, &OtherNodes::default()), Ok(()));
         let reason = ReleaseReason::Idle;
@@ -215,7 +215,7 @@ mod tests {
             &mut state,
             vec![team_pool("a", 4), team_pool("b", 8), team_pool("c", 4), request(run("waits", 1))],
         );
-        let [_, drained, leaves] = [PoolId(1), PoolId(1), PoolId(3)].map(|pool| node(&mut state, pool));
+        let [_, drained, leaves] = [PoolId(1), PoolId(1), PoolId(3)].map(|pool| add_node(&mut state, pool));
         apply(&mut state, vec![request(limit(Some(16)))]);
         let taken = TakenNodes { nodes: [drained].into(), fair_share: [drained].into() };
         let judged = |state: &State| judge(state, PoolId(2), &taken, &OtherNodes::default());
@@ -229,7 +229,7 @@ mod tests {
     fn a_drained_node_does_not_replace_a_reclaimed_one() {
         let mut state = State::new();
         apply(&mut state, vec![team_pool("a", 2), team_pool("b", 4), team_pool("c", 8)]);
-        let [small, large] = [PoolId(1), PoolId(3)].map(|pool| node(&mut state, pool));
+        let [small, large] = [PoolId(1), PoolId(3)].map(|pool| add_node(&mut state, pool));
         let key = key(Some("default"), Some("b"));
         let allowance = Some(Allowance::limited(8));
         apply(
@@ -250,7 +250,7 @@ mod tests {
         let mut state = State::new();
         // Without a waiting run, the idle nodes would count for no share.
         apply(&mut state, vec![team_pool("a", 4), team_pool("b", 4), request(run("waits", 1))]);
-        let [one, other, third] = [PoolId(1), PoolId(1), PoolId(2)].map(|pool| node(&mut state, pool));
+        let [one, other, third] = [PoolId(1), PoolId(1), PoolId(2)].map(|pool| add_node(&mut state, pool));
         let limited = |state: &mut State, vcpu| drop(apply(state, vec![request(limit(vcpu))]));
         let judged = |state: &State, to: u32, nodes: &[NodeId]| {
             let nodes: BTreeSet<NodeId> = nodes.iter().copied().collect();
@@ -269,7 +269,7 @@ mod tests {
             "one node against two"
         );
         limited(&mut state, None);
-        let fourth = node(&mut state, PoolId(1));
+        let fourth = add_node(&mut state, PoolId(1));
         limited(&mut state, Some(16));
         assert_eq!(judged(&state, 2, &[fourth]), Ok(()));
         assert!(judged(&state, 2, &[third]).is_err_and(|why| why.contains("its own")));

@@ -53,7 +53,7 @@ impl VmsAreKnown {
     }
 
     /// Describes the VMs that have stayed too long.
-    pub(crate) fn broken(&self, now: Micros) -> Vec<String> {
+    pub(crate) fn find_violations(&self, now: Micros) -> Vec<String> {
         let Some((id, _, since)) = self.leader else { return Vec::new() };
         let long = |from: &Micros| now.since((*from).max(since)) > WITHIN;
         let overdue = self.surplus.iter().filter(|(_, from)| long(from));

@@ -44,7 +44,7 @@ impl Checker for BudgetsRestart {
 #[cfg(all(test, feature = "mutants"))]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, pool, request};
+    use crate::example::{add_node, apply, pool, request};
     use tidegate_scheduler::ids::PoolId;
     use tidegate_scheduler::mutants::{self, Mutant};
 
@@ -52,7 +52,7 @@ mod tests {
     fn use_from_before_the_period_is_found() {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 1))]);
-        node(&mut state, PoolId(1));
+        add_node(&mut state, PoolId(1));
         assert_eq!(judge(&state), Vec::<String>::new());
         assert!(!mutants::with(Some(Mutant::CarryUseOver), || judge(&state)).is_empty());
     }

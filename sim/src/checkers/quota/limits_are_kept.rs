@@ -19,23 +19,23 @@ fn judge(started: &BTreeSet<RunId>, after: &State, coverage: &mut Coverage) -> V
     for id in started {
         let Some(run) = after.run(*id) else { continue };
         workspaces.insert(run.workspace);
-        let (waiting, placed) = runs::waiting_and_placed(run);
-        let Some(most) = run.terms.as_ref().and_then(|terms| terms.max_concurrent) else { continue };
-        if placed > most {
-            broken.push(format!("{placed} elements of {id} run, and at most {most} may"));
+        let (waiting, placed) = runs::count_elements(run);
+        let Some(max) = run.terms.as_ref().and_then(|extras| extras.max_concurrent) else { continue };
+        if placed > max {
+            broken.push(format!("{placed} elements of {id} run, and at most {max} may"));
         }
-        if placed == most && waiting > 0 {
+        if placed == max && waiting > 0 {
             coverage.mark(Mark::ConcurrencyLimitReached);
         }
     }
     for id in workspaces {
         let Some(limits) = after.workspace_of(id).map(|workspace| workspace.limits) else { continue };
-        let Some(most) = limits.max_running else { continue };
-        let running = runs::running(after, id);
-        if running > most {
-            broken.push(format!("{running} elements of {id} run, and at most {most} may"));
+        let Some(max) = limits.max_running else { continue };
+        let running = runs::count_running(after, id);
+        if running > max {
+            broken.push(format!("{running} elements of {id} run, and at most {max} may"));
         }
-        if running == most {
+        if running == max {
             coverage.mark(Mark::WorkspaceLimitReached);
         }
     }
@@ -43,12 +43,12 @@ fn judge(started: &BTreeSet<RunId>, after: &State, coverage: &mut Coverage) -> V
 }
 
 /// Compares the counters of workspaces and teams with their runs and attempts.
-fn counted(state: &State, broken: &mut Vec<String>) {
+fn check_counters(state: &State, broken: &mut Vec<String>) {
     for workspace in state.workspaces() {
         let Some(id) = state.workspace(&workspace.name) else { continue };
         let open = |run: &tidegate_scheduler::state::runs::Run| run.workspace == id && run.ended.is_none();
         let open = state.runs().iter().filter(|(_, run)| open(run)).count() as u32;
-        let running = runs::running(state, id);
+        let running = runs::count_running(state, id);
         if (workspace.open, workspace.running) != (open, running) {
             broken.push(format!("{workspace:?} really has {open} open runs and {running} running elements"));
         }
@@ -65,7 +65,7 @@ fn counted(state: &State, broken: &mut Vec<String>) {
         let largest = millionths(takes.vcpu.into(), size.vcpu.into())
             .max(millionths(takes.memory_mib, size.memory_mib))
             .max(millionths(takes.gpu_milli.into(), size.gpu_milli.into()));
-        let team = run.terms.as_ref().and_then(|terms| terms.team.as_deref()).unwrap_or_default();
+        let team = run.terms.as_ref().and_then(|extras| extras.team.as_deref()).unwrap_or_default();
         *parts.entry((node.pool, team.to_owned())).or_default() += largest;
     }
     for (id, pool) in state.pools() {
@@ -96,7 +96,7 @@ impl Checker for LimitsAreKept {
             coverage.mark(Mark::RunPromoted);
         }
         if is_due(at.index, at.after) {
-            counted(at.after, &mut broken);
+            check_counters(at.after, &mut broken);
         }
         problems
             .extend(broken.into_iter().map(|what| format!("limits are kept: entry {}: {what}", at.index)));
@@ -106,7 +106,7 @@ impl Checker for LimitsAreKept {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, part, pool, request, submit};
+    use crate::example::{add_node, apply, part, pool, request, submit};
     use tidegate_scheduler::command::{ClientCommand, Command, PlanCommand, RunLimits, Scheduling, Submit};
     use tidegate_scheduler::ids::Slot;
 
@@ -117,7 +117,7 @@ mod tests {
         let run = Submit { scheduling, ..submit("a", 4, part(1)) };
         apply(&mut state, vec![request(pool("main", 1)), request(ClientCommand::Submit(Box::new(run)))]);
         let pool = state.pools().next().expect("the pool").0;
-        let on = node(&mut state, pool);
+        let on = add_node(&mut state, pool);
         let started = [RunId(1)].into();
         let judged = |state: &State| judge(&started, state, &mut Coverage::default());
         for element in 0..3 {
@@ -133,7 +133,7 @@ mod tests {
         apply(&mut state, vec![request(ClientCommand::SetWorkspace { workspace: "default".into(), limits })]);
         assert_eq!(judged(&state).len(), 1, "as if these had started under the new limit");
         let mut broken = Vec::new();
-        counted(&state, &mut broken);
+        check_counters(&state, &mut broken);
         assert_eq!(broken, Vec::<String>::new());
     }
 }

@@ -33,18 +33,18 @@ fn starts(state: &State, plan: &[Command]) -> BTreeMap<WorkspaceId, u32> {
 fn judge(state: &State, moment: &State, plan: &[Command]) -> Vec<String> {
     let mut broken = Vec::new();
     for (workspace, elements) in starts(state, plan) {
-        let most = runs::running(state, workspace) + elements - 1;
+        let max = runs::count_running(state, workspace) + elements - 1;
         let lowered = ClientCommand::SetWorkspace {
             workspace: state.workspace_name(workspace).to_owned(),
-            limits: RunLimits { max_running: Some(most), max_open: None },
+            limits: RunLimits { max_running: Some(max), max_open: None },
         };
         let lowered = Command::Client { key: None, command: lowered };
         let commands = [lowered].into_iter().chain(plan.iter().cloned()).collect();
         let mut fork = state.fork();
         fork.apply(state.applied() + 1, &Entry { now: moment.now(), wall: moment.wall(), commands });
-        let running = runs::running(&fork, workspace);
-        if running > most {
-            broken.push(format!("{running} elements of {workspace} would run, and at most {most} may"));
+        let running = runs::count_running(&fork, workspace);
+        if running > max {
+            broken.push(format!("{running} elements of {workspace} would run, and at most {max} may"));
         }
     }
     broken
@@ -63,7 +63,7 @@ impl Checker for LimitsAreRechecked {
 #[cfg(all(test, feature = "mutants"))]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, part, pool, request, submit};
+    use crate::example::{add_node, apply, part, pool, request, submit};
     use tidegate_scheduler::command::{Place, Scheduling, Submit};
     use tidegate_scheduler::ids::PoolId;
     use tidegate_scheduler::mutants::{self, Mutant};
@@ -74,7 +74,7 @@ mod tests {
         let scheduling = Scheduling { gang: Some(Default::default()), ..Scheduling::default() };
         let gang = Submit { scheduling, ..submit("a", 2, part(1)) };
         apply(&mut state, vec![request(pool("main", 1)), request(ClientCommand::Submit(Box::new(gang)))]);
-        let place = Place { node: node(&mut state, PoolId(1)), devices: Default::default() };
+        let place = Place { node: add_node(&mut state, PoolId(1)), devices: Default::default() };
         let start = PlanCommand::StartGang { run: RunId(1), places: vec![place, place] };
         let judged = || judge(&state, &state, &[Command::Plan(start.clone())]);
         assert_eq!(judged(), Vec::<String>::new());

@@ -48,7 +48,7 @@ fn usage(state: &State) -> BTreeMap<QuotaKey, u64> {
 }
 
 /// Compares the ledger with a recount for each key.
-fn counted(state: &State, broken: &mut Vec<String>) {
+fn check_ledger(state: &State, broken: &mut Vec<String>) {
     let counted = usage(state);
     for (key, used) in &counted {
         let ledger = state.quota().usage(key);
@@ -65,14 +65,14 @@ fn counted(state: &State, broken: &mut Vec<String>) {
 }
 
 /// Marks limits that are used up or cut below use, and quota that is borrowed.
-fn mark(state: &State, coverage: &mut Coverage) {
+fn mark_coverage(state: &State, coverage: &mut Coverage) {
     for (key, used) in usage(state) {
         let Some(allowance) = state.quota().allowance(&key) else { continue };
-        let most = allowance.nominal.saturating_add(allowance.borrowing_limit.unwrap_or(u64::MAX));
-        if used == most {
+        let max = allowance.nominal.saturating_add(allowance.borrowing_limit.unwrap_or(u64::MAX));
+        if used == max {
             coverage.mark(Mark::QuotaUsedUp);
         }
-        if used > most {
+        if used > max {
             coverage.mark(Mark::QuotaCut);
         }
         if key.workspace.is_some() && used > allowance.nominal && allowance.nominal > 0 {
@@ -94,7 +94,7 @@ fn account(pool: &Pool) -> Account {
 
 /// Checks each new node. An entry applies requests of clients before grants, so the allowances after the
 /// entry are those that held. Quota that another node releases in the same entry is not available yet.
-fn granted(before: &State, after: &State, broken: &mut Vec<String>) {
+fn check_grants(before: &State, after: &State, broken: &mut Vec<String>) {
     let new: BTreeSet<NodeId> =
         after.nodes().map(|(id, _)| id).filter(|id| before.node(*id).is_none()).collect();
     if new.is_empty() {
@@ -117,12 +117,12 @@ fn granted(before: &State, after: &State, broken: &mut Vec<String>) {
     for (key, used) in usage(after) {
         let allowance = after.quota().allowance(&key).filter(|_| key.workspace.is_none());
         let more = used_before.get(&key).is_none_or(|was| *was < used);
-        if let Some(most) =
+        if let Some(max) =
             allowance.and_then(|allowance| Some(allowance.nominal + allowance.borrowing_limit?))
-            && used > most
+            && used > max
             && more
         {
-            broken.push(format!("{key} grows to {used} vCPU, and may have at most {most}"));
+            broken.push(format!("{key} grows to {used} vCPU, and may have at most {max}"));
         }
     }
 }
@@ -226,13 +226,13 @@ impl QuotaIsKept {
 impl Checker for QuotaIsKept {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let mut broken = Vec::new();
-        granted(at.before, at.after, &mut broken);
+        check_grants(at.before, at.after, &mut broken);
         let mut money = Vec::new();
         self.spend(at, coverage, &mut money);
         problems.extend(money.into_iter().map(|what| format!("S13 budgets: entry {}: {what}", at.index)));
         if is_due(at.index, at.after) {
-            counted(at.after, &mut broken);
-            mark(at.after, coverage);
+            check_ledger(at.after, &mut broken);
+            mark_coverage(at.after, coverage);
             available(at.after, &mut broken);
         }
         problems.extend(broken.into_iter().map(|what| format!("S3 quota: entry {}: {what}", at.index)));
@@ -242,14 +242,14 @@ impl Checker for QuotaIsKept {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, key, limit, node, pool, request, run};
+    use crate::example::{add_node, apply, key, limit, pool, request, run};
     use tidegate_scheduler::command::{ClientCommand, Command, Observation, PlanCommand};
     use tidegate_scheduler::state::quota::Allowance;
 
-    fn judged(before: &State, after: &State) -> Vec<String> {
+    fn run_checks(before: &State, after: &State) -> Vec<String> {
         let mut broken = Vec::new();
-        granted(before, after, &mut broken);
-        counted(after, &mut broken);
+        check_grants(before, after, &mut broken);
+        check_ledger(after, &mut broken);
         broken
     }
 
@@ -259,23 +259,23 @@ mod tests {
         apply(&mut state, vec![request(pool("main", 4)), request(run("a", 4)), request(limit(Some(8)))]);
         let id = state.pools().next().expect("the pool").0;
         let before = state.fork();
-        let first = node(&mut state, id);
-        node(&mut state, id);
-        assert_eq!(judged(&before, &state), Vec::<String>::new());
+        let first = add_node(&mut state, id);
+        add_node(&mut state, id);
+        assert_eq!(run_checks(&before, &state), Vec::<String>::new());
         let before = state.fork();
         // Three nodes use 12 vCPU. Then the limit is cut, and one node goes while another one comes: the use
         // stays the same.
         let mut cut = before.fork();
         apply(&mut cut, vec![request(limit(None))]);
-        node(&mut cut, id);
+        add_node(&mut cut, id);
         apply(&mut cut, vec![request(limit(Some(8)))]);
-        assert!(!judged(&before, &cut).is_empty());
+        assert!(!run_checks(&before, &cut).is_empty());
         let full = cut.fork();
-        assert_eq!(judged(&full, &cut), Vec::<String>::new(), "existing nodes may stay");
+        assert_eq!(run_checks(&full, &cut), Vec::<String>::new(), "existing nodes may stay");
         apply(&mut cut, vec![request(limit(None)), Command::Plan(PlanCommand::RequestNode { pool: id })]);
         let gone = Command::Observed(Observation::NodeGone { node: first });
         apply(&mut cut, vec![gone, request(limit(Some(8)))]);
-        assert!(judged(&full, &cut)[0].contains("is granted"));
+        assert!(run_checks(&full, &cut)[0].contains("is granted"));
     }
 
     #[test]

@@ -7,28 +7,28 @@ use tidegate_scheduler::ids::RequestKey;
 use tidegate_scheduler::{Outcome, Refusal, State};
 
 /// Whether the request was not decided: the client then repeats it.
-pub(crate) fn is_undecided(answer: &Result<Outcome, Refusal>) -> bool {
-    matches!(answer, Err(Refusal::NotLeader | Refusal::Uncertain | Refusal::Unavailable(_)))
+pub(crate) fn is_undecided(reply: &Result<Outcome, Refusal>) -> bool {
+    matches!(reply, Err(Refusal::NotLeader | Refusal::Uncertain | Refusal::Unavailable(_)))
 }
 
 /// Checks an answer that a client received.
-pub(crate) fn check_answer(
+pub(crate) fn check_reply(
     key: RequestKey,
     command: &ClientCommand,
-    answer: &Result<Outcome, Refusal>,
+    reply: &Result<Outcome, Refusal>,
     reference: &ReferenceReplica,
     problems: &mut Vec<String>,
 ) {
-    let known = reference.answers(key);
+    let known = reference.responses(key);
     // A request that the log cannot carry yet is refused without an entry.
-    let too_new = *answer == Err(Refusal::NotUpgraded);
-    if !too_new && !known.iter().any(|(_, agreed)| agreed == answer) {
+    let too_new = *reply == Err(Refusal::NotUpgraded);
+    if !too_new && !known.iter().any(|(_, agreed)| agreed == reply) {
         problems.push(format!(
-            "S16 clients: a client was told {answer:?}, which is the answer of no committed entry; its key has the answers \
+            "S16 clients: a client was told {reply:?}, which is the answer of no committed entry; its key has the answers \
              {known:?}"
         ));
     }
-    reference.requests().check_answer(key, command, answer, problems);
+    reference.requests().check_response(key, command, reply, problems);
 }
 
 /// Checks the state that a read shows. The read began when entry `floor` was committed.

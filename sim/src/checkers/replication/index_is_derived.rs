@@ -66,7 +66,7 @@ fn by_walk(state: &State, pool: PoolId) -> PoolIndexView {
     for (id, run) in runs {
         let startable = runs::startable(run);
         if startable > 0 {
-            let team = run.terms.as_ref().and_then(|terms| terms.team.as_deref()).unwrap_or_default();
+            let team = run.terms.as_ref().and_then(|extras| extras.team.as_deref()).unwrap_or_default();
             seen.waiting.entry((team.to_owned(), run.demand())).or_default().push((id, startable));
         }
     }
@@ -97,11 +97,11 @@ fn walk(index: &Index, state: &State) -> Vec<String> {
     let mut broken = Vec::new();
     let mut sum = 0;
     for (id, _) in state.pools() {
-        let says = by_index(index, id);
+        let indexed = by_index(index, id);
         let is = by_walk(state, id);
         sum += is.waiting.values().flatten().map(|(_, waiting)| u64::from(*waiting)).sum::<u64>();
-        if says != is {
-            broken.push(format!("the index of {id} has {says:?}, a walk over the state finds {is:?}"));
+        if indexed != is {
+            broken.push(format!("the index of {id} has {indexed:?}, a walk over the state finds {is:?}"));
         }
     }
     if index.waiting() != sum {
@@ -114,7 +114,7 @@ fn walk(index: &Index, state: &State) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, pool, request, run, select};
+    use crate::example::{add_node, apply, pool, request, run, select};
     use tidegate_scheduler::command::{ClientCommand, Command, Observation, PlanCommand};
     use tidegate_scheduler::ids::Slot;
 
@@ -123,7 +123,7 @@ mod tests {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 4)), request(run("a", 2)), request(run("b", 1))]);
         let id = state.pools().next().expect("the pool").0;
-        let on = node(&mut state, id);
+        let on = add_node(&mut state, id);
         let slot = Slot { run: RunId(1), element: 0 };
         let reason = "broken".to_owned();
         let steps = [

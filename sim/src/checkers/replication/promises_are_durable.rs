@@ -7,7 +7,7 @@ use tidegate_scheduler::consensus::{PeerMessage, PeerMessageKind};
 use tidegate_scheduler::ids::Fence;
 
 /// Checks a message to another controller.
-pub(crate) fn message(from: &SimulatedController, message: &PeerMessage, problems: &mut Vec<String>) {
+pub(crate) fn check_message(from: &SimulatedController, message: &PeerMessage, problems: &mut Vec<String>) {
     let id = from.member.id;
     let synced = from.disk.hard_state();
     let mut broken = |what: String| {
@@ -31,7 +31,12 @@ pub(crate) fn message(from: &SimulatedController, message: &PeerMessage, problem
 }
 
 /// Checks an acknowledgement, after which an agent forgets the attempt.
-pub(crate) fn acknowledgement(id: u64, fence: Fence, settled: &BTreeSet<Fence>, problems: &mut Vec<String>) {
+pub(crate) fn check_acknowledgement(
+    id: u64,
+    fence: Fence,
+    settled: &BTreeSet<Fence>,
+    problems: &mut Vec<String>,
+) {
     if !settled.contains(&fence) {
         problems.push(format!(
             "promises are durable: controller {id} lets an agent forget {fence}, whose end is not committed"

@@ -10,7 +10,7 @@ use tidegate_scheduler::{Core, Effect};
 const EVERY: u64 = 16;
 
 /// Compares the entries that a controller applied, by their terms in its own log.
-pub(crate) fn terms(
+pub(crate) fn compare_terms(
     id: u64,
     applied: impl Iterator<Item = (u64, Option<u64>)>,
     reference: &ReferenceReplica,
@@ -27,7 +27,7 @@ pub(crate) fn terms(
 }
 
 /// Compares the events that a controller recorded.
-pub(crate) fn events(
+pub(crate) fn compare_events(
     id: u64,
     effects: &[Effect],
     applied: impl Iterator<Item = u64>,
@@ -57,7 +57,7 @@ pub(crate) fn is_due(from: u64, to: u64) -> bool {
 }
 
 /// Compares the whole state.
-pub(crate) fn states(core: &Core, reference: &ReferenceReplica, problems: &mut Vec<String>) {
+pub(crate) fn compare_states(core: &Core, reference: &ReferenceReplica, problems: &mut Vec<String>) {
     let state = core.state();
     let Some(agreed) = reference.at(state.applied()) else { return };
     if state == agreed {

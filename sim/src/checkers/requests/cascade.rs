@@ -1,6 +1,6 @@
 //! What the end of runs does to the runs that depend on them: they may start, or are cancelled, and so on.
 
-use crate::naive::runs::ending;
+use crate::naive::runs::compute_ending;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::DependsOn;
@@ -24,7 +24,7 @@ pub(super) fn behind(state: &State, ended: impl Iterator<Item = RunId>) -> BTree
 }
 
 fn conditions(run: &Run) -> impl Iterator<Item = (RunId, DependsOn)> + '_ {
-    run.terms.iter().flat_map(|terms| terms.after.iter().copied())
+    run.terms.iter().flat_map(|settings| settings.after.iter().copied())
 }
 
 /// Whether a run that this one depends on did not end as required.
@@ -35,7 +35,7 @@ pub(super) fn has_unmet_dependency(state: &State, run: &Run) -> bool {
 /// Whether one of these runs did not end as required.
 pub(super) fn is_unmet(state: &State, mut conditions: impl Iterator<Item = (RunId, DependsOn)>) -> bool {
     conditions.any(|(id, on)| {
-        let ending = state.run(id).and_then(ending);
+        let ending = state.run(id).and_then(compute_ending);
         ending.is_some_and(|ending| match on {
             DependsOn::Ended => false,
             DependsOn::Completed => ending != Ending::Completed,

@@ -21,7 +21,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
 
 fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State, after: &State) -> Judged {
     let of_run =
-        |workspace, run, is_so: RunCheck<'_>| changed_run(find(before, workspace, run), after, is_so);
+        |workspace, run, is_so: RunCheck<'_>| check_run_change(find(before, workspace, run), after, is_so);
     let (allowed, is_so) = match command {
         ClientCommand::Hold { workspace, run, held } => {
             of_run(workspace, run, &|_, run| run.is_some_and(|run| run.elements.is_held() == *held))
@@ -31,16 +31,16 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         }),
         ClientCommand::DeleteRun { workspace, run } => of_run(workspace, run, &|_, run| run.is_none()),
         ClientCommand::DrainNode { node, .. } | ClientCommand::DrainNodeWithin { node, .. } => {
-            drained_node(*node, true, after)
+            check_node_drain(*node, true, after)
         }
-        ClientCommand::ResumeNode { node } => drained_node(*node, false, after),
+        ClientCommand::ResumeNode { node } => check_node_drain(*node, false, after),
         ClientCommand::DrainPool { workspace, pool, .. } | ClientCommand::ResumePool { workspace, pool } => {
             let drains = matches!(command, ClientCommand::DrainPool { .. });
             let Some((id, _)) = find_pool(before, workspace, pool) else { return Ok(RequestEffect::Nothing) };
-            drained_pool(id, drains, after)
+            check_pool_drain(id, drains, after)
         }
         ClientCommand::SetSecret { workspace, name, value, .. } => {
-            stored_secret(workspace, name, value, before, after)
+            check_stored_secret(workspace, name, value, before, after)
         }
         ClientCommand::DeleteSecret { workspace, name } => deleted_secret(workspace, name, after),
         ClientCommand::Asset(_)
@@ -54,7 +54,7 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         | ClientCommand::Tree(_)
         | ClientCommand::Lend(_)
         | ClientCommand::AddEnvironment { .. }
-        | ClientCommand::DeleteEnvironment { .. } => of_asset(command, before, after),
+        | ClientCommand::DeleteEnvironment { .. } => check_asset_change(command, before, after),
         ClientCommand::Submit(_)
         | ClientCommand::Cancel(_)
         | ClientCommand::Retry(_)
@@ -97,7 +97,7 @@ fn deleted_secret(workspace: &str, name: &str, after: &State) -> (Difference, bo
 }
 
 /// What a drain of a node or its end may change, and whether the node follows it. A machine that is away has only a mark.
-fn drained_node(node: NodeId, drains: bool, after: &State) -> (Difference, bool) {
+fn check_node_drain(node: NodeId, drains: bool, after: &State) -> (Difference, bool) {
     let is_marked = after.machines().node(node).is_some_and(|machine| machine.drained.is_some());
     let is_drained = is_marked || after.node(node).is_some_and(Node::is_cordoned);
     (Difference { nodes: [node].into(), ..Difference::default() }, is_drained == drains)
@@ -106,19 +106,19 @@ fn drained_node(node: NodeId, drains: bool, after: &State) -> (Difference, bool)
 type RunCheck<'a> = &'a dyn Fn(RunId, Option<&Run>) -> bool;
 
 /// What a command for one run may change, and whether the run is as requested.
-fn changed_run(before: Option<(RunId, &Run)>, after: &State, is_so: RunCheck<'_>) -> (Difference, bool) {
+fn check_run_change(before: Option<(RunId, &Run)>, after: &State, is_so: RunCheck<'_>) -> (Difference, bool) {
     let Some((id, _)) = before else { return (Difference::default(), false) };
     (Difference { runs: [id].into(), ..Difference::default() }, is_so(id, after.run(id)))
 }
 
 /// What a change of an asset may change besides assets, and whether they are as requested.
-fn of_asset(command: &ClientCommand, before: &State, after: &State) -> (Difference, bool) {
+fn check_asset_change(command: &ClientCommand, before: &State, after: &State) -> (Difference, bool) {
     let Some(change) = command.asset() else { return (Difference::default(), false) };
     (new_workspace(&change.key.workspace, before), assets::is_done(&change, before, after))
 }
 
 /// What a drain of a pool or its end may change, and whether all nodes follow it.
-fn drained_pool(id: PoolId, drains: bool, after: &State) -> (Difference, bool) {
+fn check_pool_drain(id: PoolId, drains: bool, after: &State) -> (Difference, bool) {
     let nodes = || after.nodes().filter(|(_, node)| node.pool == id);
     let is_open = |node: &Node| {
         if drains {
@@ -132,7 +132,7 @@ fn drained_pool(id: PoolId, drains: bool, after: &State) -> (Difference, bool) {
 }
 
 /// What a new secret may change, and whether it is stored.
-fn stored_secret(
+fn check_stored_secret(
     workspace: &str,
     name: &str,
     value: &[u8],
@@ -153,14 +153,14 @@ fn new_workspace(workspace: &str, before: &State) -> Difference {
 
 /// Whether a run has a setting.
 fn has(run: &Run, more: Option<&JobSettings>, setting: &RunSetting) -> bool {
-    let terms = run.terms.as_ref();
+    let settings = run.terms.as_ref();
     match setting {
         RunSetting::Priority(priority) => run.priority == *priority,
         RunSetting::Team(team) => run.team() == team.as_deref().unwrap_or_default(),
-        RunSetting::ExpectedTime(time) => terms.and_then(|terms| terms.expected_time) == *time,
-        RunSetting::MaxConcurrent(most) => terms.and_then(|terms| terms.max_concurrent) == *most,
+        RunSetting::ExpectedTime(time) => settings.and_then(|settings| settings.expected_time) == *time,
+        RunSetting::MaxConcurrent(max) => settings.and_then(|settings| settings.max_concurrent) == *max,
         RunSetting::Resume { element, from } => {
-            let mut kept = terms.iter().flat_map(|terms| &terms.checkpoints);
+            let mut kept = settings.iter().flat_map(|settings| &settings.checkpoints);
             kept.all(|(of, checkpoint)| checkpoint.resume == *from || element.is_some_and(|only| only != *of))
         }
         RunSetting::TimeLimit(limit) => more.and_then(|more| more.attempts.time_limit) == Some(*limit),

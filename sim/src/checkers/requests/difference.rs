@@ -60,7 +60,7 @@ impl Difference {
             let granted = |key: QuotaKey| Some((key.clone(), state.quota().allowance(&key)?));
             state.quota().keys().filter_map(granted)
         }
-        fn used(state: &State) -> impl Iterator<Item = (QuotaKey, u64)> + '_ {
+        fn quota_usage(state: &State) -> impl Iterator<Item = (QuotaKey, u64)> + '_ {
             let used = |key: QuotaKey| (key.clone(), state.quota().usage(&key).total());
             state.quota().keys().map(used).filter(|(_, used)| *used > 0)
         }
@@ -80,7 +80,7 @@ impl Difference {
             controllers: differ(before.controllers(), after.controllers()),
             allowances: differ(allowances(before), allowances(after)),
             workspaces: differ(workspaces(before), workspaces(after)),
-            used: differ(used(before), used(after)),
+            used: differ(quota_usage(before), quota_usage(after)),
         }
     }
 

@@ -2,7 +2,7 @@
 //! reports. Any effect besides the requested one is an error.
 
 use super::difference::{Difference, Judged, RequestEffect};
-use super::lookup::{find, find_pool, prerequisites, selected};
+use super::lookup::{find, find_pool, prerequisites, selected_elements};
 use super::{cascade, control, machines, reasons, serverless};
 use crate::naive;
 use crate::naive::runs::is_gang;
@@ -26,25 +26,27 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
     let differs = Difference::between(before, after);
     match command {
         ClientCommand::Submit(submit) => {
-            has_settings(submitted(submit, &differs, before, after)?, &JobSettings::default(), after)
+            has_settings(check_submit(submit, &differs, before, after)?, &JobSettings::default(), after)
         }
         ClientCommand::SubmitJob(job) => {
-            has_settings(submitted(&job.submit, &differs, before, after)?, &job.settings, after)
+            has_settings(check_submit(&job.submit, &differs, before, after)?, &job.settings, after)
         }
         ClientCommand::Requested(request) => judge(&request.command, before, after),
-        ClientCommand::Cancel(which) => touched(which, &differs, before, after, &canceled),
-        ClientCommand::Retry(which) => touched(which, &differs, before, after, &queued_again),
-        ClientCommand::ApplyPool(settings) => applied_pool(settings, &differs, before, after),
+        ClientCommand::Cancel(which) => check_selected(which, &differs, before, after, &check_cancel),
+        ClientCommand::Retry(which) => check_selected(which, &differs, before, after, &check_requeue),
+        ClientCommand::ApplyPool(settings) => check_pool_apply(settings, &differs, before, after),
         ClientCommand::DeletePool { workspace, pool, .. } => {
-            deleted_pool(workspace, pool, &differs, before, after)
+            check_pool_delete(workspace, pool, &differs, before, after)
         }
-        ClientCommand::AddController { voter, replaces } => added(*voter, *replaces, &differs, before, after),
-        ClientCommand::RemoveController { id } => removed(*id, &differs, after),
+        ClientCommand::AddController { voter, replaces } => {
+            check_add_controller(*voter, *replaces, &differs, before, after)
+        }
+        ClientCommand::RemoveController { id } => check_remove_controller(*id, &differs, after),
         ClientCommand::EvictNode { .. } => Ok(RequestEffect::Set),
         ClientCommand::ApplyMachinePool(settings) => {
-            machines::applied_pool(settings, &differs, before, after)
+            machines::check_pool_apply(settings, &differs, before, after)
         }
-        ClientCommand::JoinMachine(joining) => machines::joined(joining, &differs, before, after),
+        ClientCommand::JoinMachine(joining) => machines::check_join(joining, &differs, before, after),
         ClientCommand::AddJoinToken { .. } => {
             differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Set)
         }
@@ -53,7 +55,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
             set_workspace(workspace, *limits, &differs, after)
         }
         ClientCommand::Keep { workspace, run, until } => {
-            kept(workspace, run, *until, &differs, before, after)
+            check_keep(workspace, run, *until, &differs, before, after)
         }
         ClientCommand::Hold { .. }
         | ClientCommand::SetRun { .. }
@@ -103,7 +105,7 @@ fn has_settings(effect: RequestEffect, settings: &JobSettings, after: &State) ->
 }
 
 /// Checks that one run is kept until this moment, and that no other setting of any run has changed.
-fn kept(
+fn check_keep(
     workspace: &str,
     name: &str,
     until: Option<WallMicros>,
@@ -124,7 +126,7 @@ fn kept(
 }
 
 /// Whether a run is as its client requested.
-pub(super) fn is_as_asked(submit: &Submit, run: &Run, state: &State) -> bool {
+pub(super) fn is_as_requested(submit: &Submit, run: &Run, state: &State) -> bool {
     let pool = state.pool(run.pool);
     // The pool of an ended run may be gone.
     let there = submit
@@ -139,19 +141,19 @@ pub(super) fn is_as_asked(submit: &Submit, run: &Run, state: &State) -> bool {
         && (run.on_disconnect, run.grace) == (submit.on_disconnect, submit.grace)
         && run.digest == submit.digest
         && run.team() == submit.scheduling.team.as_deref().unwrap_or_default()
-        && has_terms(submit, run)
+        && has_submitted_settings(submit, run)
 }
 
 /// Whether the run has the requested scheduling terms. A single element is no gang.
-fn has_terms(submit: &Submit, run: &Run) -> bool {
+fn has_submitted_settings(submit: &Submit, run: &Run) -> bool {
     let Scheduling { max_concurrent, gang, expected_time, protected, dedicated_after, deadline, .. } =
         submit.scheduling;
     let gang = gang.filter(|_| submit.count > 1);
     match run.terms.as_deref() {
-        Some(terms) => {
-            (terms.max_concurrent, terms.gang) == (max_concurrent, gang)
-                && (terms.expected_time, terms.dedicated_after) == (expected_time, dedicated_after)
-                && (terms.protected, terms.deadline) == (protected, deadline)
+        Some(settings) => {
+            (settings.max_concurrent, settings.gang) == (max_concurrent, gang)
+                && (settings.expected_time, settings.dedicated_after) == (expected_time, dedicated_after)
+                && (settings.protected, settings.deadline) == (protected, deadline)
         }
         None => {
             max_concurrent.is_none()
@@ -164,7 +166,7 @@ fn has_terms(submit: &Submit, run: &Run) -> bool {
     }
 }
 
-fn submitted(submit: &Submit, differs: &Difference, before: &State, after: &State) -> Judged {
+fn check_submit(submit: &Submit, differs: &Difference, before: &State, after: &State) -> Judged {
     if differs.is_none() {
         return Ok(RequestEffect::Nothing);
     }
@@ -175,10 +177,10 @@ fn submitted(submit: &Submit, differs: &Difference, before: &State, after: &Stat
     let run = after.run(*id).ok_or_else(|| format!("{id} is gone after it"))?;
     let pools = serverless::judge(submit, run, before, after)?;
     differs.no_more_than(&Difference { runs: [*id].into(), pools, ..Difference::default() })?;
-    if !is_as_asked(submit, run, after) {
+    if !is_as_requested(submit, run, after) {
         return Err(format!("{id} is not as requested: {run:?}"));
     }
-    let conditions = run.terms.as_ref().map(|terms| terms.after.clone()).unwrap_or_default();
+    let conditions = run.terms.as_ref().map(|settings| settings.after.clone()).unwrap_or_default();
     if Some(&conditions) != prerequisites(submit, before).as_ref()
         || cascade::has_unmet_dependency(before, run)
     {
@@ -206,25 +208,25 @@ fn submitted(submit: &Submit, differs: &Difference, before: &State, after: &Stat
 /// Checks how one selected element changed; returns whether the request touched it.
 type Moves = dyn Fn(Slot, &State, &State) -> Result<bool, String>;
 
-fn canceled(slot: Slot, before: &State, after: &State) -> Result<bool, String> {
+fn check_cancel(slot: Slot, before: &State, after: &State) -> Result<bool, String> {
     let was = before.element(slot);
     let is = after.element(slot);
-    let asked = |state: &State, fence| {
+    let is_canceling = |state: &State, fence| {
         state.attempt(fence).is_some_and(|attempt| attempt.stopping == Some(StopCause::Canceled))
     };
     match (was, is) {
         (Some(ElementState::Waiting(_)), Some(ElementState::Ended(Ending::Canceled))) => Ok(true),
         (Some(ElementState::Placed(was)), Some(ElementState::Placed(is)))
-            if was == is && asked(after, is) =>
+            if was == is && is_canceling(after, is) =>
         {
-            Ok(!asked(before, was))
+            Ok(!is_canceling(before, was))
         }
         (Some(ElementState::Ended(was)), Some(ElementState::Ended(is))) if was == is => Ok(false),
         _ => Err(format!("a cancel changed {slot:?} from {was:?} to {is:?}")),
     }
 }
 
-fn queued_again(slot: Slot, before: &State, after: &State) -> Result<bool, String> {
+fn check_requeue(slot: Slot, before: &State, after: &State) -> Result<bool, String> {
     let is_fresh = |tries: Tries| Tries { earlier: 0, ..tries } == Tries::default();
     let was = before.element(slot);
     let is = after.element(slot);
@@ -244,7 +246,7 @@ fn queued_again(slot: Slot, before: &State, after: &State) -> Result<bool, Strin
     }
 }
 
-fn touched(
+fn check_selected(
     which: &RunSelector,
     differs: &Difference,
     before: &State,
@@ -265,7 +267,7 @@ fn touched(
     if differs.is_none() {
         return Ok(RequestEffect::Nothing);
     }
-    let meant = selected(which, run);
+    let meant = selected_elements(which, run);
     let mut count = 0;
     for element in 0..run.elements.count() {
         let slot = Slot { run: id, element };
@@ -278,7 +280,7 @@ fn touched(
     Ok(RequestEffect::Touched(count))
 }
 
-fn applied_pool(settings: &PoolSettings, differs: &Difference, before: &State, after: &State) -> Judged {
+fn check_pool_apply(settings: &PoolSettings, differs: &Difference, before: &State, after: &State) -> Judged {
     let Some((id, pool)) = find_pool(after, &settings.workspace, &settings.name) else {
         return differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Nothing);
     };
@@ -296,7 +298,13 @@ fn applied_pool(settings: &PoolSettings, differs: &Difference, before: &State, a
     }
 }
 
-fn deleted_pool(workspace: &str, name: &str, differs: &Difference, before: &State, after: &State) -> Judged {
+fn check_pool_delete(
+    workspace: &str,
+    name: &str,
+    differs: &Difference,
+    before: &State,
+    after: &State,
+) -> Judged {
     let Some((id, _)) = find_pool(before, workspace, name) else {
         return differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Nothing);
     };
@@ -316,12 +324,12 @@ fn deleted_pool(workspace: &str, name: &str, differs: &Difference, before: &Stat
     }
     for (run, entry) in relevant {
         (0..entry.elements.count())
-            .try_for_each(|element| canceled(Slot { run, element }, before, after).map(|_| ()))?;
+            .try_for_each(|element| check_cancel(Slot { run, element }, before, after).map(|_| ()))?;
     }
     Ok(RequestEffect::Set)
 }
 
-fn added(
+fn check_add_controller(
     voter: bool,
     replaces: Option<ControllerId>,
     differs: &Difference,
@@ -337,18 +345,18 @@ fn added(
     let controllers = replaces.into_iter().chain([id]).collect();
     differs.no_more_than(&Difference { controllers, ..Difference::default() })?;
     let wish = if voter { DesiredRole::Voter } else { DesiredRole::Learner };
-    let as_asked = after
+    let as_requested = after
         .controller(id)
         .is_some_and(|controller| controller.wish == wish && controller.replaces == replaces);
     let goes = |old| after.controller(old).is_some_and(|controller| controller.wish == DesiredRole::Leaving);
-    if as_asked && !before.has_left(id) && replaces.is_none_or(goes) {
+    if as_requested && !before.has_left(id) && replaces.is_none_or(goes) {
         Ok(RequestEffect::Joins(id))
     } else {
         Err(format!("{id} is not as requested: {:?}", after.controller(id)))
     }
 }
 
-fn removed(id: ControllerId, differs: &Difference, after: &State) -> Judged {
+fn check_remove_controller(id: ControllerId, differs: &Difference, after: &State) -> Judged {
     differs.no_more_than(&Difference { controllers: [id].into(), ..Difference::default() })?;
     match after.controller(id).is_some_and(|controller| controller.wish == DesiredRole::Leaving) {
         true => Ok(RequestEffect::Set),

@@ -23,7 +23,7 @@ pub(super) fn find_pool<'a>(state: &'a State, workspace: &str, name: &str) -> Op
 }
 
 /// The elements that a selector means; for a gang, always all.
-pub(super) fn selected(which: &RunSelector, run: &Run) -> std::ops::Range<u32> {
+pub(super) fn selected_elements(which: &RunSelector, run: &Run) -> std::ops::Range<u32> {
     let count = run.elements.count();
     match which.element {
         Some(element) if element >= count => 0..0,

@@ -17,7 +17,7 @@ fn only_machines(differs: &Difference, before: &State, after: &State) -> Result<
     })
 }
 
-pub(super) fn applied_pool(
+pub(super) fn check_pool_apply(
     settings: &PoolSettings,
     differs: &Difference,
     before: &State,
@@ -34,7 +34,7 @@ pub(super) fn applied_pool(
     }
 }
 
-pub(super) fn joined(
+pub(super) fn check_join(
     joining: &JoiningMachine,
     differs: &Difference,
     before: &State,

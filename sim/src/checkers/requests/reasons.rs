@@ -1,6 +1,6 @@
 //! Whether a request may be refused: looks for a valid reason by plain walks over the state.
 
-use super::lookup::{find, find_pool, fits, prerequisites, selected};
+use super::lookup::{find, find_pool, fits, prerequisites, selected_elements};
 use super::{cascade, serverless};
 use crate::naive::runs::is_gang;
 use tidegate_scheduler::State;
@@ -139,13 +139,14 @@ fn can_be_drained(node: NodeId, state: &State) -> bool {
 
 /// Whether a run that has not ended depends on this one.
 pub(super) fn is_needed(id: RunId, state: &State) -> bool {
-    let after = |run: &Run| run.terms.iter().flat_map(|terms| &terms.after).any(|(first, _)| *first == id);
+    let after =
+        |run: &Run| run.terms.iter().flat_map(|settings| &settings.after).any(|(first, _)| *first == id);
     state.runs().iter().any(|(_, run)| run.ended.is_none() && after(run))
 }
 
 /// Whether these settings may be refused for a run.
 pub(super) fn may_refuse_change(run: &Run, settings: &[RunSetting]) -> bool {
-    let deadline = run.terms.as_ref().and_then(|terms| terms.deadline);
+    let deadline = run.terms.as_ref().and_then(|settings| settings.deadline);
     let is_odd = |setting: &RunSetting| match setting {
         RunSetting::Priority(_) | RunSetting::TimeLimit(_) | RunSetting::Resume { .. } => false,
         RunSetting::Team(team) => {
@@ -156,8 +157,8 @@ pub(super) fn may_refuse_change(run: &Run, settings: &[RunSetting]) -> bool {
         RunSetting::ExpectedTime(time) => {
             deadline.is_some_and(|deadline| time.is_none_or(|time| time > deadline))
         }
-        RunSetting::MaxConcurrent(most) => {
-            most.is_some_and(|most| most == 0 || is_gang(run) && most < run.elements.count())
+        RunSetting::MaxConcurrent(max) => {
+            max.is_some_and(|max| max == 0 || is_gang(run) && max < run.elements.count())
         }
     };
     run.ended.is_some() || settings.iter().any(is_odd)
@@ -165,15 +166,15 @@ pub(super) fn may_refuse_change(run: &Run, settings: &[RunSetting]) -> bool {
 
 /// Whether a workspace has as many runs as it may.
 pub(super) fn is_full(id: WorkspaceId, state: &State) -> bool {
-    let most = state.workspace_of(id).and_then(|workspace| workspace.limits.max_open);
+    let max = state.workspace_of(id).and_then(|workspace| workspace.limits.max_open);
     let open = state.runs().iter().filter(|(_, run)| run.workspace == id && run.ended.is_none()).count();
-    most.is_some_and(|most| open as u64 >= u64::from(most))
+    max.is_some_and(|max| open as u64 >= u64::from(max))
 }
 
 /// Whether an allowance has an invalid key, or amounts beyond the limits.
 pub(super) fn is_odd(key: &QuotaKey, allowance: Option<&Allowance>) -> bool {
     let names = [&key.workspace, &key.team].into_iter().flatten();
-    let lacks_workspace = key.team.is_some() && key.workspace.is_none();
+    let has_no_workspace = key.team.is_some() && key.workspace.is_none();
     let odd = |allowance: &Allowance| {
         let vcpu_hours = allowance.budget.map(|budget| budget.vcpu_hours);
         let amounts =
@@ -182,7 +183,7 @@ pub(super) fn is_odd(key: &QuotaKey, allowance: Option<&Allowance>) -> bool {
             || allowance.weight > agreed::WEIGHT
             || (key.workspace.is_none() && allowance.lending_limit.is_some())
     };
-    lacks_workspace || names.into_iter().any(|name| !is_name(name)) || allowance.is_some_and(odd)
+    has_no_workspace || names.into_iter().any(|name| !is_name(name)) || allowance.is_some_and(odd)
 }
 
 pub(super) fn is_name(name: &str) -> bool {
@@ -192,7 +193,7 @@ pub(super) fn is_name(name: &str) -> bool {
 
 fn any_selected(which: &RunSelector, state: &State, is: impl Fn(Slot) -> bool) -> bool {
     find(state, &which.workspace, &which.run)
-        .is_some_and(|(run, entry)| selected(which, entry).any(|element| is(Slot { run, element })))
+        .is_some_and(|(run, entry)| selected_elements(which, entry).any(|element| is(Slot { run, element })))
 }
 
 fn may_refuse_run(submit: &Submit, state: &State) -> bool {
@@ -243,7 +244,7 @@ fn can_hold(pool: &Pool, submit: &Submit, state: &State) -> bool {
 /// Whether the gang could never start at once, or no GPU can be shared as requested.
 fn may_refuse_gang(submit: &Submit) -> bool {
     let Submit { count, need, scheduling, .. } = submit;
-    let capped = scheduling.max_concurrent.is_some_and(|most| most < *count);
+    let capped = scheduling.max_concurrent.is_some_and(|max| max < *count);
     let odd = |part: &Resources| part.gpu_milli > 1000 && !part.gpu_milli.is_multiple_of(1000);
     scheduling.gang.is_some() && (capped || *count > agreed::MEMBERS)
         || matches!(need, Need::Part(part) if odd(part))

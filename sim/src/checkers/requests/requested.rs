@@ -1,6 +1,6 @@
 //! What clients requested successfully, by log entry: runs, pools and limits.
 
-use super::effect::is_as_asked;
+use super::effect::is_as_requested;
 use super::lookup::{find_pool, prerequisites};
 use super::serverless::is_for_runs;
 use crate::checkers::is_due;
@@ -73,7 +73,7 @@ impl RequestedRun {
                 RunSetting::Priority(priority) => submit.priority = *priority,
                 RunSetting::Team(team) => submit.scheduling.team.clone_from(team),
                 RunSetting::ExpectedTime(time) => submit.scheduling.expected_time = *time,
-                RunSetting::MaxConcurrent(most) => submit.scheduling.max_concurrent = *most,
+                RunSetting::MaxConcurrent(max) => submit.scheduling.max_concurrent = *max,
                 RunSetting::TimeLimit(_) | RunSetting::Resume { .. } => {}
             }
         }
@@ -82,20 +82,20 @@ impl RequestedRun {
 }
 
 impl RequestedState {
-    pub(super) fn made(&mut self, index: u64, run: RunId, submit: &Submit, before: &State) {
+    pub(super) fn record_submit(&mut self, index: u64, run: RunId, submit: &Submit, before: &State) {
         let after = prerequisites(submit, before).unwrap_or_default();
         // The state has only the digest of the body.
         let submit = Submit { body: Vec::new(), ..submit.clone() };
         self.runs.insert(run, RequestedRun { index, submit, forgotten: None, changes: Vec::new(), after });
     }
 
-    pub(super) fn changed(&mut self, index: u64, run: RunId, settings: &[RunSetting]) {
+    pub(super) fn record_change(&mut self, index: u64, run: RunId, settings: &[RunSetting]) {
         if let Some(made) = self.runs.get_mut(&run) {
             made.changes.extend(settings.iter().map(|setting| (index, setting.clone())));
         }
     }
 
-    pub(super) fn deleted(&mut self, run: Option<RunId>) {
+    pub(super) fn record_delete(&mut self, run: Option<RunId>) {
         self.deleted.extend(run);
     }
 
@@ -107,7 +107,7 @@ impl RequestedState {
         self.workspaces.entry(name.to_owned()).or_default().set(index, Some(limits));
     }
 
-    pub(super) fn pool(&mut self, index: u64, settings: &PoolSettings) {
+    pub(super) fn record_pool(&mut self, index: u64, settings: &PoolSettings) {
         let name = (settings.workspace.clone(), settings.name.to_ascii_lowercase());
         self.pools.entry(name).or_default().set(index, Some(settings.clone()));
     }
@@ -198,8 +198,8 @@ impl RequestedState {
     fn check_runs(&self, state: &State, broken: &mut Vec<String>) {
         for (id, made) in self.there(state.applied()) {
             let is_so = |run: &Run| {
-                let after = run.terms.as_ref().map(|terms| terms.after.as_slice()).unwrap_or_default();
-                is_as_asked(&made.at(state.applied()), run, state) && after == made.after
+                let after = run.terms.as_ref().map(|settings| settings.after.as_slice()).unwrap_or_default();
+                is_as_requested(&made.at(state.applied()), run, state) && after == made.after
             };
             if !state.run(*id).is_some_and(is_so) {
                 broken.push(format!(
@@ -221,9 +221,9 @@ impl RequestedState {
         }
         for (key, register) in &self.allowances {
             let is = state.quota().allowance(key);
-            let asked = register.at(index).copied();
-            if is != asked {
-                broken.push(format!("{key} has the allowance {is:?}, and {asked:?} was requested"));
+            let requested = register.at(index).copied();
+            if is != requested {
+                broken.push(format!("{key} has the allowance {is:?}, and {requested:?} was requested"));
             }
         }
         for key in state.quota().keys().filter(|key| state.quota().allowance(key).is_some()) {
@@ -232,10 +232,11 @@ impl RequestedState {
             }
         }
         for workspace in state.workspaces() {
-            let asked =
+            let requested =
                 self.workspaces.get(&*workspace.name).and_then(|register| register.at(index).copied());
-            if workspace.limits != asked.unwrap_or_default() {
-                broken.push(format!("workspace {workspace:?} has other limits than requested: {asked:?}"));
+            if workspace.limits != requested.unwrap_or_default() {
+                broken
+                    .push(format!("workspace {workspace:?} has other limits than requested: {requested:?}"));
             }
         }
         for ((workspace, name), register) in &self.pools {
@@ -245,12 +246,12 @@ impl RequestedState {
                 broken.push(format!("pool {name} is {is:?}, and {:?} was requested", register.at(index)));
             }
         }
-        let asked = self.pools.iter().filter(|(_, register)| register.at(index).is_some());
-        let asked = asked.filter(|((_, name), _)| !is_for_runs(name)).count();
+        let requested = self.pools.iter().filter(|(_, register)| register.at(index).is_some());
+        let requested = requested.filter(|((_, name), _)| !is_for_runs(name)).count();
         let of_vms = state.pools().filter(|(id, _)| !state.machines().has_pool(*id));
         let there = of_vms.filter(|(_, pool)| !is_for_runs(&pool.settings.name)).count();
-        if there != asked {
-            broken.push(format!("the state has {there} pools, and clients requested {asked}"));
+        if there != requested {
+            broken.push(format!("the state has {there} pools, and clients requested {requested}"));
         }
     }
 }

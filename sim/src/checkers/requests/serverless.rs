@@ -17,7 +17,7 @@ pub(super) fn is_for_runs(pool: &str) -> bool {
 }
 
 /// The name of the pool for a VM size.
-fn name_of(size: &VmSize, tier: Tier) -> String {
+fn pool_name(size: &VmSize, tier: Tier) -> String {
     let tier = if tier == Tier::LowPriority { "-low-priority" } else { "" };
     format!("serverless-{}{tier}", size.name)
 }
@@ -29,7 +29,7 @@ pub(super) fn possible<'a>(
     state: &'a State,
 ) -> impl Iterator<Item = &'a VmSize> {
     serverless.sizes.iter().filter(move |size| {
-        let pool = find_pool(state, &submit.workspace, &name_of(size, serverless.tier));
+        let pool = find_pool(state, &submit.workspace, &pool_name(size, serverless.tier));
         let there = pool.is_none_or(|(_, pool)| !pool.deleting && fits(&submit.need, &pool.settings.size));
         there && fits(&submit.need, size) && size.capacity.gpu_milli <= 16_000
     })
@@ -62,12 +62,12 @@ pub(super) fn judge(
         ledger.available(&settings) >= i64::from(size.capacity.vcpu) * i64::from(members)
     };
     let is_drained = |size: &&VmSize| {
-        let pool = find_pool(before, &submit.workspace, &name_of(size, serverless.tier));
+        let pool = find_pool(before, &submit.workspace, &pool_name(size, serverless.tier));
         pool.is_some_and(|(id, _)| before.pool_drain(id).is_some())
     };
     let mut sizes = possible(submit, serverless, before).filter(|size| !is_drained(size));
-    let expected = sizes.find(allowed).map(|size| name_of(size, serverless.tier));
-    let known = serverless.sizes.iter().map(|size| name_of(size, serverless.tier));
+    let expected = sizes.find(allowed).map(|size| pool_name(size, serverless.tier));
+    let known = serverless.sizes.iter().map(|size| pool_name(size, serverless.tier));
     if !known.clone().any(|name| name == pool.name) || expected.is_some_and(|name| name != pool.name) {
         return Err(format!(
             "the run went to pool {} instead of the cheapest VM size that quota allows",
@@ -79,7 +79,7 @@ pub(super) fn judge(
     let later = scheduling.dedicated_after.is_some() || scheduling.deadline.is_some();
     let later = later.then_some(Tier::Dedicated);
     let later =
-        later.into_iter().flat_map(|tier| serverless.sizes.iter().map(move |size| name_of(size, tier)));
+        later.into_iter().flat_map(|tier| serverless.sizes.iter().map(move |size| pool_name(size, tier)));
     let all = known.chain(later);
     Ok(all.filter_map(|name| find_pool(after, &submit.workspace, &name)).map(|(id, _)| id).collect())
 }

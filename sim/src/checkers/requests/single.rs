@@ -9,7 +9,7 @@ use tidegate_scheduler::ids::NodeId;
 const NOTHING: Command = Command::Observed(Observation::NodeBooting { node: NodeId(u64::MAX) });
 
 /// Whether a client sent the command.
-pub(super) fn is_asked(command: &Command) -> bool {
+pub(super) fn is_from_client(command: &Command) -> bool {
     matches!(command, Command::Client { .. })
 }
 
@@ -25,7 +25,7 @@ pub(super) fn each(index: u64, entry: &Entry, before: &State) -> Vec<(usize, Sta
     };
     let mut last: Option<(usize, State)> = None;
     let mut each = Vec::new();
-    for position in (0..entry.commands.len()).filter(|at| is_asked(&entry.commands[*at])) {
+    for position in (0..entry.commands.len()).filter(|at| is_from_client(&entry.commands[*at])) {
         let earlier = match last.take() {
             Some((end, state)) if end == position => state,
             _ => up_to(position),

@@ -15,7 +15,7 @@ struct RequestHistory {
     keys: u8,
 }
 
-fn asked(key: Option<RequestKey>, command: &ClientCommand) -> Command {
+fn client_command(key: Option<RequestKey>, command: &ClientCommand) -> Command {
     Command::Client { key, command: command.clone() }
 }
 
@@ -35,8 +35,8 @@ impl RequestHistory {
     /// A history with a pool and a run of three elements.
     fn with_run() -> RequestHistory {
         let mut history = RequestHistory::new();
-        assert_eq!(history.ask(&pool(2)), Vec::<String>::new());
-        assert_eq!(history.ask(&run("a", 3)), Vec::<String>::new());
+        assert_eq!(history.request(&pool(2)), Vec::<String>::new());
+        assert_eq!(history.request(&run("a", 3)), Vec::<String>::new());
         history
     }
 
@@ -55,9 +55,9 @@ impl RequestHistory {
         problems
     }
 
-    fn ask(&mut self, command: &ClientCommand) -> Vec<String> {
+    fn request(&mut self, command: &ClientCommand) -> Vec<String> {
         self.keys += 1;
-        self.apply_correctly(vec![asked(Some(RequestKey([self.keys; 16])), command)])
+        self.apply_correctly(vec![client_command(Some(RequestKey([self.keys; 16])), command)])
     }
 
     /// Applies `done` in place of the request `command`.
@@ -67,7 +67,7 @@ impl RequestHistory {
         command: &ClientCommand,
         done: &[ClientCommand],
     ) -> Vec<String> {
-        let before = self.apply(&entry(done.iter().map(|command| asked(None, command)).collect()));
+        let before = self.apply(&entry(done.iter().map(|command| client_command(None, command)).collect()));
         let mut broken = Vec::new();
         let index = self.state.applied();
         let after = self.state.fork();
@@ -75,9 +75,9 @@ impl RequestHistory {
         broken
     }
 
-    fn check_answer(&self, command: &ClientCommand, answer: Result<Outcome, Refusal>) -> Vec<String> {
+    fn check_response(&self, command: &ClientCommand, response: Result<Outcome, Refusal>) -> Vec<String> {
         let mut problems = Vec::new();
-        self.requests.check_answer(RequestKey([self.keys; 16]), command, &answer, &mut problems);
+        self.requests.check_response(RequestKey([self.keys; 16]), command, &response, &mut problems);
         problems
     }
 }
@@ -109,9 +109,9 @@ fn a_correct_history_has_no_errors() {
         ),
         (ClientCommand::Cancel(select(None)), Err(Refusal::AlreadyEnded("a".into()))),
     ];
-    for (command, answer) in orders {
-        assert_eq!(history.ask(&command), nothing(), "{command:?}");
-        assert_eq!(history.check_answer(&command, answer), nothing(), "{command:?}");
+    for (command, response) in orders {
+        assert_eq!(history.request(&command), nothing(), "{command:?}");
+        assert_eq!(history.check_response(&command, response), nothing(), "{command:?}");
     }
 }
 
@@ -127,15 +127,15 @@ fn a_key_with_two_effects_is_found() {
         (pool(5), pool(2)),
     ] {
         let mut history = RequestHistory::with_run();
-        assert_eq!(history.ask(&cancel), nothing());
-        assert_eq!(history.apply_correctly(vec![asked(Some(KEY), &command)]), nothing());
-        assert_eq!(history.ask(&undo), nothing());
+        assert_eq!(history.request(&cancel), nothing());
+        assert_eq!(history.apply_correctly(vec![client_command(Some(KEY), &command)]), nothing());
+        assert_eq!(history.request(&undo), nothing());
         let broken = history.apply_instead(Some(KEY), &command, std::slice::from_ref(&command));
         assert!(broken[0].contains("had an effect again"), "{broken:?}");
     }
     // The same holds if the repeated key asks for something else.
-    assert_eq!(history.apply_correctly(vec![asked(Some(KEY), &cancel)]), nothing());
-    assert_eq!(history.apply_correctly(vec![asked(Some(KEY), &pool(1))]), nothing());
+    assert_eq!(history.apply_correctly(vec![client_command(Some(KEY), &cancel)]), nothing());
+    assert_eq!(history.apply_correctly(vec![client_command(Some(KEY), &pool(1))]), nothing());
     assert!(!history.apply_instead(Some(KEY), &pool(1), &[pool(1)]).is_empty());
     // The name of a run is its key.
     let broken = history.apply_instead(None, &run("a", 3), &[run("b", 3)]);
@@ -145,7 +145,7 @@ fn a_key_with_two_effects_is_found() {
 #[test]
 fn an_effect_that_was_not_requested_is_found() {
     let cancel = |element| ClientCommand::Cancel(select(element));
-    for (asked, done) in [
+    for (requested, done) in [
         (run("b", 3), vec![run("b", 2)]),
         (run("b", 1), vec![run("c", 1)]),
         (run("b", 1), vec![run("b", 1), run("c", 1)]),
@@ -168,8 +168,8 @@ fn an_effect_that_was_not_requested_is_found() {
             vec![ClientCommand::AddController { voter: false, replaces: None }],
         ),
     ] {
-        let broken = RequestHistory::with_run().apply_instead(Some(KEY), &asked, &done);
-        assert!(!broken.is_empty(), "{asked:?} became {done:?}");
+        let broken = RequestHistory::with_run().apply_instead(Some(KEY), &requested, &done);
+        assert!(!broken.is_empty(), "{requested:?} became {done:?}");
     }
 }
 
@@ -177,7 +177,7 @@ fn an_effect_that_was_not_requested_is_found() {
 fn a_change_without_a_request_is_found() {
     for done in [limit(Some(1)), pool(1), ClientCommand::Cancel(select(Some(2))), run("b", 1)] {
         let mut history = RequestHistory::with_run();
-        let before = history.apply(&entry(vec![asked(None, &done)]));
+        let before = history.apply(&entry(vec![client_command(None, &done)]));
         let mut problems = Vec::new();
         let index = history.state.applied();
         history.requests.check_entry(index, &entry(Vec::new()), &before, &history.state, &mut problems);
@@ -193,16 +193,16 @@ fn an_attempt_of_a_cancelled_element_is_found() {
     let node = NodeId(1);
     let ready = Observation::NodeReady { node, incarnation: 1 };
     history.apply_correctly(vec![Command::Observed(ready)]);
-    assert_eq!(history.ask(&ClientCommand::Cancel(select(Some(1)))), nothing());
+    assert_eq!(history.request(&ClientCommand::Cancel(select(Some(1)))), nothing());
     // The element is queued again and started, and no client requested that.
     let slot = Slot { run: RunId(1), element: 1 };
     let start = Command::Plan(PlanCommand::Start { slot, node, devices: Default::default() });
     let before = history.state.fork();
-    let done = vec![asked(None, &ClientCommand::Retry(select(Some(1)))), start.clone()];
+    let done = vec![client_command(None, &ClientCommand::Retry(select(Some(1)))), start.clone()];
     history.apply(&entry(done));
     let mut broken = Vec::new();
-    let said = entry(vec![start]);
-    history.requests.check_entry(history.state.applied(), &said, &before, &history.state, &mut broken);
+    let reported = entry(vec![start]);
+    history.requests.check_entry(history.state.applied(), &reported, &before, &history.state, &mut broken);
     assert!(broken.iter().any(|what| what.contains("which was cancelled")), "{broken:?}");
 }
 
@@ -210,30 +210,36 @@ fn an_attempt_of_a_cancelled_element_is_found() {
 fn an_answer_that_no_request_has_is_found() {
     let mut history = RequestHistory::with_run();
     let cancel = ClientCommand::Cancel(select(None));
-    history.ask(&cancel);
-    assert!(!history.check_answer(&cancel, Ok(Outcome::Touched { elements: 2 })).is_empty());
-    assert!(!history.check_answer(&cancel, Ok(Outcome::Done)).is_empty());
-    assert!(!history.check_answer(&cancel, Err(Refusal::KeyReused)).is_empty());
-    history.ask(&run("b", 2));
+    history.request(&cancel);
+    assert!(!history.check_response(&cancel, Ok(Outcome::Touched { elements: 2 })).is_empty());
+    assert!(!history.check_response(&cancel, Ok(Outcome::Done)).is_empty());
+    assert!(!history.check_response(&cancel, Err(Refusal::KeyReused)).is_empty());
+    history.request(&run("b", 2));
     let submitted = |run, known| Ok(Outcome::Submitted { run: RunId(run), known });
-    assert_eq!(history.check_answer(&run("b", 2), submitted(2, false)), nothing());
+    assert_eq!(history.check_response(&run("b", 2), submitted(2, false)), nothing());
     assert!(
-        !history.check_answer(&run("b", 2), submitted(1, false)).is_empty(),
+        !history.check_response(&run("b", 2), submitted(1, false)).is_empty(),
         "the answer names another run"
     );
-    assert!(!history.check_answer(&run("b", 3), submitted(2, false)).is_empty(), "the run has two elements");
     assert!(
-        !history.check_answer(&limit(None), Ok(Outcome::Done)).is_empty(),
+        !history.check_response(&run("b", 3), submitted(2, false)).is_empty(),
+        "the run has two elements"
+    );
+    assert!(
+        !history.check_response(&limit(None), Ok(Outcome::Done)).is_empty(),
         "the key belongs to another request"
     );
     history.keys += 1;
-    assert!(!history.check_answer(&run("b", 2), submitted(2, true)).is_empty(), "no entry has this request");
+    assert!(
+        !history.check_response(&run("b", 2), submitted(2, true)).is_empty(),
+        "no entry has this request"
+    );
 }
 
 #[test]
 fn a_read_that_misses_something_is_found() {
     let mut history = RequestHistory::with_run();
-    history.ask(&limit(Some(9)));
+    history.request(&limit(Some(9)));
     let read = |history: &RequestHistory, state: &State| {
         let mut problems = Vec::new();
         history.requests.read(1, state, &mut problems);
@@ -243,30 +249,30 @@ fn a_read_that_misses_something_is_found() {
     // An earlier state is correct for its own entry. That it is too old is found elsewhere, by the newest
     // committed entry.
     let earlier = history.state.fork();
-    history.ask(&limit(Some(3)));
+    history.request(&limit(Some(3)));
     assert_eq!(read(&history, &earlier), nothing());
     let mut other = RequestHistory::with_run();
-    other.ask(&limit(Some(8)));
+    other.request(&limit(Some(8)));
     assert!(!read(&history, &other.state).is_empty());
     let mut fewer = RequestHistory::new();
-    fewer.ask(&pool(2));
-    fewer.ask(&limit(Some(9)));
-    fewer.ask(&limit(Some(9)));
+    fewer.request(&pool(2));
+    fewer.request(&limit(Some(9)));
+    fewer.request(&limit(Some(9)));
     assert!(!read(&history, &fewer.state).is_empty());
 }
 
 #[test]
 fn keeping_a_run_changes_no_other_run() {
     let mut history = RequestHistory::with_run();
-    assert_eq!(history.ask(&run("b", 1)), nothing());
+    assert_eq!(history.request(&run("b", 1)), nothing());
     let keep = |name: &str, until: Option<u64>| ClientCommand::Keep {
         workspace: "default".into(),
         run: name.into(),
         until: until.map(WallMicros),
     };
-    assert_eq!(history.ask(&keep("a", Some(9))), nothing());
-    assert_eq!(history.check_answer(&keep("a", Some(9)), Ok(Outcome::Done)), nothing());
+    assert_eq!(history.request(&keep("a", Some(9))), nothing());
+    assert_eq!(history.check_response(&keep("a", Some(9)), Ok(Outcome::Done)), nothing());
     assert_ne!(history.apply_instead(None, &keep("a", Some(10)), &[keep("b", Some(10))]), nothing());
-    assert_eq!(history.ask(&keep("a", None)), nothing());
-    assert_eq!(history.ask(&keep("unknown", None)), nothing());
+    assert_eq!(history.request(&keep("a", None)), nothing());
+    assert_eq!(history.request(&keep("unknown", None)), nothing());
 }

@@ -53,7 +53,7 @@ impl Checker for CancelsAreFinal {
 #[cfg(all(test, feature = "mutants"))]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, pool, request, run};
+    use crate::example::{add_node, apply, pool, request, run};
     use tidegate_scheduler::command::PlanCommand;
     use tidegate_scheduler::ids::{PoolId, RunId};
     use tidegate_scheduler::mutants::{self, Mutant};
@@ -62,7 +62,7 @@ mod tests {
     fn a_cancel_that_is_lost_after_a_preemption_is_found() {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 1)), request(pool("other", 1)), request(run("a", 1))]);
-        let node = node(&mut state, PoolId(1));
+        let node = add_node(&mut state, PoolId(1));
         let slot = Slot { run: RunId(1), element: 0 };
         let start = PlanCommand::Start { slot, node, devices: Default::default() };
         let reclaim = PlanCommand::ReclaimNode { node, pool: PoolId(2) };

@@ -34,7 +34,7 @@ fn is_met(on: DependsOn, ending: Ending) -> bool {
     }
 }
 
-fn named(state: &State, workspace: &str, name: &str) -> Option<RunId> {
+fn find_run(state: &State, workspace: &str, name: &str) -> Option<RunId> {
     let is = |(_, run): &(RunId, &tidegate_scheduler::state::runs::Run)| {
         *run.name == *name && state.workspace_name(run.workspace) == workspace
     };
@@ -49,7 +49,7 @@ impl DependenciesAreKept {
 
     /// A run is cancelled because of `first`. If `first` did not fail, or was not needed either, the run
     /// was not needed.
-    fn canceled_because_of(&mut self, run: RunId, first: RunId, at: &AppliedEntry<'_>) {
+    fn record_cancel(&mut self, run: RunId, first: RunId, at: &AppliedEntry<'_>) {
         let well = self.ended.get(&first).copied().flatten() == Some(Ending::Completed);
         let mut relevant = self.conditions.get(&run).into_iter().flatten().filter(|(id, _)| *id == first);
         let steps_in = relevant.any(|(_, on)| *on == DependsOn::Failed);
@@ -58,11 +58,17 @@ impl DependenciesAreKept {
         }
     }
 
-    fn submitted(&mut self, run: RunId, submit: &Submit, at: &AppliedEntry<'_>, broken: &mut Vec<String>) {
+    fn record_submit(
+        &mut self,
+        run: RunId,
+        submit: &Submit,
+        at: &AppliedEntry<'_>,
+        broken: &mut Vec<String>,
+    ) {
         let mut conditions = StartConditions::new();
         for after in &submit.scheduling.after {
-            match named(at.after, &submit.workspace, &after.run)
-                .or_else(|| named(at.before, &submit.workspace, &after.run))
+            match find_run(at.after, &submit.workspace, &after.run)
+                .or_else(|| find_run(at.before, &submit.workspace, &after.run))
             {
                 Some(id) => conditions.push((id, after.on)),
                 None => broken.push(format!("{run} depends on {}, which never existed", after.run)),
@@ -127,7 +133,7 @@ impl DependenciesAreKept {
         broken: &mut Vec<String>,
     ) {
         match what {
-            What::Submitted { run, submit, .. } => self.submitted(*run, submit, at, broken),
+            What::Submitted { run, submit, .. } => self.record_submit(*run, submit, at, broken),
             What::Started { slot, .. } => {
                 if let Some(first) = self.waits.get(&slot.run).filter(|waits| !waits.is_empty()) {
                     broken.push(format!("{} starts before {first:?}, on which it depends", slot.run));
@@ -147,7 +153,7 @@ impl DependenciesAreKept {
                         "{run} is cancelled because of {after}, although that still runs or ended as required"
                     ));
                 }
-                self.canceled_because_of(*run, *after, at);
+                self.record_cancel(*run, *after, at);
             }
             What::Retried { run, .. } => {
                 self.not_needed.remove(run);

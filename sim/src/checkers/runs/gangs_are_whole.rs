@@ -29,7 +29,7 @@ fn is_torn(state: &State, id: RunId) -> Option<String> {
 /// Whether these are nodes for all members, as near to each other as required.
 fn is_whole(state: &State, id: RunId, nodes: &[NodeId]) -> bool {
     let Some(run) = state.run(id) else { return true };
-    let gang = run.terms.as_ref().and_then(|terms| terms.gang);
+    let gang = run.terms.as_ref().and_then(|settings| settings.gang);
     let domain = |node: &NodeId| state.node(*node).map(|node| node.domain.to_string());
     let domains: BTreeSet<Option<String>> = nodes.iter().map(domain).collect();
     gang.is_none_or(|gang| {
@@ -82,7 +82,7 @@ impl Checker for GangsAreWhole {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, part, pool, request, submit};
+    use crate::example::{add_node, apply, part, pool, request, submit};
     use tidegate_scheduler::command::{
         ClientCommand, Command, Observation, Place, PlanCommand, Scheduling, Submit,
     };
@@ -96,7 +96,7 @@ mod tests {
             Submit { scheduling: Scheduling { gang, ..Scheduling::default() }, ..submit("a", 2, part(4)) };
         apply(&mut state, vec![request(pool("main", 2)), request(ClientCommand::Submit(Box::new(gang)))]);
         let id = state.pools().next().expect("the pool").0;
-        let nodes = [node(&mut state, id), node(&mut state, id)];
+        let nodes = [add_node(&mut state, id), add_node(&mut state, id)];
         let run = RunId(1);
         assert!(is_whole(&state, run, &nodes) && !is_whole(&state, run, &nodes[..1]));
         let places = nodes.map(|node| Place { node, devices: Default::default() }).to_vec();

@@ -14,7 +14,7 @@ use tidegate_scheduler::time::Millis;
 pub(crate) struct GraceIsGiven;
 
 /// Nodes and attempts that an entry reports as lost for such a cause.
-fn lost(commands: &[Command]) -> (BTreeSet<NodeId>, BTreeSet<Fence>) {
+fn collect_lost(commands: &[Command]) -> (BTreeSet<NodeId>, BTreeSet<Fence>) {
     let mut nodes = BTreeSet::new();
     let mut attempts = BTreeSet::new();
     for command in commands {
@@ -43,7 +43,7 @@ fn lost(commands: &[Command]) -> (BTreeSet<NodeId>, BTreeSet<Fence>) {
 
 impl Checker for GraceIsGiven {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
-        let (nodes, attempts) = lost(at.commands);
+        let (nodes, attempts) = collect_lost(at.commands);
         for event in &at.changes.events {
             let What::Requeued { fence, report: None, .. } = &event.what else { continue };
             let node = at.before.attempt(*fence).map(|attempt| attempt.node);
@@ -80,10 +80,10 @@ impl Checker for GraceIsGiven {
         for (node, message) in &at.changes.sends {
             match message {
                 ToWorker::Start(start) => {
-                    let asked = at.after.run(start.slot.run).map(|run| run.grace);
-                    if asked.is_some_and(|asked| asked != start.grace) {
+                    let requested = at.after.run(start.slot.run).map(|run| run.grace);
+                    if requested.is_some_and(|requested| requested != start.grace) {
                         problems.push(format!(
-                            "S9 grace: {node} is told a grace period of {:?}, and the run asks for {asked:?}",
+                            "S9 grace: {node} is told a grace period of {:?}, and the run asks for {requested:?}",
                             start.grace
                         ));
                     }
@@ -106,11 +106,11 @@ mod tests {
         let node = NodeId(1);
         let evicted = |notice| Command::Observed(Observation::NodeEvicted { node, notice: Millis(notice) });
         let release = |reason| Command::Plan(PlanCommand::ReleaseNode { node, reason });
-        assert_eq!(lost(&[evicted(1), release(ReleaseReason::Evicted)]), Default::default());
-        assert_eq!(lost(&[evicted(0)]).0, [node].into());
-        assert_eq!(lost(&[release(ReleaseReason::Stopped)]).0, [node].into());
+        assert_eq!(collect_lost(&[evicted(1), release(ReleaseReason::Evicted)]), Default::default());
+        assert_eq!(collect_lost(&[evicted(0)]).0, [node].into());
+        assert_eq!(collect_lost(&[release(ReleaseReason::Stopped)]).0, [node].into());
         assert_eq!(
-            lost(&[Command::Observed(Observation::AttemptLost { fence: Fence(3) })]).1,
+            collect_lost(&[Command::Observed(Observation::AttemptLost { fence: Fence(3) })]).1,
             [Fence(3)].into()
         );
     }

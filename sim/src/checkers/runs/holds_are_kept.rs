@@ -102,8 +102,8 @@ impl HoldsAreKept {
 impl Checker for HoldsAreKept {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         // An entry has the requests of clients before the plan.
-        for (position, answer) in &at.changes.replies {
-            if let (Ok(_), Some(Command::Client { key, command })) = (answer, at.commands.get(*position))
+        for (position, response) in &at.changes.replies {
+            if let (Ok(_), Some(Command::Client { key, command })) = (response, at.commands.get(*position))
                 && key.is_none_or(|key| self.keys.insert(key))
             {
                 self.note(command, at);
@@ -136,16 +136,16 @@ impl Checker for HoldsAreKept {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, node, pool, request, run};
+    use crate::example::{add_node, apply, pool, request, run};
     use tidegate_scheduler::Limits;
     use tidegate_scheduler::command::{Entry, PlanCommand};
     use tidegate_scheduler::ids::Slot;
 
     /// The problems of an entry in which a run starts, after this request.
-    fn problems_after(asked: ClientCommand) -> Vec<String> {
+    fn problems_after(requested: ClientCommand) -> Vec<String> {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 2)), request(run("a", 1))]);
-        let on = node(&mut state, PoolId(1));
+        let on = add_node(&mut state, PoolId(1));
         let slot = Slot { run: RunId(1), element: 0 };
         let start = Command::Plan(PlanCommand::Start { slot, node: on, devices: Default::default() });
         let before = state.fork();
@@ -166,7 +166,7 @@ mod tests {
             limits: &limits,
         };
         let mut checker = HoldsAreKept::default();
-        checker.note(&asked, &at);
+        checker.note(&requested, &at);
         let mut problems = Vec::new();
         checker.check_entry(&at, &mut Coverage::default(), &mut problems);
         problems

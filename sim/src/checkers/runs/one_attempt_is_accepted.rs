@@ -32,22 +32,23 @@ impl OneAttemptIsAccepted {
 
     /// Checks that an accepted report was sent by the agent of its node, in this very entry. If a rule has stopped the
     /// attempt, the core replaces any end but success.
-    fn was_said(report: &Report, at: &AppliedEntry<'_>, problems: &mut Vec<String>) {
+    fn check_reported(report: &Report, at: &AppliedEntry<'_>, problems: &mut Vec<String>) {
         let on = at.before.attempt(report.fence).map(|attempt| attempt.node);
         let is_stalled = matches!(report.end, End::Stalled { .. })
             && (at
                 .before
                 .attempt(report.fence)
                 .is_some_and(|attempt| attempt.stopping == Some(StopCause::Stalled))
-                || super::stalls_follow_rules::stopped(at).contains(&report.fence));
-        let said = |command: &Command| match command {
-            Command::Observed(Observation::Ended { node, report: said }) => {
-                let end = if is_stalled && said.end != End::Succeeded { &said.end } else { &report.end };
-                **said == Report { end: end.clone(), ..report.clone() } && Some(*node) == on
+                || super::stalls_follow_rules::stalled_attempts(at).contains(&report.fence));
+        let is_reported = |command: &Command| match command {
+            Command::Observed(Observation::Ended { node, report: reported }) => {
+                let end =
+                    if is_stalled && reported.end != End::Succeeded { &reported.end } else { &report.end };
+                **reported == Report { end: end.clone(), ..report.clone() } && Some(*node) == on
             }
             _ => false,
         };
-        if !at.commands.iter().any(said) {
+        if !at.commands.iter().any(is_reported) {
             problems.push(format!(
                 "S7 one attempt: entry {}: {report:?} was accepted, and no agent had sent it",
                 at.index
@@ -87,11 +88,11 @@ impl Checker for OneAttemptIsAccepted {
                     }
                 }
                 What::Ended { slot, report, .. } => {
-                    OneAttemptIsAccepted::was_said(report, at, problems);
+                    OneAttemptIsAccepted::check_reported(report, at, problems);
                     self.settle(*slot, report.fence, at.index, problems);
                 }
                 What::Requeued { slot, report: Some(report), .. } => {
-                    OneAttemptIsAccepted::was_said(report, at, problems);
+                    OneAttemptIsAccepted::check_reported(report, at, problems);
                     self.settle(*slot, report.fence, at.index, problems);
                 }
                 What::Requeued { slot, report: None, .. } | What::Abandoned { slot, .. } => self.close(*slot),

@@ -20,7 +20,7 @@ pub(crate) struct StallsFollowRules {
 }
 
 /// The attempts that an entry stops for a stall.
-pub(super) fn stopped(at: &AppliedEntry<'_>) -> Vec<Fence> {
+pub(super) fn stalled_attempts(at: &AppliedEntry<'_>) -> Vec<Fence> {
     let fences = at.changes.sends.iter().filter_map(|(_, message)| match message {
         ToWorker::Stop { fence, cause: StopCause::Stalled } => Some(*fence),
         _ => None,
@@ -41,7 +41,7 @@ impl StallsFollowRules {
     fn stop(&mut self, fence: Fence, at: &AppliedEntry<'_>, coverage: &mut Coverage) -> Option<()> {
         let attempt = at.before.attempt(fence)?;
         let run = at.before.run(attempt.slot.run)?;
-        let stopped = stopped(at);
+        let stopped = stalled_attempts(at);
         // A member that the entry neither stops nor leaves running has ended earlier in it.
         let is_member = |other: &Fence| {
             (*other == fence || run.gang().is_some())
@@ -72,7 +72,7 @@ impl Checker for StallsFollowRules {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let mut broken =
             |what: String| problems.push(format!("stalls follow rules: entry {}: {what}", at.index));
-        let stopped = stopped(at);
+        let stopped = stalled_attempts(at);
         for command in at.commands {
             if let Command::Observed(Observation::Stalls { node, stalls }) = command {
                 self.reports.insert(*node, (at.after.now(), stalls.clone()));

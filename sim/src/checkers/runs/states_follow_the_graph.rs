@@ -35,7 +35,7 @@ impl StatesFollowTheGraph {
         self.runs.get_mut(&slot.run)?.get_mut(slot.element as usize)
     }
 
-    fn go(
+    fn transition(
         &mut self,
         slot: Slot,
         may: impl Fn(ElementStage) -> bool,
@@ -62,13 +62,13 @@ impl StatesFollowTheGraph {
         let is_gang = self.gangs.contains(&run);
         let Some(stages) = self.runs.get_mut(&run) else { return };
         for (element, stage) in stages.iter_mut().enumerate() {
-            let asked = is_gang || only.is_none_or(|only| only as usize == element);
+            let requested = is_gang || only.is_none_or(|only| only as usize == element);
             let again = match stage {
                 ElementStage::Ended(Ending::Completed) => is_gang,
                 ElementStage::Ended(Ending::Failed | Ending::Canceled) => true,
                 ElementStage::Waiting | ElementStage::Placed(_) => false,
             };
-            if asked && again {
+            if requested && again {
                 *stage = ElementStage::Waiting;
             }
         }
@@ -123,7 +123,7 @@ impl StatesFollowTheGraph {
     }
 
     /// Checks a client's retry, or the restart of a gang that lost a member.
-    fn retried(
+    fn check_retry(
         &mut self,
         run: RunId,
         element: Option<u32>,
@@ -141,7 +141,7 @@ impl StatesFollowTheGraph {
             return;
         }
         coverage.mark(Mark::Retried);
-        if !was_asked_for(run, element, at) {
+        if !was_requested(run, element, at) {
             problems.push(format!("S6 graph: entry {index}: {run} was retried, and no client asked for it"));
         }
         self.retry(run, element);
@@ -173,7 +173,7 @@ impl StatesFollowTheGraph {
                 }
             }
             What::Started { slot, fence, .. } => {
-                self.go(
+                self.transition(
                     *slot,
                     |from| from == ElementStage::Waiting,
                     ElementStage::Placed(*fence),
@@ -183,25 +183,25 @@ impl StatesFollowTheGraph {
             }
             What::Ended { slot, ending, report, .. } => {
                 let placed = ElementStage::Placed(report.fence);
-                self.go(*slot, |from| from == placed, ElementStage::Ended(*ending), index, problems);
+                self.transition(*slot, |from| from == placed, ElementStage::Ended(*ending), index, problems);
             }
             What::Requeued { slot, fence, .. } => {
                 let placed = ElementStage::Placed(*fence);
-                self.go(*slot, |from| from == placed, ElementStage::Waiting, index, problems);
+                self.transition(*slot, |from| from == placed, ElementStage::Waiting, index, problems);
             }
             What::Abandoned { slot, .. } => {
                 let placed = |from| matches!(from, ElementStage::Placed(_));
-                self.go(*slot, placed, ElementStage::Ended(Ending::Failed), index, problems);
+                self.transition(*slot, placed, ElementStage::Ended(Ending::Failed), index, problems);
             }
             What::Canceled { run, from, to } => {
                 for element in *from..*to {
                     let open = |from| !matches!(from, ElementStage::Ended(_));
                     let slot = Slot { run: *run, element };
-                    self.go(slot, open, ElementStage::Ended(Ending::Canceled), index, problems);
+                    self.transition(slot, open, ElementStage::Ended(Ending::Canceled), index, problems);
                 }
             }
             What::RunEnded { run, ending } => self.run_ended(*run, *ending, index, problems),
-            What::Retried { run, element } => self.retried(*run, *element, at, coverage, problems),
+            What::Retried { run, element } => self.check_retry(*run, *element, at, coverage, problems),
             What::Forgotten { runs } => self.forgotten(runs, index, problems),
             What::CancelRequested { .. }
             | What::Promoted { .. }
@@ -229,7 +229,7 @@ impl StatesFollowTheGraph {
 }
 
 /// Whether a client retried this element in this entry.
-fn was_asked_for(run: RunId, element: Option<u32>, at: &AppliedEntry<'_>) -> bool {
+fn was_requested(run: RunId, element: Option<u32>, at: &AppliedEntry<'_>) -> bool {
     // The run may have been submitted by the same entry.
     let name = at.after.run(run).map(|run| &*run.name);
     at.commands.iter().any(|command| match command {

@@ -59,7 +59,7 @@ fn moves(attempt: &Attempt) -> bool {
 
 impl TriesAreCounted {
     /// The element whose count applies: for a gang, always the first.
-    fn counted(&self, slot: Slot) -> Slot {
+    fn counted_slot(&self, slot: Slot) -> Slot {
         match self.runs.get(&slot.run) {
             Some(RunTries { is_gang: true, .. }) => Slot { element: 0, ..slot },
             _ => slot,
@@ -74,7 +74,7 @@ impl TriesAreCounted {
             .is_some_and(|live| live.for_others || live.is_stalled)
     }
 
-    fn requeued(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
+    fn check_requeue(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
         let for_others = self.attempt_ended(slot);
         let others = self.live.values().any(|live| live.slot.run == slot.run);
         let run = self.runs.get_mut(&slot.run)?;
@@ -84,7 +84,7 @@ impl TriesAreCounted {
         {
             return None;
         }
-        let counted = self.counted(slot);
+        let counted = self.counted_slot(slot);
         let tries = self.tries.entry(counted).or_default();
         match is_of_the_program(report) {
             Some(true) => tries.user += 1,
@@ -97,11 +97,11 @@ impl TriesAreCounted {
         })
     }
 
-    fn failed(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
+    fn check_failure(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
         let is_stalled = self.live.values().any(|live| live.slot == slot && live.is_stalled);
         let for_others = self.attempt_ended(slot);
         let RunTries { retries, restarts, .. } = self.runs.get(&slot.run).copied().unwrap_or_default();
-        let tries = self.tries.get(&self.counted(slot)).copied().unwrap_or_default();
+        let tries = self.tries.get(&self.counted_slot(slot)).copied().unwrap_or_default();
         let used_up = match is_of_the_program(report) {
             Some(true) => tries.user >= retries,
             Some(false) => tries.system + 1 >= agreed::SYSTEM_TRIES,
@@ -113,7 +113,7 @@ impl TriesAreCounted {
         })
     }
 
-    fn retried(&mut self, run: RunId, element: Option<u32>, at: &AppliedEntry<'_>) {
+    fn record_retry(&mut self, run: RunId, element: Option<u32>, at: &AppliedEntry<'_>) {
         let Some(of_run) = self.runs.get_mut(&run) else { return };
         let was_over = std::mem::take(&mut of_run.is_over);
         if of_run.is_gang {
@@ -124,13 +124,13 @@ impl TriesAreCounted {
             }
             return;
         }
-        let asked = |slot: &Slot| slot.run == run && element.is_none_or(|only| only == slot.element);
+        let is_selected = |slot: &Slot| slot.run == run && element.is_none_or(|only| only == slot.element);
         // Only elements that had ended start a new count.
         let over = |slot: &Slot| {
             use tidegate_scheduler::state::elements::ElementState;
             matches!(at.before.element(*slot), Some(ElementState::Ended(_)))
         };
-        self.tries.retain(|slot, _| !(asked(slot) && over(slot)));
+        self.tries.retain(|slot, _| !(is_selected(slot) && over(slot)));
     }
 
     fn forget(&mut self, runs: &[RunId]) {
@@ -154,20 +154,21 @@ impl TriesAreCounted {
             } => {
                 for (fence, live) in self.live.iter_mut().filter(|(_, live)| live.node == *node) {
                     // An attempt that was stopping before keeps its earlier cause.
-                    let asked = at.before.attempt(*fence).is_some_and(|attempt| attempt.stopping.is_some());
-                    live.for_others |= !asked;
+                    let is_stopping =
+                        at.before.attempt(*fence).is_some_and(|attempt| attempt.stopping.is_some());
+                    live.for_others |= !is_stopping;
                 }
             }
             What::Requeued { slot, fence, report, .. } => {
                 if let Some(live) = self.live.get_mut(fence) {
                     live.for_others |= at.before.attempt(*fence).is_some_and(moves);
                 }
-                return self.requeued(*slot, report.as_deref());
+                return self.check_requeue(*slot, report.as_deref());
             }
             What::Ended { slot, ending: Ending::Failed, report, .. } => {
-                return self.failed(*slot, Some(report));
+                return self.check_failure(*slot, Some(report));
             }
-            What::Abandoned { slot, .. } => return self.failed(*slot, None),
+            What::Abandoned { slot, .. } => return self.check_failure(*slot, None),
             What::Ended { slot, ending, report, .. } => {
                 self.attempt_ended(*slot);
                 let right = *ending != Ending::Completed || report.end == End::Succeeded;
@@ -180,7 +181,7 @@ impl TriesAreCounted {
                 self.live.retain(|_, live| live.slot.run != *run || !gone.contains(&live.slot.element));
             }
             What::RunEnded { run, .. } => self.runs.get_mut(run)?.is_over = true,
-            What::Retried { run, element } => self.retried(*run, *element, at),
+            What::Retried { run, element } => self.record_retry(*run, *element, at),
             What::Forgotten { runs } => self.forget(runs),
             What::PrerequisiteNotMet { .. }
             | What::Promoted { .. }
@@ -209,7 +210,7 @@ impl TriesAreCounted {
 
 impl Checker for TriesAreCounted {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
-        for fence in super::stalls_follow_rules::stopped(at) {
+        for fence in super::stalls_follow_rules::stalled_attempts(at) {
             self.live.entry(fence).and_modify(|live| live.is_stalled = true);
         }
         for event in &at.changes.events {

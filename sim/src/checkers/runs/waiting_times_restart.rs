@@ -14,7 +14,7 @@ pub(crate) struct WaitingTimesRestart;
 
 const DAY: Millis = Millis::seconds(24 * 3600);
 
-fn promoted(event: &Event) -> Option<RunId> {
+fn promoted_run(event: &Event) -> Option<RunId> {
     match event.what {
         What::Promoted { run, .. } => Some(run),
         _ => None,
@@ -22,7 +22,7 @@ fn promoted(event: &Event) -> Option<RunId> {
 }
 
 /// The run whose waiting time an event restarts, if any.
-fn renewed(event: &Event) -> Option<RunId> {
+fn renewed_run(event: &Event) -> Option<RunId> {
     match &event.what {
         What::Submitted { run, .. } | What::Promoted { run, .. } | What::Retried { run, .. } => Some(*run),
         What::Started { slot, .. } | What::Requeued { slot, .. } => Some(slot.run),
@@ -31,9 +31,9 @@ fn renewed(event: &Event) -> Option<RunId> {
 }
 
 fn judge(events: &[Event], before: &State, after: &State) -> Vec<String> {
-    let renewed: BTreeSet<RunId> = events.iter().filter_map(renewed).collect();
+    let renewed: BTreeSet<RunId> = events.iter().filter_map(renewed_run).collect();
     let mut broken = Vec::new();
-    for run in events.iter().filter_map(promoted) {
+    for run in events.iter().filter_map(promoted_run) {
         if before.run(run).is_some_and(|run| run.waits_since.after(DAY) > after.now()) {
             broken.push(format!("{run} is promoted before it has waited for a day"));
         }
@@ -64,7 +64,7 @@ impl Checker for WaitingTimesRestart {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{apply, entry, node, pool, request, run};
+    use crate::example::{add_node, apply, entry, pool, request, run};
     use tidegate_scheduler::command::{Command, Entry, PlanCommand};
     use tidegate_scheduler::ids::{PoolId, Slot};
 
@@ -72,7 +72,7 @@ mod tests {
     fn a_waiting_time_that_does_not_restart_is_found() {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 1)), request(run("a", 1))]);
-        let node = node(&mut state, PoolId(1));
+        let node = add_node(&mut state, PoolId(1));
         let mut a_second_later = |commands| {
             let index = state.applied() + 1;
             let changes = state.apply(index, &Entry { now: Millis(1000), ..entry(commands) });

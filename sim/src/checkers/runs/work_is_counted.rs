@@ -62,8 +62,9 @@ impl Checker for WorkIsCounted {
             }
         }
         for run in saved {
-            let terms = at.after.run(run).and_then(|run| run.terms.as_ref());
-            let counted = terms.filter(|terms| terms.deadline.is_some()).map(|terms| terms.worked);
+            let settings = at.after.run(run).and_then(|run| run.terms.as_ref());
+            let counted =
+                settings.filter(|settings| settings.deadline.is_some()).map(|settings| settings.worked);
             let done = self.runs.get(&run).map(|work| work.done);
             if counted.is_some() && counted != done {
                 let index = at.index;

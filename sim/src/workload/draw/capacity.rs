@@ -28,7 +28,7 @@ impl Draw<'_> {
         if self.mix.low_priority_pools >> pool & 1 == 1 { Tier::LowPriority } else { Tier::Dedicated }
     }
 
-    pub(super) fn policy(&mut self, number: u64) -> PoolPolicy {
+    pub(super) fn draw_policy(&mut self, number: u64) -> PoolPolicy {
         if !self.random.chance(self.mix.policies) {
             return PoolPolicy::default();
         }
@@ -46,7 +46,7 @@ impl Draw<'_> {
     }
 
     /// A catalogue of VM sizes, the cheapest first. Now and then a size has too many GPUs for any pool.
-    pub(super) fn serverless(&mut self) -> Serverless {
+    pub(super) fn draw_serverless(&mut self) -> Serverless {
         let mut sizes: Vec<VmSize> = VCPU
             .into_iter()
             .map(|vcpu| {
@@ -65,12 +65,12 @@ impl Draw<'_> {
         Serverless { tier, region: "sim".into(), sizes, provider: Vec::new() }
     }
 
-    pub(super) fn gang(&mut self) -> Gang {
+    pub(super) fn draw_gang(&mut self) -> Gang {
         let topology = [Topology::Any, Topology::Any, Topology::Preferred, Topology::Required];
         Gang { topology: topology[self.random.below(4) as usize] }
     }
 
-    pub(super) fn priority(&mut self) -> u8 {
+    pub(super) fn draw_priority(&mut self) -> u8 {
         if self.random.chance(self.mix.priorities) {
             self.random.below(101) as u8
         } else {
@@ -78,8 +78,8 @@ impl Draw<'_> {
         }
     }
 
-    pub(super) fn scheduling(&mut self) -> Scheduling {
-        let after = if self.random.chance(self.mix.after) { self.prerequisites() } else { Vec::new() };
+    pub(super) fn draw_scheduling(&mut self) -> Scheduling {
+        let after = if self.random.chance(self.mix.after) { self.draw_prerequisites() } else { Vec::new() };
         Scheduling {
             team: self.random.chance(self.mix.of_teams).then(|| self.team()),
             after,
@@ -102,7 +102,7 @@ impl Draw<'_> {
     }
 
     /// Mostly runs that were submitted; now and then an unknown run, or the same run twice.
-    fn prerequisites(&mut self) -> Vec<After> {
+    fn draw_prerequisites(&mut self) -> Vec<After> {
         let mut after: Vec<After> = Vec::new();
         for _ in 0..self.random.between(1..=3) {
             let on =
@@ -132,7 +132,7 @@ impl Draw<'_> {
         ClientCommand::SetWorkspace { workspace: DEFAULT_WORKSPACE.into(), limits }
     }
 
-    pub(super) fn quota(&mut self) -> ClientCommand {
+    pub(super) fn draw_quota(&mut self) -> ClientCommand {
         let family = format!("sim{}", self.random.below(self.mix.families));
         let mut key = QuotaKey {
             region: "sim".into(),
@@ -161,12 +161,12 @@ impl Draw<'_> {
             0 => None,
             1 => Some(Allowance::capped(amount)),
             2 => Some(Allowance::limited(amount)),
-            _ => Some(self.allowance(amount, key.workspace.is_some())),
+            _ => Some(self.draw_allowance(amount, key.workspace.is_some())),
         };
         ClientCommand::SetQuota { key, allowance }
     }
 
-    fn allowance(&mut self, nominal: u64, lends: bool) -> Allowance {
+    fn draw_allowance(&mut self, nominal: u64, lends: bool) -> Allowance {
         let budget = (self.random.below(4) == 0).then(|| Budget {
             vcpu_hours: self.random.below(4),
             period: [Period::Day, Period::Week, Period::Month][self.random.below(3) as usize],
@@ -190,18 +190,18 @@ impl Draw<'_> {
             team: None,
         };
         let workspace = Some(DEFAULT_WORKSPACE.to_owned());
-        let usual = Allowance::limited(8);
+        let default = Allowance::limited(8);
         let of_workspace = QuotaKey { workspace: workspace.clone(), ..key.clone() };
         let budget = Some(Budget { vcpu_hours: number, period: Period::Day });
         let (key, allowance) = match self.random.below(10) {
             0 => (QuotaKey { region: name, ..key }, Allowance::limited(number)),
-            1 => (QuotaKey { workspace: Some(name), ..key }, usual),
-            2 => (QuotaKey { team: Some("a".into()), ..key }, usual),
-            3 => (QuotaKey { team: Some(name), workspace, ..key }, usual),
-            4 => (key, Allowance { lending_limit: Some(1), ..usual }),
-            5 => (of_workspace, Allowance { weight: 1001, ..usual }),
-            6 => (of_workspace, Allowance { borrowing_limit: Some(number), ..usual }),
-            7 => (of_workspace, Allowance { budget, ..usual }),
+            1 => (QuotaKey { workspace: Some(name), ..key }, default),
+            2 => (QuotaKey { team: Some("a".into()), ..key }, default),
+            3 => (QuotaKey { team: Some(name), workspace, ..key }, default),
+            4 => (key, Allowance { lending_limit: Some(1), ..default }),
+            5 => (of_workspace, Allowance { weight: 1001, ..default }),
+            6 => (of_workspace, Allowance { borrowing_limit: Some(number), ..default }),
+            7 => (of_workspace, Allowance { budget, ..default }),
             8 => (of_workspace, Allowance::limited(agreed::VCPU)),
             _ => (of_workspace, Allowance::limited(agreed::VCPU + 1)),
         };

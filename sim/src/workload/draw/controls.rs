@@ -29,10 +29,10 @@ pub(super) fn draw(
             continue;
         }
         let mut at = submitted.after(Micros(random.exponential(MEAN)));
-        for command in commands(&mut random, mix, submit) {
+        for command in draw_commands(&mut random, mix, submit) {
             let mut key = [0; 16];
-            key[..8].copy_from_slice(&random.bits().to_be_bytes());
-            key[8..].copy_from_slice(&random.bits().to_be_bytes());
+            key[..8].copy_from_slice(&random.next_u64().to_be_bytes());
+            key[8..].copy_from_slice(&random.next_u64().to_be_bytes());
             let action = ClientAction::Command { key: RequestKey(key), command };
             let times = if random.chance(mix.again) { 2 } else { 1 };
             for _ in 0..times {
@@ -48,7 +48,7 @@ pub(super) fn draw(
 }
 
 /// One request, or a hold or drain and usually its end.
-fn commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec<ClientCommand> {
+fn draw_commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec<ClientCommand> {
     let workspace = submit.workspace.clone();
     let run = submit.name.clone();
     let reason = if random.flip() { "new disks".to_owned() } else { String::new() };
@@ -59,7 +59,7 @@ fn commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec<Clie
             let hold = |held| ClientCommand::Hold { workspace: workspace.clone(), run: run.clone(), held };
             pair(hold(true), hold(false))
         }
-        3 => vec![ClientCommand::SetRun { workspace, run, settings: settings(random) }],
+        3 => vec![ClientCommand::SetRun { workspace, run, settings: draw_settings(random) }],
         4 => vec![ClientCommand::DeleteRun { workspace, run }],
         5 | 6 => {
             let node = NodeId(random.between(1..=NODES));
@@ -68,7 +68,7 @@ fn commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec<Clie
         7 => {
             let number = random.below(4);
             let name = format!("secret-{number}");
-            let value = random.bits().to_be_bytes().to_vec();
+            let value = random.next_u64().to_be_bytes().to_vec();
             // An asset takes the place of the last secret, so that it shifts no draw.
             if number == 3 {
                 return asset(&workspace, &value, ends);
@@ -120,7 +120,7 @@ fn asset(workspace: &str, bits: &[u8], changes_again: bool) -> Vec<ClientCommand
     if changes_again { vec![put, command(None, second)] } else { vec![put] }
 }
 
-fn settings(random: &mut Random) -> Vec<RunSetting> {
+fn draw_settings(random: &mut Random) -> Vec<RunSetting> {
     let all = [
         RunSetting::Priority(random.between(0..=100) as u8),
         RunSetting::Team([None, Some("team-0".to_owned())][random.below(2) as usize].clone()),

@@ -20,7 +20,7 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     }
     let sizes = random.clone();
     let mut draw = Draw { random, sizes, mix, span, planned: Vec::new(), runs: Vec::new(), commands: 0 };
-    (0..TEAMS).for_each(|team| draw.lending_team(team));
+    (0..TEAMS).for_each(|team| draw.add_lending_team(team));
     for number in 0..9 {
         let submit = Submit {
             pool: Some(format!("lender-{}", number % TEAMS)),
@@ -28,14 +28,14 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
             ..Submit::new(format!("lent-{number}"), Need::WholeNode, ContentId([0xaa; 32]))
         };
         let at = draw.draw_moment();
-        draw.command(at, ClientCommand::Submit(Box::new(submit)));
+        draw.push_command(at, ClientCommand::Submit(Box::new(submit)));
     }
     draw.planned
 }
 
 impl Draw<'_> {
     /// A team that owns one or two nodes, and whose pool keeps what it has borrowed for minutes.
-    fn lending_team(&mut self, number: u64) {
+    fn add_lending_team(&mut self, number: u64) {
         let name = format!("lender-{number}");
         let pool = PoolSettings {
             region: "lending".into(),
@@ -54,11 +54,11 @@ impl Draw<'_> {
             // A region without an allowance is unlimited. This one has one node for each team.
             let key = QuotaKey { workspace: None, team: None, ..key.clone() };
             let allowance = Some(Allowance::limited(TEAMS * u64::from(VCPU)));
-            self.command(Micros::seconds(2), ClientCommand::SetQuota { key, allowance });
+            self.push_command(Micros::seconds(2), ClientCommand::SetQuota { key, allowance });
         }
         let nominal = u64::from(VCPU) * self.random.between(1..=2);
         let allowance = Some(Allowance { nominal, ..Allowance::default() });
-        self.command(Micros::seconds(2), ClientCommand::SetQuota { key, allowance });
-        self.command(Micros::seconds(3), ClientCommand::ApplyPool(Box::new(pool)));
+        self.push_command(Micros::seconds(2), ClientCommand::SetQuota { key, allowance });
+        self.push_command(Micros::seconds(3), ClientCommand::ApplyPool(Box::new(pool)));
     }
 }

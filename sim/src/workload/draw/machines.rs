@@ -26,67 +26,67 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     let mut draw = Draw { random, sizes, mix, span, planned: Vec::new(), runs: Vec::new(), commands: 0 };
     // A cluster with an older release refuses the first ones.
     for at in [Micros::seconds(3), draw.draw_moment(), draw.draw_moment()] {
-        draw.machine_pool(at);
+        draw.add_machine_pool(at);
     }
     for number in 0..draw.random.between(2..=6) {
         // Some join while runs are there.
         let at = if number < 2 || draw.random.flip() { Micros::seconds(10) } else { draw.draw_moment() };
-        draw.machine(at, number as u8);
+        draw.add_machine(at, number as u8);
     }
     (0..60).for_each(|number| draw.run_on_machines(number));
     for _ in 0..6 {
         let at = draw.draw_moment();
         let node = NodeId(draw.random.between(1..=10));
         let time = Millis(draw.random.scale(1..=20_000));
-        draw.command(at, ClientCommand::DrainNodeWithin { node, reason: String::new(), time });
+        draw.push_command(at, ClientCommand::DrainNodeWithin { node, reason: String::new(), time });
         let later = at.after(Micros(draw.random.exponential(30_000_000)));
-        draw.command(later, ClientCommand::ResumeNode { node });
+        draw.push_command(later, ClientCommand::ResumeNode { node });
     }
     draw.planned
 }
 
 impl Draw<'_> {
-    fn machine_pool(&mut self, at: Micros) {
+    fn add_machine_pool(&mut self, at: Micros) {
         let mut size = super::size(0, 0, 0);
         size.name = POOL.into();
         size.family = POOL.into();
         let settings = PoolSettings {
             region: MACHINES_REGION.into(),
             order: self.order(),
-            policy: self.policy(u64::MAX),
+            policy: self.draw_policy(u64::MAX),
             team: self.team_of_pool(),
             ..PoolSettings::new(POOL, size, 0)
         };
-        self.command(at, ClientCommand::ApplyMachinePool(Box::new(settings)));
+        self.push_command(at, ClientCommand::ApplyMachinePool(Box::new(settings)));
         let admits = Admits::Workers { workspace: DEFAULT_WORKSPACE.into(), pool: POOL.into(), node: None };
         let token = JoinToken { admits, expires: WallMicros(u64::MAX), uses: u32::MAX };
-        self.command(at, ClientCommand::AddJoinToken { id: TOKEN, token });
+        self.push_command(at, ClientCommand::AddJoinToken { id: TOKEN, token });
     }
 
-    fn one_of(&mut self, amounts: &[u32]) -> u32 {
+    fn pick(&mut self, amounts: &[u32]) -> u32 {
         self.random.pick(amounts).copied().unwrap_or_default()
     }
 
-    fn machine(&mut self, at: Micros, number: u8) {
+    fn add_machine(&mut self, at: Micros, number: u8) {
         let capacity = Resources {
-            vcpu: self.one_of(&[2, 4, 8, 16]),
-            memory_mib: self.one_of(&[4096, 8192, 32_768]).into(),
-            gpu_milli: self.one_of(&[0, 0, 1000, 4000]),
+            vcpu: self.pick(&[2, 4, 8, 16]),
+            memory_mib: self.pick(&[4096, 8192, 32_768]).into(),
+            gpu_milli: self.pick(&[0, 0, 1000, 4000]),
         };
         let name = format!("m{number}");
         let key = ContentId([number; 32]);
         let joining = JoiningMachine { token: TOKEN, name, key, capacity, labels: Labels::new() };
         let again = self.draw_moment();
         for at in [at, again] {
-            self.command(at, ClientCommand::JoinMachine(Box::new(joining.clone())));
+            self.push_command(at, ClientCommand::JoinMachine(Box::new(joining.clone())));
         }
     }
 
     fn run_on_machines(&mut self, number: u32) {
         let part = Resources {
-            vcpu: self.one_of(&[1, 1, 2, 4, 8]),
-            memory_mib: self.one_of(&[0, 1024, 6144]).into(),
-            gpu_milli: self.one_of(&[0, 0, 0, 0, 500, 1000, 2000]),
+            vcpu: self.pick(&[1, 1, 2, 4, 8]),
+            memory_mib: self.pick(&[0, 1024, 6144]).into(),
+            gpu_milli: self.pick(&[0, 0, 0, 0, 500, 1000, 2000]),
         };
         let need = if self.random.below(5) == 0 { Need::WholeNode } else { Need::Part(part) };
         let mut submit =
@@ -98,6 +98,6 @@ impl Draw<'_> {
         // Runs come in bursts, so that they compete.
         let at =
             Micros(self.span.0 / 7 * u64::from(1 + number % 6)).after(Micros(self.random.below(5_000_000)));
-        self.command(at, ClientCommand::SubmitJob(Box::new(Job::new(submit, settings))));
+        self.push_command(at, ClientCommand::SubmitJob(Box::new(Job::new(submit, settings))));
     }
 }

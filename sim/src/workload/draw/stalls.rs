@@ -26,24 +26,25 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     // In the other pools, gangs rarely get their turn.
     let pool = PoolSettings {
         region: POOL.into(),
-        policy: draw.policy(u64::MAX),
+        policy: draw.draw_policy(u64::MAX),
         ..PoolSettings::new(POOL, super::size(2, 0, 0), 4)
     };
-    draw.command(Micros::seconds(3), ClientCommand::ApplyPool(Box::new(pool)));
+    draw.push_command(Micros::seconds(3), ClientCommand::ApplyPool(Box::new(pool)));
     for number in 0..16 {
         let need = Need::Part(Resources { vcpu: 1 + number % 2, ..Resources::default() });
         let submit =
             Submit { name: format!("{NAME}{number}"), pool: Some(POOL.into()), need, ..draw.submit() };
-        let rules = StallRules { no_progress: rule(&mut draw.random), idle_gpus: rule(&mut draw.random) };
+        let rules =
+            StallRules { no_progress: draw_rule(&mut draw.random), idle_gpus: draw_rule(&mut draw.random) };
         let mut settings = JobSettings::default();
         settings.stall_rules = (!rules.is_empty()).then(|| Box::new(rules));
         let at = draw.draw_moment();
-        draw.command(at, ClientCommand::SubmitJob(Box::new(Job::new(submit, settings))));
+        draw.push_command(at, ClientCommand::SubmitJob(Box::new(Job::new(submit, settings))));
     }
     draw.planned
 }
 
-fn rule(random: &mut Random) -> Option<StallRule> {
+fn draw_rule(random: &mut Random) -> Option<StallRule> {
     let actions = [StallAction::Restart, StallAction::Restart, StallAction::Fail, StallAction::Report];
     let action = *actions.get(random.below(5) as usize)?;
     Some(StallRule {
@@ -54,7 +55,10 @@ fn rule(random: &mut Random) -> Option<StallRule> {
 }
 
 /// How an attempt of one of these runs stands still. The members of a gang mostly do so in the same way.
-pub(in crate::workload) fn script(assignment: &Assignment, random: &mut Random) -> Option<ScriptedStall> {
+pub(in crate::workload) fn draw_script(
+    assignment: &Assignment,
+    random: &mut Random,
+) -> Option<ScriptedStall> {
     if !assignment.run.starts_with(NAME) || random.below(8) == 0 {
         return None;
     }

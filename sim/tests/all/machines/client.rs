@@ -20,22 +20,22 @@ const TOKEN: ContentId = ContentId([9; 32]);
 
 impl MachineCluster {
     /// Sends the next request to the leader, or the same one again if no answer came.
-    pub(super) fn ask(&mut self) {
+    pub(super) fn send_request(&mut self) {
         let now = self.now();
-        self.asked.take_if(|(_, at)| now.since(*at) > Micros::seconds(10));
-        if self.asked.is_some() {
+        self.in_flight.take_if(|(_, at)| now.since(*at) > Micros::seconds(10));
+        if self.in_flight.is_some() {
             return;
         }
         let Some(command) = self.wanted.front().cloned() else { return };
         let Some(id) = self.leader() else { return };
         self.next_number += 1;
         let token = ClientToken(self.next_number);
-        self.asked = Some((token, now));
+        self.in_flight = Some((token, now));
         self.step(id, Input::Client { token, key: None, command });
     }
 
-    pub(super) fn answered(&mut self, token: ClientToken, result: Result<Outcome, Refusal>) {
-        if self.asked.take_if(|(asked, _)| *asked == token).is_none() {
+    pub(super) fn handle_response(&mut self, token: ClientToken, result: Result<Outcome, Refusal>) {
+        if self.in_flight.take_if(|(pending, _)| *pending == token).is_none() {
             return;
         }
         let now = self.now();

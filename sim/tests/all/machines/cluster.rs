@@ -47,7 +47,7 @@ pub(crate) struct MachineCluster {
     /// Requests that are not answered yet, in order.
     pub(super) wanted: VecDeque<ClientCommand>,
     /// The request in progress, and when it was sent.
-    pub(super) asked: Option<(ClientToken, Micros)>,
+    pub(super) in_flight: Option<(ClientToken, Micros)>,
     /// Attempts that were given up without a report.
     lost: BTreeSet<Fence>,
     allowed_overlaps: u64,
@@ -88,7 +88,7 @@ impl MachineCluster {
             healed: false,
             next_number: 0,
             wanted: requests(),
-            asked: None,
+            in_flight: None,
             lost: BTreeSet::new(),
             allowed_overlaps: 0,
             names_lost_attempts: false,
@@ -170,7 +170,7 @@ impl MachineCluster {
                 self.act(node, actions);
             }
         }
-        self.ask();
+        self.send_request();
     }
 
     pub(super) fn start(&mut self, id: u64) {
@@ -260,7 +260,7 @@ impl MachineCluster {
                     }
                 }
                 Effect::SendWorker { node, message } => self.send_down(id, node, message),
-                Effect::Reply { token, result } => self.answered(token, result),
+                Effect::Reply { token, result } => self.handle_response(token, result),
                 Effect::Record(event) => {
                     if let What::Requeued { fence, report: None, .. } = event.what
                         && self.lost.insert(fence)

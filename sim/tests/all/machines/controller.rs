@@ -95,7 +95,7 @@ impl LeaseController {
     /// When the core wants to be woken.
     pub(crate) fn next_wakeup(&self, now: Micros) -> Option<Micros> {
         let at = self.core.as_ref()?.next_wakeup()?;
-        Some(self.clock.when(at).max(now.after(Micros::millis(1))))
+        Some(self.clock.time_at(at).max(now.after(Micros::millis(1))))
     }
 
     pub(crate) fn write(&mut self, write: Persist) {

@@ -10,7 +10,7 @@ use tidegate_sim::network::SimulatedHost;
 use tidegate_sim_base::Micros;
 
 /// A link breaks after this many seconds in which nothing gets through.
-const PATIENCE: u32 = 3;
+const TIMEOUT_SECS: u32 = 3;
 
 impl MachineCluster {
     /// Makes missing links, breaks dead ones, and sends what waits. Called every second for a machine that is awake.
@@ -28,7 +28,7 @@ impl MachineCluster {
             match machine.links.get_mut(&id) {
                 Some(link) => {
                     link.missed = if works && (up || down) { 0 } else { link.missed + 1 };
-                    if link.missed >= PATIENCE || link.life != life {
+                    if link.missed >= TIMEOUT_SECS || link.life != life {
                         self.lose_link(node, id);
                     }
                 }

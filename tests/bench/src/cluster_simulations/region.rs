@@ -30,11 +30,11 @@ pub(crate) fn scenario(nodes: u32) -> Scenario {
         dedicated: Some(27_000_000),
         low_priority: Some(9_000_000),
     };
-    let most = nodes / 2 / TEAMS;
+    let max = nodes / 2 / TEAMS;
     let own = |team: u32| PlannedPool {
         team: Some(team_name(team)),
-        min_nodes: most / 10,
-        ..PlannedPool::new(team_name(team), "8-gpus", most)
+        min_nodes: max / 10,
+        ..PlannedPool::new(team_name(team), "8-gpus", max)
     };
     let spot = PlannedPool {
         tier: Tier::LowPriority,
@@ -53,9 +53,9 @@ pub(crate) fn scenario(nodes: u32) -> Scenario {
         lend: None,
     };
     let of_teams =
-        (0..TEAMS).map(|team| quota(Some(team), Tier::Dedicated, VCPU * most * 2 / 3, VCPU * most / 3));
+        (0..TEAMS).map(|team| quota(Some(team), Tier::Dedicated, VCPU * max * 2 / 3, VCPU * max / 3));
     let of_region = [
-        quota(None, Tier::Dedicated, VCPU * most * TEAMS * 9 / 10, 0),
+        quota(None, Tier::Dedicated, VCPU * max * TEAMS * 9 / 10, 0),
         quota(None, Tier::LowPriority, VCPU * nodes / 2 * 9 / 10, 0),
     ];
     Scenario {

@@ -8,7 +8,7 @@ use std::{
 use anyhow::Result;
 use tidegate_tests::{percentile, wait};
 
-use super::{occupied_server, queue, run};
+use super::{queue, run, start_busy_server};
 use crate::{
     cpu,
     report::{BenchFigure, BenchReport, FigureBound},
@@ -36,7 +36,7 @@ type UserAction<'a> = &'a dyn Fn(&MeasuredServer) -> Result<()>;
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title("The command line and the portal behind 100,000 queued runs that differ, and without them");
-    let servers = [occupied_server()?, occupied_server()?];
+    let servers = [start_busy_server()?, start_busy_server()?];
     let [short, long] = &servers;
     queue(&long.connect(), 0..QUEUED)?;
     wait_until_idle(long)?;
@@ -82,9 +82,9 @@ fn compare(name: &str, servers: &[MeasuredServer; 2], action: UserAction<'_>) ->
     for _ in 0..TURNS {
         for (at, server) in servers.iter().enumerate() {
             let before = cpu::exact_time(server.pid()?)?;
-            let began = Instant::now();
+            let started = Instant::now();
             action(server)?;
-            durations[at].push(began.elapsed().as_secs_f64() * 1000.0);
+            durations[at].push(started.elapsed().as_secs_f64() * 1000.0);
             thread::sleep(SETTLE);
             cpu_times[at].push((cpu::exact_time(server.pid()?)? - before).as_secs_f64() * 1000.0);
         }

@@ -50,13 +50,13 @@ impl ChurningCluster {
     /// Acknowledges all writes. After each one the core applies entries and plans the next one.
     fn settle(&mut self) {
         loop {
-            let began = Instant::now();
+            let started = Instant::now();
             let applied = self.single.core.state().applied();
             if !self.single.sync() {
                 break;
             }
             if self.since.is_some() && self.single.core.state().applied() > applied {
-                self.passes.push(began.elapsed());
+                self.passes.push(started.elapsed());
             }
             for (node, assignment) in self.single.started.drain(..) {
                 self.running.push_back((node, assignment.fence));
@@ -124,9 +124,9 @@ impl ChurningCluster {
         }
     }
 
-    /// Ends up to `most` of the oldest attempts, and places runs on the free capacity.
-    pub(super) fn complete(&mut self, most: usize) {
-        let ended = most.min(self.running.len());
+    /// Ends up to `max` of the oldest attempts, and places runs on the free capacity.
+    pub(super) fn complete(&mut self, max: usize) {
+        let ended = max.min(self.running.len());
         for (node, fence) in self.running.drain(..ended) {
             self.single.end(node, fence);
         }

@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::symlink};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
-use tidegate_tests::{CommandResult, TestCluster, TestHome, shared_folder, tidegate_binary};
+use tidegate_tests::{CommandResult, TestCluster, TestHome, find_shared_folder, tidegate_binary};
 
 use crate::examples;
 
@@ -46,7 +46,8 @@ fn the_planner_predicts_when_runs_of_a_full_cluster_had_started() -> Result<()> 
 /// The study of a published trace in `examples/`. Its data is not part of the repository.
 #[test]
 fn the_philly_study_can_be_played() -> Result<()> {
-    let Some(trace) = shared_folder("the_philly_study_can_be_played", "data/philly/philly.csv.gz") else {
+    let Some(trace) = find_shared_folder("the_philly_study_can_be_played", "data/philly/philly.csv.gz")
+    else {
         return Ok(());
     };
     let home = TestHome::new()?;

@@ -48,12 +48,12 @@ fn each_kind_of_credentials_works_and_wrong_ones_are_told() -> Result<()> {
     for name in ["profile", "program", "identity"] {
         cluster.tidegate(["quota", "import", "--provider", name, "--dry-run"])?.succeeded()?;
     }
-    let said = cluster.tidegate(["provider", "check", "wrong"])?.ended_with(1)?.stdout;
-    ensure!(said.starts_with("failed   credentials  AuthFailure"), "{said}");
+    let output = cluster.tidegate(["provider", "check", "wrong"])?.ended_with(1)?.stdout;
+    ensure!(output.starts_with("failed   credentials  AuthFailure"), "{output}");
     wait::until_value(
         "a warning",
         || Ok(cluster.tidegate(["status"])?.stderr),
-        |said| said.contains("cannot be listed"),
+        |output| output.contains("cannot be listed"),
     )?;
     ensure!(!cluster.log().contains("hunter2") && !cluster.log().contains("made-up-secret"));
     Ok(())
@@ -70,8 +70,8 @@ fn quota_follows_the_cloud_and_runs_without_a_pool_get_the_cheapest_size() -> Re
     cluster.json(["quota", "import", "--provider", "sky"])?;
     cloud.set(json!({"quota": 1}))?;
     cluster.apply("{name: d2, type: amlcompute, size: Standard_D2s_v5, tidegate: {provider: sky}}")?;
-    let said = cluster.tidegate(["provider", "check", "sky"])?.ended_with(1)?.stdout;
-    ensure!(said.contains("pool d2 can have 0 of its 4 VMs"), "{said}");
+    let output = cluster.tidegate(["provider", "check", "sky"])?.ended_with(1)?.stdout;
+    ensure!(output.contains("pool d2 can have 0 of its 4 VMs"), "{output}");
     let refused =
         cluster.apply("{name: f2, type: amlcompute, size: Standard_F2s_v2, tidegate: {provider: cheap}}");
     ensure!(format!("{:#}", refused.err().context("it has no price")?).contains("has no dedicated price"));
@@ -116,10 +116,11 @@ fn vms_without_their_cluster_power_off_and_the_next_cluster_finds_them() -> Resu
     cloud.wait_until("both VMs to power off", |now| now.billed().filter(|vm| !vm.on).count() == 2)?;
 
     let second = up(&home, "server.toml", &cloud.account())?;
-    let said = second.tidegate(["provider", "check", "sky", "--vm", "Standard_D2s_v5"])?.succeeded()?.stdout;
+    let output =
+        second.tidegate(["provider", "check", "sky", "--vm", "Standard_D2s_v5"])?.succeeded()?.stdout;
     ensure!(
-        said.contains(&format!("2 belong to {owner}")) && said.contains("it joined and ran a command"),
-        "{said}"
+        output.contains(&format!("2 belong to {owner}")) && output.contains("it joined and ran a command"),
+        "{output}"
     );
     ensure!(cloud.set(json!({}))?.billed().count() == 2, "they are not this cluster's");
     second.tidegate(["provider", "delete-vms", "sky", "--owner", &owner])?.succeeded()?;

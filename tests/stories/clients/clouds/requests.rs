@@ -16,8 +16,8 @@ fn pool(cluster: &TestCluster, name: &str, mut file: Value) -> Result<Value> {
 }
 
 fn refuses(cluster: &TestCluster, file: Value, wanted: &str) -> Result<()> {
-    let said = format!("{:#}", pool(cluster, "refused", file).err().context("the pool was accepted")?);
-    ensure!(said.contains(wanted), "{said}");
+    let output = format!("{:#}", pool(cluster, "refused", file).err().context("the pool was accepted")?);
+    ensure!(output.contains(wanted), "{output}");
     Ok(())
 }
 
@@ -34,10 +34,10 @@ fn meet_policies(cluster: &TestCluster, cloud: &StandInCloud, size: &str) -> Res
     pool(cluster, "spot", file(json!({"team": "vision"})))?;
     for faults in [json!({"no_spot": true}), json!({"no_spot": false, "needs_tag": "project"})] {
         cloud.set(faults)?;
-        let said = cluster.tidegate(["provider", "check", "sky"])?.ended_with(1)?.stdout;
+        let output = cluster.tidegate(["provider", "check", "sky"])?.ended_with(1)?.stdout;
         ensure!(
-            said.matches("failed   permissions  pool spot").count() == 2 && said.contains("policy"),
-            "{said}"
+            output.matches("failed   permissions  pool spot").count() == 2 && output.contains("policy"),
+            "{output}"
         );
     }
     cloud.set(json!({"needs_tag": "team"}))?;
@@ -80,8 +80,11 @@ fn requests_to_ec2_fit_the_account() -> Result<()> {
     ensure!(serverless_pool(&cluster, "H100:8")? == "serverless-sky-p5-48xlarge");
     cloud.set(json!({"needs_tag": null, "ends_at_once": "Client.InvalidKMSKey.InvalidState"}))?;
     pool(&cluster, "h100", json!({"size": "p5.48xlarge", "tier": "low_priority"}))?;
-    let said = cluster.tidegate(["provider", "check", "sky", "--vm", "h100"])?.ended_with(1)?.stdout;
-    ensure!(said.contains("quota of p5 is 192") && said.contains("EC2 says: Client.InvalidKMSKey"), "{said}");
+    let output = cluster.tidegate(["provider", "check", "sky", "--vm", "h100"])?.ended_with(1)?.stdout;
+    ensure!(
+        output.contains("quota of p5 is 192") && output.contains("EC2 says: Client.InvalidKMSKey"),
+        "{output}"
+    );
     cluster
         .json(["submit", &cluster.job("command: 'true'\ncompute: h100\n")?, "--gpus", "H100:8", "--dry-run"])
         .map(drop)
@@ -117,14 +120,14 @@ fn requests_to_azure_fit_the_account() -> Result<()> {
     let v100 = pool(&cluster, "v100", json!({"size": "Standard_ND40rs_v2"}))?;
     ensure!(v100["rental"]["image"].to_string().contains(":2404-v100:"), "{v100}");
     let job = cluster.job("command: 'true'\ncompute: v100\n")?;
-    let said = cluster.tidegate(["submit", &job, "--gpus", "H100:8"])?.ended_with(3)?;
-    ensure!(said.stderr.contains("V100-32GB, not H100"), "{said}");
-    let said = format!("{:#}", serverless_pool(&cluster, "B200:8").err().context("there is no B200")?);
-    ensure!(said.contains("their sizes name A10, A100-40GB"), "{said}");
+    let output = cluster.tidegate(["submit", &job, "--gpus", "H100:8"])?.ended_with(3)?;
+    ensure!(output.stderr.contains("V100-32GB, not H100"), "{output}");
+    let output = format!("{:#}", serverless_pool(&cluster, "B200:8").err().context("there is no B200")?);
+    ensure!(output.contains("their sizes name A10, A100-40GB"), "{output}");
     cloud.set(json!({"needs_tag": null}))?;
     pool(&cluster, "spent", json!({"size": "Standard_D2s_v5", "tidegate": {"max_monthly_cost": 0}}))?;
-    let said = cluster.tidegate(["provider", "check", "sky", "--vm", "spent"])?.ended_with(1)?.stdout;
-    ensure!(said.contains("none was rented: pool spent has spent"), "{said}");
+    let output = cluster.tidegate(["provider", "check", "sky", "--vm", "spent"])?.ended_with(1)?.stdout;
+    ensure!(output.contains("none was rented: pool spent has spent"), "{output}");
     for (gpus, size) in [("8", "ND96asr_v4"), ("H100:8", "ND96isr_H100_v5"), ("V100:8", "ND40rs_v2")] {
         ensure!(serverless_pool(&cluster, gpus)? == format!("serverless-sky-Standard_{size}"), "{gpus}");
     }
@@ -142,8 +145,8 @@ fn a_serverless_run_leaves_an_account_that_is_out_of_stock() -> Result<()> {
     }
     cloud.set(json!({"stock_out": ["1", "2"]}))?;
     let job = cluster.job("command: nvidia-smi -L\ncompute: serverless\n")?;
-    let said = cluster.tidegate(["submit", &job, "--gpus", "T4:1", "--name", "moved"])?.succeeded()?;
-    ensure!(!said.stderr.contains("nothing is billed"), "{said}");
+    let output = cluster.tidegate(["submit", &job, "--gpus", "T4:1", "--name", "moved"])?.succeeded()?;
+    ensure!(!output.stderr.contains("nothing is billed"), "{output}");
     cluster.wait_for_state("moved", "Completed")?;
     ensure!(cluster.run("moved")?["pool"] == "serverless-west-Standard_NC4as_T4_v3");
     cluster.tidegate(["down"])?.succeeded()?;

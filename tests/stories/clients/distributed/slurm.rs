@@ -26,38 +26,44 @@ fn scripts_of_guides_print_what_they_print_under_slurm() -> Result<()> {
     {
         return Ok(());
     }
-    let said = on_cluster(
+    let output = on_cluster(
         "fetch() { :; }
          . $scripts/examples.sh serial threads gpu array chain tasks steps mpirun mpi",
     )?
     .succeeded()?;
-    ensure!(include_str!("slurm/printed.txt").split("== torchrun").next() == Some(&said.stdout), "{said}");
+    ensure!(
+        include_str!("slurm/printed.txt").split("== torchrun").next() == Some(&output.stdout),
+        "{output}"
+    );
     Ok(())
 }
 
 #[test]
 fn srun_carries_streams_and_signals_and_shares_out_cpus() -> Result<()> {
-    let said = on_cluster("tidegate convert $scripts/srun.sh > job.yml; tidegate submit job.yml --stream")?
+    let output = on_cluster("tidegate convert $scripts/srun.sh > job.yml; tidegate submit job.yml --stream")?
         .ended_with(1)?;
-    ensure!(said.stderr.contains("+ exit 9") && said.stderr.contains("the script failed first"), "{said}");
+    ensure!(
+        output.stderr.contains("+ exit 9") && output.stderr.contains("the script failed first"),
+        "{output}"
+    );
     Ok(())
 }
 
 #[test]
 fn tasks_of_a_cancelled_run_can_save_their_work() -> Result<()> {
-    let said = on_cluster(
+    let output = on_cluster(
         r#"mkfifo ../begun; exec 3<>../begun
         echo "trap 'sleep 1.5 && echo saved; exit' TERM; echo > $PWD/../begun; sleep 1000 & wait" > task.sh
         run=$(sbatch --parsable -p lab -N2 -o out --wrap 'srun sh task.sh')
         read -u 3; read -u 3; tidegate cancel $run >&2; tidegate run wait $run >&2 || tidegate logs $run"#,
     )?;
-    ensure!(said.stdout.matches("saved\n").count() == 2, "{said}");
+    ensure!(output.stdout.matches("saved\n").count() == 2, "{output}");
     Ok(())
 }
 
 #[test]
 fn ranks_below_timeout_get_one_sigterm_and_keep_their_tee() -> Result<()> {
-    let said = on_cluster(
+    let output = on_cluster(
         r#"mkfifo ../begun; exec 3<>../begun
         echo "import signal as s; t = [s.SIGTERM]; s.pthread_sigmask(s.SIG_BLOCK, t)
 print(file=open('$PWD/../begun', 'w'), flush=True); s.sigwaitinfo(t); print('second:', s.sigtimedwait(t, 0.2))" > rank.py
@@ -66,7 +72,7 @@ print(file=open('$PWD/../begun', 'w'), flush=True); s.sigwaitinfo(t); print('sec
         tidegate submit job.yml >&2
         read -u 3; read -u 3; tidegate cancel ranks >&2; tidegate run wait ranks >&2 || tidegate logs ranks --all"#,
     )?;
-    ensure!(said.stdout.matches("second: None\n").count() == 2, "{said}");
+    ensure!(output.stdout.matches("second: None\n").count() == 2, "{output}");
     Ok(())
 }
 
@@ -81,33 +87,33 @@ const SAVES_SLOWLY: &str = r#"mkfifo ../begun; exec 3<>../begun; begun=$PWD/../b
 
 #[test]
 fn programs_below_the_shells_of_ranks_and_tasks_have_the_grace_period() -> Result<()> {
-    let said = on_cluster(&format!(
+    let output = on_cluster(&format!(
         r#"{SAVES_SLOWLY} ranks 'sh shell.sh'
         tasks=$(sbatch --parsable -p lab -n2 -o out --wrap 'srun sh shell.sh')
         for _ in 1 2 3 4; do read -u 3; done; tidegate cancel ranks $tasks >&2
         for run in ranks $tasks; do tidegate run wait $run >&2 || tidegate logs $run; done"#
     ))?;
-    ensure!(said.stdout.matches("saved\n").count() == 4, "{said}");
+    ensure!(output.stdout.matches("saved\n").count() == 4, "{output}");
     Ok(())
 }
 
 #[test]
 fn a_program_below_a_shell_has_the_grace_period_when_another_rank_fails() -> Result<()> {
-    let said = on_cluster(&format!(
+    let output = on_cluster(&format!(
         r#"{SAVES_SLOWLY} ranks "if [ \$RANK = 0 ]; then read _ < $begun; exit 7; fi; sh shell.sh"
         tidegate run wait ranks >&2 || tidegate logs ranks"#
     ))?;
-    ensure!(said.stdout.contains("[rank 1] saved\n"), "{said}");
+    ensure!(output.stdout.contains("[rank 1] saved\n"), "{output}");
     Ok(())
 }
 
 #[test]
 fn a_gang_that_is_larger_than_its_pool_gets_a_warning() -> Result<()> {
-    let said =
+    let output =
         on_cluster("tidegate submit -n fits -p lab -N2 -- true; tidegate submit -n wide -p lab -N3 -- true")?;
     ensure!(
-        said.stderr.contains("run wide cannot start") && !said.stderr.contains("run fits cannot"),
-        "{said}"
+        output.stderr.contains("run wide cannot start") && !output.stderr.contains("run fits cannot"),
+        "{output}"
     );
     Ok(())
 }

@@ -28,6 +28,6 @@ fn an_image_serves_with_its_own_start_program_and_routes() -> Result<()> {
     ])?;
     let keys = "model_mount_path: /models\nenvironment:\n  image: localhost/server:1\n  inference_config:\n    \
         {liveness_route: &r {port: 0, path: /cgi-bin/predict}, readiness_route: *r, scoring_route: *r}";
-    assert_eq!(apply(&cluster, keys)?.ask(json!({}))?.body, json!([1, 2]));
+    assert_eq!(apply(&cluster, keys)?.call(json!({}))?.body, json!([1, 2]));
     Ok(())
 }

@@ -47,8 +47,8 @@ fn a_run_in_an_image_is_like_any_other() -> Result<()> {
     let rank = cluster.tidegate(["run", "logs", "pair", "--rank", "1"])?.succeeded()?;
     assert_eq!(rank.stdout, "rank 1 of 2 first\n");
 
-    let told = "trap 'echo told; exit 0' TERM; echo ready; while :; do sleep 0.1; done";
-    run(&cluster, "slow", &job(IMAGE, told, "limits: {timeout: 2}\n"))?.ended_with(1)?;
+    let script = "trap 'echo told; exit 0' TERM; echo ready; while :; do sleep 0.1; done";
+    run(&cluster, "slow", &job(IMAGE, script, "limits: {timeout: 2}\n"))?.ended_with(1)?;
     let log = cluster.tidegate(["run", "logs", "slow"])?.succeeded()?.stdout;
     assert_eq!(log, "ready\ntold\n");
     exec_and_cp_work_in_the_container(&cluster)
@@ -58,7 +58,7 @@ fn a_run_in_an_image_is_like_any_other() -> Result<()> {
 fn exec_and_cp_work_in_the_container(cluster: &TestCluster) -> Result<()> {
     let file = cluster.job(&job(IMAGE, "echo of the run > /notes; touch ready; sleep 1000", ""))?;
     cluster.tidegate(["submit", &file, "--name", "open"])?.succeeded()?;
-    let enter = |words: &[&str]| cluster.tidegate([&["run", "exec", "open", "--"], words].concat());
+    let enter = |args: &[&str]| cluster.tidegate([&["run", "exec", "open", "--"], args].concat());
     wait::until("the run to be ready", || Ok((enter(&["cat", "ready"])?.code == Some(0)).then_some(())))?;
     let entered = enter(&["sh", "-c", "cat /notes /marker; echo $FROM_IMAGE; ls ready"])?.succeeded()?;
     assert_eq!(entered.stdout, "of the run\nfirst\na b\nready\n");

@@ -29,8 +29,8 @@ fn index(folder: &Path) -> Result<(String, Arc<AtomicUsize>)> {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let words: Vec<&str> = request.iter().take(1).flat_map(|line| line.split(' ')).collect();
-            let [method, path, _] = words[..] else { continue };
+            let fields: Vec<&str> = request.iter().take(1).flat_map(|line| line.split(' ')).collect();
+            let [method, path, _] = fields[..] else { continue };
             let file = fs::read(folder.join(&path[1..])).unwrap_or_default();
             let head = "HTTP/1.1 200 OK\r\nConnection: close\r\nCache-Control: max-age=3600, immutable\r\n\
                         Date: Fri, 01 Jan 2100 00:00:00 GMT";

@@ -14,9 +14,9 @@ const TIMES: usize = 10;
 fn cutting_off_the_leader_ten_times_with_100_000_runs_queued_loses_or_repeats_no_run() -> Result<()> {
     let Some(mut replicas) = controllers("cutting_off_the_leader_ten_times")? else { return Ok(()) };
     replicas.start_all()?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut backlog = Backlog::queue(&replicas, RUNS, u32::try_from(NODES)?)?;
-    println!("queued {RUNS} runs in {:.1?}", begun.elapsed());
+    println!("queued {RUNS} runs in {:.1?}", started.elapsed());
     let took = (0..TIMES).map(|_| fail_over(&mut replicas, &mut backlog, LeaderFault::Cut));
     print_percentiles(LeaderFault::Cut, &took.collect::<Result<Vec<_>>>()?);
     let complete = backlog.demand(&replicas.caller(replicas.leader()?.at), 10)?;

@@ -9,7 +9,7 @@ use crate::faults::{CLIENTS, controllers, demand_all, start};
 
 const STOPPED: Duration = Duration::from_secs(30);
 /// Just below the time limit of a handshake.
-const LATE_ANSWER: Duration = Duration::from_secs(4);
+const RESPONSE_DELAY: Duration = Duration::from_secs(4);
 
 #[test]
 fn a_leader_that_continues_after_a_pause_of_30_s_repeats_no_run() -> Result<()> {
@@ -50,10 +50,10 @@ fn a_controller_stops_although_a_paused_peer_has_answered_late() -> Result<()> {
     let dials_again = || Ok(replicas.log(stopping).contains("to another controller ended").then_some(()));
     wait::until("a new handshake with the paused controller", dials_again)?;
     // Only the first packets of the handshake arrive, so the whole pause counts as its round trip.
-    thread::sleep(LATE_ANSWER / 16);
+    thread::sleep(RESPONSE_DELAY / 16);
     let hosts = replicas.hosts().context("the controllers have no hosts")?;
     hosts.cut_one_way(&[stopping], &[late])?;
-    thread::sleep(LATE_ANSWER);
+    thread::sleep(RESPONSE_DELAY);
     paused.resume()?;
     hosts.heal()?;
     replicas.wait_for_all()?;

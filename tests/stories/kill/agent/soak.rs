@@ -75,5 +75,5 @@ fn killing_agents_twenty_times_under_load_loses_or_repeats_no_run() -> Result<()
     assert!(caught.iter().any(|count| *count > 0), "no short command was running at any kill");
     assert!(keepers.iter().all(|keeper| keeper.is_alive()), "all keepers must keep running");
     verdict::each_ran_once(&caller, &tally, &runs)?;
-    verdict::nothing_ran_again(&caller, &tally, &seen.into_runs(), &runs)
+    verdict::ensure_no_reruns(&caller, &tally, &seen.into_runs(), &runs)
 }

@@ -22,15 +22,15 @@ const FRONT: &str =
 
 #[test]
 fn killing_or_pausing_the_leader_ten_times_with_100_000_runs_queued_loses_or_repeats_no_run() -> Result<()> {
-    let mut replicas = Replicas::found(CONTROLLERS)?;
+    let mut replicas = Replicas::create(CONTROLLERS)?;
     replicas.start_all()?;
     replicas.caller(1).apply_pool("front", &serde_json::from_str(FRONT)?)?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut backlog = Backlog::queue(&replicas, RUNS, NODES)?;
-    println!("queued {RUNS} runs in {:.1?}", begun.elapsed());
+    println!("queued {RUNS} runs in {:.1?}", started.elapsed());
 
     let tally = ExecutionTally::new(&replicas.home().path().join("tally"))?;
-    let callers = replicas.callers().into_iter().map(|caller| caller.patience(Duration::from_secs(2)));
+    let callers = replicas.callers().into_iter().map(|caller| caller.timeout(Duration::from_secs(2)));
     let model =
         ClientModel::new(callers.collect(), tally, "front").pool("front").pause(Duration::from_millis(100));
     model.submit_during(2, || {

@@ -21,8 +21,8 @@ fn first_log(replicas: &Replicas, at: usize) -> Result<String> {
 
 #[test]
 fn the_log_of_a_lost_attempt_lacks_at_most_its_last_seconds() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
-    replicas.lost_after(12)?;
+    let mut replicas = Replicas::create(3)?;
+    replicas.set_lost_after(12)?;
     replicas.start_all()?;
     let pool = json!({"type": "amlcompute", "size": "Standard_D4s_v3", "max_instances": 2});
     replicas.caller(0).apply_pool("busy", &pool)?;

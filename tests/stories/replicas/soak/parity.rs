@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use tidegate_tests::Replicas;
 
-use crate::replicas::{cluster_of, demand_all};
+use crate::replicas::{demand_all, start_cluster};
 
 /// The numbers that a replay has compared.
 #[derive(Debug, Clone, Copy, Default)]
@@ -19,9 +19,9 @@ struct ReplayComparison {
 
 #[test]
 fn replaying_a_recorded_fail_over_gives_equal_effects_and_states() -> Result<()> {
-    let mut replicas = Replicas::found(3)?;
+    let mut replicas = Replicas::create(3)?;
     replicas.record_all();
-    let (mut replicas, model) = cluster_of(replicas)?;
+    let (mut replicas, model) = start_cluster(replicas)?;
     let before = replicas.wait_for_all()?;
     let mut next = before.at;
     model.submit_during(2, || {
@@ -71,13 +71,13 @@ fn replaying_a_recorded_fail_over_gives_equal_effects_and_states() -> Result<()>
 
 fn replay(replicas: &Replicas, record: &Path) -> Result<ReplayComparison> {
     let replayed = replicas.tidegate(0, &["sim", "replay", "--record", path(record)?, "-o", "json"])?;
-    let told: Value = replayed.succeeded()?.json()?;
-    let number = |key: &str| told[key].as_u64().with_context(|| format!("no {key} in {told}"));
+    let report: Value = replayed.succeeded()?.json()?;
+    let number = |key: &str| report[key].as_u64().with_context(|| format!("no {key} in {report}"));
     Ok(ReplayComparison {
         steps: number("steps")?,
         effects: number("effects")?,
         states: number("states")?,
-        cut_short: told["cut_short"].as_bool().context("the replay's output has no `cut_short`")?,
+        cut_short: report["cut_short"].as_bool().context("the replay's output has no `cut_short`")?,
     })
 }
 

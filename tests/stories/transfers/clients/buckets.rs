@@ -88,9 +88,9 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
 fn wrong_paths_and_keys_are_explained(lab: &DataLab, relay: &StoreRelay) -> Result<()> {
     lab.fails("typo", &input("s3/paths/sett", ""), &["input `in`", "s3/paths/sett", "nothing is there"])?;
     lab.cluster.apply_datastore(&Seaweed::datastore("wrong", relay.port, "nobody"))?;
-    let told =
+    let report =
         lab.fails("key", &input("wrong/paths/set", ""), &["refuses the key in the secret datastore.wrong."])?;
-    ensure!(!format!("{told}{}", lab.cluster.log()).contains(&Seaweed::key("nobody")), "{told}");
+    ensure!(!format!("{report}{}", lab.cluster.log()).contains(&Seaweed::key("nobody")), "{report}");
     lab.cluster.apply_datastore(&Seaweed::datastore("reader", relay.port, "reader"))?;
     lab.fails("rights", &output("reader/paths/made", "mode: upload"), &["output `out`", "refuses the key"])?;
     Ok(())
@@ -168,8 +168,14 @@ fn another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies() -> 
 
     let lab = DataLab::up(TestCluster::options().with_own_devices("true"), "")?;
     lab.cluster.apply_datastore(&Seaweed::datastore("s3", store.0.port, "one"))?;
-    let says = ["is downloaded, since this node cannot mount: /dev/fuse", "is uploaded after the command"];
-    lab.run("plain", "cp <in>/a <out>", &(input("s3/paths/set", "") + &output("s3/paths/plain", "")), &says)?;
+    let expected =
+        ["is downloaded, since this node cannot mount: /dev/fuse", "is uploaded after the command"];
+    lab.run(
+        "plain",
+        "cp <in>/a <out>",
+        &(input("s3/paths/set", "") + &output("s3/paths/plain", "")),
+        &expected,
+    )?;
     assert_eq!(store.get("plain/a")?, "first\n");
     Ok(())
 }

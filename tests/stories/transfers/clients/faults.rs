@@ -38,7 +38,7 @@ fn a_store_that_hangs_or_breaks_off_concerns_only_its_run() -> Result<()> {
     };
     // The download outlives the agent.
     hang_in_the_middle(&lab, &relay, "waits", &input("s3/paths/a", "mode: download"))?;
-    lab.wait_until_told("waits", "of 1.0 MiB, 0 of 1 files")?;
+    lab.wait_for_output("waits", "of 1.0 MiB, 0 of 1 files")?;
     lab.cluster.agents()?.iter().try_for_each(|agent| agent.kill())?;
     lab.run("other", "true", "", &[])?;
     relay.set(RelayMode::Open);
@@ -62,7 +62,7 @@ fn a_store_that_hangs_or_breaks_off_concerns_only_its_run() -> Result<()> {
     assert_eq!(relay.mode(), RelayMode::Open);
     relay.set(RelayMode::HangsAt(0));
     lab.submit("silent", "true", &(input("s3/paths/c", "") + "tidegate: {data_timeout: 1}"))?;
-    lab.wait_until_told("silent", "s3/paths/c: the store has not answered for 1 s")
+    lab.wait_for_output("silent", "s3/paths/c: the store has not answered for 1 s")
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_run_whose_mount_cannot_read_or_list_gets_another_attempt() -> Result<()> {
         return Ok(());
     };
     hang_in_the_middle(&lab, &relay, "reads", &(input("s3/paths/a", "") + "tidegate: {data_timeout: 4}"))?;
-    lab.wait_until_told("reads", "s3/paths/a: the store has not answered for 12 s")?;
+    lab.wait_for_output("reads", "s3/paths/a: the store has not answered for 12 s")?;
     relay.set(RelayMode::Open);
     lab.expect("reads", "Completed", &[])?;
 
@@ -81,7 +81,7 @@ fn a_run_whose_mount_cannot_read_or_list_gets_another_attempt() -> Result<()> {
     lab.line("lists")?;
     relay.set(RelayMode::CutsAll);
     lab.home.write("cut", "")?;
-    lab.wait_until_told("lists", "s3/paths/b: ")?;
+    lab.wait_for_output("lists", "s3/paths/b: ")?;
     relay.set(RelayMode::Open);
     lab.expect("lists", "Completed", &["has small"])?;
     Ok(())
@@ -100,15 +100,15 @@ fn a_run_is_completed_only_when_its_files_have_arrived() -> Result<()> {
     relay.set(RelayMode::CutsAll);
     lab.home.write("cut", "")?;
     for name in ["mounted", "uploaded"] {
-        let says =
+        let expected =
             ["`model` did not arrive", "the command itself has succeeded", "--output-name unsent-output-out"];
-        lab.expect(name, "Failed", &says)?;
+        lab.expect(name, "Failed", &expected)?;
         let kept = &lab.home.path().join(format!("{name}.kept")).display().to_string();
-        let said = lab
+        let output = lab
             .cluster
             .tidegate(["run", "download", name, "--output-name", "unsent-output-out", "--path", kept])?
             .succeeded()?;
-        ensure!(!said.stderr.contains("data cp"), "{said}");
+        ensure!(!output.stderr.contains("data cp"), "{output}");
         assert_eq!(fs::read_to_string(Path::new(kept).join("named/unsent-output-out/model"))?, "weights\n");
     }
     relay.set(RelayMode::Open);
@@ -130,7 +130,7 @@ fn a_run_is_completed_only_when_its_files_have_arrived() -> Result<()> {
 fn process_with(argument: &str) -> Result<String> {
     let has = |entry: &fs::DirEntry| {
         fs::read_to_string(entry.path().join("cmdline"))
-            .is_ok_and(|line| line.split('\0').any(|word| word == argument))
+            .is_ok_and(|line| line.split('\0').any(|arg| arg == argument))
     };
     let found =
         fs::read_dir("/proc")?.flatten().find(has).with_context(|| format!("no process has {argument}"))?;

@@ -49,7 +49,7 @@ fn an_sftp_server_must_show_its_key() -> Result<()> {
 const DIGITS: &str = "0123456789";
 
 /// Sends at most four bytes of `/digits.txt` at a time, and redirects all below `/away` to `elsewhere`. Returns the first byte asked for.
-fn answer(mut stream: &TcpStream, elsewhere: &str) -> Result<Option<usize>> {
+fn respond(mut stream: &TcpStream, elsewhere: &str) -> Result<Option<usize>> {
     let head: Vec<String> =
         BufReader::new(stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let range = head
@@ -87,9 +87,11 @@ fn a_download_continues_and_a_redirect_is_checked() -> Result<()> {
     let unlisted = TcpListener::bind("127.0.0.2:0")?;
     let address = web.local_addr()?;
     let elsewhere = unlisted.local_addr()?.to_string();
-    let (asked, ranges) = mpsc::channel();
+    let (sender, ranges) = mpsc::channel();
     thread::spawn(move || {
-        web.incoming().flatten().try_for_each(|stream| asked.send(answer(&stream, &elsewhere).ok().flatten()))
+        web.incoming()
+            .flatten()
+            .try_for_each(|stream| sender.send(respond(&stream, &elsewhere).ok().flatten()))
     });
     let lab = DataLab::up(TestCluster::options(), "")?;
     let from = |path: &str| format!("inputs: {{in: {{type: uri_file, path: 'http://{address}/{path}'}}}}");

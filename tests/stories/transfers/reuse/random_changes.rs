@@ -7,7 +7,7 @@ use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 use serde_json::{Value, json};
 use tidegate_tests::{CommandResult, TestHome, chance};
 
-use super::{DataLab, complete, folders, typed};
+use super::{DataLab, complete, folders, run_stdout};
 
 const STEPS: usize = 4;
 /// A mock of `uv`, whose environments have the version that the file `index` had at their build.
@@ -115,7 +115,10 @@ impl RandomProject {
             }
             Upload => self.add_directory(step, &name, json!({"type": "uri_folder", "path": directory})),
             MountedAsset | DownloadedAsset => {
-                typed(&self.lab, &format!("data register {name} azureml://datastores/share/paths/{name}"))?;
+                run_stdout(
+                    &self.lab,
+                    &format!("data register {name} azureml://datastores/share/paths/{name}"),
+                )?;
                 let mode = if ingredient == MountedAsset { "ro_mount" } else { "download" };
                 self.add_directory(step, &name, json!({"path": format!("azureml:{name}:1"), "mode": mode}));
             }
@@ -147,7 +150,7 @@ impl RandomProject {
             }
             Build => {
                 self.tools.write("index", text)?;
-                typed(&self.lab, "environment build tools --again --pool two")?;
+                run_stdout(&self.lab, "environment build tools --again --pool two")?;
             }
             Code | Upload | MountedAsset | DownloadedAsset | PoolMount => {
                 let directory = self.lab.home.path().join(format!("allowed/{ingredient:?}/deep"));

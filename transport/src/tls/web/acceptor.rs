@@ -122,8 +122,8 @@ mod tests {
         let mut slow = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         slow.write_all(&[TLS_HANDSHAKE]).unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        let began = Instant::now();
+        let started = Instant::now();
         let error = WebAcceptor::new().unwrap().accept(stream).await.err().unwrap();
-        assert_eq!((error.kind(), began.elapsed().as_secs()), (io::ErrorKind::TimedOut, 30));
+        assert_eq!((error.kind(), started.elapsed().as_secs()), (io::ErrorKind::TimedOut, 30));
     }
 }

@@ -78,10 +78,10 @@ impl WebClient {
                 Self::with(provider, verifier, &[HTTP])
             }
             WebTrust::Authority(authority) => {
-                Self::of_cluster(provider, Expected::Authority(authority.der().clone()))
+                Self::for_cluster(provider, Expected::Authority(authority.der().clone()))
             }
             WebTrust::Fingerprint(fingerprint) => {
-                Self::of_cluster(provider, Expected::Fingerprint(fingerprint))
+                Self::for_cluster(provider, Expected::Fingerprint(fingerprint))
             }
         }
     }
@@ -121,7 +121,7 @@ impl WebClient {
         Ok(client)
     }
 
-    fn of_cluster(provider: Arc<CryptoProvider>, expected: Expected) -> Result<Self, WebError> {
+    fn for_cluster(provider: Arc<CryptoProvider>, expected: Expected) -> Result<Self, WebError> {
         let authority = expected.fingerprint();
         let verifier = Arc::new(VerifyWebServer { expected, provider: provider.clone() });
         Ok(Self { authority, ..Self::with(provider, verifier, &[HTTP, CLUSTER])? })
@@ -149,8 +149,9 @@ impl WebClient {
     ///
     /// As [`WebClient::connect`].
     pub async fn connect_duplex(&self, host: &str, socket: TcpStream) -> Result<WebClientDuplex, WebError> {
-        let connected = TlsConnector::from(self.config.clone()).connect(server_name(host)?, socket).await;
-        connected.map_err(WebError::of_handshake)
+        let connected =
+            TlsConnector::from(self.config.clone()).connect(parse_server_name(host)?, socket).await;
+        connected.map_err(WebError::from_handshake)
     }
 
     /// Makes the handshake with the server `host`, to which `socket` is connected.
@@ -163,15 +164,15 @@ impl WebClient {
         host: &str,
         mut socket: S,
     ) -> Result<WebClientStream<S>, WebError> {
-        let mut connection = ClientConnection::new(self.config.clone(), server_name(host)?)?;
-        connection.complete_io(&mut socket).map_err(WebError::of_handshake)?;
+        let mut connection = ClientConnection::new(self.config.clone(), parse_server_name(host)?)?;
+        connection.complete_io(&mut socket).map_err(WebError::from_handshake)?;
         let chain = connection.peer_certificates().unwrap_or_default();
         let successor = self.authority.and_then(|known| successor(known, chain));
         Ok(WebClientStream { stream: StreamOwned::new(connection, socket), successor })
     }
 }
 
-fn server_name(host: &str) -> Result<ServerName<'static>, WebError> {
+fn parse_server_name(host: &str) -> Result<ServerName<'static>, WebError> {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
     name.map_err(|_| WebError::Name(host.to_owned()))
 }
@@ -182,9 +183,9 @@ fn server_name(host: &str) -> Result<ServerName<'static>, WebError> {
 /// # Errors
 ///
 /// The server does not speak TLS, presents no CA of a cluster, or the socket fails.
-pub fn presented_authority<S: Read + Write>(host: &str, socket: S) -> Result<Fingerprint, WebError> {
+pub fn fetch_authority<S: Read + Write>(host: &str, socket: S) -> Result<Fingerprint, WebError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let stream = WebClient::of_cluster(provider, Expected::Any)?.connect(host, socket)?;
+    let stream = WebClient::for_cluster(provider, Expected::Any)?.connect(host, socket)?;
     let chain = stream.stream.conn.peer_certificates().unwrap_or_default();
     match chain {
         [leaf, .., authority] if has_uri(leaf, is_web_uri) => Ok(Fingerprint::of(authority)),
@@ -237,7 +238,7 @@ impl<S: Read + Write> fmt::Debug for WebClientStream<S> {
 enum Expected {
     Authority(CertificateDer<'static>),
     Fingerprint(Fingerprint),
-    /// Only for [`presented_authority`], which sends nothing.
+    /// Only for [`fetch_authority`], which sends nothing.
     Any,
 }
 

@@ -31,7 +31,7 @@ impl HttpsConnector {
         HttpsConnector { state: Mutex::new((WebTrust::System, client)), learn: Arc::new(|_| {}) }
     }
 
-    fn client(&self) -> Result<WebClient, WebError> {
+    fn get_or_init_client(&self) -> Result<WebClient, WebError> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (trust, client) = &mut *state;
         match client {
@@ -63,7 +63,8 @@ impl<In: Transport> Connector<In> for HttpsConnector {
         let mut socket = TransportAdapter::new(plain, details.current_time.clone());
         socket.set_timeout(details.timeout);
         let host = details.uri.host().unwrap_or_default();
-        let stream = self.client().and_then(|client| client.connect(host, socket)).map_err(to_ureq)?;
+        let stream =
+            self.get_or_init_client().and_then(|client| client.connect(host, socket)).map_err(to_ureq)?;
         if let Some(successor) = stream.successor() {
             self.trust_only(successor);
         }

@@ -67,13 +67,13 @@ fn claimed_lengths_reserve_no_memory() {
         framed(b"\xdf\xff\xff\xff\xff"),
     ];
     for claim in &claims {
-        let most = largest_allocation(|| {
+        let peak = largest_allocation(|| {
             let mut decoder = Decoder::new(MAX);
             decoder.push(claim);
             assert!(!matches!(decoder.next::<SampleMessage>(), Ok(Some(_))));
         });
-        assert!(most < 4096, "allocated {most} bytes at once for {claim:02x?}");
-        let most = largest_allocation(|| assert!(read_frame::<SampleMessage>(&claim[..], MAX).is_err()));
-        assert!(most <= 64 << 10, "allocated {most} bytes at once for {claim:02x?}");
+        assert!(peak < 4096, "allocated {peak} bytes at once for {claim:02x?}");
+        let peak = largest_allocation(|| assert!(read_frame::<SampleMessage>(&claim[..], MAX).is_err()));
+        assert!(peak <= 64 << 10, "allocated {peak} bytes at once for {claim:02x?}");
     }
 }

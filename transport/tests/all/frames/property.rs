@@ -39,7 +39,7 @@ fn message() -> impl Strategy<Value = SampleMessage> {
 }
 
 /// Feeds `bytes` in pieces, whose sizes repeat `sizes`, and collects the decoded values.
-fn decode_in_pieces(bytes: &[u8], sizes: &[usize]) -> Result<Vec<SampleMessage>, String> {
+fn decode_in_chunks(bytes: &[u8], sizes: &[usize]) -> Result<Vec<SampleMessage>, String> {
     let mut decoder = Decoder::new(MAX);
     let mut values = Vec::new();
     let mut rest = bytes;
@@ -47,8 +47,8 @@ fn decode_in_pieces(bytes: &[u8], sizes: &[usize]) -> Result<Vec<SampleMessage>,
         if rest.is_empty() {
             break;
         }
-        let (piece, later) = rest.split_at((*size).min(rest.len()));
-        decoder.push(piece);
+        let (chunk, later) = rest.split_at((*size).min(rest.len()));
+        decoder.push(chunk);
         rest = later;
         while let Some(value) = decoder.next().map_err(|error| error.to_string())? {
             values.push(value);
@@ -67,7 +67,7 @@ proptest! {
         for message in &messages {
             encode_into(&mut bytes, message, MAX).unwrap();
         }
-        prop_assert_eq!(decode_in_pieces(&bytes, &sizes), Ok(messages));
+        prop_assert_eq!(decode_in_chunks(&bytes, &sizes), Ok(messages));
     }
 
     #[test]
@@ -79,8 +79,8 @@ proptest! {
         let mut framed = vec![0, 0, 0];
         framed.extend_from_slice(&bytes);
         for bytes in [&bytes, &framed] {
-            let whole = decode_in_pieces(bytes, &[usize::MAX]);
-            prop_assert_eq!(decode_in_pieces(bytes, &sizes), whole);
+            let whole = decode_in_chunks(bytes, &[usize::MAX]);
+            prop_assert_eq!(decode_in_chunks(bytes, &sizes), whole);
         }
     }
 

@@ -17,7 +17,7 @@ use crate::frames::message::SampleMessage;
 fn folder() -> Option<PathBuf> {
     let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
     if !fuzz.is_dir() {
-        tidegate_skip::skipped("frames::seeds", &format!("{} is missing", fuzz.display()));
+        tidegate_skip::report_skipped("frames::seeds", &format!("{} is missing", fuzz.display()));
         return None;
     }
     Some(fuzz.join("seeds"))

@@ -19,8 +19,8 @@ enum SampleRequest {
 }
 
 /// Generates pseudo-random bytes, so that the test needs no large buffer.
-fn fill(piece: &mut [u8], state: &mut u64) {
-    for bytes in piece.chunks_mut(8) {
+fn fill(chunk: &mut [u8], state: &mut u64) {
+    for bytes in chunk.chunks_mut(8) {
         *state ^= *state << 13;
         *state ^= *state >> 7;
         *state ^= *state << 17;
@@ -31,15 +31,15 @@ fn fill(piece: &mut [u8], state: &mut u64) {
 async fn store(link: &Link, len: usize) -> (Vec<u8>, BulkStream) {
     let mut stream = link.open_bulk(&SampleRequest::Store { name: "blob".into() }).await.unwrap();
     let mut digest = Context::new(&SHA256);
-    let mut body = stream.send.body(len as u64).await.unwrap();
+    let mut body = stream.send.start_body(len as u64).await.unwrap();
     let mut state = 7;
-    let mut piece = vec![0; 100_000];
+    let mut chunk = vec![0; 100_000];
     let mut left = len;
     while left > 0 {
-        let size = left.min(piece.len());
-        fill(&mut piece[..size], &mut state);
-        digest.update(&piece[..size]);
-        body.write_all(&piece[..size]).await.unwrap();
+        let size = left.min(chunk.len());
+        fill(&mut chunk[..size], &mut state);
+        digest.update(&chunk[..size]);
+        body.write_all(&chunk[..size]).await.unwrap();
         left -= size;
     }
     body.shutdown().await.unwrap();
@@ -50,13 +50,13 @@ async fn store(link: &Link, len: usize) -> (Vec<u8>, BulkStream) {
 async fn serve(link: &Link) {
     let (request, mut stream) = link.accept_bulk::<SampleRequest>().await.unwrap();
     assert_eq!(request, SampleRequest::Store { name: "blob".into() });
-    let mut body = stream.recv.body(1 << 30).await.unwrap();
+    let mut body = stream.recv.start_body(1 << 30).await.unwrap();
     let mut back = Vec::with_capacity(body.len() as usize);
     body.read_to_end(&mut back).await.unwrap();
     let digest = ring::digest::digest(&SHA256, &back);
-    stream.send.message(digest.as_ref()).await.unwrap();
+    stream.send.send_message(digest.as_ref()).await.unwrap();
     stream.send.copy_body(&back[..], back.len() as u64).await.unwrap();
-    stream.send.delivered().await.unwrap();
+    stream.send.wait_delivered().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,11 +83,11 @@ async fn messages_are_not_delayed_by_a_large_transfer() {
             let stored: Vec<u8> = stream.recv.message().await.unwrap();
             assert_eq!(stored, sent);
             let mut digest = Context::new(&SHA256);
-            let mut body = stream.recv.body(LEN as u64).await.unwrap();
-            let mut piece = vec![0; 100_000];
+            let mut body = stream.recv.start_body(LEN as u64).await.unwrap();
+            let mut chunk = vec![0; 100_000];
             while !body.is_empty() {
-                let count = body.read(&mut piece).await.unwrap();
-                digest.update(&piece[..count]);
+                let count = body.read(&mut chunk).await.unwrap();
+                digest.update(&chunk[..count]);
             }
             assert_eq!(digest.finish().as_ref(), sent);
             stream.send.finish().unwrap();
@@ -161,7 +161,7 @@ async fn a_body_must_have_its_announced_length() {
     let mut stream = near.open_bulk(&SampleRequest::Fetch).await.unwrap();
     stream.send.copy_body(&[1u8; 100][..], 100).await.unwrap();
     let (_, mut other) = soon("the request", far.accept_bulk::<SampleRequest>()).await.unwrap();
-    let error = soon("the refusal", other.recv.body(99)).await.unwrap_err();
+    let error = soon("the refusal", other.recv.start_body(99)).await.unwrap_err();
     assert!(matches!(error, BulkError::TooLarge { len: 100, limit: 99 }), "{error}");
 
     // If the source ends early, both sides get an error instead of a short body.
@@ -175,7 +175,7 @@ async fn a_body_must_have_its_announced_length() {
 
     // The sender ends the stream before the announced length.
     let mut stream = near.open_bulk(&SampleRequest::Fetch).await.unwrap();
-    let mut body = stream.send.body(100).await.unwrap();
+    let mut body = stream.send.start_body(100).await.unwrap();
     body.write_all(&[1; 10]).await.unwrap();
     assert_eq!(body.left(), 90);
     assert!(body.shutdown().await.is_err());
@@ -186,7 +186,7 @@ async fn a_body_must_have_its_announced_length() {
 
     // More bytes than the announced length are refused.
     let mut stream = near.open_bulk(&SampleRequest::Fetch).await.unwrap();
-    let mut body = stream.send.body(5).await.unwrap();
+    let mut body = stream.send.start_body(5).await.unwrap();
     assert!(body.write_all(&[1; 6]).await.is_err());
 }
 
@@ -220,7 +220,7 @@ async fn finished_streams_do_not_count_against_the_peers_limit() {
         let mut stream = soon("a free stream", near.open_bulk(&SampleRequest::Fetch)).await.unwrap();
         stream.send.finish().unwrap();
         let (_, mut other) = soon("the request", far.accept_bulk::<SampleRequest>()).await.unwrap();
-        other.send.message(&1u8).await.unwrap();
+        other.send.send_message(&1u8).await.unwrap();
         other.send.finish().unwrap();
         assert_eq!(soon("the answer", stream.recv.message::<u8>()).await.unwrap(), 1);
     }

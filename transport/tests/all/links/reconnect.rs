@@ -135,6 +135,6 @@ async fn the_error_for_a_silent_peer_names_its_address() {
     let worker = ca.issue(PeerRole::Worker, "w", HOUR).unwrap();
     let endpoint = Endpoint::bind(any_port(), &worker, ca.cert(), config).unwrap();
     let error = soon("the end", endpoint.connect(address, PeerRole::Controller)).await.unwrap_err();
-    assert!(matches!(error, ConnectError::NoAnswer { .. }), "{error}");
+    assert!(matches!(error, ConnectError::NoResponse { .. }), "{error}");
     assert!(error.to_string().contains(&address.to_string()), "{error}");
 }

@@ -24,7 +24,11 @@ fn expired(ca: &ClusterCa, role: PeerRole) -> Identity {
 }
 
 /// Lets `client` dial `server`, and returns the errors of both sides.
-async fn refused(client: &Endpoint, server: &Endpoint, expected: PeerRole) -> (ConnectError, AcceptError) {
+async fn dial_refused(
+    client: &Endpoint,
+    server: &Endpoint,
+    expected: PeerRole,
+) -> (ConnectError, AcceptError) {
     let address = server.local_addr().unwrap();
     let both = async { tokio::join!(client.connect(address, expected), server.accept()) };
     let (dialed, accepted) = soon("both sides to return an error", both).await;
@@ -65,14 +69,14 @@ async fn another_ca_of_the_same_name_is_refused() {
     let other = ClusterCa::create("test").unwrap();
     let server = bind(&ca.issue(PeerRole::Controller, "c", HOUR).unwrap(), ca.cert(), Config::default());
     let client = bind(&other.issue(PeerRole::Worker, "w", HOUR).unwrap(), other.cert(), Config::default());
-    let (dialed, accepted) = refused(&client, &server, PeerRole::Controller).await;
+    let (dialed, accepted) = dial_refused(&client, &server, PeerRole::Controller).await;
     assert!(expect_dialer_refuses(&dialed).contains("BadSignature"), "{dialed}");
     assert!(matches!(accepted.source, HelloError::Closed(CloseReason::Rejected { .. })), "{accepted}");
 
     // A client that trusts the server's CA, but whose identity comes from another one.
     let stranger = other.issue(PeerRole::Worker, "w", HOUR).unwrap();
     let client = bind(&stranger, ca.cert(), Config::default());
-    let (dialed, accepted) = refused(&client, &server, PeerRole::Controller).await;
+    let (dialed, accepted) = dial_refused(&client, &server, PeerRole::Controller).await;
     expect_dialer_is_refused(&dialed);
     assert!(accepted.to_string().contains("BadSignature"), "{accepted}");
 }
@@ -84,11 +88,11 @@ async fn an_expired_certificate_is_refused_on_either_side() {
     let old = |role| bind(&expired(&ca, role), ca.cert(), Config::default());
 
     let (dialed, _) =
-        refused(&fresh(PeerRole::Worker), &old(PeerRole::Controller), PeerRole::Controller).await;
+        dial_refused(&fresh(PeerRole::Worker), &old(PeerRole::Controller), PeerRole::Controller).await;
     assert!(expect_dialer_refuses(&dialed).to_lowercase().contains("expired"), "{dialed}");
 
     let (dialed, accepted) =
-        refused(&old(PeerRole::Worker), &fresh(PeerRole::Controller), PeerRole::Controller).await;
+        dial_refused(&old(PeerRole::Worker), &fresh(PeerRole::Controller), PeerRole::Controller).await;
     expect_dialer_is_refused(&dialed);
     assert!(accepted.to_string().to_lowercase().contains("expired"), "{accepted}");
 }
@@ -97,12 +101,12 @@ async fn an_expired_certificate_is_refused_on_either_side() {
 async fn a_worker_cannot_pass_for_a_controller() {
     let ca = ClusterCa::create("test").unwrap();
     let worker = || bind(&ca.issue(PeerRole::Worker, "w", HOUR).unwrap(), ca.cert(), Config::default());
-    let (dialed, _) = refused(&worker(), &worker(), PeerRole::Controller).await;
+    let (dialed, _) = dial_refused(&worker(), &worker(), PeerRole::Controller).await;
     assert!(expect_dialer_refuses(&dialed).contains("tidegate://test/worker/w"), "{dialed}");
 
     let peers_only = Config { accept: vec![PeerRole::Controller], ..Config::default() };
     let server = bind(&ca.issue(PeerRole::Controller, "c", HOUR).unwrap(), ca.cert(), peers_only);
-    let (dialed, accepted) = refused(&worker(), &server, PeerRole::Controller).await;
+    let (dialed, accepted) = dial_refused(&worker(), &server, PeerRole::Controller).await;
     expect_dialer_is_refused(&dialed);
     assert!(accepted.to_string().contains("only the roles [Controller]"), "{accepted}");
 }
@@ -122,7 +126,7 @@ async fn another_cluster_is_refused() {
     let other = ClusterCa::create("other").unwrap();
     let server = bind(&ca.issue(PeerRole::Controller, "c", HOUR).unwrap(), ca.cert(), Config::default());
     let client = bind(&other.issue(PeerRole::Worker, "w", HOUR).unwrap(), other.cert(), Config::default());
-    let (dialed, _) = refused(&client, &server, PeerRole::Controller).await;
+    let (dialed, _) = dial_refused(&client, &server, PeerRole::Controller).await;
     assert!(expect_dialer_refuses(&dialed).contains("UnknownIssuer"), "{dialed}");
 }
 
@@ -131,7 +135,7 @@ async fn both_sides_report_incompatible_versions() {
     let old = Config { protocol_min: 1, protocol_max: 2, build: "old".into(), ..Config::default() };
     let new = Config { protocol_min: 3, protocol_max: 4, build: "new".into(), ..Config::default() };
     let pair = EndpointPair::with(old, new);
-    let (dialed, accepted) = refused(&pair.worker, &pair.controller, PeerRole::Controller).await;
+    let (dialed, accepted) = dial_refused(&pair.worker, &pair.controller, PeerRole::Controller).await;
     for error in [dialed.to_string(), accepted.to_string()] {
         assert!(error.contains("1 to 2 (build old)") && error.contains("3 to 4 (build new)"), "{error}");
     }
@@ -146,21 +150,21 @@ async fn a_new_identity_applies_to_new_links_only() {
     let (near2, far2) = pair.link().await;
     assert_eq!((near2.peer().name.as_str(), far2.peer().name.as_str()), ("c-2", "w-2"));
     near.send(MessageClass::Control, "still here").await.unwrap();
-    let heard: String = soon("the old link", far.recv(MessageClass::Control)).await.unwrap();
-    assert_eq!(heard, "still here");
+    let received: String = soon("the old link", far.recv(MessageClass::Control)).await.unwrap();
+    assert_eq!(received, "still here");
 
     // No resumed session may accept an expired identity.
     pair.worker.set_identity(&expired(&pair.ca, PeerRole::Worker)).unwrap();
-    let (dialed, _) = refused(&pair.worker, &pair.controller, PeerRole::Controller).await;
+    let (dialed, _) = dial_refused(&pair.worker, &pair.controller, PeerRole::Controller).await;
     expect_dialer_is_refused(&dialed);
     let stranger = ClusterCa::create("other").unwrap().issue(PeerRole::Worker, "w", HOUR).unwrap();
     pair.worker.set_identity(&stranger).unwrap_err();
 }
 
 #[tokio::test]
-async fn a_renewed_ca_is_accepted_by_all_and_the_former_one_only_until_the_end() {
+async fn a_renewed_ca_is_accepted_by_all_and_the_previous_one_only_until_the_end() {
     let old = ClusterCa::create("test").unwrap();
-    let new = old.successor().unwrap();
+    let new = old.create_successor().unwrap();
     let issue = |ca: &ClusterCa, role| ca.issue(role, "x", HOUR).unwrap();
     let worker = |ca: &ClusterCa| bind(&issue(ca, PeerRole::Worker), ca.cert(), Config::default());
     let server = bind(&issue(&old, PeerRole::Controller), old.cert(), Config::default());
@@ -180,8 +184,8 @@ async fn a_renewed_ca_is_accepted_by_all_and_the_former_one_only_until_the_end()
     assert_eq!(connect(&ahead).await.1.authority(), old.fingerprint());
 
     server.set_authorities(&issue(&new, PeerRole::Controller), &new.trusted()).unwrap();
-    let (near, of_former) = connect(&behind).await;
-    assert_eq!((near.authority(), of_former.authority()), (old.fingerprint(), old.fingerprint()));
+    let (near, of_previous) = connect(&behind).await;
+    assert_eq!((near.authority(), of_previous.authority()), (old.fingerprint(), old.fingerprint()));
     let (_near, of_new) = connect(&ahead).await;
     assert_eq!(of_new.authority(), new.fingerprint());
 
@@ -190,7 +194,7 @@ async fn a_renewed_ca_is_accepted_by_all_and_the_former_one_only_until_the_end()
     assert!(closed.to_string().contains("not trusted any more"), "{closed}");
     assert_eq!(of_new.close_reason(), None);
     // Also a certificate that the former CA issues only now.
-    let (dialed, accepted) = refused(&worker(&old), &server, PeerRole::Controller).await;
+    let (dialed, accepted) = dial_refused(&worker(&old), &server, PeerRole::Controller).await;
     expect_dialer_is_refused(&dialed);
     assert!(accepted.to_string().contains("join again"), "{accepted}");
 }

@@ -65,7 +65,7 @@ impl ContextCommand {
             ContextCommand::Export => export(global, contexts.ok()),
             ContextCommand::Use(ContextNameArgs { name }) => {
                 let contexts = contexts?;
-                let context = known(&contexts, &name)?;
+                let context = find_context(&contexts, &name)?;
                 contexts.make_current(&context)?;
                 note(format_args!("commands now use {}, at {}", context.label(), context.servers.join(", ")));
                 Ok(())
@@ -73,7 +73,7 @@ impl ContextCommand {
             ContextCommand::Delete(ContextNamesArgs { names }) => {
                 let contexts = contexts?;
                 format.delete_each(&names, None, |name| {
-                    let context = known(&contexts, name)?;
+                    let context = find_context(&contexts, name)?;
                     contexts.delete(&context)?;
                     note(format_args!("{} is forgotten", context.label()));
                     Ok(())
@@ -118,7 +118,7 @@ fn export(global: &GlobalOptions, contexts: Option<Contexts>) -> Result<(), CliE
     OutputFormat::Json.print(&cluster, |_| String::new())
 }
 
-fn known(contexts: &Contexts, name: &str) -> Result<Context, CliError> {
+fn find_context(contexts: &Contexts, name: &str) -> Result<Context, CliError> {
     contexts.named(name)?.ok_or_else(|| {
         CliError::Usage(format!("there is no context {name}; `tidegate context list` lists them"))
     })

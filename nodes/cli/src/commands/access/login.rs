@@ -50,9 +50,9 @@ impl LoginArgs {
         self.refuse_name_of_another(&contexts, servers.all())?;
         let fingerprint = match self.fingerprint {
             Some(known) => Some(known),
-            None => confirmed_authority(servers.all())?,
+            None => confirm_authority(servers.all())?,
         };
-        let token = self.token(global, &connect(servers.all(), None, fingerprint)?)?;
+        let token = self.obtain_token(global, &connect(servers.all(), None, fingerprint)?)?;
         if token.is_empty() {
             return Err(CliError::Usage("the token is empty; nothing was saved".to_owned()));
         }
@@ -85,12 +85,12 @@ impl LoginArgs {
     }
 
     /// Returns the given token, or signs in to get one. Without a terminal, it signs in only if `--with` asks for that.
-    fn token(&self, global: &GlobalOptions, anonymous: &Client) -> Result<String, CliError> {
+    fn obtain_token(&self, global: &GlobalOptions, anonymous: &Client) -> Result<String, CliError> {
         let may_sign_in = match self.with {
             Some(method) => method != LoginMethod::Token,
             None => global.token.is_none() && stdin().is_terminal(),
         };
-        let offered = if may_sign_in { offered_issuer(anonymous)? } else { None };
+        let offered = if may_sign_in { fetch_issuer(anonymous)? } else { None };
         match (offered, self.with) {
             (Some(offered), Some(LoginMethod::Browser)) => issuer::in_browser(anonymous, &offered),
             (Some(offered), None) if ui::browser().is_some() => issuer::in_browser(anonymous, &offered),
@@ -100,7 +100,7 @@ impl LoginArgs {
             )),
             (None, _) => match &global.token {
                 Some(token) => Ok(token.clone()),
-                None => Ok(prompt::secret("Token")?.trim().to_owned()),
+                None => Ok(prompt::prompt_secret("Token")?.trim().to_owned()),
             },
         }
     }
@@ -154,7 +154,7 @@ fn connect(
     }
 }
 
-fn offered_issuer(anonymous: &Client) -> Result<Option<IssuerView>, ClientError> {
+fn fetch_issuer(anonymous: &Client) -> Result<Option<IssuerView>, ClientError> {
     match anonymous.sign_in_methods() {
         Ok(methods) => Ok(methods.issuer),
         // Earlier releases lack the route, and answer 401 to a request without a token.
@@ -186,7 +186,7 @@ fn refuse_readable_tokens(servers: &[String]) -> Result<(), CliError> {
 }
 
 /// The CA of the first server that answers, once the user has compared it. `None` if it needs no comparison.
-fn confirmed_authority(servers: &[String]) -> Result<Option<[u8; 32]>, CliError> {
+fn confirm_authority(servers: &[String]) -> Result<Option<[u8; 32]>, CliError> {
     let mut failure = None;
     for server in servers.iter().filter(|server| server.starts_with("https://")) {
         let fingerprint = match untrusted_ca(server) {

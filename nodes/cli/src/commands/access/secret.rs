@@ -46,7 +46,7 @@ pub(crate) struct SecretSetArgs {
 
 impl SecretSetArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let value = self.value()?;
+        let value = self.read_value()?;
         if value.is_empty() {
             return Err(CliError::Usage("the value is empty; nothing was stored".to_owned()));
         }
@@ -60,8 +60,10 @@ impl SecretSetArgs {
         format.print(&serde_json::json!({"name": self.name}), |_| String::new())
     }
 
-    fn value(&self) -> Result<String, CliError> {
-        let Some(path) = &self.from_file else { return prompt::secret(&format!("Value of {}", self.name)) };
+    fn read_value(&self) -> Result<String, CliError> {
+        let Some(path) = &self.from_file else {
+            return prompt::prompt_secret(&format!("Value of {}", self.name));
+        };
         let value = std::fs::File::open(path).and_then(prompt::read_secret);
         Ok(value.with_context(|| path.display().to_string())?)
     }

@@ -1,7 +1,7 @@
 //! `tidegate token` creates, lists and deletes the tokens with which machines and controllers join.
 
 use crate::commands::cluster::controller::controller_number;
-use crate::duration::duration;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{count, table};
@@ -50,7 +50,7 @@ pub(crate) struct TokenCreateArgs {
     #[arg(short, long, value_name = "NAME", required_if_eq("joins", "worker"))]
     pool: Option<String>,
     /// How long the token can be used, such as 30m or 2d
-    #[arg(long = "expires", value_name = "TIME", value_parser = duration, default_value = "1h", alias = "ttl")]
+    #[arg(long = "expires", value_name = "TIME", value_parser = parse_duration_arg, default_value = "1h", alias = "ttl")]
     ttl: Duration,
     /// Number of times that the token can be used
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), default_value_t = 1)]
@@ -88,8 +88,8 @@ impl TokenCreateArgs {
             }
             if self.url.is_empty() {
                 // The machine would wait for each one that is off.
-                let heard = all.into_iter().filter(|known| known.heard == Some(true));
-                self.url = heard.map(|known| known.http).filter(|url| url.starts_with("https://")).collect();
+                let seen = all.into_iter().filter(|known| known.heard == Some(true));
+                self.url = seen.map(|known| known.http).filter(|url| url.starts_with("https://")).collect();
             }
         }
         // Otherwise only the option in the printed command removes the old controller.

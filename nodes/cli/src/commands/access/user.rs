@@ -2,7 +2,7 @@
 
 mod tokens;
 
-use crate::duration::duration;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
 use crate::output::{OutputFormat, note};
@@ -77,7 +77,7 @@ pub(crate) struct UserCreateArgs {
     #[arg(long, value_name = "NAME")]
     unix_user: Option<String>,
     /// How long the token is valid, such as 12h or 90d [default: forever]
-    #[arg(long, value_name = "TIME", value_parser = duration, alias = "ttl")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg, alias = "ttl")]
     expires: Option<Duration>,
 }
 
@@ -107,12 +107,12 @@ pub(crate) struct UserTokenArgs {
     /// Name of the user
     name: String,
     /// How long the token is valid, such as `90d` or `never` [default: as long as the previous token]
-    #[arg(long, value_name = "TIME", value_parser = lifetime, alias = "ttl")]
+    #[arg(long, value_name = "TIME", value_parser = parse_lifetime, alias = "ttl")]
     expires: Option<UserTokenCreate>,
 }
 
-fn lifetime(text: &str) -> Result<UserTokenCreate, &'static str> {
-    let ttl_s = (text != "never").then(|| duration(text)).transpose()?.map(|time| time.as_secs());
+fn parse_lifetime(text: &str) -> Result<UserTokenCreate, &'static str> {
+    let ttl_s = (text != "never").then(|| parse_duration_arg(text)).transpose()?.map(|time| time.as_secs());
     Ok(UserTokenCreate { ttl_s, never_expires: ttl_s.is_none() })
 }
 
@@ -288,11 +288,11 @@ fn warn_of_remains(client: &Client, user: &str, is_lost: impl Fn(&str) -> bool) 
 }
 
 fn name_remains(client: &Client, user: &str, workspace: &str) -> Result<(), CliError> {
-    const MOST_NAMED: usize = 10;
+    const MAX_NAMED: usize = 10;
     let client = client.in_workspace(Some(workspace.to_owned()));
     let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
     let open = RunSelection { states, owner: Some(user.to_owned()), ..RunSelection::default() };
-    let runs = client.runs(&open, MOST_NAMED, None)?;
+    let runs = client.runs(&open, MAX_NAMED, None)?;
     if !runs.items.is_empty() {
         let names = runs.items.iter().map(|run| run.name.as_str()).collect::<Vec<_>>().join(", ");
         let more = if runs.next_cursor.is_some() { " and more" } else { "" };

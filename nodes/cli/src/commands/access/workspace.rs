@@ -38,11 +38,11 @@ pub(crate) struct WorkspaceSetArgs {
     #[arg(long, value_name = "N|none")]
     max_open: Option<RunLimitArg>,
     /// Stored size at which new runs and uploads are refused, such as 500Gi; `none` for no limit
-    #[arg(long, value_name = "SIZE|none", value_parser = storage_limit)]
+    #[arg(long, value_name = "SIZE|none", value_parser = parse_storage_limit)]
     max_storage: Option<StorageLimitPut>,
 }
 
-fn storage_limit(text: &str) -> Result<StorageLimitPut, InvalidArgument> {
+fn parse_storage_limit(text: &str) -> Result<StorageLimitPut, InvalidArgument> {
     let size = (text != "none").then(|| text.parse::<MemorySize>()).transpose();
     let size =
         size.map_err(|_| InvalidArgument::Expected("a size with a unit, such as 500Gi or 2TB, or `none`"))?;
@@ -90,8 +90,8 @@ impl WorkspaceSetArgs {
     fn limit_runs(&self, client: &Client, known: Option<&WorkspaceView>) -> Result<WorkspaceView, CliError> {
         let (max_running, max_open) = known.map_or((None, None), |known| (known.max_running, known.max_open));
         let limits = WorkspaceLimits {
-            max_running: self.max_running.map_or(max_running, |most| most.0),
-            max_open: self.max_open.map_or(max_open, |most| most.0),
+            max_running: self.max_running.map_or(max_running, |limit| limit.0),
+            max_open: self.max_open.map_or(max_open, |limit| limit.0),
         };
         Ok(client.set_workspace_limits(&self.name, &limits)?)
     }
@@ -106,14 +106,15 @@ fn all(client: &Client) -> Result<Page<WorkspaceView>, CliError> {
 }
 
 fn workspaces(workspaces: &[WorkspaceView]) -> String {
-    let most = |limit: Option<u32>| limit.map_or_else(|| "none".to_owned(), |limit| limit.to_string());
+    let format_limit =
+        |limit: Option<u32>| limit.map_or_else(|| "none".to_owned(), |limit| limit.to_string());
     let row = |workspace: &WorkspaceView| {
         [
             workspace.name.clone(),
             workspace.running.to_string(),
-            most(workspace.max_running),
+            format_limit(workspace.max_running),
             workspace.open.to_string(),
-            most(workspace.max_open),
+            format_limit(workspace.max_open),
             workspace.storage_bytes.map_or_else(|| "-".to_owned(), size),
             workspace.max_storage_bytes.map_or_else(|| "none".to_owned(), size),
         ]

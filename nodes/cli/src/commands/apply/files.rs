@@ -11,7 +11,7 @@ use serde::Serialize;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use tidegate_scheduler::sorting::CompactSort;
-use tidegate_spec::{FileKind, file_kind, intended_kind_key, read_keys};
+use tidegate_spec::{FileKind, detect_file_kind, read_keys, suggest_kind_key};
 
 pub(super) struct PathToApply {
     pub(super) path: PathBuf,
@@ -52,7 +52,7 @@ pub(super) fn find<'a>(
     // A missing file is reported when it is read.
     found.retain(|file| seen.insert(file.path.canonicalize().unwrap_or_else(|_| file.path.clone())));
     let code: Vec<PathBuf> = found.iter().filter_map(|file| code_folder(&file.path)).collect();
-    let scheduled: Vec<PathBuf> = found.iter().filter_map(|file| scheduled_job(&file.path)).collect();
+    let scheduled: Vec<PathBuf> = found.iter().filter_map(|file| find_scheduled_job(&file.path)).collect();
     for file in found.iter_mut().filter(|file| !file.is_named) {
         file.is_scheduled = file.path.canonicalize().is_ok_and(|path| scheduled.contains(&path));
         file.is_code =
@@ -71,7 +71,7 @@ fn code_folder(file: &Path) -> Option<PathBuf> {
 }
 
 /// The job file that a schedule names.
-fn scheduled_job(file: &Path) -> Option<PathBuf> {
+fn find_scheduled_job(file: &Path) -> Option<PathBuf> {
     let job = read_keys(file).ok()?.shift_remove("create_job")?;
     let job = job.get("job").unwrap_or(&job).as_str()?;
     file.parent()?.join(job.strip_prefix("file:").unwrap_or(job)).canonicalize().ok()
@@ -115,7 +115,7 @@ pub(super) fn read(
     if *is_scheduled {
         return skip("a schedule submits it", "");
     }
-    let kind = file_kind(path)?;
+    let kind = detect_file_kind(path)?;
     let content = match (kind.as_ref().and_then(kind_of_file), &kind) {
         (_, None) => {
             return skip(
@@ -145,7 +145,7 @@ pub(super) fn read(
 
 fn typo_hint(path: &Path) -> Option<String> {
     let hint =
-        |key: &String| Some(format!(" (did you mean `{}` instead of `{key}`?)", intended_kind_key(key)?));
+        |key: &String| Some(format!(" (did you mean `{}` instead of `{key}`?)", suggest_kind_key(key)?));
     read_keys(path).ok()?.keys().find_map(hint)
 }
 

@@ -103,7 +103,7 @@ impl ApplyItem {
             PutEffect::Unchanged => (ItemResult::Unchanged, version),
         };
         let (result, version) = match &self.content {
-            Content::Quota(_, wanted) => (quota::effect(wanted, client)?, None),
+            Content::Quota(_, wanted) => (quota::preview_effect(wanted, client)?, None),
             Content::Pool(name, body) => of_put(client.dry_run_pool(name, body)?),
             Content::Asset(name, asset) => {
                 let will_be_mended = |problem: &Problem| {
@@ -214,9 +214,9 @@ impl ApplyItem {
                 Ok(ItemReport { version, ..preview })
             }
             Content::Job(file) => {
-                let answer = file.submit(client)?;
-                let result = if answer.known { ItemResult::Unchanged } else { ItemResult::Submitted };
-                Ok(ItemReport { name: Some(answer.name), result, ..preview })
+                let response = file.submit(client)?;
+                let result = if response.known { ItemResult::Unchanged } else { ItemResult::Submitted };
+                Ok(ItemReport { name: Some(response.name), result, ..preview })
             }
         };
         apply().map_err(|error| in_file(error, &self.path))

@@ -18,7 +18,7 @@ enum ApplyStage {
     /// next `apply` would add it again.
     Asset {
         kind_position: usize,
-        lacks_version: bool,
+        is_unversioned: bool,
         version: Option<Vec<u64>>,
     },
     Job,
@@ -36,7 +36,7 @@ impl ApplyStage {
             Content::Pool(..) => ApplyStage::Pool,
             Content::Asset(_, asset) => ApplyStage::Asset {
                 kind_position: asset.kind.position(),
-                lacks_version: asset.put.version.is_none(),
+                is_unversioned: asset.put.version.is_none(),
                 version: asset.put.version.as_deref().map(numbers),
             },
             Content::Job(_) => ApplyStage::Job,
@@ -45,7 +45,7 @@ impl ApplyStage {
 }
 
 /// Sorts by stage, and puts jobs in the order of their `after`.
-pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem>, CliError> {
+pub(super) fn sort_by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem>, CliError> {
     refuse_duplicates(&items)?;
     items.compact_sort_by_key(|item| ApplyStage::of(&item.content));
     let mut ordered = Vec::new();
@@ -65,7 +65,7 @@ pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem
 
 /// The numbers in a version, so that 1.10 comes after 1.9.
 fn numbers(version: &str) -> Vec<u64> {
-    version.split(|letter: char| !letter.is_ascii_digit()).filter_map(|digits| digits.parse().ok()).collect()
+    version.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse().ok()).collect()
 }
 
 fn waits_for(item: &ApplyItem, other: &ApplyItem) -> bool {

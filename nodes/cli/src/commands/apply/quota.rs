@@ -32,7 +32,7 @@ pub(super) fn read(path: &Path) -> Result<Content, CliError> {
 }
 
 /// What setting the quota would do. The server checks it only when it is set, which is before all else.
-pub(super) fn effect(wanted: &QuotaPut, client: &Client) -> Result<ItemResult, CliError> {
+pub(super) fn preview_effect(wanted: &QuotaPut, client: &Client) -> Result<ItemResult, CliError> {
     let is_same = |quota: &QuotaView| match wanted.allowance {
         Some(_) => quota.allowance == wanted.allowance,
         None => quota.allowance.is_some_and(|has| {

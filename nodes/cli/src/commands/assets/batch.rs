@@ -135,7 +135,11 @@ impl KindCommands for BatchDeploymentKind {
         Ok(AssetFile::new(self.kind(), name, definition).with_upload(upload))
     }
 
-    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+    fn collect_findings(
+        &self,
+        path: &Path,
+        converted: Option<&Converted>,
+    ) -> Result<Vec<SpecError>, SpecError> {
         if converted.is_none()
             && let Err(error) = BatchDeploymentFile::read(path, None)
         {
@@ -165,8 +169,8 @@ impl AssetAction for BatchEndpointSubcommand {
             Self::List => list_endpoints(format, client),
             Self::Show { name } => show(AssetKind::BATCH_ENDPOINT, &name, format, client),
             Self::Delete { names } => format.delete_each(&names, Some(client), |name| {
-                let default = default_of(&client.asset(AssetKind::BATCH_ENDPOINT, name, LATEST)?);
-                let mut own = deployments_of(name, &client.assets(AssetKind::BATCH_DEPLOYMENT)?.items);
+                let default = default_deployment(&client.asset(AssetKind::BATCH_ENDPOINT, name, LATEST)?);
+                let mut own = list_deployments(name, &client.assets(AssetKind::BATCH_DEPLOYMENT)?.items);
                 own.compact_sort_by_key(|deployment| *deployment == default);
                 own.iter().try_for_each(|own| {
                     delete(AssetKind::BATCH_DEPLOYMENT, &format!("{name}.{own}"), client)
@@ -189,8 +193,9 @@ impl AssetAction for BatchDeploymentSubcommand {
                     .ok_or_else(|| nameless("endpoint_name", "--endpoint"))?;
                 send_files(&upload, client)?;
                 put(AssetKind::BATCH_DEPLOYMENT, &format!("{endpoint}.{name}"), definition, format, client)
-                    .map_err(|error| located(&file, error))?;
-                let default = default_of(&client.asset(AssetKind::BATCH_ENDPOINT, &endpoint, LATEST)?);
+                    .map_err(|error| locate_error(&file, error))?;
+                let default =
+                    default_deployment(&client.asset(AssetKind::BATCH_ENDPOINT, &endpoint, LATEST)?);
                 if is_default {
                     set_default(&endpoint, &name, client)?;
                 }
@@ -242,14 +247,14 @@ fn read_deployment(
 ) -> Result<(BatchDeploymentFile, Value, Upload), CliError> {
     let mut file = BatchDeploymentFile::read(path, model)?;
     let upload = gather_pipeline(&mut file.job, folder_of(path));
-    let upload = upload.map_err(|error| located(&file, error))?;
+    let upload = upload.map_err(|error| locate_error(&file, error))?;
     let mut definition = Value::Object(file.labels.clone());
     definition["job"] = file.job.json.clone();
     Ok((file, definition, upload))
 }
 
 /// Gives an error at a key of the job its line in the deployment's file.
-fn located(file: &BatchDeploymentFile, error: CliError) -> CliError {
+fn locate_error(file: &BatchDeploymentFile, error: CliError) -> CliError {
     match error {
         CliError::Spec(errors) => {
             CliError::Spec(errors.into_iter().map(|error| file.locate(error)).collect())
@@ -285,7 +290,7 @@ fn put(
     format.print(&applied, |_| format!("{kind} {name} {effect}"))
 }
 
-fn default_of(endpoint: &AssetView) -> String {
+fn default_deployment(endpoint: &AssetView) -> String {
     let name = endpoint.definition.as_ref().and_then(|keys| keys["defaults"]["deployment_name"].as_str());
     name.unwrap_or_default().to_owned()
 }
@@ -299,7 +304,7 @@ fn set_default(endpoint: &str, deployment: &str, client: &Client) -> Result<(), 
     Ok(())
 }
 
-fn deployments_of(endpoint: &str, all: &[AssetView]) -> Vec<String> {
+fn list_deployments(endpoint: &str, all: &[AssetView]) -> Vec<String> {
     all.iter()
         .filter_map(|deployment| Some(deployment.name.strip_prefix(endpoint)?.strip_prefix('.')?.to_owned()))
         .collect()
@@ -316,7 +321,11 @@ fn with_definitions(kind: AssetKind, client: &Client) -> Result<tidegate_api::Pa
 fn list_endpoints(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let deployments = client.assets(AssetKind::BATCH_DEPLOYMENT)?.items;
     let row = |endpoint: &AssetView| {
-        [endpoint.name.clone(), default_of(endpoint), deployments_of(&endpoint.name, &deployments).join(", ")]
+        [
+            endpoint.name.clone(),
+            default_deployment(endpoint),
+            list_deployments(&endpoint.name, &deployments).join(", "),
+        ]
     };
     format.print(&with_definitions(AssetKind::BATCH_ENDPOINT, client)?, |page| {
         table(["NAME", "DEFAULT", "DEPLOYMENTS"], page.items.iter().map(row))

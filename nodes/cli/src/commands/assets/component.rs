@@ -3,7 +3,7 @@
 use super::file::{AssetFile, folder_of, print_warnings};
 use super::kind::KindCommands;
 use super::standard;
-use crate::commands::convert::document_findings;
+use crate::commands::convert::check_document;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
@@ -21,7 +21,7 @@ impl KindCommands for ComponentKind {
         print_warnings(&document.check_component()?);
         let upload = gather_pipeline(&mut document, folder_of(path))?;
         let keys = document.json.as_object().cloned().unwrap_or_default();
-        Ok(AssetFile::of_keys(self.kind(), keys).with_upload(upload))
+        Ok(AssetFile::from_keys(self.kind(), keys).with_upload(upload))
     }
 
     fn apply(
@@ -53,7 +53,11 @@ impl KindCommands for ComponentKind {
         true
     }
 
-    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
-        document_findings(path, converted)
+    fn collect_findings(
+        &self,
+        path: &Path,
+        converted: Option<&Converted>,
+    ) -> Result<Vec<SpecError>, SpecError> {
+        check_document(path, converted)
     }
 }

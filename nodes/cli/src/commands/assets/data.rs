@@ -83,7 +83,7 @@ impl KindCommands for DataAssetKind {
     }
 
     fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
-        with_local_files(AssetFile::of_keys(self.kind(), read_keys(path)?), folder_of(path))
+        with_local_files(AssetFile::from_keys(self.kind(), read_keys(path)?), folder_of(path))
     }
 
     fn apply(
@@ -211,7 +211,7 @@ fn note_runs(name: &str, version: &str, client: &Client) -> Result<(), CliError>
     let more = (lineage.used_by.len() > NAMED_RUNS)
         .then(|| format!(", and more: tidegate run list --tag {}", lineage.tag));
     let names = if names.is_empty() { "no run".to_owned() } else { names.join(", ") };
-    crate::output::line(&format!("# used by {names}{}", more.unwrap_or_default()))
+    crate::output::print_line(&format!("# used by {names}{}", more.unwrap_or_default()))
 }
 
 fn row(asset: &AssetView) -> [String; 8] {
@@ -231,7 +231,7 @@ fn row(asset: &AssetView) -> [String; 8] {
 }
 
 /// What a run reads from data assets and datastores, and what it writes there.
-pub(crate) fn data_of(run: &RunDetails) -> String {
+pub(crate) fn describe_data(run: &RunDetails) -> String {
     let pinned = |prefix: &'static str| {
         run.properties
             .iter()

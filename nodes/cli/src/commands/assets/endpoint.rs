@@ -140,10 +140,14 @@ impl KindCommands for EndpointKind {
 
     fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
         print_warnings(&EndpointSpec::from_file(path)?.warnings);
-        Ok(AssetFile::of_keys(self.kind(), read_keys(path)?))
+        Ok(AssetFile::from_keys(self.kind(), read_keys(path)?))
     }
 
-    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+    fn collect_findings(
+        &self,
+        path: &Path,
+        converted: Option<&Converted>,
+    ) -> Result<Vec<SpecError>, SpecError> {
         let spec = match converted {
             Some(converted) => EndpointSpec::from_json(&converted.keys),
             None => EndpointSpec::from_file(path),
@@ -192,7 +196,7 @@ impl AssetAction for EndpointSubcommand {
             }
             EndpointSubcommand::Ca => {
                 let status: serde_json::Value = client.get("/status", &[])?;
-                output::line(status["authority"]["certificate"].as_str().unwrap_or_default().trim_end())
+                output::print_line(status["authority"]["certificate"].as_str().unwrap_or_default().trim_end())
             }
             EndpointSubcommand::Delete { names, yes } => delete(&names, yes, format, client),
         }
@@ -261,25 +265,25 @@ impl InvokeArgs {
         }
         let broke =
             |error| CliError::Unreachable(format!("the answer of endpoint {} broke off: {error}", self.name));
-        let (status, mut answer) = client
+        let (status, mut response) = client
             .invoke(&endpoint, self.deployment.as_deref(), (&self.content_type, &body))
             .map_err(broke)?;
         let mut buffer = vec![0; 64 << 10];
         let mut last = b'\n';
         if status >= 400 {
             buffer.clear();
-            answer.take(1 << 20).read_to_end(&mut buffer).map_err(broke)?;
+            response.take(1 << 20).read_to_end(&mut buffer).map_err(broke)?;
             let text =
                 format!("the model has answered with status {status}: {}", String::from_utf8_lossy(&buffer));
             return Err(serde_json::from_slice::<Problem>(&buffer)
                 .map_or(CliError::Local(anyhow::anyhow!(text)), CliError::from));
         }
-        while let count @ 1.. = answer.read(&mut buffer).map_err(broke)? {
-            output::bytes(&buffer[..count], &mut io::stdout().lock())?;
+        while let count @ 1.. = response.read(&mut buffer).map_err(broke)? {
+            output::write_bytes(&buffer[..count], &mut io::stdout().lock())?;
             last = buffer[count - 1];
         }
         if last != b'\n' && io::IsTerminal::is_terminal(&io::stdout()) {
-            output::bytes(b"\n", &mut io::stdout())
+            output::write_bytes(b"\n", &mut io::stdout())
         } else {
             Ok(())
         }
@@ -288,7 +292,7 @@ impl InvokeArgs {
 
 impl EndpointLogsArgs {
     /// The instances that have begun. Where none has, or the last has failed, the one that ended.
-    fn runs(&self, client: &Client) -> Result<Vec<String>, CliError> {
+    fn list_runs(&self, client: &Client) -> Result<Vec<String>, CliError> {
         let mut deployments = online(client, &self.name)?.deployments;
         deployments.retain(|deployment| self.deployment.as_ref().is_none_or(|name| *name == deployment.name));
         if let Some(name) = self.deployment.as_ref().filter(|_| deployments.is_empty()) {
@@ -296,7 +300,7 @@ impl EndpointLogsArgs {
         }
         let mut runs = Vec::new();
         for deployment in deployments {
-            let begun: Vec<String> = deployment
+            let started: Vec<String> = deployment
                 .instances
                 .into_iter()
                 .filter(|instance| instance.state != "Queued")
@@ -306,9 +310,9 @@ impl EndpointLogsArgs {
                 deployment
                     .failure
                     .and_then(|failure| failure.run)
-                    .or(deployment.last_run.filter(|_| begun.is_empty())),
+                    .or(deployment.last_run.filter(|_| started.is_empty())),
             );
-            runs.extend(begun);
+            runs.extend(started);
         }
         Ok(runs)
     }
@@ -319,7 +323,7 @@ impl EndpointLogsArgs {
         let follow = self.follow;
         let mut seen = Vec::new();
         loop {
-            for name in self.runs(client)? {
+            for name in self.list_runs(client)? {
                 if seen.contains(&name) {
                     continue;
                 }

@@ -32,7 +32,7 @@ impl AssetFile {
     }
 
     /// All keys but `$schema`, `name` and `version` are the definition.
-    pub(super) fn of_keys(kind: AssetKind, mut keys: Map<String, Value>) -> AssetFile {
+    pub(super) fn from_keys(kind: AssetKind, mut keys: Map<String, Value>) -> AssetFile {
         keys.shift_remove("$schema");
         let name = take_text(&mut keys, "name");
         let version = take_text(&mut keys, "version");

@@ -36,7 +36,7 @@ pub(crate) trait KindCommands: KindType {
 
     /// Reads a file, and gathers the local content that it names. This needs no server.
     fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
-        Ok(AssetFile::of_keys(self.kind(), read_keys(path)?))
+        Ok(AssetFile::from_keys(self.kind(), read_keys(path)?))
     }
 
     /// Replaces the credentials in a definition by names of secrets, and returns these names with their values.
@@ -100,7 +100,11 @@ pub(crate) trait KindCommands: KindType {
 
     /// For `tidegate convert`: what would be refused or have no effect, as far as that needs no server. An error ends the
     /// command, whereas findings are printed with the file.
-    fn findings(&self, _path: &Path, _converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+    fn collect_findings(
+        &self,
+        _path: &Path,
+        _converted: Option<&Converted>,
+    ) -> Result<Vec<SpecError>, SpecError> {
         Ok(Vec::new())
     }
 

@@ -4,9 +4,9 @@ use super::file::{AssetFile, folder_of};
 use super::kind::KindCommands;
 use super::standard::{self, NamedVersion};
 use super::subcommands::{AssetAction, ParsedAction, parse_as};
-use crate::commands::run::download::{list_blob, mark_new_folder, note_caveats_at};
+use crate::commands::run::download::{list_blob, note_caveats_at, write_folder_marker};
 use crate::commands::run::names::{NameUse, resolve_tracked_name};
-use crate::commands::run::show::tracked;
+use crate::commands::run::show::find_tracked;
 use crate::commands::run::tracked::is_unknown_run;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -21,7 +21,7 @@ use tidegate_client::{Client, SharedServerBlobs};
 use tidegate_scheduler::asset::{AssetKind, KindType, LATEST, ModelKind};
 use tidegate_spec::read_keys;
 use tidegate_store::tracking::job_of_run_id;
-use tidegate_store::{DOWNLOAD_MARK, FolderTree, MissingEntries};
+use tidegate_store::{DOWNLOAD_MARKER, FolderTree, MissingEntries};
 
 #[derive(Debug, Subcommand)]
 enum ModelSubcommand {
@@ -117,7 +117,7 @@ impl KindCommands for ModelKind {
     }
 
     fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
-        with_local_files(AssetFile::of_keys(self.kind(), read_keys(path)?), folder_of(path))
+        with_local_files(AssetFile::from_keys(self.kind(), read_keys(path)?), folder_of(path))
     }
 
     fn table(&self, versions: &[AssetView]) -> String {
@@ -128,7 +128,7 @@ impl KindCommands for ModelKind {
     }
 
     fn show(&self, mut model: AssetView, client: &Client) -> Result<(), CliError> {
-        if let Some(why) = lacks_files(&model) {
+        if let Some(why) = explain_missing_files(&model) {
             note(why);
         }
         add_results(client, &mut model)?;
@@ -183,7 +183,7 @@ fn to_delete(client: &Client, name: &str, version: &str) -> Result<String, CliEr
 }
 
 /// Says why a version has no files, if MLflow's API has registered it so.
-fn lacks_files(view: &AssetView) -> Option<String> {
+fn explain_missing_files(view: &AssetView) -> Option<String> {
     if view.is_prompt {
         return Some(format!(
             "{}:{} is a prompt, and has no files; `mlflow.genai.load_prompt` reads it",
@@ -203,7 +203,7 @@ fn add_results(client: &Client, view: &mut AssetView) -> Result<(), CliError> {
         return Ok(());
     };
     let Some(id) = lineage["run_id"].as_str() else { return Ok(()) };
-    let Some(run) = tracked(client, id)? else { return Ok(()) };
+    let Some(run) = find_tracked(client, id)? else { return Ok(()) };
     if !run.metrics.is_empty() {
         lineage["last_metrics"] =
             run.metrics.into_iter().map(|(key, summary)| (key, json!(summary.last))).collect();
@@ -284,20 +284,20 @@ fn download(
     client: &Client,
 ) -> Result<(), CliError> {
     let view = client.asset(AssetKind::MODEL, &model.name, model.version.as_deref().unwrap_or(LATEST))?;
-    let lacking = lacks_files(&view);
+    let missing = explain_missing_files(&view);
     let what = format!("model {}:{}", view.name, view.version);
     let definition = view.definition.unwrap_or_default();
     let Some(digest) = definition["path"].as_str().and_then(|path| path.strip_prefix("tree:")?.parse().ok())
     else {
-        return Err(CliError::Usage(lacking.unwrap_or_else(|| format!("{what} has no files"))));
+        return Err(CliError::Usage(missing.unwrap_or_else(|| format!("{what} has no files"))));
     };
     let tree = FolderTree::decode(&list_blob(client, &what, digest)?).map_err(anyhow::Error::from)?;
     // A version that was registered from a download has its mark.
-    let entries = tree.entries().iter().filter(|entry| !Path::new(&entry.path).starts_with(DOWNLOAD_MARK));
+    let entries = tree.entries().iter().filter(|entry| !Path::new(&entry.path).starts_with(DOWNLOAD_MARKER));
     let tree = FolderTree::new(entries.cloned().collect()).map_err(anyhow::Error::from)?;
     let folder = path.unwrap_or_else(|| format!("{}-{}", model.name, view.version).into());
     let missing = MissingEntries::of(&tree, &folder).map_err(anyhow::Error::from)?;
-    mark_new_folder(&folder)?;
+    write_folder_marker(&folder)?;
     let bar = progress("downloading", missing.bytes());
     missing
         .write_in_parallel(&SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) })
@@ -323,7 +323,7 @@ fn row(model: &AssetView) -> [String; 8] {
 }
 
 /// The registered models among the inputs of a run, for people.
-pub(crate) fn models_of(run: &RunDetails) -> String {
+pub(crate) fn describe_models(run: &RunDetails) -> String {
     let model = |(key, value): (&String, &Option<String>)| {
         let value = value.as_ref().filter(|value| !value.starts_with("azureml://jobs/"))?;
         Some(format!("{} = {value}", key.strip_prefix(MODEL_PROPERTY)?))

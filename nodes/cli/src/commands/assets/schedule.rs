@@ -95,7 +95,11 @@ impl KindCommands for ScheduleKind {
         Ok(applied)
     }
 
-    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+    fn collect_findings(
+        &self,
+        path: &Path,
+        converted: Option<&Converted>,
+    ) -> Result<Vec<SpecError>, SpecError> {
         if converted.is_some() {
             return Ok(Vec::new());
         }
@@ -149,9 +153,9 @@ impl AssetAction for ScheduleSubcommand {
             ScheduleSubcommand::Run { name } => {
                 let triggered = client.trigger_schedule(&name)?;
                 // Each command that submits prints `name`; programs for earlier releases read `run`.
-                let mut answer = json!(triggered);
-                answer["name"] = json!(triggered.run);
-                format.print(&answer, |_| triggered.run)
+                let mut output = json!(triggered);
+                output["name"] = json!(triggered.run);
+                format.print(&output, |_| triggered.run)
             }
             ScheduleSubcommand::Pause { name } => brief(client.pause_schedule(&name, true)?),
             ScheduleSubcommand::Resume { name } => brief(client.pause_schedule(&name, false)?),

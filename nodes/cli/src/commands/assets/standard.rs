@@ -90,7 +90,7 @@ pub(super) fn subcommands(kind: AssetKind) -> [Command; 4] {
         .mut_arg("asset", |arg| arg.help(format!("Name of the {kind}, and its version if not the latest")));
     let delete = AssetDeleteArgs::augment_args(Command::new("delete"))
         .about(format!("Delete versions of {all}; existing runs are not affected"));
-    let example = |words: &str| format!("Examples:\n  tidegate {kind} {words}");
+    let example = |args: &str| format!("Examples:\n  tidegate {kind} {args}");
     [
         apply.after_help(example("apply example.yml")),
         list.after_help(example("list")),

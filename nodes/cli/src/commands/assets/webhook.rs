@@ -52,7 +52,7 @@ impl KindCommands for WebhookKind {
         let applied = standard::send_and_print(name, file, format, client)?;
         note(format_args!("`tidegate webhook test {}{}` tries it", applied.name, client.workspace_option()));
         // Only the warnings are wanted here.
-        statuses(None, client)?;
+        fetch_statuses(None, client)?;
         Ok(())
     }
 
@@ -73,7 +73,7 @@ impl AssetAction for WebhookSubcommand {
         match *self {
             WebhookSubcommand::Test { name } => send_test(&name, format, client),
             WebhookSubcommand::Status { name } => {
-                format.print(&Page::whole(statuses(name, client)?), |page| text(&page.items))
+                format.print(&Page::whole(fetch_statuses(name, client)?), |page| text(&page.items))
             }
         }
     }
@@ -89,7 +89,7 @@ fn send_test(name: &str, format: OutputFormat, client: &Client) -> Result<(), Cl
 }
 
 /// The status of one webhook or of all. Warns of those that cannot work.
-fn statuses(name: Option<String>, client: &Client) -> Result<Vec<WebhookStatus>, CliError> {
+fn fetch_statuses(name: Option<String>, client: &Client) -> Result<Vec<WebhookStatus>, CliError> {
     let names = match name {
         Some(name) => vec![name],
         None => client

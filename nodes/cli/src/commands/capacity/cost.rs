@@ -61,7 +61,7 @@ fn has_no_price(cost: &CostView) -> bool {
 }
 
 /// Says so if the money of the month is spent.
-pub(crate) fn spent(spending: &SpendingView) -> Option<String> {
+pub(crate) fn describe_spent_budget(spending: &SpendingView) -> Option<String> {
     let limit = spending.max_monthly_cost.filter(|limit| spending.monthly_cost >= *limit)?;
     let held = if spending.stop_at_limit { ", and those that were active are held" } else { "" };
     Some(format!("has spent its {} of this month, so no run starts there{held}", dollars(limit)))
@@ -73,16 +73,16 @@ pub(crate) fn dollars(amount: f64) -> String {
 }
 
 /// What is spent an hour and this month, each with its limit.
-pub(super) fn spending(view: &SpendingView) -> [String; 2] {
-    let of = |(spent, most): (f64, Option<f64>)| {
-        dollars(spent) + &most.map(|most| format!(" of {}", dollars(most))).unwrap_or_default()
+pub(super) fn format_spending(view: &SpendingView) -> [String; 2] {
+    let of = |(spent, limit): (f64, Option<f64>)| {
+        dollars(spent) + &limit.map(|limit| format!(" of {}", dollars(limit))).unwrap_or_default()
     };
     let cap = if view.stop_at_limit { " (cap)" } else { "" };
     [of((view.hourly_cost, view.max_hourly_cost)), of((view.monthly_cost, view.max_monthly_cost)) + cap]
 }
 
 /// The cost of a run.
-pub(crate) fn of_run(cost: &CostView) -> String {
+pub(crate) fn format_run_cost(cost: &CostView) -> String {
     if has_no_price(cost) {
         return "unknown: its VM size has no price".to_owned();
     }

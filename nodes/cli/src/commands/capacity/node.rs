@@ -1,7 +1,7 @@
 //! `tidegate node` lists, shows and drains nodes.
 
 use crate::array_index::name_by_indices;
-use crate::duration::duration;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{labels, mib, pairs, span, table_without_empty};
@@ -86,7 +86,7 @@ impl NodeShowArgs {
 
     fn resume(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let node = client.resume_node(&self.name)?;
-        let named = named(&node, &self.name);
+        let named = describe_target(&node, &self.name);
         match &node.reason {
             Some(why) if node.state == NodeState::Unusable => {
                 note(format_args!("{named} is not drained any more, but no run can start there yet: {why}"));
@@ -106,7 +106,7 @@ fn label_elements(format: OutputFormat, client: &Client, nodes: &mut [NodeView])
 }
 
 /// How a message names what was typed: a node, or a machine with all its nodes.
-fn named(node: &NodeView, typed: &str) -> String {
+fn describe_target(node: &NodeView, typed: &str) -> String {
     let kind = if node.name == typed { "node" } else { "machine" };
     format!("{kind} {typed}")
 }
@@ -119,7 +119,7 @@ pub(crate) struct NodeDrainArgs {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
     /// Time for active runs to finish, such as `30m`; after that they are evicted and requeued without using up a retry
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
     deadline: Option<Duration>,
 }
 
@@ -129,7 +129,7 @@ impl NodeDrainArgs {
         let why = NodeDrain { reason: self.reason.clone(), deadline_s };
         let node = client.drain_node_within(&self.name, &why)?;
         let name = &self.name;
-        let named = named(&node, &self.name);
+        let named = describe_target(&node, &self.name);
         let runs = match deadline_s {
             Some(seconds) => {
                 format!("; runs that are there in {} are stopped and queued again", span(seconds as f64))
@@ -281,7 +281,7 @@ mod tests {
         });
         let node: NodeView = serde_json::from_value(node).unwrap();
         assert_eq!(
-            (named(&node, "n7"), named(&node, "gpu1")),
+            (describe_target(&node, "n7"), describe_target(&node, "gpu1")),
             ("node n7".to_owned(), "machine gpu1".to_owned())
         );
         insta::assert_snapshot!(list(&[node]), @r"

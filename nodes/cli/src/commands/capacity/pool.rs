@@ -1,6 +1,6 @@
 //! `tidegate pool` creates, changes, lists, drains and deletes pools.
 
-use super::cost::{dollars, spending};
+use super::cost::{dollars, format_spending};
 use crate::commands::cluster::status::nodes;
 use crate::commands::submit::set_all;
 use crate::commands::warnings::ClusterNames;
@@ -14,7 +14,7 @@ use tidegate_api::{DrainReason, PoolView};
 use tidegate_client::Client;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
-use tidegate_spec::{Converted, Document, PoolSpec, read_file, unsupported_pool};
+use tidegate_spec::{Converted, Document, PoolSpec, find_unsupported_in_pool, read_file};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PoolCommand {
@@ -97,7 +97,7 @@ impl PoolApplyArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut pool = match (self.file.as_ref().or(self.file_option.as_ref()), &self.name) {
             (Some(file), _) => from_file(file)?,
-            (None, Some(name)) => spec_of(&client.pool(name)?)?,
+            (None, Some(name)) => to_pool_spec(&client.pool(name)?)?,
             (None, None) => {
                 return Err(CliError::Usage(
                     "give a pool file, or the name of an existing pool with --name".to_owned(),
@@ -142,11 +142,11 @@ pub(crate) fn from_file(file: &Path) -> Result<PoolSpec, CliError> {
 
 /// Refuses what is not supported, and warns of keys without effect.
 pub(crate) fn check(pool: &mut PoolSpec) -> Result<(), CliError> {
-    let wrong = unsupported_pool(pool);
+    let wrong = find_unsupported_in_pool(pool);
     if !wrong.is_empty() {
         return Err(CliError::Spec(wrong));
     }
-    tidegate_spec::ignored_pool(pool).iter().for_each(|key| note(format_args!("warning: {key}")));
+    tidegate_spec::find_ignored_in_pool(pool).iter().for_each(|key| note(format_args!("warning: {key}")));
     // No server needs its password.
     pool.ssh_settings = None;
     Ok(())
@@ -158,7 +158,7 @@ fn has_machines(pool: &PoolView) -> bool {
 }
 
 /// Converts an existing pool back to a pool file.
-pub(crate) fn spec_of(pool: &PoolView) -> Result<PoolSpec, CliError> {
+pub(crate) fn to_pool_spec(pool: &PoolView) -> Result<PoolSpec, CliError> {
     PoolSpec::from_json(&pool.file()).map_err(|error| CliError::Spec(vec![error]))
 }
 
@@ -211,12 +211,12 @@ impl PoolDeleteArgs {
             }
             Ok(name)
         });
-        let answer = match (&self.names[..], &result) {
+        let output = match (&self.names[..], &result) {
             // Programs rely on the first two keys, which earlier releases print.
             ([name], Ok(())) => json!({"name": name, "deleting": true, "deleted": deleted}),
             _ => json!({"deleted": deleted}),
         };
-        format.print(&answer, |_| String::new())?;
+        format.print(&output, |_| String::new())?;
         result
     }
 }
@@ -315,7 +315,7 @@ fn pool_table(pool: &PoolView) -> String {
         (
             "spending",
             rental
-                .map(|rental| spending(&rental.spending))
+                .map(|rental| format_spending(&rental.spending))
                 .map(|[hour, month]| format!("{hour} an hour, {month} this month")),
         ),
         ("team", pool.team.clone()),
@@ -336,13 +336,13 @@ fn pool_table(pool: &PoolView) -> String {
         ("boot time", pool.boot_seconds.map(span)),
         ("boot failed", failing),
         ("evictions", (pool.evictions > 0).then(|| format!("{} nodes", pool.evictions))),
-        ("drained", pool.drained.as_ref().map(|why| drained(pool, why))),
+        ("drained", pool.drained.as_ref().map(|why| describe_drain(pool, why))),
         ("deleting", pool.deleting.then(|| "yes, when its nodes are released".to_owned())),
     ])
 }
 
 /// Why a pool is drained, and the command that ends it.
-fn drained(pool: &PoolView, why: &str) -> String {
+fn describe_drain(pool: &PoolView, why: &str) -> String {
     let why = if why.is_empty() { "yes" } else { why };
     let resume = format!("`tidegate pool resume {}`", pool.name);
     format!("{why}; {} lets runs start there again", in_workspace(&resume, &pool.workspace))
@@ -351,7 +351,7 @@ fn drained(pool: &PoolView, why: &str) -> String {
 /// A rule for stalls or idle GPUs, if the pool has it.
 fn stall_rule(rule: &Value) -> Option<String> {
     let limit =
-        rule["max_restarts"].as_u64().map(|most| format!(" (max_restarts: {most})")).unwrap_or_default();
+        rule["max_restarts"].as_u64().map(|max| format!(" (max_restarts: {max})")).unwrap_or_default();
     Some(format!("{} after {}{limit}", rule["action"].as_str()?, span(rule["after"].as_f64()?)))
 }
 
@@ -382,7 +382,7 @@ mod tests {
         let headings = ["NAME", "SIZE", "TIER", "LOCATION", "NODES", "MIN", "MAX", "OPEN RUNS", "QUEUED"];
         let list = table(headings, [row(&pool)]);
         insta::assert_snapshot!(format!("{list}\n\n{}", pool_table(&pool)));
-        let file = spec_of(&pool).expect("a file that says the same");
+        let file = to_pool_spec(&pool).expect("a file that says the same");
         assert_eq!((file.size(), file.team(), file.max_instances()), ("Standard_DS3_v2", Some("nlp"), 4));
         assert_eq!((file.policy().min_run_time.0, file.policy().fallbacks.len()), (300_000, 2));
     }
@@ -398,8 +398,9 @@ mod tests {
             "tidegate": {"provider": "static", "setup": "apt-get install -y git"},
         });
         let pool: PoolView = serde_json::from_value(pool).unwrap();
-        let file = with_changes(&spec_of(&pool).unwrap(), &["tidegate.preemption=bands".to_owned()]).unwrap();
-        assert!(unsupported_pool(&file).is_empty());
+        let file =
+            with_changes(&to_pool_spec(&pool).unwrap(), &["tidegate.preemption=bands".to_owned()]).unwrap();
+        assert!(find_unsupported_in_pool(&file).is_empty());
         let setup = file.machines().and_then(|machines| machines.setup.as_deref());
         assert_eq!(setup, Some("apt-get install -y git"));
         insta::assert_snapshot!(pool_table(&pool), @r"

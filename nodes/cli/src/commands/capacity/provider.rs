@@ -2,7 +2,7 @@
 
 mod trial_vm;
 
-use super::cost::{spending, spent};
+use super::cost::{describe_spent_budget, format_spending};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{between, table};
@@ -78,7 +78,7 @@ impl ProviderCommand {
 }
 
 fn row(provider: &ProviderView) -> [String; 5] {
-    let [hourly, monthly] = spending(&provider.spending);
+    let [hourly, monthly] = format_spending(&provider.spending);
     [
         provider.name.clone(),
         provider.location.clone(),
@@ -91,7 +91,7 @@ fn row(provider: &ProviderView) -> [String; 5] {
 /// Says for how long the VMs of an account have been out of sight, and whether its money is spent.
 pub(crate) fn warn_of_problems(providers: &[ProviderView]) {
     for ProviderView { name, problem, problem_since, spending, .. } in providers {
-        if let Some(spent) = spent(spending) {
+        if let Some(spent) = describe_spent_budget(spending) {
             note(format_args!("warning: provider {name} {spent}"));
         }
         if let Some(problem) = problem {

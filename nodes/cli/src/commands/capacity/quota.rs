@@ -110,8 +110,8 @@ impl FromStr for BudgetArg {
                 ));
             }
         };
-        let vcpu_hours = hours.parse().map_err(|_| InvalidArgument::Word {
-            word: hours.to_owned(),
+        let vcpu_hours = hours.parse().map_err(|_| InvalidArgument::Keyword {
+            keyword: hours.to_owned(),
             expected: "a number of vCPU-hours",
         })?;
         Ok(BudgetArg(Some(QuotaBudget { vcpu_hours, period })))
@@ -139,7 +139,7 @@ impl QuotaSetArgs {
             .find(|quota| wanted.is_for(quota))
             .and_then(|quota| quota.allowance);
         if self.limit.is_none() {
-            wanted.allowance = self.changed(granted);
+            wanted.allowance = self.apply_to(granted);
         }
         let quota = client.set_quota(&wanted)?;
         format.print(&quota, |quota| quota_table(std::slice::from_ref(quota)))?;
@@ -183,7 +183,7 @@ impl QuotaSetArgs {
     }
 
     /// Applies the options to the current allowance. Returns `None` if there was only a budget and it is removed.
-    fn changed(&self, granted: Option<QuotaAllowance>) -> Option<QuotaAllowance> {
+    fn apply_to(&self, granted: Option<QuotaAllowance>) -> Option<QuotaAllowance> {
         let current = granted.unwrap_or_default();
         let changed = QuotaAllowance {
             nominal: self.nominal.unwrap_or(current.nominal),
@@ -218,9 +218,9 @@ mod tests {
         set: QuotaSetArgs,
     }
 
-    fn changed(granted: QuotaAllowance, options: &str) -> Option<QuotaAllowance> {
-        let words = format!("set f {options}");
-        QuotaSetCommand::try_parse_from(words.split_whitespace()).unwrap().set.changed(Some(granted))
+    fn apply_options(granted: QuotaAllowance, options: &str) -> Option<QuotaAllowance> {
+        let line = format!("set f {options}");
+        QuotaSetCommand::try_parse_from(line.split_whitespace()).unwrap().set.apply_to(Some(granted))
     }
 
     #[test]
@@ -228,19 +228,19 @@ mod tests {
         let budget = QuotaBudget { vcpu_hours: 9, period: QuotaPeriod::Week };
         let nothing = QuotaAllowance::default();
         let budgeted = QuotaAllowance { budget: Some(budget), ..nothing };
-        assert_eq!(changed(nothing, "--budget 9/week"), Some(budgeted));
+        assert_eq!(apply_options(nothing, "--budget 9/week"), Some(budgeted));
         assert_eq!(
-            changed(budgeted, "--budget none"),
+            apply_options(budgeted, "--budget none"),
             None,
             "an allowance without a budget would be a limit of 0 vCPU"
         );
         let owner = QuotaAllowance { nominal: 4, lending_limit: Some(2), ..budgeted };
-        assert_eq!(changed(owner, "--budget none"), Some(QuotaAllowance { budget: None, ..owner }));
+        assert_eq!(apply_options(owner, "--budget none"), Some(QuotaAllowance { budget: None, ..owner }));
         assert_eq!(
-            changed(owner, "--lending-limit none"),
+            apply_options(owner, "--lending-limit none"),
             Some(QuotaAllowance { lending_limit: None, ..owner })
         );
-        assert_eq!(changed(owner, "--weight 3"), Some(QuotaAllowance { weight: 3, ..owner }));
-        assert_eq!(changed(nothing, "--nominal 0"), Some(nothing), "an explicit 0 is kept");
+        assert_eq!(apply_options(owner, "--weight 3"), Some(QuotaAllowance { weight: 3, ..owner }));
+        assert_eq!(apply_options(nothing, "--nominal 0"), Some(nothing), "an explicit 0 is kept");
     }
 }

@@ -104,8 +104,8 @@ fn create(folder: &Path, client: &Client) -> Result<BackupReport, CliError> {
     }
     let authority = status.authority;
     if let Some((earlier, authority)) = receiver.earlier.as_ref().zip(authority) {
-        let former = authority.renewal.and_then(|renewal| renewal.former);
-        earlier.expect_authority(&[authority.fingerprint].into_iter().chain(former).collect::<Vec<_>>())?;
+        let previous = authority.renewal.and_then(|renewal| renewal.former);
+        earlier.expect_authority(&[authority.fingerprint].into_iter().chain(previous).collect::<Vec<_>>())?;
     }
     let replaced = receiver.earlier.as_ref().map(|earlier| format_wall(earlier.manifest.subject.created));
     let stream = client.backup(&receiver.present())?;
@@ -123,7 +123,7 @@ fn create(folder: &Path, client: &Client) -> Result<BackupReport, CliError> {
         "{} is a secret: it has the cluster's keys, and so all its secrets. Keep the controllers' configuration files too",
         folder.display()
     ));
-    let bytes = received.backup.files()?.iter().map(|(_, size)| size).sum();
+    let bytes = received.backup.list_files()?.iter().map(|(_, size)| size).sum();
     let manifest = received.backup.manifest;
     Ok(BackupReport {
         copied_bytes: Some(received.copied),
@@ -140,7 +140,7 @@ fn inspect(folder: &Path) -> Result<BackupReport, CliError> {
 
 /// Reads all files of a backup, and returns their size.
 fn check(backup: &StoredBackup) -> Result<u64, BackupError> {
-    let (digests, sizes): (Vec<_>, Vec<u64>) = backup.files()?.into_iter().unzip();
+    let (digests, sizes): (Vec<_>, Vec<u64>) = backup.list_files()?.into_iter().unzip();
     let bytes = sizes.iter().sum();
     let bar = progress("checking", bytes);
     let checked = backup.read(&digests, &mut bar.wrap_write(io::sink()));
@@ -168,7 +168,7 @@ impl BackupRestoreArgs {
             check(backup)?;
         }
         let cluster =
-            backup.map_or_else(|| RestorableCluster::of_folder(source), RestorableCluster::of_backup);
+            backup.map_or_else(|| RestorableCluster::from_folder(source), RestorableCluster::from_backup);
         let cluster = cluster.map_err(anyhow::Error::from)?;
         let subject = cluster.subject.clone();
         if let Some(wanted) = self.fingerprint.map(|bytes| Fingerprint(bytes).to_string())
@@ -176,7 +176,7 @@ impl BackupRestoreArgs {
         {
             return Err(anyhow!("{} is of another cluster: {subject}, not {wanted}", source.display()).into());
         }
-        let clients = cluster.token.clone().map_or_else(|| survivors_token(source), Ok)?;
+        let clients = cluster.token.clone().map_or_else(|| read_survivor_token(source), Ok)?;
         let bytes = cluster.blobs.iter().map(|(_, size)| size).sum();
         let bar = progress("restoring", bytes);
         let missing = cluster.write(data, self.take_over, &|size| bar.inc(size));
@@ -203,7 +203,7 @@ impl BackupRestoreArgs {
 }
 
 /// The controllers of `tidegate up` share the token in the folder above theirs.
-fn survivors_token(folder: &Path) -> Result<String, CliError> {
+fn read_survivor_token(folder: &Path) -> Result<String, CliError> {
     let above = Some(folder.join("..")).filter(|above| above.join("cluster.toml").exists());
     match [folder.to_owned()].into_iter().chain(above).find(|place| place.join(token::FILE).exists()) {
         Some(place) => Ok(token::load_or_make(&place)?),

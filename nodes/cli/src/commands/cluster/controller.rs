@@ -19,7 +19,7 @@ use members::{ControllerAddArgs, ControllerLeadArgs, ControllerRemoveArgs, list}
 use renew_authority::ControllerRenewAuthorityArgs;
 use run::ControllerRunArgs;
 
-pub(crate) use members::number as controller_number;
+pub(crate) use members::parse_controller_id as controller_number;
 pub(super) use members::warn_of_two;
 pub(super) use renew_authority::describe as describe_renewal;
 

@@ -6,7 +6,7 @@ mod reconcilers;
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::size;
-use checks::{ControllerAnswer, DoctorFinding, DoctorReport, Severity};
+use checks::{ControllerResponse, DoctorFinding, DoctorReport, Severity};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use tidegate_api::{ControllerRole, ControllerView, VitalsView, WorkspaceView};
@@ -17,7 +17,7 @@ const VITALS_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let first = client.clone().without_retries().vitals()?;
-    let mut report = checks::check(&ask_all(client, first));
+    let mut report = checks::check(&fetch_all_vitals(client, first));
     let has_failed = report.items.iter().any(|finding| finding.result == Severity::Failed);
     // The list needs a leader, whose absence the other checks report.
     if !has_failed {
@@ -58,30 +58,30 @@ fn full_workspace(workspace: &WorkspaceView) -> Option<DoctorFinding> {
 }
 
 /// The first answer, and those of the other controllers. Clocks are made comparable: each is as at the first answer.
-fn ask_all(client: &Client, first: VitalsView) -> Vec<ControllerAnswer> {
-    let began = Instant::now();
+fn fetch_all_vitals(client: &Client, first: VitalsView) -> Vec<ControllerResponse> {
+    let started_at = Instant::now();
     let others = first
         .controllers
         .iter()
         .filter(|other| other.id != first.controller && other.role != ControllerRole::Leaving);
-    let asked = others.map(|other| {
-        let (sender, answer) = mpsc::channel();
+    let pending = others.map(|other| {
+        let (sender, receiver) = mpsc::channel();
         let client = client.clone();
         let other = other.clone();
         let id = other.id;
         // The receiver is gone if the answer comes too late.
-        std::thread::spawn(move || drop(sender.send(ask(&client, &other, began))));
-        (id, answer)
+        std::thread::spawn(move || drop(sender.send(fetch_vitals(&client, &other, started_at))));
+        (id, receiver)
     });
-    let answers = asked.collect::<Vec<_>>().into_iter().map(|(id, answer)| {
-        let answer = answer.recv_timeout(VITALS_TIMEOUT.saturating_sub(began.elapsed()));
-        answer.unwrap_or_else(|_| ControllerAnswer::Missing(id, "no answer".to_owned()))
+    let responses = pending.collect::<Vec<_>>().into_iter().map(|(id, receiver)| {
+        let response = receiver.recv_timeout(VITALS_TIMEOUT.saturating_sub(started_at.elapsed()));
+        response.unwrap_or_else(|_| ControllerResponse::Missing(id, "no answer".to_owned()))
     });
-    [ControllerAnswer::Given(Box::new(first))].into_iter().chain(answers).collect()
+    [ControllerResponse::Given(Box::new(first))].into_iter().chain(responses).collect()
 }
 
-fn ask(client: &Client, other: &ControllerView, began: Instant) -> ControllerAnswer {
-    let missing = |why: String| ControllerAnswer::Missing(other.id, why);
+fn fetch_vitals(client: &Client, other: &ControllerView, started_at: Instant) -> ControllerResponse {
+    let missing = |why: String| ControllerResponse::Missing(other.id, why);
     if !other.http.starts_with("https://") && client.servers().iter().any(|url| url.starts_with("https://")) {
         return missing("it has no TLS, so it is not sent the token".to_owned());
     }
@@ -90,12 +90,12 @@ fn ask(client: &Client, other: &ControllerView, began: Instant) -> ControllerAns
             missing(format!("c{} answers there", vitals.controller))
         }
         Ok(vitals) => {
-            let clock = vitals.clock - began.elapsed().as_secs() as i64;
-            ControllerAnswer::Given(Box::new(VitalsView { clock, ..vitals }))
+            let clock = vitals.clock - started_at.elapsed().as_secs() as i64;
+            ControllerResponse::Given(Box::new(VitalsView { clock, ..vitals }))
         }
         Err(ClientError::Unreachable { .. }) => missing("no answer".to_owned()),
         Err(ClientError::Refused(problem)) if problem.word() == "not-found" => {
-            ControllerAnswer::Older(other.id)
+            ControllerResponse::Older(other.id)
         }
         Err(error) => missing(error.to_string()),
     }
@@ -103,8 +103,8 @@ fn ask(client: &Client, other: &ControllerView, began: Instant) -> ControllerAns
 
 fn text(report: &DoctorReport) -> String {
     let line = |DoctorFinding { check, result, text, remedy }: &DoctorFinding| {
-        let word = if *result == Severity::Failed { "failed" } else { "warning" };
-        format!("{word:<8} {check:<13} {text}\n{:23}{remedy}\n", "")
+        let label = if *result == Severity::Failed { "failed" } else { "warning" };
+        format!("{label:<8} {check:<13} {text}\n{:23}{remedy}\n", "")
     };
     let rest = [("ok", &report.passed), ("unknown", &report.unknown)]
         .into_iter()
@@ -113,6 +113,6 @@ fn text(report: &DoctorReport) -> String {
         .items
         .iter()
         .map(line)
-        .chain(rest.map(|(word, checks)| format!("{word:<8} {}\n", checks.join(", "))))
+        .chain(rest.map(|(label, checks)| format!("{label:<8} {}\n", checks.join(", "))))
         .collect()
 }

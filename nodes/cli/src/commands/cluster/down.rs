@@ -41,7 +41,7 @@ impl DownArgs {
         interrupt::detach_with(
             "the server keeps running, but starts no runs until `tidegate resume`".to_owned(),
         )?;
-        let mut told = self.force;
+        let mut notified = self.force;
         while holder(&lock) == Some(process) {
             let status = client.status()?;
             let active = status.running_elements;
@@ -49,8 +49,8 @@ impl DownArgs {
                 kill_process(process, Signal::INT).context("cannot send the server a signal")?;
                 break;
             }
-            if !told {
-                told = true;
+            if !notified {
+                notified = true;
                 let runs = count(active as usize, "run");
                 note(format_args!("waiting for {runs} to end; `tidegate down --force` stops runs"));
             }

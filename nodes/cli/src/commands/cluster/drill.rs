@@ -5,7 +5,7 @@ mod report;
 
 use self::node_lifetimes::{DrillRate, NodeLifetimes};
 use self::report::{DrillReport, EvictedNode};
-use crate::duration::duration;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::reader_watch::exit_with_either_reader;
@@ -44,10 +44,10 @@ pub(crate) struct DrillEvictArgs {
     #[arg(long, value_name = "20%/h")]
     rate: DrillRate,
     /// Duration of the drill
-    #[arg(long = "max-time", alias = "for", value_name = "TIME", default_value = "1h", value_parser = duration)]
+    #[arg(long = "max-time", alias = "for", value_name = "TIME", default_value = "1h", value_parser = parse_duration_arg)]
     lasts: Duration,
     /// Time that runs have to save their work before they are killed; 0s leaves them none
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration_arg)]
     notice: Duration,
     /// Stop after this number of evictions
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -77,10 +77,10 @@ impl DrillEvictArgs {
         ));
         let stopped = on_interrupt()?;
         exit_with_either_reader();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut evicted = Vec::new();
         loop {
-            let now = begun.elapsed();
+            let now = started_at.elapsed();
             for node in active_nodes(client, &pool)? {
                 if lifetimes.is_due(&node.name, now) && !self.has_reached_limit(&evicted) {
                     evicted.extend(self.evict_node(client, node, now)?);
@@ -97,12 +97,12 @@ impl DrillEvictArgs {
         }
         // Without the receiver, the next Ctrl-C ends the process.
         drop(stopped);
-        let report = DrillReport::of(client, &pool, seed, begun.elapsed(), evicted)?;
+        let report = DrillReport::of(client, &pool, seed, started_at.elapsed(), evicted)?;
         format.print(&report, DrillReport::page)
     }
 
     fn has_reached_limit(&self, evicted: &[EvictedNode]) -> bool {
-        self.at_most.is_some_and(|most| evicted.len() >= most as usize)
+        self.at_most.is_some_and(|limit| evicted.len() >= limit as usize)
     }
 
     /// Evicts a node. Returns `None` if the node no longer exists.
@@ -140,7 +140,7 @@ impl DrillEvictArgs {
         let mut due: Vec<(Duration, NodeView)> =
             with_lifetimes.filter(|(lifetime, _)| *lifetime < self.lasts).collect();
         due.compact_sort_by_key(|(lifetime, _)| *lifetime);
-        due.truncate(self.at_most.map_or(usize::MAX, |most| most as usize));
+        due.truncate(self.at_most.map_or(usize::MAX, |limit| limit as usize));
         let evicted = |(lifetime, node): (Duration, NodeView)| EvictedNode {
             node: node.name,
             after_seconds: lifetime.as_secs_f64(),

@@ -14,15 +14,15 @@ const ELECTION_TIME: Duration = Duration::from_secs(1);
 const VITALS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The status, or an error that names the controllers that are missing for a majority.
-pub(super) fn status(client: &Client) -> Result<StatusView, CliError> {
-    let (sender, answer) = mpsc::channel();
-    let asking = client.clone();
+pub(super) fn fetch_status(client: &Client) -> Result<StatusView, CliError> {
+    let (sender, receiver) = mpsc::channel();
+    let thread_client = client.clone();
     // Nobody receives the answer if a lost majority was reported first.
-    thread::spawn(move || drop(sender.send(asking.status())));
+    thread::spawn(move || drop(sender.send(thread_client.status())));
     let mut wait = ELECTION_TIME;
     let mut lost = None;
     loop {
-        match answer.recv_timeout(wait) {
+        match receiver.recv_timeout(wait) {
             Ok(status) => return Ok(status?),
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(anyhow!("the request for the status has failed").into());
@@ -33,22 +33,22 @@ pub(super) fn status(client: &Client) -> Result<StatusView, CliError> {
                 }
             }
         }
-        lost = lost_majority(client);
+        lost = explain_lost_majority(client);
         wait = if lost.is_some() { Duration::ZERO } else { ELECTION_TIME };
     }
 }
 
 /// What is missing, if the controllers that answer have no leader and cannot elect one.
-fn lost_majority(client: &Client) -> Option<String> {
-    let answers = ask_all(client);
-    if answers.iter().any(|vitals| vitals.leader.is_some()) {
+fn explain_lost_majority(client: &Client) -> Option<String> {
+    let responses = fetch_all_vitals(client);
+    if responses.iter().any(|vitals| vitals.leader.is_some()) {
         return None;
     }
-    let seen = answers.iter().max_by_key(|vitals| vitals.peers.len())?;
+    let seen = responses.iter().max_by_key(|vitals| vitals.peers.len())?;
     // The link to a controller that has lost its power stays for some seconds, so its silence here counts too.
     let is_silent = |controller: &ControllerView| {
         client.servers().contains(&controller.http)
-            && answers.iter().all(|vitals| vitals.controller != controller.id)
+            && responses.iter().all(|vitals| vitals.controller != controller.id)
     };
     let is_missing = |controller: &&ControllerView| {
         controller.id != seen.controller && (!seen.peers.contains(&controller.id) || is_silent(controller))
@@ -75,15 +75,15 @@ fn lost_majority(client: &Client) -> Option<String> {
 }
 
 /// The answers that come in time. All servers are asked at once, since each that is off costs seconds.
-fn ask_all(client: &Client) -> Vec<VitalsView> {
-    let (sender, answers) = mpsc::channel();
-    let began = Instant::now();
+fn fetch_all_vitals(client: &Client) -> Vec<VitalsView> {
+    let (sender, receiver) = mpsc::channel();
+    let started_at = Instant::now();
     for one in client.servers().iter().filter_map(|url| client.at(url).ok()) {
         let sender = sender.clone();
         thread::spawn(move || drop(sender.send(one.vitals())));
     }
     drop(sender);
-    std::iter::from_fn(|| answers.recv_timeout(VITALS_TIMEOUT.saturating_sub(began.elapsed())).ok())
+    std::iter::from_fn(|| receiver.recv_timeout(VITALS_TIMEOUT.saturating_sub(started_at.elapsed())).ok())
         .flatten()
         .collect()
 }

@@ -20,7 +20,7 @@ pub(crate) struct DrainArgs {
 
 impl DrainArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let drain = client.drain(&Drain { force: self.force, until: self.until(client)? })?;
+        let drain = client.drain(&Drain { force: self.force, until: self.choose_drain_end(client)? })?;
         let status = client.status()?;
         let runs = count(status.running_elements as usize, "run");
         let nodes = count(drain.nodes as usize, "node");
@@ -37,7 +37,7 @@ impl DrainArgs {
         format.print(&drain, |_| String::new())
     }
 
-    fn until(&self, client: &Client) -> Result<Option<DrainEnd>, CliError> {
+    fn choose_drain_end(&self, client: &Client) -> Result<Option<DrainEnd>, CliError> {
         if client.status()?.machine_version >= version::STORED_DRAINS {
             return Ok(Some(if self.persist { DrainEnd::Resume } else { DrainEnd::Restart }));
         }

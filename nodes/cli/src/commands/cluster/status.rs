@@ -1,7 +1,7 @@
 //! `tidegate status` shows the state of the server.
 
 use super::controller::{describe_renewal, warn_of_two};
-use crate::commands::capacity::cost::spent;
+use crate::commands::capacity::cost::describe_spent_budget;
 use crate::commands::capacity::provider::warn_of_problems;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -12,7 +12,7 @@ use tidegate_scheduler::forecast::Blocker;
 use tidegate_server::machine_pool::amounts;
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let status = super::majority::status(client)?;
+    let status = super::majority::fetch_status(client)?;
     format.print(&status, |status| table(&client.server(), status))?;
     warn_of_two(&status.controllers);
     // Only users with a role for the cluster may list them, and earlier releases have none.
@@ -20,7 +20,7 @@ pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError>
     warn_of_problems(&providers);
     if !providers.is_empty() {
         for pool in client.pools()?.items {
-            if let Some(spent) = pool.rental.and_then(|rental| spent(&rental.spending)) {
+            if let Some(spent) = pool.rental.and_then(|rental| describe_spent_budget(&rental.spending)) {
                 note(format_args!("warning: pool {} {spent}", pool.name));
             }
         }
@@ -57,7 +57,7 @@ fn table(server: &str, status: &StatusView) -> String {
             status.authority.as_ref().and_then(|authority| authority.renewal.as_ref()).map(describe_renewal),
         ),
         ("offers", offers(status)),
-        ("overbooked", overbooked(status)),
+        ("overbooked", describe_overbooking(status)),
         ("can build", can_build(status)),
         ("pools", Some(status.pools.to_string())),
         ("nodes", Some(nodes(&status.nodes))),
@@ -79,7 +79,7 @@ fn offers(status: &StatusView) -> Option<String> {
 }
 
 /// Says so if runs have more cores of the machine of `tidegate up` than there are.
-pub(crate) fn overbooked(status: &StatusView) -> Option<String> {
+pub(crate) fn describe_overbooking(status: &StatusView) -> Option<String> {
     let machine = status.this_machine.as_ref().filter(|machine| machine.booked_vcpu > machine.vcpu.into())?;
     Some(format!(
         "runs count on {} vCPU, and it has {}; runs that all name `--cpus N` wait for free cores",

@@ -1,7 +1,7 @@
 //! `tidegate up` starts a server on this machine.
 
 use crate::cluster;
-use crate::duration::duration;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::server::{self, OnSigterm, StopOptions};
@@ -35,7 +35,7 @@ pub(crate) struct UpArgs {
     on_sigterm: OnSigterm,
     /// Stop waiting for a drain after this time, and leave the remaining runs running [default: 1m after SIGTERM, no limit
     /// after Ctrl-C]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
     drain_timeout: Option<Duration>,
     /// Save no context, so that commands keep their cluster; for `tidegate.up()` in Python
     #[arg(long, hide = true)]
@@ -61,8 +61,8 @@ impl UpArgs {
         match choose_controller_count(&data, wanted)? {
             1 => {
                 let http = http.unwrap_or(DEFAULT_HTTP);
-                let program =
-                    program::program().context("cannot find the `tidegate` program to start agents")?;
+                let program = program::current_program()
+                    .context("cannot find the `tidegate` program to start agents")?;
                 let options = StandaloneOptions { data, http, program, config };
                 actix_rt::System::new().block_on(server::run_standalone(options, format, stop, saves_context))
             }

@@ -35,9 +35,9 @@ impl WorkerCommand {
         match self {
             WorkerCommand::Join(join) => join.run(format),
             WorkerCommand::Run(worker) => worker.run(),
-            WorkerCommand::Status(data) => status::run(format, &data.folder()?),
-            WorkerCommand::Leave(data) => leave(&data.folder()?),
-            WorkerCommand::Unit => output::line(SystemdUnit::WORKER.text()?.trim_end()),
+            WorkerCommand::Status(data) => status::run(format, &data.open_folder()?),
+            WorkerCommand::Leave(data) => leave(&data.open_folder()?),
+            WorkerCommand::Unit => output::print_line(SystemdUnit::WORKER.text()?.trim_end()),
             WorkerCommand::AddUser => Ok(machine::add_service_user().map(drop)?),
         }
     }
@@ -53,7 +53,7 @@ pub(crate) struct MachineDataArgs {
 }
 
 impl MachineDataArgs {
-    fn folder(&self) -> Result<MachineFolder, CliError> {
+    fn open_folder(&self) -> Result<MachineFolder, CliError> {
         let folder = MachineFolder::choose(self.data.as_deref())?;
         folder.continue_as_owner()?;
         Ok(folder)
@@ -72,7 +72,7 @@ pub(crate) struct WorkerRunArgs {
 impl WorkerRunArgs {
     fn run(&self) -> Result<(), CliError> {
         log_to_stderr();
-        let Some(config) = &self.config else { return Ok(machine::run(self.data.folder()?)?) };
+        let Some(config) = &self.config else { return Ok(machine::run(self.data.open_folder()?)?) };
         let config = WorkerConfig::load(config).map_err(anyhow::Error::from)?;
         let reason = tidegate_worker::run(config).map_err(anyhow::Error::from)?;
         tracing::info!(?reason, "the agent ends");

@@ -19,8 +19,7 @@ impl FindCredentialsArgs {
         let files: Vec<String> =
             serde_json::from_str(&listed).context("standard input is not a list of files")?;
         let files: Vec<&str> = files.iter().map(String::as_str).collect();
-        let found =
-            tidegate_store::credentials_among(&self.directory, &files).map_err(anyhow::Error::from)?;
+        let found = tidegate_store::find_credentials(&self.directory, &files).map_err(anyhow::Error::from)?;
         let found: Vec<&str> = found.iter().map(String::as_str).collect();
         note_credentials(&found);
         Ok(serde_json::to_writer(io::stdout(), &found).context("cannot write to standard output")?)

@@ -61,6 +61,6 @@ impl InsideCommand {
 fn start_service(service: &str) -> anyhow::Result<()> {
     let service =
         serde_json::from_str(service).context("the node's agent does not know this service; upgrade it")?;
-    let tell = |address: &_| writeln!(io::stdout(), "{}", serde_json::to_string(address)?);
-    Ok(enter::service::serve(&service, &new_key(), tell)?)
+    let report = |address: &_| writeln!(io::stdout(), "{}", serde_json::to_string(address)?);
+    Ok(enter::service::serve(&service, &new_key(), report)?)
 }

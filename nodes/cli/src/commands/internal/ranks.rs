@@ -36,7 +36,7 @@ impl RanksCommand {
     pub(crate) fn run(self) -> Result<(), CliError> {
         let ended = match self {
             RanksCommand::Run { plan } => run_ranks(&plan),
-            RanksCommand::Slurm { part, words } => Ok(run_slurm_part(&part, &words)),
+            RanksCommand::Slurm { part, words: args } => Ok(run_slurm_part(&part, &args)),
             RanksCommand::Rank => stand_in_for_rank(),
             RanksCommand::Daemon { host, command } => start_daemon(host, &command),
         };

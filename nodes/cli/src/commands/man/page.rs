@@ -11,7 +11,7 @@ pub(super) fn name(command: &Command) -> &str {
     command.get_display_name().unwrap_or_else(|| command.get_name())
 }
 
-pub(super) fn text(command: &Command) -> anyhow::Result<String> {
+pub(super) fn render_page(command: &Command) -> anyhow::Result<String> {
     let (examples, notes) = pages::examples_and_notes(command);
     let usage = command.clone().render_usage().to_string();
     let usage = usage.strip_prefix("Usage: ").unwrap_or(&usage).to_owned();

@@ -1,8 +1,8 @@
 //! Answers one question for a server, which started this process for `GET /api/v1/plan`.
 
-use super::printed;
 use super::progress::PlanProgressBar;
 use super::simulation::StudyArgs;
+use super::text_report;
 use crate::error::CliError;
 use crate::output;
 use std::time::Duration;
@@ -17,24 +17,25 @@ const NICENESS: i32 = 10;
 pub(crate) fn run() -> Result<(), CliError> {
     let order = serde_json::from_reader(std::io::stdin()).map_err(anyhow::Error::from)?;
     rustix::process::nice(NICENESS).map_err(anyhow::Error::from)?;
-    let reply = match answer(order) {
-        Ok(answer) => PlanReply::Answer(Box::new(answer)),
+    let reply = match run_order(order) {
+        Ok(result) => PlanReply::Answer(Box::new(result)),
         Err(CliError::Usage(why)) => PlanReply::Refused(why),
         Err(error) => return Err(error),
     };
-    output::line(&serde_json::json!(reply).to_string())
+    output::print_line(&serde_json::json!(reply).to_string())
 }
 
-fn answer(order: PlanOrder) -> Result<PlanAnswer, CliError> {
+fn run_order(order: PlanOrder) -> Result<PlanAnswer, CliError> {
     let question = order.question.parse::<Question>().map_err(|error| CliError::Usage(error.to_string()))?;
     let client = Client::of(Servers::new(vec![order.server])?, Some(order.token));
     let client = client.trusting(ServerTrust::Ca(order.authority))?.in_workspace(Some(order.workspace));
-    let mut study = Study::of_cluster(&client, Duration::from_secs(order.seconds), None, Sizes::new(None)?)?;
+    let mut study =
+        Study::from_cluster(&client, Duration::from_secs(order.seconds), None, Sizes::new(None)?)?;
     let progress = PlanProgressBar::begin()?;
     let settings = StudyArgs::default().settings(&progress);
-    let answers = study.answer(&[question], &settings)?;
-    let report = study.report(answers, ReportDepth::Answers, &settings)?;
-    let answer = report.answers.first().filter(|_| report.is_complete).ok_or(CliError::Interrupted)?;
+    let results = study.solve_questions(&[question], &settings)?;
+    let report = study.report(results, ReportDepth::Recommendations, &settings)?;
+    let result = report.answers.first().filter(|_| report.is_complete).ok_or(CliError::Interrupted)?;
     let point = |point: &CurvePoint| PlanPoint {
         what: point.what.clone(),
         cost_per_month: point.cost_per_month,
@@ -42,11 +43,11 @@ fn answer(order: PlanOrder) -> Result<PlanAnswer, CliError> {
         is_answer: point.is_answer,
     };
     Ok(PlanAnswer {
-        sentence: answer.sentence.clone(),
-        caveats: answer.largest_runs().into_iter().chain(answer.caveats.clone()).collect(),
-        commands: answer.best.iter().flat_map(|best| best.commands.clone()).collect(),
-        curve_shows: answer.curve_shows.clone(),
-        curve: answer.curve.iter().map(point).collect(),
-        report: printed::summary(&report),
+        sentence: result.sentence.clone(),
+        caveats: result.largest_runs().into_iter().chain(result.caveats.clone()).collect(),
+        commands: result.best.iter().flat_map(|best| best.commands.clone()).collect(),
+        curve_shows: result.curve_shows.clone(),
+        curve: result.curve.iter().map(point).collect(),
+        report: text_report::summary(&report),
     })
 }

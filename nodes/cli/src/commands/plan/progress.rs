@@ -17,7 +17,7 @@ const LINE_AFTER: u64 = 20;
 
 pub(super) struct PlanProgressBar {
     bar: ProgressBar,
-    begun: Instant,
+    started_at: Instant,
     /// How many lines have stood in for the bar.
     lines: AtomicU64,
     interrupted: Arc<AtomicBool>,
@@ -41,21 +41,21 @@ impl PlanProgressBar {
         let style = ProgressStyle::with_template("simulating {wide_bar} {percent} %, {msg}")
             .map_err(anyhow::Error::from)?;
         let bar = ProgressBar::new(STEPS).with_style(style);
-        Ok(PlanProgressBar { bar, begun: Instant::now(), lines: AtomicU64::new(0), interrupted })
+        Ok(PlanProgressBar { bar, started_at: Instant::now(), lines: AtomicU64::new(0), interrupted })
     }
 }
 
 impl StudyProgress for PlanProgressBar {
-    fn tell(&self, done: f64) -> ControlFlow<()> {
+    fn report(&self, done: f64) -> ControlFlow<()> {
         // Some reports need one more simulation.
         if self.bar.is_finished() {
             self.bar.reset();
         }
         if done > 0.0 {
-            let left = self.begun.elapsed().as_secs_f64() * (1.0 - done) / done;
+            let left = self.started_at.elapsed().as_secs_f64() * (1.0 - done) / done;
             self.bar.set_message(format!("{} left", span(left)));
         }
-        let due = self.begun.elapsed().as_secs() / LINE_AFTER;
+        let due = self.started_at.elapsed().as_secs() / LINE_AFTER;
         if self.bar.is_hidden() && self.lines.fetch_max(due, Ordering::Relaxed) < due {
             note(format!("simulating: about {:.0} % done", done * 100.0));
         }

@@ -3,7 +3,7 @@
 use super::control::for_each;
 use super::list::all_pages;
 use super::names::in_one_workspace;
-use crate::array_index::element_at;
+use crate::array_index::resolve_element;
 use crate::error::CliError;
 use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
@@ -70,7 +70,7 @@ struct Canceled {
 impl RunCancelArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let is_filtered = self.names.is_empty();
-        let names = if is_filtered { self.selected(client)? } else { self.names.clone() };
+        let names = if is_filtered { self.list_selected(client)? } else { self.names.clone() };
         if names.is_empty() {
             crate::commands::capacity::pool::note_if_unknown(self.pool.as_deref(), client)?;
             note("no run that has not ended matches");
@@ -94,7 +94,7 @@ impl RunCancelArgs {
     }
 
     fn cancel(&self, client: &Client, name: &str) -> Result<Touched, CliError> {
-        let touched = client.cancel_run(name, element_at(client, name, self.element)?)?;
+        let touched = client.cancel_run(name, resolve_element(client, name, self.element)?)?;
         match touched.elements {
             0 => note(format_args!("run {name} is already being cancelled")),
             1 if let Some(element) = self.element => {
@@ -110,7 +110,7 @@ impl RunCancelArgs {
     }
 
     /// The names of all runs that match the filter and have not ended.
-    fn selected(&self, client: &Client) -> Result<Vec<String>, CliError> {
+    fn list_selected(&self, client: &Client) -> Result<Vec<String>, CliError> {
         // Without a state, the server would list the whole history.
         let states: Vec<String> = match self.state.as_slice() {
             [] => RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect(),

@@ -1,7 +1,7 @@
 //! `tidegate run compare` shows runs side by side: the settings that differ, results, time and cost.
 
-use super::tracked::{LabelledRun, is_own, runs_of, seconds, state, told_apart};
-use crate::commands::capacity::cost::of_run;
+use super::tracked::{LabelledRun, disambiguate, fetch_runs, is_own, seconds, state};
+use crate::commands::capacity::cost::format_run_cost;
 use crate::csv::print_csv;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -57,7 +57,7 @@ impl RunCompareArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut found = Vec::new();
         for name in &self.names {
-            let of_name = runs_of(client, name)?;
+            let of_name = fetch_runs(client, name)?;
             // A job alone is compared with the runs that it has started.
             let is_alone = self.names.len() == 1 && of_name.iter().filter(|run| is_own(run)).count() == 1;
             found.extend(of_name.into_iter().filter(|run| is_alone || is_own(run) || run.id == *name));
@@ -73,7 +73,7 @@ impl RunCompareArgs {
         let size = found.len();
         for (at, mut tracked) in LabelledRun::all(client, found)?.into_iter().enumerate() {
             let job = tracked.run.job.as_ref().map(|job| client.run(job, None)).transpose()?;
-            let mut own = settings_of(&tracked, job.as_ref());
+            let mut own = collect_settings(&tracked, job.as_ref());
             if let Some(pipeline) = job.as_ref().filter(|job| job.summary.steps.is_some()) {
                 add_steps(client, &pipeline.summary.name, &mut tracked, &mut own)?;
             }
@@ -110,17 +110,17 @@ fn add_steps(
     tracked: &mut LabelledRun,
     settings: &mut BTreeMap<String, String>,
 ) -> Result<(), CliError> {
-    for (step, run) in crate::follow::steps::begun(client, pipeline)? {
+    for (step, run) in crate::follow::steps::list_started(client, pipeline)? {
         let mut own = BTreeMap::new();
         flatten("", &client.run(&run, None)?.job, &mut own);
         settings.extend(own.into_iter().map(|(key, value)| (format!("jobs.{step}.{key}"), value)));
-        let metrics = runs_of(client, &run)?.into_iter().filter(is_own).flat_map(|run| run.metrics);
+        let metrics = fetch_runs(client, &run)?.into_iter().filter(is_own).flat_map(|run| run.metrics);
         tracked.run.metrics.extend(metrics.map(|(key, metric)| (format!("{step}.{key}"), metric)));
     }
     Ok(())
 }
 
-fn settings_of(tracked: &LabelledRun, job: Option<&RunDetails>) -> BTreeMap<String, String> {
+fn collect_settings(tracked: &LabelledRun, job: Option<&RunDetails>) -> BTreeMap<String, String> {
     let mut all = BTreeMap::from([("experiment".to_owned(), tracked.run.experiment.clone())]);
     if let Some(job) = job {
         flatten("", &job.job, &mut all);
@@ -168,7 +168,7 @@ impl RunComparison {
         let metrics = || self.runs.iter().map(|run| &run.tracked.run.metrics);
         for key in metrics().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
             let row = |part: fn(&MetricSummary) -> MetricValue| {
-                told_apart(|is_exact| each(&|run| run.tracked.metric(key, part, is_exact || is_csv)))
+                disambiguate(|is_exact| each(&|run| run.tracked.metric(key, part, is_exact || is_csv)))
             };
             add(&format!("metrics.{key}"), row(|all| all.last));
             if metrics().any(|all| all.get(key).is_some_and(|metric| metric.count > 1)) {
@@ -181,8 +181,9 @@ impl RunComparison {
         let time = |seconds: f64| if is_csv { seconds.to_string() } else { span(seconds) };
         add(if is_csv { "seconds" } else { "duration" }, each(&|run| run.seconds.map(time)));
         // A size without a price has no number.
-        let cost =
-            |cost: &CostView| if is_csv && cost.total > 0.0 { cost.total.to_string() } else { of_run(cost) };
+        let cost = |cost: &CostView| {
+            if is_csv && cost.total > 0.0 { cost.total.to_string() } else { format_run_cost(cost) }
+        };
         let of = |is_element: bool| {
             each(&|run| {
                 run.cost.as_ref().filter(|_| run.tracked.run.element.is_some() == is_element).map(cost)

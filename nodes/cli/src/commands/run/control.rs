@@ -1,8 +1,8 @@
 //! `tidegate run hold`, `release`, `set`, `move` and `delete`.
 
-use super::tracked::{is_unknown_run, runs_of};
-use crate::commands::capacity::cost::spent;
-use crate::duration::duration;
+use super::tracked::{fetch_runs, is_unknown_run};
+use crate::commands::capacity::cost::describe_spent_budget;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
@@ -24,13 +24,13 @@ pub(crate) struct RunNamesArgs {
 }
 
 /// The monthly limit that keeps a run from starting, as far as the user may see it.
-fn spent_limit(client: &Client, run: &str) -> Option<String> {
+fn find_spent_limit(client: &Client, run: &str) -> Option<String> {
     let pool = client.pool(&client.run(run, None).ok()?.summary.pool).ok()?;
-    if let Some(spent) = spent(&pool.rental.as_ref()?.spending) {
+    if let Some(spent) = describe_spent_budget(&pool.rental.as_ref()?.spending) {
         return Some(format!("pool {} {spent}", pool.name));
     }
     let account = client.providers().ok()?.items.into_iter().find(|account| account.name == pool.provider)?;
-    Some(format!("provider {} {}", account.name, spent(&account.spending)?))
+    Some(format!("provider {} {}", account.name, describe_spent_budget(&account.spending)?))
 }
 
 impl RunNamesArgs {
@@ -49,7 +49,7 @@ impl RunNamesArgs {
         self.change(format, client, |name| {
             client.release_run(name)?;
             note(format_args!("run {name} is released"));
-            if let Some(limit) = spent_limit(client, name) {
+            if let Some(limit) = find_spent_limit(client, name) {
                 note(format_args!(
                     "warning: {limit}; raise its `max_monthly_cost`, or wait for the next month"
                 ));
@@ -61,18 +61,18 @@ impl RunNamesArgs {
     pub(crate) fn delete(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         // Each `delete` prints `deleted`; programs for earlier releases read `runs`.
         self.change_and_list(&["deleted", "runs"], format, client, |name| {
-            let words = kind_and_parts(client, name);
+            let description = kind_and_parts(client, name);
             let run = client.run(name, None).ok();
             let deleted = client.delete_run(name);
             if let Some(store) = run.as_ref().and_then(crate::checkpoint::store_of).filter(|_| deleted.is_ok()) {
                 note(format_args!("any checkpoint of run {name} stays in {store}, in a directory whose name begins with the run's"));
             }
             match deleted {
-                Ok(()) if words == Some(("sweep", "trials")) => note(format_args!(
+                Ok(()) if description == Some(("sweep", "trials")) => note(format_args!(
                     "sweep {name} is deleted, with its trials. Sweeps that reused a trial keep its results, which may be reused \
                      again; to replace them, submit with `--set is_deterministic=false`"
                 )),
-                Ok(()) if words.is_some() => note(format_args!(
+                Ok(()) if description.is_some() => note(format_args!(
                     "pipeline {name} is deleted, with its steps. Pipelines that reused a step keep its results, which may be \
                      reused again; to replace them, submit with `--set settings.force_rerun=true`"
                 )),
@@ -119,8 +119,8 @@ impl RunNamesArgs {
             changed.push(name.to_owned());
             Ok(())
         });
-        let answer: BTreeMap<_, _> = keys.iter().map(|key| (*key, &changed)).collect();
-        format.print(&answer, |_| String::new())?;
+        let output: BTreeMap<_, _> = keys.iter().map(|key| (*key, &changed)).collect();
+        format.print(&output, |_| String::new())?;
         result
     }
 }
@@ -137,7 +137,7 @@ pub(crate) struct RunMoveArgs {
 impl RunMoveArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.runs.change(format, client, |name| {
-            let runs = runs_of(client, name)?;
+            let runs = fetch_runs(client, name)?;
             runs.iter().try_for_each(|run| client.move_tracked_run(&run.id, &self.experiment))?;
             note(format_args!(
                 "{name}: {} moved to experiment {}",
@@ -206,13 +206,13 @@ fn change(settings: &[String]) -> Result<RunChange, CliError> {
         };
         let value = if value == "none" { "" } else { value };
         let wrong = |what: &str| CliError::Usage(format!("{setting}: {what}"));
-        let number = |most: u32| match value {
+        let number = |max: u32| match value {
             "" => Ok(0),
             _ => value
                 .parse()
                 .ok()
-                .filter(|number| *number <= most)
-                .ok_or_else(|| wrong(&format!("give a whole number up to {most}"))),
+                .filter(|number| *number <= max)
+                .ok_or_else(|| wrong(&format!("give a whole number up to {max}"))),
         };
         match key {
             "priority" if value.is_empty() => {
@@ -227,13 +227,13 @@ fn change(settings: &[String]) -> Result<RunChange, CliError> {
             "max_concurrent" => change.max_concurrent = Some(number(u32::MAX)?),
             "timeout" | "limits.timeout" | "time" if value.is_empty() => change.timeout = Some(0),
             "timeout" | "limits.timeout" | "time" => {
-                let seconds = duration(value).map(|time| time.as_secs());
+                let seconds = parse_duration_arg(value).map(|time| time.as_secs());
                 change.timeout = Some(seconds.or_else(|what| clock_time(value).ok_or_else(|| wrong(what)))?);
             }
             "team" => change.team = Some(value.to_owned()),
             "expected_time" if value.is_empty() => change.expected_time = Some(0),
             "expected_time" => {
-                let time = duration(value).map_err(wrong)?;
+                let time = parse_duration_arg(value).map_err(wrong)?;
                 change.expected_time = Some(time.as_secs());
             }
             other => {
@@ -250,17 +250,17 @@ fn change(settings: &[String]) -> Result<RunChange, CliError> {
 mod tests {
     use super::*;
 
-    fn parsed(settings: &[&str]) -> Result<RunChange, CliError> {
+    fn parse_settings(settings: &[&str]) -> Result<RunChange, CliError> {
         change(&settings.iter().map(|setting| (*setting).to_owned()).collect::<Vec<_>>())
     }
 
     #[test]
     fn a_refusal_is_printed_even_if_another_error_follows() {
         let names = ["ended", "unreachable", "never-asked"].map(str::to_owned);
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         let mut printed = Vec::new();
         let change = |name: &str| {
-            asked.push(name.to_owned());
+            requests.push(name.to_owned());
             match name {
                 "ended" => Err(tidegate_api::Problem::new(409, "already-ended", "Ended", name).into()),
                 _ => Err(CliError::Unreachable("no server answers".to_owned())),
@@ -268,12 +268,13 @@ mod tests {
         };
         let last = for_each_with(&names, change, |error| printed.push(error.code()));
         assert_eq!((printed, last.unwrap_err().code()), (vec![3], 4));
-        assert_eq!(asked, names[..2]);
+        assert_eq!(requests, names[..2]);
     }
 
     #[test]
     fn settings_are_read_and_others_are_refused_by_name() {
-        let change = parsed(&["priority=80", "team=nlp", "expected_time=1h30m", "max_concurrent=none"]);
+        let change =
+            parse_settings(&["priority=80", "team=nlp", "expected_time=1h30m", "max_concurrent=none"]);
         let expected = RunChange {
             priority: Some(80),
             team: Some("nlp".into()),
@@ -284,11 +285,11 @@ mod tests {
         assert_eq!(change.unwrap(), expected);
         for wrong in ["priority", "priority=101", "priority=none", "expected_time=soon", "max_concurrent=-1"]
         {
-            assert!(parsed(&[wrong]).is_err(), "{wrong}");
+            assert!(parse_settings(&[wrong]).is_err(), "{wrong}");
         }
-        let no_time = parsed(&["expected_time=soon"]).unwrap_err().to_string();
+        let no_time = parse_settings(&["expected_time=soon"]).unwrap_err().to_string();
         assert_eq!(no_time, "error: expected_time=soon: give a duration such as 90s, 45m, 1h30m or 2d");
-        let refused = parsed(&["compute=big"]).unwrap_err().to_string();
+        let refused = parse_settings(&["compute=big"]).unwrap_err().to_string();
         assert!(
             refused.contains("`compute` cannot change") && refused.contains("submit it again"),
             "{refused}"

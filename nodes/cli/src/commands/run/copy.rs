@@ -60,7 +60,8 @@ fn download(client: &Client, run: &EnteredRun<'_>, path: &str, target: &Path) ->
     let (reader, writer) = io::pipe().map_err(anyhow::Error::from)?;
     let to = target.to_owned();
     let writing = thread::spawn(move || unpack(reader, &to, &name));
-    let packed = exec(client, run, inside("pack", &[path]), streams(None, Some(writer)), LocalSignals::Usual);
+    let packed =
+        exec(client, run, inside("pack", &[path]), streams(None, Some(writer)), LocalSignals::Default);
     let written = writing.join().unwrap_or_else(|_| Err(io::Error::other("the copying thread has panicked")));
     match packed {
         Ok(0) => {}
@@ -82,7 +83,7 @@ fn upload(client: &Client, run: &EnteredRun<'_>, source: &Path, path: &str) -> R
     let packing = thread::spawn(move || pack(&from, writer));
     let to = if path.is_empty() { "." } else { path };
     let unpacked =
-        exec(client, run, inside("unpack", &[to, name]), streams(Some(reader), None), LocalSignals::Usual);
+        exec(client, run, inside("unpack", &[to, name]), streams(Some(reader), None), LocalSignals::Default);
     if unpacked? != 0 {
         return Err(incomplete("the run could not take all of it"));
     }
@@ -106,7 +107,7 @@ fn streams(input: Option<PipeReader>, stdout: Option<PipeWriter>) -> CommandStre
         input: input.map_or_else(|| Box::new(io::empty()) as _, |input| Box::new(input) as _),
         stdout: stdout.map_or_else(|| Box::new(io::stdout()) as _, |stdout| Box::new(stdout) as _),
         stderr: Box::new(io::stderr()),
-        tells_end: true,
+        reports_end: true,
     }
 }
 
@@ -126,8 +127,8 @@ mod tests {
     #[test]
     fn a_file_name_may_begin_with_a_hyphen() {
         for start in [inside("pack", &["-x"]), inside("unpack", &[".", "-x"])] {
-            let words = std::iter::once("tidegate".to_owned()).chain(start.command);
-            assert!(crate::args::program().try_get_matches_from(words).is_ok());
+            let args = std::iter::once("tidegate".to_owned()).chain(start.command);
+            assert!(crate::args::program().try_get_matches_from(args).is_ok());
         }
     }
 }

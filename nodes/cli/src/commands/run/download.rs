@@ -3,10 +3,10 @@
 mod outputs;
 
 pub(crate) use self::outputs::list_blob;
-use self::outputs::{DownloadOutput, OutputContents, OutputFiles, OutputSelection, files_of};
-use super::show::tracked;
-use super::tracked::{is_own, is_unknown_run, logged_runs};
-use crate::array_index::element_at;
+use self::outputs::{DownloadOutput, OutputContents, OutputFiles, OutputSelection, fetch_files};
+use super::show::find_tracked;
+use super::tracked::{fetch_logged_runs, is_own, is_unknown_run};
+use crate::array_index::resolve_element;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::size;
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{OutputList, RunDetails, TrackedRun};
 use tidegate_client::{Client, ClientError, SharedServerBlobs};
 use tidegate_spec::{ArrayIndices, PipelineDocument, SHARDS};
-use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
+use tidegate_store::{DOWNLOAD_MARKER, MissingEntries};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RunDownloadArgs {
@@ -54,7 +54,7 @@ impl RunDownloadArgs {
         let folder = self.path.clone().unwrap_or_else(|| format!("{}{attempt}", run.summary.name).into());
         let found = self.find(client, &run, &folder)?;
         Self::write(client, &found, &folder)?;
-        self.report(&run, &found, &remote_outputs(client, &run)?);
+        self.report(&run, &found, &list_remote_outputs(client, &run)?);
         note_caveats(client, &run)?;
         format.print(
             &found,
@@ -86,7 +86,7 @@ impl RunDownloadArgs {
         client: &Client,
         unknown: ClientError,
     ) -> Result<(), CliError> {
-        let run = tracked(client, &self.name)?.ok_or(unknown)?;
+        let run = find_tracked(client, &self.name)?.ok_or(unknown)?;
         if let Some(name) = run.job.clone().filter(|_| is_own(&run)) {
             let indices = ArrayIndices::of_job(&client.run(&name, None)?.job);
             let element = run.element.map(|element| indices.index(element)).or(self.element);
@@ -99,7 +99,7 @@ impl RunDownloadArgs {
             ));
         }
         let folder = self.path.clone().unwrap_or_else(|| run.id.clone().into());
-        let found = DownloadOutput::logged(client, &run, &folder)?;
+        let found = DownloadOutput::list_logged(client, &run, &folder)?;
         Self::write(client, &found, &folder)?;
         if found.is_empty() {
             note(format_args!("run {} has no artifacts on this server", run.id));
@@ -111,13 +111,13 @@ impl RunDownloadArgs {
     }
 
     fn write(client: &Client, found: &[DownloadOutput], folder: &Path) -> Result<(), CliError> {
-        let trees = found.iter().map(|found| files_of(client, found)).collect::<Result<Vec<_>, _>>()?;
+        let trees = found.iter().map(|found| fetch_files(client, found)).collect::<Result<Vec<_>, _>>()?;
         // Check all outputs before any file is written.
         let missing =
             found.iter().zip(&trees).map(|(found, files)| MissingEntries::of(&files.tree, &found.place));
         let missing = missing.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::from)?;
         if !found.is_empty() {
-            mark_new_folder(folder)?;
+            write_folder_marker(folder)?;
         }
         let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
         let blobs = SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) };
@@ -155,20 +155,20 @@ impl RunDownloadArgs {
         let mut names = BTreeSet::new();
         let name = &run.summary.name;
         let indices = ArrayIndices::of_job(&run.job);
-        let mut told = false;
+        let mut notified = false;
         // Attempts share what they log.
         let with_logged =
             matches!(wanted, OutputSelection::All | OutputSelection::Default) && self.attempt.is_none();
-        let own = if with_logged { own_logged_runs(client, name)? } else { BTreeMap::new() };
+        let own = if with_logged { fetch_own_runs(client, name)? } else { BTreeMap::new() };
         let mut of_each = wanted;
         if self.element.or(self.attempt).is_none() && is_array_step(client, run)? {
             let combined = OutputList { checkpoint: None, ..client.outputs_of_all_elements(name)? };
-            found.extend(wanted.of_element(combined, None, folder, &mut names));
+            found.extend(wanted.select_for_element(combined, None, folder, &mut names));
             of_each = OutputSelection::Nothing;
         }
-        for (element, place) in self.places(client, run, folder)? {
+        for (element, place) in self.list_targets(client, run, folder)? {
             if let Some(run) = own.get(&element).or(own.get(&None)) {
-                found.extend(DownloadOutput::logged(client, run, &place)?);
+                found.extend(DownloadOutput::list_logged(client, run, &place)?);
             }
             let list = client.outputs_of_attempt(name, element, self.attempt)?;
             if self.attempt.is_some() && list.attempt != self.attempt {
@@ -179,16 +179,16 @@ impl RunDownloadArgs {
                     "this server's release sends only the outputs of instance 0; use --instance N for another",
                 );
             }
-            if let Some(other) = list.other_attempts.last().filter(|_| self.attempt.is_none() && !told) {
+            if let Some(other) = list.other_attempts.last().filter(|_| self.attempt.is_none() && !notified) {
                 let part = element.map(|element| format!(" --element {}", indices.index(element)));
                 let options = part.unwrap_or_default() + &client.workspace_option();
                 note(format_args!(
                     "earlier attempts have outputs of their own; `tidegate run download {name} --attempt {other}{options}` \
                      fetches those of one"
                 ));
-                told = true;
+                notified = true;
             }
-            found.extend(of_each.of_element(list, element, &place, &mut names));
+            found.extend(of_each.select_for_element(list, element, &place, &mut names));
         }
         if run.summary.steps.is_some() && !PipelineDocument::is_sweep(&run.job) {
             found.extend(self.find_of_steps(client, name, folder)?);
@@ -205,7 +205,9 @@ impl RunDownloadArgs {
             ));
         }
         match &self.output_name {
-            Some(name) if found.is_empty() => Err(CliError::Usage(why_absent(client, run, name, names)?)),
+            Some(name) if found.is_empty() => {
+                Err(CliError::Usage(explain_absence(client, run, name, names)?))
+            }
             _ => Ok(found),
         }
     }
@@ -222,7 +224,7 @@ impl RunDownloadArgs {
             note(format_args!("run {name} is a pipeline; --all fetches the outputs of its steps too"));
             return Ok(found);
         }
-        for (step, run) in crate::follow::steps::begun(client, name)? {
+        for (step, run) in crate::follow::steps::list_started(client, name)? {
             let details = client.run(&run, None)?;
             let folder = folder.join("steps").join(step);
             let of_step = RunDownloadArgs { name: run, element: None, attempt: None, ..self.clone() };
@@ -242,14 +244,14 @@ impl RunDownloadArgs {
     }
 
     /// The elements to download, and the folder for each.
-    fn places(
+    fn list_targets(
         &self,
         client: &Client,
         run: &RunDetails,
         folder: &Path,
     ) -> Result<Vec<(Option<u32>, PathBuf)>, CliError> {
         if self.element.is_some() || run.summary.count == 1 || run.gang.is_some() {
-            return Ok(vec![(element_at(client, &self.name, self.element)?, folder.to_owned())]);
+            return Ok(vec![(resolve_element(client, &self.name, self.element)?, folder.to_owned())]);
         }
         if self.attempt.is_some() {
             return Err(CliError::Usage(
@@ -318,8 +320,8 @@ impl RunDownloadArgs {
 }
 
 /// The MLflow runs of a job's elements. A note mentions those that its command has started.
-fn own_logged_runs(client: &Client, name: &str) -> Result<BTreeMap<Option<u32>, TrackedRun>, CliError> {
-    let (own, started): (Vec<_>, Vec<_>) = logged_runs(client, name)?.into_iter().partition(is_own);
+fn fetch_own_runs(client: &Client, name: &str) -> Result<BTreeMap<Option<u32>, TrackedRun>, CliError> {
+    let (own, started): (Vec<_>, Vec<_>) = fetch_logged_runs(client, name)?.into_iter().partition(is_own);
     if !started.is_empty() {
         let list = format!("tidegate run list --job {name}{}", client.workspace_option());
         note(format_args!(
@@ -363,13 +365,13 @@ pub(crate) fn note_caveats_at(client: &Client, address: &str) -> Result<(), Clie
     }
 }
 
-fn why_absent(
+fn explain_absence(
     client: &Client,
     run: &RunDetails,
     output: &str,
     stored: BTreeSet<String>,
 ) -> Result<String, CliError> {
-    let mut remote = remote_outputs(client, run)?;
+    let mut remote = list_remote_outputs(client, run)?;
     if let Some(hint) = remote.remove(output) {
         return Ok(hint);
     }
@@ -379,7 +381,7 @@ fn why_absent(
 }
 
 /// The outputs that went to a datastore, each with a sentence that says how to fetch it.
-pub(super) fn remote_outputs(
+pub(super) fn list_remote_outputs(
     client: &Client,
     run: &RunDetails,
 ) -> Result<BTreeMap<String, String>, CliError> {
@@ -388,7 +390,7 @@ pub(super) fn remote_outputs(
     if PipelineDocument::is_sweep(&run.job) {
         let best = crate::follow::trials::best(client, name, 1)?.best;
         return match best.filter(|_| run.summary.state == tidegate_api::RunState::Completed) {
-            Some(trial) => remote_outputs(client, &client.run(&trial.name, None)?),
+            Some(trial) => list_remote_outputs(client, &client.run(&trial.name, None)?),
             None => Ok(BTreeMap::new()),
         };
     }
@@ -402,10 +404,10 @@ pub(super) fn remote_outputs(
 }
 
 /// Marks a new folder below the current one, so that it is not uploaded as code of the next run.
-pub(crate) fn mark_new_folder(folder: &Path) -> anyhow::Result<()> {
+pub(crate) fn write_folder_marker(folder: &Path) -> anyhow::Result<()> {
     let is_below = folder.is_relative() || std::env::current_dir().is_ok_and(|here| folder.starts_with(here));
     if is_below && !folder.exists() {
-        let made = std::fs::create_dir_all(folder.join(DOWNLOAD_MARK));
+        let made = std::fs::create_dir_all(folder.join(DOWNLOAD_MARKER));
         made.with_context(|| format!("cannot create the directory {}", folder.display()))?;
     }
     Ok(())

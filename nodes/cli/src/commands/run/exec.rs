@@ -51,7 +51,7 @@ impl CommandStreams {
             input: Box::new(io::stdin()),
             stdout: Box::new(io::stdout()),
             stderr: Box::new(io::stderr()),
-            tells_end: true,
+            reports_end: true,
         }
     }
 }

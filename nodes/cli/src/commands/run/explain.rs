@@ -59,8 +59,8 @@ pub(crate) fn advice(summary: &str, advice: &AdviceView) -> String {
 
 /// The text with a capital first letter.
 fn sentence(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
+    let mut chars = text.chars();
+    chars.next().map(|first| first.to_uppercase().chain(chars).collect()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -71,7 +71,7 @@ mod tests {
     use tidegate_scheduler::command::{After, DependsOn};
     use tidegate_scheduler::forecast::Blocker;
 
-    fn explanation_of(blocked: &[Blocker]) -> String {
+    fn explain_blockers(blocked: &[Blocker]) -> String {
         let reason = |blocked: &Blocker| Reason {
             text: blocked.to_string(),
             hint: None,
@@ -119,7 +119,7 @@ mod tests {
                 resets_in_ms: 3 * 3_600_000,
             },
         ];
-        insta::assert_snapshot!(explanation_of(&all));
+        insta::assert_snapshot!(explain_blockers(&all));
     }
 
     #[test]

@@ -21,14 +21,14 @@ pub(crate) struct RunKeepArgs {
 impl RunKeepArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let wanted = KeepRequest { until: self.until.clone(), no_longer: self.no_longer };
-        let answer = client.keep_run(&self.name, &wanted)?;
-        note(confirmation(&self.name, &answer));
-        format.print(&answer, |_| String::new())
+        let response = client.keep_run(&self.name, &wanted)?;
+        note(confirmation(&self.name, &response));
+        format.print(&response, |_| String::new())
     }
 }
 
-fn confirmation(name: &str, answer: &KeepAnswer) -> String {
-    match &answer.keep_until {
+fn confirmation(name: &str, response: &KeepAnswer) -> String {
+    match &response.keep_until {
         None => format!("run {name} is kept as long as other runs"),
         Some(until) if until.is_for_ever() => {
             format!("run {name} is kept forever, with its logs and outputs")

@@ -1,8 +1,8 @@
 //! `tidegate run list` lists runs.
 
-mod measured;
+mod by_metrics;
 
-use self::measured::MeasuredArgs;
+use self::by_metrics::MeasuredArgs;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{between, elements, table_without_empty};

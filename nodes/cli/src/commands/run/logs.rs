@@ -1,6 +1,6 @@
 //! `tidegate run logs` prints logs.
 
-use crate::array_index::{element_at, indices_of};
+use crate::array_index::{fetch_indices, resolve_element};
 use crate::error::CliError;
 use crate::follow::steps;
 use crate::interrupt;
@@ -70,7 +70,7 @@ impl RunLogsArgs {
         let attempts = self.attempt.map_or(LogAttempts::Latest, LogAttempts::Only);
         let target = LogTarget {
             name: &self.name,
-            element: element_at(client, &self.name, self.element)?,
+            element: resolve_element(client, &self.name, self.element)?,
             rank: None,
             attempts,
             tail: self.tail,
@@ -81,13 +81,13 @@ impl RunLogsArgs {
         }
         if self.all {
             let mut elements = 0..client.run_status(&self.name)?.count;
-            let indices = indices_of(client, &self.name)?;
+            let indices = fetch_indices(client, &self.name)?;
             return elements.try_for_each(|element| {
                 let label = self.prefix.then(|| indices.index(element).to_string());
                 self.print(client, LogTarget { element: Some(element), label: label.as_deref(), ..target })
             });
         }
-        let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
+        let target = self.rank.map_or(Ok(target), |rank| log::resolve_rank_log(client, target, rank))?;
         log::note_other_logs(client, target)?;
         self.print(client, target)
     }

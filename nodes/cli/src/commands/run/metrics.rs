@@ -1,6 +1,6 @@
 //! `tidegate run metrics` prints the histories of metrics. `run show` has the first of their charts.
 
-use super::tracked::{LabelledRun, exact, rounded, runs_of};
+use super::tracked::{LabelledRun, exact, fetch_runs, format_rounded};
 use crate::csv::print_csv;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat, note};
@@ -18,7 +18,7 @@ const SHOWN: usize = 20;
 /// A run's parameters are compared with those of this many of the newest runs of its experiment.
 const COMPARED_RUNS: usize = 50;
 /// The endings of the parameters that people look for first.
-const USUAL_PARAMETERS: [&str; 10] = [
+const COMMON_PARAMETERS: [&str; 10] = [
     "learning_rate",
     "lr",
     "batch_size",
@@ -59,9 +59,9 @@ impl RunMetricsArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut runs = Vec::new();
         for name in &self.names {
-            runs.extend(LabelledRun::all(client, runs_of(client, name)?)?);
-            for (_, run) in crate::follow::steps::begun(client, name)? {
-                runs.extend(LabelledRun::all(client, runs_of(client, &run)?)?);
+            runs.extend(LabelledRun::all(client, fetch_runs(client, name)?)?);
+            for (_, run) in crate::follow::steps::list_started(client, name)? {
+                runs.extend(LabelledRun::all(client, fetch_runs(client, &run)?)?);
             }
         }
         if let Some(key) =
@@ -84,8 +84,8 @@ impl RunMetricsArgs {
         let mut items = Vec::new();
         for tracked in runs {
             if format == OutputFormat::Table {
-                let charts = charts(client, &tracked.run, curves(&tracked.run))?;
-                output::line(&format!("{}\n{charts}\n", one_line(&tracked.title())))?;
+                let charts = render_charts(client, &tracked.run, curves(&tracked.run))?;
+                output::print_line(&format!("{}\n{charts}\n", one_line(&tracked.title())))?;
                 continue;
             }
             let mut histories = MetricHistories::default();
@@ -127,7 +127,7 @@ fn print_points(
 }
 
 /// The first parameters, metrics and folders of a run as paragraphs. `name` is what commands take for it.
-pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Result<String, CliError> {
+pub(super) fn format_paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Result<String, CliError> {
     let more = |all: usize, noun: &str, command: &str| match all.saturating_sub(SHOWN) {
         0 => String::new(),
         more => format!(
@@ -138,7 +138,7 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
     };
     let mut text = String::new();
     if !run.params.is_empty() {
-        let rows = most_relevant_parameters(client, run)?;
+        let rows = select_parameters(client, run)?;
         text += &format!(
             "\n\n{}{}",
             table(["PARAMETER", "VALUE"], rows),
@@ -149,7 +149,7 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
         let mut curves = fold_twins(client, run, curves(run))?;
         let rest = more(curves.len(), "metric", "metrics");
         curves.truncate(SHOWN);
-        text += &format!("\n\n{}{rest}", charts(client, run, curves)?);
+        text += &format!("\n\n{}{rest}", render_charts(client, run, curves)?);
     }
     let folders = if run.tags.is_empty() { Vec::new() } else { client.artifact_folders(&run.id, false)? };
     if !folders.is_empty() {
@@ -164,14 +164,14 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
 }
 
 /// If not all parameters fit, those come first in which other runs of the experiment differ, and then the usual ones.
-fn most_relevant_parameters(client: &Client, run: &TrackedRun) -> Result<Vec<[String; 2]>, CliError> {
+fn select_parameters(client: &Client, run: &TrackedRun) -> Result<Vec<[String; 2]>, CliError> {
     let mut rows: Vec<_> = run.params.iter().map(|(key, value)| [key.clone(), value.clone()]).collect();
     if rows.len() > SHOWN {
         let experiment =
             TrackedSelection { experiment: Some(run.experiment.clone()), ..TrackedSelection::default() };
         let others = client.tracked_runs(&experiment, COMPARED_RUNS, None)?.items;
         rows.compact_sort_by_key(|[key, _]| {
-            !USUAL_PARAMETERS.iter().any(|usual| ends_with_words(key, usual))
+            !COMMON_PARAMETERS.iter().any(|common| ends_with_segments(key, common))
         });
         rows.compact_sort_by_key(|[key, value]| {
             others.iter().filter_map(|other| other.params.get(key)).all(|other| other == value)
@@ -182,10 +182,10 @@ fn most_relevant_parameters(client: &Client, run: &TrackedRun) -> Result<Vec<[St
 }
 
 /// Whether `name` ends with the words of `ending`, whatever separates them.
-fn ends_with_words(name: &str, ending: &str) -> bool {
+fn ends_with_segments(name: &str, ending: &str) -> bool {
     const SEPARATORS: [char; 4] = ['/', '_', '.', '-'];
-    let mut words = name.rsplit(SEPARATORS);
-    ending.rsplit(SEPARATORS).all(|word| words.next() == Some(word))
+    let mut segments = name.rsplit(SEPARATORS);
+    ending.rsplit(SEPARATORS).all(|segment| segments.next() == Some(segment))
 }
 
 /// A row of the table of metrics.
@@ -197,7 +197,7 @@ struct ShownCurve<'a> {
 
 impl ShownCurve<'_> {
     /// No terminal cuts a chart of this many values.
-    fn values(&self, client: &Client, run: &TrackedRun) -> Result<Vec<f64>, CliError> {
+    fn fetch_values(&self, client: &Client, run: &TrackedRun) -> Result<Vec<f64>, CliError> {
         if self.summary.count == 1 {
             return Ok(vec![self.summary.last.0]);
         }
@@ -210,12 +210,13 @@ impl ShownCurve<'_> {
         // Event files have single precision.
         let coarse = |value: f64| (value as f32).to_bits();
         let outline = |summary: MetricSummary| (summary.step, summary.count, coarse(summary.last.0));
-        let is_named_alike = ends_with_words(self.key, other.key) || ends_with_words(other.key, self.key);
+        let is_named_alike =
+            ends_with_segments(self.key, other.key) || ends_with_segments(other.key, self.key);
         if !is_named_alike || outline(self.summary) != outline(other.summary) {
             return Ok(false);
         }
-        let own = self.values(client, run)?.into_iter().map(coarse);
-        Ok(own.eq(other.values(client, run)?.into_iter().map(coarse)))
+        let own = self.fetch_values(client, run)?.into_iter().map(coarse);
+        Ok(own.eq(other.fetch_values(client, run)?.into_iter().map(coarse)))
     }
 }
 
@@ -246,12 +247,19 @@ fn fold_twins<'a>(
     Ok(rows)
 }
 
-fn charts(client: &Client, run: &TrackedRun, curves: Vec<ShownCurve<'_>>) -> Result<String, CliError> {
+fn render_charts(client: &Client, run: &TrackedRun, curves: Vec<ShownCurve<'_>>) -> Result<String, CliError> {
     let mut rows = Vec::new();
     for curve in curves {
         let MetricSummary { last, min, max, step, .. } = curve.summary;
-        let history = chart(&curve.values(client, run)?);
-        rows.push([curve.title, rounded(last), rounded(min), rounded(max), step.to_string(), history]);
+        let history = chart(&curve.fetch_values(client, run)?);
+        rows.push([
+            curve.title,
+            format_rounded(last),
+            format_rounded(min),
+            format_rounded(max),
+            step.to_string(),
+            history,
+        ]);
     }
     Ok(table(["METRIC", "LAST", "MIN", "MAX", "STEP", "HISTORY"], rows))
 }

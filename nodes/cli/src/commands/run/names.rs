@@ -1,7 +1,7 @@
 //! Finds the run that a short name stands for: `last`, the beginning of a name, or the name of an MLflow run.
 
 use super::tracked::{SHORT_ID, is_own, is_unknown_run};
-use crate::array_index::element_at;
+use crate::array_index::resolve_element;
 use crate::error::CliError;
 use crate::output::note;
 use crate::prompt;
@@ -37,7 +37,7 @@ pub(crate) fn resolve_tracked_name(
         return resolve(client, name, purpose, true);
     };
     resolve_name(client, &mut job, purpose)?;
-    let element = element_at(client, &job, Some(index))?.unwrap_or(index);
+    let element = resolve_element(client, &job, Some(index))?.unwrap_or(index);
     // Its error tells how many elements there are.
     client.run(&job, Some(element))?;
     if let Some(run) = client.tracked_runs_named(&[&format!("{job}[{element}]")])?.pop() {
@@ -47,7 +47,7 @@ pub(crate) fn resolve_tracked_name(
 }
 
 /// The user's newest run. Instances of endpoints are skipped, because they start by themselves.
-fn newest_own(client: &Client) -> Result<Option<String>, CliError> {
+fn find_newest_own(client: &Client) -> Result<Option<String>, CliError> {
     let own = RunSelection { mine: true, ..RunSelection::default() };
     let mut cursor = None;
     loop {
@@ -71,11 +71,14 @@ fn resolve(
     if name.is_empty() || !exact.is_err_and(|error| is_unknown_run(&error)) {
         return Ok(());
     }
-    let mut found =
-        if takes_tracked && name != LAST { tracked_candidates(client, name, purpose)? } else { Vec::new() };
+    let mut found = if takes_tracked && name != LAST {
+        find_tracked_candidates(client, name, purpose)?
+    } else {
+        Vec::new()
+    };
     let is_tracked = !found.is_empty();
     if !is_tracked {
-        found = candidates(client, name)?;
+        found = find_candidates(client, name)?;
     }
     // The command itself would say that no run has the name.
     let unclear = |text: String| {
@@ -103,7 +106,7 @@ fn resolve(
 }
 
 /// The ids of the tracked runs that have this name, or whose id begins so. The run of a job is changed only by the job's name.
-fn tracked_candidates(client: &Client, short: &str, purpose: NameUse) -> Result<Vec<String>, CliError> {
+fn find_tracked_candidates(client: &Client, short: &str, purpose: NameUse) -> Result<Vec<String>, CliError> {
     let mut filter = format!("run_name = '{}'", short.replace('\'', "''"));
     if short.len() >= SHORT_ID && short.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         filter += &format!(" OR run_id LIKE '{short}%'");
@@ -129,10 +132,10 @@ pub(crate) fn in_one_workspace(client: &Client) -> Client {
 }
 
 /// The newest runs that a short name may stand for.
-fn candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError> {
+fn find_candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError> {
     let client = in_one_workspace(client);
     if short == LAST {
-        return Ok(newest_own(&client)?.into_iter().collect());
+        return Ok(find_newest_own(&client)?.into_iter().collect());
     }
     let containing = RunSelection { text: Some(short.to_owned()), ..RunSelection::default() };
     let mut found = Vec::new();

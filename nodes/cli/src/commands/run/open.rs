@@ -36,7 +36,7 @@ pub(crate) struct RunOpenArgs {
 impl RunOpenArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         format.require_text("only an address is printed; leave this option out")?;
-        let service = self.chosen(&client.run(&self.name, None)?.job)?;
+        let service = self.choose_service(&client.run(&self.name, None)?.job)?;
         let run = self.part.of(client, &self.name)?;
         let web = match service.kind {
             Some(ServiceKind::JupyterLab) => WebService::Jupyter,
@@ -44,7 +44,7 @@ impl RunOpenArgs {
                 WebService::TensorBoard { log_dir: service.log_dir.unwrap_or_else(|| ".".to_owned()) }
             }
             Some(kind @ (ServiceKind::Ssh | ServiceKind::VsCode)) => {
-                return self.over_ssh(client, &run, kind);
+                return self.open_over_ssh(client, &run, kind);
             }
             None => WebService::Port(service.port.unwrap_or_default()),
         };
@@ -57,25 +57,25 @@ impl RunOpenArgs {
             None if service.kind.is_none() => bind(0).context("cannot listen")?,
             None => bind(service.port.unwrap_or(0)).or_else(|_| bind(0)).context("cannot listen")?,
         };
-        let (told, stdout) = io::pipe().map_err(anyhow::Error::from)?;
+        let (reader, stdout) = io::pipe().map_err(anyhow::Error::from)?;
         let forward = PortForward { client: client.clone(), run: self.name.clone(), element: run.element };
         thread::spawn(move || {
-            forward.serve(&listener, told).inspect_err(|error| note(format_args!("{error}")))
+            forward.serve(&listener, reader).inspect_err(|error| note(format_args!("{error}")))
         });
-        let words = ["service".to_owned(), serde_json::to_string(&web).map_err(anyhow::Error::from)?];
-        exit_with(inside(client, &run, words, io::empty(), stdout, true)?)
+        let args = ["service".to_owned(), serde_json::to_string(&web).map_err(anyhow::Error::from)?];
+        exit_with(run_inside(client, &run, args, io::empty(), stdout, true)?)
     }
 
-    fn chosen(&self, job: &serde_json::Value) -> Result<Service, CliError> {
+    fn choose_service(&self, job: &serde_json::Value) -> Result<Service, CliError> {
         let declared = CommandJob::from_json(job).ok().and_then(|job| job.services).unwrap_or_default();
         let declared: Vec<_> = declared.into_iter().filter(|(_, service)| service.can_be_opened()).collect();
         let found = match (self.service.as_deref(), declared.as_slice()) {
             (None, [(_, only)]) => Some(only.clone()),
             (None, _) => None,
-            (Some(word), _) => match declared.iter().find(|(name, _)| name == word) {
+            (Some(wanted), _) => match declared.iter().find(|(name, _)| name == wanted) {
                 Some((_, service)) => Some(service.clone()),
                 // The job's own has its settings.
-                None => Service::named(word).map(|plain| {
+                None => Service::from_name(wanted).map(|plain| {
                     let own = declared.iter().find(|(_, own)| own.kind.is_some() && own.kind == plain.kind);
                     own.map_or(plain, |(_, own)| own.clone())
                 }),
@@ -83,7 +83,7 @@ impl RunOpenArgs {
         };
         found.ok_or_else(|| {
             let wrong = match &self.service {
-                Some(word) => format!("run {} has no service `{}`", self.name, one_line(word)),
+                Some(wanted) => format!("run {} has no service `{}`", self.name, one_line(wanted)),
                 None => "say which service to open".to_owned(),
             };
             let names: String = declared.iter().map(|(name, _)| format!("{}, ", one_line(name))).collect();
@@ -94,7 +94,12 @@ impl RunOpenArgs {
     }
 
     /// Starts `ssh` or VS Code on this machine; both enter the run by the configuration of `tidegate ssh-config`.
-    fn over_ssh(&self, client: &Client, run: &EnteredRun<'_>, kind: ServiceKind) -> Result<(), CliError> {
+    fn open_over_ssh(
+        &self,
+        client: &Client,
+        run: &EnteredRun<'_>,
+        kind: ServiceKind,
+    ) -> Result<(), CliError> {
         if self.port.is_some() {
             return Err(CliError::Usage("ssh and VS Code use no port; leave --port out".to_owned()));
         }
@@ -105,7 +110,7 @@ impl RunOpenArgs {
             ..CommandStreams::own()
         };
         let start = ExecStart { command: vec!["pwd".to_owned()], tidegate: false, terminal: None };
-        exit_with(exec(client, run, start, streams, LocalSignals::Usual)?)?;
+        exit_with(exec(client, run, start, streams, LocalSignals::Default)?)?;
         let folder = io::read_to_string(&mut printed).map_err(anyhow::Error::from)?;
         let part = self.part.index(client, &self.name)?.map(|index| format!("+{index}"));
         let host = format!("tidegate-{}{}", self.name, part.unwrap_or_default());
@@ -135,17 +140,19 @@ struct PortForward {
 }
 
 impl PortForward {
-    fn serve(&self, listener: &TcpListener, told: impl Read) -> Result<(), CliError> {
+    fn serve(&self, listener: &TcpListener, reader: impl Read) -> Result<(), CliError> {
         let mut line = String::new();
         // If the service does not start, the run says why.
-        if BufReader::new(told.take(ADDRESS_BYTES)).read_line(&mut line).context("the run gave no address")?
+        if BufReader::new(reader.take(ADDRESS_BYTES))
+            .read_line(&mut line)
+            .context("the run gave no address")?
             == 0
         {
             return Ok(());
         }
         let ServiceAddress { port, path } = serde_json::from_str(&line).context("the run gave no address")?;
         let path = one_line(path.trim_start_matches('/')).into_owned();
-        output::line(&format!("http://{}/{path}", listener.local_addr().context("cannot listen")?))?;
+        output::print_line(&format!("http://{}/{path}", listener.local_addr().context("cannot listen")?))?;
         note("open this address in a browser; Ctrl-C closes it");
         for stream in listener.incoming() {
             let forward = self.clone();
@@ -167,24 +174,25 @@ impl PortForward {
         let ends = stream.set_nodelay(true).and_then(|()| Ok((stream.try_clone()?, stream.try_clone()?)));
         let (input, stdout) = ends.map_err(anyhow::Error::from)?;
         let run = EnteredRun { name: &self.run, element: self.element };
-        inside(&self.client, &run, ["connect".to_owned(), port.to_string()], input, stdout, false).map(drop)
+        run_inside(&self.client, &run, ["connect".to_owned(), port.to_string()], input, stdout, false)
+            .map(drop)
     }
 }
 
-fn inside(
+fn run_inside(
     client: &Client,
     run: &EnteredRun<'_>,
-    words: [String; 2],
+    args: [String; 2],
     input: impl Read + Send + 'static,
     stdout: impl Write + Send + 'static,
-    tells_end: bool,
+    reports_end: bool,
 ) -> Result<i32, CliError> {
-    let command = ["inside".to_owned()].into_iter().chain(words).collect();
+    let command = ["inside".to_owned()].into_iter().chain(args).collect();
     let streams = CommandStreams {
         input: Box::new(input),
         stdout: Box::new(stdout),
         stderr: Box::new(io::stderr()),
-        tells_end,
+        reports_end,
     };
-    exec(client, run, ExecStart { command, tidegate: true, terminal: None }, streams, LocalSignals::Usual)
+    exec(client, run, ExecStart { command, tidegate: true, terminal: None }, streams, LocalSignals::Default)
 }

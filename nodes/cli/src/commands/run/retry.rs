@@ -1,6 +1,6 @@
 //! `tidegate run retry` queues ended elements again.
 
-use crate::array_index::element_at;
+use crate::array_index::resolve_element;
 use crate::error::CliError;
 use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
@@ -27,7 +27,7 @@ impl RunRetryArgs {
         for name in &self.names {
             let touched = client.retry_run_from(
                 name,
-                element_at(client, name, self.element)?,
+                resolve_element(client, name, self.element)?,
                 self.checkpoint.as_deref(),
             )?;
             match touched.elements {

@@ -1,13 +1,13 @@
 //! `tidegate run show` shows the details of a run.
 
-use super::download::remote_outputs;
-use super::metrics::paragraphs;
+use super::download::list_remote_outputs;
+use super::metrics::format_paragraphs;
 use super::tracked::{is_own, is_unknown_run, seconds, state};
 use super::{goodput, stacks, tree};
-use crate::array_index::element_at;
-use crate::commands::submit::commit_of;
+use crate::array_index::resolve_element;
+use crate::commands::submit::describe_commit;
 use crate::error::CliError;
-use crate::failures::{SameFailures, failure_table, failures_of, part_name};
+use crate::failures::{SameFailures, failure_table, fetch_failures, part_name};
 use crate::follow::trials;
 use crate::log::failure::last_lines;
 use crate::output::OutputFormat;
@@ -36,17 +36,17 @@ pub(crate) struct RunShowArgs {
 
 impl RunShowArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let (details, is_chosen) = match client.run(&self.name, element_at(client, &self.name, self.element)?)
-        {
-            Err(error) if is_unknown_run(&error) => {
-                let run = tracked(client, &self.name)?.ok_or(error)?;
-                match &run.job {
-                    Some(job) if is_own(&run) => (client.run(job, run.element)?, true),
-                    _ => return show_tracked(format, client, &run),
+        let (details, is_chosen) =
+            match client.run(&self.name, resolve_element(client, &self.name, self.element)?) {
+                Err(error) if is_unknown_run(&error) => {
+                    let run = find_tracked(client, &self.name)?.ok_or(error)?;
+                    match &run.job {
+                        Some(job) if is_own(&run) => (client.run(job, run.element)?, true),
+                        _ => return show_tracked(format, client, &run),
+                    }
                 }
-            }
-            details => (details?, self.element.is_some()),
-        };
+                details => (details?, self.element.is_some()),
+            };
         let name = details.summary.name.clone();
         let is_table = format == OutputFormat::Table;
         let children = details.summary.children;
@@ -55,12 +55,12 @@ impl RunShowArgs {
         let tree = children.filter(|_| !is_sweep).map(|_| client.run_tree(&name)).transpose()?;
         let waits =
             if is_table && details.summary.elements.queued + children.map_or(0, |counts| counts.queued) > 0 {
-                why_it_waits(client, &name)?
+                explain_wait(client, &name)?
             } else {
                 String::new()
             };
         let has_failures = details.summary.count > 1 && details.summary.elements.failed > 0;
-        let failures = (has_failures && !is_chosen).then(|| failures_of(client, &name)).transpose()?;
+        let failures = (has_failures && !is_chosen).then(|| fetch_failures(client, &name)).transpose()?;
         let goodput = goodput::fetch(client, &details);
         let failed = failures.iter().flatten().next().and_then(|group| group.elements.first().copied());
         let stalled = stacks::stalled_element(&details.summary).or_else(|| goodput.as_ref()?.stalled_element);
@@ -70,16 +70,16 @@ impl RunShowArgs {
             _ => details,
         };
         if is_table && details.summary.state == RunState::Completed {
-            match remote_outputs(client, &details) {
+            match list_remote_outputs(client, &details) {
                 Ok(hints) => details.notes.extend(hints.into_values()),
                 Err(error) => details.notes.push(format!("outputs in datastores are not shown: {error}")),
             }
         }
         // The instances of a distributed run share one tracked run.
         let element = if details.gang.is_some() { 0 } else { details.element };
-        let tracked = tracked(client, &format!("{name}[{element}]"))?;
+        let tracked = find_tracked(client, &format!("{name}[{element}]"))?;
         let measured = match &tracked {
-            Some(run) if is_table => measured(client, &details, run)?,
+            Some(run) if is_table => format_measurements(client, &details, run)?,
             _ => String::new(),
         };
         let tracked = tracked.filter(|run| !run.params.is_empty() || !run.metrics.is_empty());
@@ -97,7 +97,7 @@ impl RunShowArgs {
 }
 
 /// `None` if there is no such run, or the server is of an earlier release.
-pub(crate) fn tracked(client: &Client, name: &str) -> Result<Option<TrackedRun>, CliError> {
+pub(crate) fn find_tracked(client: &Client, name: &str) -> Result<Option<TrackedRun>, CliError> {
     match client.tracked_runs_named(&[name]) {
         Err(ClientError::Refused(problem)) if problem.status < 500 => Ok(None),
         runs => Ok(runs?.pop()),
@@ -105,10 +105,11 @@ pub(crate) fn tracked(client: &Client, name: &str) -> Result<Option<TrackedRun>,
 }
 
 /// What the job or its element has logged, and how to see its other runs.
-fn measured(client: &Client, details: &RunDetails, run: &TrackedRun) -> Result<String, CliError> {
+fn format_measurements(client: &Client, details: &RunDetails, run: &TrackedRun) -> Result<String, CliError> {
     let name = &details.summary.name;
     let index = run.element.map(|element| ArrayIndices::of_job(&details.job).index(element));
-    let text = paragraphs(client, run, &index.map_or(name.clone(), |index| format!("'{name}[{index}]'")))?;
+    let text =
+        format_paragraphs(client, run, &index.map_or(name.clone(), |index| format!("'{name}[{index}]'")))?;
     let list = format!("`tidegate run list --job {name}{}`", client.workspace_option());
     let of_job = TrackedSelection { job: Some(name.clone()), ..TrackedSelection::default() };
     let logged = run.tags.iter().filter(|(key, _)| {
@@ -137,7 +138,7 @@ fn measured(client: &Client, details: &RunDetails, run: &TrackedRun) -> Result<S
 /// Shows a run that is no job: a nested one, or one of a notebook.
 fn show_tracked(format: OutputFormat, client: &Client, run: &TrackedRun) -> Result<(), CliError> {
     let measured =
-        if format == OutputFormat::Table { paragraphs(client, run, &run.id)? } else { String::new() };
+        if format == OutputFormat::Table { format_paragraphs(client, run, &run.id)? } else { String::new() };
     let tags = run.tags.iter().filter(|(key, _)| !key.starts_with("mlflow."));
     let lines = [
         ("name", Some(run.name.clone())),
@@ -156,7 +157,7 @@ fn show_tracked(format: OutputFormat, client: &Client, run: &TrackedRun) -> Resu
 }
 
 /// The reasons why a run waits, as a paragraph.
-fn why_it_waits(client: &Client, name: &str) -> Result<String, CliError> {
+fn explain_wait(client: &Client, name: &str) -> Result<String, CliError> {
     let explanation = client.wait_reasons(name)?;
     let who = explanation.held_up_by.map_or("it".to_owned(), |run| format!("run {run}"));
     let lines: String =
@@ -243,12 +244,12 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("inputs", run.steps.map(|_| inputs(&details.job))),
         ("array value", array_value(details)),
         ("services", services(details)),
-        ("git commit", commit_of(details)),
-        ("models", Some(crate::commands::assets::model::models_of(details))),
-        ("data", Some(crate::commands::assets::data::data_of(details))),
+        ("git commit", describe_commit(details)),
+        ("models", Some(crate::commands::assets::model::describe_models(details))),
+        ("data", Some(crate::commands::assets::data::describe_data(details))),
         ("resources", (!run.pool.is_empty()).then(|| need(&details.need, &details.job))),
         ("requires", Some(labels(&details.settings.require))),
-        ("concurrency", details.max_concurrent.map(|most| format!("at most {most} elements"))),
+        ("concurrency", details.max_concurrent.map(|max| format!("at most {max} elements"))),
         ("run time", expected_time(details).map(|time| format!("{} expected", span(time)))),
         ("time limit", time_limit(details).map(span)),
         ("priority", Some(format!("{} (band {})", details.priority, band(details.band)))),
@@ -262,18 +263,18 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("started", moment(&run.started_at)),
         ("ended", moment(&run.ended_at)),
         ("duration", run.started_at.as_ref().map(|from| between(Some(from), run.ended_at.as_ref()))),
-        ("kept", kept(&details.settings)),
+        ("kept", describe_retention(&details.settings)),
         ("deadline", moment(&details.due_at)),
         (
             "moves",
             details
                 .dedicated_after
-                .map(|most| format!("to a dedicated pool after {}", count(most.into(), "eviction"))),
+                .map(|max| format!("to a dedicated pool after {}", count(max.into(), "eviction"))),
         ),
         ("interrupted", interruptions(details)),
         ("goodput", spent.and_then(|spent| spent.time.as_ref()).map(goodput::line)),
         ("advice", spent.and_then(|spent| Some(spent.advice.as_ref()?.text.clone()))),
-        ("cost", details.cost.as_ref().map(crate::commands::capacity::cost::of_run)),
+        ("cost", details.cost.as_ref().map(crate::commands::capacity::cost::format_run_cost)),
         ("checkpoint", details.checkpointed_at.as_ref().map(|at| format!("{} ago", between(Some(at), None)))),
         ("environment", last.and_then(|attempt| attempt.environment.clone())),
         ("limits", limits(details)),
@@ -281,10 +282,10 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("outputs", Some(details.outputs.join(", "))),
         ("notes", Some(details.notes.join("\n"))),
     ]);
-    if details.attempts.is_empty() { head } else { format!("{head}\n\n{}", titled_attempts(details)) }
+    if details.attempts.is_empty() { head } else { format!("{head}\n\n{}", format_attempts(details)) }
 }
 
-fn titled_attempts(details: &RunDetails) -> String {
+fn format_attempts(details: &RunDetails) -> String {
     let of = if details.summary.count > 1 {
         let one = if details.gang.is_some() { "instance" } else { "element" };
         format!("attempts of {one} {}", ArrayIndices::of_job(&details.job).index(details.element))
@@ -364,7 +365,7 @@ fn progress(progress: &ProgressView) -> String {
 }
 
 /// Until when the run and its outputs are kept. Before it ends, this is known only if `run keep` has set a date.
-fn kept(settings: &RunSettings) -> Option<String> {
+fn describe_retention(settings: &RunSettings) -> Option<String> {
     let until = settings.removed_after.as_ref().or(settings.keep_until.as_ref())?;
     let run = if until.is_for_ever() { "forever".to_owned() } else { format!("until {}", until.0) };
     Some(match &settings.outputs_removed_after {
@@ -533,14 +534,14 @@ mod tests {
 
     #[test]
     fn details_say_until_when_a_run_is_kept() {
-        let kept_text = |settings| kept(&serde_json::from_value(settings).unwrap());
-        let usual = "2030-01-31T00:00:00.000Z";
+        let kept_text = |settings| describe_retention(&serde_json::from_value(settings).unwrap());
+        let default = "2030-01-31T00:00:00.000Z";
         let later = "2031-01-01T00:00:00.000Z";
         assert_eq!(kept_text(json!({})), None, "the run has not ended");
         assert_eq!(kept_text(json!({"keep_until": later})), Some(format!("until {later}")));
-        assert_eq!(kept_text(json!({"removed_after": usual})), Some(format!("until {usual}")));
-        let both = json!({"removed_after": later, "outputs_removed_after": usual});
-        assert_eq!(kept_text(both), Some(format!("until {later}, its outputs until {usual}")));
+        assert_eq!(kept_text(json!({"removed_after": default})), Some(format!("until {default}")));
+        let both = json!({"removed_after": later, "outputs_removed_after": default});
+        assert_eq!(kept_text(both), Some(format!("until {later}, its outputs until {default}")));
         let for_ever = json!({"removed_after": "9999-12-31T23:59:59.999Z"});
         assert_eq!(kept_text(for_ever).as_deref(), Some("forever"));
     }

@@ -1,6 +1,6 @@
 //! `tidegate run stacks` prints where the Python processes of a run are.
 
-use crate::array_index::element_at;
+use crate::array_index::resolve_element;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::printable::one_line;
@@ -29,8 +29,11 @@ pub(crate) struct RunStacksArgs {
 
 impl RunStacksArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let stacks =
-            client.run_stacks(&self.name, element_at(client, &self.name, self.element)?, self.attempt)?;
+        let stacks = client.run_stacks(
+            &self.name,
+            resolve_element(client, &self.name, self.element)?,
+            self.attempt,
+        )?;
         let problems: Vec<_> = stacks.problems.iter().map(|problem| one_line(problem)).collect();
         if stacks.groups.is_empty() {
             return Err(anyhow!("there are no stacks of run {}: {}", self.name, problems.join("\n")).into());

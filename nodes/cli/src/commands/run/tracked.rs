@@ -69,7 +69,7 @@ impl LabelledRun {
         part: fn(&MetricSummary) -> MetricValue,
         is_exact: bool,
     ) -> Option<String> {
-        self.run.metrics.get(key).map(part).map(if is_exact { exact } else { rounded })
+        self.run.metrics.get(key).map(part).map(if is_exact { exact } else { format_rounded })
     }
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn is_unknown_run(error: &ClientError) -> bool {
 }
 
 /// All tracked runs of the job with this name, by element; or the one with this id.
-pub(crate) fn runs_of(client: &Client, name: &str) -> Result<Vec<TrackedRun>, ClientError> {
+pub(crate) fn fetch_runs(client: &Client, name: &str) -> Result<Vec<TrackedRun>, ClientError> {
     let of_job = TrackedSelection { job: Some(name.to_owned()), ..TrackedSelection::default() };
     let mut runs = Vec::<TrackedRun>::new();
     let mut cursor = None;
@@ -106,15 +106,15 @@ pub(crate) fn runs_of(client: &Client, name: &str) -> Result<Vec<TrackedRun>, Cl
 }
 
 /// The cells of a row or column: rounded, unless that makes different values look equal.
-pub(super) fn told_apart(cells: impl Fn(bool) -> Vec<Option<String>>) -> Vec<Option<String>> {
+pub(super) fn disambiguate(cells: impl Fn(bool) -> Vec<Option<String>>) -> Vec<Option<String>> {
     let [rounded, exact] = [false, true].map(cells);
     let different = |cells: &[Option<String>]| cells.iter().collect::<HashSet<_>>().len();
     if different(&rounded) < different(&exact) { exact } else { rounded }
 }
 
 /// The runs of a job to which something was logged. A server of an earlier release has none.
-pub(super) fn logged_runs(client: &Client, job: &str) -> Result<Vec<TrackedRun>, ClientError> {
-    match runs_of(client, job) {
+pub(super) fn fetch_logged_runs(client: &Client, job: &str) -> Result<Vec<TrackedRun>, ClientError> {
+    match fetch_runs(client, job) {
         Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(Vec::new()),
         runs => Ok(runs?.into_iter().filter(|run| !run.tags.is_empty()).collect()),
     }
@@ -124,7 +124,7 @@ pub(super) fn state(run: &TrackedRun) -> String {
     RUN_STATES
         .iter()
         .find(|(status, _)| *status == run.status)
-        .map_or(&*run.status, |(_, word)| word)
+        .map_or(&*run.status, |(_, label)| label)
         .to_owned()
 }
 
@@ -142,7 +142,7 @@ pub(super) fn exact(MetricValue(value): MetricValue) -> String {
 }
 
 /// Six significant digits, but all of a count.
-pub(super) fn rounded(MetricValue(value): MetricValue) -> String {
+pub(super) fn format_rounded(MetricValue(value): MetricValue) -> String {
     let is_large = (1e5..1e12).contains(&value.abs());
     exact(MetricValue(if is_large { value.round() } else { format!("{value:.5e}").parse().unwrap_or(value) }))
 }

@@ -1,6 +1,6 @@
 //! Shows the runs and steps below a run.
 
-use crate::commands::capacity::cost::of_run;
+use crate::commands::capacity::cost::format_run_cost;
 use crate::follow::steps::late_attempt;
 use crate::table::{between, table_without_empty};
 use std::collections::HashMap;
@@ -57,7 +57,7 @@ pub(super) fn table(root: &RunSummary, tree: &[ChildView]) -> String {
             Some(state),
             child.pool.clone(),
             started.map(|from| between(Some(from), child.ended_at.as_ref())),
-            child.cost.as_ref().map(of_run),
+            child.cost.as_ref().map(format_run_cost),
             note,
         ]
         .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))

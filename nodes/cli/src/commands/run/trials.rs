@@ -1,6 +1,6 @@
 //! `tidegate run trials` lists the trials of a sweep, and `tidegate run best` fetches the best one.
 
-use super::download::{RunDownloadArgs, remote_outputs};
+use super::download::{RunDownloadArgs, list_remote_outputs};
 use crate::error::CliError;
 use crate::follow::trials::{best, exact, table};
 use crate::output::{OutputFormat, note};
@@ -78,7 +78,7 @@ impl RunBestArgs {
         }
         let folder = self.path.clone().unwrap_or_else(|| trial.name.clone().into());
         let places = RunDownloadArgs::fetch_all(client, &trial.name, &folder)?;
-        let remote = remote_outputs(client, &client.run(&trial.name, None)?)?;
+        let remote = list_remote_outputs(client, &client.run(&trial.name, None)?)?;
         remote.values().for_each(note);
         if places.is_empty() && remote.is_empty() {
             note(format_args!("{} has no outputs; let the command save its model in `outputs/`", trial.name));

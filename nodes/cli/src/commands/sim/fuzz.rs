@@ -71,14 +71,14 @@ struct FailedSeed {
 
 impl SimFuzzArgs {
     pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
-        let options = self.simulation.options()?;
+        let options = self.simulation.build_options()?;
         let is_default = options == SimulationOptions::default();
         let cores = || std::thread::available_parallelism().map_or(1, usize::from);
         let threads = self.threads.map_or_else(cores, usize::from);
         let sweep = Arc::new(Sweep::new(self.first, self.seeds.unwrap_or(u64::MAX), options));
         let interrupted = stop_on_interrupt(&sweep)?;
         exit_with_either_reader();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let (results, simulated) = channel();
         let tally = std::thread::scope(|scope| {
             for _ in 0..threads {
@@ -92,9 +92,9 @@ impl SimFuzzArgs {
                 });
             }
             drop(results);
-            self.collect(&simulated, &sweep, begun)
+            self.collect(&simulated, &sweep, started_at)
         });
-        let summary = SweepSummary::of(&tally, begun.elapsed());
+        let summary = SweepSummary::of(&tally, started_at.elapsed());
         format.print(&summary, |summary| summary.page(&tally))?;
         if interrupted.load(Ordering::Relaxed) {
             return Err(CliError::Interrupted);
@@ -105,10 +105,15 @@ impl SimFuzzArgs {
         }
     }
 
-    fn collect(&self, simulated: &Receiver<SimulationResult>, sweep: &Sweep, begun: Instant) -> SweepTally {
+    fn collect(
+        &self,
+        simulated: &Receiver<SimulationResult>,
+        sweep: &Sweep,
+        started_at: Instant,
+    ) -> SweepTally {
         let mut tally = SweepTally::default();
-        let mut next_report = begun + REPORT_PERIOD;
-        let end = self.minutes.map(|minutes| begun + Duration::from_secs(60 * minutes));
+        let mut next_report = started_at + REPORT_PERIOD;
+        let end = self.minutes.map(|minutes| started_at + Duration::from_secs(60 * minutes));
         loop {
             if end.is_some_and(|end| end <= Instant::now()) {
                 sweep.stop();
@@ -125,7 +130,11 @@ impl SimFuzzArgs {
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     let of = self.seeds.map(|seeds| format!(" of {seeds}")).unwrap_or_default();
-                    note(format_args!("{}{of}: {tally}, after {}", tally.simulations, elapsed_since(begun)));
+                    note(format_args!(
+                        "{}{of}: {tally}, after {}",
+                        tally.simulations,
+                        elapsed_since(started_at)
+                    ));
                     next_report = Instant::now() + REPORT_PERIOD;
                 }
                 Err(RecvTimeoutError::Disconnected) => return tally,
@@ -134,8 +143,8 @@ impl SimFuzzArgs {
     }
 }
 
-fn elapsed_since(begun: Instant) -> String {
-    span(begun.elapsed().as_secs_f64())
+fn elapsed_since(started_at: Instant) -> String {
+    span(started_at.elapsed().as_secs_f64())
 }
 
 /// The first Ctrl-C lets the current simulations finish. The second one ends the process.
@@ -167,7 +176,7 @@ impl SweepSummary {
         SweepSummary {
             seeds: tally.simulations,
             failed: tally.failed.iter().map(failed).collect(),
-            seen: Mark::ALL.iter().map(|mark| (mark.words(), tally.coverage.count(*mark))).collect(),
+            seen: Mark::ALL.iter().map(|mark| (mark.description(), tally.coverage.count(*mark))).collect(),
             missing: tally.coverage.missing(),
             events: tally.events,
             requests: tally.requests,

@@ -62,14 +62,14 @@ impl SimReplayArgs {
     }
 
     fn simulate(&self, seed: u64, format: OutputFormat) -> Result<(), CliError> {
-        let mut simulated = replay(seed, &self.simulation_options.options()?);
+        let mut simulated = replay(seed, &self.simulation_options.build_options()?);
         if self.quiet {
             simulated.log.clear();
         }
         if format == OutputFormat::Table {
             // Print line by line, since the log may be long and its reader may close it early.
-            simulated.log.iter().try_for_each(|line| output::line(line))?;
-            output::line(&simulated.to_string())?;
+            simulated.log.iter().try_for_each(|line| output::print_line(line))?;
+            output::print_line(&simulated.to_string())?;
             return conclude(&simulated.verdict);
         }
         let report = SimulationReport {
@@ -91,7 +91,7 @@ fn compare(record: &Path, format: OutputFormat) -> Result<(), CliError> {
     let parity = match replay_record(BufReader::new(file)) {
         Ok(parity) => parity,
         Err(RecordError::Diverged(diverged)) => {
-            output::line(&format!("WRONG: the replay differs from the record: {diverged}"))?;
+            output::print_line(&format!("WRONG: the replay differs from the record: {diverged}"))?;
             return Err(exit_with(DIVERGED));
         }
         Err(error) => return Err(anyhow::Error::from(error).context(record.display().to_string()).into()),

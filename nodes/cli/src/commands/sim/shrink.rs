@@ -40,13 +40,14 @@ impl SimShrinkArgs {
                 simulated.planned.len()
             ));
         };
-        let Some(smallest) = shrink(self.seed, &self.simulation_options.options()?, self.tries, &mut report)
+        let Some(smallest) =
+            shrink(self.seed, &self.simulation_options.build_options()?, self.tries, &mut report)
         else {
             note(format_args!("seed {} does not fail", self.seed));
             return Ok(());
         };
         if format == OutputFormat::Table {
-            output::line(&smallest.to_string())?;
+            output::print_line(&smallest.to_string())?;
         } else {
             let report = SmallestSimulation {
                 seed: smallest.seed,

@@ -22,7 +22,7 @@ pub(super) struct SimulationArgs {
 }
 
 impl SimulationArgs {
-    pub(super) fn options(&self) -> Result<SimulationOptions, CliError> {
+    pub(super) fn build_options(&self) -> Result<SimulationOptions, CliError> {
         if let Some(mutant) = self.mutant
             && !cfg!(feature = "mutants")
         {

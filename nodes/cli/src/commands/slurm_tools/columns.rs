@@ -18,7 +18,7 @@ const OF_SQUEUE: [(char, &str, FieldValue); 10] = [
     ('u', "USER", |job| job.run.owner.clone()),
     ('T', "STATE", |job| job.state()[0].to_owned()),
     ('t', "ST", |job| job.state()[1].to_owned()),
-    ('M', "TIME", elapsed),
+    ('M', "TIME", format_elapsed),
     ('D', "NODES", |job| job.index.map_or(job.run.count, |_| 1).to_string()),
     ('R', "NODELIST(REASON)", |job| job.element.node.clone().unwrap_or_else(|| format!("({})", reason(job)))),
     ('N', "NODELIST", |job| job.element.node.clone().unwrap_or_default()),
@@ -38,7 +38,7 @@ const OF_SACCT: [(&str, i16, FieldValue); 11] = [
     ("ExitCode", 8, |job| {
         format!("{}:0", job.element.exit_code.unwrap_or((job.element.state == RunState::Failed).into()))
     }),
-    ("Elapsed", 10, elapsed),
+    ("Elapsed", 10, format_elapsed),
     ("NodeList", 15, |job| job.element.node.as_deref().unwrap_or("None assigned").to_owned()),
     ("Reason", 22, reason),
 ];
@@ -51,7 +51,7 @@ fn reason(job: &SlurmJob) -> String {
     if job.run.held { "JobHeldUser" } else { "None" }.to_owned()
 }
 
-fn elapsed(job: &SlurmJob) -> String {
+fn format_elapsed(job: &SlurmJob) -> String {
     let start = job.element.started_at.as_ref().and_then(Timestamp::micros);
     let end = job.element.ended_at.clone().or_else(|| Timestamp::ago(0)).and_then(|end| end.micros());
     match start.zip(end).map(|(start, end)| end.saturating_sub(start) / 1_000_000) {
@@ -87,16 +87,16 @@ fn unknown(field: &str, known: &str) -> CliError {
 
 impl SlurmColumns {
     /// Reads a text with fields of the form `%[[.]WIDTH]LETTER`.
-    pub(super) fn of_squeue(format: &str) -> Result<Self, CliError> {
+    pub(super) fn parse_squeue(format: &str) -> Result<Self, CliError> {
         let read = |part: &str| {
-            let rest = part.trim_start_matches(|letter: char| letter == '.' || letter.is_ascii_digit());
-            let &(_, heading, value) = OF_SQUEUE.iter().find(|(letter, ..)| rest.starts_with(*letter))?;
+            let rest = part.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
+            let &(_, heading, value) = OF_SQUEUE.iter().find(|(c, ..)| rest.starts_with(*c))?;
             let digits = part[..part.len() - rest.len()].trim_start_matches('.');
             let width: i16 = if digits.is_empty() { 0 } else { digits.parse().ok()? };
             let width = if part.starts_with('.') { width } else { -width };
             Some(SlurmColumn { heading, value, width, after: rest[1..].to_owned() })
         };
-        let known = OF_SQUEUE.map(|(letter, ..)| format!("%{letter}")).join(" ");
+        let known = OF_SQUEUE.map(|(c, ..)| format!("%{c}")).join(" ");
         let mut parts = format.split('%');
         let before = parts.next().unwrap_or_default().to_owned();
         let columns =
@@ -105,12 +105,12 @@ impl SlurmColumns {
     }
 
     /// Reads a list of `NAME[%[-]WIDTH]`.
-    pub(super) fn of_sacct(format: &str, is_parsable: bool) -> Result<Self, CliError> {
+    pub(super) fn parse_sacct(format: &str, is_parsable: bool) -> Result<Self, CliError> {
         let read = |part: &str| {
             let (name, width) = part.split_once('%').unwrap_or((part, ""));
-            let &(heading, usual, value) =
+            let &(heading, default_width, value) =
                 OF_SACCT.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name))?;
-            let width = if width.is_empty() { usual } else { width.parse().ok()? };
+            let width = if width.is_empty() { default_width } else { width.parse().ok()? };
             let (width, after) = if is_parsable { (0, "|") } else { (width, " ") };
             Some(SlurmColumn { heading, value, width, after: after.to_owned() })
         };
@@ -150,6 +150,6 @@ impl SlurmColumns {
             };
             line += &column.after;
         }
-        output::line(&line)
+        output::print_line(&line)
     }
 }

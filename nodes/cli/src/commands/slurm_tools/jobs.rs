@@ -98,7 +98,7 @@ impl SlurmJob {
         Self { run: Rc::new(run), index: None, element }
     }
 
-    fn all_of(client: &Client, run: RunDetails) -> Result<Vec<Self>, ClientError> {
+    fn fetch_all(client: &Client, run: RunDetails) -> Result<Vec<Self>, ClientError> {
         let elements = all_pages(&|cursor| client.all_elements(&run.summary.name, cursor))?;
         if run.gang.is_some() || run.summary.count == 1 && run.job["tidegate"]["array"].is_null() {
             return Ok(vec![Self::whole(run.summary, &elements)]);
@@ -139,14 +139,14 @@ impl SlurmJobFilter {
             let all = match client.run(&run, None) {
                 // Like sacct, list nothing for an unknown job, or for a step such as `JOB.0`.
                 Err(ClientError::Refused(problem)) if problem.status == 404 => continue,
-                run => SlurmJob::all_of(client, run?)?,
+                run => SlurmJob::fetch_all(client, run?)?,
             };
             jobs.extend(all.into_iter().filter(|job| index.is_none() || job.index == index));
         }
         if self.jobs.is_empty() {
             for run in self.list(client, listing)? {
                 if run.count > 1 || listing.has_nodes && run.state != RunState::Queued {
-                    jobs.extend(SlurmJob::all_of(client, client.run(&run.name, None)?)?);
+                    jobs.extend(SlurmJob::fetch_all(client, client.run(&run.name, None)?)?);
                 } else {
                     jobs.push(SlurmJob::whole(run, &[]));
                 }
@@ -191,15 +191,15 @@ pub(super) fn job_name(run: &RunSummary) -> &String {
 
 /// Keeps the jobs in one of these states, or all if none is named.
 pub(super) fn keep_states(jobs: &mut Vec<SlurmJob>, wanted: &[String]) -> Result<(), CliError> {
-    let means = |word: &str, state: SlurmState| {
-        state.iter().chain(&["all"]).any(|name| name.eq_ignore_ascii_case(word))
+    let means = |token: &str, state: SlurmState| {
+        state.iter().chain(&["all"]).any(|name| name.eq_ignore_ascii_case(token))
     };
-    if let Some(unknown) = wanted.iter().find(|word| !STATES.iter().any(|state| means(word, *state))) {
+    if let Some(unknown) = wanted.iter().find(|name| !STATES.iter().any(|state| means(name, *state))) {
         let known = STATES.map(|[name, _]| name).join(", ");
         return Err(CliError::Usage(format!(
             "the state `{unknown}` has no counterpart in Tidegate, which has {known}"
         )));
     }
-    jobs.retain(|job| wanted.is_empty() || wanted.iter().any(|word| means(word, job.state())));
+    jobs.retain(|job| wanted.is_empty() || wanted.iter().any(|name| means(name, job.state())));
     Ok(())
 }

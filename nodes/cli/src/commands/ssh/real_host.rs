@@ -2,16 +2,16 @@
 
 use std::{process::Command, time::Duration};
 
-use tidegate_os::{command::ask, env_vars};
+use tidegate_os::{command::run_with_timeout, env_vars};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Whether the user's own files of ssh know the host: they give it an address, or have its key. Such a host comes before a run,
 /// since any member of the workspace can choose the name of a run.
 pub(super) fn is_known(host: &str) -> bool {
-    let answer = |command: &mut Command| ask(command, LIMIT).ok().filter(|answer| answer.succeeded)?.text;
+    let run = |command: &mut Command| run_with_timeout(command, LIMIT).ok().filter(|run| run.succeeded)?.text;
     let Some(settings) =
-        answer(Command::new("ssh").args(["-G", "--", host]).env(env_vars::TIDEGATE_SSH_LOOKUP, "1"))
+        run(Command::new("ssh").args(["-G", "--", host]).env(env_vars::TIDEGATE_SSH_LOOKUP, "1"))
     else {
         return false;
     };
@@ -26,5 +26,5 @@ pub(super) fn is_known(host: &str) -> bool {
     let files = ["userknownhostsfile", "globalknownhostsfile"].into_iter().filter_map(value);
     files
         .flat_map(str::split_whitespace)
-        .any(|file| answer(Command::new("ssh-keygen").args(["-F", &name, "-f", file])).is_some())
+        .any(|file| run(Command::new("ssh-keygen").args(["-F", &name, "-f", file])).is_some())
 }

@@ -13,9 +13,9 @@ impl FromStr for AfterArg {
     fn from_str(text: &str) -> Result<AfterArg, InvalidArgument> {
         let (run, on) = match text.split_once(':') {
             None => (text, DependsOn::default()),
-            Some((run, word)) => {
-                let on = DependsOn::named(word).ok_or_else(|| InvalidArgument::Word {
-                    word: word.to_owned(),
+            Some((run, keyword)) => {
+                let on = DependsOn::named(keyword).ok_or_else(|| InvalidArgument::Keyword {
+                    keyword: keyword.to_owned(),
                     expected: "a result of a run; use `completed`, `failed` or `ended`",
                 })?;
                 (run, on)

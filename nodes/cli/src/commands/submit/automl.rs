@@ -3,7 +3,7 @@
 mod target;
 
 use super::sweep::{TrialOptions, without_arrays};
-use crate::duration::duration;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
@@ -27,7 +27,7 @@ pub(crate) struct AutoMlArgs {
     #[arg(long)]
     metric: Option<String>,
     /// Total search time of all trials
-    #[arg(long = "max-time", alias = "budget", value_name = "TIME", value_parser = duration, default_value = "10m")]
+    #[arg(long = "max-time", alias = "budget", value_name = "TIME", value_parser = parse_duration_arg, default_value = "10m")]
     budget: Duration,
     /// Only try these learners, such as `light_gbm,random_forest`
     #[arg(long, value_name = "A,B,...", value_delimiter = ',')]
@@ -65,7 +65,7 @@ impl AutoMlArgs {
         });
         let job = json!({
             "type": "automl",
-            "task": self.task()?,
+            "task": self.infer_task()?,
             "target_column_name": self.target,
             "primary_metric": self.metric,
             "training_data": table(&self.data),
@@ -84,13 +84,13 @@ impl AutoMlArgs {
         self.options.submit(job, format, global)
     }
 
-    fn task(&self) -> Result<&str, CliError> {
+    fn infer_task(&self) -> Result<&str, CliError> {
         let others = [
             ("--ignore", &self.ignore[..]),
             ("--series", &self.series[..]),
             ("--time-column", self.time_column.as_slice()),
         ];
-        let values = target::values(&self.data, &self.target, &others)?;
+        let values = target::read_values(&self.data, &self.target, &others)?;
         if let Some(task) = self.task.as_deref().or(self.time_column.as_ref().map(|_| "forecasting")) {
             return Ok(task);
         }

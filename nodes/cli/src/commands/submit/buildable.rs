@@ -21,7 +21,7 @@ pub(in crate::commands) fn require(
     is_dry_run: bool,
 ) -> Result<(), CliError> {
     let Some(status) = status_for(client, job) else { return Ok(()) };
-    let environment = environment::defined(client, &job.environment);
+    let environment = environment::resolve_definition(client, &job.environment);
     let known = status.environments.unwrap_or_default();
     let is_mapped = environment.lookup_keys().iter().any(|key| known.contains(key));
     let Some(made) = status.preparation.filter(|_| !is_mapped) else { return Ok(()) };
@@ -111,7 +111,7 @@ fn remedy_with(
     allow: &dyn Fn(&str) -> String,
 ) -> Option<String> {
     // The tools of other machines are unknown.
-    let lacks = |tool| made.local.as_ref().is_some_and(|local| !local.tools.contains(&tool));
+    let is_missing = |tool| made.local.as_ref().is_some_and(|local| !local.tools.contains(&tool));
     let has_image = matches!(environment, EnvironmentRef::Inline(inline) if inline.image.is_some() || inline.build.is_some());
     let has_packages = match environment {
         EnvironmentRef::Inline(inline) if inline.conda_file.is_some() || inline.project.is_some() => true,
@@ -121,22 +121,24 @@ fn remedy_with(
     let mut steps = Vec::new();
     if has_image && (made.containers || !has_packages) {
         steps.extend((!made.containers).then(|| allow("containers")));
-        steps.extend(lacks(BuildTool::Containers).then(|| INSTALL_CONTAINERS.to_owned()));
+        steps.extend(is_missing(BuildTool::Containers).then(|| INSTALL_CONTAINERS.to_owned()));
     }
     if !made.conda && environment.needs_only_uv() && made.local.as_ref().is_some_and(|local| local.packages) {
-        let by_conda = if lacks(BuildTool::Conda) {
+        let by_conda = if is_missing(BuildTool::Conda) {
             String::new()
         } else {
             format!(". Its conda can do it too: {}", allow("conda"))
         };
-        return lacks(BuildTool::Uv).then(|| format!("{INSTALL_UV}{by_conda}"));
+        return is_missing(BuildTool::Uv).then(|| format!("{INSTALL_UV}{by_conda}"));
     }
     if has_packages {
         steps.extend((!made.conda).then(|| allow("conda")));
         if environment.needs_conda() {
-            steps.extend(lacks(BuildTool::Conda).then(|| INSTALL_CONDA.to_owned()));
+            steps.extend(is_missing(BuildTool::Conda).then(|| INSTALL_CONDA.to_owned()));
         } else {
-            steps.extend((lacks(BuildTool::Uv) && lacks(BuildTool::Conda)).then(|| INSTALL_UV.to_owned()));
+            steps.extend(
+                (is_missing(BuildTool::Uv) && is_missing(BuildTool::Conda)).then(|| INSTALL_UV.to_owned()),
+            );
         }
     }
     (!steps.is_empty()).then(|| steps.join(", and "))

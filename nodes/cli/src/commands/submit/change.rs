@@ -26,7 +26,7 @@ pub(super) fn with_variables(mut job: CommandJob, variables: &[String]) -> Resul
         return Ok(job);
     }
     for typed in variables {
-        let (name, value) = variable(typed)?;
+        let (name, value) = parse_variable(typed)?;
         job.environment_variables.insert(name.to_owned(), Literal::Text(value));
     }
     // Reading the job again checks the names and the references to secrets.
@@ -35,7 +35,7 @@ pub(super) fn with_variables(mut job: CommandJob, variables: &[String]) -> Resul
 }
 
 /// The name and value of `--env NAME[=VALUE]`.
-pub(in crate::commands) fn variable(typed: &str) -> Result<(&str, String), CliError> {
+pub(in crate::commands) fn parse_variable(typed: &str) -> Result<(&str, String), CliError> {
     match typed.split_once('=') {
         Some((name, value)) => Ok((name, value.to_owned())),
         None => std::env::var(typed).map(|value| (typed, value)).map_err(|error| {

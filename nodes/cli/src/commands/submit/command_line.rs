@@ -9,47 +9,47 @@ use tidegate_os::search_path::{find_program, is_executable};
 const HEAD_BYTES: u64 = 16 << 10;
 
 /// The line that gives a program these words. A first word that is a line for a shell stays as it is.
-pub(in crate::commands) fn command_line(words: &[String]) -> String {
-    let Some((first, rest)) = words.split_first() else { return String::new() };
+pub(in crate::commands) fn command_line(args: &[String]) -> String {
+    let Some((first, rest)) = args.split_first() else { return String::new() };
     let program =
-        if is_shell_line(words) { first.clone() } else { script(first).unwrap_or_else(|| shell_word(first)) };
-    rest.iter().fold(program, |line, word| line + " " + &shell_word(word))
+        if is_shell_line(args) { first.clone() } else { script(first).unwrap_or_else(|| quote_arg(first)) };
+    rest.iter().fold(program, |line, arg| line + " " + &quote_arg(arg))
 }
 
 /// Whether the first word is no program, but a line such as `make && ./test`.
-pub(in crate::commands) fn is_shell_line(words: &[String]) -> bool {
-    words.first().is_some_and(|first| {
+pub(in crate::commands) fn is_shell_line(args: &[String]) -> bool {
+    args.first().is_some_and(|first| {
         // A path with blanks may exist only on the nodes.
-        let is_path = Path::new(first).exists() || (first.starts_with('/') && words.len() > 1);
-        !is_path && first.contains(|letter: char| letter.is_whitespace() || ";|&<>".contains(letter))
+        let is_path = Path::new(first).exists() || (first.starts_with('/') && args.len() > 1);
+        !is_path && first.contains(|c: char| c.is_whitespace() || ";|&<>".contains(c))
     })
 }
 
 /// The argument as it is typed, if it names no file but begins with a program.
 pub(super) fn mistaken_for_file(file: &Path) -> Option<String> {
     let typed = file.to_str().filter(|_| !file.exists())?;
-    find_program(&[typed.split_whitespace().next()?]).map(|_| shell_word(typed))
+    find_program(&[typed.split_whitespace().next()?]).map(|_| quote_arg(typed))
 }
 
 /// How a shell starts a script of the current folder that lacks `./`, or the permission to be executed.
-fn script(word: &str) -> Option<String> {
-    let path = Path::new(word);
-    let is_bare = !word.contains('/');
-    if path.is_absolute() || (is_bare && find_program(&[word]).is_some()) {
+fn script(arg: &str) -> Option<String> {
+    let path = Path::new(arg);
+    let is_bare = !arg.contains('/');
+    if path.is_absolute() || (is_bare && find_program(&[arg]).is_some()) {
         return None;
     }
     let head = file_head(path)?;
     let named = head.lines().next().and_then(|line| line.strip_prefix("#!"));
-    let usual = match path.extension().and_then(|extension| extension.to_str()) {
+    let default_interpreter = match path.extension().and_then(|extension| extension.to_str()) {
         Some("sh" | "bash") => Some("bash"),
         Some("py") => Some("python3"),
         _ => None,
     };
-    let file = shell_word(&if is_bare { format!("./{word}") } else { word.to_owned() });
-    if is_executable(path) && (named.is_some() || usual != Some("python3")) {
+    let file = quote_arg(&if is_bare { format!("./{arg}") } else { arg.to_owned() });
+    if is_executable(path) && (named.is_some() || default_interpreter != Some("python3")) {
         return Some(file);
     }
-    let interpreter = named.or(usual)?.split_whitespace().map(shell_word);
+    let interpreter = named.or(default_interpreter)?.split_whitespace().map(quote_arg);
     Some(interpreter.chain([file]).collect::<Vec<_>>().join(" "))
 }
 
@@ -64,10 +64,10 @@ pub(super) fn file_head(path: &Path) -> Option<String> {
 }
 
 /// The first variable in a word that the program will get as text.
-pub(in crate::commands) fn variable_as_text(word: &str) -> Option<&str> {
-    match next_variable(word) {
+pub(in crate::commands) fn variable_as_text(arg: &str) -> Option<&str> {
+    match next_variable(arg) {
         Some((before, _, after)) => first_variable(before).or_else(|| variable_as_text(after)),
-        None => first_variable(word),
+        None => first_variable(arg),
     }
 }
 
@@ -83,16 +83,16 @@ pub(super) fn first_variable(text: &str) -> Option<&str> {
     })
 }
 
-fn is_in_name(letter: char) -> bool {
-    letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == '_'
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_'
 }
 
-fn shell_word(word: &str) -> String {
-    if word.is_empty() {
+fn quote_arg(arg: &str) -> String {
+    if arg.is_empty() {
         return "''".to_owned();
     }
     let mut line = String::new();
-    let mut rest = word;
+    let mut rest = arg;
     while let Some((before, name, after)) = next_variable(rest) {
         line.push_str(&literal(before));
         line.push_str(&format!("\"${name}\""));
@@ -103,7 +103,7 @@ fn shell_word(word: &str) -> String {
 
 /// Text that the shell takes as it is.
 fn literal(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:=,+@%".contains(letter);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@%".contains(c);
     if text.chars().all(is_plain) {
         return text.to_owned();
     }
@@ -126,7 +126,7 @@ fn next_variable(text: &str) -> Option<(&str, &str, &str)> {
             return Some((&text[..at], &after[..length], &after[length..]));
         }
         let (body, is_braced) = after.strip_prefix('{').map_or((after, false), |body| (body, true));
-        let end = body.find(|letter| !is_in_name(letter)).unwrap_or(body.len());
+        let end = body.find(|c| !is_in_name(c)).unwrap_or(body.len());
         let (name, rest) = body.split_at(end);
         let rest = if is_braced { rest.strip_prefix('}')? } else { rest };
         name.starts_with(env_vars::PREFIX).then_some((&text[..at], name, rest))
@@ -136,12 +136,12 @@ fn next_variable(text: &str) -> Option<(&str, &str, &str)> {
 /// The length of `((...))` at the start of a text, if it has Tidegate's variables and no others: those belong to an inner shell.
 fn arithmetic(text: &str) -> Option<usize> {
     let mut depth = 2;
-    let length = 3 + text.strip_prefix("((")?.find(|letter| {
-        depth += i32::from(letter == '(') - i32::from(letter == ')');
+    let length = 3 + text.strip_prefix("((")?.find(|c| {
+        depth += i32::from(c == '(') - i32::from(c == ')');
         depth == 0
     })?;
-    let words = text[..length].split(|letter| " ()+-*/%<>=!?:${}".contains(letter));
-    let mut names = words.filter(|word| !word.bytes().all(|byte| byte.is_ascii_digit())).peekable();
+    let tokens = text[..length].split(|c| " ()+-*/%<>=!?:${}".contains(c));
+    let mut names = tokens.filter(|token| !token.bytes().all(|byte| byte.is_ascii_digit())).peekable();
     let is_own = |name: &str| name.starts_with(env_vars::PREFIX) && name.chars().all(is_in_name);
     (names.peek().is_some() && names.all(is_own)).then_some(length)
 }
@@ -151,8 +151,8 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    fn line(words: &[&str]) -> String {
-        command_line(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>())
+    fn line(args: &[&str]) -> String {
+        command_line(&args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>())
     }
 
     #[test]
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_program_gets_the_typed_words() {
-        let words = [
+        let args = [
             "two words",
             "",
             "it's",
@@ -182,9 +182,9 @@ mod tests {
             "f'{inputs.shape}'",
             "a$",
         ];
-        let script = line(&[&["printf", "<%s>\\n"][..], &words].concat());
+        let script = line(&[&["printf", "<%s>\\n"][..], &args].concat());
         let output = Command::new("sh").args(["-c", &script]).output().unwrap();
-        let expected: String = words.iter().map(|word| format!("<{word}>\n")).collect();
+        let expected: String = args.iter().map(|arg| format!("<{arg}>\n")).collect();
         assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
     }
 

@@ -25,18 +25,18 @@ const LIBRARY_SETTINGS: [&str; 7] = [
 /// Only the first words of a command are taken for scripts.
 const MAX_SCRIPTS: usize = 20;
 
-/// Warnings about a job whose paths start at `folder`. `words` are those of a typed command.
+/// Warnings about a job whose paths start at `folder`. `args` are those of a typed command.
 pub(super) fn command_warnings(
     job: &CommandJob,
     folder: &Path,
-    words: &[String],
+    args: &[String],
     is_array: bool,
 ) -> Vec<String> {
     let mut warnings = unset_variables(job, is_array);
-    warnings.extend(words_as_text(words));
+    warnings.extend(warn_shell_syntax(args));
     let has_shell = job.environment_variables.contains_key(env_vars::TIDEGATE_SHELL);
-    if !has_shell && (!words.is_empty() || job.tidegate.slurm.is_some()) {
-        warnings.extend(left_in_shell(job));
+    if !has_shell && (!args.is_empty() || job.tidegate.slurm.is_some()) {
+        warnings.extend(warn_unpassed_vars(job));
     }
     let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
     if let Some(slurm) = &job.tidegate.slurm {
@@ -56,13 +56,14 @@ pub(super) fn command_warnings(
         }
         warnings.extend(slurm_client(&job.command));
     } else if let Some(code) = code {
-        let words = job.command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
-        warnings.extend(words.take(MAX_SCRIPTS).filter_map(|word| directives(&code.path.join(word), word)));
+        let tokens = job.command.split(|c: char| c.is_whitespace() || "'\";".contains(c));
+        warnings
+            .extend(tokens.take(MAX_SCRIPTS).filter_map(|token| directives(&code.path.join(token), token)));
     }
     for (name, value) in job.environment_variables.iter().map(|(name, value)| (name, value.to_text())) {
-        let is_former = |part: &&str| *part == format!("${name}") || *part == format!("${{{name}}}");
+        let is_previous = |part: &&str| *part == format!("${name}") || *part == format!("${{{name}}}");
         let value_without_own =
-            value.split(':').filter(|part| !is_former(part)).collect::<Vec<_>>().join(":");
+            value.split(':').filter(|part| !is_previous(part)).collect::<Vec<_>>().join(":");
         if let Some(other) = first_variable(&value_without_own) {
             warnings.push(format!(
                 "`{other}` in the variable {name} stays text; set {name} in the command itself"
@@ -80,8 +81,7 @@ pub(super) fn command_warnings(
 /// Variables of Tidegate or Slurm that the command reads, and that nothing sets.
 fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
     let command = &job.command;
-    let names: BTreeSet<&str> =
-        command.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').collect();
+    let names: BTreeSet<&str> = command.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').collect();
     let is_set_or_optional = |name: &str| {
         job.environment_variables.contains_key(name)
             || ["=", ":-", "-}"].iter().any(|after| command.contains(&format!("{name}{after}")))
@@ -107,9 +107,7 @@ fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
 /// Variables of this shell that a batch script reads. Only `tidegate sbatch` passes on all.
 fn not_exported(job: &CommandJob) -> Vec<String> {
     let names = job.command.split('$').skip(1).filter_map(|rest| {
-        rest.trim_start_matches('{')
-            .split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_')
-            .next()
+        rest.trim_start_matches('{').split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next()
     });
     let is_missing = |name: &&str| {
         let assigns = |line: &str| {
@@ -129,7 +127,7 @@ fn not_exported(job: &CommandJob) -> Vec<String> {
 }
 
 /// Settings of well-known libraries that the command would have in this shell.
-fn left_in_shell(job: &CommandJob) -> Option<String> {
+fn warn_unpassed_vars(job: &CommandJob) -> Option<String> {
     let stays_behind = |name: &&str| {
         std::env::var_os(name).is_some_and(|value| !value.is_empty())
             && !job.environment_variables.contains_key(*name)
@@ -156,20 +154,19 @@ fn left_in_shell(job: &CommandJob) -> Option<String> {
 }
 
 /// A word of a typed command that only a shell would understand, if none gets it.
-fn words_as_text(words: &[String]) -> Option<String> {
-    let is_shell = |word: &String| {
-        word.rsplit('/').next().is_some_and(|name| ["sh", "bash", "dash", "zsh"].contains(&name))
+fn warn_shell_syntax(args: &[String]) -> Option<String> {
+    let is_shell = |arg: &String| {
+        arg.rsplit('/').next().is_some_and(|name| ["sh", "bash", "dash", "zsh"].contains(&name))
     };
-    let is_line_option =
-        |word: &String| word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
-    if words.iter().skip_while(|word| !is_shell(word)).any(is_line_option) {
+    let is_line_option = |arg: &String| arg.starts_with('-') && !arg.starts_with("--") && arg.ends_with('c');
+    if args.iter().skip_while(|arg| !is_shell(arg)).any(is_line_option) {
         return None;
     }
-    let text = words.iter().skip(usize::from(is_shell_line(words))).find_map(|word| {
-        if ["&&", "||", "|", ">", ">>"].contains(&word.as_str()) {
-            Some(word.as_str())
+    let text = args.iter().skip(usize::from(is_shell_line(args))).find_map(|arg| {
+        if ["&&", "||", "|", ">", ">>"].contains(&arg.as_str()) {
+            Some(arg.as_str())
         } else {
-            variable_as_text(word)
+            variable_as_text(arg)
         }
     })?;
     Some(format!(
@@ -196,8 +193,8 @@ pub(super) fn directives(script: &Path, name: &str) -> Option<String> {
 /// A script that submits its successor would fail only at its end, hours later.
 fn slurm_client(script: &str) -> Option<String> {
     let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let mut words = lines.flat_map(|line| line.split([' ', '\t', ';', '(', '`', '\'', '&', '|']));
-    let found = words.find(|word| ["sbatch", "squeue", "scancel", "sinfo"].contains(word))?;
+    let mut tokens = lines.flat_map(|line| line.split([' ', '\t', ';', '(', '`', '\'', '&', '|']));
+    let found = tokens.find(|token| ["sbatch", "squeue", "scancel", "sinfo"].contains(token))?;
     Some(format!(
         "the script names `{found}`, which needs a link and a login on the node; otherwise submit a chain from outside, with `--dependency`"
     ))

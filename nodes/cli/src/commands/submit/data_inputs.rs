@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use tidegate_spec::{CommandJob, DataAddress, DataPath};
 
 /// The inputs of `--input` and the outputs of `--set`, still without their paths.
-pub(super) fn declared(inputs: &[String], changes: &[String]) -> Map<String, Value> {
+pub(super) fn collect_declared(inputs: &[String], changes: &[String]) -> Map<String, Value> {
     let inputs = inputs.iter().filter_map(|input| Some((input.split_once('=')?.0.to_owned(), json!(""))));
     let output = |change: &String| {
         Some((change.strip_prefix("outputs.")?.split(['.', '=']).next()?.to_owned(), json!({})))

@@ -11,9 +11,10 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 pub(super) fn run(format: OutputFormat, client: &Client, request: &SubmitRequest) -> Result<(), CliError> {
     let mut preview = client.dry_run(request)?;
-    let typed_command = typed_command(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    let typed_command =
+        parse_typed_command(std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()));
     let commands = preview.advice.suggestions.iter_mut().flat_map(|suggestion| &mut suggestion.commands);
-    commands.for_each(|command| *command = repeated(command, &typed_command));
+    commands.for_each(|command| *command = expand_suggestion(command, &typed_command));
     preview.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
     format.print(&preview, text)
 }
@@ -22,38 +23,38 @@ pub(super) fn run(format: OutputFormat, client: &Client, request: &SubmitRequest
 struct TypedSubmission {
     options: String,
     /// `--` and what follows it, or nothing.
-    words: String,
+    trailing: String,
 }
 
 /// A suggestion with the typed command in it. New options come before the words after `--`.
-fn repeated(suggestion: &str, TypedSubmission { options, words }: &TypedSubmission) -> String {
+fn expand_suggestion(suggestion: &str, TypedSubmission { options, trailing }: &TypedSubmission) -> String {
     match suggestion.strip_prefix(SUBMIT) {
-        Some(more) => format!("{options}{more}{words}"),
+        Some(more) => format!("{options}{more}{trailing}"),
         None => suggestion.to_owned(),
     }
 }
 
 /// The typed command without `--dry-run`, output format and token, to be used in suggestions.
-fn typed_command(words: impl Iterator<Item = String>) -> TypedSubmission {
+fn parse_typed_command(args: impl Iterator<Item = String>) -> TypedSubmission {
     let mut options = "tidegate".to_owned();
-    let mut words = words.skip(1);
-    while let Some(word) = words.next() {
-        match word.as_str() {
+    let mut args = args.skip(1);
+    while let Some(arg) = args.next() {
+        match arg.as_str() {
             "--" => {
-                let words = words.fold(" --".to_owned(), |line, word| line + " " + &shell_word(&word));
-                return TypedSubmission { options, words };
+                let trailing = args.fold(" --".to_owned(), |line, arg| line + " " + &quote_arg(&arg));
+                return TypedSubmission { options, trailing };
             }
-            "--token" | "-o" | "--output" => drop(words.next()),
+            "--token" | "-o" | "--output" => drop(args.next()),
             "--dry-run" | "--dryrun" => {}
-            word if ["--token=", "--output=", "-o"].iter().any(|option| word.starts_with(*option)) => {}
-            word => options.extend([" ", &*quoted(word)]),
+            arg if ["--token=", "--output=", "-o"].iter().any(|option| arg.starts_with(*option)) => {}
+            arg => options.extend([" ", &*quoted(arg)]),
         }
     }
-    TypedSubmission { options, words: String::new() }
+    TypedSubmission { options, trailing: String::new() }
 }
 
-fn shell_word(word: &str) -> String {
-    if word.is_empty() { "''".to_owned() } else { quoted(word).into_owned() }
+fn quote_arg(arg: &str) -> String {
+    if arg.is_empty() { "''".to_owned() } else { quoted(arg).into_owned() }
 }
 
 fn text(preview: &Preview) -> String {
@@ -62,7 +63,7 @@ fn text(preview: &Preview) -> String {
         stops => format!("These runs would be stopped for it and queued again: {}.\n\n", stops.join(", ")),
     };
     if !preview.steps.is_empty() {
-        return of_pipeline(preview, &stops);
+        return format_pipeline(preview, &stops);
     }
     let PriceView { size, tier, .. } = &preview.price;
     let outcome =
@@ -71,7 +72,7 @@ fn text(preview: &Preview) -> String {
     format!("{}\n\n{stops}{}", advice(&outcome, &preview.advice), price(&preview.price, "`limits.timeout`"))
 }
 
-fn of_pipeline(preview: &Preview, stops: &str) -> String {
+fn format_pipeline(preview: &Preview, stops: &str) -> String {
     if preview.known {
         return "the pipeline was submitted before under this name; nothing would be added".to_owned();
     }
@@ -139,7 +140,7 @@ mod tests {
 
     #[test]
     fn the_typed_command_is_repeated_without_token_and_dry_run() {
-        let words = [
+        let args = [
             "/usr/bin/tidegate",
             "submit",
             "my job.yml",
@@ -151,18 +152,18 @@ mod tests {
             "--set",
             "inputs.rate=0.1",
         ];
-        let typed_command = typed_command(words.into_iter().map(str::to_owned));
+        let typed_command = parse_typed_command(args.into_iter().map(str::to_owned));
         assert_eq!(typed_command.options, "tidegate submit 'my job.yml' --set inputs.rate=0.1");
         let suggestion = format!("{SUBMIT} --set compute=big");
-        let repeated = repeated(&suggestion, &typed_command);
+        let repeated = expand_suggestion(&suggestion, &typed_command);
         assert_eq!(repeated, "tidegate submit 'my job.yml' --set inputs.rate=0.1 --set compute=big");
     }
 
     #[test]
     fn a_suggestion_changes_the_options_and_not_the_typed_words() {
-        let words = ["tidegate", "submit", "--dry-run", "--", "x", "--dry-run", "$TIDEGATE_ARRAY_INDEX"];
-        let typed_command = typed_command(words.into_iter().map(str::to_owned));
-        let repeated = repeated(&format!("{SUBMIT} --set compute=big"), &typed_command);
+        let args = ["tidegate", "submit", "--dry-run", "--", "x", "--dry-run", "$TIDEGATE_ARRAY_INDEX"];
+        let typed_command = parse_typed_command(args.into_iter().map(str::to_owned));
+        let repeated = expand_suggestion(&format!("{SUBMIT} --set compute=big"), &typed_command);
         assert_eq!(repeated, "tidegate submit --set compute=big -- x --dry-run '$TIDEGATE_ARRAY_INDEX'");
     }
 
@@ -207,7 +208,10 @@ mod tests {
 
     #[test]
     fn other_spellings_of_the_dry_run_and_the_format_are_left_out_too() {
-        let words = ["tidegate", "submit", "job.yml", "--dryrun", "-ojson"];
-        assert_eq!(typed_command(words.into_iter().map(str::to_owned)).options, "tidegate submit job.yml");
+        let args = ["tidegate", "submit", "job.yml", "--dryrun", "-ojson"];
+        assert_eq!(
+            parse_typed_command(args.into_iter().map(str::to_owned)).options,
+            "tidegate submit job.yml"
+        );
     }
 }

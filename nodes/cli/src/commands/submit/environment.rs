@@ -13,7 +13,7 @@ use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, read_str};
 const ENDINGS: [&str; 6] = ["txt", "in", "yml", "yaml", "toml", "lock"];
 
 /// The environment that `--environment` names.
-pub(in crate::commands) fn named(written: &str) -> Result<EnvironmentRef, CliError> {
+pub(in crate::commands) fn parse_environment(written: &str) -> Result<EnvironmentRef, CliError> {
     let path = written.strip_prefix("file:").unwrap_or(written);
     let is_file = Path::new(path)
         .extension()
@@ -36,7 +36,7 @@ pub(in crate::commands) fn named(written: &str) -> Result<EnvironmentRef, CliErr
 }
 
 /// The definition of an environment that the workspace has, or the environment itself.
-pub(super) fn defined(client: &Client, environment: &EnvironmentRef) -> EnvironmentRef {
+pub(super) fn resolve_definition(client: &Client, environment: &EnvironmentRef) -> EnvironmentRef {
     let find = || {
         let (name, version) = environment.in_workspace()?;
         // The run was accepted, so a server that does not answer now is no error.
@@ -94,16 +94,25 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let list = folder.path().join("requirements.txt");
         std::fs::write(&list, "numpy\n").unwrap();
-        assert_eq!(named("torch:2").unwrap(), EnvironmentRef::Reference("azureml:torch:2".to_owned()));
-        assert_eq!(named("azureml:torch").unwrap(), EnvironmentRef::Reference("azureml:torch".to_owned()));
-        let read = json!(named(&list.display().to_string()).unwrap());
+        assert_eq!(
+            parse_environment("torch:2").unwrap(),
+            EnvironmentRef::Reference("azureml:torch:2".to_owned())
+        );
+        assert_eq!(
+            parse_environment("azureml:torch").unwrap(),
+            EnvironmentRef::Reference("azureml:torch".to_owned())
+        );
+        let read = json!(parse_environment(&list.display().to_string()).unwrap());
         assert_eq!(read["conda_file"]["dependencies"][2], json!({"pip": ["numpy"]}));
-        assert_eq!(json!(named("library/python:3").unwrap()), json!({"image": "library/python:3"}));
+        assert_eq!(
+            json!(parse_environment("library/python:3").unwrap()),
+            json!({"image": "library/python:3"})
+        );
         let dockerfile = folder.path().join("Dockerfile");
         std::fs::write(&dockerfile, "FROM scratch\n").unwrap();
-        let build = json!(named(&dockerfile.display().to_string()).unwrap())["build"].take();
+        let build = json!(parse_environment(&dockerfile.display().to_string()).unwrap())["build"].take();
         assert_eq!(build["path"].as_str().map(Path::new), Some(folder.path()));
-        let missing = named("none/requirements.txt").unwrap_err().to_string();
+        let missing = parse_environment("none/requirements.txt").unwrap_err().to_string();
         assert!(missing.contains("none/requirements.txt` cannot be read"), "{missing}");
     }
 
@@ -115,7 +124,7 @@ mod tests {
                 && is_unknown_form(&problem("job.environment"))
         );
         assert!(!is_unknown_form(&problem("job.environment_variables.A")));
-        let told = older_server(Box::new(problem("job.environment"))).to_string();
-        assert!(told.contains("earlier release") && told.contains("unknown key"), "{told}");
+        let message = older_server(Box::new(problem("job.environment"))).to_string();
+        assert!(message.contains("earlier release") && message.contains("unknown key"), "{message}");
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tidegate_api::RunDetails;
-use tidegate_os::command::ask;
+use tidegate_os::command::run_with_timeout;
 use tidegate_spec::{CommandJob, LocalPathRole};
 
 const BRANCH: &str = "azureml.git.branch";
@@ -26,7 +26,10 @@ pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
     let mut git = Command::new("git");
     git.arg("-C").arg(folder).args(["--no-optional-locks", "status", "--porcelain=v2", "--branch", "--"]);
     // A long list of changes is cut, and git then fails. Its first lines say all that is needed.
-    let Some(status) = ask(git.arg(path), GIT_TIMEOUT).ok().and_then(|answer| answer.text) else { return };
+    let Some(status) = run_with_timeout(git.arg(path), GIT_TIMEOUT).ok().and_then(|output| output.text)
+    else {
+        return;
+    };
     // Git writes `(initial)` before the first commit, and `(detached)` without a branch.
     let header =
         |name| status.lines().find_map(|line| line.strip_prefix(name)).filter(|text| !text.starts_with('('));
@@ -39,7 +42,7 @@ pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
 }
 
 /// The commit of a run's code, for people.
-pub(crate) fn commit_of(run: &RunDetails) -> Option<String> {
+pub(crate) fn describe_commit(run: &RunDetails) -> Option<String> {
     let property = |name| run.properties.get(name)?.as_deref();
     let branch = property(BRANCH).map(|branch| format!(" on {branch}")).unwrap_or_default();
     let changes = if property(DIRTY) == Some("True") { ", with uncommitted changes" } else { "" };

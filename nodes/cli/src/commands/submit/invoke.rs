@@ -121,7 +121,7 @@ impl BatchInvokeOptions {
             let input = match open.iter().find(|(known, _)| *known == name) {
                 Some((_, "string")) => json!(value),
                 Some((_, kind)) if LITERAL_TYPES.contains(kind) => scalar(value),
-                _ => self.data(value)?,
+                _ => self.build_data_input(value)?,
             };
             if inputs.insert(name.to_owned(), input).is_some() {
                 return Err(CliError::Usage(format!(
@@ -132,7 +132,7 @@ impl BatchInvokeOptions {
         Ok(())
     }
 
-    fn data(&self, path: &str) -> Result<Value, CliError> {
+    fn build_data_input(&self, path: &str) -> Result<Value, CliError> {
         let here = std::env::current_dir().map_err(anyhow::Error::from)?;
         let local =
             DataPath::parse(path).resolve(&here).filter(|local| local.exists() || !path.contains('@'));

@@ -1,7 +1,7 @@
 //! The steps of `tidegate submit FILE` one by one, so that `tidegate apply` can check all files before it submits any.
 
 use super::git_commit::record_commit;
-use super::pipeline::{located, warn_about_steps};
+use super::pipeline::{locate_error, warn_about_steps};
 use super::taken_name::send_or_compare;
 use super::{CheckedJob, JobSource, SourceJob, SubmitArgs, outside_inputs, run_warnings, send};
 use crate::error::CliError;
@@ -46,7 +46,7 @@ impl JobFile {
             SourceJob::Command(job) => SubmitArgs::default().with_options(*job)?,
             SourceJob::Pipeline(mut document) => {
                 let upload = super::pipeline::gather(&mut document, folder)?;
-                let job = document.head()?;
+                let job = document.read_head()?;
                 let pipeline = Some(*document);
                 return Ok(JobFile { job, pipeline, without_effect: Vec::new(), upload, earlier_job: None });
             }
@@ -66,7 +66,7 @@ impl JobFile {
         outside_inputs::check(client, &self.job)?;
         run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());
         let preview = send_or_compare(client, &self.request(client), None, |request| client.dry_run(request));
-        Ok(preview.map_err(|error| self.located(error))?.known)
+        Ok(preview.map_err(|error| self.locate_error(error))?.known)
     }
 
     pub(crate) fn send_files(&self, client: &Client) -> Result<(), CliError> {
@@ -102,21 +102,21 @@ impl JobFile {
 
     pub(crate) fn submit(&self, client: &Client) -> Result<SubmitAnswer, CliError> {
         self.send_files(client)?;
-        let answer = send(client, self.request(client), self.earlier_job.clone());
-        let answer = answer.map_err(|error| self.located(error))?;
-        answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        let result = send(client, self.request(client), self.earlier_job.clone());
+        let result = result.map_err(|error| self.locate_error(error))?;
+        result.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         run_warnings::warn(client, &self.job);
         if let Some(Ok(compiled)) =
             self.pipeline.as_ref().map(|document| super::pipeline::compile(document, client))
         {
             warn_about_steps(client, &compiled.plan);
         }
-        Ok(answer)
+        Ok(result)
     }
 
-    fn located(&self, error: CliError) -> CliError {
+    fn locate_error(&self, error: CliError) -> CliError {
         match &self.pipeline {
-            Some(document) => located(document, error),
+            Some(document) => locate_error(document, error),
             None => error,
         }
     }

@@ -74,7 +74,7 @@ impl JobKeyOptions {
     }
 
     pub(super) fn apply(&self, mut job: CommandJob) -> Result<CommandJob, CliError> {
-        for (option, key, new) in self.changes()? {
+        for (option, key, new) in self.collect_changes()? {
             let mut value = serde_json::to_value(&job).map_err(anyhow::Error::from)?;
             set(&mut value, key, new).map_err(anyhow::Error::from)?;
             job = CommandJob::from_json(&value)
@@ -87,14 +87,14 @@ impl JobKeyOptions {
     /// Adds the tags to a pipeline or a sweep. Unlike with `--set`, their keys may contain dots.
     pub(super) fn add_tags(&self, document: &mut PipelineDocument) -> Result<(), CliError> {
         if !self.tag.is_empty() {
-            let mut tags = document.head()?.tags;
+            let mut tags = document.read_head()?.tags;
             tags.extend(self.tag.iter().cloned());
             document.json["tags"] = json!(tags);
         }
         Ok(())
     }
 
-    pub(super) fn changes(&self) -> Result<Vec<KeyChange>, CliError> {
+    pub(super) fn collect_changes(&self) -> Result<Vec<KeyChange>, CliError> {
         let (model, gpus) = self.gpus.as_deref().map(model_and_count).unzip();
         let level = self.priority.as_deref().map(|priority| priority.parse::<i64>().map_err(|_| priority));
         let (indices, at_once) = self.array.as_deref().map(|array| cut_at(array, '%')).unzip();
@@ -105,7 +105,11 @@ impl JobKeyOptions {
             ("--gpus", "resources.gpus", gpus.map(|gpus| serde_json::from_str(gpus).unwrap_or(gpus.into()))),
             ("--gpus", "tidegate.require.gpu", model.flatten().map(Value::from)),
             ("--nodes", "resources.instance_count", self.nodes.map(Value::from)),
-            ("--time", "limits.timeout", self.time.as_deref().map(time_limit).transpose()?.map(Value::from)),
+            (
+                "--time",
+                "limits.timeout",
+                self.time.as_deref().map(parse_time_limit).transpose()?.map(Value::from),
+            ),
             ("--retries", "tidegate.retries", self.retries.map(Value::from)),
             // A number in the file would override a word.
             ("--priority", "tidegate.priority", level.map(|level| json!(level.ok()))),
@@ -116,7 +120,7 @@ impl JobKeyOptions {
             ("--array", "tidegate.array", indices.map(Value::from)),
             ("--array", "tidegate.max_concurrent", at_once.flatten().map(Value::from)),
             ("--each", "tidegate.array", (!self.each.is_empty()).then(|| json!(self.each))),
-            ("--each-line", "tidegate.array", self.each_line.as_deref().map(lines_of).transpose()?),
+            ("--each-line", "tidegate.array", self.each_line.as_deref().map(read_lines).transpose()?),
         ];
         Ok(changes.into_iter().filter_map(|(option, key, new)| Some((option, key, new?))).collect())
     }
@@ -144,7 +148,7 @@ fn model_and_count(text: &str) -> (Option<&str>, &str) {
     }
 }
 
-fn time_limit(text: &str) -> Result<u64, CliError> {
+fn parse_time_limit(text: &str) -> Result<u64, CliError> {
     if let Ok(number @ 1..) = text.parse::<u64>() {
         note(format_args!("--time {number} is {number} seconds; for minutes, as in Slurm, write {number}m"));
     }
@@ -154,7 +158,7 @@ fn time_limit(text: &str) -> Result<u64, CliError> {
     })
 }
 
-fn lines_of(file: &Path) -> Result<Value, CliError> {
+fn read_lines(file: &Path) -> Result<Value, CliError> {
     let text = std::fs::File::open(file).and_then(|file| std::io::read_to_string(file.take(FILE_LIMIT + 1)));
     let text = text.with_context(|| format!("--each-line: cannot read {}", file.display()))?;
     if text.len() as u64 > FILE_LIMIT {

@@ -71,22 +71,22 @@ impl SubmitArgs {
             workspace: client.workspace(),
         };
         if self.dry_run {
-            dry_run::run(format, &client, &request).map_err(|error| located(&document, error))?;
+            dry_run::run(format, &client, &request).map_err(|error| locate_error(&document, error))?;
             warn_about_steps(&client, &plan);
             return Ok(());
         }
         send_files(&upload, &client)?;
-        let answer = send(&client, request, None).map_err(|error| located(&document, error))?;
+        let response = send(&client, request, None).map_err(|error| locate_error(&document, error))?;
         // Our own copy of a warning is preferred, because it has the file and line.
         let own: Vec<String> = warnings.iter().map(ToString::to_string).collect();
-        for warning in &answer.warnings {
+        for warning in &response.warnings {
             note(format_args!(
                 "warning: {}",
                 own.iter().find(|own| own.ends_with(warning)).unwrap_or(warning)
             ));
         }
         warn_about_steps(&client, &plan);
-        self.finish(format, &client, &answer, &head)
+        self.finish(format, &client, &response, &head)
     }
 
     /// Applies the options, and refuses those that are for one command. Returns the keys of the document that `--set` has changed.
@@ -102,13 +102,13 @@ impl SubmitArgs {
         if let Some((option, change, _)) = others.iter().find(|(.., is_given)| *is_given) {
             return Err(for_a_step(option, change));
         }
-        let variables = with_variables(document.head()?, &self.env)?.environment_variables;
+        let variables = with_variables(document.read_head()?, &self.env)?.environment_variables;
         for (name, value) in variables {
             set_entry(&mut document.json, "settings.default_step.environment_variables", &name, json!(value))
                 .map_err(|what| CliError::Usage(format!("--env: {what}")))?;
         }
         let team = self.team.as_ref().map(|team| ("--team", "tidegate.team", json!(team)));
-        for (option, key, value) in self.keys.changes()?.into_iter().chain(team) {
+        for (option, key, value) in self.keys.collect_changes()?.into_iter().chain(team) {
             let key = match option {
                 "--pool" => "settings.default_compute",
                 "--priority" | "--hold" | "--team" | "--time" => key,
@@ -152,7 +152,7 @@ impl SubmitArgs {
 
     /// The same for a sweep, whose trials get the options of a command.
     fn change_sweep(&self, document: &mut PipelineDocument) -> Result<Vec<String>, CliError> {
-        let mut changes = self.keys.changes()?;
+        let mut changes = self.keys.collect_changes()?;
         let of_array = changes
             .iter()
             .map(|(option, ..)| (*option, ["--array", "--each", "--each-line"].contains(option)));
@@ -168,12 +168,16 @@ impl SubmitArgs {
         }
         changes.extend(self.team.as_ref().map(|team| ("--team", "tidegate.team", json!(team))));
         changes.extend(
-            self.max_concurrent.map(|most| ("--max-concurrent", "limits.max_concurrent_trials", json!(most))),
+            self.max_concurrent.map(|max| ("--max-concurrent", "limits.max_concurrent_trials", json!(max))),
         );
         if let Some(named) = &self.environment {
-            changes.push(("--environment", "environment", json!(super::environment::named(named)?)));
+            changes.push((
+                "--environment",
+                "environment",
+                json!(super::environment::parse_environment(named)?),
+            ));
         }
-        let given = with_labels(with_variables(document.head()?, &self.env)?, &self.require)?;
+        let given = with_labels(with_variables(document.read_head()?, &self.env)?, &self.require)?;
         for (option, key, value) in changes {
             let key = if option == "--time" { "limits.trial_timeout" } else { key };
             set(&mut document.json, key, value)
@@ -195,7 +199,7 @@ impl SubmitArgs {
 
     fn add_after(&self, document: &mut PipelineDocument) -> Result<(), CliError> {
         if !self.after.is_empty() {
-            let mut all = document.head()?.tidegate.after;
+            let mut all = document.read_head()?.tidegate.after;
             all.extend(self.after.iter().map(|after| after.0.clone()));
             document.json["tidegate"]["after"] = json!(all);
         }
@@ -275,7 +279,7 @@ fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String,
 /// Checks a pipeline as far as that needs no server, records its commit, and replaces its local paths.
 pub(super) fn gather(document: &mut PipelineDocument, folder: &Path) -> Result<Upload, CliError> {
     document.check_alone()?;
-    let mut head = document.head()?;
+    let mut head = document.read_head()?;
     head.code = Some(DataPath::parse("."));
     record_commit(&mut head, folder);
     if !head.properties.is_empty() {
@@ -306,7 +310,7 @@ pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<Co
 }
 
 /// Adds file and line to a refusal of the server.
-pub(super) fn located(document: &PipelineDocument, error: CliError) -> CliError {
+pub(super) fn locate_error(document: &PipelineDocument, error: CliError) -> CliError {
     let CliError::Refused(problem) = error else { return error };
     let Some(key) = problem.key.as_ref().and_then(|key| key.strip_prefix("job.")) else {
         return CliError::Refused(problem);

@@ -2,7 +2,7 @@
 
 use super::buildable::{has_content, remedy, status_for};
 use super::environment;
-use crate::commands::cluster::status::overbooked;
+use crate::commands::cluster::status::describe_overbooking;
 use crate::error::CliError;
 use crate::output::note;
 use std::path::Path;
@@ -15,7 +15,9 @@ use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, ignore
 /// Prints warnings about the run of a job.
 pub(super) fn warn(client: &Client, job: &CommandJob) {
     if let Some(status) = status_for(client, job) {
-        warnings(&status, &environment::defined(client, &job.environment)).into_iter().for_each(note);
+        warnings(&status, &environment::resolve_definition(client, &job.environment))
+            .into_iter()
+            .for_each(note);
         let local = status.preparation.as_ref().and_then(|made| made.local.as_ref());
         if job.serverless().is_some() && local.is_some_and(|local| local.serverless) {
             note(
@@ -25,7 +27,7 @@ pub(super) fn warn(client: &Client, job: &CommandJob) {
         let is_here = job
             .pool()
             .map_or(job.serverless().is_none(), |pool| [DEFAULT_POOL, THIS_MACHINE].contains(&pool));
-        if let Some(text) = overbooked(&status).filter(|_| is_here) {
+        if let Some(text) = describe_overbooking(&status).filter(|_| is_here) {
             note(format_args!("warning: the machine is overbooked: {text}"));
         }
     }
@@ -67,7 +69,7 @@ pub(super) fn about_environment(client: &Client, job: &CommandJob) -> Option<Str
         return None;
     }
     let status = status_for(client, job)?;
-    let environment = environment::defined(client, &job.environment);
+    let environment = environment::resolve_definition(client, &job.environment);
     unknown_environment(&status.environments?, &status.preparation.unwrap_or_default(), &environment)
 }
 

@@ -3,7 +3,7 @@
 mod directory;
 mod shell;
 
-use super::source::standard_input;
+use super::source::read_stdin;
 use super::{JobSource, SubmitArgs};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -13,7 +13,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use tidegate_client::Client;
 use tidegate_os::env_vars::TIDEGATE_SHELL;
-use tidegate_spec::{CommandJob, Converted, SbatchCall, SlurmOption, SpecError, slurm_options};
+use tidegate_spec::{CommandJob, Converted, SbatchCall, SlurmOption, SpecError, parse_slurm_options};
 
 const NAME: &str = "sbatch";
 
@@ -26,24 +26,24 @@ pub(crate) struct SbatchArgs {
 
 impl SbatchArgs {
     /// Prepares the arguments of this process. Slurm's `-o` and `-w` must not be taken for our own.
-    pub(crate) fn mark(words: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
-        let mut words: Vec<OsString> = words.collect();
-        if words.first().is_some_and(|program| Path::new(program).ends_with(NAME)) {
-            words.splice(..1, ["tidegate".into(), NAME.into()]);
+    pub(crate) fn prepare_args(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
+        let mut args: Vec<OsString> = args.collect();
+        if args.first().is_some_and(|program| Path::new(program).ends_with(NAME)) {
+            args.splice(..1, ["tidegate".into(), NAME.into()]);
         }
-        let at = crate::args::command_position(&words);
-        if let Some([command, next, ..]) = words.get(at..)
+        let at = crate::args::command_position(&args);
+        if let Some([command, next, ..]) = args.get(at..)
             && command == NAME
             && !["-h", "--help", "-V", "--version"].iter().any(|own| next == own)
         {
-            words.insert(at + 1, "--".into());
+            args.insert(at + 1, "--".into());
         }
-        words.into_iter()
+        args.into_iter()
     }
 
     pub(crate) fn run(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let (mut options, rest) =
-            slurm_options(&self.words, false).map_err(|error| CliError::Usage(error.to_string()))?;
+            parse_slurm_options(&self.words, false).map_err(|error| CliError::Usage(error.to_string()))?;
         let mut take = |name: &str| options.extract_if(.., |option| option.name == name).last();
         let submit = SubmitArgs {
             wait: take("wait").is_some(),
@@ -58,7 +58,7 @@ impl SbatchArgs {
             (Some(_), Some(_)) => return Err(CliError::Usage("give either --wrap or a script".to_owned())),
             (Some(line), None) => (format!("#!/bin/sh\n{}\n", line.value), "wrap"),
             (None, Some(file)) => (text_of(&call.convert_file(Path::new(file))?), file.as_str()),
-            (None, None) => (standard_input()?, NAME),
+            (None, None) => (read_stdin()?, NAME),
         };
         // Mistakes are reported without a server.
         let as_written = call.convert_text(&text, name)?;
@@ -93,7 +93,7 @@ fn text_of(script: &Converted) -> String {
 
 /// Whether the script is to get all variables of this shell. If so, leaves only the assignments in its `--export`.
 fn take_export_all(call: &mut SbatchCall, script: &str) -> Result<bool, SpecError> {
-    let Some(list) = call.value_of(script, "export")? else { return Ok(true) };
+    let Some(list) = call.find_option(script, "export")? else { return Ok(true) };
     let has_all = list.split(',').any(|item| item.eq_ignore_ascii_case("all"));
     if has_all {
         let assignments: Vec<&str> = list.split(',').filter(|item| item.contains('=')).collect();

@@ -22,7 +22,7 @@ pub(super) enum JobSource<'a> {
     /// A batch script of Slurm, which runs in a copy of the current folder.
     Script(&'a Converted),
     /// The words of a command, which runs in a copy of the current folder.
-    Words(&'a [String]),
+    Args(&'a [String]),
     /// A command that does nothing: its nodes only make its environment.
     Build,
 }
@@ -35,20 +35,20 @@ pub(super) enum SourceJob {
 
 impl<'a> JobSource<'a> {
     /// The file, or else the words that were typed after `--`.
-    pub(super) fn of(file: Option<&'a Path>, words: &'a [String]) -> Option<JobSource<'a>> {
-        match (file, words) {
+    pub(super) fn of(file: Option<&'a Path>, args: &'a [String]) -> Option<JobSource<'a>> {
+        match (file, args) {
             (Some(file), _) if file == Path::new("-") => Some(JobSource::StandardInput),
             (Some(file), _) => Some(JobSource::File(file)),
             (None, []) => None,
             // `submit -- job.yml` has always submitted the file.
-            (None, [word]) if is_job_file(Path::new(word)) => Some(JobSource::File(Path::new(word))),
-            (None, words) => Some(JobSource::Words(words)),
+            (None, [arg]) if is_job_file(Path::new(arg)) => Some(JobSource::File(Path::new(arg))),
+            (None, args) => Some(JobSource::Args(args)),
         }
     }
 
     /// The words of a typed command; none for other jobs.
-    pub(super) fn words(self) -> &'a [String] {
-        if let JobSource::Words(words) = self { words } else { &[] }
+    pub(super) fn args(self) -> &'a [String] {
+        if let JobSource::Args(args) = self { args } else { &[] }
     }
 
     /// Relative paths in the job start at this folder.
@@ -72,12 +72,12 @@ impl<'a> JobSource<'a> {
             }
             JobSource::StandardInput => {
                 let name = "standard input";
-                let text = standard_input()?;
+                let text = read_stdin()?;
                 report_notes(Converted::from_text(&text, name)?)?;
                 (read_str(&text, name, ".")?, name.to_owned())
             }
-            JobSource::Words(words) => {
-                let mut job = typed_job(words);
+            JobSource::Args(args) => {
+                let mut job = build_typed_job(args);
                 declared.into_iter().for_each(|(key, value)| job[key] = value);
                 let name = "the command";
                 (read_str(&job.to_string(), name, ".")?, name.to_owned())
@@ -110,9 +110,9 @@ impl<'a> JobSource<'a> {
 }
 
 /// The job of a typed command.
-pub(super) fn typed_job(words: &[String]) -> Value {
+pub(super) fn build_typed_job(args: &[String]) -> Value {
     let mut job =
-        json!({ "command": command_line(words), "code": ".", "tidegate": { "keep_files": KEEP_FILES } });
+        json!({ "command": command_line(args), "code": ".", "tidegate": { "keep_files": KEEP_FILES } });
     drop_private_code(&mut job);
     job
 }
@@ -145,7 +145,7 @@ fn is_job_file(path: &Path) -> bool {
     ends_like_one || (path.is_file() && !tidegate_spec::is_batch_script(path) && read_file(path).is_ok())
 }
 
-pub(super) fn standard_input() -> Result<String, CliError> {
+pub(super) fn read_stdin() -> Result<String, CliError> {
     let mut bytes = Vec::new();
     let wrong = |what: &str| CliError::Usage(format!("cannot read the job from standard input: {what}"));
     // One byte more than the limit, which `read_str` then refuses.
@@ -158,8 +158,8 @@ pub(super) fn standard_input() -> Result<String, CliError> {
 mod tests {
     use super::*;
 
-    fn words(typed: &[&str]) -> Vec<String> {
-        typed.iter().map(|word| (*word).to_owned()).collect()
+    fn to_args(typed: &[&str]) -> Vec<String> {
+        typed.iter().map(|arg| (*arg).to_owned()).collect()
     }
 
     #[test]
@@ -173,8 +173,8 @@ mod tests {
         let job = path("job", "command: x\nenvironment: azureml:e@latest\n");
         let script = path("train.sh", "#!/bin/sh\necho x\n");
         let is_file = |typed: &[&str]| {
-            let words = words(typed);
-            matches!(JobSource::of(None, &words), Some(JobSource::File(_)))
+            let args = to_args(typed);
+            matches!(JobSource::of(None, &args), Some(JobSource::File(_)))
         };
         assert!(is_file(&["missing.yml"]) && is_file(&[&job]));
         assert!(!is_file(&[&script]) && !is_file(&["job.yml", "x"]) && !is_file(&["true"]));
@@ -182,8 +182,8 @@ mod tests {
 
     #[test]
     fn a_typed_command_runs_in_a_copy_of_this_folder() {
-        let words = words(&["python", "train.py", "--lr", "0.1"]);
-        let source = JobSource::of(None, &words).unwrap();
+        let args = to_args(&["python", "train.py", "--lr", "0.1"]);
+        let source = JobSource::of(None, &args).unwrap();
         let Ok(SourceJob::Command(job)) = source.read() else { panic!("a command") };
         assert_eq!((job.command.as_str(), source.folder()), ("python train.py --lr 0.1", Path::new(".")));
         assert_eq!(serde_json::to_value(&job).unwrap()["code"], ".");

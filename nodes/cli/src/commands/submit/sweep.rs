@@ -4,8 +4,8 @@ mod spaces;
 
 use super::SubmitArgs;
 use super::options::JobKeyOptions;
-use super::source::typed_job;
-use crate::duration::duration;
+use super::source::build_typed_job;
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::follow::{self, trials};
 use crate::global_options::GlobalOptions;
@@ -175,7 +175,7 @@ pub(crate) struct SweepArgs {
     #[arg(long, value_name = "N")]
     seed: Option<u32>,
     /// Stop poor trials early: `median`, `bandit:SLACK` such as `bandit:0.2`, or `truncation:PERCENT`
-    #[arg(long, value_name = "POLICY", value_parser = policy)]
+    #[arg(long, value_name = "POLICY", value_parser = parse_policy)]
     stop: Option<Value>,
     /// Number of values that a trial must log before it can be stopped early
     #[arg(long, value_name = "N", default_value_t = 5, requires = "stop")]
@@ -184,7 +184,7 @@ pub(crate) struct SweepArgs {
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     good_enough: Option<f64>,
     /// End the sweep after this time, such as `8h`
-    #[arg(long = "max-time", alias = "timeout", value_name = "TIME", value_parser = duration)]
+    #[arg(long = "max-time", alias = "timeout", value_name = "TIME", value_parser = parse_duration_arg)]
     timeout: Option<Duration>,
     #[command(flatten)]
     options: TrialOptions,
@@ -193,7 +193,7 @@ pub(crate) struct SweepArgs {
     words: Vec<String>,
 }
 
-fn policy(text: &str) -> Result<Value, &'static str> {
+fn parse_policy(text: &str) -> Result<Value, &'static str> {
     let (kind, amount) = text.split_once(':').unwrap_or((text, ""));
     match (kind, amount.parse::<f64>()) {
         ("median", _) if amount.is_empty() => Ok(json!({"type": "median_stopping"})),
@@ -209,12 +209,12 @@ fn policy(text: &str) -> Result<Value, &'static str> {
 
 impl SweepArgs {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
-        let (space, words) = TypedSpace::find(&self.words)?;
+        let (space, args) = TypedSpace::find(&self.words)?;
         let goal = [("minimize", &self.minimize), ("maximize", &self.maximize)];
         let objective = goal.iter().find_map(|(goal, metric)| {
             Some(json!({"goal": goal, "primary_metric": metric.as_ref()?, "score": self.score}))
         });
-        let sampling = self.sampling(&space, objective.is_some())?;
+        let sampling = self.choose_sampling(&space, objective.is_some())?;
         space.meanings.iter().for_each(note);
         let mut policy = self.stop;
         if let Some(policy) = &mut policy {
@@ -223,7 +223,7 @@ impl SweepArgs {
         }
         let job = json!({
             "type": "sweep",
-            "trial": typed_job(&words),
+            "trial": build_typed_job(&args),
             "search_space": space.parameters,
             "sampling_algorithm": {"type": format!("{sampling:?}").to_lowercase(), "seed": self.seed},
             "objective": objective,
@@ -239,11 +239,11 @@ impl SweepArgs {
     }
 
     /// Refuses a sweep that has nothing to vary, no end, or nothing to judge by.
-    fn sampling(&self, space: &TypedSpace, has_metric: bool) -> Result<SamplingOption, CliError> {
+    fn choose_sampling(&self, space: &TypedSpace, has_metric: bool) -> Result<SamplingOption, CliError> {
         let trials = self.options.count;
         let fits = space.size().is_some_and(|size| trials.is_none_or(|trials| size <= u64::from(trials)));
-        let usual = if has_metric { SamplingOption::Bayesian } else { SamplingOption::Sobol };
-        let sampling = self.sampling.unwrap_or(if fits { SamplingOption::Grid } else { usual });
+        let default = if has_metric { SamplingOption::Bayesian } else { SamplingOption::Sobol };
+        let sampling = self.sampling.unwrap_or(if fits { SamplingOption::Grid } else { default });
         let judges = self.stop.is_some()
             || self.score.is_some()
             || self.good_enough.is_some()

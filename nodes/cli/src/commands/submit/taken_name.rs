@@ -22,7 +22,7 @@ pub(super) fn send_or_compare<T>(
 ) -> Result<T, CliError> {
     let mut problem = match call(request) {
         Err(ClientError::Refused(problem)) if problem.word() == "name-conflict" => problem,
-        answer => return Ok(answer?),
+        response => return Ok(response?),
     };
     let Some(known) = request.name.as_ref().and_then(|name| client.run(name, None).ok()) else {
         return Err(CliError::Refused(problem));
@@ -30,8 +30,8 @@ pub(super) fn send_or_compare<T>(
     let job = with_commit_of(&known, request.job.clone());
     let earlier = earlier_job.map(|job| with_commit_of(&known, json!(job)));
     for job in [job.clone()].into_iter().chain(earlier).filter(|job| *job != request.job) {
-        if let Ok(answer) = call(&SubmitRequest { job, ..request.clone() }) {
-            return Ok(answer);
+        if let Ok(response) = call(&SubmitRequest { job, ..request.clone() }) {
+            return Ok(response);
         }
     }
     // The run of a pipeline does not show its steps.

@@ -91,9 +91,9 @@ impl OtherEvents {
                 stdout: Box::new(writer),
                 stderr: Box::new(io::sink()),
                 // It ends with each attempt, and is started again in the next.
-                tells_end: false,
+                reports_end: false,
             };
-            exec(&client, &EnteredRun { name: &name, element: None }, start, streams, LocalSignals::Usual)
+            exec(&client, &EnteredRun { name: &name, element: None }, start, streams, LocalSignals::Default)
         });
         let mut reader = BufReader::new(reader);
         let mut line = String::new();

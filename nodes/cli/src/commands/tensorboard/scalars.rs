@@ -1,8 +1,8 @@
 //! Writes the metrics of a run, of its elements and of its nested runs as event files.
 
 use super::append;
-use crate::array_index::indices_of;
-use crate::commands::run::tracked::{SHORT_ID, is_own, is_unknown_run, runs_of};
+use crate::array_index::fetch_indices;
+use crate::commands::run::tracked::{SHORT_ID, fetch_runs, is_own, is_unknown_run};
 use crate::error::CliError;
 use anyhow::Context as _;
 use std::collections::HashMap;
@@ -35,7 +35,7 @@ struct WrittenPoints {
 impl WrittenPoints {
     /// The records that bring a chart up to date. TensorBoard drops its points from a step on when that step comes again. So all
     /// are written from the first one that differs, be it late or of a later attempt.
-    fn records(&mut self, key: &str, all: Vec<MetricPoint>) -> Vec<u8> {
+    fn encode_records(&mut self, key: &str, all: Vec<MetricPoint>) -> Vec<u8> {
         // A script that names no steps would get a chart of one point.
         let is_counted = all.iter().all(|point| point.step == 0);
         let numbered = all.iter().zip(0..).map(|(point, number)| {
@@ -65,15 +65,15 @@ impl ScalarWriter {
     /// Writes the new points. Returns whether no more can come.
     pub(super) fn update(&mut self) -> Result<bool, CliError> {
         let is_over = self.is_job && self.client.run_status(&self.name)?.state.is_over();
-        for run in runs_of(&self.client, &self.name)? {
-            let shown_name = self.shown_name(&run)?;
+        for run in fetch_runs(&self.client, &self.name)? {
+            let shown_name = self.resolve_name(&run)?;
             for (key, metric) in &run.metrics {
                 let written = self.written.entry((run.id.clone(), key.clone())).or_default();
                 let summary = Some((metric.count, metric.step));
                 if written.summary == summary {
                     continue;
                 }
-                let records = written.records(key, self.client.metric_points(&run.id, key, None)?);
+                let records = written.encode_records(key, self.client.metric_points(&run.id, key, None)?);
                 written.summary = summary;
                 append(&self.folder, &shown_name, &records).context("cannot write an event file")?;
             }
@@ -81,11 +81,11 @@ impl ScalarWriter {
         Ok(is_over)
     }
 
-    fn shown_name(&mut self, run: &TrackedRun) -> Result<PathBuf, CliError> {
+    fn resolve_name(&mut self, run: &TrackedRun) -> Result<PathBuf, CliError> {
         let mut name = PathBuf::from(run.job.as_deref().unwrap_or_default());
         if let (Some(job), Some(element)) = (&run.job, run.element) {
             if !self.indices.contains_key(job) {
-                self.indices.insert(job.clone(), indices_of(&self.client, job)?);
+                self.indices.insert(job.clone(), fetch_indices(&self.client, job)?);
             }
             name.push(self.indices[job].index(element).to_string());
         }

@@ -14,14 +14,14 @@ fn server(store: Option<BlobStore>) -> (Client, Receiver<String>) {
     let (seen, requests) = channel();
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            answer(&stream, store.as_ref(), &seen);
+            respond(&stream, store.as_ref(), &seen);
         }
     });
     (Client::of(Servers::new(vec![url]).unwrap(), None), requests)
 }
 
 /// Answers one request. Its first line is noted before the answer, so that a test can count all answered requests.
-fn answer(mut stream: &TcpStream, store: Option<&BlobStore>, seen: &Sender<String>) {
+fn respond(mut stream: &TcpStream, store: Option<&BlobStore>, seen: &Sender<String>) {
     let mut reader = BufReader::new(stream);
     let mut first = String::new();
     let mut length = 0;
@@ -82,7 +82,7 @@ fn many_small_files_need_few_requests() {
     let large_digest = Digest::of(&large);
     contents.insert(large_digest, (large.len() as u64, UploadSource::Bytes(large)));
     assert_eq!(send(&client, &contents), [&large_digest]);
-    assert_eq!(store.missing(&small).unwrap(), []);
+    assert_eq!(store.find_missing(&small).unwrap(), []);
     assert_eq!(requests.try_iter().collect::<Vec<_>>(), ["POST /api/v1/folders HTTP/1.1"; 2]);
 }
 

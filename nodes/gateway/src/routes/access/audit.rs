@@ -57,7 +57,7 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<AuditQuery>) -> 
         loop {
             // No more rows than are still wanted, so that the next page begins after the last one.
             let wanted = u32::try_from(limit - items.len()).unwrap_or(u32::MAX);
-            let page = history.events(EventFilter::Cluster, next, wanted)?;
+            let page = history.list_events(EventFilter::Cluster, next, wanted)?;
             items.extend(page.items.into_iter().filter_map(entry).filter(|entry| query.includes(entry)));
             next = page.next;
             if next.is_none() || items.len() == limit {

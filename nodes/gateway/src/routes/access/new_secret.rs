@@ -28,7 +28,11 @@ pub(crate) async fn store<T>(
     for day in [today, today.saturating_sub(1), today + 1] {
         let seed = [&key.request().0[..], format!("{day} {} {subject}", caller.user()).as_bytes()].concat();
         let (command, made) = make(ca.token_secret(&seed).to_text()).await?;
-        match app.controller.ask_leader(Some(key.request()), command.requested_by(caller.requester())).await {
+        match app
+            .controller
+            .execute_on_leader(Some(key.request()), command.requested_by(caller.requester()))
+            .await
+        {
             Ok(_) => return Ok(made),
             Err(Refusal::KeyReused) => {}
             Err(refusal) => return Err(refusal.into()),

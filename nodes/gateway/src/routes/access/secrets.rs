@@ -80,8 +80,12 @@ pub(crate) async fn delete(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    app.ask(&caller, key, ClientCommand::DeleteSecret { workspace: scope.name(), name: name.into_inner() })
-        .await?;
+    app.execute(
+        &caller,
+        key,
+        ClientCommand::DeleteSecret { workspace: scope.name(), name: name.into_inner() },
+    )
+    .await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -122,7 +126,7 @@ pub(crate) async fn store_shell(
     }
     let sealed = app.controller.seal_shell(&scope.name(), caller.user(), &text).await?;
     let blobs = app.controller.blobs();
-    blobs.check_room_for(sealed.len() as u64)?;
+    blobs.check_space_for(sealed.len() as u64)?;
     let address = blobs.put_many(vec![sealed]).await?.first().map(|digest| format!("blob:{digest}"));
     Ok(HttpResponse::Ok().json(ShellView { address }))
 }

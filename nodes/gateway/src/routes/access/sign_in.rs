@@ -44,7 +44,7 @@ static REQUESTS_BY_ADDRESS: LazyLock<DefaultKeyedRateLimiter<String>> = LazyLock
     (status = 200, description = "The issuer, if there is one", body = SignInMethods),
 ))]
 #[get("/api/v1/sign-in")]
-pub(crate) async fn methods(app: web::Data<App>) -> ApiResult {
+pub(crate) async fn list_methods(app: web::Data<App>) -> ApiResult {
     let settings = app.issuer.as_ref().map(|issuer| &issuer.settings);
     let issuer = settings
         .map(|settings| IssuerView { label: settings.label().to_owned(), login_port: settings.login_port() });
@@ -63,15 +63,16 @@ pub(crate) async fn begin(
 ) -> ApiResult {
     check_rate(&request)?;
     let seal = |grant| PendingSignIn::new(grant, wanted.session).seal(&app);
-    let begun = match &wanted.origin {
-        Some(origin) if !issuer_of(&app)?.settings.may_redirect_to(origin) => {
+    let started = match &wanted.origin {
+        Some(origin) if !require_issuer(&app)?.settings.may_redirect_to(origin) => {
             return Err(refused(format!(
                 "the issuer may not redirect to {origin:.100}; open the portal at one of the server's `sign_in.portal_urls`"
             )));
         }
         Some(origin) => {
             let redirect_uri = format!("{origin}{SIGN_IN_PATH}");
-            let (flow, url) = ask_issuer(&app, move |issuer| issuer.begin_in_browser(redirect_uri)).await??;
+            let (flow, url) =
+                call_issuer(&app, move |issuer| issuer.begin_in_browser(redirect_uri)).await??;
             let state = Some(flow.state.clone());
             SignInFlow {
                 flow: seal(FlowGrant::Browser(flow))?,
@@ -82,7 +83,7 @@ pub(crate) async fn begin(
             }
         }
         None => {
-            let device = ask_issuer(&app, OidcIssuer::begin_on_device).await??;
+            let device = call_issuer(&app, OidcIssuer::begin_on_device).await??;
             SignInFlow {
                 flow: seal(FlowGrant::Device(device.device_code))?,
                 url: device.verification_uri,
@@ -92,7 +93,7 @@ pub(crate) async fn begin(
             }
         }
     };
-    Ok(HttpResponse::Ok().insert_header((header::CACHE_CONTROL, "no-store")).json(begun))
+    Ok(HttpResponse::Ok().insert_header((header::CACHE_CONTROL, "no-store")).json(started))
 }
 
 /// Finishes a sign-in, once. A person's first sign-in creates the user.
@@ -106,16 +107,16 @@ pub(crate) async fn finish(
     given: JsonBody<SignInFinish>,
 ) -> ApiResult {
     let from = check_rate(&request)?;
-    let settings = &issuer_of(&app)?.settings;
+    let settings = &require_issuer(&app)?.settings;
     let PendingSignIn { grant, token_name, .. } = PendingSignIn::open(&app, &given.flow)?;
-    let answer = match grant {
-        FlowGrant::Browser(begun) => {
-            let code = flow::code_in(&given.query, &begun, &settings.issuer)?;
-            ask_issuer(&app, move |issuer| issuer.finish_in_browser(&begun, &code)).await?
+    let response = match grant {
+        FlowGrant::Browser(flow) => {
+            let code = flow::extract_code(&given.query, &flow, &settings.issuer)?;
+            call_issuer(&app, move |issuer| issuer.finish_in_browser(&flow, &code)).await?
         }
-        FlowGrant::Device(code) => ask_issuer(&app, move |issuer| issuer.finish_on_device(&code)).await?,
+        FlowGrant::Device(code) => call_issuer(&app, move |issuer| issuer.finish_on_device(&code)).await?,
     };
-    let progress = match answer {
+    let progress = match response {
         Ok((claims, tokens)) => {
             let signed_in = admit(&app, claims, tokens.refresh_token, token_name, from).await?;
             SignInProgress { signed_in: Some(signed_in), slow_down: false }
@@ -149,7 +150,7 @@ pub(crate) async fn end(
     {
         let revoke =
             UserChange::RevokeToken { name: caller.user().to_owned(), token_name: token_name.to_owned() };
-        app.ask(&caller, key, ClientCommand::ChangeUser(revoke)).await?;
+        app.execute(&caller, key, ClientCommand::ChangeUser(revoke)).await?;
     }
     Ok(HttpResponse::NoContent().finish())
 }
@@ -162,7 +163,7 @@ async fn admit(
     token_name: String,
     from: String,
 ) -> ApiResult<SignInView> {
-    let settings = &issuer_of(app)?.settings;
+    let settings = &require_issuer(app)?.settings;
     let person = PersonId { issuer: settings.issuer.clone(), subject: claims.subject.clone() };
     let rights = settings.rights_of(claims.groups.as_deref().unwrap_or_default());
     app.catch_up().await?;
@@ -193,7 +194,7 @@ async fn admit(
         NewSignIn { name: user.clone(), person, rights, token_name, token, refresh_token, lifetime, longest };
     let command = ClientCommand::ChangeUser(UserChange::SignIn(Box::new(new)));
     app.controller
-        .ask_leader(None, command.requested_by(Some(Requester { user: user.clone(), from })))
+        .execute_on_leader(None, command.requested_by(Some(Requester { user: user.clone(), from })))
         .await?;
     // A browser gets only a session key, because the token itself could create named tokens.
     let session = SessionGrant { user: user.clone(), token: digest, expires: ends, read_only: false };
@@ -225,18 +226,18 @@ fn check_rate(request: &HttpRequest) -> ApiResult<String> {
     Ok(from)
 }
 
-fn issuer_of(app: &App) -> ApiResult<&Arc<OidcIssuer>> {
+fn require_issuer(app: &App) -> ApiResult<&Arc<OidcIssuer>> {
     app.issuer
         .as_ref()
         .ok_or_else(|| not_found("this controller's file has no table `sign_in`; log in with a token"))
 }
 
-async fn ask_issuer<T: Send + 'static>(
+async fn call_issuer<T: Send + 'static>(
     app: &App,
-    ask: impl FnOnce(&OidcIssuer) -> T + Send + 'static,
+    call: impl FnOnce(&OidcIssuer) -> T + Send + 'static,
 ) -> ApiResult<T> {
-    let issuer = issuer_of(app)?.clone();
-    Ok(on_thread(&budgets::SIGN_INS, erase(move || ask(&issuer))).await?.restore::<T>())
+    let issuer = require_issuer(app)?.clone();
+    Ok(on_thread(&budgets::SIGN_INS, erase(move || call(&issuer))).await?.restore::<T>())
 }
 
 fn refused(detail: impl Into<String>) -> ApiError {

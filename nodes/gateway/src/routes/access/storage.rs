@@ -48,14 +48,14 @@ pub(crate) async fn set_limit(
     wanted: JsonBody<StorageLimitPut>,
 ) -> ApiResult {
     let workspace = name.into_inner();
-    app.ask(
+    app.execute(
         &caller,
         key,
         ClientCommand::LimitStorage { workspace: workspace.clone(), max_bytes: wanted.max_bytes },
     )
     .await?;
     storage::update(&app, &workspace).await?;
-    workspaces::answer(&app, workspace).await
+    workspaces::respond_with_workspace(&app, workspace).await
 }
 
 fn view(workspace: &Workspace, items: &[MeasuredItem]) -> StorageView {

@@ -1,6 +1,6 @@
 //! Creates, lists and revokes the named tokens of a user.
 
-use super::users::{lifetime, new_token, secret};
+use super::users::{new_token, secret, validate_lifetime};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -32,7 +32,7 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller, name: web::Path<St
     if *name != principal::user_of(caller.user()) {
         users.check_manages(caller.user(), &name)?;
     }
-    Ok(HttpResponse::Ok().json(Page::whole(views(known(&users, &name)?))))
+    Ok(HttpResponse::Ok().json(Page::whole(views(find_user(&users, &name)?))))
 }
 
 /// Creates a named token. The user's other tokens stay valid.
@@ -55,7 +55,7 @@ pub(crate) async fn create(
         app.controller.users().check_owns(caller.user(), None)?;
     }
     let NamedTokenCreate { name: token_name, role, ttl_s, never_expires } = wanted.into_inner().0;
-    let lifetime = match (lifetime(&app, ttl_s).await?, never_expires) {
+    let lifetime = match (validate_lifetime(&app, ttl_s).await?, never_expires) {
         (Some(_), true) => return Err(bad_request("give either `ttl_s` or `never_expires`").at("ttl_s")),
         (None, true) => Millis::NEVER,
         (lifetime, false) => lifetime.unwrap_or(DEFAULT_LIFETIME),
@@ -94,7 +94,7 @@ pub(crate) async fn revoke(
         )));
     }
     let change = revocation(&name, &token_name);
-    app.ask(&caller, key, ClientCommand::ChangeUser(change)).await?;
+    app.execute(&caller, key, ClientCommand::ChangeUser(change)).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -109,7 +109,7 @@ pub(super) fn check_may_create(
     let Some(user) = users.get(name).filter(|_| name == principal::user_of(caller.user())) else {
         return Ok(());
     };
-    let digest = ContentId::from(app.guard.token_of(request.headers())?);
+    let digest = ContentId::from(app.guard.extract_token(request.headers())?);
     if user.token == digest || user.named_token(&digest).is_some_and(|(_, token)| token.may_create_tokens()) {
         return Ok(());
     }
@@ -117,7 +117,7 @@ pub(super) fn check_may_create(
     Err(ApiError::new(403, "not-allowed", "The token may not do this", detail))
 }
 
-fn known<'a>(users: &'a Users, name: &str) -> ApiResult<&'a User> {
+fn find_user<'a>(users: &'a Users, name: &str) -> ApiResult<&'a User> {
     if name != SERVER_USER {
         return users.get(name).ok_or_else(|| Refusal::UnknownUser(format!("{name:.300}")).into());
     }
@@ -129,7 +129,7 @@ fn known<'a>(users: &'a Users, name: &str) -> ApiResult<&'a User> {
 
 /// Refuses a role above all of the user's own, since the token would silently lack it.
 fn check_ceiling(app: &App, name: &str, ceiling: Option<AccessRole>) -> ApiResult<()> {
-    let highest = known(&app.controller.users(), name)?.roles.highest();
+    let highest = find_user(&app.controller.users(), name)?.roles.highest();
     let Some(role) = ceiling.filter(|_| ceiling > highest) else { return Ok(()) };
     Err(bad_request(format!(
         "{name} has the role `{role}` nowhere, and a token cannot have more rights than its user"

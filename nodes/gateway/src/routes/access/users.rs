@@ -53,7 +53,7 @@ pub(crate) async fn list(
 ) -> ApiResult {
     let users = app.controller.users();
     if users.role(caller.user(), None).is_none() {
-        return Ok(HttpResponse::Ok().json(Page::whole(members(
+        return Ok(HttpResponse::Ok().json(Page::whole(list_members(
             &users,
             &caller,
             scope.workspace.as_deref(),
@@ -65,7 +65,7 @@ pub(crate) async fn list(
 }
 
 /// The users who have a role or their home in a workspace that the caller owns: in the one that is named, or else in any.
-fn members(users: &Users, caller: &Caller, named: Option<&str>) -> ApiResult<Vec<UserView>> {
+fn list_members(users: &Users, caller: &Caller, named: Option<&str>) -> ApiResult<Vec<UserView>> {
     let roles = users.get(caller.user()).into_iter().flat_map(|user| &user.roles.workspaces);
     let highest = roles.max_by_key(|(_, role)| **role).map(|(workspace, _)| workspace.as_str());
     users.check_owns(caller.user(), named.or(highest))?;
@@ -90,7 +90,7 @@ pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpReq
     let Some(account) = view(&users, principal::user_of(caller.user())) else {
         return Ok(HttpResponse::Ok().json(server_user(&users)));
     };
-    let holder = app.guard.holder_of(&app.guard.grant(&caller, request.headers(), true)?, &users)?;
+    let holder = app.guard.find_holder(&app.guard.grant(&caller, request.headers(), true)?, &users)?;
     let UserView { name, cluster, workspaces, .. } =
         UserView::with_roles(caller.user(), &users.roles(caller.user()));
     let expires_at = holder.expires.and_then(Timestamp::of);
@@ -114,7 +114,7 @@ pub(crate) async fn create(
     let UserCreate { name, role, mut workspaces, requests_per_second, unix_user, ttl_s } =
         wanted.into_inner().0;
     check_rate(requests_per_second)?;
-    let lifetime = lifetime(&app, ttl_s).await?;
+    let lifetime = validate_lifetime(&app, ttl_s).await?;
     if workspaces.is_empty() {
         workspaces.extend(scope.into_inner().workspace);
     }
@@ -165,7 +165,7 @@ pub(crate) async fn set_role(
         UserChange::SetRole { name: name.clone(), workspace, role: role.map(AccessRole::from) },
     )
     .await?;
-    answer(&app, caller, &name).await
+    respond_with_user(&app, caller, &name).await
 }
 
 /// An owner of a workspace who names none has most likely forgotten to, and needs no advice on a role for the cluster.
@@ -211,7 +211,7 @@ pub(crate) async fn set_limit(
     let RequestLimit { requests_per_second } = wanted.into_inner().0;
     check_rate(requests_per_second)?;
     change(&app, &caller, UserChange::SetRate { name: name.clone(), requests_per_second }).await?;
-    answer(&app, caller, &name).await
+    respond_with_user(&app, caller, &name).await
 }
 
 /// Names the Unix user under which a user's runs execute.
@@ -230,7 +230,7 @@ pub(crate) async fn set_unix_user(
     let name = name.into_inner();
     let UnixUserPut { unix_user } = wanted.into_inner().0;
     change(&app, &caller, UserChange::SetUnixUser { name: name.clone(), unix_user }).await?;
-    answer(&app, caller, &name).await
+    respond_with_user(&app, caller, &name).await
 }
 
 /// Replaces a user's default token, which is refused from then on.
@@ -258,7 +258,7 @@ pub(crate) async fn make_token(
     };
     let UserTokenCreate { ttl_s, never_expires } = wanted.map(|wanted| wanted.0).unwrap_or_default();
     let present = app.controller.users().get(&name).and_then(|user| user.expires);
-    let lifetime = match (lifetime(&app, ttl_s).await?, never_expires) {
+    let lifetime = match (validate_lifetime(&app, ttl_s).await?, never_expires) {
         (Some(_), true) => return Err(bad_request("give either `ttl_s` or `never_expires`").at("ttl_s")),
         // Without an expiry to remove, controllers of any release can apply the command.
         (None, true) => present.map(|_| Millis::NEVER),
@@ -314,18 +314,18 @@ pub(crate) async fn delete(
         name if name == SERVER_USER => UserChange::RevokeServerToken { token: app.guard.server_token() },
         name => UserChange::Remove { name },
     };
-    app.ask(&caller, key, ClientCommand::ChangeUser(delete)).await?;
+    app.execute(&caller, key, ClientCommand::ChangeUser(delete)).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
 /// Changes a user, without an idempotency key: the change does the same when it is sent again, or is refused.
 async fn change(app: &App, caller: &Caller, change: UserChange) -> ApiResult<()> {
     let command = ClientCommand::ChangeUser(change).requested_by(caller.requester());
-    app.controller.ask_leader(None, command).await?;
+    app.controller.execute_on_leader(None, command).await?;
     Ok(())
 }
 
-async fn answer(app: &App, caller: Caller, name: &str) -> ApiResult {
+async fn respond_with_user(app: &App, caller: Caller, name: &str) -> ApiResult {
     let wanted = name.to_owned();
     let view = app.read(move |core| {
         let users = core.state().users();
@@ -368,7 +368,7 @@ fn check_rate(requests_per_second: Option<u32>) -> ApiResult<()> {
     }
 }
 
-pub(super) async fn lifetime(app: &App, ttl_s: Option<u64>) -> ApiResult<Option<Millis>> {
+pub(super) async fn validate_lifetime(app: &App, ttl_s: Option<u64>) -> ApiResult<Option<Millis>> {
     let Some(seconds) = ttl_s else { return Ok(None) };
     if !(1..=MAX_TTL_S).contains(&seconds) {
         let detail = format!("ttl_s: give 1 to {MAX_TTL_S} seconds, which is ten years");

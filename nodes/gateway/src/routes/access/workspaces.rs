@@ -41,12 +41,12 @@ pub(crate) async fn put(
     let workspace = name.into_inner();
     let WorkspaceLimits { max_running, max_open } = wanted.into_inner().0;
     let limits = RunLimits { max_running, max_open };
-    app.ask(&caller, key, ClientCommand::SetWorkspace { workspace: workspace.clone(), limits }).await?;
-    answer(&app, workspace).await
+    app.execute(&caller, key, ClientCommand::SetWorkspace { workspace: workspace.clone(), limits }).await?;
+    respond_with_workspace(&app, workspace).await
 }
 
 /// The workspace after a change.
-pub(super) async fn answer(app: &App, workspace: String) -> ApiResult {
+pub(super) async fn respond_with_workspace(app: &App, workspace: String) -> ApiResult {
     let found = app
         .read(move |core| match core.state().workspaces().find(|known| *known.name == *workspace) {
             Some(known) => Ok(view(known)),

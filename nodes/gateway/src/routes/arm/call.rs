@@ -6,7 +6,7 @@ use crate::guard::SessionGrant;
 use crate::idempotency_key;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::relay::{LocalRoutes, RequestHead};
-use crate::request_memory::received;
+use crate::request_memory::take_received_body;
 use crate::routes::mlflow::check::is_workspace;
 use crate::routes::portal::sessions;
 use crate::routes::table;
@@ -60,7 +60,7 @@ impl ArmCall {
         }
         let query = web::Query::from_query(request.query_string());
         let query = query.map_err(|error| bad_request(format!("invalid query: {error}")))?.0;
-        let bytes = received(payload).await?;
+        let bytes = take_received_body(payload).await?;
         let body =
             json_or_null(&bytes).map_err(|error| bad_request(format!("the body is no JSON: {error}")))?;
         let caller = Caller::extract(&request).await?;
@@ -83,7 +83,7 @@ impl ArmCall {
 
     /// Calls a route below `/api/v1` as the same user, in the request's workspace. Names in `target` need [`escape`].
     pub(crate) async fn respond(&self, method: Method, target: &str, body: &Value) -> ApiResult {
-        let target = self.scoped(target);
+        let target = self.scope_url(target);
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_LENGTH, body.len().into());
@@ -96,11 +96,11 @@ impl ArmCall {
             headers
                 .insert(idempotency_key::HEADER, HeaderValue::try_from(key.to_string()).map_err(internal)?);
         }
-        let head = RequestHead::inner(method, &target, headers, self.caller.clone())?;
+        let head = RequestHead::new_internal(method, &target, headers, self.caller.clone())?;
         if let Some(route) = table::find(&head.method, head.path()) {
             sessions::check_route(&self.app, given, route)?;
         }
-        let response = Box::pin(self.routes.answer(&head, Payload::from(web::Bytes::from(body)))).await;
+        let response = Box::pin(self.routes.respond(&head, Payload::from(web::Bytes::from(body)))).await;
         if response.status().is_success() {
             return Ok(response);
         }
@@ -139,7 +139,7 @@ impl ArmCall {
         Ok(grant)
     }
 
-    fn scoped(&self, target: &str) -> String {
+    fn scope_url(&self, target: &str) -> String {
         match (self.workspace.as_str(), target.contains('?')) {
             ("", _) => format!("/api/v1{target}"),
             (workspace, true) => format!("/api/v1{target}&workspace={workspace}"),
@@ -153,7 +153,7 @@ impl ArmCall {
     }
 
     /// Answers with a page of a list.
-    pub(crate) fn page(&self, items: Vec<Value>, next: Option<String>) -> ApiResult {
+    pub(crate) fn respond_with_page(&self, items: Vec<Value>, next: Option<String>) -> ApiResult {
         let link = next.map(|next| {
             let kept = self.query.iter().filter(|(name, _)| *name != CURSOR);
             let kept: Vec<_> =

@@ -1,7 +1,7 @@
 //! Batch endpoints and their deployments: the default, pinned jobs, and invocations.
 
 use super::keep_only_latest;
-use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut, typed};
+use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut, parse_definition};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -12,7 +12,7 @@ use crate::routes::runs::submit::queue_run;
 use actix_web::{HttpResponse, post, web};
 use serde_json::{Value, json};
 use tidegate_admission::{
-    AdmissionError, AdmissionFault, CheckedDefinition, Submissions, SubmitPurpose, references_of_any,
+    AdmissionError, AdmissionFault, CheckedDefinition, Submissions, SubmitPurpose, collect_references,
 };
 use tidegate_api::{
     AssetPut, BatchDeploymentDefinition, BatchEndpointDefinition, BatchInvocation, SubmitAnswer,
@@ -46,7 +46,7 @@ impl BatchEndpoint {
         serde_json::from_slice(&self.assets.find(key)?.version(LATEST)?.definition).ok()
     }
 
-    fn definition(&self) -> ApiResult<Value> {
+    fn require_definition(&self) -> ApiResult<Value> {
         self.definition_of(&self.key).ok_or_else(|| {
             let name = &self.key.name;
             not_found(format!(
@@ -65,12 +65,12 @@ impl BatchEndpoint {
     }
 
     /// The name of the default deployment, if that exists.
-    fn chosen(&self) -> Option<&str> {
+    fn default_deployment(&self) -> Option<&str> {
         let definition = self.definition_of(&self.key)?;
         self.deployments().into_iter().find(|name| definition["defaults"]["deployment_name"] == *name)
     }
 
-    fn lacks(&self, deployment: Option<&str>) -> ApiError {
+    fn missing_deployment(&self, deployment: Option<&str>) -> ApiError {
         let name = &self.key.name;
         let known = self.deployments().join(", ");
         let what =
@@ -97,11 +97,15 @@ pub(crate) async fn invoke(
     let BatchInvocation { name: run, deployment, inputs } = wanted.into_inner().0;
     let mut endpoint = BatchEndpoint::of(&app, &scope.name(), &name).await?;
     endpoint.key.name = name.into_inner();
-    endpoint.definition()?;
-    let chosen = deployment.as_deref().or(endpoint.chosen()).ok_or_else(|| endpoint.lacks(None))?;
+    endpoint.require_definition()?;
+    let chosen = deployment
+        .as_deref()
+        .or(endpoint.default_deployment())
+        .ok_or_else(|| endpoint.missing_deployment(None))?;
     let found = endpoint.definition_of(&endpoint.deployment_key(chosen));
-    let mut job =
-        PipelineDocument::from_json(found.ok_or_else(|| endpoint.lacks(Some(chosen)))?["job"].take());
+    let mut job = PipelineDocument::from_json(
+        found.ok_or_else(|| endpoint.missing_deployment(Some(chosen)))?["job"].take(),
+    );
     job.invoke(&endpoint.key.name, chosen, inputs).map_err(|error| bad_spec("", &[error]))?;
     let request = SubmitRequest { name: run, ..request(&endpoint.key, job) };
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
@@ -120,7 +124,7 @@ impl KindHandler for BatchEndpointKind {
     }
 
     fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        CheckedDefinition::new(&typed::<BatchEndpointDefinition>(definition)?, Vec::new())
+        CheckedDefinition::new(&parse_definition::<BatchEndpointDefinition>(definition)?, Vec::new())
     }
 
     fn prepare<'a>(
@@ -159,10 +163,10 @@ impl KindHandler for BatchDeploymentKind {
     }
 
     fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        let deployment: BatchDeploymentDefinition = typed(definition)?;
+        let deployment: BatchDeploymentDefinition = parse_definition(definition)?;
         let wrong = |error| AdmissionFault::Spec { prefix: "definition.job.", errors: vec![error] };
         PipelineDocument::from_json(deployment.job.clone()).check_deployment().map_err(wrong)?;
-        CheckedDefinition::new(&deployment, references_of_any(&deployment.job, "definition.job")?)
+        CheckedDefinition::new(&deployment, collect_references(&deployment.job, "definition.job")?)
     }
 
     fn prepare<'a>(
@@ -186,7 +190,7 @@ impl KindHandler for BatchDeploymentKind {
             let Some((_, name)) = call.asset.name.split_once('.') else { return Ok(()) };
             let endpoint = BatchEndpoint::of(call.app, &call.asset.workspace, &call.asset.name).await?;
             // An endpoint that has named its default waits for that one.
-            if !endpoint.definition()?["defaults"]["deployment_name"].is_null() {
+            if !endpoint.require_definition()?["defaults"]["deployment_name"].is_null() {
                 return Ok(());
             }
             set_defaults(call, key, &endpoint, json!({"deployment_name": name})).await
@@ -197,7 +201,10 @@ impl KindHandler for BatchDeploymentKind {
     fn before_delete<'a>(&self, call: AssetCall<'a>, key: IdempotencyKey) -> HookFuture<'a, ()> {
         Box::pin(async move {
             let endpoint = BatchEndpoint::of(call.app, &call.asset.workspace, &call.asset.name).await?;
-            if endpoint.chosen().is_none_or(|chosen| endpoint.deployment_key(chosen) != *call.asset) {
+            if endpoint
+                .default_deployment()
+                .is_none_or(|chosen| endpoint.deployment_key(chosen) != *call.asset)
+            {
                 return Ok(());
             }
             if endpoint.deployments().len() > 1 {
@@ -247,7 +254,7 @@ fn complete_defaults(
     match defaults["deployment_name"].as_str() {
         // A new endpoint may name the deployment that comes next.
         Some(name) if purpose == SubmitPurpose::Run && !known.is_empty() && !known.contains(&name) => {
-            Err(endpoint.lacks(Some(name)).at("definition.defaults.deployment_name"))
+            Err(endpoint.missing_deployment(Some(name)).at("definition.defaults.deployment_name"))
         }
         _ => Ok(()),
     }
@@ -262,7 +269,7 @@ async fn complete_deployment(
     let AssetCall { app, caller, asset } = call;
     let endpoint = BatchEndpoint::of(app, &asset.workspace, &asset.name).await?;
     let pinned = async {
-        endpoint.definition()?;
+        endpoint.require_definition()?;
         pin(app, caller, &endpoint, &mut wanted.definition["job"]).await
     };
     match Box::pin(pinned).await {
@@ -319,8 +326,9 @@ async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Val
 
 /// Only an MLflow model can do without a script, and it brings its environment.
 async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> ApiResult<()> {
-    let may_read =
-        async |digest| ApiResult::Ok(app.admission.foreign(caller.user(), &[digest]).await?.is_empty());
+    let may_read = async |digest| {
+        ApiResult::Ok(app.admission.find_unreadable(caller.user(), &[digest]).await?.is_empty())
+    };
     let address = job["inputs"]["model"]["path"].as_str().and_then(|path| path.strip_prefix("tree:"));
     let Some(digest) = address.and_then(|address| address.parse::<Digest>().ok()) else { return Ok(()) };
     // Admission refuses content that is missing, unless this is a dry run before the upload.
@@ -354,14 +362,14 @@ async fn set_defaults(
     endpoint: &BatchEndpoint,
     defaults: Value,
 ) -> ApiResult<()> {
-    let mut definition = endpoint.definition()?;
+    let mut definition = endpoint.require_definition()?;
     definition["defaults"] = defaults;
     let change = AssetChange::Put {
         version: None,
         definition: definition.to_string().into_bytes(),
         blobs: Vec::new(),
     };
-    call.app.ask(call.caller, key.part(2), command(endpoint.key.clone(), change)).await?;
+    call.app.execute(call.caller, key.part(2), command(endpoint.key.clone(), change)).await?;
     keep_only_latest(call.app, &endpoint.key).await
 }
 

@@ -2,7 +2,7 @@
 
 use super::kind::{DefinitionSchema, KindHandler};
 use serde_json::Value;
-use tidegate_admission::{AdmissionError, AdmissionFault, CheckedDefinition, references_of_any};
+use tidegate_admission::{AdmissionError, AdmissionFault, CheckedDefinition, collect_references};
 use tidegate_scheduler::asset::ComponentKind;
 use tidegate_spec::PipelineDocument;
 
@@ -26,6 +26,6 @@ impl KindHandler for ComponentKind {
         let document = PipelineDocument::from_json(keys.into());
         let wrong = |error| AdmissionFault::Spec { prefix: "definition.", errors: vec![error] };
         document.check_component().map_err(wrong)?;
-        CheckedDefinition::new(&document.json, references_of_any(&document.json, "definition")?)
+        CheckedDefinition::new(&document.json, collect_references(&document.json, "definition")?)
     }
 }

@@ -3,7 +3,7 @@
 pub(crate) mod files;
 
 use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut};
-use super::shown_definition;
+use super::redact_definition;
 use crate::app::App;
 use crate::history_view;
 use crate::problem::{ApiError, ApiResult, internal};
@@ -52,7 +52,7 @@ impl KindHandler for DataAssetKind {
     }
 
     fn complete_view(&self, view: &mut AssetView, version: &AssetVersion) {
-        view.definition = shown_definition(version).ok();
+        view.definition = redact_definition(version).ok();
     }
 }
 
@@ -73,7 +73,7 @@ fn may_come_later(fault: &ReconcileFault) -> bool {
     (status = 200, description = "The runs", body = DataLineage),
 ))]
 #[get("/api/v1/data/{name}/versions/{version}/runs")]
-pub(crate) async fn lineage(
+pub(crate) async fn get_lineage(
     app: web::Data<App>,
     path: web::Path<(String, String)>,
     scope: web::Query<WorkspaceQuery>,
@@ -93,7 +93,7 @@ pub(crate) async fn lineage(
         ..RunFilter::default()
     };
     let runs =
-        history_view::query(&app, move |history| Ok(history.runs(&filter, None, LISTED_RUNS)?)).await?;
+        history_view::query(&app, move |history| Ok(history.list_runs(&filter, None, LISTED_RUNS)?)).await?;
     let used_by = runs.items.into_iter().map(|row| DataUse {
         name: row.submit.name,
         state: row.ending.map(|ending| match ending {

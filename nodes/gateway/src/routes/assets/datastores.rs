@@ -1,7 +1,7 @@
 //! Datastores, and the one that is part of every workspace.
 
 use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut};
-use super::shown_definition;
+use super::redact_definition;
 use crate::problem::{ApiResult, bad_request};
 use serde_json::{Value, json};
 use tidegate_admission::{AdmissionError, CheckedDefinition, SubmitPurpose, read_datastore};
@@ -37,8 +37,11 @@ impl KindHandler for DatastoreKind {
             if wanted.version.is_some() {
                 return Err(bad_request("a datastore has no versions; remove the key").at("version"));
             }
-            let secrets =
-                app.admission.data_places(&asset.workspace).await?.check_datastore(&wanted.definition)?;
+            let secrets = app
+                .admission
+                .load_data_places(&asset.workspace)
+                .await?
+                .check_datastore(&wanted.definition)?;
             // A client stores the credentials of a file after its dry run.
             if purpose == SubmitPurpose::Run {
                 app.admission.check_secrets(&asset.workspace, secrets.into_iter().collect()).await?;
@@ -52,7 +55,7 @@ impl KindHandler for DatastoreKind {
     }
 
     fn complete_view(&self, view: &mut AssetView, version: &AssetVersion) {
-        view.definition = shown_definition(version).ok();
+        view.definition = redact_definition(version).ok();
     }
 
     fn lists_earlier_versions(&self) -> bool {

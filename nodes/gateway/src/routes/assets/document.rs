@@ -16,7 +16,7 @@ pub(super) fn list(kind: AssetKind) -> Operation {
         .summary(Some(format!(
             "Lists the {all} of a workspace with all their versions, without their definitions."
         )))
-        .response("200", answer(&format!("All {all} of the workspace"), &page_name(kind)))
+        .response("200", json_response(&format!("All {all} of the workspace"), &page_name(kind)))
         .build()
 }
 
@@ -30,7 +30,7 @@ pub(super) fn show(kind: AssetKind) -> Operation {
     .summary(Some(format!(
         "Shows a version of {one} with its definition. The version `latest` is the one that was added last."
     )))
-    .response("200", answer("The version", &name(kind, "View")))
+    .response("200", json_response("The version", &name(kind, "View")))
     .build()
 }
 
@@ -38,8 +38,8 @@ pub(super) fn put(kind: AssetKind) -> Operation {
     with_definition(kind, format!("put_{kind}"))
         .summary(Some(format!("Adds a version of {}.", kind.with_article())))
         .description(Some("A version never changes: another definition for it is refused."))
-        .response("201", answer("The version was added", &name(kind, "View")))
-        .response("200", answer("The version existed with this definition", &name(kind, "View")))
+        .response("201", json_response("The version was added", &name(kind, "View")))
+        .response("200", json_response("The version existed with this definition", &name(kind, "View")))
         .build()
 }
 
@@ -50,7 +50,7 @@ pub(super) fn dry_run(kind: AssetKind) -> Operation {
             kind.with_article()
         )))
         .description(Some("The definition may name content that is not stored yet."))
-        .response("200", answer("The version would be accepted", &PutPreview::name()))
+        .response("200", json_response("The version would be accepted", &PutPreview::name()))
         .build()
 }
 
@@ -106,7 +106,7 @@ fn with_definition(kind: AssetKind, id: String) -> OperationBuilder {
         .request_body(Some(body.required(Some(Required::True)).build()))
 }
 
-fn answer(description: &str, schema: &str) -> Response {
+fn json_response(description: &str, schema: &str) -> Response {
     ResponseBuilder::new().description(description).content("application/json", json(schema)).build()
 }
 
@@ -116,8 +116,8 @@ fn json(schema: &str) -> Content {
 
 /// Such as `EnvironmentView`.
 fn name(kind: AssetKind, suffix: &str) -> String {
-    let words = kind.name.split('-').map(|word| word[..1].to_uppercase() + &word[1..]);
-    words.collect::<String>() + suffix
+    let parts = kind.name.split('-').map(|part| part[..1].to_uppercase() + &part[1..]);
+    parts.collect::<String>() + suffix
 }
 
 fn page_name(kind: AssetKind) -> String {

@@ -14,7 +14,7 @@ use crate::problem::{ApiResult, bad_spec, not_found};
 use crate::routes::parameters::WorkspaceQuery;
 use crate::serving::proxy::KEY_PREFIX;
 use actix_web::{HttpResponse, delete, post, web};
-use apply::{conflict, label, owned, traffic_labels};
+use apply::{build_traffic_labels, conflict, label, load_owned};
 use data_encoding::HEXLOWER;
 use serde_json::json;
 use tidegate_api::{EndpointKey, EndpointStatus, TrafficChange};
@@ -41,13 +41,13 @@ pub(crate) async fn set_traffic(
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<TrafficChange>,
 ) -> ApiResult {
-    let (table, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
+    let (table, endpoint) = load_owned(&app, &caller, &scope.name(), &name).await?;
     let spec =
         EndpointSpec::from_json(&json!(wanted.into_inner().0)).map_err(|error| bad_spec("", &[error]))?;
-    let labels = traffic_labels(&spec, &table, Some(&endpoint), false)?;
-    app.ask(&caller, key, command(endpoint.key.clone(), AssetChange::Label { version: None, labels }))
+    let labels = build_traffic_labels(&spec, &table, Some(&endpoint), false)?;
+    app.execute(&caller, key, command(endpoint.key.clone(), AssetChange::Label { version: None, labels }))
         .await?;
-    status::answer(&app, &scope, &name).await
+    status::respond_with_status(&app, &scope, &name).await
 }
 
 /// Makes a key for an endpoint. It is shown only now; earlier keys remain valid.
@@ -62,7 +62,7 @@ pub(crate) async fn create_key(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let (_, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
+    let (_, endpoint) = load_owned(&app, &caller, &scope.name(), &name).await?;
     if !endpoint.spec.takes_keys {
         return Err(conflict(format!(
             "endpoint {name} takes the tokens of users; apply it with `auth_mode: key` first"
@@ -78,7 +78,7 @@ pub(crate) async fn create_key(
     let change = label(&format!("{KEY}{id}"), Some(Digest::of(key.as_bytes()).to_string()));
     // Without an idempotency key: a repeated request has another secret, which must be stored too.
     app.controller
-        .ask_leader(None, command(endpoint.key.clone(), change).requested_by(caller.requester()))
+        .execute_on_leader(None, command(endpoint.key.clone(), change).requested_by(caller.requester()))
         .await?;
     app.serving.refresh(&app.controller).await?;
     Ok(HttpResponse::Created().json(EndpointKey { id, key }))
@@ -98,14 +98,14 @@ pub(crate) async fn revoke_key(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let (name, id) = path.into_inner();
-    let (_, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
+    let (_, endpoint) = load_owned(&app, &caller, &scope.name(), &name).await?;
     // A repeated request finds the key revoked, and gets its first answer from the core.
     if !endpoint.key_ids().any(|known| known == id) && app.earlier_outcome(key).await?.is_none() {
         return Err(not_found(format!(
             "endpoint {name} has no key with this id; `tidegate endpoint show {name}` lists them"
         )));
     }
-    app.ask(&caller, key, command(endpoint.key.clone(), label(&format!("{KEY}{id}"), None))).await?;
+    app.execute(&caller, key, command(endpoint.key.clone(), label(&format!("{KEY}{id}"), None))).await?;
     app.serving.refresh(&app.controller).await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -128,12 +128,14 @@ pub(crate) async fn remove(
     if app.earlier_outcome(key).await?.is_some() {
         return Ok(HttpResponse::NoContent().finish());
     }
-    let (table, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
-    for deployment in table.deployments_of(&endpoint).filter(|deployment| !deployment.stored.is_deleted()) {
-        let mark = command(deployment.stored.key.clone(), label(DELETED, Some(String::new())));
-        app.controller.ask_leader(None, mark.requested_by(caller.requester())).await?;
+    let (table, endpoint) = load_owned(&app, &caller, &scope.name(), &name).await?;
+    for deployment in
+        table.endpoint_deployments(&endpoint).filter(|deployment| !deployment.stored.is_deleted())
+    {
+        let marker = command(deployment.stored.key.clone(), label(DELETED, Some(String::new())));
+        app.controller.execute_on_leader(None, marker.requested_by(caller.requester())).await?;
     }
-    app.ask(&caller, key, command(endpoint.key.clone(), AssetChange::Delete { version: None })).await?;
+    app.execute(&caller, key, command(endpoint.key.clone(), AssetChange::Delete { version: None })).await?;
     app.serving.refresh(&app.controller).await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -152,7 +154,7 @@ pub(crate) async fn remove_deployment(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let (of, name) = apply::split(&name)?;
-    let (table, endpoint) = owned(&app, &caller, &scope.name(), of).await?;
+    let (table, endpoint) = load_owned(&app, &caller, &scope.name(), of).await?;
     let asset = endpoint.deployment_key(name);
     if !table.deployments.contains_key(&asset) && app.earlier_outcome(key).await?.is_none() {
         return Err(Refusal::unknown_asset(&asset, None).into());
@@ -162,7 +164,7 @@ pub(crate) async fn remove_deployment(
             "deployment {name} has traffic; first take it away with `tidegate endpoint traffic {of}`, or delete the whole endpoint"
         )));
     }
-    app.ask(&caller, key, command(asset, label(DELETED, Some(String::new())))).await?;
+    app.execute(&caller, key, command(asset, label(DELETED, Some(String::new())))).await?;
     app.serving.refresh(&app.controller).await?;
     Ok(HttpResponse::NoContent().finish())
 }

@@ -121,7 +121,7 @@ impl DefinitionSchema {
 }
 
 /// Reads a definition into its type.
-pub(super) fn typed<T: DeserializeOwned>(definition: &Value) -> Result<T, AdmissionError> {
+pub(super) fn parse_definition<T: DeserializeOwned>(definition: &Value) -> Result<T, AdmissionError> {
     T::deserialize(definition)
         .map_err(|error| AdmissionError::new(AdmissionFault::Definition(error.to_string()), "definition"))
 }

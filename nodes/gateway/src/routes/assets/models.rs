@@ -8,13 +8,13 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiResult, bad_request, not_found};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::routes::runs::outputs::file_or_entries;
+use crate::routes::runs::outputs::serve_file_or_entries;
 use actix_web::{HttpResponse, get, post, web};
 use serde_json::Value;
 use tidegate_admission::model::{self, ALIAS};
 use tidegate_admission::{AdmissionError, CheckedDefinition, SubmitPurpose, check_model};
 use tidegate_api::{AssetPut, AssetView, ModelChange, ModelDefinition};
-use tidegate_reconcile::assets::models::{complete, labels};
+use tidegate_reconcile::assets::models::{build_label_changes, complete};
 use tidegate_reconcile::assets::{command, owners};
 use tidegate_reconcile::runs::outputs;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST, ModelKind};
@@ -45,7 +45,7 @@ impl KindHandler for ModelKind {
     fn complete_view(&self, view: &mut AssetView, version: &AssetVersion) {
         view.is_prompt = model::is_prompt(&version.labels);
         // One unreadable version must not fail a whole list.
-        let Ok(stored) = model::stored(version) else { return };
+        let Ok(stored) = model::parse_definition(version) else { return };
         view.lacks_files = stored.path.is_none();
         if let Some(lineage) = stored.lineage {
             view.run = lineage.run;
@@ -77,7 +77,7 @@ pub(crate) async fn set(
     let aliases = std::mem::take(&mut wanted.aliases);
     let mut changes =
         aliases.iter().map(|alias| move_alias(alias, &version)).collect::<ApiResult<Vec<_>>>()?;
-    let labels = labels(wanted)?;
+    let labels = build_label_changes(wanted)?;
     if !labels.is_empty() {
         changes.insert(0, AssetChange::Label { version: Some(version.clone()), labels });
     }
@@ -85,7 +85,7 @@ pub(crate) async fn set(
         owners::permit(&app, &caller, &asset, change).await?;
     }
     for (position, change) in changes.into_iter().enumerate() {
-        app.ask(&caller, key.part(position), command(asset.clone(), change)).await?;
+        app.execute(&caller, key.part(position), command(asset.clone(), change)).await?;
     }
     Ok(HttpResponse::Ok()
         .json(app.read(move |core| find(&ModelKind, core.state(), &asset, &version)).await??))
@@ -110,16 +110,17 @@ pub(crate) async fn show_file(
     let assets = app.read(|core| core.state().assets().clone()).await?;
     let (_, found) = locate(&assets, &asset, &version)?;
     let what = format!("model {name}:{}", found.version);
-    let digest = model::stored(found)?.path.and_then(|address| address.strip_prefix("tree:")?.parse().ok());
+    let digest =
+        model::parse_definition(found)?.path.and_then(|address| address.strip_prefix("tree:")?.parse().ok());
     let digest = digest.ok_or_else(|| not_found(format!("the files of {what} are not stored here")))?;
     let (tree, _memory) = outputs::tree(&app, digest).await?;
-    file_or_entries(&app, &tree, &path, &what).await
+    serve_file_or_entries(&app, &tree, &path, &what).await
 }
 
 pub(crate) fn check_alias(alias: &str) -> ApiResult<()> {
     let why = if alias.is_empty() {
         "Registered model alias name cannot be empty.".to_owned()
-    } else if !alias.chars().all(|letter| letter.is_alphanumeric() || "_-".contains(letter)) {
+    } else if !alias.chars().all(|c| c.is_alphanumeric() || "_-".contains(c)) {
         format!(
             "Invalid alias name: '{alias:.300}'. Names may only contain alphanumerics, underscores (_), and dashes (-)."
         )

@@ -1,6 +1,6 @@
 //! Schedules: their definitions, their pause, and their times.
 
-use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut, typed};
+use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut, parse_definition};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
@@ -8,13 +8,13 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::live_view::LiveRun;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::routes::runs::resubmit::{copy_command, document_of, remove_shell};
+use crate::routes::runs::resubmit::{copy_command, load_document, remove_shell};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use tidegate_admission::{
-    AdmissionError, AdmissionFault, CheckedDefinition, Submissions, SubmitPurpose, reference,
-    references_of_any,
+    AdmissionError, AdmissionFault, CheckedDefinition, Submissions, SubmitPurpose, collect_references,
+    parse_reference,
 };
 use tidegate_api::{AssetPut, JobCopy, Page, ScheduleDefinition, ScheduleStatus, ScheduleTriggered};
 use tidegate_reconcile::admit_request;
@@ -37,12 +37,12 @@ impl KindHandler for ScheduleKind {
 
     /// A schedule keeps the content of its job. What the job names is pinned only when it is due.
     fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        let schedule: ScheduleDefinition = typed(definition)?;
+        let schedule: ScheduleDefinition = parse_definition(definition)?;
         Trigger::from_json(&schedule.trigger)
             .map_err(|error| AdmissionFault::Spec { prefix: "definition.trigger.", errors: vec![error] })?;
-        let mut references = references_of_any(&schedule.create_job, "definition.create_job")?;
+        let mut references = collect_references(&schedule.create_job, "definition.create_job")?;
         if let Some(times) = schedule.create_job["tidegate"]["code_times"].as_str() {
-            references.push(reference(
+            references.push(parse_reference(
                 "definition.create_job.tidegate.code_times".to_owned(),
                 &DataPath::parse(times),
             )?);
@@ -70,7 +70,7 @@ impl KindHandler for ScheduleKind {
     (status = 200, description = "All schedules of the workspace", body = Page<ScheduleStatus>),
 ))]
 #[get("/api/v1/schedules:status")]
-pub(crate) async fn statuses(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+pub(crate) async fn list_statuses(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
     let workspace = scope.name();
     let assets = app.read(|core| core.state().assets().clone()).await?;
     let mut all = Vec::new();
@@ -87,12 +87,12 @@ pub(crate) async fn statuses(app: web::Data<App>, scope: web::Query<WorkspaceQue
     (status = 200, description = "Its times", body = ScheduleStatus),
 ))]
 #[get("/api/v1/schedules/{name}/status")]
-pub(crate) async fn status(
+pub(crate) async fn get_status(
     app: web::Data<App>,
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    answer(&app, &key_of(&scope, &name)).await
+    respond_with_status(&app, &key_of(&scope, &name)).await
 }
 
 /// Pauses a schedule. Its runs go on.
@@ -154,7 +154,7 @@ pub(crate) async fn run_now(
     if app.read(move |core| core.state().find_run(&asset.workspace, &known).is_none()).await? {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
         let job = admit_request(&app, &caller, &submissions, wanted, &String::new).await?.job;
-        app.ask(&caller, key, ClientCommand::SubmitJob(job)).await?;
+        app.execute(&caller, key, ClientCommand::SubmitJob(job)).await?;
     }
     Ok(HttpResponse::Ok().json(ScheduleTriggered { run }))
 }
@@ -174,7 +174,7 @@ pub(crate) async fn remove(
 ) -> ApiResult {
     let asset = key_of(&scope, &name);
     require_owner(&app, &caller, &asset).await?;
-    app.ask(&caller, key, command(asset, AssetChange::Delete { version: None })).await?;
+    app.execute(&caller, key, command(asset, AssetChange::Delete { version: None })).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -182,7 +182,7 @@ fn key_of(scope: &WorkspaceQuery, name: &str) -> AssetKey {
     AssetKey::new(&scope.name(), AssetKind::SCHEDULE, name)
 }
 
-async fn answer(app: &App, asset: &AssetKey) -> ApiResult {
+async fn respond_with_status(app: &App, asset: &AssetKey) -> ApiResult {
     let schedule = StoredSchedule::load(&app.controller, asset).await?;
     let schedule = schedule.ok_or_else(|| Refusal::unknown_asset(asset, None))?;
     Ok(HttpResponse::Ok().json(schedule.status(&app.controller)))
@@ -196,15 +196,16 @@ async fn set_paused(
     paused: bool,
 ) -> ApiResult {
     // Resuming a schedule that is not paused would drop a time that is due.
-    if owned(app, caller, &asset).await?.is_some_and(|schedule| schedule.is_paused() != paused) {
+    if load_owned(app, caller, &asset).await?.is_some_and(|schedule| schedule.is_paused() != paused) {
         let labels = [(PAUSED.to_owned(), paused.then(String::new))].into();
-        app.ask(caller, key, command(asset.clone(), AssetChange::Label { version: None, labels })).await?;
+        app.execute(caller, key, command(asset.clone(), AssetChange::Label { version: None, labels }))
+            .await?;
     }
-    answer(app, &asset).await
+    respond_with_status(app, &asset).await
 }
 
 /// A schedule that the caller may change, if it exists.
-async fn owned(app: &App, caller: &Caller, asset: &AssetKey) -> ApiResult<Option<StoredSchedule>> {
+async fn load_owned(app: &App, caller: &Caller, asset: &AssetKey) -> ApiResult<Option<StoredSchedule>> {
     require_owner(app, caller, asset).await?;
     Ok(StoredSchedule::load(&app.controller, asset).await?)
 }
@@ -213,7 +214,7 @@ async fn owned(app: &App, caller: &Caller, asset: &AssetKey) -> ApiResult<Option
 async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     let AssetCall { app, caller, asset } = call;
     let Some(keys) = wanted.definition.as_object_mut() else { return Ok(()) };
-    let is_new = owned(app, caller, asset).await?.is_none();
+    let is_new = load_owned(app, caller, asset).await?.is_none();
     let trigger = keys.get("trigger").and_then(|trigger| Trigger::from_json(trigger).ok());
     if is_new && trigger.is_some_and(|trigger| trigger.times_after(now(), now()).next().is_none()) {
         let why = "no time of this trigger is to come; check its days and its `end_time`";
@@ -232,7 +233,7 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     let Some(job) = keys.get_mut("create_job") else { return Ok(()) };
     let named = job.as_object_mut().and_then(|overrides| overrides.shift_remove("job"));
     if let Some(named) = named.or_else(|| job.is_string().then(|| std::mem::replace(job, json!({})))) {
-        let (mut copy, owner) = job_of_run(app, &asset.workspace, &named).await?;
+        let (mut copy, owner) = load_run_job(app, &asset.workspace, &named).await?;
         // An overridden command could print the owner's passwords. Admission refuses hidden ones, so the overrides must
         // replace them.
         if principal::user_of(&owner) != principal::user_of(caller.user()) {
@@ -266,7 +267,7 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
 }
 
 /// The job of `azureml:RUN`, without the runs that it waited for, and the run's owner. Its passwords are not hidden.
-pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> ApiResult<(Value, String)> {
+pub(crate) async fn load_run_job(app: &App, workspace: &str, named: &Value) -> ApiResult<(Value, String)> {
     let wrong =
         || bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job");
     let name = named.as_str().and_then(|text| text.strip_prefix("azureml:")).ok_or_else(wrong)?;
@@ -280,7 +281,7 @@ pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> Api
     let (_, body) = history_view::run(app, run.id).await?;
     let mut job = if run.settings.tree.has_steps {
         let shown: Value = serde_json::from_slice(&body).map_err(internal)?;
-        document_of(app, &shown).await?.unwrap_or(shown)
+        load_document(app, &shown).await?.unwrap_or(shown)
     } else {
         let JobCopy { mut job, count, .. } = copy_command(&run, &body)?;
         if let Some(count) = count.filter(|_| job["tidegate"]["array"].is_null()) {

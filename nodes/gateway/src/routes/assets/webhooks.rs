@@ -67,7 +67,7 @@ impl KindHandler for WebhookKind {
     (status = 200, description = "How its deliveries go", body = WebhookStatus),
 ))]
 #[get("/api/v1/webhooks/{name}/status")]
-pub(crate) async fn status(
+pub(crate) async fn get_status(
     app: web::Data<App>,
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,

@@ -2,12 +2,12 @@
 
 mod kinds;
 
-use super::blob::view::{content_uri, folder_uri, stored};
+use super::blob::view::{folder_uri, resolve_content_uri, resolve_stored};
 use super::references::{self, ANONYMOUS};
-use super::{ARCHIVED, is_listed, named, remove, resource, route, signed, text, written};
+use super::{ARCHIVED, add_system_data, build_resource, is_listed, named, remove, resource, route, text};
 use crate::problem::ApiResult;
 use crate::routes::arm::{ArmCall, ok, optional};
-use crate::routes::assets::{await_outputs, locate, shown_definition};
+use crate::routes::assets::{await_outputs, locate, redact_definition};
 use crate::routes::parameters;
 use crate::routes::table::Route;
 use actix_web::http::Method;
@@ -36,7 +36,9 @@ pub(super) fn routes() -> Vec<Route> {
             route(Method::GET, &path(""), Reader, move |call| list(call, collection)),
             route(Method::GET, &path("/{name}"), Reader, move |call| show(call, collection)),
             route(Method::PUT, &path("/{name}"), role, move |call| archive(call, collection)),
-            route(Method::GET, &path("/{name}/versions"), Reader, move |call| versions(call, collection)),
+            route(Method::GET, &path("/{name}/versions"), Reader, move |call| {
+                list_versions(call, collection)
+            }),
             route(Method::GET, &path("/{name}/versions/{version}"), Reader, move |call| {
                 show_version(call, collection)
             }),
@@ -55,13 +57,18 @@ async fn read(call: &ArmCall, kind: AssetKind) -> ApiResult<(Assets, AssetKey)> 
     ))
 }
 
-fn container(call: &ArmCall, collection: &dyn ArmCollection, name: &str, asset: &Asset) -> ApiResult<Value> {
+fn build_container(
+    call: &ArmCall,
+    collection: &dyn ArmCollection,
+    name: &str,
+    asset: &Asset,
+) -> ApiResult<Value> {
     let latest = asset
         .versions()
         .iter()
         .rfind(|version| !version.labels.contains_key(ARCHIVED))
         .or(asset.version(LATEST));
-    let keys = latest.map(|latest| keys_of(collection, latest)).transpose()?.unwrap_or_default();
+    let keys = latest.map(|latest| build_keys(collection, latest)).transpose()?.unwrap_or_default();
     let properties = json!({
         "latestVersion": latest.map(|latest| &latest.version),
         "nextVersion": asset.versions().iter().map(number).max().unwrap_or(0).saturating_add(1).to_string(),
@@ -71,7 +78,7 @@ fn container(call: &ArmCall, collection: &dyn ArmCollection, name: &str, asset: 
     });
     let body =
         resource(call, &format!("{}/{name}", collection.kind().plural), json!({"properties": properties}));
-    Ok(signed(body, None, Timestamp::of(asset.created()).as_ref()))
+    Ok(add_system_data(body, None, Timestamp::of(asset.created()).as_ref()))
 }
 
 async fn list(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
@@ -79,15 +86,15 @@ async fn list(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     let all = assets
         .of_kind(&call.workspace, collection.kind())
         .filter(|(_, asset)| is_listed(&call, asset.labels().contains_key(ARCHIVED)));
-    call.page(
-        all.map(|(name, asset)| container(&call, collection, name, asset)).collect::<ApiResult<_>>()?,
+    call.respond_with_page(
+        all.map(|(name, asset)| build_container(&call, collection, name, asset)).collect::<ApiResult<_>>()?,
         None,
     )
 }
 
 async fn show(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     let (assets, key) = read(&call, collection.kind()).await?;
-    ok(container(&call, collection, &key.name, locate(&assets, &key, LATEST)?.0)?)
+    ok(build_container(&call, collection, &key.name, locate(&assets, &key, LATEST)?.0)?)
 }
 
 async fn archive(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
@@ -110,15 +117,18 @@ async fn label(
 ) -> ApiResult<()> {
     let change = AssetChange::Label { version, labels };
     owners::permit(&call.app, &call.caller, &key, &change).await?;
-    call.app.controller.ask_leader(None, command(key, change).requested_by(call.caller.requester())).await?;
+    call.app
+        .controller
+        .execute_on_leader(None, command(key, change).requested_by(call.caller.requester()))
+        .await?;
     Ok(())
 }
 
 /// The newest first: the SDK takes the first for `@latest`.
-async fn versions(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
+async fn list_versions(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     let (assets, key) = read(&call, collection.kind()).await?;
-    if let Some(body) = built_in(&call, collection, assets.find(&key), "1") {
-        return call.page(vec![body], None);
+    if let Some(body) = find_built_in(&call, collection, assets.find(&key), "1") {
+        return call.respond_with_page(vec![body], None);
     }
     let versions = locate(&assets, &key, LATEST)?.0.versions();
     // Archiving must not break the jobs that name `@latest`.
@@ -128,14 +138,14 @@ async fn versions(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
         (takes_any || is_listed(&call, version.labels.contains_key(ARCHIVED)))
             && call.query("stage").is_none_or(|wanted| stage(version).eq_ignore_ascii_case(wanted))
     };
-    let skipped = parameters::cursor(call.cursor())?.unwrap_or(0) as usize;
-    let top = parameters::cursor(call.query("$top"))?.map_or(usize::MAX, |top| top as usize);
+    let skipped = parameters::parse_cursor(call.cursor())?.unwrap_or(0) as usize;
+    let top = parameters::parse_cursor(call.query("$top"))?.map_or(usize::MAX, |top| top as usize);
     let mut all = versions.iter().rev().filter(is_wanted).take(top).skip(skipped);
     let mut items = Vec::new();
     for version in all.by_ref().take(PAGE) {
-        items.push(view(&call, collection, version).await?);
+        items.push(build_view(&call, collection, version).await?);
     }
-    call.page(items, all.next().map(|_| (skipped + PAGE).to_string()))
+    call.respond_with_page(items, all.next().map(|_| (skipped + PAGE).to_string()))
 }
 
 fn stage(version: &AssetVersion) -> &str {
@@ -146,13 +156,13 @@ async fn show_version(call: ArmCall, collection: &dyn ArmCollection) -> ApiResul
     let version = call.part("version");
     if ANONYMOUS.contains(&call.part("name")) {
         let keys = references::load(&call, version).await?;
-        return ok(body_of(&call, collection, version, keys, json!({"isAnonymous": true})));
+        return ok(build_body(&call, collection, version, keys, json!({"isAnonymous": true})));
     }
     let (assets, key) = read(&call, collection.kind()).await?;
-    if let Some(body) = built_in(&call, collection, assets.find(&key), version) {
+    if let Some(body) = find_built_in(&call, collection, assets.find(&key), version) {
         return ok(body);
     }
-    ok(view(
+    ok(build_view(
         &call,
         collection,
         locate(&assets, &key, if version == "azureml_default" { LATEST } else { version })?.1,
@@ -161,7 +171,7 @@ async fn show_version(call: ArmCall, collection: &dyn ArmCollection) -> ApiResul
 }
 
 /// A version of what Azure ML offers in every workspace, unless an asset has that name.
-fn built_in(
+fn find_built_in(
     call: &ArmCall,
     collection: &dyn ArmCollection,
     registered: Option<&Asset>,
@@ -169,11 +179,11 @@ fn built_in(
 ) -> Option<Value> {
     let keys = collection.built_in(call.part("name")).filter(|_| registered.is_none())?;
     let more = json!({"isArchived": false, "isAnonymous": false});
-    Some(signed(body_of(call, collection, version, keys, more), None, None))
+    Some(add_system_data(build_body(call, collection, version, keys, more), None, None))
 }
 
-fn keys_of(collection: &dyn ArmCollection, version: &AssetVersion) -> ApiResult<Value> {
-    let mut keys = shown_definition(version)?;
+fn build_keys(collection: &dyn ArmCollection, version: &AssetVersion) -> ApiResult<Value> {
+    let mut keys = redact_definition(version)?;
     if collection.has_tags_in_labels() || version.labels.contains_key(RELABELLED) {
         keys["tags"] = labels_below(&version.labels, TAG).collect();
         keys["description"] = json!(version.labels.get(DESCRIPTION));
@@ -181,7 +191,7 @@ fn keys_of(collection: &dyn ArmCollection, version: &AssetVersion) -> ApiResult<
     Ok(keys)
 }
 
-fn body_of(
+fn build_body(
     call: &ArmCall,
     collection: &dyn ArmCollection,
     version: &str,
@@ -195,7 +205,7 @@ fn body_of(
     if let Some(digest) = keys["build"]["path"].as_str().and_then(|path| path.strip_prefix("tree:")) {
         keys["build"]["path"] = folder_uri(digest, "context").into();
     }
-    written(
+    build_resource(
         call,
         &format!("{}/{name}/versions/{version}", collection.kind().plural),
         collection.rest_kind(),
@@ -204,19 +214,23 @@ fn body_of(
     )
 }
 
-async fn view(call: &ArmCall, collection: &dyn ArmCollection, version: &AssetVersion) -> ApiResult<Value> {
-    let mut keys = keys_of(collection, version)?;
+async fn build_view(
+    call: &ArmCall,
+    collection: &dyn ArmCollection,
+    version: &AssetVersion,
+) -> ApiResult<Value> {
+    let mut keys = build_keys(collection, version)?;
     let mut more = json!({"isArchived": version.labels.contains_key(ARCHIVED), "isAnonymous": false});
     if let Some(path) = keys["path"].as_str() {
         let folder = version.labels.get(FOLDER).map_or(collection.kind().name, String::as_str);
         let is_file = keys["is_file"] == true || keys["type"] == "uri_file";
-        keys["path"] = content_uri(call, path, (!is_file).then_some(folder)).await?.into();
+        keys["path"] = resolve_content_uri(call, path, (!is_file).then_some(folder)).await?.into();
         more[format!("{}Uri", collection.kind().name)] = keys["path"].clone();
     }
     collection.add_properties(&mut more, version, &keys);
     let author = version.author(collection.kind());
-    Ok(signed(
-        body_of(call, collection, &version.version, keys, more),
+    Ok(add_system_data(
+        build_body(call, collection, &version.version, keys, more),
         author,
         Timestamp::of(version.added).as_ref(),
     ))
@@ -227,7 +241,7 @@ async fn put(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     remove(&mut keys, "name");
     remove(&mut keys, "version");
     if let Some(context) = keys["build"]["path"].as_str().filter(|path| path.starts_with("azureml:")) {
-        keys["build"]["path"] = stored(&call, context).await?.0.into();
+        keys["build"]["path"] = resolve_stored(&call, context).await?.0.into();
     }
     if ANONYMOUS.contains(&call.part("name")) {
         let version = references::store(&call, &keys).await?;
@@ -245,8 +259,8 @@ async fn put(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     }
     let (assets, key) = read(&call, collection.kind()).await?;
     let known = locate(&assets, &key, version)?.1;
-    let before = labels_of(&keys_of(collection, known)?);
-    let after = labels_of(&keys);
+    let before = extract_labels(&build_keys(collection, known)?);
+    let after = extract_labels(&keys);
     if before != after {
         labels.extend(
             before
@@ -263,7 +277,7 @@ async fn put(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     show_version(call, collection).await
 }
 
-fn labels_of(keys: &Value) -> LabelChanges {
+fn extract_labels(keys: &Value) -> LabelChanges {
     let tags =
         keys["tags"].as_object().into_iter().flatten().map(|(key, value)| (format!("{TAG}{key}"), value));
     let all = tags.chain([(DESCRIPTION.to_owned(), &keys["description"])]);
@@ -275,7 +289,9 @@ async fn is_known(call: &ArmCall, collection: &dyn ArmCollection, keys: &Value) 
     let (assets, key) = read(call, collection.kind()).await?;
     let Some((_, known)) = optional(locate(&assets, &key, call.part("version")))? else { return Ok(false) };
     let mut shown =
-        references::read(call, collection.rest_kind(), &view(call, collection, known).await?).await?.keys;
+        references::read(call, collection.rest_kind(), &build_view(call, collection, known).await?)
+            .await?
+            .keys;
     let mut wanted = keys.clone();
     for key in ["name", "version", "tags", "description", "stage", "is_file"] {
         remove(&mut shown, key);
@@ -285,7 +301,7 @@ async fn is_known(call: &ArmCall, collection: &dyn ArmCollection, keys: &Value) 
 }
 
 /// The name of the folder that the model `azureml:NAME:VERSION` was made of, if the SDK has registered it.
-pub(super) async fn model_folder(call: &ArmCall, model: &Value) -> ApiResult<Option<String>> {
+pub(super) async fn find_model_folder(call: &ArmCall, model: &Value) -> ApiResult<Option<String>> {
     let Some((name, version)) =
         model.as_str().and_then(|text| text.strip_prefix("azureml:")?.split_once([':', '@']))
     else {

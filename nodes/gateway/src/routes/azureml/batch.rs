@@ -2,8 +2,8 @@
 
 use super::online::deployment_name;
 use super::{
-    LOCATION, apply, assets, delete_latest, jobs, latest, list_of, names, references, resource, route, scope,
-    signed, text, written,
+    LOCATION, add_system_data, apply, assets, build_resource, delete_latest, fetch_latest, jobs, list_names,
+    references, resource, respond_with_list, route, scope, text,
 };
 use crate::problem::{ApiResult, bad_spec, not_found};
 use crate::routes::arm::{ArmCall, escape, ok, unsupported};
@@ -35,24 +35,24 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let (keys, added) = latest(call, ENDPOINTS, name).await?;
+async fn load_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
+    let (keys, added) = fetch_latest(call, ENDPOINTS, name).await?;
     let path = format!("batchEndpoints/{name}");
     let more = json!({
         "scoringUri": format!("{}{}/{path}/jobs", call.origin(), scope(call)),
         "defaults": {"deploymentName": keys["defaults"]["deployment_name"]},
     });
-    let mut body = written(call, &path, RestKind::BatchEndpoint, &keys, more);
+    let mut body = build_resource(call, &path, RestKind::BatchEndpoint, &keys, more);
     body["location"] = LOCATION.into();
-    Ok(signed(body, None, added.as_ref()))
+    Ok(add_system_data(body, None, added.as_ref()))
 }
 
 async fn list(call: ArmCall) -> ApiResult {
-    list_of(&call, names(&call, ENDPOINTS).await?, view).await
+    respond_with_list(&call, list_names(&call, ENDPOINTS).await?, load_view).await
 }
 
 async fn show(call: ArmCall) -> ApiResult {
-    ok(view(&call, call.part("name")).await?)
+    ok(load_view(&call, call.part("name")).await?)
 }
 
 async fn put(call: ArmCall) -> ApiResult {
@@ -68,38 +68,42 @@ async fn put(call: ArmCall) -> ApiResult {
 
 /// The default deployment of the request's endpoint, as `ENDPOINT.NAME`.
 async fn default(call: &ArmCall) -> ApiResult<String> {
-    let (keys, _) = latest(call, ENDPOINTS, call.part("name")).await?;
+    let (keys, _) = fetch_latest(call, ENDPOINTS, call.part("name")).await?;
     Ok(format!("{}.{}", call.part("name"), keys["defaults"]["deployment_name"].as_str().unwrap_or_default()))
 }
 
 /// The default comes last, since it can only be deleted last.
-async fn deployments(call: &ArmCall) -> ApiResult<Vec<String>> {
+async fn list_deployment_names(call: &ArmCall) -> ApiResult<Vec<String>> {
     let default = default(call).await?;
-    let mut all = names(call, DEPLOYMENTS).await?;
+    let mut all = list_names(call, DEPLOYMENTS).await?;
     all.retain(|name| name.split('.').next() == Some(call.part("name")));
     all.compact_sort_by_key(|name| *name == default);
     Ok(all)
 }
 
 async fn delete(call: ArmCall) -> ApiResult {
-    for name in deployments(&call).await? {
+    for name in list_deployment_names(&call).await? {
         delete_latest(&call, DEPLOYMENTS, &name).await?;
     }
     delete_latest(&call, ENDPOINTS, call.part("name")).await
 }
 
-async fn deployment_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let (keys, added) = latest(call, DEPLOYMENTS, name).await?;
+async fn load_deployment_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
+    let (keys, added) = fetch_latest(call, DEPLOYMENTS, name).await?;
     let path = format!("batchEndpoints/{}", name.replace('.', "/deployments/"));
-    Ok(signed(written(call, &path, RestKind::BatchDeployment, &keys, Value::Null), None, added.as_ref()))
+    Ok(add_system_data(
+        build_resource(call, &path, RestKind::BatchDeployment, &keys, Value::Null),
+        None,
+        added.as_ref(),
+    ))
 }
 
 async fn list_deployments(call: ArmCall) -> ApiResult {
-    list_of(&call, deployments(&call).await?, deployment_view).await
+    respond_with_list(&call, list_deployment_names(&call).await?, load_deployment_view).await
 }
 
 async fn show_deployment(call: ArmCall) -> ApiResult {
-    ok(deployment_view(&call, &deployment_name(&call)).await?)
+    ok(load_deployment_view(&call, &deployment_name(&call)).await?)
 }
 
 async fn put_deployment(call: ArmCall) -> ApiResult {
@@ -109,7 +113,7 @@ async fn put_deployment(call: ArmCall) -> ApiResult {
     let file = BatchDeploymentFile::from_json(&keys).map_err(|error| bad_spec("", &[error]))?;
     let mut definition = Value::Object(file.labels);
     definition["job"] = file.job.json;
-    if let Some(folder) = assets::model_folder(&call, &keys["model"]).await? {
+    if let Some(folder) = assets::find_model_folder(&call, &keys["model"]).await? {
         definition["job"]["task"]["model_name"] = folder.into();
     }
     apply(&call, DEPLOYMENTS, &deployment_name(&call), definition).await?;
@@ -131,20 +135,22 @@ async fn invoke(call: ArmCall) -> ApiResult {
     let deployment = chosen.rsplit('.').next().filter(|name| !name.is_empty());
     let deployment = deployment
         .ok_or_else(|| not_found(format!("batch endpoint {endpoint} has no default deployment")))?;
-    let mut job = PipelineDocument::from_json(latest(&call, DEPLOYMENTS, &chosen).await?.0["job"].take());
-    let mut inputs = ports(&call, "inputs", &wanted["inputData"]).await?;
+    let mut job =
+        PipelineDocument::from_json(fetch_latest(&call, DEPLOYMENTS, &chosen).await?.0["job"].take());
+    let mut inputs = translate_ports(&call, "inputs", &wanted["inputData"]).await?;
     // The only input of a model's deployment may have any name.
     if let ([(name, _)], 1) = (&job.open_inputs()[..], inputs.len()) {
         inputs = inputs.into_iter().map(|(_, input)| ((*name).to_owned(), input)).collect();
     }
     job.invoke(endpoint, deployment, inputs).map_err(|error| bad_spec("", &[error]))?;
-    apply_overrides(&mut job.json, wanted, ports(&call, "outputs", &wanted["outputData"]).await?)?;
-    let answer = call.send(Method::POST, "/runs", &json!({"name": wanted["name"], "job": job.json})).await?;
-    ok(job_view(&call, answer["name"].as_str().unwrap_or_default(), RunState::Queued))
+    apply_overrides(&mut job.json, wanted, translate_ports(&call, "outputs", &wanted["outputData"]).await?)?;
+    let response =
+        call.send(Method::POST, "/runs", &json!({"name": wanted["name"], "job": job.json})).await?;
+    ok(job_view(&call, response["name"].as_str().unwrap_or_default(), RunState::Queued))
 }
 
 /// Inputs or outputs. Only here does the SDK write their types as `UriFolder` and `MLTable`.
-async fn ports(call: &ArmCall, key: &str, given: &Value) -> ApiResult<Map<String, Value>> {
+async fn translate_ports(call: &ArmCall, key: &str, given: &Value) -> ApiResult<Map<String, Value>> {
     let as_job = json!({"properties": {"jobType": "Command", key: given}});
     let mut all = references::read(call, RestKind::Job, &as_job).await?.keys[key]
         .as_object()
@@ -201,7 +207,7 @@ fn job_view(call: &ArmCall, name: &str, state: RunState) -> Value {
 }
 
 async fn list_jobs(call: ArmCall) -> ApiResult {
-    let page = jobs::runs(&call, &format!("&tag=endpoint%3D{}", escape(call.part("name")))).await?;
+    let page = jobs::list_runs(&call, &format!("&tag=endpoint%3D{}", escape(call.part("name")))).await?;
     let wanted = call.part("deployment");
     let mut items = Vec::new();
     for run in page.items.iter().filter(|run| run.parent.is_none()) {
@@ -212,5 +218,5 @@ async fn list_jobs(call: ArmCall) -> ApiResult {
             items.push(job_view(&call, &run.name, run.state));
         }
     }
-    call.page(items, page.next_cursor)
+    call.respond_with_page(items, page.next_cursor)
 }

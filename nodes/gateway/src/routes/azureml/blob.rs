@@ -7,7 +7,7 @@ pub(super) mod view;
 
 use super::{log, route, workspace_id};
 use crate::app::App;
-use crate::body_stream::blob_body;
+use crate::body_stream::stream_blob;
 use crate::guard::SESSION_LIFETIME;
 use crate::problem::{ApiError, ApiResult, internal, unauthorized};
 use crate::routes::arm::{ArmCall, escape};
@@ -56,7 +56,7 @@ pub(super) fn account_name(call: &ArmCall) -> String {
 }
 
 /// A SAS for the workspace's account. The SDK fetches one for each upload, so it carries the id of that.
-pub(super) fn signature(call: &ArmCall, upload: &str) -> ApiResult<String> {
+pub(super) fn create_signature(call: &ArmCall, upload: &str) -> ApiResult<String> {
     let ticket =
         call.app.guard.sessions.ticket(&call.grant(false, SESSION_LIFETIME)?, &account_path(call))?;
     Ok(format!("si={upload}&sig={ticket}"))
@@ -98,7 +98,7 @@ fn download_of(call: &ArmCall) -> Option<String> {
 /// The prefix names a file or a folder.
 async fn list(call: ArmCall) -> ApiResult {
     let mut xml = String::from("<?xml version=\"1.0\" encoding=\"utf-8\"?><EnumerationResults><Blobs>");
-    let all = view::below(&call, call.query("prefix").unwrap_or_default()).await?;
+    let all = view::list_below(&call, call.query("prefix").unwrap_or_default()).await?;
     for FacadeBlob { name, size, .. } in &all {
         xml += &format!("<Blob><Name Encoded=\"true\">{}</Name><Properties>", escape(name));
         xml += &format!(
@@ -129,7 +129,7 @@ async fn find(call: &ArmCall) -> ApiResult<(FacadeBlob, HttpResponseBuilder)> {
         .and_then(|mut last| last.1.remove(&name));
     let found = match listed {
         Some(blob) => Some(blob),
-        None => view::below(call, &name).await?.into_iter().find(|blob| blob.name == name),
+        None => view::list_below(call, &name).await?.into_iter().find(|blob| blob.name == name),
     };
     let blob = found.ok_or_else(|| {
         ApiError::new(404, "BlobNotFound", "Not found", format!("there is no file {name:.300}"))
@@ -202,15 +202,15 @@ async fn get(call: ArmCall) -> ApiResult {
     }
     Ok(match content {
         FacadeContent::Stored(digest) => {
-            let (_, body) = blob_body(&call.app, digest, first)
+            let (_, body) = stream_blob(&call.app, digest, first)
                 .await?
                 .ok_or_else(|| internal(format!("blob {digest} is not stored")))?;
-            let body = body.scan((end - first) as usize, |left, piece| {
+            let body = body.scan((end - first) as usize, |left, chunk| {
                 let is_open = *left > 0;
-                let piece = piece
-                    .map(|piece| piece.slice(..piece.len().min(*left)))
-                    .inspect(|piece| *left -= piece.len());
-                ready(is_open.then_some(piece))
+                let chunk = chunk
+                    .map(|chunk| chunk.slice(..chunk.len().min(*left)))
+                    .inspect(|chunk| *left -= chunk.len());
+                ready(is_open.then_some(chunk))
             });
             response.no_chunking(end - first).streaming(body)
         }

@@ -19,17 +19,17 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::GET, "~/computes/{name}", Reader, show),
         route(Method::PUT, "~/computes/{name}", Operator, put),
         route(Method::DELETE, "~/computes/{name}", Operator, delete),
-        route(Method::POST, "~/computes/{name}/listNodes", Reader, nodes),
+        route(Method::POST, "~/computes/{name}/listNodes", Reader, list_nodes),
         route(Method::POST, "~/computes/{name}/start", Operator, |call| keep_nodes(call, 1)),
         route(Method::POST, "~/computes/{name}/stop", Operator, |call| keep_nodes(call, 0)),
-        arm::route(Method::GET, &located("vmSizes"), Anywhere(Reader), sizes),
-        arm::route(Method::GET, &located("usages"), Anywhere(Reader), usages),
+        arm::route(Method::GET, &located("vmSizes"), Anywhere(Reader), list_sizes),
+        arm::route(Method::GET, &located("usages"), Anywhere(Reader), list_usages),
     ]
 }
 
 async fn list(call: ArmCall) -> ApiResult {
     let pools: Page<PoolView> = call.get("/pools").await?;
-    call.page(pools.items.iter().map(|pool| view(&call, pool)).collect(), None)
+    call.respond_with_page(pools.items.iter().map(|pool| view(&call, pool)).collect(), None)
 }
 
 async fn show(call: ArmCall) -> ApiResult {
@@ -51,7 +51,7 @@ async fn put(call: ArmCall) -> ApiResult {
 
 async fn delete(call: ArmCall) -> ApiResult {
     call.send(Method::DELETE, &named(&call, "pools"), &Value::Null).await?;
-    Ok(operations::accepted(&call, "computes", call.part("name")).finish())
+    Ok(operations::accepted_response(&call, "computes", call.part("name")).finish())
 }
 
 /// Starts or stops a compute instance, which is a pool of one node.
@@ -62,7 +62,7 @@ async fn keep_nodes(call: ArmCall, count: u32) -> ApiResult {
     }
     file["min_instances"] = count.into();
     call.send(Method::PUT, &named(&call, "pools"), &file).await?;
-    Ok(operations::accepted(&call, "computes", call.part("name")).finish())
+    Ok(operations::accepted_response(&call, "computes", call.part("name")).finish())
 }
 
 fn view(call: &ArmCall, pool: &PoolView) -> Value {
@@ -87,7 +87,7 @@ fn view(call: &ArmCall, pool: &PoolView) -> Value {
     resource(call, &format!("computes/{}", pool.name), body)
 }
 
-async fn nodes(call: ArmCall) -> ApiResult {
+async fn list_nodes(call: ArmCall) -> ApiResult {
     let pool: PoolView = call.get(&named(&call, "pools")).await?;
     let all: Vec<NodeView> = call.all(&format!("/nodes?pool={}", escape(&pool.name))).await?;
     let view = |node: &NodeView| {
@@ -103,28 +103,28 @@ async fn nodes(call: ArmCall) -> ApiResult {
     ok(json!({"nodes": all.iter().map(view).collect::<Value>()}))
 }
 
-async fn sizes(call: ArmCall) -> ApiResult {
+async fn list_sizes(call: ArmCall) -> ApiResult {
     let view = |size: &SizeView| {
         json!({
             "name": size.name, "family": size.family, "vCPUs": size.vcpu, "gpus": size.gpus.ceil() as u32,
             "memoryGB": size.memory_mib as f64 / 1024.0, "supportedComputeTypes": ["AmlCompute", "ComputeInstance"],
         })
     };
-    call.page(call.get::<Page<SizeView>>("/sizes").await?.items.iter().map(view).collect(), None)
+    call.respond_with_page(call.get::<Page<SizeView>>("/sizes").await?.items.iter().map(view).collect(), None)
 }
 
-async fn usages(call: ArmCall) -> ApiResult {
+async fn list_usages(call: ArmCall) -> ApiResult {
     let view = |quota: &QuotaView| {
         let family = quota.family.as_deref().unwrap_or("Total");
-        let words =
+        let parts =
             [Some(family), Some(quota.tier.as_str()), quota.workspace.as_deref(), quota.team.as_deref()];
         json!({
-            "name": {"value": family, "localizedValue": words.into_iter().flatten().collect::<Vec<_>>().join(" ")},
+            "name": {"value": family, "localizedValue": parts.into_iter().flatten().collect::<Vec<_>>().join(" ")},
             "unit": "Count", "currentValue": quota.used, "limit": quota.limit.map_or(json!(-1), Value::from),
         })
     };
     let all: Page<QuotaView> = call.get("/quotas").await?;
-    call.page(
+    call.respond_with_page(
         all.items.iter().filter(|quota| quota.region == call.part("location")).map(view).collect(),
         None,
     )

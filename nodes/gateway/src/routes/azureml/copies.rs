@@ -4,12 +4,12 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Whether two values are equal but for empty maps and lists, which the SDK adds and drops.
-pub(super) fn says_the_same(one: &Value, other: &Value) -> bool {
+pub(super) fn is_equivalent(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) => {
             let maps = [one, other].into_iter().filter_map(Value::as_object);
             let keys: BTreeSet<&String> = maps.flat_map(|map| map.keys()).collect();
-            keys.into_iter().all(|key| says_the_same(&one[key], &other[key]))
+            keys.into_iter().all(|key| is_equivalent(&one[key], &other[key]))
         }
         (Value::Array(items), Value::Null) | (Value::Null, Value::Array(items)) => items.is_empty(),
         _ => one == other,
@@ -26,7 +26,7 @@ pub(super) fn apply_changes(stored: &mut Value, shown: &Value, sent: &Value) {
     let mut seen = BTreeSet::new();
     for key in maps.flat_map(|map| map.keys()).filter(|key| seen.insert(*key)) {
         match sent.get(key) {
-            _ if says_the_same(&shown[key], &sent[key]) => {}
+            _ if is_equivalent(&shown[key], &sent[key]) => {}
             Some(value) => apply_changes(keys.entry(key).or_insert(Value::Null), &shown[key], value),
             None => drop(keys.shift_remove(key)),
         }

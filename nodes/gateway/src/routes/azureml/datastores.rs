@@ -1,7 +1,10 @@
 //! Datastores. Those of a type that Azure lacks are shown as containers of the [Blob facade](super::blob).
 
 use super::blob::{self, ARTIFACT_STORE};
-use super::{apply, delete_latest, latest, list_of, names, references, resource, route, written};
+use super::{
+    apply, build_resource, delete_latest, fetch_latest, list_names, references, resource, respond_with_list,
+    route,
+};
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
 use crate::routes::table::Route;
@@ -16,35 +19,35 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::GET, "~/datastores/{name}", Reader, show),
         route(Method::PUT, "~/datastores/{name}", Contributor, put),
         route(Method::DELETE, "~/datastores/{name}", Contributor, delete),
-        route(Method::POST, "~/datastores/{name}/listSecrets", Reader, secrets),
+        route(Method::POST, "~/datastores/{name}/listSecrets", Reader, list_secrets),
     ]
 }
 
 async fn list(call: ArmCall) -> ApiResult {
-    let mut all = names(&call, "datastores").await?;
+    let mut all = list_names(&call, "datastores").await?;
     all.push(ARTIFACT_STORE.to_owned());
     all.retain(|name| {
         call.query("isDefault").is_none_or(|wanted| (wanted == "true") == (name == OWN_DATASTORE))
     });
-    list_of(&call, all, view).await
+    respond_with_list(&call, all, load_view).await
 }
 
-async fn keys_of(call: &ArmCall, name: &str) -> ApiResult<Value> {
+async fn load_keys(call: &ArmCall, name: &str) -> ApiResult<Value> {
     if [ARTIFACT_STORE, OWN_DATASTORE].contains(&name) {
         return Ok(Value::Null);
     }
-    Ok(latest(call, "datastores", name).await?.0)
+    Ok(fetch_latest(call, "datastores", name).await?.0)
 }
 
 fn is_in_azure(keys: &Value) -> bool {
     keys["type"].as_str().is_some_and(|kind| kind.starts_with("azure_"))
 }
 
-async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let keys = keys_of(call, name).await?;
+async fn load_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
+    let keys = load_keys(call, name).await?;
     let path = format!("datastores/{name}");
     if is_in_azure(&keys) {
-        return Ok(written(call, &path, RestKind::Datastore, &keys, json!({"isDefault": false})));
+        return Ok(build_resource(call, &path, RestKind::Datastore, &keys, json!({"isDefault": false})));
     }
     let properties = json!({
         "datastoreType": "AzureBlob", "accountName": blob::account_name(call), "containerName": name, "protocol": "https",
@@ -55,7 +58,7 @@ async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
 }
 
 async fn show(call: ArmCall) -> ApiResult {
-    ok(view(&call, call.part("name")).await?)
+    ok(load_view(&call, call.part("name")).await?)
 }
 
 async fn put(call: ArmCall) -> ApiResult {
@@ -69,7 +72,7 @@ async fn put(call: ArmCall) -> ApiResult {
     if secrets.is_empty()
         && call.body["properties"]["credentials"]["credentialsType"] != "None"
         && let Some(known) =
-            optional(keys_of(&call, name).await)?.filter(|known| known["credentials"].is_object())
+            optional(load_keys(&call, name).await)?.filter(|known| known["credentials"].is_object())
         && !keys["credentials"].to_string().contains("${{")
     {
         keys["credentials"] = known["credentials"].clone();
@@ -87,11 +90,11 @@ async fn delete(call: ArmCall) -> ApiResult {
     delete_latest(&call, "datastores", call.part("name")).await
 }
 
-async fn secrets(call: ArmCall) -> ApiResult {
-    if is_in_azure(&keys_of(&call, call.part("name")).await?) {
+async fn list_secrets(call: ArmCall) -> ApiResult {
+    if is_in_azure(&load_keys(&call, call.part("name")).await?) {
         return Err(unsupported(
             "no route returns the credentials of a datastore; `tidegate data cp` copies its files",
         ));
     }
-    ok(json!({"secretsType": "Sas", "sasToken": blob::signature(&call, &call.app.uploads.new_id())?}))
+    ok(json!({"secretsType": "Sas", "sasToken": blob::create_signature(&call, &call.app.uploads.new_id())?}))
 }

@@ -18,10 +18,10 @@ const SHORTEST_JOB_MICROS: u64 = 3_000_000;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        route(Method::GET, "/history/v1.0~/runs/{name}/details", Reader, details),
-        route(Method::GET, "/history/v1.0~/runs/{name}/children", Reader, children),
+        route(Method::GET, "/history/v1.0~/runs/{name}/details", Reader, get_details),
+        route(Method::GET, "/history/v1.0~/runs/{name}/children", Reader, list_children),
         route(Method::PATCH, "/history/v1.0~/experiments/{experiment}/runs/{name}", Contributor, update),
-        route(Method::POST, "/history/v1.0~/rundata", Reader, outputs),
+        route(Method::POST, "/history/v1.0~/rundata", Reader, list_outputs),
         route(Method::POST, "/data/v1.0~/dataversion/batchGetResolvedUris", Reader, resolve),
     ]
 }
@@ -37,7 +37,7 @@ fn view(job: &AzureJob) -> Value {
     view
 }
 
-async fn details(call: ArmCall) -> ApiResult {
+async fn get_details(call: ArmCall) -> ApiResult {
     let job = AzureJob::find(&call, call.part("name")).await?;
     let mut view = view(&job);
     let run = &job.run.summary;
@@ -54,20 +54,21 @@ async fn details(call: ArmCall) -> ApiResult {
     let warnings = job.tracked_tags.get(WARNINGS).into_iter().chain(&job.run.notes);
     view["warnings"] = warnings.map(|message| json!({"message": message})).collect();
     if run.state == RunState::Failed {
-        view["error"] = json!({"error": {"code": "UserError", "message": log::failure(&call, run).await?}});
+        view["error"] =
+            json!({"error": {"code": "UserError", "message": log::describe_failure(&call, run).await?}});
     }
     ok(view)
 }
 
 /// The newest first, as on Azure ML.
-async fn children(call: ArmCall) -> ApiResult {
+async fn list_children(call: ArmCall) -> ApiResult {
     let all: Vec<ChildView> = call.all(&format!("{}/tree?", named(&call, "runs"))).await?;
     let mut all: Vec<_> = all
         .into_iter()
         .filter(|child| child.depth == 1)
         .filter_map(|child| Some((child.name?, child.step)))
         .collect();
-    all.truncate(parameters::cursor(call.cursor())?.map_or(usize::MAX, |left| left as usize));
+    all.truncate(parameters::parse_cursor(call.cursor())?.map_or(usize::MAX, |left| left as usize));
     let mut items = Vec::new();
     for (name, step) in all.split_off(all.len().saturating_sub(PAGE)).into_iter().rev() {
         let Some(mut job) = optional(AzureJob::find(&call, &name).await)? else { continue };
@@ -76,7 +77,7 @@ async fn children(call: ArmCall) -> ApiResult {
             step.filter(|step| step.parse::<u32>().is_err()).or(job.run.summary.display_name);
         items.push(view(&job));
     }
-    call.page(items, (!all.is_empty()).then(|| all.len().to_string()))
+    call.respond_with_page(items, (!all.is_empty()).then(|| all.len().to_string()))
 }
 
 async fn update(call: ArmCall) -> ApiResult {
@@ -115,7 +116,7 @@ async fn update(call: ArmCall) -> ApiResult {
 }
 
 /// The id of an output is its address.
-async fn outputs(call: ArmCall) -> ApiResult {
+async fn list_outputs(call: ArmCall) -> ApiResult {
     let name = call.body["runId"].as_str().ok_or_else(|| bad_request("`runId` must name a job"))?;
     let job = AzureJob::find(&call, name).await?;
     let remote = job.run.job["tidegate"]["data"]["outputs"]

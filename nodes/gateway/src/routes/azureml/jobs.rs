@@ -1,12 +1,14 @@
 //! Jobs, which are runs. What can change about a job is kept in the tags of its tracked run, as on Azure ML.
 
-use super::blob::view::content_uri;
+use super::blob::view::resolve_content_uri;
 use super::copies::apply_changes;
-use super::{ARCHIVED, is_listed, named, operations, references, remove, route, signed, written};
+use super::{
+    ARCHIVED, add_system_data, build_resource, is_listed, named, operations, references, remove, route,
+};
 use crate::history_view;
 use crate::problem::{ApiResult, internal};
 use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
-use crate::routes::assets::schedules::job_of_run;
+use crate::routes::assets::schedules::load_run_job;
 use crate::routes::runs::resubmit::remove_shell;
 use crate::routes::table::Route;
 use actix_web::http::Method;
@@ -52,7 +54,7 @@ impl AzureJob {
         let workspace = call.workspace.clone();
         let tags = history_view::query(&call.app, move |history| {
             let found = history
-                .with_values(history.tracked(&workspace, ItemKind::Run, &key)?.into_iter().collect())?;
+                .with_values(history.find_tracked(&workspace, ItemKind::Run, &key)?.into_iter().collect())?;
             Ok(found.iter().flat_map(|(_, values)| values.texts(ValueKind::Tag)).cloned().collect())
         });
         let tracked_tags: BTreeMap<String, String> = tags.await?;
@@ -79,7 +81,7 @@ impl AzureJob {
         })
     }
 
-    async fn view(mut self, call: &ArmCall) -> ApiResult<Value> {
+    async fn into_view(mut self, call: &ArmCall) -> ApiResult<Value> {
         let name = self.run.summary.name.clone();
         if PipelineDocument::is_sweep(&self.run.job) || self.run.job["type"] == "automl" {
             let sweep: SweepView = call.get(&format!("/runs/{}/trials?limit=1", escape(&name))).await?;
@@ -95,19 +97,21 @@ impl AzureJob {
         for input in inputs.into_iter().flat_map(|all| all.values_mut()) {
             if let Some(path) = input["path"].as_str() {
                 // Stored content may have been removed since.
-                let uri = content_uri(call, path, (input["type"] != "uri_file").then_some("data")).await;
+                let uri =
+                    resolve_content_uri(call, path, (input["type"] != "uri_file").then_some("data")).await;
                 input["path"] = uri.unwrap_or_else(|_| path.to_owned()).into();
             }
         }
         let summary = &self.run.summary;
-        let mut job = written(call, &format!("jobs/{name}"), RestKind::Job, &self.run.job, self.labels());
+        let mut job =
+            build_resource(call, &format!("jobs/{name}"), RestKind::Job, &self.run.job, self.labels());
         remove(&mut job["properties"], "provisioningState");
         let page = format!("{}/runs/{}?workspace={}", call.origin(), escape(&name), call.workspace);
         job["properties"]["services"]["Studio"] = json!({"jobServiceType": "Studio", "endpoint": page});
         job["properties"]["experimentName"] = summary.experiment.as_str().into();
         job["properties"]["properties"][ORIGINAL] = format!("{}/{name}", call.workspace).into();
         job["properties"]["isArchived"] = self.is_archived().into();
-        Ok(signed(job, Some(&summary.owner), summary.submitted_at.as_ref()))
+        Ok(add_system_data(job, Some(&summary.owner), summary.submitted_at.as_ref()))
     }
 }
 
@@ -125,7 +129,7 @@ pub(super) async fn set_tags(call: &ArmCall, tags: Vec<(String, String)>) -> Api
 }
 
 /// The page of runs that the request asks for. `filter` is a part of a query.
-pub(super) async fn runs(call: &ArmCall, filter: &str) -> ApiResult<Page<RunSummary>> {
+pub(super) async fn list_runs(call: &ArmCall, filter: &str) -> ApiResult<Page<RunSummary>> {
     let cursor = call.cursor().map(|cursor| format!("&cursor={}", escape(cursor))).unwrap_or_default();
     call.get(&format!("/runs?limit={PAGE}{filter}{cursor}")).await
 }
@@ -136,13 +140,14 @@ async fn list(call: ArmCall) -> ApiResult {
     {
         return Err(unsupported(format!("jobs cannot be listed by `{filter}`; list them by `tag`")));
     }
-    let page = runs(&call, &call.query("tag").map(|tag| format!("&tag={}", escape(tag))).unwrap_or_default())
-        .await?;
+    let page =
+        list_runs(&call, &call.query("tag").map(|tag| format!("&tag={}", escape(tag))).unwrap_or_default())
+            .await?;
     let mut items = Vec::new();
     for run in page.items.iter().filter(|run| run.parent.is_none()) {
         let job = optional(AzureJob::find(&call, &run.name).await)?;
         if let Some(job) = job.filter(|job| is_listed(&call, job.is_archived())) {
-            items.push(job.view(&call).await?);
+            items.push(job.into_view(&call).await?);
         }
     }
     if let Some(wanted) = call.query("jobType") {
@@ -150,7 +155,7 @@ async fn list(call: ArmCall) -> ApiResult {
             job["properties"]["jobType"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case(wanted))
         });
     }
-    call.page(items, page.next_cursor)
+    call.respond_with_page(items, page.next_cursor)
 }
 
 async fn show(call: ArmCall) -> ApiResult {
@@ -166,11 +171,12 @@ async fn with_steps(call: &ArmCall, name: &str) -> ApiResult<Value> {
             job.run.job[key] = remove(&mut written, key);
         }
     }
-    job.view(call).await
+    job.into_view(call).await
 }
 
 async fn as_submitted(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let (mut keys, owner) = job_of_run(&call.app, &call.workspace, &format!("azureml:{name}").into()).await?;
+    let (mut keys, owner) =
+        load_run_job(&call.app, &call.workspace, &format!("azureml:{name}").into()).await?;
     hide_passwords_in(&mut keys);
     if owner != call.caller.user() {
         remove_shell(&mut keys);
@@ -222,16 +228,17 @@ async fn put(call: ArmCall) -> ApiResult {
     let mut job = references::read(&call, RestKind::Job, &call.body).await?;
     complete_copy(&call, &mut job.keys).await?;
     default_to_serverless(&call, &mut job.keys).await?;
-    let answer = call.send(Method::POST, "/runs", &json!({"name": call.part("name"), "job": job.keys})).await;
-    let answer = match answer {
+    let response =
+        call.send(Method::POST, "/runs", &json!({"name": call.part("name"), "job": job.keys})).await;
+    let response = match response {
         Err(problem) if problem.status == 409 && AzureJob::find(&call, call.part("name")).await.is_ok() => {
-            return Err(problem.hinted(Hint::plain(
+            return Err(problem.with_hint(Hint::plain(
                 "only its owner or an operator changes a job, and only its tags and texts",
             )));
         }
-        answer => answer?,
+        response => response?,
     };
-    let SubmitAnswer { known, mut warnings, .. } = serde_json::from_value(answer).map_err(internal)?;
+    let SubmitAnswer { known, mut warnings, .. } = serde_json::from_value(response).map_err(internal)?;
     let without_effect = CommandJob::from_json(&job.keys).map(|job| ignored(&job)).unwrap_or_default();
     warnings.extend(job.warnings.iter().chain(&without_effect).map(ToString::to_string));
     if !known && !warnings.is_empty() {
@@ -250,7 +257,7 @@ async fn cancel(call: ArmCall) -> ApiResult {
     {
         return Err(problem);
     }
-    Ok(operations::accepted(&call, "jobs", call.part("name")).finish())
+    Ok(operations::accepted_response(&call, "jobs", call.part("name")).finish())
 }
 
 async fn delete(call: ArmCall) -> ApiResult {

@@ -3,7 +3,7 @@
 use super::{named, online, route};
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, ok};
-use crate::routes::assets::endpoints::apply::{label, owned};
+use crate::routes::assets::endpoints::apply::{label, load_owned};
 use crate::routes::table::Route;
 use crate::serving::proxy::{KEY_PREFIX, ticket_target};
 use actix_web::http::Method;
@@ -18,12 +18,12 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         route(Method::POST, "~/onlineEndpoints/{name}/listKeys", Contributor, list),
         route(Method::POST, "~/onlineEndpoints/{name}/regenerateKeys", Contributor, regenerate),
-        route(Method::POST, "~/onlineEndpoints/{name}/token", Contributor, token),
+        route(Method::POST, "~/onlineEndpoints/{name}/token", Contributor, get_token),
     ]
 }
 
 /// The key whose id begins with `kind`. It is made if there is none; as of all keys, only its digest is stored.
-async fn key(call: &ArmCall, endpoint: &StoredEndpoint, kind: &str) -> ApiResult<String> {
+async fn get_or_create_key(call: &ArmCall, endpoint: &StoredEndpoint, kind: &str) -> ApiResult<String> {
     let controller = &call.app.controller;
     let derive = |id: &str| {
         let seed = format!("key {id} of endpoint {}/{}", call.workspace, endpoint.key.name);
@@ -42,7 +42,7 @@ async fn key(call: &ArmCall, endpoint: &StoredEndpoint, kind: &str) -> ApiResult
     let (name, digest, key) =
         derive(&format!("{kind}-{:x}-{}", endpoint.asset.created().0, endpoint.asset.revision()));
     controller
-        .ask_leader(
+        .execute_on_leader(
             None,
             command(endpoint.key.clone(), label(&name, Some(digest))).requested_by(call.caller.requester()),
         )
@@ -52,12 +52,12 @@ async fn key(call: &ArmCall, endpoint: &StoredEndpoint, kind: &str) -> ApiResult
 }
 
 async fn list(call: ArmCall) -> ApiResult {
-    match owned(&call.app, &call.caller, &call.workspace, call.part("name")).await {
+    match load_owned(&call.app, &call.caller, &call.workspace, call.part("name")).await {
         Ok((_, endpoint)) => ok(
-            json!({"primaryKey": key(&call, &endpoint, "primary").await?, "secondaryKey": key(&call, &endpoint, "secondary").await?}),
+            json!({"primaryKey": get_or_create_key(&call, &endpoint, "primary").await?, "secondaryKey": get_or_create_key(&call, &endpoint, "secondary").await?}),
         ),
         // Other contributors may call the endpoint, but get nothing that outlasts their role.
-        Err(problem) if problem.status == 403 => ok(json!({"primaryKey": ticket(&call)?.0})),
+        Err(problem) if problem.status == 403 => ok(json!({"primaryKey": issue_ticket(&call)?.0})),
         Err(problem) => Err(problem),
     }
 }
@@ -65,7 +65,7 @@ async fn list(call: ArmCall) -> ApiResult {
 async fn regenerate(call: ArmCall) -> ApiResult {
     let kind = call.body["keyType"].as_str().filter(|kind| ["Primary", "Secondary"].contains(kind));
     let kind = kind.ok_or_else(|| bad_request("`keyType` is `Primary` or `Secondary`"))?.to_lowercase();
-    let (_, endpoint) = owned(&call.app, &call.caller, &call.workspace, call.part("name")).await?;
+    let (_, endpoint) = load_owned(&call.app, &call.caller, &call.workspace, call.part("name")).await?;
     for id in endpoint.key_ids().filter(|id| id.starts_with(&kind)) {
         call.send(Method::DELETE, &format!("{}/keys/{id}", named(&call, "endpoints")), &Value::Null).await?;
     }
@@ -73,16 +73,16 @@ async fn regenerate(call: ArmCall) -> ApiResult {
 }
 
 /// Stands for the user at this endpoint alone. Returns its expiry too, in seconds.
-fn ticket(call: &ArmCall) -> ApiResult<(String, u64)> {
+fn issue_ticket(call: &ArmCall) -> ApiResult<(String, u64)> {
     let grant = call.grant(false, Duration::from_hours(1))?;
     let ticket =
         call.app.guard.sessions.ticket(&grant, &ticket_target(&call.workspace, call.part("name")))?;
     Ok((ticket, grant.expires.0 / 1_000_000))
 }
 
-async fn token(call: ArmCall) -> ApiResult {
+async fn get_token(call: ArmCall) -> ApiResult {
     online::status(&call, call.part("name")).await?;
-    let (ticket, expires) = ticket(&call)?;
+    let (ticket, expires) = issue_ticket(&call)?;
     ok(
         json!({"accessToken": ticket, "tokenType": "Bearer", "expiryTimeUtc": expires, "refreshAfterTimeUtc": expires - 600}),
     )

@@ -20,22 +20,27 @@ pub(super) async fn read(call: &ArmCall, run: &str, query: &str) -> ApiResult<Ve
     let mut body = call.respond(Method::GET, &target, &Value::Null).await?.into_body();
     let mut bytes = Vec::new();
     while bytes.len() < LIMIT
-        && let Some(piece) = poll_fn(|context| Pin::new(&mut body).poll_next(context)).await
+        && let Some(chunk) = poll_fn(|context| Pin::new(&mut body).poll_next(context)).await
     {
-        bytes.extend(piece.map_err(internal)?);
+        bytes.extend(chunk.map_err(internal)?);
     }
     bytes.truncate(LIMIT);
     Ok(bytes)
 }
 
 /// What an element has printed. A pipeline or sweep has a line for each child that has ended.
-pub(super) async fn whole(call: &ArmCall, run: &RunSummary, element: u32) -> ApiResult<Vec<u8>> {
+pub(super) async fn read_all(call: &ArmCall, run: &RunSummary, element: u32) -> ApiResult<Vec<u8>> {
     if run.steps.is_some() {
         let line = |child: ChildView| {
             let result = child.result.map(|result| format!(": {result}")).unwrap_or_default();
             Some(format!("[{}] {} {}{result}\n", child.ended_at?.0, child.name?, child.state?))
         };
-        return Ok(ended_children(call, run).await?.into_iter().filter_map(line).collect::<String>().into());
+        return Ok(list_ended_children(call, run)
+            .await?
+            .into_iter()
+            .filter_map(line)
+            .collect::<String>()
+            .into());
     }
     let stream = async |name| read(call, &run.name, &format!("stream={name}&element={element}")).await;
     // In this sequence, nothing that was printed before the end of stderr is missing.
@@ -55,14 +60,14 @@ pub(super) async fn whole(call: &ArmCall, run: &RunSummary, element: u32) -> Api
 
 /// `order` has a line with the lengths of both streams for each time that stdout went on after stderr.
 fn merge(streams: [&[u8]; 2], order: &str) -> Vec<u8> {
-    let marks = order.lines().filter_map(|line| {
+    let offsets = order.lines().filter_map(|line| {
         let (stdout, stderr) = line.split_once(' ')?;
         Some([stdout.parse().ok()?, stderr.parse().ok()?])
     });
     let mut log = Vec::new();
     let mut done = [0, 0];
-    for mark in marks.chain([streams.map(<[u8]>::len)]) {
-        for ((stream, done), end) in streams.iter().zip(&mut done).zip(mark) {
+    for offset in offsets.chain([streams.map(<[u8]>::len)]) {
+        for ((stream, done), end) in streams.iter().zip(&mut done).zip(offset) {
             let end = usize::clamp(end, *done, stream.len());
             log.extend(&stream[*done..end]);
             *done = end;
@@ -71,7 +76,7 @@ fn merge(streams: [&[u8]; 2], order: &str) -> Vec<u8> {
     log
 }
 
-async fn ended_children(call: &ArmCall, run: &RunSummary) -> ApiResult<Vec<ChildView>> {
+async fn list_ended_children(call: &ArmCall, run: &RunSummary) -> ApiResult<Vec<ChildView>> {
     let mut all: Vec<ChildView> = call.all(&format!("/runs/{}/tree?", escape(&run.name))).await?;
     all.retain(|child| child.state.is_some_and(RunState::is_over));
     all.compact_sort_by_key(|child| child.ended_at.as_ref().and_then(Timestamp::micros));
@@ -79,8 +84,8 @@ async fn ended_children(call: &ArmCall, run: &RunSummary) -> ApiResult<Vec<Child
 }
 
 /// Why a run has failed, with the last lines of its stderr, or of that of its first failed child.
-pub(super) async fn failure(call: &ArmCall, run: &RunSummary) -> ApiResult<String> {
-    let children = if run.steps.is_some() { ended_children(call, run).await? } else { Vec::new() };
+pub(super) async fn describe_failure(call: &ArmCall, run: &RunSummary) -> ApiResult<String> {
+    let children = if run.steps.is_some() { list_ended_children(call, run).await? } else { Vec::new() };
     let failed = children.iter().find(|child| child.state == Some(RunState::Failed) && child.pool.is_some());
     let name = failed.and_then(|child| child.name.as_ref()).unwrap_or(&run.name);
     let last =

@@ -14,27 +14,27 @@ use tidegate_scheduler::access::AccessRole::Reader;
 const PAUSE: (&str, &str) = ("retry-after-ms", "500");
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![route(Method::GET, "~/operations/{kind}/{name}", Reader, status)]
+    vec![route(Method::GET, "~/operations/{kind}/{name}", Reader, get_status)]
 }
 
 /// A response that makes the client wait: for the deletion of a compute, the end of a job, or a deployment at rest.
-pub(super) fn accepted(call: &ArmCall, kind: &str, name: &str) -> HttpResponseBuilder {
+pub(super) fn accepted_response(call: &ArmCall, kind: &str, name: &str) -> HttpResponseBuilder {
     let url = format!("{}{}/operations/{kind}/{}", call.origin(), scope(call), escape(name));
     let mut response = HttpResponse::Accepted();
     response.insert_header(("azure-asyncoperation", url)).insert_header(PAUSE);
     response
 }
 
-async fn status(call: ArmCall) -> ApiResult {
+async fn get_status(call: ArmCall) -> ApiResult {
     let is_open = match call.part("kind") {
         "computes" => {
             optional(call.get::<PoolView>(&named(&call, "pools")).await)?.is_some_and(|pool| pool.deleting)
         }
         "jobs" => !call.get::<RunDetails>(&named(&call, "runs")).await?.summary.state.is_over(),
-        "deployments" => match optional(online::deployment_status(&call, call.part("name")).await)? {
+        "deployments" => match optional(online::fetch_deployment_status(&call, call.part("name")).await)? {
             Some(status) if status.state == DeploymentState::Deleting => true,
             Some(status) => match status.failure {
-                Some(failure) => return ok(failed(&failure.reason)),
+                Some(failure) => return ok(failure_body(&failure.reason)),
                 None => matches!(status.state, DeploymentState::Starting | DeploymentState::Updating),
             },
             None => false,
@@ -46,7 +46,7 @@ async fn status(call: ArmCall) -> ApiResult {
         .json(json!({"status": if is_open { "InProgress" } else { "Succeeded" }})))
 }
 
-fn failed(reason: &str) -> Value {
+fn failure_body(reason: &str) -> Value {
     let message = format!("{reason}; `online_deployments.get_logs` shows what the instance has printed");
     json!({"status": "Failed", "error": {"code": "ResourceNotReady", "message": message}})
 }

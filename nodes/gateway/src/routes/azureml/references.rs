@@ -73,7 +73,9 @@ async fn resolve(call: &ArmCall, reference: &RestReference) -> ApiResult<Option<
                 None
             }
         }
-        RestReference::Address(address) => blob::view::own_address(call, address).await?.map(Value::from),
+        RestReference::Address(address) => {
+            blob::view::resolve_own_address(call, address).await?.map(Value::from)
+        }
     })
 }
 

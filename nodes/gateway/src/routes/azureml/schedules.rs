@@ -1,8 +1,11 @@
 //! Schedules. One that is disabled is paused.
 
-use super::copies::says_the_same;
+use super::copies::is_equivalent;
 use super::jobs::default_to_serverless;
-use super::{apply, is_listed, latest, list_of, named, references, remove, route, signed, written};
+use super::{
+    add_system_data, apply, build_resource, fetch_latest, is_listed, named, references, remove,
+    respond_with_list, route,
+};
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, escape, ok, optional};
 use crate::routes::runs::resubmit::remove_shell;
@@ -28,22 +31,22 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(call: ArmCall) -> ApiResult {
     let all = call.get::<Page<ScheduleStatus>>("/schedules:status").await?.items.into_iter();
-    list_of(
+    respond_with_list(
         &call,
         all.filter(|schedule| is_listed(&call, schedule.paused)).map(|schedule| schedule.name).collect(),
-        view,
+        load_view,
     )
     .await
 }
 
-async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
+async fn load_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let status: ScheduleStatus = call.get(&format!("/schedules/{}/status", escape(name))).await?;
-    let (mut keys, added) = latest(call, "schedules", name).await?;
+    let (mut keys, added) = fetch_latest(call, "schedules", name).await?;
     // The SDK copies a schedule by sending this view back.
     if status.owner != call.caller.user() {
         remove_shell(&mut keys);
     }
-    let mut body = written(
+    let mut body = build_resource(
         call,
         &format!("schedules/{name}"),
         RestKind::Schedule,
@@ -51,11 +54,11 @@ async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
         json!({"isEnabled": !status.paused}),
     );
     body["properties"]["properties"][OWNER] = status.owner.as_str().into();
-    Ok(signed(body, Some(&status.owner), added.as_ref()))
+    Ok(add_system_data(body, Some(&status.owner), added.as_ref()))
 }
 
 async fn show(call: ArmCall) -> ApiResult {
-    ok(view(&call, call.part("name")).await?)
+    ok(load_view(&call, call.part("name")).await?)
 }
 
 async fn put(call: ArmCall) -> ApiResult {
@@ -112,14 +115,14 @@ async fn read(call: &ArmCall, body: &Value) -> ApiResult<Value> {
 /// Azure's bodies have no place for some keys, so a part that comes back as it was shown stays as it is stored.
 async fn with_changes(call: &ArmCall, mut sent: Value) -> ApiResult<Option<Value>> {
     let name = call.part("name");
-    let shown = comparable(read(call, &view(call, name).await?).await?);
+    let shown = comparable(read(call, &load_view(call, name).await?).await?);
     let returned = comparable(sent.clone());
-    if says_the_same(&returned, &shown) {
+    if is_equivalent(&returned, &shown) {
         return Ok(None);
     }
-    let (mut stored, _) = latest(call, "schedules", name).await?;
+    let (mut stored, _) = fetch_latest(call, "schedules", name).await?;
     for part in ["trigger", "create_job"] {
-        if says_the_same(&returned[part], &shown[part]) {
+        if is_equivalent(&returned[part], &shown[part]) {
             sent[part] = remove(&mut stored, part);
         }
     }
@@ -149,7 +152,7 @@ async fn delete(call: ArmCall) -> ApiResult {
 }
 
 async fn trigger(call: ArmCall) -> ApiResult {
-    let answer =
+    let response =
         call.send(Method::POST, &format!("{}/trigger", named(&call, "schedules")), &Value::Null).await?;
-    ok(json!({"submissionId": answer["run"], "scheduleActionType": "CreateJob"}))
+    ok(json!({"submissionId": response["run"], "scheduleActionType": "CreateJob"}))
 }

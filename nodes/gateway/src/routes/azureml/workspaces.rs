@@ -31,7 +31,7 @@ async fn discover(app: web::Data<App>, request: HttpRequest) -> ApiResult {
     ok(json!({"api": arm::origin(&app, &request)}))
 }
 
-async fn names(call: &ArmCall) -> ApiResult<Vec<String>> {
+async fn list_names(call: &ArmCall) -> ApiResult<Vec<String>> {
     Ok(call
         .get::<Page<WorkspaceView>>("/workspaces")
         .await?
@@ -42,7 +42,10 @@ async fn names(call: &ArmCall) -> ApiResult<Vec<String>> {
 }
 
 async fn list(call: ArmCall) -> ApiResult {
-    call.page(names(&call).await?.iter().map(|name| view(&call.app, &call.request, name)).collect(), None)
+    call.respond_with_page(
+        list_names(&call).await?.iter().map(|name| view(&call.app, &call.request, name)).collect(),
+        None,
+    )
 }
 
 async fn show(app: web::Data<App>, request: HttpRequest) -> ApiResult {
@@ -51,7 +54,7 @@ async fn show(app: web::Data<App>, request: HttpRequest) -> ApiResult {
 
 /// The SDK finds that the workspace exists, so it creates it by an update. From then on lists have it.
 async fn create(call: ArmCall) -> ApiResult {
-    if !names(&call).await?.contains(&call.workspace) {
+    if !list_names(&call).await?.contains(&call.workspace) {
         call.send(Method::PUT, &format!("/workspaces/{}", call.workspace), &json!({})).await?;
     }
     ok(view(&call.app, &call.request, &call.workspace))

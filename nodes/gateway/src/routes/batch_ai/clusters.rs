@@ -1,7 +1,7 @@
 //! A cluster is a pool, and usages are quotas.
 
 use super::{
-    PATIENCE, deleted, id, merge, missing, name, needs, not_yet, page, records, resource, workspaces,
+    TIMEOUT, id, merge, missing, name, needs, no_content, not_yet, page, records, resource, workspaces,
 };
 use crate::problem::ApiResult;
 use crate::routes::arm::{ArmCall, escape, ok, optional};
@@ -32,15 +32,15 @@ fn view(call: &ArmCall, pool: &PoolView, record: Option<Value>) -> Value {
     let record = record.unwrap_or_default();
     let nodes = &pool.nodes;
     let present = nodes.idle + nodes.running + nodes.unusable + nodes.drained;
-    let (least, most) =
+    let (min, max) =
         if pool.provider == "static" { (present, present) } else { (pool.min_instances, pool.max_instances) };
     let auto = &record["scaleSettings"]["autoScale"];
-    let scale = if least == most && auto.is_null() {
-        json!({"manual": {"targetNodeCount": least, "nodeDeallocationOption": "waitforjobcompletion"}})
+    let scale = if min == max && auto.is_null() {
+        json!({"manual": {"targetNodeCount": min, "nodeDeallocationOption": "waitforjobcompletion"}})
     } else {
-        json!({"autoScale": {"minimumNodeCount": least, "maximumNodeCount": most, "initialNodeCount": auto["initialNodeCount"]}})
+        json!({"autoScale": {"minimumNodeCount": min, "maximumNodeCount": max, "initialNodeCount": auto["initialNodeCount"]}})
     };
-    let is_steady = nodes.coming + nodes.leaving == 0 && (least..=most).contains(&present);
+    let is_steady = nodes.coming + nodes.leaving == 0 && (min..=max).contains(&present);
     let failure = pool.last_failure.as_ref().filter(|_| pool.boot_failures > 0);
     let now = json!({
         "vmSize": pool.size.to_uppercase(), "vmPriority": pool.tier.replace('_', ""), "scaleSettings": scale,
@@ -71,7 +71,7 @@ pub(super) async fn show(call: ArmCall) -> ApiResult {
 /// A pool that exists keeps what the request does not name. So it may be of any provider.
 pub(super) async fn put(call: ArmCall) -> ApiResult {
     let name = name(&call, "name")?;
-    let (cluster, mut warnings) = needs::accepted(BatchAiTranslation::of_cluster(&call.body, name))?;
+    let (cluster, mut warnings) = needs::check_supported(BatchAiTranslation::from_cluster(&call.body, name))?;
     workspaces::find(&call).await?;
     let known = if call.request.method() == Method::PATCH {
         Some(find(&call).await?)
@@ -113,13 +113,13 @@ async fn note_origin(call: &ArmCall, pool: &str) -> ApiResult<Option<String>> {
         pool: pool.to_owned(),
         origin: ORIGIN.to_owned(),
     };
-    call.app.controller.ask_leader(None, command).await?;
+    call.app.controller.execute_on_leader(None, command).await?;
     Ok(None)
 }
 
 pub(super) async fn delete(call: ArmCall) -> ApiResult {
     remove(&call, name(&call, "name")?).await?;
-    deleted()
+    no_content()
 }
 
 /// Deletes the pools that this API has created in the workspace, and the records of all clusters.
@@ -142,7 +142,7 @@ pub(super) async fn remove_own(call: &ArmCall) -> ApiResult<()> {
 
 /// The jobs of a deleted pool fail, as in Batch AI.
 async fn remove(call: &ArmCall, name: &str) -> ApiResult<()> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while let Some(pool) = pool(call, name).await? {
         if Instant::now() > end {
             return Err(not_yet(&format!("cluster {name}")));
@@ -156,20 +156,20 @@ async fn remove(call: &ArmCall, name: &str) -> ApiResult<()> {
 }
 
 pub(super) async fn logins(call: ArmCall) -> ApiResult {
-    nodes(&call, &format!("pool={}", find(&call).await?.name)).await
+    list_nodes(&call, &format!("pool={}", find(&call).await?.name)).await
 }
 
 /// The port is that of the machine's own SSH server, if it has one.
-pub(super) async fn nodes(call: &ArmCall, filter: &str) -> ApiResult {
+pub(super) async fn list_nodes(call: &ArmCall, filter: &str) -> ApiResult {
     let nodes = call.all::<NodeView>(&format!("/nodes?{filter}")).await?;
     let login = |node: NodeView| Some(json!({"nodeId": node.name, "ipAddress": node.address?, "port": 22}));
-    call.page(nodes.into_iter().filter_map(login).collect(), None)
+    call.respond_with_page(nodes.into_iter().filter_map(login).collect(), None)
 }
 
-pub(super) async fn usages(call: ArmCall) -> ApiResult {
-    let usage = |name: &str, words: &str, used: u64, limit: Option<u64>| {
+pub(super) async fn list_usages(call: ArmCall) -> ApiResult {
+    let usage = |name: &str, label: &str, used: u64, limit: Option<u64>| {
         let limit = limit.map_or(json!(UNLIMITED), Value::from);
-        json!({"unit": "Count", "currentValue": used, "limit": limit, "name": {"value": name, "localizedValue": words}})
+        json!({"unit": "Count", "currentValue": used, "limit": limit, "name": {"value": name, "localizedValue": label}})
     };
     let mut quotas = call.get::<Page<QuotaView>>("/quotas").await?.items;
     let mut region = read_region(Some(call.part("location")));
@@ -187,10 +187,10 @@ pub(super) async fn usages(call: ArmCall) -> ApiResult {
         .count()
     });
     let mut all = vec![usage("Clusters", "Clusters", pools.await? as u64, None)];
-    for (tier, word) in [("dedicated", "Dedicated"), ("low_priority", "LowPriority")] {
+    for (tier, label) in [("dedicated", "Dedicated"), ("low_priority", "LowPriority")] {
         let (families, whole): (Vec<_>, Vec<_>) =
             quotas.iter().filter(|quota| quota.tier == tier).partition(|quota| quota.family.is_some());
-        let total = format!("Total Cluster {word} Regional vCPUs");
+        let total = format!("Total Cluster {label} Regional vCPUs");
         all.push(usage(
             &total,
             &total,
@@ -199,7 +199,7 @@ pub(super) async fn usages(call: ArmCall) -> ApiResult {
         ));
         for quota in families {
             let family = quota.family.as_deref().unwrap_or_default();
-            all.push(usage(family, &format!("{family} Cluster {word} vCPUs"), quota.used, quota.limit));
+            all.push(usage(family, &format!("{family} Cluster {label} vCPUs"), quota.used, quota.limit));
         }
     }
     page(&call, all)

@@ -1,7 +1,7 @@
 //! A file server is a datastore. No VM is made for it.
 
-use super::{deleted, id, missing, name, page, records, resource, workspaces};
-use crate::app::blocking;
+use super::{id, missing, name, no_content, page, records, resource, workspaces};
+use crate::app::run_blocking;
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
 use actix_web::http::Method;
@@ -64,7 +64,7 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
 
 /// Makes a datastore in the first folder that the workspace may use.
 async fn make(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let allowed = call.app.admission.data_places(&call.workspace).await?.allowed;
+    let allowed = call.app.admission.load_data_places(&call.workspace).await?.allowed;
     let parent = allowed.folders.into_iter().next().ok_or_else(|| {
         unsupported(format!(
             "Tidegate makes no VM for a file server; add a datastore named {name} with `tidegate datastore apply`, or let an \
@@ -74,7 +74,7 @@ async fn make(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let path = Path::new(&parent).join(format!("{}.{name}", call.workspace));
     let body = json!({"definition": {"type": "folder", "path": path, "description": DESCRIPTION}});
     call.send(Method::POST, &format!("/datastores/{name}/dry-run"), &body).await?;
-    blocking(move || {
+    run_blocking(move || {
         // Runs may be other Unix users than the server, so the folder is as open as its parent.
         let opened = fs::create_dir(&path).and_then(|()| open_folder(&path));
         match opened.and_then(|folder| folder.set_permissions(fs::metadata(parent)?.permissions())) {
@@ -97,7 +97,7 @@ fn open_folder(path: &Path) -> io::Result<fs::File> {
 
 pub(super) async fn delete(call: ArmCall) -> ApiResult {
     remove(&call, name(&call, "name")?).await?;
-    deleted()
+    no_content()
 }
 
 /// The files stay, and so does a datastore that was there before.

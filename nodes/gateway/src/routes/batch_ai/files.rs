@@ -1,7 +1,7 @@
 //! The output files of a job: in the datastore that is mounted at their prefix, or else among the outputs of the run.
 
 use super::jobs::{self, BatchAiJob};
-use super::{cut, missing, number};
+use super::{cut, missing, parse_number};
 use crate::problem::{ApiResult, bad_request, internal};
 use crate::routes::arm::{ArmCall, escape, optional, unsupported};
 use crate::routes::portal::sessions::DOWNLOADS;
@@ -28,7 +28,7 @@ type OutputFiles = BTreeMap<String, (DataEntry, String)>;
 
 pub(super) async fn list(call: ArmCall) -> ApiResult {
     let job = jobs::find(&call).await?;
-    let lifetime = Duration::from_mins(number(&call, "linkexpiryinminutes", 60, 600)? as u64);
+    let lifetime = Duration::from_mins(parse_number(&call, "linkexpiryinminutes", 60, 600)? as u64);
     let guard = &call.app.guard;
     let grant = call.grant(true, lifetime)?;
     let path = call.request.path().rsplit_once('/').unwrap_or_default().0;
@@ -44,7 +44,7 @@ pub(super) async fn list(call: ArmCall) -> ApiResult {
         Ok(json!({"name": file.path, "fileType": "file", "downloadUrl": url, "properties": properties}))
     };
     let (files, next) = cut(&call, find(&call, &job).await?.into_values().collect())?;
-    call.page(files.into_iter().map(view).collect::<ApiResult<_>>()?, next)
+    call.respond_with_page(files.into_iter().map(view).collect::<ApiResult<_>>()?, next)
 }
 
 async fn find(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
@@ -85,8 +85,8 @@ async fn find(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
         None => in_run(call, job, &plain(&format!("{kept}/{below}"))).await,
     };
     match found {
-        Err(problem) if is_logs && below.is_empty() && problem.status < 500 => logs(call, job).await,
-        Ok(files) if is_logs && below.is_empty() && is_over && files.is_empty() => logs(call, job).await,
+        Err(problem) if is_logs && below.is_empty() && problem.status < 500 => list_logs(call, job).await,
+        Ok(files) if is_logs && below.is_empty() && is_over && files.is_empty() => list_logs(call, job).await,
         Ok(mut files) if suffix.is_empty() && below.is_empty() => {
             files.remove(LOGS);
             Ok(files)
@@ -132,11 +132,11 @@ async fn in_run(call: &ArmCall, job: &BatchAiJob, folder: &str) -> ApiResult<Out
 }
 
 /// The log of the first node, in place of files that the server cannot read.
-async fn logs(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
+async fn list_logs(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
     let mut files = OutputFiles::new();
     for stream in ["stdout", "stderr"].into_iter().filter(|_| !job.run.attempts.is_empty()) {
         let path = format!("{stream}{}.txt", job.record.first_log);
-        let size = length(call, &log_target(job, stream)).await?;
+        let size = measure_length(call, &log_target(job, stream)).await?;
         files.insert(
             path.clone(),
             (DataEntry { path, is_folder: false, size, modified: None }, format!("log={stream}")),
@@ -174,7 +174,7 @@ pub(super) async fn download(call: ArmCall) -> ApiResult {
             .iter()
             .map(|entry| entry.size)
             .sum(),
-        None => length(&call, &target).await?,
+        None => measure_length(&call, &target).await?,
     };
     let Some((first, last)) = range.to_satisfiable_range(size) else {
         return Ok(HttpResponse::RangeNotSatisfiable()
@@ -182,17 +182,17 @@ pub(super) async fn download(call: ArmCall) -> ApiResult {
             .finish());
     };
     let mut read = 0;
-    let part = pieces(&call, &target).await?.try_filter_map(move |piece| {
-        let within = |at: u64| at.saturating_sub(read).min(piece.len() as u64) as usize;
-        let part = piece.slice(within(first)..within(last + 1));
-        read += piece.len() as u64;
+    let part = stream_chunks(&call, &target).await?.try_filter_map(move |chunk| {
+        let within = |at: u64| at.saturating_sub(read).min(chunk.len() as u64) as usize;
+        let part = chunk.slice(within(first)..within(last + 1));
+        read += chunk.len() as u64;
         ready(Ok((!part.is_empty()).then_some(part)))
     });
     let range = (header::CONTENT_RANGE, format!("bytes {first}-{last}/{size}"));
     Ok(HttpResponse::PartialContent().insert_header(range).no_chunking(last + 1 - first).streaming(part))
 }
 
-async fn pieces(
+async fn stream_chunks(
     call: &ArmCall,
     target: &str,
 ) -> ApiResult<impl Stream<Item = Result<Bytes, Box<dyn std::error::Error>>> + use<>> {
@@ -200,10 +200,10 @@ async fn pieces(
     Ok(stream::poll_fn(move |context| Pin::new(&mut body).poll_next(context)))
 }
 
-async fn length(call: &ArmCall, target: &str) -> ApiResult<u64> {
-    pieces(call, target)
+async fn measure_length(call: &ArmCall, target: &str) -> ApiResult<u64> {
+    stream_chunks(call, target)
         .await?
-        .try_fold(0, |sum, piece| ready(Ok(sum + piece.len() as u64)))
+        .try_fold(0, |sum, chunk| ready(Ok(sum + chunk.len() as u64)))
         .await
         .map_err(internal)
 }

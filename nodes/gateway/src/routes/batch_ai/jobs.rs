@@ -1,6 +1,8 @@
 //! A job is the run `EXPERIMENT--JOB`, which keeps the request among its properties.
 
-use super::{PATIENCE, clusters, deleted, id, missing, name, needs, not_yet, number, resource, workspaces};
+use super::{
+    TIMEOUT, clusters, id, missing, name, needs, no_content, not_yet, parse_number, resource, workspaces,
+};
 use crate::live_view;
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::arm::{ArmCall, escape, ok, optional};
@@ -52,7 +54,7 @@ pub(super) async fn find(call: &ArmCall) -> ApiResult<BatchAiJob> {
     read(call, &run_name(call)?).await?.ok_or_else(|| missing("Job", call.part("name")))
 }
 
-async fn view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> ApiResult<Value> {
+async fn build_view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> ApiResult<Value> {
     let mut notes = run.notes;
     let run = run.summary;
     let (state, error) = match run.state {
@@ -97,7 +99,7 @@ async fn view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> ApiResu
     ))
 }
 
-pub(super) async fn of_experiment(
+pub(super) async fn list_experiment_runs(
     call: &ArmCall,
     name: &str,
     limit: usize,
@@ -112,19 +114,19 @@ pub(super) async fn of_experiment(
 
 pub(super) async fn list(call: ArmCall) -> ApiResult {
     workspaces::find_experiment(&call).await?;
-    let limit = number(&call, "maxresults", PAGE, 1000)?.min(PAGE);
-    let runs = of_experiment(&call, call.part("experiment"), limit, call.cursor()).await?;
+    let limit = parse_number(&call, "maxresults", PAGE, 1000)?.min(PAGE);
+    let runs = list_experiment_runs(&call, call.part("experiment"), limit, call.cursor()).await?;
     let mut jobs = Vec::new();
     for run in runs.items {
         if let Some(job) = read(&call, &run.name).await? {
-            jobs.push(view(&call, job).await?);
+            jobs.push(build_view(&call, job).await?);
         }
     }
-    call.page(jobs, runs.next_cursor)
+    call.respond_with_page(jobs, runs.next_cursor)
 }
 
 pub(super) async fn show(call: ArmCall) -> ApiResult {
-    ok(view(&call, find(&call).await?).await?)
+    ok(build_view(&call, find(&call).await?).await?)
 }
 
 pub(super) async fn put(call: ArmCall) -> ApiResult {
@@ -133,7 +135,8 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
         ["subscription", "group", "experiment", "name"].map(|segment| call.part(segment));
     let segment =
         format!("{subscription}/{group}/workspaces/{}/experiments/{experiment}/jobs/{name}", call.workspace);
-    let (job, mut warnings) = needs::accepted(BatchAiTranslation::of_job(&call.body, &run, &segment))?;
+    let (job, mut warnings) =
+        needs::check_supported(BatchAiTranslation::from_job(&call.body, &run, &segment))?;
     workspaces::find_experiment(&call).await?;
     let BatchAiTranslation { mut keys, needs, shown, first_log, .. } = job;
     let properties = shown.as_object().cloned().unwrap_or_default();
@@ -145,7 +148,7 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
             "the run {run} exists with other settings; delete it, or choose another name for the job"
         );
         let same = read(&call, &run).await?.filter(|known| known.record.properties == properties);
-        return ok(view(
+        return ok(build_view(
             &call,
             same.ok_or_else(|| ApiError::new(409, "JobExists", "The job exists", detail))?,
         )
@@ -157,7 +160,7 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     let tags = std::mem::replace(&mut keys["tags"], json!({KEY: shown["toolType"]}));
     super::merge(&mut keys["tags"], &tags);
     let request = json!({"name": run, "experiment": experiment, "job": keys});
-    let answer =
+    let result =
         needs::send_with(&call, needs, &mut warnings, call.send(Method::POST, "/runs", &request)).await?;
     let job = find(&call).await?;
     let pool = clusters::pool(&call, &job.run.summary.pool).await?;
@@ -165,8 +168,8 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     if let Some(pool) = pool.filter(|pool| pool.provider != "static" && pool.max_instances < nodes) {
         warnings.push(format!("the job waits until cluster {} may have {nodes} nodes", pool.name));
     }
-    let mut view = view(&call, job).await?;
-    let of_admission = answer["warnings"].as_array().cloned().unwrap_or_default();
+    let mut view = build_view(&call, job).await?;
+    let of_admission = result["warnings"].as_array().cloned().unwrap_or_default();
     view["warnings"] = warnings.into_iter().map(Value::from).chain(of_admission).collect();
     ok(view)
 }
@@ -183,10 +186,10 @@ async fn stop(call: &ArmCall, runs: &[RunSummary]) -> ApiResult<()> {
         match call.send(Method::POST, &format!("/runs/{name}/cancel"), &Value::Null).await {
             // It has ended meanwhile.
             Err(problem) if problem.status == 409 => {}
-            answer => drop(answer?),
+            result => drop(result?),
         }
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for name in open() {
         let seconds_left = deadline.saturating_duration_since(Instant::now()).as_secs();
         let status: RunStatus = call.get(&format!("/runs/{name}/wait?timeout_s={seconds_left}")).await?;
@@ -200,7 +203,7 @@ async fn stop(call: &ArmCall, runs: &[RunSummary]) -> ApiResult<()> {
 pub(super) async fn delete(call: ArmCall) -> ApiResult {
     let run = optional(find(&call).await)?.map(|job| job.run.summary);
     remove(&call, run.as_slice()).await?;
-    deleted()
+    no_content()
 }
 
 /// Deletes runs with their secrets. Files in datastores stay, as in Batch AI.
@@ -218,5 +221,5 @@ pub(super) async fn remove(call: &ArmCall, runs: &[RunSummary]) -> ApiResult<()>
 }
 
 pub(super) async fn logins(call: ArmCall) -> ApiResult {
-    clusters::nodes(&call, &format!("run={}", find(&call).await?.run.summary.name)).await
+    clusters::list_nodes(&call, &format!("run={}", find(&call).await?.run.summary.name)).await
 }

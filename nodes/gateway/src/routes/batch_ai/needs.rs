@@ -9,7 +9,7 @@ use tidegate_api::{Page, SecretView};
 use tidegate_spec::{BatchAiNeeds, BatchAiTranslation, DatastoreSpec, SpecError};
 
 /// Refuses what is not supported. Returns the warnings too.
-pub(super) fn accepted(
+pub(super) fn check_supported(
     read: Result<BatchAiTranslation, SpecError>,
 ) -> ApiResult<(BatchAiTranslation, Vec<String>)> {
     let translation = read.map_err(|error| bad_spec("", &[error]))?;
@@ -30,19 +30,19 @@ pub(super) async fn send_with(
     request: impl Future<Output = ApiResult<Value>>,
 ) -> ApiResult<Value> {
     let mut made = Vec::new();
-    let answer = match store(call, needs, warnings, &mut made).await {
+    let result = match store(call, needs, warnings, &mut made).await {
         Ok(()) => request.await,
         Err(problem) => Err(problem),
     };
     // After a conflict or an error of the server, a run may exist that needs them.
-    if answer.as_ref().is_err_and(|problem| problem.status < 500 && problem.status != 409) {
+    if result.as_ref().is_err_and(|problem| problem.status < 500 && problem.status != 409) {
         for target in made.iter().rev() {
             if let Err(problem) = call.send(Method::DELETE, target, &Value::Null).await {
                 tracing::warn!(%problem, path = target, "cannot delete what a refused request has created");
             }
         }
     }
-    answer
+    result
 }
 
 async fn store(

@@ -19,7 +19,7 @@ pub(super) async fn all(call: &ArmCall, workspace: &str, kind: &str) -> ApiResul
     let workspace = workspace.to_owned();
     let prefix = tag(kind, "");
     history_view::query(&call.app, move |history| {
-        let item = history.tracked(&workspace, ItemKind::Experiment, DEFAULT_EXPERIMENT)?;
+        let item = history.find_tracked(&workspace, ItemKind::Experiment, DEFAULT_EXPERIMENT)?;
         let found = history.with_values(item.into_iter().collect())?;
         let record = |(key, text): &(String, String)| {
             Some((key.strip_prefix(&prefix)?.to_owned(), Value::Object(serde_json::from_str(text).ok()?)))

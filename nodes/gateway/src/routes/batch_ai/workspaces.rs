@@ -1,6 +1,6 @@
 //! Workspaces and their experiments.
 
-use super::{PROVIDER, clusters, deleted, file_servers, id, jobs, missing, name, page, records, resource};
+use super::{PROVIDER, clusters, file_servers, id, jobs, missing, name, no_content, page, records, resource};
 use crate::problem::ApiResult;
 use crate::routes::arm::{ArmCall, ok, optional};
 use actix_web::http::Method;
@@ -14,7 +14,7 @@ const GROUP: &str = "tidegate";
 const EXPERIMENT: &str = "experiment";
 
 /// The user's workspaces. A role may be older than its workspace.
-async fn names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<String>> {
+async fn list_names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<String>> {
     let known = call.get::<Page<WorkspaceView>>("/workspaces").await?.items;
     let users = call.app.controller.users();
     let own = users.roles(call.caller.user()).workspaces.into_keys();
@@ -22,7 +22,7 @@ async fn names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<String>> 
 }
 
 /// `None` if it was deleted. Tidegate's own workspace then stays.
-async fn view(call: &ArmCall, name: &str) -> ApiResult<Option<Value>> {
+async fn load_view(call: &ArmCall, name: &str) -> ApiResult<Option<Value>> {
     let record = records::all(call, name, WORKSPACE).await?.remove(name).unwrap_or_default();
     let group = Some(call.part("group"))
         .filter(|group| !group.is_empty())
@@ -39,19 +39,22 @@ async fn view(call: &ArmCall, name: &str) -> ApiResult<Option<Value>> {
 }
 
 pub(super) async fn find(call: &ArmCall) -> ApiResult<Value> {
-    let exists = names(call).await?.contains(&call.workspace);
-    view(call, &call.workspace).await?.filter(|_| exists).ok_or_else(|| missing("Workspace", &call.workspace))
+    let exists = list_names(call).await?.contains(&call.workspace);
+    load_view(call, &call.workspace)
+        .await?
+        .filter(|_| exists)
+        .ok_or_else(|| missing("Workspace", &call.workspace))
 }
 
 pub(super) async fn list(call: ArmCall) -> ApiResult {
     let mut all = Vec::new();
-    for name in names(&call).await? {
+    for name in list_names(&call).await? {
         // Scripts that clean up delete all workspaces of their group.
         let record = records::all(&call, &name, WORKSPACE).await?.remove(&name).unwrap_or_default();
         if call.part("group").is_empty()
             || record["group"].as_str().unwrap_or(GROUP).eq_ignore_ascii_case(call.part("group"))
         {
-            all.extend(view(&call, &name).await?);
+            all.extend(load_view(&call, &name).await?);
         }
     }
     page(&call, all)
@@ -75,7 +78,7 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     } else {
         changes["location"] = call.body["location"].clone();
         // This request would remove the limits of a workspace that exists.
-        if !names(&call).await?.contains(&call.workspace) {
+        if !list_names(&call).await?.contains(&call.workspace) {
             call.send(Method::PUT, &format!("/workspaces/{}", call.workspace), &json!({})).await?;
         }
     }
@@ -85,8 +88,8 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
 
 /// Deletes what was made through this API, and nothing else.
 pub(super) async fn delete(call: ArmCall) -> ApiResult {
-    if !names(&call).await?.contains(&call.workspace) {
-        return deleted();
+    if !list_names(&call).await?.contains(&call.workspace) {
+        return no_content();
     }
     for name in records::all(&call, &call.workspace, EXPERIMENT).await?.keys() {
         remove_experiment(&call, name).await?;
@@ -96,7 +99,7 @@ pub(super) async fn delete(call: ArmCall) -> ApiResult {
         file_servers::remove(&call, name).await?;
     }
     records::put(&call, WORKSPACE, &call.workspace, &json!({"isDeleted": true})).await?;
-    deleted()
+    no_content()
 }
 
 fn experiment_view(call: &ArmCall, name: &str, record: Value) -> Value {
@@ -127,14 +130,14 @@ pub(super) async fn put_experiment(call: ArmCall) -> ApiResult {
 
 pub(super) async fn delete_experiment(call: ArmCall) -> ApiResult {
     remove_experiment(&call, name(&call, EXPERIMENT)?).await?;
-    deleted()
+    no_content()
 }
 
 async fn remove_experiment(call: &ArmCall, name: &str) -> ApiResult<()> {
     let mut runs = Vec::new();
     let mut cursor = None;
     loop {
-        let page = jobs::of_experiment(call, name, 1000, cursor.as_deref()).await?;
+        let page = jobs::list_experiment_runs(call, name, 1000, cursor.as_deref()).await?;
         runs.extend(page.items);
         cursor = page.next_cursor;
         if cursor.is_none() {

@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, mpsc};
 const DIGEST_BYTES: usize = 32;
 const CHUNK_BYTES: usize = 128 << 10;
 /// A client that reads nothing for so long loses its turn.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Each backup under way has a copy of the state in memory, and one of history on the disk. Further ones wait.
 static UNDER_WAY: Semaphore = Semaphore::const_new(2);
@@ -54,7 +54,7 @@ pub(crate) async fn create(app: web::Data<App>, caller: Caller, body: web::Paylo
 
     let (chunks, body) = mpsc::channel(4);
     let runtime = Handle::current();
-    let writer = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), patience: PATIENCE };
+    let writer = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), timeout: TIMEOUT };
     // The task is not awaited: it ends with the backup, or when the client disconnects or stops reading.
     drop(web::block(move || {
         let _turn = turn;
@@ -76,7 +76,7 @@ pub(crate) async fn create(app: web::Data<App>, caller: Caller, body: web::Paylo
 ))]
 #[post("/api/v1/take-over")]
 pub(crate) async fn take_over(app: web::Data<App>, caller: Caller) -> ApiResult {
-    app.controller.ask_leader(None, ClientCommand::TakeOver.requested_by(caller.requester())).await?;
+    app.controller.execute_on_leader(None, ClientCommand::TakeOver.requested_by(caller.requester())).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -84,19 +84,19 @@ pub(crate) async fn take_over(app: web::Data<App>, caller: Caller) -> ApiResult 
 struct ChunkWriter {
     chunks: mpsc::Sender<io::Result<web::Bytes>>,
     runtime: Handle,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sending = self.chunks.send_timeout(Ok(web::Bytes::copy_from_slice(bytes)), self.patience);
+        let sending = self.chunks.send_timeout(Ok(web::Bytes::copy_from_slice(bytes)), self.timeout);
         let sent = self.runtime.block_on(sending);
         match sent {
             Ok(()) => Ok(bytes.len()),
             Err(SendTimeoutError::Closed(_)) => Err(io::Error::other("the client has disconnected")),
             Err(SendTimeoutError::Timeout(_)) => {
                 // A buffer around this writer writes once more when it is dropped.
-                self.patience = Duration::ZERO;
+                self.timeout = Duration::ZERO;
                 Err(io::Error::other("the client has stopped reading"))
             }
         }
@@ -128,7 +128,7 @@ mod tests {
     async fn a_client_that_stops_reading_ends_its_backup() {
         let (chunks, _unread) = mpsc::channel(1);
         let mut writer =
-            ChunkWriter { chunks, runtime: Handle::current(), patience: Duration::from_millis(1) };
+            ChunkWriter { chunks, runtime: Handle::current(), timeout: Duration::from_millis(1) };
         let writing = tokio::task::spawn_blocking(move || {
             writer.write_all(b"first").unwrap();
             writer.write_all(b"second").unwrap_err()

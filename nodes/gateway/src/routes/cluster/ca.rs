@@ -29,7 +29,7 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 #[post("/api/v1/authority/renew")]
 pub(crate) async fn renew(app: web::Data<App>, caller: Caller) -> ApiResult {
     app.controller.renew_authority(caller.requester()).await?;
-    answer(&app).await
+    respond_with_authority(&app).await
 }
 
 /// Ends the renewal of the cluster's CA now.
@@ -42,10 +42,10 @@ pub(crate) async fn renew(app: web::Data<App>, caller: Caller) -> ApiResult {
 #[post("/api/v1/authority/end-renewal")]
 pub(crate) async fn end_renewal(app: web::Data<App>, caller: Caller) -> ApiResult {
     app.controller.end_renewal(caller.requester()).await?;
-    answer(&app).await
+    respond_with_authority(&app).await
 }
 
-async fn answer(app: &App) -> ApiResult {
+async fn respond_with_authority(app: &App) -> ApiResult {
     let agreed = app.read(|core| {
         let ca = core.state().authority();
         (ca.renewal().map(|renewal| renewal.new.id), ca.present())
@@ -54,7 +54,7 @@ async fn answer(app: &App) -> ApiResult {
     let mut held = app.controller.watch_authority();
     let follows = held.wait_for(|ca| {
         let own = ca.fingerprint().0;
-        let is_renewing = ca.former().is_some();
+        let is_renewing = ca.previous().is_some();
         match agreed {
             (Some(new), _) => own == new.0,
             (None, Some(present)) => own == present.0 && !is_renewing,
@@ -62,13 +62,13 @@ async fn answer(app: &App) -> ApiResult {
         }
     });
     match timeout(FOLLOW_TIMEOUT, follows).await {
-        Ok(Ok(_)) => Ok(HttpResponse::Ok().json(view(app).await?)),
+        Ok(Ok(_)) => Ok(HttpResponse::Ok().json(load_view(app).await?)),
         Ok(Err(_)) => Err(stopping(tidegate_controller::Stopping)),
         Err(_) => Err(internal("this controller cannot use the new authority; its log says why")),
     }
 }
 
-pub(super) async fn view(app: &App) -> Result<AuthorityView, ApiError> {
+pub(super) async fn load_view(app: &App) -> Result<AuthorityView, ApiError> {
     let ca = app.controller.authority();
     let held = ca.clone();
     let renewal = app.read(move |core| Some(renewal_view(core, core.state().authority().renewal()?, &held)));
@@ -99,7 +99,7 @@ fn renewal_view(core: &Core, renewal: &Renewal, held: &ClusterCa) -> RenewalView
     });
     let left = ends_at(renewal).since(core.cluster_now());
     RenewalView {
-        former: held.former().map(|former| former.fingerprint()).as_ref().map(Fingerprint::to_string),
+        former: held.previous().map(|previous| previous.fingerprint()).as_ref().map(Fingerprint::to_string),
         ends_in_s: left.0.div_ceil(1000),
         missing: controllers.chain(nodes).take(MAX_LISTED).collect(),
         missing_count: (state.controllers_behind().count() + renewal.nodes_behind().count()) as u64,

@@ -16,7 +16,7 @@ use tidegate_scheduler::command::{ClientCommand, ConfigCommand};
 ))]
 #[get("/api/v1/config")]
 pub(crate) async fn show(app: web::Data<App>) -> ApiResult {
-    Ok(HttpResponse::Ok().json(view(&app).await?))
+    Ok(HttpResponse::Ok().json(load_view(&app).await?))
 }
 
 /// Sets one key of the cluster's configuration, or restores its default. No controller needs a restart.
@@ -40,11 +40,11 @@ pub(crate) async fn put(
             }
         })?;
     let command = ConfigCommand::Set { key: wanted.key.clone(), value };
-    app.ask(&caller, key, ClientCommand::Configure(Box::new(command))).await?;
-    Ok(HttpResponse::Ok().json(view(&app).await?))
+    app.execute(&caller, key, ClientCommand::Configure(Box::new(command))).await?;
+    Ok(HttpResponse::Ok().json(load_view(&app).await?))
 }
 
-pub(super) async fn view(app: &App) -> ApiResult<ConfigView> {
+pub(super) async fn load_view(app: &App) -> ApiResult<ConfigView> {
     // Both are read on the core's thread, so that they reflect the same log entry.
     let controller = app.controller.clone();
     let (settings, state) = app.read(move |core| (controller.settings(), core.state().fork())).await?;

@@ -22,8 +22,8 @@ use tokio::time::timeout;
 /// How long to wait for the result of a leadership transfer.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often and how long to wait until the leader has heard from a controller.
-const HEARD_TRIES: u32 = 10;
-const HEARD_PAUSE: Duration = Duration::from_millis(100);
+const CONTACT_TRIES: u32 = 10;
+const CONTACT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Lists the controllers of the cluster.
 #[utoipa::path(operation_id = "list_controllers", tag = "controllers", responses(
@@ -74,7 +74,7 @@ pub(crate) async fn remove(
     key: IdempotencyKey,
     id: web::Path<String>,
 ) -> ApiResult {
-    app.ask(&caller, key, ClientCommand::RemoveController { id: number(&id)? }).await?;
+    app.execute(&caller, key, ClientCommand::RemoveController { id: parse_id(&id)? }).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -84,9 +84,9 @@ pub(crate) async fn remove(
 ))]
 #[post("/api/v1/controllers/{id}/lead")]
 pub(crate) async fn lead(app: web::Data<App>, caller: Caller, id: web::Path<String>) -> ApiResult {
-    let id = number(&id)?;
+    let id = parse_id(&id)?;
     app.authorise(&caller, Act::TransferLeadership { to: id.to_string() }).await?;
-    let view = wait_until_heard(&app, id).await?;
+    let view = wait_for_contact(&app, id).await?;
     let cannot = |why: &str| {
         let detail = format!("controller {} {why}", id.0);
         Err(ApiError::new(409, "cannot-lead", "The controller cannot lead now", detail))
@@ -113,7 +113,7 @@ pub(crate) async fn lead(app: web::Data<App>, caller: Caller, id: web::Path<Stri
     }
 }
 
-fn number(text: &str) -> Result<ControllerId, ApiError> {
+fn parse_id(text: &str) -> Result<ControllerId, ApiError> {
     // The server's own messages write numbers as `c3` or `m3`.
     let digits = text.strip_prefix(['m', 'c']).unwrap_or(text);
     let wrong = |_| problem::bad_request(format!("`{text}` is not the number of a controller"));
@@ -157,17 +157,17 @@ fn view(core: &Core, leader: &LeaderStatus, id: ControllerId, controller: &Contr
 }
 
 /// Asks the leader about a controller. A new leader has not heard from all controllers yet, so this waits a short time for it.
-async fn wait_until_heard(app: &web::Data<App>, id: ControllerId) -> Result<ControllerView, ApiError> {
+async fn wait_for_contact(app: &web::Data<App>, id: ControllerId) -> Result<ControllerView, ApiError> {
     let mut tries = 0;
     loop {
         app.catch_up().await?;
         let known = app.read(views).await?;
         let view = known.into_iter().find(|view| view.id == id.0).ok_or(Refusal::UnknownController(id))?;
         tries += 1;
-        if view.heard != Some(false) || tries > HEARD_TRIES {
+        if view.heard != Some(false) || tries > CONTACT_TRIES {
             return Ok(view);
         }
-        actix_web::rt::time::sleep(HEARD_PAUSE).await;
+        actix_web::rt::time::sleep(CONTACT_PAUSE).await;
     }
 }
 
@@ -180,7 +180,7 @@ mod tests {
         for (text, number_of) in
             [("3", Some(3)), ("m3", Some(3)), ("c12", Some(12)), ("", None), ("x3", None), ("-1", None)]
         {
-            assert_eq!(number(text).ok(), number_of.map(ControllerId), "{text}");
+            assert_eq!(parse_id(text).ok(), number_of.map(ControllerId), "{text}");
         }
     }
 }

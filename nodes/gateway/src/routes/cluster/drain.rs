@@ -24,12 +24,12 @@ pub(crate) async fn drain(app: web::Data<App>, caller: Caller, options: JsonBody
     if let Some(until) = options.until {
         let stored = ClusterDrain { force: options.force, persists: until == DrainEnd::Resume };
         let command = ClientCommand::SetDrain(Some(stored)).requested_by(caller.requester());
-        app.controller.ask_leader(None, command).await?;
+        app.controller.execute_on_leader(None, command).await?;
     } else {
         app.authorise(&caller, Act::DrainCluster { ends: false }).await?;
         app.controller.order(LeaderOrder::Drain { force: options.force }).await?;
     }
-    Ok(HttpResponse::Accepted().json(view(&app).await?))
+    Ok(HttpResponse::Accepted().json(load_view(&app).await?))
 }
 
 /// Ends a drain of the cluster: runs start again, and pools request nodes for them.
@@ -45,12 +45,12 @@ pub(crate) async fn resume(app: web::Data<App>, caller: Caller) -> ApiResult {
         return Err(ApiError::new(409, "ending", "The server is being stopped", detail));
     }
     if app.read(|core| core.state().version()).await? >= version::STORED_DRAINS {
-        app.controller.ask_leader(None, ClientCommand::SetDrain(None)).await?;
+        app.controller.execute_on_leader(None, ClientCommand::SetDrain(None)).await?;
     }
-    Ok(HttpResponse::Ok().json(view(&app).await?))
+    Ok(HttpResponse::Ok().json(load_view(&app).await?))
 }
 
-async fn view(app: &App) -> Result<DrainView, ApiError> {
+async fn load_view(app: &App) -> Result<DrainView, ApiError> {
     app.catch_up().await?;
     app.read(|core| {
         // Machines that joined are not released.

@@ -43,7 +43,7 @@ pub(crate) async fn join(
     let JoinRequest { secret, machine } = wanted.into_inner().0;
     let secret = read_secret(&secret).ok_or(Refusal::BadJoinToken)?;
     let token = ContentId::from(Digest::of(&secret));
-    let answer = match machine {
+    let response = match machine {
         Some(machine) => join_machine(&app, key, &secret, machine).await?,
         None => {
             let bundle = app.controller.join_controller(key.request(), token).await?;
@@ -54,7 +54,7 @@ pub(crate) async fn join(
             JoinAnswer { machine: None, controller: Some(controller), accelerator: None }
         }
     };
-    Ok(HttpResponse::Ok().insert_header((header::CACHE_CONTROL, "no-store")).json(answer))
+    Ok(HttpResponse::Ok().insert_header((header::CACHE_CONTROL, "no-store")).json(response))
 }
 
 /// Makes new certificates for a machine, which may have expired ones. Needs no client token.
@@ -100,7 +100,7 @@ pub(crate) async fn leave(
     check_length(&wanted.request)?;
     let boot = query.boot.as_deref();
     if query.stopped == Some(true) {
-        app.controller.machine_stopped(&wanted.request, boot.unwrap_or_default()).await?;
+        app.controller.record_machine_stopped(&wanted.request, boot.unwrap_or_default()).await?;
     } else {
         app.controller.leave_machine(key.request(), &wanted.request, boot, query.drain == Some(true)).await?;
     }
@@ -115,7 +115,7 @@ async fn join_machine(
 ) -> Result<JoinAnswer, ApiError> {
     let MachineRequest { name, request, has, labels, accelerator: counted } = machine;
     check_length(&request).map_err(|error| error.at("machine.request"))?;
-    let capacity = resources(&has).map_err(|error| error.at("machine.has"))?;
+    let capacity = parse_resources(&has).map_err(|error| error.at("machine.has"))?;
     let joining = JoiningMachine {
         token: Digest::of(secret).into(),
         name,
@@ -123,8 +123,8 @@ async fn join_machine(
         capacity,
         labels,
     };
-    let rented = app.controller.rented_node(secret).await?;
-    let accelerator = accelerators::of_joining(app, &joining, rented).await?;
+    let rented = app.controller.find_rented_node(secret).await?;
+    let accelerator = accelerators::find_for_joining(app, &joining, rented).await?;
     if accelerator.is_some() && accelerator != counted {
         return Ok(JoinAnswer { machine: None, controller: None, accelerator });
     }
@@ -193,7 +193,7 @@ pub(super) fn offer(resources: &Resources) -> NodeOffer {
     NodeOffer { vcpu, memory_mib, gpus: gpus(gpu_milli) }
 }
 
-pub(super) fn resources(offer: &NodeOffer) -> Result<Resources, ApiError> {
+pub(super) fn parse_resources(offer: &NodeOffer) -> Result<Resources, ApiError> {
     if !(0.0..=MAX_GPUS).contains(&offer.gpus) {
         return Err(bad_request(format!("`gpus` must be 0 to {MAX_GPUS}")));
     }

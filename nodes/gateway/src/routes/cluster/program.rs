@@ -1,12 +1,12 @@
 //! Serves the program that this controller runs, for machines that have none yet.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::body_stream::file_body;
 use crate::problem::{ApiError, ApiResult, internal};
 use actix_web::{HttpResponse, get, web};
 use std::fs::File;
 use std::io;
-use tidegate_controller::program_digest;
+use tidegate_controller::compute_program_digest;
 use tidegate_store::Digest;
 
 /// Returns the program `tidegate` of the answering controller. Needs no token.
@@ -18,7 +18,7 @@ use tidegate_store::Digest;
 #[get("/api/v1/program")]
 pub(crate) async fn program(app: web::Data<App>) -> ApiResult {
     let path = app.config.program.clone();
-    let opened = blocking(move || {
+    let opened = run_blocking(move || {
         let file = File::open(path)?;
         Ok::<_, ProgramError>((file.metadata()?.len(), file))
     });
@@ -32,7 +32,7 @@ pub(crate) async fn program(app: web::Data<App>) -> ApiResult {
 /// SHA-256 of the program that [`program`] returns.
 pub(super) async fn digest(app: &App) -> Result<Digest, ApiError> {
     let path = app.config.program.clone();
-    blocking(move || Ok::<_, ProgramError>(program_digest(&path)?)).await
+    run_blocking(move || Ok::<_, ProgramError>(compute_program_digest(&path)?)).await
 }
 
 /// The program's file cannot be read.

@@ -20,7 +20,7 @@ const QUEUE_HEAD: usize = 1000;
 #[get("/api/v1/status")]
 pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
     let process = app.controller.leader_process();
-    let authority = ca::view(&app).await?;
+    let authority = ca::load_view(&app).await?;
     let preparation = PreparationView {
         conda: app.controller.settings().conda(),
         containers: app.controller.settings().containers(),
@@ -75,12 +75,12 @@ fn this_machine(core: &Core, pool: &Pool) -> Option<MachineView> {
         vcpu: capacity.vcpu,
         memory_mib: capacity.memory_mib,
         gpus: vocabulary::gpus(capacity.gpu_milli),
-        booked_vcpu: booked_vcpu(core, pool),
+        booked_vcpu: sum_booked_vcpu(core, pool),
     })
 }
 
 /// The vCPU that runs have or are about to get in the pools of `tidegate up`, which use the same cores.
-fn booked_vcpu(core: &Core, machine: &Pool) -> u64 {
+fn sum_booked_vcpu(core: &Core, machine: &Pool) -> u64 {
     let state = core.state();
     let of_pool = |name: &str| {
         let (id, pool) =
@@ -89,13 +89,13 @@ fn booked_vcpu(core: &Core, machine: &Pool) -> u64 {
         let vcpu = |run: &Run| u64::from(run.need.on(pool.capacity()).vcpu.min(machine.capacity().vcpu));
         let placed = state.attempts().filter_map(|(_, attempt)| state.run(attempt.slot.run));
         let placed: u64 = placed.filter(|run| run.pool == id).map(vcpu).sum();
-        let most = u64::from(pool.settings.max_instances) * u64::from(pool.capacity().vcpu);
+        let max = u64::from(pool.settings.max_instances) * u64::from(pool.capacity().vcpu);
         let queue = core.index().queue(id).into_iter().flat_map(|queue| queue.shapes());
         let queue =
             queue.flat_map(|(_, _, shape)| shape.runs()).filter_map(|(rank, _)| state.run(rank.run()));
         let waiting: u64 = queue.take(QUEUE_HEAD).map(|run| vcpu(run) * u64::from(run.startable())).sum();
         let is_open = state.pool_drain(id).is_none() && !core.leader_status().is_draining;
-        Some(if is_open { (placed + waiting).min(most).max(placed) } else { placed })
+        Some(if is_open { (placed + waiting).min(max).max(placed) } else { placed })
     };
     ["default", THIS_MACHINE].into_iter().filter_map(of_pool).sum()
 }

@@ -1,6 +1,6 @@
 //! Creates, lists and deletes join tokens. The secret of a token is only in the answer that creates it.
 
-use super::join::{offer, resources};
+use super::join::{offer, parse_resources};
 use super::program;
 use crate::app::App;
 use crate::caller::Caller;
@@ -66,13 +66,13 @@ pub(crate) async fn create(
     let wanted = wanted.into_inner().0;
     let token = JoinToken {
         admits: admits(&wanted, &scope)?,
-        expires: WallMicros(wall().0 + ttl(&wanted)? * 1_000_000),
+        expires: WallMicros(wall().0 + validate_ttl(&wanted)? * 1_000_000),
         uses: Some(wanted.uses).filter(|uses| *uses > 0).ok_or_else(|| wrong("uses", "give at least 1"))?,
     };
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let here = format!("http://{host}");
     let (own, known) = app.read(move |core| servers(core, here)).await?;
-    let servers = if wanted.servers.is_empty() { known } else { named(wanted.servers)? };
+    let servers = if wanted.servers.is_empty() { known } else { validate_servers(wanted.servers)? };
     let make = async |secret: String| {
         let secret = *Digest::of(secret.as_bytes()).as_bytes();
         let authority = app.controller.authority_fingerprint();
@@ -110,7 +110,7 @@ pub(crate) async fn delete(
         matching.find(|id| start.len() >= ID_DIGITS && digits(id).starts_with(&start))
     });
     if let Some(id) = found.await? {
-        app.ask(&caller, key, ClientCommand::RemoveJoinToken { id }).await?;
+        app.execute(&caller, key, ClientCommand::RemoveJoinToken { id }).await?;
     } else if app.earlier_outcome(key).await?.is_none() {
         return Err(not_found(
             "no join token has this id; `tidegate token list` shows those that can be used",
@@ -134,18 +134,19 @@ fn admits(wanted: &TokenCreate, scope: &WorkspaceQuery) -> Result<Admits, ApiErr
         Joins::Worker => {
             let pool =
                 wanted.pool.clone().ok_or_else(|| wrong("pool", "name the pool that machines join"))?;
-            let node = wanted.node.as_ref().map(|node| resources(node).map_err(|error| error.at("node")));
+            let node =
+                wanted.node.as_ref().map(|node| parse_resources(node).map_err(|error| error.at("node")));
             Ok(Admits::Workers { workspace: scope.name(), pool, node: node.transpose()? })
         }
     }
 }
 
-fn ttl(wanted: &TokenCreate) -> Result<u64, ApiError> {
+fn validate_ttl(wanted: &TokenCreate) -> Result<u64, ApiError> {
     let valid = Some(wanted.ttl_s).filter(|seconds| (1..=MAX_TTL_S).contains(seconds));
     valid.ok_or_else(|| wrong("ttl_s", &format!("give 1 to {MAX_TTL_S} seconds, which is a year")))
 }
 
-fn named(servers: Vec<String>) -> Result<Vec<String>, ApiError> {
+fn validate_servers(servers: Vec<String>) -> Result<Vec<String>, ApiError> {
     let is_url = |server: &String| server.starts_with("https://") || server.starts_with("http://");
     if servers.len() > MAX_SERVERS || !servers.iter().all(is_url) {
         return Err(wrong("servers", &format!("give at most {MAX_SERVERS} URLs such as https://HOST:PORT")));

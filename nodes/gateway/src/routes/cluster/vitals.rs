@@ -61,7 +61,7 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         events: own.events.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
         providers: providers::views(app, &state),
         quotas: limited.map(|key| quotas::view(&state, &key)).collect(),
-        config_differences: super::configuration::view(app).await?.differences,
+        config_differences: super::configuration::load_view(app).await?.differences,
         failing_webhooks: failing.map(|(key, queue)| webhooks::view(key, queue)).collect(),
         reconcilers: app.health.views(),
         blockages: app.controller.pending_work().blockages(),

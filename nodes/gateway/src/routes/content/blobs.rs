@@ -1,7 +1,7 @@
 //! Routes for blobs: the content that runs read and write, addressed by digest.
 
-use crate::app::{App, blocking};
-use crate::body_stream::{rest_of, store_body};
+use crate::app::{App, run_blocking};
+use crate::body_stream::{store_body, stream_from};
 use crate::caller::Caller;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
@@ -37,10 +37,11 @@ pub(crate) async fn missing(
     }
     let digests: Vec<Digest> = wanted.digests.iter().map(|text| digest(text)).collect::<Result<_, _>>()?;
     let blobs = app.controller.blobs().local().clone();
-    let asked = digests.clone();
-    let absent: HashSet<Digest> = blocking(move || blobs.missing(&asked)).await?.into_iter().collect();
+    let requested = digests.clone();
+    let absent: HashSet<Digest> =
+        run_blocking(move || blobs.find_missing(&requested)).await?.into_iter().collect();
     let stored: Vec<Digest> = digests.iter().copied().filter(|digest| !absent.contains(digest)).collect();
-    let foreign = app.admission.foreign(caller.user(), &stored).await?;
+    let foreign = app.admission.find_unreadable(caller.user(), &stored).await?;
     let missing = digests.iter().filter(|digest| absent.contains(digest) || foreign.contains(digest));
     Ok(HttpResponse::Ok().json(MissingBlobs { digests: missing.map(Digest::to_string).collect() }))
 }
@@ -66,11 +67,11 @@ pub(crate) async fn put(
     body: web::Payload,
 ) -> ApiResult {
     let digest = digest(&name)?;
-    let workspace = scope.checked(&app, &caller)?;
-    app.check_room(&caller, workspace).await?;
+    let workspace = scope.check_workspace(&app, &caller)?;
+    app.check_storage_limit(&caller, workspace).await?;
     let limit = app.config.limits.blob;
     let blobs = app.controller.blobs();
-    if let Some((offset, len)) = resumed_range(&request)? {
+    if let Some((offset, len)) = parse_resumed_range(&request)? {
         if len > limit {
             return Err(problem::too_large(format!("a blob has at most {limit} bytes")));
         }
@@ -95,7 +96,7 @@ pub(crate) async fn put(
 pub(crate) async fn upload(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
     let part = part_name(&caller, digest(&name)?);
     let blobs = app.controller.blobs().local().clone();
-    Ok(HttpResponse::Ok().json(BlobUpload { offset: blocking(move || blobs.received(&part)).await? }))
+    Ok(HttpResponse::Ok().json(BlobUpload { offset: run_blocking(move || blobs.received_len(&part)).await? }))
 }
 
 /// Users do not share parts: completing an upload gives the right to read all of its bytes.
@@ -104,7 +105,7 @@ fn part_name(caller: &Caller, digest: Digest) -> Digest {
 }
 
 /// Where the body of a resumable upload begins and ends in its blob; `None` for another upload.
-fn resumed_range(request: &HttpRequest) -> Result<Option<(u64, u64)>, ApiError> {
+fn parse_resumed_range(request: &HttpRequest) -> Result<Option<(u64, u64)>, ApiError> {
     let Some(offset) = request.headers().get(UPLOAD_OFFSET_HEADER) else { return Ok(None) };
     let offset = offset.to_str().ok().and_then(|offset| offset.parse::<u64>().ok());
     match (offset, declared_length(request.headers())) {
@@ -153,7 +154,7 @@ pub(crate) async fn get(
     if verify.is_some() {
         reader.skip_check();
     }
-    let (length, body) = rest_of(reader, from)?;
+    let (length, body) = stream_from(reader, from)?;
     let mut response = HttpResponse::Ok();
     if from > 0 {
         if length == 0 {
@@ -200,7 +201,7 @@ fn first_byte(request: &HttpRequest) -> u64 {
 /// The digest, if the user may read its blob.
 async fn readable(app: &App, caller: &Caller, text: &str) -> Result<Digest, ApiError> {
     let digest = digest(text)?;
-    let foreign = app.admission.foreign(caller.user(), &[digest]).await?;
+    let foreign = app.admission.find_unreadable(caller.user(), &[digest]).await?;
     if foreign.is_empty() { Ok(digest) } else { Err(not_stored(&digest)) }
 }
 

@@ -32,8 +32,8 @@ pub(crate) async fn upload(
     request: HttpRequest,
     body: web::Payload,
 ) -> ApiResult {
-    let workspace = scope.checked(&app, &caller)?;
-    app.check_room(&caller, workspace).await?;
+    let workspace = scope.check_workspace(&app, &caller)?;
+    app.check_storage_limit(&caller, workspace).await?;
     let limit = app.config.limits.folder;
     let store = app.controller.blobs().local().clone();
     let stored = store_body(&app, &request, body, "an uploaded directory", limit, async |mut reader| {

@@ -1,15 +1,17 @@
 //! MLflow's routes for artifacts. Their content streams through the blob store, and history has their names.
 
-use super::call::{MlflowCall, answer};
+use super::call::{MlflowCall, respond};
 use super::error::{coded, denied, invalid, missing};
 use super::{Route, route};
-use crate::body_stream::{blob_body, store_body};
+use crate::body_stream::{store_body, stream_blob};
 use crate::problem::ApiResult;
 use actix_web::http::{Method, header};
 use actix_web::{HttpResponse, web};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use tidegate_reconcile::runs::artifacts::{VERSIONS, checked_path, files_below, joined, owner, served_path};
+use tidegate_reconcile::runs::artifacts::{
+    VERSIONS, joined, list_files_below, normalize_path, owner, parse_served_path,
+};
 use tidegate_reconcile::runs::tracking;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_store::tracking::{ItemKind, StoredFile, TrackedItem, TrackingChange};
@@ -52,30 +54,31 @@ fn entries(files: &[StoredFile], prefix: &str) -> Value {
 
 impl MlflowCall {
     fn path(&self, field: &str) -> ApiResult<String> {
-        Ok(checked_path(self.text(field)?.unwrap_or_default())?)
+        Ok(normalize_path(self.text(field)?.unwrap_or_default())?)
     }
 
     /// The run or logged model that the request names.
-    async fn holder(&self) -> ApiResult<TrackedItem> {
+    async fn find_holder(&self) -> ApiResult<TrackedItem> {
         match self.request.match_info().get("model_id") {
-            Some(id) => Ok(self.item(ItemKind::Model, id).await?.0),
+            Some(id) => Ok(self.load_item(ItemKind::Model, id).await?.0),
             None => Ok(tracking::find(&self.app, &self.workspace, &self.run().await?).await?),
         }
     }
 }
 
 async fn list(call: MlflowCall) -> ApiResult {
-    answer(
-        json!({"files": entries(&files_below(&call.app, &call.workspace, &call.path("path")?).await?, "")}),
+    respond(
+        json!({"files": entries(&list_files_below(&call.app, &call.workspace, &call.path("path")?).await?, "")}),
     )
 }
 
 pub(super) async fn list_of_item(call: MlflowCall, field: &str) -> ApiResult {
     let path = call.path(field)?;
-    let item = call.holder().await?;
+    let item = call.find_holder().await?;
     let files =
-        files_below(&call.app, &call.workspace, &joined(&served_path(&item.location)?, &path)).await?;
-    answer(json!({"root_uri": item.location, "files": entries(&files, &path)}))
+        list_files_below(&call.app, &call.workspace, &joined(&parse_served_path(&item.location)?, &path))
+            .await?;
+    respond(json!({"root_uri": item.location, "files": entries(&files, &path)}))
 }
 
 async fn download(call: MlflowCall) -> ApiResult {
@@ -83,19 +86,19 @@ async fn download(call: MlflowCall) -> ApiResult {
 }
 
 async fn download_of_item(call: MlflowCall, field: &str) -> ApiResult {
-    let path = checked_path(call.required(field)?)?;
-    let item = call.holder().await?;
-    send(&call, &joined(&served_path(&item.location)?, &path)).await
+    let path = normalize_path(call.required(field)?)?;
+    let item = call.find_holder().await?;
+    send(&call, &joined(&parse_served_path(&item.location)?, &path)).await
 }
 
 /// Sends a file as an attachment: a browser must not run a user's page under this origin.
 pub(super) async fn send(call: &MlflowCall, path: &str) -> ApiResult {
     let absent = || missing(format!("No such artifact: '{path}'"));
-    let file = files_below(&call.app, &call.workspace, path).await?.pop().ok_or_else(absent)?;
+    let file = list_files_below(&call.app, &call.workspace, path).await?.pop().ok_or_else(absent)?;
     if !file.path.is_empty() {
         return Err(invalid(format!("Artifact path refers to a directory, not a file: '{path}'")));
     }
-    let (length, body) = blob_body(&call.app, file.digest, 0).await?.ok_or_else(absent)?;
+    let (length, body) = stream_blob(&call.app, file.digest, 0).await?.ok_or_else(absent)?;
     let name = path.rsplit('/').next().unwrap_or_default();
     let plain = name.replace(|c: char| !c.is_ascii() || c.is_control() || c == '"', "_");
     let quote =
@@ -123,7 +126,7 @@ fn media_type(name: &str) -> &'static str {
 }
 
 /// As [`owner`], for a path that is to change.
-fn changed(path: &str) -> ApiResult<(ItemKind, String, String)> {
+fn parse_writable_path(path: &str) -> ApiResult<(ItemKind, String, String)> {
     if path.is_empty() {
         return Err(invalid("Invalid path"));
     }
@@ -138,19 +141,19 @@ async fn upload(call: MlflowCall, body: web::Payload) -> ApiResult {
 }
 
 async fn upload_to_run(call: MlflowCall, body: web::Payload) -> ApiResult {
-    call.filled("run_id")?
-        .or(call.filled("run_uuid")?)
+    call.non_empty("run_id")?
+        .or(call.non_empty("run_uuid")?)
         .ok_or_else(|| invalid("Request must specify run_uuid."))?;
-    let path = checked_path(call.filled("path")?.ok_or_else(|| invalid("Request must specify path."))?)?;
+    let path = normalize_path(call.non_empty("path")?.ok_or_else(|| invalid("Request must specify path."))?)?;
     if crate::request_memory::declared_length(call.request.headers()) == Some(0) {
         return Err(invalid("Request must specify data."));
     }
-    store(&call, &joined(&served_path(&call.holder().await?.location)?, &path), body).await
+    store(&call, &joined(&parse_served_path(&call.find_holder().await?.location)?, &path), body).await
 }
 
 /// The file gets its name only when a majority has all of its content, so a cut upload is never listed.
 async fn store(call: &MlflowCall, path: &str, body: web::Payload) -> ApiResult {
-    let (kind, key, path) = changed(path)?;
+    let (kind, key, path) = parse_writable_path(path)?;
     if path.is_empty() {
         return Err(invalid("Invalid path"));
     }
@@ -162,6 +165,6 @@ async fn store(call: &MlflowCall, path: &str, body: web::Payload) -> ApiResult {
 }
 
 async fn delete(call: MlflowCall) -> ApiResult {
-    let (kind, key, path) = changed(&call.path("path")?)?;
+    let (kind, key, path) = parse_writable_path(&call.path("path")?)?;
     call.confirm(kind, &key, TrackingChange::DeleteFiles(path)).await
 }

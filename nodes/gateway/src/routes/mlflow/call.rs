@@ -73,9 +73,9 @@ impl MlflowCall {
             }
         }
         let mut fields = if body.is_empty() {
-            RequestFields::of_query(web::Query::from_query(query).map_err(|error| unreadable(&error))?.0)
+            RequestFields::from_query(web::Query::from_query(query).map_err(|error| unreadable(&error))?.0)
         } else {
-            RequestFields::of_json(object(&body)?)
+            RequestFields::from_json(parse_object(&body)?)
         };
         // Only `load` undoes all escapes, and it cannot read the names.
         let in_path: Vec<String> = request.match_info().load().map_err(|error| unreadable(&error))?;
@@ -98,7 +98,7 @@ impl MlflowCall {
 
     /// As [`change`](Self::change), with an empty answer.
     pub(super) async fn confirm(&self, kind: ItemKind, key: &str, change: TrackingChange) -> ApiResult {
-        self.change(kind, key, change).await.and_then(|_| answer(json!({})))
+        self.change(kind, key, change).await.and_then(|_| respond(json!({})))
     }
 
     /// Reads history, with the request's workspace, on another thread.
@@ -111,7 +111,7 @@ impl MlflowCall {
     }
 
     /// As [`query`](Self::query), for an answer that can be long: it is written on that thread too.
-    pub(super) async fn answer_from(
+    pub(super) async fn respond_from(
         &self,
         read: impl FnOnce(&RunHistory, &str) -> ApiResult<Value> + Send + 'static,
     ) -> ApiResult {
@@ -119,11 +119,12 @@ impl MlflowCall {
     }
 
     /// An item of the request's workspace, with its values.
-    pub(super) async fn item(&self, kind: ItemKind, key: &str) -> ApiResult<(TrackedItem, ItemValues)> {
+    pub(super) async fn load_item(&self, kind: ItemKind, key: &str) -> ApiResult<(TrackedItem, ItemValues)> {
         let key = key.to_owned();
         self.query(move |history, workspace| {
-            let found =
-                history.with_values(history.tracked(workspace, kind, &key)?.into_iter().collect())?.pop();
+            let found = history
+                .with_values(history.find_tracked(workspace, kind, &key)?.into_iter().collect())?
+                .pop();
             found.ok_or_else(|| TrackingRefusal::Unknown(kind, key).into())
         })
         .await
@@ -131,7 +132,7 @@ impl MlflowCall {
 }
 
 /// Old clients send their JSON inside a JSON string.
-fn object(body: &[u8]) -> ApiResult<Map<String, Value>> {
+fn parse_object(body: &[u8]) -> ApiResult<Map<String, Value>> {
     let unreadable = |error: serde_json::Error| bad_request(format!("the request cannot be read: {error}"));
     check_value_count(body)?;
     match serde_json::from_slice(body).map_err(unreadable)? {
@@ -171,7 +172,7 @@ pub(super) fn check_value_count(json: &[u8]) -> ApiResult<()> {
 }
 
 /// Answers with JSON. Nulls and empty lists are left out, as protobuf does.
-pub(crate) fn answer(value: Value) -> ApiResult {
+pub(crate) fn respond(value: Value) -> ApiResult {
     Ok(json_response(as_protobuf(value)))
 }
 

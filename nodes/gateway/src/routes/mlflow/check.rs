@@ -18,16 +18,16 @@ pub(crate) fn is_workspace(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
-pub(crate) fn length(what: &str, text: &str, most: usize) -> ApiResult<()> {
-    if text.len() > most && text.chars().count() > most {
-        return Err(invalid(format!("'{what}' exceeds the maximum length of {most} characters")));
+pub(crate) fn validate_length(what: &str, text: &str, max: usize) -> ApiResult<()> {
+    if text.len() > max && text.chars().count() > max {
+        return Err(invalid(format!("'{what}' exceeds the maximum length of {max} characters")));
     }
     Ok(())
 }
 
 /// Checks the key of a metric, parameter or tag. `field` is its place in the request.
-pub(crate) fn key(field: &str, key: &str) -> ApiResult<()> {
-    length(field, key, MAX_KEY)?;
+pub(crate) fn validate_key(field: &str, key: &str) -> ApiResult<()> {
+    validate_length(field, key, MAX_KEY)?;
     let mut parts = Vec::new();
     for part in key.split('/').filter(|part| !["", "."].contains(part)) {
         if part != ".." || parts.pop_if(|last| *last != "..").is_none() {
@@ -57,31 +57,31 @@ pub(crate) fn key(field: &str, key: &str) -> ApiResult<()> {
 }
 
 /// Checks a parameter or tag that is logged.
-pub(super) fn text(kind: ValueKind, fields: &RequestFields) -> ApiResult<TextValue> {
-    let text = sized(kind, fields)?;
-    key(&fields.place("key"), &text.1).map(|()| text)
+pub(super) fn validate_text(kind: ValueKind, fields: &RequestFields) -> ApiResult<TextValue> {
+    let text = validate_sizes(kind, fields)?;
+    validate_key(&fields.place("key"), &text.1).map(|()| text)
 }
 
 /// Checks only the lengths of the parameters or tags in a list. MLflow takes any key for a new run, and for a model.
 pub(super) fn any_texts(kind: ValueKind, fields: &RequestFields, list: &str) -> ApiResult<Vec<TextValue>> {
-    fields.objects(list)?.iter().map(|one| sized(kind, one)).collect()
+    fields.objects(list)?.iter().map(|one| validate_sizes(kind, one)).collect()
 }
 
 /// Checks the parameters or tags in a list.
 pub(super) fn texts(kind: ValueKind, fields: &RequestFields, list: &str) -> ApiResult<Vec<TextValue>> {
-    fields.objects(list)?.iter().map(|one| text(kind, one)).collect()
+    fields.objects(list)?.iter().map(|one| validate_text(kind, one)).collect()
 }
 
-fn sized(kind: ValueKind, fields: &RequestFields) -> ApiResult<TextValue> {
+fn validate_sizes(kind: ValueKind, fields: &RequestFields) -> ApiResult<TextValue> {
     let (key, value) = fields.pair()?;
     let name = |part| if kind == ValueKind::Param { format!("Param {part}") } else { fields.place(part) };
-    length(&name("key"), &key, MAX_KEY)?;
-    length(&name("value"), &value, MAX_VALUE).map(|()| (kind, key, value))
+    validate_length(&name("key"), &key, MAX_KEY)?;
+    validate_length(&name("value"), &value, MAX_VALUE).map(|()| (kind, key, value))
 }
 
-pub(crate) fn experiment_name(name: &str) -> ApiResult<()> {
+pub(crate) fn validate_experiment_name(name: &str) -> ApiResult<()> {
     if name.trim().is_empty() {
         return Err(invalid(format!("Invalid experiment name: '{name}'")));
     }
-    length("name", name, 500)
+    validate_length("name", name, 500)
 }

@@ -91,12 +91,12 @@ fn message(problem: &Problem) -> String {
     )
 }
 
-fn code(status: u16, word: &str) -> &str {
+fn code(status: u16, error_code: &str) -> &str {
     match status {
-        _ if word.starts_with(char::is_uppercase) => word,
+        _ if error_code.starts_with(char::is_uppercase) => error_code,
         401 => "UNAUTHENTICATED",
         403 => "PERMISSION_DENIED",
-        404 if word != "not-found" => "RESOURCE_DOES_NOT_EXIST",
+        404 if error_code != "not-found" => "RESOURCE_DOES_NOT_EXIST",
         404 | 405 => "ENDPOINT_NOT_FOUND",
         409 => "RESOURCE_CONFLICT",
         429 | 507 => "RESOURCE_EXHAUSTED",

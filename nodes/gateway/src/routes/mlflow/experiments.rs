@@ -1,13 +1,13 @@
 //! MLflow's routes for experiments.
 
-use super::call::{MlflowCall, answer, lifecycle_stage, pairs};
+use super::call::{MlflowCall, lifecycle_stage, pairs, respond};
 use super::error::{invalid, missing};
 use super::{Route, check, route};
 use crate::problem::{ApiResult, internal};
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use tidegate_reconcile::runs::artifacts::unescaped;
+use tidegate_reconcile::runs::artifacts::unescape;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_store::tracking::ItemKind::{self, Experiment};
 use tidegate_store::tracking::{
@@ -52,28 +52,28 @@ fn view((experiment, values): &(TrackedItem, ItemValues)) -> Value {
 
 async fn create(call: MlflowCall) -> ApiResult {
     let name = call.required("name")?.to_owned();
-    let location = call.filled("artifact_location")?;
+    let location = call.non_empty("artifact_location")?;
     let texts = check::texts(ValueKind::Tag, &call, "tags")?;
-    check::experiment_name(&name)?;
+    check::validate_experiment_name(&name)?;
     let new =
-        NewItem { name, location: location.map(checked_location).transpose()?, texts, ..NewItem::default() };
-    answer(json!({"experiment_id": call.change(Experiment, "", TrackingChange::Create(new)).await?}))
+        NewItem { name, location: location.map(validate_location).transpose()?, texts, ..NewItem::default() };
+    respond(json!({"experiment_id": call.change(Experiment, "", TrackingChange::Create(new)).await?}))
 }
 
 /// Clients read and write such a location themselves. The server never does.
-fn checked_location(location: &str) -> ApiResult<String> {
+fn validate_location(location: &str) -> ApiResult<String> {
     let scheme = location.split_once(':').map(|(scheme, _)| scheme).filter(|scheme| !scheme.contains('/'));
     let has_parameters = location.contains(';') && scheme.is_none_or(|scheme| scheme.starts_with("http"));
     if location.contains('#') || has_parameters {
         return Err(invalid("'artifact_location' URL can't include fragments or params."));
     }
-    if location.split_once('?').is_some_and(|(_, query)| unescaped(query).contains("..")) {
+    if location.split_once('?').is_some_and(|(_, query)| unescape(query).contains("..")) {
         return Err(invalid("Invalid query string"));
     }
     if location.starts_with("runs:") {
         return Err(invalid(format!("Artifact location cannot be a runs:/ URI. Given: '{location}'")));
     }
-    check::length("artifact_location", location, 2048)?;
+    check::validate_length("artifact_location", location, 2048)?;
     if scheme.is_some() {
         return Ok(location.to_owned());
     }
@@ -82,12 +82,12 @@ fn checked_location(location: &str) -> ApiResult<String> {
 }
 
 pub(super) async fn get(call: MlflowCall) -> ApiResult {
-    answer(json!({"experiment": view(&call.item(Experiment, call.required("experiment_id")?).await?)}))
+    respond(json!({"experiment": view(&call.load_item(Experiment, call.required("experiment_id")?).await?)}))
 }
 
 async fn get_by_name(call: MlflowCall) -> ApiResult {
     let name = call.required("experiment_name")?.to_owned();
-    call.answer_from(move |history, workspace| {
+    call.respond_from(move |history, workspace| {
         let found =
             history.with_values(history.experiment_named(workspace, &name)?.into_iter().collect())?.pop();
         let found = found.ok_or_else(|| missing(format!("Could not find experiment with name '{name}'")))?;
@@ -107,12 +107,12 @@ fn value((experiment, values): &(TrackedItem, ItemValues), key: &SearchKey) -> O
 }
 
 async fn search(call: MlflowCall) -> ApiResult {
-    let is_deleted = call.view("view_type")?;
-    let page = call.page(1000, 50_000)?;
+    let is_deleted = call.parse_view_type("view_type")?;
+    let page = call.parse_page(1000, 50_000)?;
     let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &SCHEMA)?;
     let order = SearchOrder::parse(&call.texts("order_by")?, &SCHEMA)?;
-    call.answer_from(move |history, workspace| {
-        let mut all = history.with_values(history.tracked_items(workspace, Experiment, None)?)?;
+    call.respond_from(move |history, workspace| {
+        let mut all = history.with_values(history.list_tracked(workspace, Experiment, None)?)?;
         all.retain(|one| {
             is_deleted.is_none_or(|is| is == one.0.is_deleted) && filter.matches(&|key| value(one, key))
         });
@@ -134,10 +134,10 @@ pub(super) async fn search_datasets(call: MlflowCall) -> ApiResult {
     if let Some(rule) = rule {
         return Err(invalid(format!("SearchDatasets request {rule}")));
     }
-    call.answer_from(move |history, workspace| {
+    call.respond_from(move |history, workspace| {
         let mut found = BTreeSet::new();
         for id in &ids {
-            for run in history.tracked_items(workspace, ItemKind::Run, Some(id))? {
+            for run in history.list_tracked(workspace, ItemKind::Run, Some(id))? {
                 // One run at a time, since the values of all may not fit into memory.
                 for (_, values) in history.with_values(vec![run])? {
                     found.extend(values.datasets().map(|dataset| (id, dataset)));
@@ -155,7 +155,7 @@ pub(super) async fn search_datasets(call: MlflowCall) -> ApiResult {
 async fn rename(call: MlflowCall) -> ApiResult {
     let id = call.required("experiment_id")?;
     let name = call.required("new_name")?;
-    check::experiment_name(name)?;
+    check::validate_experiment_name(name)?;
     call.confirm(
         Experiment,
         id,
@@ -170,7 +170,7 @@ async fn set_deleted(call: MlflowCall, is_deleted: bool) -> ApiResult {
 
 async fn set_tag(call: MlflowCall) -> ApiResult {
     let id = call.required("experiment_id")?;
-    let texts = vec![check::text(ValueKind::Tag, &call)?];
+    let texts = vec![check::validate_text(ValueKind::Tag, &call)?];
     call.confirm(Experiment, id, TrackingChange::Log { metrics: Vec::new(), texts }).await
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct RequestFields {
 }
 
 impl RequestFields {
-    pub(super) fn of_json(values: Map<String, Value>) -> RequestFields {
+    pub(super) fn from_json(values: Map<String, Value>) -> RequestFields {
         let mut values = in_snake_case(values);
         // MLflow 2 takes the ids of experiments as numbers too.
         for (_, ids) in values.iter_mut().filter(|(name, _)| name.starts_with("experiment_id")) {
@@ -30,7 +30,7 @@ impl RequestFields {
         RequestFields { values, ..RequestFields::default() }
     }
 
-    pub(super) fn of_query(pairs: Vec<(String, String)>) -> RequestFields {
+    pub(super) fn from_query(pairs: Vec<(String, String)>) -> RequestFields {
         let mut values = Map::new();
         for (name, value) in pairs {
             if let Value::Array(all) = values.entry(name).or_insert_with(|| Value::Array(Vec::new())) {
@@ -89,12 +89,12 @@ impl RequestFields {
     }
 
     /// A text that is not empty. Protobuf's clients send an empty one for none.
-    pub(crate) fn filled(&self, name: &str) -> ApiResult<Option<&str>> {
+    pub(crate) fn non_empty(&self, name: &str) -> ApiResult<Option<&str>> {
         Ok(self.text(name)?.filter(|text| !text.is_empty()))
     }
 
     pub(crate) fn required(&self, name: &str) -> ApiResult<&str> {
-        self.filled(name)?.ok_or_else(|| self.absent(name))
+        self.non_empty(name)?.ok_or_else(|| self.absent(name))
     }
 
     pub(crate) fn integer(&self, name: &str) -> ApiResult<Option<i64>> {
@@ -116,8 +116,8 @@ impl RequestFields {
     pub(crate) fn choice(&self, name: &str, all: &[&'static str]) -> ApiResult<Option<&'static str>> {
         let Some(value) = self.value(name) else { return Ok(None) };
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        match (1..).zip(all).find(|(number, word)| **word == text || text.parse() == Ok(*number)) {
-            Some((_, word)) => Ok(Some(word)),
+        match (1..).zip(all).find(|(number, variant)| **variant == text || text.parse() == Ok(*number)) {
+            Some((_, variant)) => Ok(Some(variant)),
             None => Err(self.wrong(name, &format!("It must be one of {}.", all.join(", ")))),
         }
     }
@@ -135,7 +135,7 @@ impl RequestFields {
         texts.ok_or_else(|| self.mistyped(name))
     }
 
-    fn inner(&self, name: &str, place: String, value: &Value) -> ApiResult<RequestFields> {
+    fn parse_nested(&self, name: &str, place: String, value: &Value) -> ApiResult<RequestFields> {
         let values = value.as_object().ok_or_else(|| self.wrong(name, "Objects were expected."))?.clone();
         Ok(RequestFields {
             values: in_snake_case(values),
@@ -146,12 +146,12 @@ impl RequestFields {
 
     /// An object that must be there.
     pub(crate) fn object(&self, name: &str) -> ApiResult<RequestFields> {
-        self.inner(name, name.to_owned(), self.value(name).ok_or_else(|| self.absent(name))?)
+        self.parse_nested(name, name.to_owned(), self.value(name).ok_or_else(|| self.absent(name))?)
     }
 
     pub(crate) fn objects(&self, name: &str) -> ApiResult<Vec<RequestFields>> {
         let items = self.list(name)?.iter().enumerate();
-        items.map(|(position, item)| self.inner(name, format!("{name}[{position}]"), item)).collect()
+        items.map(|(position, item)| self.parse_nested(name, format!("{name}[{position}]"), item)).collect()
     }
 
     /// The fields `key` and `value`.
@@ -165,23 +165,23 @@ impl RequestFields {
     }
 
     /// Whether the view in this field shows only deleted items, or none; `None` if it shows all.
-    pub(super) fn view(&self, name: &str) -> ApiResult<Option<bool>> {
+    pub(super) fn parse_view_type(&self, name: &str) -> ApiResult<Option<bool>> {
         let view = self.choice(name, &["ACTIVE_ONLY", "DELETED_ONLY", "ALL"])?;
         Ok((view != Some("ALL")).then_some(view == Some("DELETED_ONLY")))
     }
 
     /// The fields `max_results` and `page_token`.
-    pub(crate) fn page(&self, default: usize, most: usize) -> ApiResult<PageWanted> {
+    pub(crate) fn parse_page(&self, default: usize, max: usize) -> ApiResult<PageWanted> {
         let wrong = |size, why| {
             invalid(format!("Invalid value {size} for parameter 'max_results' supplied. It must be {why}"))
         };
         let size = match self.integer("max_results")? {
             None => default,
             Some(size @ ..=0) => return Err(wrong(size, "a positive integer".to_owned())),
-            Some(size) if size as usize > most => return Err(wrong(size, format!("at most {most}"))),
+            Some(size) if size as usize > max => return Err(wrong(size, format!("at most {max}"))),
             Some(size) => size as usize,
         };
-        let offset = self.filled("page_token")?.map_or(Ok(0), str::parse);
+        let offset = self.non_empty("page_token")?.map_or(Ok(0), str::parse);
         Ok(PageWanted {
             size,
             offset: offset.map_err(|_| invalid("Invalid page token; use that of the previous page"))?,
@@ -199,11 +199,11 @@ fn in_snake_case(values: Map<String, Value>) -> Map<String, Value> {
 
 pub(super) fn snake_case(name: &str) -> String {
     let mut converted = String::new();
-    for letter in name.chars() {
-        if letter.is_uppercase() {
+    for c in name.chars() {
+        if c.is_uppercase() {
             converted.push('_');
         }
-        converted.push(letter.to_ascii_lowercase());
+        converted.push(c.to_ascii_lowercase());
     }
     converted
 }

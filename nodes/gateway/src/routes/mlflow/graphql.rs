@@ -14,21 +14,23 @@ use serde_json::{Value, json};
 use std::collections::HashMap;
 
 /// Aliases repeat the parts of an answer, and their names stand in each item of a list.
-const MAX_ANSWER_BYTES: usize = 48 << 20;
+const MAX_RESPONSE_BYTES: usize = 48 << 20;
 
 /// The fields of an object as their JSON, so that numbers keep their digits.
 type RawFields<'a> = HashMap<&'a str, &'a RawValue>;
 
 /// As in GraphQL, the errors of a query are part of an answer with status 200.
-pub(super) async fn answer(call: MlflowCall) -> ApiResult {
+pub(super) async fn handle_query(call: MlflowCall) -> ApiResult {
     let variables =
         call.value("variables").map(|all| all.as_object().ok_or_else(|| call.mistyped("variables")));
     let variables = variables.transpose()?.cloned().unwrap_or_default();
-    let (kind, wanted) = match query::read(call.required("query")?, call.filled("operation_name")?, variables)
-    {
-        Ok(operation) => operation,
-        Err(error) => return Ok(json_response(json!({"data": null, "errors": [error.detail]}).to_string())),
-    };
+    let (kind, wanted) =
+        match query::read(call.required("query")?, call.non_empty("operation_name")?, variables) {
+            Ok(operation) => operation,
+            Err(error) => {
+                return Ok(json_response(json!({"data": null, "errors": [error.detail]}).to_string()));
+            }
+        };
     let mut data = Vec::new();
     let mut errors = Vec::new();
     let mut bytes = 0;
@@ -47,7 +49,7 @@ pub(super) async fn answer(call: MlflowCall) -> ApiResult {
 }
 
 /// The JSON that the REST route of a top field answers.
-async fn ask(call: &MlflowCall, name: &str, mut input: Value) -> ApiResult<String> {
+async fn call_route(call: &MlflowCall, name: &str, mut input: Value) -> ApiResult<String> {
     // GraphQL takes one item for a list of it.
     for list in ["experimentIds", "runIds", "orderBy"] {
         if let Some(one @ Value::String(_)) = input.get_mut(list) {
@@ -59,7 +61,7 @@ async fn ask(call: &MlflowCall, name: &str, mut input: Value) -> ApiResult<Strin
         caller: call.caller.clone(),
         workspace: call.workspace.clone(),
         request: call.request.clone(),
-        fields: RequestFields::of_json(input.as_object().cloned().unwrap_or_default()),
+        fields: RequestFields::from_json(input.as_object().cloned().unwrap_or_default()),
         body: Vec::new(),
     };
     let response = match name {
@@ -67,7 +69,7 @@ async fn ask(call: &MlflowCall, name: &str, mut input: Value) -> ApiResult<Strin
         "mlflowSearchDatasets" => experiments::search_datasets(call).await,
         "mlflowGetRun" => runs::get(call).await,
         "mlflowSearchRuns" => runs::search(call).await,
-        "mlflowGetMetricHistoryBulkInterval" => history::sampled(call).await,
+        "mlflowGetMetricHistoryBulkInterval" => history::get_sampled_history(call).await,
         "mlflowListArtifacts" => artifacts::list_of_item(call, "path").await,
         "mlflowSearchModelVersions" => registry::view::search_versions(call).await,
         _ => Err(internal(format!("the field {name} has no route"))),
@@ -86,34 +88,43 @@ async fn select(
     count(bytes, &field.key)?;
     let argument = |name| field.arguments.get(name).cloned().unwrap_or_default();
     let key = snake_case(&field.name);
-    let answer = match (of, field.name.as_str()) {
+    let response = match (of, field.name.as_str()) {
         (_, "__typename") => return Ok(json!(of).to_string()),
         (_, "apiError") => return Ok("null".to_owned()),
         (_, "test" | "testMutation") => {
-            return shape(call, field, Some(&json!({"output": argument("inputString")}).to_string()), bytes)
-                .await;
+            return shape_value(
+                call,
+                field,
+                Some(&json!({"output": argument("inputString")}).to_string()),
+                bytes,
+            )
+            .await;
         }
         ("Query" | "Mutation", name) => {
-            return shape(call, field, Some(&ask(call, name, argument("input")).await?), bytes).await;
+            return shape_value(call, field, Some(&call_route(call, name, argument("input")).await?), bytes)
+                .await;
         }
         ("MlflowRunExtension", name @ ("experiment" | "modelVersions")) => {
             let info: Value = object.get("info").map_or("{}", |info| info.get()).parse().map_err(internal)?;
             let filter = format!("run_id = {}", info["run_id"]);
             let route =
                 if name == "experiment" { "mlflowGetExperiment" } else { "mlflowSearchModelVersions" };
-            Some(ask(call, route, json!({"experiment_id": info["experiment_id"], "filter": filter})).await?)
+            Some(
+                call_route(call, route, json!({"experiment_id": info["experiment_id"], "filter": filter}))
+                    .await?,
+            )
         }
         _ => None,
     };
     let linked: Option<RawFields<'_>> =
-        answer.as_deref().map(serde_json::from_str).transpose().map_err(internal)?;
+        response.as_deref().map(serde_json::from_str).transpose().map_err(internal)?;
     let json = linked.as_ref().unwrap_or(object).get(key.as_str()).map(|json| json.get());
     if !field.is_list {
-        return shape(call, field, json, bytes).await;
+        return shape_value(call, field, json, bytes).await;
     }
     let mut items = Vec::new();
     for item in serde_json::from_str::<Vec<&RawValue>>(json.unwrap_or("[]")).map_err(internal)? {
-        items.push(shape(call, field, Some(item.get()), bytes).await?);
+        items.push(shape_value(call, field, Some(item.get()), bytes).await?);
         // A list can be long, and the work can end here if its caller has left.
         tokio::task::yield_now().await;
     }
@@ -121,7 +132,7 @@ async fn select(
 }
 
 /// A value in the form of the field's type. An absent one has protobuf's default.
-async fn shape(
+async fn shape_value(
     call: &MlflowCall,
     field: &WantedField,
     json: Option<&str>,
@@ -154,9 +165,9 @@ async fn shape(
 /// Adds a key or a value to the size of the answer, with its punctuation.
 fn count(bytes: &mut usize, text: &str) -> ApiResult<()> {
     *bytes += text.len() + 3;
-    if *bytes > MAX_ANSWER_BYTES {
+    if *bytes > MAX_RESPONSE_BYTES {
         return Err(invalid(format!(
-            "The answer has more than {MAX_ANSWER_BYTES} bytes. Select fewer fields, or lower 'maxResults'."
+            "The answer has more than {MAX_RESPONSE_BYTES} bytes. Select fewer fields, or lower 'maxResults'."
         )));
     }
     Ok(())

@@ -20,9 +20,9 @@ const MAX_RUNS: usize = 100;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        route(Method::GET, "metrics/get-history", Reader, of_one_run),
-        route(Method::GET, "metrics/get-history-bulk", Reader, of_several_runs),
-        route(Method::GET, "metrics/get-history-bulk-interval", Reader, sampled),
+        route(Method::GET, "metrics/get-history", Reader, get_history),
+        route(Method::GET, "metrics/get-history-bulk", Reader, get_bulk_history),
+        route(Method::GET, "metrics/get-history-bulk-interval", Reader, get_sampled_history),
     ]
 }
 
@@ -45,7 +45,7 @@ struct PointList<'a> {
 }
 
 impl<'a> PointList<'a> {
-    fn json(
+    fn serialize_points(
         key: &'a str,
         points: impl Iterator<Item = (Option<&'a str>, LoggedPoint)>,
         next_page_token: Option<String>,
@@ -68,13 +68,13 @@ fn by_time(points: Vec<(LoggedPoint, u32)>) -> Vec<LoggedPoint> {
     points
 }
 
-async fn of_one_run(call: MlflowCall) -> ApiResult {
+async fn get_history(call: MlflowCall) -> ApiResult {
     let run = call.run().await?;
     let key = call.required("metric_key")?.to_owned();
-    let page = call.page(usize::MAX, usize::MAX)?;
+    let page = call.parse_page(usize::MAX, usize::MAX)?;
     let json = call.query(move |history, workspace| {
-        let (points, next) = page.cut(by_time(stored_points(history, workspace, &run, &key)?));
-        PointList::json(&key, points.into_iter().map(|point| (None, point)), next)
+        let (points, next) = page.cut(by_time(read_points(history, workspace, &run, &key)?));
+        PointList::serialize_points(&key, points.into_iter().map(|point| (None, point)), next)
     });
     json.await.map(json_response)
 }
@@ -83,21 +83,21 @@ async fn of_one_run(call: MlflowCall) -> ApiResult {
 type Points = Vec<(LoggedPoint, u32)>;
 
 /// As in MLflow, an unknown run has no points.
-fn stored_points(history: &RunHistory, workspace: &str, run: &str, key: &str) -> ApiResult<Points> {
+fn read_points(history: &RunHistory, workspace: &str, run: &str, key: &str) -> ApiResult<Points> {
     if tidegate_store::cancellation::is_cancelled() {
         return Ok(Vec::new());
     }
-    let run = history.tracked(workspace, ItemKind::Run, run)?;
-    Ok(run.map(|run| history.points(&run, key, false)).transpose()?.unwrap_or_default())
+    let run = history.find_tracked(workspace, ItemKind::Run, run)?;
+    Ok(run.map(|run| history.load_points(&run, key, false)).transpose()?.unwrap_or_default())
 }
 
-async fn points_of(call: &MlflowCall, given: &str, key: &str) -> ApiResult<Points> {
+async fn load_points(call: &MlflowCall, given: &str, key: &str) -> ApiResult<Points> {
     let run = run_key(&call.app, &call.workspace, given).await?;
     let key = key.to_owned();
-    call.query(move |history, workspace| stored_points(history, workspace, &run, &key)).await
+    call.query(move |history, workspace| read_points(history, workspace, &run, &key)).await
 }
 
-async fn of_several_runs(call: MlflowCall) -> ApiResult {
+async fn get_bulk_history(call: MlflowCall) -> ApiResult {
     let wrong = |rule: &str| invalid(format!("GetMetricHistoryBulk request {rule}"));
     let mut runs = call.texts("run_id")?;
     match runs.len() {
@@ -110,11 +110,11 @@ async fn of_several_runs(call: MlflowCall) -> ApiResult {
         }
     }
     let key = call.text("metric_key")?.ok_or_else(|| wrong("must specify a metric_key."))?;
-    let mut left = call.page(25_000, usize::MAX)?.size.min(25_000);
+    let mut left = call.parse_page(25_000, usize::MAX)?.size.min(25_000);
     let mut found = Vec::new();
     // One run at a time, so that no more is held than the answer has.
     for run in runs {
-        let points = by_time(points_of(&call, run, key).await?).into_iter().take(left);
+        let points = by_time(load_points(&call, run, key).await?).into_iter().take(left);
         left -= points.len();
         found.extend(points.map(|point| (Some(run), point)));
     }
@@ -122,11 +122,11 @@ async fn of_several_runs(call: MlflowCall) -> ApiResult {
     if found.is_empty() {
         return Ok(json_response(r#"{"metrics":[]}"#.to_owned()));
     }
-    PointList::json(key, found.into_iter(), None).map(json_response)
+    PointList::serialize_points(key, found.into_iter(), None).map(json_response)
 }
 
 /// Gives all runs the same steps: evenly spaced ones, and the first and last of each run.
-pub(super) async fn sampled(call: MlflowCall) -> ApiResult {
+pub(super) async fn get_sampled_history(call: MlflowCall) -> ApiResult {
     let runs = call.texts("run_ids")?;
     if runs.is_empty() {
         return Err(call.absent("run_ids"));
@@ -136,7 +136,7 @@ pub(super) async fn sampled(call: MlflowCall) -> ApiResult {
         return Err(invalid(format!("GetMetricHistoryBulkInterval request {rule} {SEE_DOCS}")));
     }
     let key = call.required("metric_key")?;
-    let most @ 1..=2500 = call.integer("max_results")?.unwrap_or(2500) as usize else {
+    let max @ 1..=2500 = call.integer("max_results")?.unwrap_or(2500) as usize else {
         return Err(invalid(format!("max_results must be between 1 and 2500. {SEE_DOCS}")));
     };
     let range = match (call.integer("start_step")?, call.integer("end_step")?) {
@@ -155,24 +155,26 @@ pub(super) async fn sampled(call: MlflowCall) -> ApiResult {
     let key = key.to_owned();
     // Each run is read twice, so that the points of only one are in memory at a time.
     let json = call.query(move |history, workspace| {
-        let points_of = |run: &str| stored_points(history, workspace, run, &key);
-        let kept = common_steps(named.iter().map(|(_, run)| points_of(run)), &range, most)?;
+        let points_of = |run: &str| read_points(history, workspace, run, &key);
+        let kept = sample_steps(named.iter().map(|(_, run)| points_of(run)), &range, max)?;
         let mut found = Vec::new();
         for (name, run) in &named {
             let mut points = points_of(run)?;
             points.retain(|(point, _)| kept.contains(&point.step));
-            found.extend(thinned(points, 25_000).into_iter().map(|(point, _)| (Some(name.as_str()), point)));
+            found.extend(
+                downsample(points, 25_000).into_iter().map(|(point, _)| (Some(name.as_str()), point)),
+            );
         }
-        PointList::json(&key, found.into_iter(), None)
+        PointList::serialize_points(&key, found.into_iter(), None)
     });
     json.await.map(json_response)
 }
 
-/// `most` evenly spaced steps of the runs within a range, and the first and the last step of each.
-fn common_steps(
+/// `max` evenly spaced steps of the runs within a range, and the first and the last step of each.
+fn sample_steps(
     runs: impl Iterator<Item = ApiResult<Points>>,
     range: &RangeInclusive<i64>,
-    most: usize,
+    max: usize,
 ) -> ApiResult<BTreeSet<i64>> {
     let in_range = |(point, _): &(LoggedPoint, u32)| Some(point.step).filter(|step| range.contains(step));
     let mut steps = BTreeSet::<i64>::new();
@@ -183,19 +185,19 @@ fn common_steps(
         kept.extend([points.first(), points.last()].into_iter().flatten().filter_map(in_range));
     }
     let steps: Vec<i64> = steps.into_iter().collect();
-    kept.extend((0..most).filter_map(|part| steps.get(part * steps.len() / most)));
+    kept.extend((0..max).filter_map(|part| steps.get(part * steps.len() / max)));
     kept.extend(steps.last());
     Ok(kept)
 }
 
-/// At most `most` points, but 4 or more: the first, the last, and the lowest and highest of each stretch between them.
-pub(crate) fn thinned(points: Vec<(LoggedPoint, u32)>, most: usize) -> Vec<(LoggedPoint, u32)> {
-    let most = most.max(4);
-    if points.len() <= most {
+/// At most `max` points, but 4 or more: the first, the last, and the lowest and highest of each stretch between them.
+pub(crate) fn downsample(points: Vec<(LoggedPoint, u32)>, max: usize) -> Vec<(LoggedPoint, u32)> {
+    let max = max.max(4);
+    if points.len() <= max {
         return points;
     }
     let last = points.len() - 1;
-    let stretches = (most - 2) / 2;
+    let stretches = (max - 2) / 2;
     let mut kept = BTreeSet::from([0, last]);
     for stretch in 0..stretches {
         let places = stretch * last / stretches..(stretch + 1) * last / stretches;

@@ -1,6 +1,6 @@
 //! MLflow's routes for logged models. Since MLflow 3 a model is an item beside its run, with files of its own.
 
-use super::call::{MlflowCall, RequestFields, answer, new_id, pairs};
+use super::call::{MlflowCall, RequestFields, new_id, pairs, respond};
 use super::error::invalid;
 use super::logging::{log, value_of};
 use super::{Route, check, route};
@@ -73,17 +73,17 @@ fn view((model, values): &(TrackedItem, ItemValues)) -> Value {
 }
 
 async fn show(call: &MlflowCall, id: &str) -> ApiResult {
-    let model = call.item(Model, id).await?;
+    let model = call.load_item(Model, id).await?;
     if model.0.is_deleted && !call.flag("allow_deleted")? {
         return Err(TrackingRefusal::Unknown(Model, model.0.key).into());
     }
-    answer(json!({"model": view(&model)}))
+    respond(json!({"model": view(&model)}))
 }
 
 async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
     let experiment = call.required("experiment_id")?.to_owned();
-    let name = call.filled("name")?.map_or_else(tidegate_api::friendly_name, str::to_owned);
-    check::length("name", &name, 500)?;
+    let name = call.non_empty("name")?.map_or_else(tidegate_api::friendly_name, str::to_owned);
+    check::validate_length("name", &name, 500)?;
     if name.contains(['/', ':', '.', '%', '"', '\'']) {
         return Err(invalid(format!(
             "Invalid model name ('{name}') provided. Model name must be a non-empty string and cannot contain the following \
@@ -94,7 +94,7 @@ async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
     texts.extend(check::any_texts(ValueKind::Tag, &call, "tags")?);
     for field in ["model_type", "source_run_id"] {
         texts.extend(
-            call.filled(field)?.map(|value| (ValueKind::Attribute, field.to_owned(), value.to_owned())),
+            call.non_empty(field)?.map(|value| (ValueKind::Attribute, field.to_owned(), value.to_owned())),
         );
     }
     let new = NewItem { name, experiment, texts, ..NewItem::default() };
@@ -135,8 +135,8 @@ struct NamedDataset(String, Option<String>);
 
 impl NamedDataset {
     fn of(fields: &RequestFields) -> ApiResult<Option<NamedDataset>> {
-        let digest = fields.filled("dataset_digest")?.map(str::to_owned);
-        Ok(fields.filled("dataset_name")?.map(|name| NamedDataset(name.to_owned(), digest)))
+        let digest = fields.non_empty("dataset_digest")?.map(str::to_owned);
+        Ok(fields.non_empty("dataset_name")?.map(|name| NamedDataset(name.to_owned(), digest)))
     }
 
     /// Whether a point was measured on one of the datasets. Without any, every point counts.
@@ -177,7 +177,7 @@ async fn search(call: MlflowCall) -> ApiResult {
     let experiments: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     call.value("experiment_ids").ok_or_else(|| call.absent("experiment_ids"))?;
     let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &SCHEMA)?;
-    let page = call.page(100, 50_000)?;
+    let page = call.parse_page(100, 50_000)?;
     let mut datasets = Vec::new();
     for dataset in call.objects("datasets")? {
         let nameless = || invalid("`dataset_name` in the `datasets` clause must be specified.");
@@ -199,8 +199,8 @@ async fn search(call: MlflowCall) -> ApiResult {
             NamedDataset::of(order)?,
         ));
     }
-    call.answer_from(move |history, workspace| {
-        let mut models = history.tracked_items(workspace, Model, None)?;
+    call.respond_from(move |history, workspace| {
+        let mut models = history.list_tracked(workspace, Model, None)?;
         models.retain(|model| !model.is_deleted && experiments.contains(&model.experiment));
         let mut models = history.with_values(models)?;
         models.retain(|model| {

@@ -1,6 +1,6 @@
 //! MLflow's routes that log to a run: metrics, parameters, tags, inputs and outputs.
 
-use super::call::{MlflowCall, RequestFields, answer};
+use super::call::{MlflowCall, RequestFields, respond};
 use super::error::invalid;
 use super::{Route, check, route};
 use crate::problem::ApiResult;
@@ -66,13 +66,13 @@ impl SentPoints {
             )));
         }
         if !self.of_run.contains_key(key) {
-            check::length("Metric name", key, check::MAX_KEY)?;
-            check::key(&metric.place("name"), key)?;
+            check::validate_length("Metric name", key, check::MAX_KEY)?;
+            check::validate_key(&metric.place("name"), key)?;
         }
         self.of_run.entry(key.to_owned()).or_default().push(LoggedPoint { step, time, value });
-        if let Some(model) = metric.filled("model_id")? {
-            let name = metric.filled("dataset_name")?;
-            let digest = metric.filled("dataset_digest")?;
+        if let Some(model) = metric.non_empty("model_id")? {
+            let name = metric.non_empty("dataset_name")?;
+            let digest = metric.non_empty("dataset_digest")?;
             // The value is a text, so that it is read back exactly.
             let point = json!({"key": key, "value": value.to_string(), "timestamp": time, "step": step, "run_id": run,
                 "model_id": model, "dataset_name": name, "dataset_digest": digest});
@@ -87,7 +87,7 @@ impl SentPoints {
         for (model, points) in self.of_models {
             log(call, Model, &model, Vec::new(), points).await?;
         }
-        answer(json!({}))
+        respond(json!({}))
     }
 }
 
@@ -130,7 +130,7 @@ async fn log_batch(call: MlflowCall) -> ApiResult {
     let run = call.run().await?;
     let mut points = SentPoints::default();
     // Only agents send this field, when a chart of TensorBoard must have another name.
-    if let Some(metric) = call.caller.attempt().and(call.filled("withdrawn_metric")?) {
+    if let Some(metric) = call.caller.attempt().and(call.non_empty("withdrawn_metric")?) {
         return call.confirm(Run, &run, TrackingChange::Withdraw(metric.to_owned())).await;
     }
     let metrics = call.objects("metrics")?;
@@ -138,10 +138,10 @@ async fn log_batch(call: MlflowCall) -> ApiResult {
     let tags = check::texts(ValueKind::Tag, &call, "tags")?;
     let all = metrics.len() + params.len() + tags.len();
     let counts = [("metrics", metrics.len(), 1000), ("params", params.len(), 100), ("tags", tags.len(), 100)];
-    for (what, count, most) in counts.into_iter().chain([("metrics, params, and tags", all, 1000)]) {
-        if count > most {
+    for (what, count, max) in counts.into_iter().chain([("metrics, params, and tags", all, 1000)]) {
+        if count > max {
             return Err(invalid(format!(
-                "A batch logging request can contain at most {most} {what}. Got {count} {what}. Please split up {what} \
+                "A batch logging request can contain at most {max} {what}. Got {count} {what}. Please split up {what} \
                  across multiple requests and try again."
             )));
         }
@@ -162,7 +162,7 @@ async fn log_batch(call: MlflowCall) -> ApiResult {
 
 async fn log_text(call: MlflowCall, kind: ValueKind) -> ApiResult {
     let run = call.run().await?;
-    log(&call, Run, &run, Vec::new(), vec![check::text(kind, &call)?]).await
+    log(&call, Run, &run, Vec::new(), vec![check::validate_text(kind, &call)?]).await
 }
 
 async fn delete_tag(call: MlflowCall) -> ApiResult {
@@ -185,8 +185,8 @@ async fn log_inputs(call: MlflowCall) -> ApiResult {
         let dataset = input.object("dataset")?;
         let name = dataset.required("name")?;
         let digest = dataset.required("digest")?;
-        check::length("name", name, 500)?;
-        check::length("digest", digest, 36)?;
+        check::validate_length("name", name, 500)?;
+        check::validate_length("digest", digest, 36)?;
         let mut known = json!({"name": name, "digest": digest});
         for field in ["source_type", "source", "schema", "profile"] {
             known[field] = dataset.text(field)?.into();

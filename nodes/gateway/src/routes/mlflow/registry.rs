@@ -4,7 +4,7 @@ mod files;
 mod source;
 pub(super) mod view;
 
-use super::call::{MlflowCall, answer};
+use super::call::{MlflowCall, respond};
 use super::error::{exists, invalid, missing};
 use super::{Route, check, route};
 use crate::idempotency_key::IdempotencyKey;
@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, PROMPT, STAGE, STAGES, TAG, is_prompt};
 use tidegate_admission::{SubmitPurpose, check_model};
 use tidegate_api::AssetPut;
-use tidegate_reconcile::assets::models::known_stage;
+use tidegate_reconcile::assets::models::parse_stage;
 use tidegate_reconcile::assets::models::source::keep_results;
-use tidegate_reconcile::assets::{added, command, owners};
+use tidegate_reconcile::assets::{command, owners, to_added_version};
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_scheduler::asset::{AUTHOR, AssetKey, AssetKind, LATEST, Labels};
@@ -71,9 +71,9 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::DELETE, "registered-models/delete", Contributor, |call, key| delete(call, key, Model)),
         route(Method::POST, "registered-models/set-tag", Contributor, |call, key| tag(call, key, Model)),
         route(Method::DELETE, "registered-models/delete-tag", Contributor, |call, key| tag(call, key, Model)),
-        route(Method::GET, "registered-models/get-latest-versions", Reader, latest_versions),
-        route(Method::POST, "registered-models/get-latest-versions", Reader, latest_versions),
-        route(Method::GET, "registered-models/alias", Reader, by_alias),
+        route(Method::GET, "registered-models/get-latest-versions", Reader, get_latest_versions),
+        route(Method::POST, "registered-models/get-latest-versions", Reader, get_latest_versions),
+        route(Method::GET, "registered-models/alias", Reader, get_by_alias),
         route(Method::POST, "registered-models/alias", Contributor, set_alias),
         route(Method::DELETE, "registered-models/alias", Contributor, delete_alias),
         route(Method::POST, "model-versions/create", Contributor, create_version),
@@ -90,17 +90,17 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 impl MlflowCall {
-    fn model_name(&self, field: &str) -> ApiResult<&str> {
+    fn parse_model_name(&self, field: &str) -> ApiResult<&str> {
         let name = self.required(field)?;
         if name.trim().is_empty() {
             return Err(invalid(format!("Missing value for required parameter '{field}'.")));
         }
-        check::length(field, name, 256)?;
+        check::validate_length(field, name, 256)?;
         if name.contains(['/', ':']) {
             return Err(invalid(format!("Invalid model name '{name}'. Names cannot contain '/' or ':'.")));
         }
         if name == "." || name.starts_with("..") {
-            check::key("name", name)?;
+            check::validate_key("name", name)?;
         }
         if name.contains(char::is_control) || name.trim_matches([' ', '.']).is_empty() {
             return Err(self.wrong(field, "A name has more than dots, and no control character."));
@@ -108,7 +108,7 @@ impl MlflowCall {
         Ok(name)
     }
 
-    fn model_version(&self) -> ApiResult<String> {
+    fn parse_model_version(&self) -> ApiResult<String> {
         let text = self.required("version")?;
         let number = text.trim().parse::<i64>().map(|number| number.to_string());
         number.map_err(|_| {
@@ -123,19 +123,19 @@ impl MlflowCall {
     }
 
     /// The name, and for the routes of versions the version.
-    fn model_target(&self, target: RegistryTarget) -> ApiResult<(&str, Option<String>)> {
-        let name = self.model_name("name")?;
+    fn parse_model_target(&self, target: RegistryTarget) -> ApiResult<(&str, Option<String>)> {
+        let name = self.parse_model_name("name")?;
         match target {
             RegistryTarget::Model => Ok((name, None)),
-            RegistryTarget::Version => Ok((name, Some(self.model_version()?))),
+            RegistryTarget::Version => Ok((name, Some(self.parse_model_version()?))),
         }
     }
 
     /// The author, the tags and the description of something new.
-    fn model_labels(&self) -> ApiResult<Labels> {
+    fn parse_model_labels(&self) -> ApiResult<Labels> {
         let tags = self.pairs("tags")?.into_iter().map(tag_label);
         let description =
-            self.filled("description")?.map(|text| Ok((DESCRIPTION.to_owned(), text.to_owned())));
+            self.non_empty("description")?.map(|text| Ok((DESCRIPTION.to_owned(), text.to_owned())));
         tags.chain(description).chain([Ok((AUTHOR.to_owned(), self.caller.user().to_owned()))]).collect()
     }
 
@@ -162,11 +162,13 @@ impl MlflowCall {
     }
 
     async fn show_model(&self, name: &str, version: Option<&str>) -> ApiResult {
-        answer(match version {
+        respond(match version {
             Some(version) => {
-                json!({"model_version": view::version(name, &self.read_version(name, version).await?)?})
+                json!({"model_version": view::render_version(name, &self.read_version(name, version).await?)?})
             }
-            None => json!({"registered_model": view::model(name, self.model(&self.assets().await?, name)?)?}),
+            None => {
+                json!({"registered_model": view::render_model(name, self.model(&self.assets().await?, name)?)?})
+            }
         })
     }
 
@@ -174,12 +176,12 @@ impl MlflowCall {
     /// says what became of it.
     async fn change_model(&self, key: IdempotencyKey, name: &str, change: AssetChange) -> ApiResult<Outcome> {
         owners::permit(&self.app, &self.caller, &self.model_key(name), &change).await?;
-        let ask = || self.app.ask(&self.caller, key, command(self.model_key(name), change.clone()));
+        let execute = || self.app.execute(&self.caller, key, command(self.model_key(name), change.clone()));
         let until = Instant::now() + RETRY_TIMEOUT;
-        let mut reply = ask().await;
+        let mut reply = execute().await;
         while reply.as_ref().is_err_and(|problem| problem::may_be_done(problem)) && Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(200)).await;
-            match ask().await {
+            match execute().await {
                 // "Nothing was changed" holds for this try alone.
                 Err(problem) if matches!(problem.status, 429 | 503) => {}
                 known => reply = known,
@@ -188,7 +190,7 @@ impl MlflowCall {
         reply.map_err(|problem| match (problem.word(), &change) {
             ("unknown-asset", _) => unknown(name, change.version()),
             ("name-conflict", AssetChange::Rename { to }) => {
-                taken(to, RegistryKind::Model, RegistryKind::Model)
+                name_taken(to, RegistryKind::Model, RegistryKind::Model)
             }
             _ => problem,
         })
@@ -202,7 +204,7 @@ fn unknown(name: &str, version: Option<&str>) -> ApiError {
     })
 }
 
-fn taken(name: &str, new: RegistryKind, known: RegistryKind) -> ApiError {
+fn name_taken(name: &str, new: RegistryKind, known: RegistryKind) -> ApiError {
     exists(match (new, known) {
         (RegistryKind::Model, RegistryKind::Model) => {
             format!("Registered Model (name={name}) already exists.")
@@ -217,7 +219,7 @@ fn taken(name: &str, new: RegistryKind, known: RegistryKind) -> ApiError {
     })
 }
 
-fn chosen<'a>(name: &str, model: &'a Asset, choice: &ModelChoice) -> ApiResult<&'a AssetVersion> {
+fn choose_version<'a>(name: &str, model: &'a Asset, choice: &ModelChoice) -> ApiResult<&'a AssetVersion> {
     model::choose(model, choice).ok_or_else(|| match choice {
         ModelChoice::Latest => missing(format!("Latest version not found for model {name}.")),
         ModelChoice::Version(version) => unknown(name, Some(version)),
@@ -229,8 +231,8 @@ fn chosen<'a>(name: &str, model: &'a Asset, choice: &ModelChoice) -> ApiResult<&
 }
 
 fn tag_label((key, value): (String, String)) -> ApiResult<(String, String)> {
-    check::key("key", &key)?;
-    check::length("value", &value, 100_000)?;
+    check::validate_key("key", &key)?;
+    check::validate_length("value", &value, 100_000)?;
     Ok((format!("{TAG}{key}"), value))
 }
 
@@ -239,31 +241,31 @@ fn label(version: Option<String>, key: String, value: Option<String>) -> AssetCh
 }
 
 async fn create(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let name = call.model_name("name")?;
-    let labels = call.model_labels()?;
+    let name = call.parse_model_name("name")?;
+    let labels = call.parse_model_labels()?;
     let new = RegistryKind::of(&labels);
     match call.change_model(key, name, AssetChange::Create { labels }).await {
         Ok(_) => call.show_model(name, None).await,
         Err(problem) if problem.word() == "name-conflict" => {
             let known =
                 if call.names_prompt(name).await? { RegistryKind::Prompt } else { RegistryKind::Model };
-            Err(taken(name, new, known))
+            Err(name_taken(name, new, known))
         }
         Err(problem) => Err(problem),
     }
 }
 
 async fn get(call: MlflowCall) -> ApiResult {
-    call.show_model(call.model_name("name")?, None).await
+    call.show_model(call.parse_model_name("name")?, None).await
 }
 
 async fn get_version(call: MlflowCall) -> ApiResult {
-    call.show_model(call.model_name("name")?, Some(&call.model_version()?)).await
+    call.show_model(call.parse_model_name("name")?, Some(&call.parse_model_version()?)).await
 }
 
 async fn rename(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let name = call.model_name("name")?;
-    let to = call.model_name("new_name")?;
+    let name = call.parse_model_name("name")?;
+    let to = call.parse_model_name("new_name")?;
     if name != to {
         call.change_model(key, name, AssetChange::Rename { to: to.to_owned() }).await?;
     }
@@ -271,22 +273,22 @@ async fn rename(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
 }
 
 async fn describe(call: MlflowCall, key: IdempotencyKey, target: RegistryTarget) -> ApiResult {
-    let (name, version) = call.model_target(target)?;
-    let text = call.filled("description")?;
+    let (name, version) = call.parse_model_target(target)?;
+    let text = call.non_empty("description")?;
     call.change_model(key, name, label(version.clone(), DESCRIPTION.to_owned(), text.map(str::to_owned)))
         .await?;
     call.show_model(name, version.as_deref()).await
 }
 
 async fn delete(call: MlflowCall, key: IdempotencyKey, target: RegistryTarget) -> ApiResult {
-    let (name, version) = call.model_target(target)?;
+    let (name, version) = call.parse_model_target(target)?;
     call.change_model(key, name, AssetChange::Delete { version }).await?;
-    answer(json!({}))
+    respond(json!({}))
 }
 
 /// Sets or deletes a tag.
 async fn tag(call: MlflowCall, key: IdempotencyKey, target: RegistryTarget) -> ApiResult {
-    let (name, version) = call.model_target(target)?;
+    let (name, version) = call.parse_model_target(target)?;
     let tag = call.required("key")?;
     if version.is_some() && PROMPT_CONTENT.contains(&tag) && call.names_prompt(name).await? {
         return Err(invalid(format!(
@@ -297,19 +299,19 @@ async fn tag(call: MlflowCall, key: IdempotencyKey, target: RegistryTarget) -> A
     let (tag, value) = tag_label(call.pair()?)?;
     let value = (call.request.method() == Method::POST).then_some(value);
     call.change_model(key, name, label(version, tag, value)).await?;
-    answer(json!({}))
+    respond(json!({}))
 }
 
-async fn latest_versions(call: MlflowCall) -> ApiResult {
-    let name = call.model_name("name")?;
+async fn get_latest_versions(call: MlflowCall) -> ApiResult {
+    let name = call.parse_model_name("name")?;
     let assets = call.assets().await?;
     let model = call.model(&assets, name)?;
-    let stages = call.texts("stages")?.into_iter().map(known_stage).collect::<Result<Vec<_>, _>>()?;
-    answer(json!({"model_versions": view::latest(name, model, &stages)?}))
+    let stages = call.texts("stages")?.into_iter().map(parse_stage).collect::<Result<Vec<_>, _>>()?;
+    respond(json!({"model_versions": view::render_latest(name, model, &stages)?}))
 }
 
-async fn by_alias(call: MlflowCall) -> ApiResult {
-    let name = call.model_name("name")?;
+async fn get_by_alias(call: MlflowCall) -> ApiResult {
+    let name = call.parse_model_name("name")?;
     let alias = call.required("alias")?;
     let assets = call.assets().await?;
     check_alias(alias)?;
@@ -318,18 +320,20 @@ async fn by_alias(call: MlflowCall) -> ApiResult {
     } else {
         ModelChoice::Alias(alias.to_owned())
     };
-    answer(json!({"model_version": view::version(name, chosen(name, call.model(&assets, name)?, &choice)?)?}))
+    respond(
+        json!({"model_version": view::render_version(name, choose_version(name, call.model(&assets, name)?, &choice)?)?}),
+    )
 }
 
 async fn set_alias(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let name = call.model_name("name")?;
+    let name = call.parse_model_name("name")?;
     let alias = call.required("alias")?;
-    call.change_model(key, name, move_alias(alias, &call.model_version()?)?).await?;
-    answer(json!({}))
+    call.change_model(key, name, move_alias(alias, &call.parse_model_version()?)?).await?;
+    respond(json!({}))
 }
 
 async fn delete_alias(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let name = call.model_name("name")?;
+    let name = call.parse_model_name("name")?;
     let alias = call.required("alias")?;
     let assets = call.assets().await?;
     check_alias(alias)?;
@@ -337,17 +341,17 @@ async fn delete_alias(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
         call.change_model(key, name, label(Some(found.version.clone()), format!("{ALIAS}{alias}"), None))
             .await?;
     }
-    answer(json!({}))
+    respond(json!({}))
 }
 
 async fn transition(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let name = call.model_name("name")?;
-    let version = call.model_version()?;
+    let name = call.parse_model_name("name")?;
+    let version = call.parse_model_version()?;
     let flag = "archive_existing_versions";
     if call.value(flag).is_some_and(Value::is_string) {
         return Err(call.mistyped(flag));
     }
-    let stage = known_stage(call.required("stage")?)?;
+    let stage = parse_stage(call.required("stage")?)?;
     let archives = call.flag(flag)?;
     let [_, staging, production, archived] = STAGES;
     if archives && ![staging, production].contains(&stage) {
@@ -368,9 +372,9 @@ async fn transition(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
 }
 
 async fn create_version(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let name = call.model_name("name")?;
-    let labels = call.model_labels()?;
-    let definition = source::definition(&call, is_prompt(&labels)).await?;
+    let name = call.parse_model_name("name")?;
+    let labels = call.parse_model_labels()?;
+    let definition = source::build_definition(&call, is_prompt(&labels)).await?;
     keep_results(&call.app, &call.caller, &call.workspace, &definition).await?;
     let definition = serde_json::to_value(definition).map_err(internal)?;
     let user = call.caller.user();
@@ -380,11 +384,11 @@ async fn create_version(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
         return Err(internal("admission gave no version"));
     };
     let change = AssetChange::Append { definition: definition.clone(), blobs, labels: labels.clone() };
-    let (version, _) = added(call.change_model(key, name, change).await?)?;
+    let (version, _) = to_added_version(call.change_model(key, name, change).await?)?;
     // The version exists, even if this controller lags or stops now. After an error the client would add another.
     let made = call.read_version(name, &version).await.unwrap_or_else(|_| {
         let now = tidegate_controller::wall();
         AssetVersion { version, definition, labels, added: now, changed: now, blobs: Vec::new() }
     });
-    answer(json!({"model_version": view::version(name, &made)?}))
+    respond(json!({"model_version": view::render_version(name, &made)?}))
 }

@@ -1,7 +1,7 @@
 //! MLflow's routes that create, show, change and search runs.
 
 use super::call::{
-    MlflowCall, answer, as_protobuf, json_response, lifecycle_stage, new_id, object_of, pairs,
+    MlflowCall, as_protobuf, json_response, lifecycle_stage, new_id, object_of, pairs, respond,
 };
 use super::error::invalid;
 use super::{Route, check, route};
@@ -39,7 +39,7 @@ impl MlflowCall {
     /// The id of the run that the request names.
     pub(super) async fn run(&self) -> ApiResult<String> {
         let given =
-            self.filled("run_id")?.or(self.filled("run_uuid")?).ok_or_else(|| self.absent("run_id"))?;
+            self.non_empty("run_id")?.or(self.non_empty("run_uuid")?).ok_or_else(|| self.absent("run_id"))?;
         Ok(run_key(&self.app, &self.workspace, given).await?)
     }
 }
@@ -79,12 +79,12 @@ fn view((run, values): &(TrackedItem, ItemValues)) -> Value {
 }
 
 async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
-    let experiment = call.filled("experiment_id")?.unwrap_or(DEFAULT_EXPERIMENT).to_owned();
+    let experiment = call.non_empty("experiment_id")?.unwrap_or(DEFAULT_EXPERIMENT).to_owned();
     let started = call.integer("start_time")?;
-    let name = call.filled("run_name")?;
+    let name = call.non_empty("run_name")?;
     let mut texts = check::any_texts(ValueKind::Tag, &call, "tags")?;
     // An agent chooses the id, so that it can answer while no controller does.
-    let key = match call.caller.attempt().and(call.filled("run_id")?) {
+    let key = match call.caller.attempt().and(call.non_empty("run_id")?) {
         Some(id) if is_id(id) => id.to_owned(),
         Some(_) => return Err(call.wrong("run_id", "It must have 32 hexadecimal digits.")),
         None => new_id(request),
@@ -99,38 +99,38 @@ async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
         }
         (name, tagged) => tagged.or(name.map(str::to_owned)),
     };
-    check::length("run_name", name.as_deref().unwrap_or_default(), 8000)?;
+    check::validate_length("run_name", name.as_deref().unwrap_or_default(), 8000)?;
     texts.extend(name.clone().map(|name| (ValueKind::Tag, RUN_NAME_TAG.to_owned(), name)));
-    let user = call.filled("user_id")?.map(str::to_owned);
-    check::length("user_id", user.as_deref().unwrap_or_default(), 256)?;
+    let user = call.non_empty("user_id")?.map(str::to_owned);
+    check::validate_length("user_id", user.as_deref().unwrap_or_default(), 256)?;
     let name = name.unwrap_or_else(tidegate_api::friendly_name);
     let new = NewItem { name, experiment, user, started, location: None, texts };
-    call.app.check_room(&call.caller, Some(&call.workspace)).await?;
+    call.app.check_storage_limit(&call.caller, Some(&call.workspace)).await?;
     call.change(Run, &key, TrackingChange::Create(new)).await?;
-    answer(json!({"run": view(&call.item(Run, &key).await?)}))
+    respond(json!({"run": view(&call.load_item(Run, &key).await?)}))
 }
 
 pub(super) async fn get(call: MlflowCall) -> ApiResult {
     let key = call.run().await?;
-    let mut run = call.item(Run, &key).await?;
+    let mut run = call.load_item(Run, &key).await?;
     // A client needs the id of the job's experiment, which may not exist yet.
     if !run.0.is_stored() && job_of_run_id(&key).is_some() {
         call.change(Run, &key, TrackingChange::Open).await?;
-        run = call.item(Run, &key).await?;
+        run = call.load_item(Run, &key).await?;
     }
-    answer(object_of([("run", view(&run))]))
+    respond(object_of([("run", view(&run))]))
 }
 
 async fn update(call: MlflowCall) -> ApiResult {
     let key = call.run().await?;
     let ended = call.integer("end_time")?;
     let status = call.choice("status", &STATUSES)?;
-    let name = call.filled("run_name")?;
-    check::length("run_name", name.unwrap_or_default(), 8000)?;
+    let name = call.non_empty("run_name")?;
+    check::validate_length("run_name", name.unwrap_or_default(), 8000)?;
     let name = name.map(str::to_owned);
     let status = status.map(str::to_owned);
     call.change(Run, &key, TrackingChange::Update { name, status, ended }).await?;
-    answer(json!({"run_info": info(&find(&call.app, &call.workspace, &key).await?)}))
+    respond(json!({"run_info": info(&find(&call.app, &call.workspace, &key).await?)}))
 }
 
 async fn set_deleted(call: MlflowCall, is_deleted: bool) -> ApiResult {
@@ -142,23 +142,23 @@ pub(super) async fn search(call: MlflowCall) -> ApiResult {
     experiments.sort_unstable();
     experiments.dedup();
     let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &RUN_SCHEMA)?;
-    let page = call.page(1000, 50_000)?;
+    let page = call.parse_page(1000, 50_000)?;
     let order = SearchOrder::parse(&call.texts("order_by")?, &RUN_SCHEMA)?;
     let scope = RunScope {
         workspace: call.workspace.clone(),
         experiments: Some(experiments),
-        is_deleted: call.view("run_view_type")?,
+        is_deleted: call.parse_view_type("run_view_type")?,
         ..RunScope::default()
     };
     let json = call.query(move |history, _| {
         let (runs, next) = history.search_runs(&scope, &filter, &order, (page.offset, page.size))?;
-        page_of_runs(history, runs, page.offset, next)
+        serialize_runs_page(history, runs, page.offset, next)
     });
     json.await.map(json_response)
 }
 
 /// Writes one run after the other, because parsed values take many times the memory of their text.
-fn page_of_runs(
+fn serialize_runs_page(
     history: &RunHistory,
     runs: Vec<TrackedItem>,
     offset: usize,

@@ -1,6 +1,6 @@
 //! Traces are not stored. Clients warn of each one that is refused, but `mlflow.genai.evaluate` fails unless it can search them.
 
-use super::call::{MlflowCall, answer};
+use super::call::{MlflowCall, respond};
 use super::error::coded;
 use super::{Route, route};
 use crate::problem::ApiResult;
@@ -24,5 +24,5 @@ async fn refuse(_: MlflowCall) -> ApiResult {
 }
 
 async fn search(_: MlflowCall) -> ApiResult {
-    answer(json!({}))
+    respond(json!({}))
 }

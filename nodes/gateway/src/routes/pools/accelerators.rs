@@ -10,7 +10,7 @@ use tidegate_scheduler::machine::{Admits, JoiningMachine};
 use tidegate_spec::PoolSpec;
 
 /// A pool's accelerator as the pool stores it.
-pub(super) fn stored(spec: &PoolSpec) -> Option<Value> {
+pub(super) fn stored_accelerator(spec: &PoolSpec) -> Option<Value> {
     let of_machines = spec.machines().and_then(|pool| pool.accelerator.as_ref());
     of_machines.or_else(|| spec.rented()?.accelerator.as_ref()).map(|accelerator| json!(accelerator))
 }
@@ -31,7 +31,12 @@ pub(super) async fn refuse_change(app: &App, workspace: String, spec: &PoolSpec)
             .any(|(id, node)| node.pool == pool && is_member(id))
             .then(|| ProviderSettings::of(state, pool))
     });
-    if in_use.await?.transpose().map_err(internal)?.is_none_or(|known| known.accelerator() == stored(spec)) {
+    if in_use
+        .await?
+        .transpose()
+        .map_err(internal)?
+        .is_none_or(|known| known.accelerator() == stored_accelerator(spec))
+    {
         return Ok(());
     }
     let detail = "it cannot change while the pool has nodes, which took it over when they joined; let them leave first, or make another pool";
@@ -39,7 +44,7 @@ pub(super) async fn refuse_change(app: &App, workspace: String, spec: &PoolSpec)
 }
 
 /// The accelerator of the pool that a machine is in, or that its token admits it to.
-pub(crate) async fn of_joining(
+pub(crate) async fn find_for_joining(
     app: &App,
     joining: &JoiningMachine,
     rented: Option<NodeId>,

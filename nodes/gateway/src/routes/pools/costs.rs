@@ -1,6 +1,6 @@
 //! Reports what rented VMs have cost.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::problem::{ApiResult, bad_request};
 use actix_web::{HttpResponse, get, web};
 use std::cmp::Reverse;
@@ -47,10 +47,10 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<CostQuery>) ->
         CostGroup::Experiment => Some(app.controller.complete_history().await?),
         _ => None,
     };
-    let costs = blocking(move || {
+    let costs = run_blocking(move || {
         let mut rows = rows(&state, by, &period, workspace.as_deref());
         if let Some(history) = history {
-            rows = by_experiment(&history, rows)?;
+            rows = group_by_experiment(&history, rows)?;
         }
         ApiResult::Ok(summarize(rows, by, period, limit.unwrap_or(100).clamp(1, 10_000)))
     });
@@ -113,7 +113,7 @@ fn rows(state: &State, by: CostGroup, period: &str, only: Option<&str>) -> Vec<(
     rows.into_iter().collect()
 }
 
-fn by_experiment(
+fn group_by_experiment(
     history: &RunHistory,
     runs: Vec<(RowKey, CostParts)>,
 ) -> ApiResult<Vec<(RowKey, CostParts)>> {
@@ -136,10 +136,10 @@ fn day(wall: WallMicros) -> String {
 }
 
 fn is_period(text: &str) -> bool {
-    let is_part = |(part, (digits, most)): (&str, (usize, u16))| {
+    let is_part = |(part, (digits, max)): (&str, (usize, u16))| {
         part.len() == digits
             && part.bytes().all(|byte| byte.is_ascii_digit())
-            && part.parse().is_ok_and(|number: u16| (1..=most).contains(&number))
+            && part.parse().is_ok_and(|number: u16| (1..=max).contains(&number))
     };
     text.split('-').count() <= 3 && text.split('-').zip([(4, 9999), (2, 12), (2, 31)]).all(is_part)
 }
@@ -148,7 +148,7 @@ pub(super) fn dollars(micros: u64) -> f64 {
     micros as f64 / 1e6
 }
 
-pub(super) fn spending(state: &State, meter: &SpendingMeter, limits: SpendingLimits) -> SpendingView {
+pub(super) fn spending_view(state: &State, meter: &SpendingMeter, limits: SpendingLimits) -> SpendingView {
     SpendingView {
         hourly_cost: dollars(meter.hourly),
         max_hourly_cost: limits.hourly.map(dollars),

@@ -1,6 +1,6 @@
 //! Makes and describes pools whose nodes are machines that join.
 
-use super::sizes::catalogue_size;
+use super::sizes::find_catalogue_size;
 use crate::app::App;
 use crate::problem::ApiError;
 use crate::vocabulary::gpus;
@@ -15,7 +15,7 @@ use tidegate_spec::{MachinePool, PoolSpec};
 
 /// The command that makes or changes a pool of machines. An existing pool keeps what its nodes offer if the file does not
 /// say that. A new one then takes each machine as one node with what it has.
-pub(super) async fn command(
+pub(super) async fn build_command(
     app: &App,
     workspace: String,
     spec: &PoolSpec,
@@ -23,7 +23,7 @@ pub(super) async fn command(
 ) -> Result<ClientCommand, ApiError> {
     let of = workspace.clone();
     let name = spec.name.clone();
-    let known = app.read(move |core| known_size(core.state(), &of, &name)).await?;
+    let known = app.read(move |core| find_known_size(core.state(), &of, &name)).await?;
     let size = match (&machines.node, &spec.size) {
         (Some(node), _) => own_size(
             &spec.name,
@@ -34,7 +34,7 @@ pub(super) async fn command(
             },
         ),
         // What a machine of one's own costs is unknown.
-        (None, Some(_)) => VmSize { hourly_price_micros: 0, ..catalogue_size(app, spec)? },
+        (None, Some(_)) => VmSize { hourly_price_micros: 0, ..find_catalogue_size(app, spec)? },
         (None, None) => known.clone().unwrap_or_else(|| own_size(&spec.name, Resources::default())),
     };
     // The size of a pool that was made for its first machine has another name.
@@ -44,7 +44,7 @@ pub(super) async fn command(
         setup,
         conda,
         containers,
-        accelerator: super::accelerators::stored(spec),
+        accelerator: super::accelerators::stored_accelerator(spec),
         mounts: spec.stored_mounts(),
         checkpoint_store: spec.checkpoint_store().map(str::to_owned),
         shared_directories: spec.shared_directories().to_vec(),
@@ -67,7 +67,7 @@ fn own_size(pool: &str, capacity: Resources) -> VmSize {
 }
 
 /// The size that a pool of machines states. That of unequal machines has no capacity.
-fn known_size(state: &State, workspace: &str, pool: &str) -> Option<VmSize> {
+fn find_known_size(state: &State, workspace: &str, pool: &str) -> Option<VmSize> {
     let (id, pool) = state.find_pool(state.workspace(workspace)?, pool)?;
     let size = &pool.settings.size;
     let capacity = if pool.is_unequal() { Resources::default() } else { size.capacity };
@@ -86,7 +86,7 @@ pub(super) fn size_views(sizes: &BTreeMap<Resources, u32>) -> Vec<MachineSizeVie
 
 /// Refuses the settings of a pool of VMs for an existing pool of machines.
 pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Result<(), ApiError> {
-    if known_size(state, &settings.workspace, &settings.name).is_none() {
+    if find_known_size(state, &settings.workspace, &settings.name).is_none() {
         return Ok(());
     }
     let detail = format!(
@@ -148,8 +148,8 @@ mod tests {
         let commands = vec![Command::Client { key: None, command }];
         let mut state = State::new();
         state.apply(1, &Entry { now: Millis(0), wall: WallMicros(0), commands });
-        assert_eq!(known_size(&state, "default", "lab"), Some(settings.size.clone()));
-        assert_eq!(known_size(&state, "default", "other"), None);
+        assert_eq!(find_known_size(&state, "default", "lab"), Some(settings.size.clone()));
+        assert_eq!(find_known_size(&state, "default", "other"), None);
         let refused = refuse_for_machines(&state, &settings).unwrap_err().to_string();
         assert!(refused.contains("`provider: static`"), "{refused}");
         assert!(refuse_for_machines(&State::new(), &settings).is_ok());

@@ -60,7 +60,7 @@ pub(crate) async fn list(
     query: web::Query<NodeListQuery>,
 ) -> ApiResult {
     let query = query.into_inner();
-    let after = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0);
+    let after = parameters::parse_cursor(query.cursor.as_deref())?.unwrap_or(0);
     let limit = query.limit.unwrap_or(1000).clamp(1, 10_000);
     let (items, next_cursor) = app
         .read(move |core| {
@@ -84,7 +84,7 @@ pub(crate) async fn list(
 ))]
 #[get("/api/v1/nodes/{name}")]
 pub(crate) async fn show(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
-    let view = find(&app, named(&app, &caller, &name).await?[0]).await?;
+    let view = find(&app, find_nodes(&app, &caller, &name).await?[0]).await?;
     Ok(HttpResponse::Ok().json(view))
 }
 
@@ -109,9 +109,9 @@ pub(crate) async fn evict(
         let detail = format!("`notice_s` must be 0 to {LONGEST_NOTICE_S} seconds");
         return Err(problem::bad_request(detail).at("notice_s"));
     }
-    let before = find(&app, named(&app, &caller, &name).await?[0]).await?;
+    let before = find(&app, find_nodes(&app, &caller, &name).await?[0]).await?;
     let notice = Millis((options.notice_s * 1000.0) as u64);
-    app.ask(&caller, key, ClientCommand::EvictNode { node, notice }).await?;
+    app.execute(&caller, key, ClientCommand::EvictNode { node, notice }).await?;
     Ok(HttpResponse::Accepted().json(before))
 }
 
@@ -167,16 +167,16 @@ async fn change_each(
     name: &str,
     command: impl Fn(NodeId) -> ClientCommand,
 ) -> ApiResult {
-    let nodes = named(app, caller, name).await?;
+    let nodes = find_nodes(app, caller, name).await?;
     for (position, node) in nodes.iter().enumerate() {
-        app.ask(caller, key.part(position), command(*node)).await?;
+        app.execute(caller, key.part(position), command(*node)).await?;
     }
     Ok(HttpResponse::Ok().json(find(app, nodes[0]).await?))
 }
 
 /// The node with this name, or the nodes of the machine with this name: at least one. Those of a workspace that the user may
 /// not read look as if they did not exist.
-async fn named(app: &App, caller: &Caller, name: &str) -> Result<Vec<NodeId>, ApiError> {
+async fn find_nodes(app: &App, caller: &Caller, name: &str) -> Result<Vec<NodeId>, ApiError> {
     let node = id(name);
     let machine = name.to_owned();
     let user = caller.user().to_owned();
@@ -206,9 +206,9 @@ pub(crate) async fn revoke(
     key: IdempotencyKey,
     name: web::Path<String>,
 ) -> ApiResult {
-    let node = named(&app, &caller, &name).await?[0];
+    let node = find_nodes(&app, &caller, &name).await?[0];
     let before = find(&app, node).await?;
-    app.ask(&caller, key, ClientCommand::RevokeMachine { node }).await?;
+    app.execute(&caller, key, ClientCommand::RevokeMachine { node }).await?;
     Ok(HttpResponse::Accepted().json(before))
 }
 

@@ -1,7 +1,7 @@
 //! Shows all nodes in few bytes, and who has them.
 
 use super::nodes::NodeFilterQuery;
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspacesQuery;
 use crate::vocabulary::node_state;
@@ -54,10 +54,10 @@ pub(crate) async fn map(app: web::Data<App>, query: web::Query<NodeFilterQuery>)
     (status = 200, description = "One item for each pool", body = Page<PoolHolders>),
 ))]
 #[get("/api/v1/quotas:holders")]
-pub(crate) async fn holders(app: web::Data<App>, scope: web::Query<WorkspacesQuery>) -> ApiResult {
+pub(crate) async fn list_holders(app: web::Data<App>, scope: web::Query<WorkspacesQuery>) -> ApiResult {
     let (state, mut pools) =
         app.read(move |core| (core.state().fork(), pools(core, scope.workspace.as_deref()))).await?;
-    let items = blocking(move || {
+    let items = run_blocking(move || {
         let mut taken: BTreeMap<PoolId, BTreeMap<RunId, (u64, u64)>> = BTreeMap::new();
         for (_, node) in state.nodes() {
             let Some((item, pool)) = pools.get_mut(&node.pool).zip(state.pool(node.pool)) else { continue };

@@ -1,6 +1,6 @@
 //! Lists and checks provider accounts, reads their sizes and quota, and deletes what another cluster has left there.
 
-use super::costs::spending;
+use super::costs::spending_view;
 use super::{quotas, sizes as size_list};
 use crate::app::App;
 use crate::caller::Caller;
@@ -22,7 +22,7 @@ use tidegate_scheduler::rental::{CallFailure, VmState};
 use utoipa::IntoParams;
 
 /// The account with this name in the file of this controller.
-pub(super) fn account(app: &App, name: &str) -> ApiResult<Arc<CloudAccount>> {
+pub(super) fn find_account(app: &App, name: &str) -> ApiResult<Arc<CloudAccount>> {
     let accounts = app.controller.accounts();
     accounts.get(name).cloned().ok_or_else(|| {
         let known: String = accounts.keys().map(|name| format!(", {name}")).collect();
@@ -34,12 +34,12 @@ pub(super) fn account(app: &App, name: &str) -> ApiResult<Arc<CloudAccount>> {
 }
 
 /// Calls the cloud of an account. 424 is no status that clients retry, or take for a controller's fault.
-pub(super) async fn ask<T: Send + 'static>(
+pub(super) async fn call_provider<T: Send + 'static>(
     app: &App,
     name: &str,
     call: impl FnOnce(&CloudAccount) -> Result<T, CallFailure> + Send + 'static,
 ) -> ApiResult<T> {
-    let account = account(app, name)?;
+    let account = find_account(app, name)?;
     // A request may arrive before a new leader has stored its accounts, so wait up to three seconds for that.
     for _ in 0..30 {
         let name = name.to_owned();
@@ -56,9 +56,9 @@ pub(super) async fn ask<T: Send + 'static>(
 }
 
 /// The sizes that an account can rent.
-pub(super) async fn offers(app: &App, name: &str) -> ApiResult<Vec<SizeOffer>> {
+pub(super) async fn fetch_offers(app: &App, name: &str) -> ApiResult<Vec<SizeOffer>> {
     let catalogue = app.controller.catalogue();
-    ask(app, name, move |account| account.offers(&catalogue)).await
+    call_provider(app, name, move |account| account.list_offers(&catalogue)).await
 }
 
 /// Returns the console of a rented VM that did not join.
@@ -95,7 +95,7 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
         owner: owner_tag(state.rentals().cluster(), name),
         vms: account.meter.vms,
         max_vms: account.terms.max_vms,
-        spending: spending(state, &account.meter, account.terms.limits),
+        spending: spending_view(state, &account.meter, account.terms.limits),
         problem: account.problem.as_ref().map(|(_, problem)| problem.clone()).or_else(|| {
             // In standby no leader looks after the accounts.
             (state.is_standby() && !app.controller.accounts().contains_key(name)).then(|| {
@@ -120,10 +120,11 @@ pub(crate) async fn check(app: web::Data<App>, name: web::Path<String>) -> ApiRe
         .filter_map(|(id, pool)| Some((pool.settings.clone(), state.rentals().pool(id)?.terms.image.clone())))
         .collect();
     let owner = owner_tag(state.rentals().cluster(), &name);
-    let servers = app.controller.urls().await.map_err(stopping)?;
+    let servers = app.controller.list_urls().await.map_err(stopping)?;
     let catalogue = app.controller.catalogue();
     let mut found =
-        ask(&app, &name, move |account| Ok(account.check(&owner, servers, &pools, &catalogue))).await?;
+        call_provider(&app, &name, move |account| Ok(account.check(&owner, servers, &pools, &catalogue)))
+            .await?;
     let problem = state.rentals().account(&name).and_then(|account| account.problem.clone());
     found.extend(problem.map(|(_, text)| CheckFinding {
         subject: "leader",
@@ -155,7 +156,7 @@ pub(crate) struct ProviderSizeQuery {
     (status = 200, description = "All matching VM sizes", body = Page<SizeView>),
 ))]
 #[get("/api/v1/providers/{name}/sizes")]
-pub(crate) async fn sizes(
+pub(crate) async fn list_sizes(
     app: web::Data<App>,
     name: web::Path<String>,
     query: web::Query<ProviderSizeQuery>,
@@ -165,9 +166,9 @@ pub(crate) async fn sizes(
         |size: &SizeView| query.family.as_ref().is_none_or(|family| size.family.eq_ignore_ascii_case(family));
     let view = |offer: SizeOffer| SizeView {
         gpu_model: offer.gpu_model.clone(),
-        ..size_list::view(&offer.priced(tier, 0))
+        ..size_list::view(&offer.to_priced_size(tier, 0))
     };
-    let views = offers(&app, &name).await?.into_iter().map(view).filter(wanted);
+    let views = fetch_offers(&app, &name).await?.into_iter().map(view).filter(wanted);
     Ok(HttpResponse::Ok().json(Page::whole(views.collect())))
 }
 
@@ -191,7 +192,7 @@ pub(crate) async fn import_quota(
     name: web::Path<String>,
     query: web::Query<QuotaImportQuery>,
 ) -> ApiResult {
-    let limits = ask(&app, &name, CloudAccount::limits).await?;
+    let limits = call_provider(&app, &name, CloudAccount::limits).await?;
     if limits.is_empty() {
         return Err(ApiError::new(
             422,
@@ -215,7 +216,7 @@ pub(crate) async fn import_quota(
     }));
     let after = app.try_out(&caller, command.clone()).await?.after;
     if !query.dry_run {
-        app.ask(&caller, key, command).await?;
+        app.execute(&caller, key, command).await?;
     }
     Ok(HttpResponse::Ok().json(Page::whole(keys.iter().map(|key| quotas::view(&after, key)).collect())))
 }
@@ -234,7 +235,7 @@ pub(crate) async fn delete_vms(
 ) -> ApiResult {
     let owner = which.into_inner().0.owner;
     let cluster = app.read(|core| core.state().rentals().cluster().to_owned()).await?;
-    account(&app, &name)?;
+    find_account(&app, &name)?;
     let wrong = |detail: String| Err(bad_request(detail).at("owner"));
     match owner.split_once('-').filter(|_| owner.len() <= 100) {
         None => {
@@ -254,5 +255,5 @@ pub(crate) async fn delete_vms(
         let left = account.list(&owner, true)?.into_iter().filter(|vm| vm.state != VmState::Gone);
         left.map(|vm| account.delete(&vm.id).map(|_| vm.id)).collect::<Result<Vec<_>, _>>()
     };
-    Ok(HttpResponse::Ok().json(Page::whole(ask(&app, &name, delete).await?)))
+    Ok(HttpResponse::Ok().json(Page::whole(call_provider(&app, &name, delete).await?)))
 }

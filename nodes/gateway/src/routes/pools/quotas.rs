@@ -82,7 +82,7 @@ pub(crate) async fn put(
     let family = match family {
         None => None,
         Some(family) if app.controller.accounts().contains_key(&region) => {
-            let offers = super::providers::offers(&app, &region).await?;
+            let offers = super::providers::fetch_offers(&app, &region).await?;
             let known = offers
                 .into_iter()
                 .flat_map(|offer| offer.low_priority_family.into_iter().chain([offer.size.family]))
@@ -109,12 +109,13 @@ pub(crate) async fn put(
         (None, allowance) => allowance.map(allowance_from),
     };
     let granted_to = QuotaKey { region, family, tier, workspace, team };
-    app.ask(&caller, key, ClientCommand::SetQuota { key: granted_to.clone(), allowance: granted }).await?;
-    let answer = app.read(move |core| QuotaView {
-        warnings: unlimited_tier(core.state(), &granted_to).into_iter().collect(),
+    app.execute(&caller, key, ClientCommand::SetQuota { key: granted_to.clone(), allowance: granted })
+        .await?;
+    let response = app.read(move |core| QuotaView {
+        warnings: warn_unlimited_tier(core.state(), &granted_to).into_iter().collect(),
         ..view(core.state(), &granted_to)
     });
-    Ok(HttpResponse::Ok().json(answer.await?))
+    Ok(HttpResponse::Ok().json(response.await?))
 }
 
 fn is_limited(state: &State, key: &QuotaKey) -> bool {
@@ -148,7 +149,7 @@ pub(super) fn check_location(state: &State, user: &str, wanted: &PoolSettings) -
 }
 
 /// Warns if a workspace or team can escape its limit or budget by using the other tier.
-fn unlimited_tier(state: &State, key: &QuotaKey) -> Option<String> {
+fn warn_unlimited_tier(state: &State, key: &QuotaKey) -> Option<String> {
     let workspace = key.workspace.as_ref().filter(|_| is_limited(state, key))?;
     let tier = if key.tier == Tier::Dedicated { Tier::LowPriority } else { Tier::Dedicated };
     let other = QuotaKey { tier, ..key.clone() };

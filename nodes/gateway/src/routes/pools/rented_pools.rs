@@ -1,6 +1,6 @@
 //! Makes and describes pools whose nodes are rented VMs.
 
-use super::costs::{dollars, spending};
+use super::costs::{dollars, spending_view};
 use super::{agent_rights, providers, settings};
 use crate::app::App;
 use crate::caller::Caller;
@@ -21,7 +21,7 @@ fn bad(key: &str, detail: String) -> ApiError {
 }
 
 /// The command that makes or changes such a pool. An existing pool keeps its image if the file names none.
-pub(super) async fn command(
+pub(super) async fn build_command(
     app: &App,
     caller: &Caller,
     workspace: String,
@@ -29,18 +29,19 @@ pub(super) async fn command(
     rented: &RentedPoolSpec,
 ) -> ApiResult<ClientCommand> {
     let name = &rented.provider;
-    let account = providers::account(app, name).map_err(|error| bad("tidegate.provider", error.0.detail))?;
+    let account =
+        providers::find_account(app, name).map_err(|error| bad("tidegate.provider", error.0.detail))?;
     if !account.settings.admits(&workspace) {
         return Err(bad(
             "tidegate.provider",
             format!("workspace {workspace} is not in the `workspaces` of [providers.{name}]"),
         ));
     }
-    let own = provider_settings(&account, spec, rented)?;
-    let offers = providers::offers(app, name).await?;
+    let own = build_provider_settings(&account, spec, rented)?;
+    let offers = providers::fetch_offers(app, name).await?;
     check_tags(app, &account, &own).await?;
     let offer = find_size(&offers, spec, name)?;
-    let size = offer.priced(spec.tier().into(), account.extras(&own));
+    let size = offer.to_priced_size(spec.tier().into(), account.extras(&own));
     check_pod_devices(&account, rented, &size)?;
     let of = workspace.clone();
     let pool = spec.name.clone();
@@ -48,15 +49,15 @@ pub(super) async fn command(
         let (id, pool) = core.state().find_pool(core.state().workspace(&of)?, &pool)?;
         Some((core.state().rentals().pool(id)?.image().to_owned(), pool.settings.size.clone()))
     };
-    let (former, known_size) = app.read(known).await?.unzip();
+    let (previous, known_size) = app.read(known).await?.unzip();
     // A size keeps what it offered at first.
     let known_size = known_size.filter(|known| known.name == size.name);
     let mut size = VmSize { hourly_price_micros: size.hourly_price_micros, ..known_size.unwrap_or(size) };
     if let Some(count) = rented.accelerator.as_ref().and_then(|accelerator| accelerator.count) {
         size.capacity.gpu_milli = count * 1000;
     }
-    let image = match (rented.image.clone(), former) {
-        (named, Some(former)) if named.as_ref().is_none_or(|named| *named == former) => former,
+    let image = match (rented.image.clone(), previous) {
+        (named, Some(previous)) if named.as_ref().is_none_or(|named| *named == previous) => previous,
         (None, _) if !offer.has_default_image => {
             let detail = format!(
                 "no default image works on {}; name an `image` that does, and install any GPU driver that it lacks in `setup`",
@@ -69,12 +70,12 @@ pub(super) async fn command(
             let size = size.clone();
             let own = own.clone();
             let find = move |account: &CloudAccount| account.image(&named.unwrap_or_default(), &size, &own);
-            providers::ask(app, name, find).await.map_err(|error| error.at("tidegate.image"))?
+            providers::call_provider(app, name, find).await.map_err(|error| error.at("tidegate.image"))?
         }
     };
     let settings = PoolSettings { region: name.clone(), ..settings(spec, workspace, size, own.to_json()) };
     agent_rights::check(app, caller, &settings).await?;
-    let terms = RentalTerms {
+    let rental = RentalTerms {
         limits: SpendingLimits {
             hourly: rented.max_hourly_cost.map(micros),
             monthly: rented.max_monthly_cost.map(micros),
@@ -83,7 +84,7 @@ pub(super) async fn command(
         boot_timeout: rented.boot_timeout.map_or(RentalTerms::default().boot_timeout, Millis::seconds),
         image,
     };
-    Ok(ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms })))
+    Ok(ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms: rental })))
 }
 
 async fn check_tags(app: &App, account: &CloudAccount, own: &RentedSettings) -> ApiResult<()> {
@@ -114,7 +115,7 @@ fn check_pod_devices(account: &CloudAccount, rented: &RentedPoolSpec, size: &VmS
     Err(bad("tidegate.accelerator", detail))
 }
 
-fn provider_settings(
+fn build_provider_settings(
     account: &CloudAccount,
     spec: &PoolSpec,
     rented: &RentedPoolSpec,
@@ -141,16 +142,16 @@ fn provider_settings(
             "`enable_node_public_ip` says the opposite; remove one of them".into(),
         ));
     }
-    let usual = RentedSettings::default();
+    let defaults = RentedSettings::default();
     Ok(RentedSettings {
-        disk_gb: rented.disk_gb.unwrap_or(usual.disk_gb),
-        public_ip: spec.enable_node_public_ip && rented.public_ip.unwrap_or(usual.public_ip),
+        disk_gb: rented.disk_gb.unwrap_or(defaults.disk_gb),
+        public_ip: spec.enable_node_public_ip && rented.public_ip.unwrap_or(defaults.public_ip),
         zones: rented.zones.clone(),
         setup: rented.setup.clone(),
-        power_off_after_s: rented.power_off_after.unwrap_or(usual.power_off_after_s),
+        power_off_after_s: rented.power_off_after.unwrap_or(defaults.power_off_after_s),
         conda: rented.conda,
         containers: rented.containers,
-        accelerator: super::accelerators::stored(spec),
+        accelerator: super::accelerators::stored_accelerator(spec),
         tags: spec.tags.clone().into_iter().flatten().collect(),
         mounts: spec.stored_mounts(),
         checkpoint_store: spec.checkpoint_store().map(str::to_owned),
@@ -163,29 +164,29 @@ fn find_size<'a>(offers: &'a [SizeOffer], spec: &PoolSpec, provider: &str) -> Ap
         let written: String = spec.size().chars().take(64).collect();
         let near = nearest(&written, offers.iter().map(|offer| offer.size.name.as_str()));
         let near = near.map(|near| format!(" did you mean {near}?")).unwrap_or_default();
-        let lacks = if spec.size.is_some() {
+        let missing = if spec.size.is_some() {
             format!("lists no size `{written}` that it can rent in its region and that runs the controller's program")
         } else {
             "needs a `size`".into()
         };
         let detail = format!(
-            "provider {provider} {lacks};{near} `tidegate size list --provider {provider}` lists all"
+            "provider {provider} {missing};{near} `tidegate size list --provider {provider}` lists all"
         );
         ApiError::new(422, "unknown-size", "There is no such VM size", detail).at("size")
     })
 }
 
 /// The map `tidegate` of a pool file that would make the same pool again, without the settings that all pools have.
-pub(super) fn file_settings(provider: &str, own: &RentedSettings, terms: &RentalTerms) -> Value {
+pub(super) fn file_settings(provider: &str, own: &RentedSettings, rental: &RentalTerms) -> Value {
     let mut all = json!({
-        "provider": provider, "image": Some(&terms.image).filter(|image| !image.is_empty()), "disk_gb": own.disk_gb,
+        "provider": provider, "image": Some(&rental.image).filter(|image| !image.is_empty()), "disk_gb": own.disk_gb,
         "zones": own.zones, "public_ip": own.public_ip, "setup": own.setup, "conda": own.conda, "containers": own.containers,
-        "boot_timeout": format!("{}s", terms.boot_timeout.0 / 1000), "power_off_after": format!("{}s", own.power_off_after_s),
+        "boot_timeout": format!("{}s", rental.boot_timeout.0 / 1000), "power_off_after": format!("{}s", own.power_off_after_s),
         "shared_directories": Some(&own.shared_directories).filter(|all| !all.is_empty()),
         "accelerator": own.accelerator, "checkpoint_store": own.checkpoint_store,
         "mounts": Some(&own.mounts).filter(|mounts| !mounts.is_empty()),
-        "max_hourly_cost": terms.limits.hourly.map(dollars), "max_monthly_cost": terms.limits.monthly.map(dollars),
-        "stop_at_limit": terms.limits.is_cap.then_some(true),
+        "max_hourly_cost": rental.limits.hourly.map(dollars), "max_monthly_cost": rental.limits.monthly.map(dollars),
+        "stop_at_limit": rental.limits.is_cap.then_some(true),
     });
     if let Some(keys) = all.as_object_mut() {
         keys.retain(|_, value| !value.is_null());
@@ -203,6 +204,6 @@ pub(super) fn view(
         image: pool.image().to_owned(),
         tags: RentedSettings::parse(&settings.provider).unwrap_or_default().tags,
         image_failure: pool.image_failure.clone(),
-        spending: spending(state, &pool.meter, pool.terms.limits),
+        spending: spending_view(state, &pool.meter, pool.terms.limits),
     }
 }

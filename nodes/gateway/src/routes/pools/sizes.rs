@@ -31,7 +31,7 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<SizeListQuery>) 
 }
 
 /// The VM size that a pool file names.
-pub(super) fn catalogue_size(app: &App, spec: &PoolSpec) -> Result<VmSize, ApiError> {
+pub(super) fn find_catalogue_size(app: &App, spec: &PoolSpec) -> Result<VmSize, ApiError> {
     let size = app.controller.catalogue().find(spec.size()).map_err(|error| {
         ApiError::new(422, "unknown-size", "There is no such VM size", error.to_string()).at("size")
     })?;

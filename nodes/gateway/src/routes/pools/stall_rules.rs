@@ -29,7 +29,7 @@ pub(super) async fn change(
 
 /// Adds the rules to the `tidegate` map of a pool. Clients send that map back when they change another setting, so even
 /// those that do not know the rules keep them.
-pub(super) fn added_to(mut settings: Value, rules: StallRules) -> Value {
+pub(super) fn add_to_settings(mut settings: Value, rules: StallRules) -> Value {
     for (key, rule) in [("on_stall", rules.no_progress), ("on_idle_gpus", rules.idle_gpus)] {
         let Some(rule) = rule else { continue };
         settings[key] = json!({"after": rule.after.0 / 1000, "action": rule.action});

@@ -1,6 +1,6 @@
 //! Serves the portal's files. They hold no data, so they need no token; each controller answers itself.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::problem::{ApiError, ApiResult, internal, not_found};
 use crate::routes::table;
 use actix_web::http::header::{self, HeaderMap, HeaderName};
@@ -48,14 +48,14 @@ pub(crate) fn is_page(request: &HttpRequest) -> bool {
 }
 
 /// `None` if the request is for no page and no file of the portal.
-pub(super) async fn answer(app: &App, request: &HttpRequest) -> Option<ApiResult> {
+pub(super) async fn try_serve(app: &App, request: &HttpRequest) -> Option<ApiResult> {
     let files = FILES.get().filter(|_| [Method::GET, Method::HEAD].contains(request.method()))?;
     let name =
         request.path().strip_prefix("/assets/").or_else(|| is_page(request).then_some("index.html"))?;
-    Some(file(app, request.headers(), name, *files).await)
+    Some(serve_file(app, request.headers(), name, *files).await)
 }
 
-async fn file(app: &App, headers: &HeaderMap, name: &str, files: PortalFiles) -> ApiResult {
+async fn serve_file(app: &App, headers: &HeaderMap, name: &str, files: PortalFiles) -> ApiResult {
     app.guard.check_host(headers)?;
     let content = files(name).ok_or_else(|| not_found("the portal has no such file; reload the page"))?;
     let digest = Digest::of(&content);
@@ -85,7 +85,7 @@ async fn file(app: &App, headers: &HeaderMap, name: &str, files: PortalFiles) ->
     if !takes_gzip(headers) || name.ends_with(".woff2") {
         return Ok(response.body(content.into_owned()));
     }
-    let packed = blocking(move || {
+    let packed = run_blocking(move || {
         COMPRESSED
             .entry(digest)
             .or_try_insert_with(|| gzip(&content, Compression::best()))

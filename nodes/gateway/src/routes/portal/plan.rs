@@ -39,7 +39,7 @@ pub(crate) struct PlanQuery {
     (status = 200, description = "The answer", body = PlanAnswer),
 ))]
 #[get("/api/v1/plan")]
-pub(crate) async fn ask(
+pub(crate) async fn run_plan(
     app: web::Data<App>,
     caller: Caller,
     request: HttpRequest,
@@ -75,11 +75,11 @@ pub(crate) async fn ask(
     })?;
     let output = output.map_err(|error| internal(format!("cannot run the planner: {error}")))?;
     match serde_json::from_slice(&output.stdout) {
-        Ok(PlanReply::Answer(answer)) => Ok(HttpResponse::Ok().json(answer)),
+        Ok(PlanReply::Answer(result)) => Ok(HttpResponse::Ok().json(result)),
         Ok(PlanReply::Refused(why)) => Err(bad_request(why).at("question")),
         Err(_) => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            Err(internal(format!("the planner ended with {}: {}", output.status, said.trim())))
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            Err(internal(format!("the planner ended with {}: {}", output.status, stderr.trim())))
         }
     }
 }

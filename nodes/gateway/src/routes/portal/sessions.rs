@@ -44,7 +44,7 @@ pub(crate) async fn create(
     request: HttpRequest,
     wanted: JsonBody<SessionCreate>,
 ) -> ApiResult {
-    session(&app, app.guard.grant(&caller, request.headers(), wanted.read_only)?)
+    create_session(&app, app.guard.grant(&caller, request.headers(), wanted.read_only)?)
 }
 
 /// Makes a code that a browser exchanges for a session, so that the token never reaches the browser.
@@ -69,7 +69,7 @@ pub(crate) async fn make_code(
 ))]
 #[post("/api/v1/sessions:redeem")]
 pub(crate) async fn redeem(app: web::Data<App>, given: JsonBody<SignInRequest>) -> ApiResult {
-    session(&app, app.guard.sessions.redeem(&given.code)?)
+    create_session(&app, app.guard.sessions.redeem(&given.code)?)
 }
 
 /// Makes an address at which a browser downloads one answer without a header, within a minute.
@@ -79,7 +79,7 @@ pub(crate) async fn redeem(app: web::Data<App>, given: JsonBody<SignInRequest>) 
     (status = 201, description = "The address", body = TicketView),
 ))]
 #[post("/api/v1/tickets")]
-pub(crate) async fn ticket(
+pub(crate) async fn create_ticket(
     app: web::Data<App>,
     caller: Caller,
     request: HttpRequest,
@@ -102,9 +102,9 @@ pub(crate) async fn ticket(
     Ok(created(&TicketView { url, expires_at: Timestamp(format_wall(grant.expires)) }))
 }
 
-fn session(app: &App, grant: SessionGrant) -> ApiResult {
+fn create_session(app: &App, grant: SessionGrant) -> ApiResult {
     let mut grant = grant.lasting(SESSION_LIFETIME);
-    let of_token = app.guard.holder_of(&grant, &app.controller.users())?.expires;
+    let of_token = app.guard.find_holder(&grant, &app.controller.users())?.expires;
     grant.expires = of_token.map_or(grant.expires, |expires| expires.min(grant.expires));
     let key = app.guard.sessions.key(&grant)?;
     let expires_at = Timestamp(format_wall(grant.expires));

@@ -1,6 +1,6 @@
 //! The artifacts and logged models of a tracked run as folders, which clients download as they do outputs.
 
-use super::outputs::file_or_entries;
+use super::outputs::serve_file_or_entries;
 use super::tracked::find;
 use crate::app::App;
 use crate::history_view;
@@ -10,7 +10,7 @@ use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use tidegate_api::{OutputView, Page};
-use tidegate_reconcile::runs::artifacts::tree_of;
+use tidegate_reconcile::runs::artifacts::build_tree;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_store::tracking::{ItemKind, StoredFile, TrackedItem, ValueKind};
 use tidegate_store::{Digest, RunHistory};
@@ -44,10 +44,10 @@ pub(crate) async fn list(
     let run = find(&app, &workspace, &name).await?;
     let place = workspace.clone();
     let mut items = Vec::new();
-    for (name, files) in history_view::query(&app, move |history| folders(history, &place, run)).await? {
+    for (name, files) in history_view::query(&app, move |history| list_folders(history, &place, run)).await? {
         let count = files.len() as u64;
         let bytes = files.iter().map(|file| file.size).sum();
-        let tree = tree_of(files)?;
+        let tree = build_tree(files)?;
         let digest = if query.download {
             app.admission.store_tree(&workspace, &tree).await?
         } else {
@@ -75,35 +75,43 @@ pub(crate) async fn show_file(
     let (name, path) = at.into_inner();
     let workspace = scope.name();
     let run = find(&app, &workspace, &name).await?;
-    for (folder, files) in history_view::query(&app, move |history| folders(history, &workspace, run)).await?
+    for (folder, files) in
+        history_view::query(&app, move |history| list_folders(history, &workspace, run)).await?
     {
         if let Some(inner) = format!("{path}/").strip_prefix(&format!("{folder}/")) {
-            return file_or_entries(&app, &tree_of(files)?, inner, &format!("`{folder}` of run {name}"))
-                .await;
+            return serve_file_or_entries(
+                &app,
+                &build_tree(files)?,
+                inner,
+                &format!("`{folder}` of run {name}"),
+            )
+            .await;
         }
     }
     Err(not_found(format!("run {name} has logged nothing at `{path}`")))
 }
 
-fn folders(
+fn list_folders(
     history: &RunHistory,
     workspace: &str,
     run: TrackedItem,
 ) -> ApiResult<Vec<(String, Vec<StoredFile>)>> {
-    let mut folders = vec![("artifacts".to_owned(), history.tracked_files(&run, "")?)];
+    let mut folders = vec![("artifacts".to_owned(), history.list_tracked_files(&run, "")?)];
     let mut models = Vec::new();
     for (_, values) in history.with_values(vec![run])? {
         // The key of an output is its step and the model's id.
         let outputs = values.texts(ValueKind::ModelOutput).iter();
         for id in outputs.filter_map(|(key, _)| Some(key.split_once(' ')?.1)).collect::<BTreeSet<_>>() {
-            models.extend(history.tracked(workspace, ItemKind::Model, id)?.filter(|model| !model.is_deleted));
+            models.extend(
+                history.find_tracked(workspace, ItemKind::Model, id)?.filter(|model| !model.is_deleted),
+            );
         }
     }
     models.compact_sort_by_key(|model| std::cmp::Reverse(model.started));
     for model in &models {
         let is_shared = models.iter().any(|other| other.name == model.name && other.key != model.key);
         let name = if is_shared { format!("{}-{}", model.name, model.key) } else { model.name.clone() };
-        folders.push((format!("models/{name}"), history.tracked_files(model, "")?));
+        folders.push((format!("models/{name}"), history.list_tracked_files(model, "")?));
     }
     folders.retain(|(_, files)| !files.is_empty());
     Ok(folders)

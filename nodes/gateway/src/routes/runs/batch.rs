@@ -6,7 +6,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::NamedFields;
 use crate::problem::{self, ApiError, ApiResult, bad_json};
-use crate::request_memory::{PARSED_BYTES, received};
+use crate::request_memory::{PARSED_BYTES, take_received_body};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -44,7 +44,7 @@ pub(crate) async fn submit_batch(
     request: HttpRequest,
     body: web::Payload,
 ) -> ApiResult {
-    let bytes = received(body).await?;
+    let bytes = take_received_body(body).await?;
     let runs = split(&bytes, app.config.limits.json, &request)?;
     let submissions = &Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let app = &app;
@@ -57,23 +57,23 @@ pub(crate) async fn submit_batch(
     });
     let checks = runs.enumerate().map(|(position, (run, memory))| async move {
         let check = async {
-            let run = scope.of_run(run?.parse(position)?);
+            let run = scope.apply_to(run?.parse(position)?);
             Ok::<_, ApiError>(admit_request(app, caller, submissions, run, &|| key.run_name(position)).await?)
         };
         (check.await, memory)
     });
     // Some checks take longer than others, but the core gets the runs in the order of the request.
-    let answers = checks.buffered(CONCURRENT_CHECKS).map(|(checked, memory)| async move {
+    let results = checks.buffered(CONCURRENT_CHECKS).map(|(checked, memory)| async move {
         let queued = async { submit::queue_run(app, caller, key, checked?).await }.await;
         drop(memory);
         match queued {
-            Ok(answer) => Ok(BatchItem::Accepted(answer)),
+            Ok(response) => Ok(BatchItem::Accepted(response)),
             // The whole batch goes to the next leader, which recognises the runs that were already accepted.
             Err(problem) if problem::needs_next_leader(&problem) => Err(problem),
             Err(problem) => Ok(BatchItem::Refused { problem: *problem.0 }),
         }
     });
-    let runs = answers.buffered(CONCURRENT_RUNS).try_collect().await?;
+    let runs = results.buffered(CONCURRENT_RUNS).try_collect().await?;
     Ok(HttpResponse::Ok().json(BatchAnswer { runs }))
 }
 

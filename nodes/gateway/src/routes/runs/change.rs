@@ -1,6 +1,6 @@
 //! Cancels runs and retries them.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::guard::run_token;
 use crate::idempotency_key::IdempotencyKey;
@@ -79,7 +79,7 @@ pub(crate) async fn retry(
     let elements = touch(&app, &caller, key, ClientCommand::Retry(which.clone())).await?;
     // The search reads all later runs. It works on a fork, so that it does not block the core.
     let state = app.read(|core| core.state().fork()).await?;
-    let canceled_behind = blocking(move || {
+    let canceled_behind = run_blocking(move || {
         let run = state.find_run(&which.workspace, &which.run);
         let behind = run.into_iter().flat_map(|(id, _)| state.runs().canceled_behind(id));
         ApiResult::Ok(behind.take(MAX_NAMED_RUNS).map(|run| run.name.to_string()).collect())
@@ -111,14 +111,14 @@ async fn choose_checkpoint(
             "each step, trial or element of run {name} has its own checkpoints; retry one by its name, or with `--element`"
         )));
     }
-    let slot = live_view::element(&run, element)?;
+    let slot = live_view::check_element(&run, element)?;
     if from == ResumeFrom::Previous && RunCheckpoints::of(app, &run, slot.element).await?.saves.len() < 2 {
         return Err(bad_request(format!(
             "run {name} has no previous checkpoint; `--checkpoint none` starts it from the beginning"
         )));
     }
     let settings = vec![RunSetting::Resume { element, from }];
-    app.ask(caller, key, ClientCommand::SetRun { workspace, run: name, settings }).await.map(drop)
+    app.execute(caller, key, ClientCommand::SetRun { workspace, run: name, settings }).await.map(drop)
 }
 
 fn selector(name: web::Path<String>, query: &ChangeQuery, scope: &WorkspaceQuery) -> RunSelector {
@@ -126,6 +126,6 @@ fn selector(name: web::Path<String>, query: &ChangeQuery, scope: &WorkspaceQuery
 }
 
 async fn touch(app: &App, caller: &Caller, key: IdempotencyKey, command: ClientCommand) -> ApiResult<u64> {
-    let outcome = super::retry::ask(app, caller, key, command).await?;
+    let outcome = super::retry::request_retry(app, caller, key, command).await?;
     Ok(if let Outcome::Touched { elements } = outcome { elements } else { 0 })
 }

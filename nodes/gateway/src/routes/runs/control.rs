@@ -55,7 +55,7 @@ async fn set_held(
     run: String,
     held: bool,
 ) -> ApiResult {
-    app.ask(caller, key, ClientCommand::Hold { workspace, run, held }).await?;
+    app.execute(caller, key, ClientCommand::Hold { workspace, run, held }).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -91,7 +91,8 @@ pub(crate) async fn set(
     {
         change.expected_time = change.timeout;
     }
-    app.ask(&caller, key, ClientCommand::SetRun { workspace, run, settings: settings(change)? }).await?;
+    app.execute(&caller, key, ClientCommand::SetRun { workspace, run, settings: parse_settings(change)? })
+        .await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -103,7 +104,7 @@ async fn expects_its_limit(app: &App, workspace: &str, name: &str) -> ApiResult<
     Ok(job.tidegate.expected_time.is_none() && run.expected == limit.filter(|limit| limit.0 > 0))
 }
 
-fn settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
+fn parse_settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
     let RunChange { priority, team, expected_time, max_concurrent, timeout } = change;
     if priority.is_some_and(|priority| priority > PRIORITY_MAX) {
         return Err(bad_request(format!("`priority` must be 0 to {PRIORITY_MAX}")).at("priority"));
@@ -112,7 +113,7 @@ fn settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
         priority.map(RunSetting::Priority),
         team.map(|team| RunSetting::Team(Some(team).filter(|team| !team.is_empty()))),
         expected_time.map(|time| RunSetting::ExpectedTime((time > 0).then(|| Millis::seconds(time)))),
-        max_concurrent.map(|most| RunSetting::MaxConcurrent((most > 0).then_some(most))),
+        max_concurrent.map(|max| RunSetting::MaxConcurrent((max > 0).then_some(max))),
         timeout.map(|limit| RunSetting::TimeLimit(Millis::seconds(limit))),
     ];
     let settings: Vec<RunSetting> = settings.into_iter().flatten().collect();
@@ -133,7 +134,7 @@ pub(crate) async fn delete(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    app.ask(&caller, key, ClientCommand::DeleteRun { workspace: scope.name(), run: name.into_inner() })
+    app.execute(&caller, key, ClientCommand::DeleteRun { workspace: scope.name(), run: name.into_inner() })
         .await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -157,8 +158,8 @@ mod tests {
             RunSetting::ExpectedTime(Some(Millis::seconds(90))),
             RunSetting::MaxConcurrent(None),
         ];
-        assert_eq!(settings(change).expect("a valid change"), expected);
-        let status = |change| settings(change).map_err(|problem| problem.status);
+        assert_eq!(parse_settings(change).expect("a valid change"), expected);
+        let status = |change| parse_settings(change).map_err(|problem| problem.status);
         assert_eq!(status(RunChange::default()), Err(400));
         assert_eq!(status(RunChange { priority: Some(101), ..RunChange::default() }), Err(400));
     }

@@ -1,7 +1,7 @@
 //! Tells what would happen to a run without submitting it.
 
 use super::{explain, pipeline_preview};
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
@@ -31,7 +31,7 @@ pub(crate) async fn dry_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    predict(&app, &caller, key, scope.of_run(request.into_inner().0), Vec::new()).await
+    predict(&app, &caller, key, scope.apply_to(request.into_inner().0), Vec::new()).await
 }
 
 /// Answers a dry run. `extra_warnings` are added to those of admission.
@@ -56,7 +56,7 @@ pub(super) async fn predict(
     let fork = app.read(explain::forecast_fork).await?;
     let workspace = job.submit.workspace.clone();
     let account = job.submit.scheduling.serverless.as_ref().map(|serverless| serverless.region.clone());
-    let preview = blocking(move || forecast::dry_run_job(fork, *job)).await?;
+    let preview = run_blocking(move || forecast::dry_run_job(fork, *job)).await?;
     let state = app.read(|core| core.state().fork()).await?;
     Ok(HttpResponse::Ok().json(Preview {
         price: price_in(app, &state, &workspace, &preview.pool, account, &preview.price),

@@ -29,7 +29,7 @@ const BY_SEVERITY: [RunState; 5] =
     (status = 200, description = "The summary", body = ElementSummary),
 ))]
 #[get("/api/v1/runs/{name}/elements:summary")]
-pub(crate) async fn summary(
+pub(crate) async fn get_summary(
     app: web::Data<App>,
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
@@ -39,7 +39,7 @@ pub(crate) async fn summary(
     let made = history_view::query(&app, move |history| {
         let elements = &state.run(run.id).ok_or_else(|| Refusal::UnknownRun(run.name.clone()))?.elements;
         let step = elements.count().div_ceil(MAX_RANGES).max(1);
-        let failures = groups(&run, history.failed_attempts(run.id, MAX_FAILED)?)?;
+        let failures = group_failures(&run, history.list_failed_attempts(run.id, MAX_FAILED)?)?;
         let examined = failures.iter().map(|group| group.count).sum();
         let failed = elements.counts().failed;
         Ok(ElementSummary { ranges: ranges(elements, step), step, failures, failed, examined })
@@ -66,7 +66,7 @@ fn ranges(elements: &Elements, step: u32) -> Vec<ElementRange> {
     ranges
 }
 
-fn groups(run: &LiveRun, failed: Vec<AttemptRow>) -> Result<Vec<FailureGroup>, ApiError> {
+fn group_failures(run: &LiveRun, failed: Vec<AttemptRow>) -> Result<Vec<FailureGroup>, ApiError> {
     let mut found: BTreeMap<_, (Vec<u32>, BTreeMap<NodeId, u32>)> = BTreeMap::new();
     for row in failed {
         let element = row.slot.element;

@@ -43,7 +43,7 @@ pub(crate) async fn elements(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let state = query.state.as_deref().map(RunState::from_str).transpose()?;
-    let from = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0);
+    let from = parameters::parse_cursor(query.cursor.as_deref())?.unwrap_or(0);
     let from = u32::try_from(from).map_err(|_| problem::bad_request("the cursor is not one of this list"))?;
     let limit = query.limit.unwrap_or(100).clamp(1, 1000);
     let workspace = scope.name();
@@ -66,7 +66,7 @@ pub(crate) async fn elements(
 
 /// Adds what the last attempt says.
 fn add_end(history: &RunHistory, run: &LiveRun, element: &mut ElementView) -> Result<(), ApiError> {
-    let last = history.attempts(Slot { run: run.id, element: element.element })?.pop();
+    let last = history.list_attempts(Slot { run: run.id, element: element.element })?.pop();
     let Some(last) = last.map(HistoryAttempt::read).transpose()? else { return Ok(()) };
     element.result = last.result_by(|end| run.result(end)).filter(|_| element.state == RunState::Failed);
     element.node = (last.node != NodeId::NONE).then(|| last.node.to_string());

@@ -45,8 +45,8 @@ pub(crate) async fn exec(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
-    let slot = live_view::element(&run, query.element)?;
-    let (node, fence) = match live_view::position(&app, slot).await? {
+    let slot = live_view::check_element(&run, query.element)?;
+    let (node, fence) = match live_view::load_position(&app, slot).await? {
         ElementPosition::Placed { node, fence, .. } => (node, fence),
         ElementPosition::Over => {
             let detail = format!(

@@ -1,6 +1,6 @@
 //! Explains why a run waits.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::live_view::blockage_notes;
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
@@ -63,14 +63,14 @@ pub(crate) async fn explain(
         .await?;
     let (fork, id, name, state, summary) = match found {
         Ok(found) => found,
-        Err(unknown) => return Err(unknown.problem(&app).await.into()),
+        Err(unknown) => return Err(unknown.into_error(&app).await.into()),
     };
     let TreeExplanation { holder, mut notes } = trees::explain::explain(&app, fork.state(), id).await?;
     notes.extend(blockage_notes(&app, &scope.name(), &name));
     let (id, held_up_by, summary) =
         holder.map_or((id, None, summary), |(run, name, summary)| (run, Some(name), summary));
     let has_share = waits_for_plain_share(fork.state(), id);
-    let mut advice = blocking(move || Ok::<Advice, ApiError>(advise(fork, id, &query))).await?;
+    let mut advice = run_blocking(move || Ok::<Advice, ApiError>(advise(fork, id, &query))).await?;
     if has_share {
         notes.push(PLAIN_SHARE.to_owned());
         advice.suggestions.retain(|suggestion| !suggestion.changes.iter().any(only_overbooks));
@@ -102,7 +102,7 @@ fn only_overbooks(change: &Change) -> bool {
 
 /// A fork that knows how long nodes take which have not booted in their pool yet.
 pub(crate) fn forecast_fork(core: &Core) -> Fork {
-    Fork::of(core).with_boot_times(tidegate_controller::usual_boot_time)
+    Fork::of(core).with_boot_times(tidegate_controller::typical_boot_time)
 }
 
 pub(crate) fn view(advice: &Advice, workspace: &str) -> AdviceView {

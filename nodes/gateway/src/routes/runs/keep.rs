@@ -30,15 +30,15 @@ pub(crate) async fn keep(
     wanted: JsonBody<KeepRequest>,
 ) -> ApiResult {
     let now = app.read(|core| core.state().wall()).await?;
-    let until = until(&wanted, now)?;
+    let until = parse_until(&wanted, now)?;
     let workspace = scope.name();
     let run = name.into_inner();
-    app.ask(&caller, key, ClientCommand::Keep { workspace, run, until }).await?;
+    app.execute(&caller, key, ClientCommand::Keep { workspace, run, until }).await?;
     Ok(HttpResponse::Ok().json(KeepAnswer { keep_until: until.and_then(Timestamp::of) }))
 }
 
 /// The time in the request. `None` means as long as other runs.
-fn until(wanted: &KeepRequest, now: WallMicros) -> Result<Option<WallMicros>, ApiError> {
+fn parse_until(wanted: &KeepRequest, now: WallMicros) -> Result<Option<WallMicros>, ApiError> {
     let text = match (&wanted.until, wanted.no_longer) {
         (None, true) => return Ok(None),
         (None, false) => return Ok(Some(FOR_EVER)),
@@ -66,15 +66,15 @@ mod tests {
 
     #[test]
     fn dates_are_parsed_and_invalid_ones_refused() {
-        let asked = |date: Option<&str>, no_longer| {
+        let parse = |date: Option<&str>, no_longer| {
             let wanted = KeepRequest { until: date.map(str::to_owned), no_longer };
-            until(&wanted, WallMicros(86_400_000_000)).map_err(|problem| problem.status)
+            parse_until(&wanted, WallMicros(86_400_000_000)).map_err(|problem| problem.status)
         };
-        assert_eq!(asked(None, false), Ok(Some(FOR_EVER)));
-        assert_eq!(asked(None, true), Ok(None));
-        assert_eq!(asked(Some("1970-01-02"), false), Ok(Some(WallMicros(2 * 86_400_000_000))));
+        assert_eq!(parse(None, false), Ok(Some(FOR_EVER)));
+        assert_eq!(parse(None, true), Ok(None));
+        assert_eq!(parse(Some("1970-01-02"), false), Ok(Some(WallMicros(2 * 86_400_000_000))));
         for (date, no_longer) in [("1970-01-01", false), ("soon", false), ("1970-01-02", true)] {
-            assert_eq!(asked(Some(date), no_longer), Err(400), "{date}");
+            assert_eq!(parse(Some(date), no_longer), Err(400), "{date}");
         }
     }
 }

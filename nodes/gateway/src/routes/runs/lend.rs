@@ -1,6 +1,6 @@
 //! Lets an attempt that waits for its children lend them its place.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
@@ -25,10 +25,10 @@ impl WaitingAttempts {
     /// Adds an attempt, and returns all that wait.
     fn add(&self, attempt: Fence) -> BTreeSet<Fence> {
         let now = Instant::now();
-        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.retain(|_, last| now.duration_since(*last) < WAIT_LASTS);
-        heard.insert(attempt, now);
-        heard.keys().copied().collect()
+        let mut last_seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last_seen.retain(|_, last| now.duration_since(*last) < WAIT_LASTS);
+        last_seen.insert(attempt, now);
+        last_seen.keys().copied().collect()
     }
 }
 
@@ -56,18 +56,18 @@ pub(crate) async fn lend(
         ));
     };
     let waiting = app.waiting.add(lender);
-    let search = blocking(move || {
+    let search = run_blocking(move || {
         let stuck = loans::deadlocked_children(&state, lender, &waiting);
         let names = stuck.into_iter().filter_map(|child| Some(state.run(child)?.name.to_string()));
         ApiResult::Ok((loans::offer(&state, lender, &waiting), names.collect::<Vec<_>>()))
     });
     let (offer, deadlocked) = search.await?;
-    let mut answer = LoanAnswer { started: 0, deadlocked };
+    let mut response = LoanAnswer { started: 0, deadlocked };
     if let Some(offer) = offer
         && let Outcome::Touched { elements } =
-            app.controller.ask_leader(None, ClientCommand::Lend(Box::new(offer))).await?
+            app.controller.execute_on_leader(None, ClientCommand::Lend(Box::new(offer))).await?
     {
-        answer.started = elements;
+        response.started = elements;
     }
-    Ok(HttpResponse::Ok().json(answer))
+    Ok(HttpResponse::Ok().json(response))
 }

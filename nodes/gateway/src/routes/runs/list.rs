@@ -55,10 +55,10 @@ pub(crate) async fn list(
     let cursor = query.cursor.as_deref();
     let sort = query.sort.as_deref().unwrap_or(NEWEST_FIRST);
     let Page { items: mut found, next_cursor } = if sort == NEWEST_FIRST && filter.is_searchable() {
-        newest(&app, &caller, &filter, cursor, limit).await?
+        list_newest(&app, &caller, &filter, cursor, limit).await?
     } else {
         let selected = SelectedRuns::find(&app, &caller, &filter).await?;
-        sorted(&app, selected, filter.states()?, sort.to_owned(), cursor, limit).await?
+        list_sorted(&app, selected, filter.parse_states()?, sort.to_owned(), cursor, limit).await?
     };
     if query.details {
         details::add(&app, &mut found).await?;
@@ -67,7 +67,7 @@ pub(crate) async fn list(
     Ok(HttpResponse::Ok().json(Page { items, next_cursor }))
 }
 
-async fn sorted(
+async fn list_sorted(
     app: &App,
     selected: SelectedRuns,
     states: Vec<RunState>,
@@ -75,27 +75,27 @@ async fn sorted(
     cursor: Option<&str>,
     limit: usize,
 ) -> ApiResult<Page<(RunId, RunSummary)>> {
-    let skipped = usize::try_from(parameters::cursor(cursor)?.unwrap_or(0)).unwrap_or(usize::MAX);
+    let skipped = usize::try_from(parameters::parse_cursor(cursor)?.unwrap_or(0)).unwrap_or(usize::MAX);
     let end = skipped.saturating_add(limit);
     let page = history_view::query(app, move |history| {
         // One run more than requested shows whether there is a next page.
-        let ids = selected.sorted(history, &states, &sort, end.saturating_add(1))?;
+        let ids = selected.sort_runs(history, &states, &sort, end.saturating_add(1))?;
         let next_cursor = (ids.len() > end).then(|| end.to_string());
         let ids: Vec<RunId> = ids.into_iter().skip(skipped).take(limit).collect();
-        Ok((history.runs_among(&ids, &RunFilter::default(), limit as u32)?.items, next_cursor))
+        Ok((history.filter_runs(&ids, &RunFilter::default(), limit as u32)?.items, next_cursor))
     });
     let (rows, next_cursor) = page.await?;
     Ok(Page { items: with_states(app, rows).await?, next_cursor })
 }
 
-async fn newest(
+async fn list_newest(
     app: &App,
     caller: &Caller,
     query: &RunFilterQuery,
     cursor: Option<&str>,
     limit: usize,
 ) -> ApiResult<Page<(RunId, RunSummary)>> {
-    let wanted = query.states()?;
+    let wanted = query.parse_states()?;
     let cursor = cursor.map(HistoryCursor::from_str).transpose();
     let mut next = cursor.map_err(|error| problem::bad_request(error.to_string()))?;
     let search = RunSearch::new(app, caller, query, &wanted).await?;
@@ -103,7 +103,7 @@ async fn newest(
     // One run more than requested shows whether there is a next page.
     while found.len() <= limit {
         let missing = limit + 1 - found.len();
-        let rows = search.rows(next, missing).await?;
+        let rows = search.next_rows(next, missing).await?;
         let runs = with_states(app, rows.items).await?;
         // States can have changed since the search.
         found.extend(runs.into_iter().filter(|(_, run)| wanted.is_empty() || wanted.contains(&run.state)));
@@ -143,11 +143,12 @@ mod tests {
 
     #[test]
     fn several_states_and_spans_are_read() {
-        let states =
-            |text: &str| web::Query::<RunFilterQuery>::from_query(&format!("state={text}")).unwrap().states();
+        let states = |text: &str| {
+            web::Query::<RunFilterQuery>::from_query(&format!("state={text}")).unwrap().parse_states()
+        };
         assert_eq!(states("queued,+Running"), Ok(vec![RunState::Queued, RunState::Running]));
         assert!(states("Queued,soon").is_err());
-        let from = |text| parameters::time("since", text).map_err(|problem| problem.status);
+        let from = |text| parameters::parse_time("since", text).map_err(|problem| problem.status);
         assert_eq!(from("1970-01-02T00:00:00Z"), Ok(WallMicros(86_400_000_000)));
         assert!(from("2d") < from("1h") && from("2d").is_ok());
         assert_eq!(from("soon"), Err(400));

@@ -55,7 +55,7 @@ pub(crate) struct LogQuery {
 }
 
 impl LogQuery {
-    fn streams(&self) -> Result<&'static [LogStream], ApiError> {
+    fn parse_streams(&self) -> Result<&'static [LogStream], ApiError> {
         match self.stream.as_deref() {
             None | Some("both") => Ok(&[LogStream::Stdout, LogStream::Stderr]),
             Some("stdout") => Ok(&[LogStream::Stdout]),
@@ -67,7 +67,7 @@ impl LogQuery {
 
     /// Refuses parameters that do not fit together.
     fn check(&self) -> Result<(), ApiError> {
-        let both = self.streams()?.len() > 1;
+        let both = self.parse_streams()?.len() > 1;
         let wrong = [
             (self.offset > 0 && both, "`offset` needs `stream=stdout` or `stream=stderr`"),
             (self.before.is_some() && both, "`before` needs `stream=stdout` or `stream=stderr`"),
@@ -114,16 +114,16 @@ pub(crate) async fn logs(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     query.check()?;
-    let streams = query.streams()?;
-    let position = last_event(&request)?;
+    let streams = query.parse_streams()?;
+    let position = parse_last_event_id(&request)?;
     if position.ended {
         return Ok(HttpResponse::NoContent().finish());
     }
     app.controller.check_history()?;
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
-    let slot = live_view::element(&run, query.element)?;
+    let slot = live_view::check_element(&run, query.element)?;
     let attempt = match query.attempt {
-        Some(attempt) => past_attempt(&app, slot, attempt).await?,
+        Some(attempt) => find_past_attempt(&app, slot, attempt).await?,
         None => None,
     };
     let options = LogTailOptions {
@@ -156,7 +156,7 @@ pub(crate) async fn logs(
     let mut response = HttpResponse::Ok();
     response.insert_header((header::CACHE_CONTROL, "no-store"));
     Ok(if sse::are_wanted(&request) && streams != [LogStream::Order] {
-        response.content_type("text/event-stream").streaming(events(arriving, position))
+        response.content_type("text/event-stream").streaming(stream_events(arriving, position))
     } else {
         let text = body_of(arriving).filter_map(|output| std::future::ready(as_text(output)));
         response.content_type("text/plain; charset=utf-8").streaming(text)
@@ -164,8 +164,8 @@ pub(crate) async fn logs(
 }
 
 /// Finds an attempt that has ended. `None` if the attempt still runs.
-async fn past_attempt(app: &App, slot: Slot, number: u32) -> Result<Option<HistoryAttempt>, ApiError> {
-    let attempts = history_view::attempts(app, slot).await?;
+async fn find_past_attempt(app: &App, slot: Slot, number: u32) -> Result<Option<HistoryAttempt>, ApiError> {
+    let attempts = history_view::load_attempts(app, slot).await?;
     let last = attempts.last().map_or(0, |last| last.attempt);
     let Some(attempt) = attempts.into_iter().find(|attempt| attempt.attempt == number) else {
         return Err(problem::not_found(format!("there is no attempt {number}; the latest is {last}")));
@@ -178,7 +178,7 @@ async fn past_attempt(app: &App, slot: Slot, number: u32) -> Result<Option<Histo
 }
 
 /// The position after the last event that the client has from an earlier response.
-fn last_event(request: &HttpRequest) -> Result<OutputPosition, ApiError> {
+fn parse_last_event_id(request: &HttpRequest) -> Result<OutputPosition, ApiError> {
     let id = request.headers().get("last-event-id").filter(|id| !id.is_empty());
     let position = id.map(|id| id.to_str().map_err(drop).and_then(str::parse)).transpose();
     position.map(Option::unwrap_or_default).map_err(|()| {
@@ -188,7 +188,7 @@ fn last_event(request: &HttpRequest) -> Result<OutputPosition, ApiError> {
     })
 }
 
-fn events(
+fn stream_events(
     arriving: mpsc::Receiver<LogOutput>,
     position: OutputPosition,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> {
@@ -197,7 +197,7 @@ fn events(
         let (mut arriving, mut writer) = state?;
         Some(match timeout(sse::KEEP_ALIVE_INTERVAL, arriving.recv()).await {
             Ok(Some(LogOutput::Moved)) => (Ok(sse::reconnect()), None),
-            Ok(Some(output)) => (Ok(writer.event(output)), Some((arriving, writer))),
+            Ok(Some(output)) => (Ok(writer.encode_event(output)), Some((arriving, writer))),
             Ok(None) => (Ok(writer.end()), None),
             Err(_) => (Ok(sse::keep_alive()), Some((arriving, writer))),
         })
@@ -223,7 +223,7 @@ struct LogEventWriter {
 }
 
 impl LogEventWriter {
-    fn event(&mut self, output: LogOutput) -> Bytes {
+    fn encode_event(&mut self, output: LogOutput) -> Bytes {
         match output {
             LogOutput::Bytes { stream, at: (fence, offset), bytes } => {
                 let partial = &mut self.partial[stream as usize];
@@ -267,8 +267,8 @@ struct PartialCharacter(Vec<u8>);
 
 impl PartialCharacter {
     /// Decodes a chunk, and keeps an incomplete last character for the next one. Invalid UTF-8 is replaced.
-    fn decode(&mut self, piece: &[u8]) -> String {
-        self.0.extend_from_slice(piece);
+    fn decode(&mut self, chunk: &[u8]) -> String {
+        self.0.extend_from_slice(chunk);
         let until = match std::str::from_utf8(&self.0) {
             Err(error) if error.error_len().is_none() => error.valid_up_to(),
             // There is an invalid byte earlier in the text. The last character can still be incomplete.

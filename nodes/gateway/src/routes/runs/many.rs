@@ -1,7 +1,7 @@
 //! Counts, cancels and retries many runs in one request.
 
 use super::list::selection::{RunFilterQuery, SelectedRuns};
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::live_view;
@@ -25,14 +25,14 @@ const AT_ONCE: usize = 256;
     (status = 200, description = "The numbers", body = RunCounts),
 ))]
 #[get("/api/v1/runs:counts")]
-pub(crate) async fn counts(
+pub(crate) async fn count_runs(
     app: web::Data<App>,
     caller: Caller,
     query: web::Query<RunFilterQuery>,
 ) -> ApiResult {
-    let wanted = query.states()?;
+    let wanted = query.parse_states()?;
     let selected = SelectedRuns::find(&app, &caller, &query).await?;
-    let by_state = blocking(move || ApiResult::Ok(selected.counts())).await?;
+    let by_state = run_blocking(move || ApiResult::Ok(selected.counts())).await?;
     let in_total = by_state.iter().filter(|(state, _)| wanted.is_empty() || wanted.contains(state));
     let total = in_total.map(|(_, count)| count).sum();
     let states = by_state.into_iter().map(|(state, count)| (state.to_string(), count)).collect();
@@ -51,7 +51,7 @@ pub(crate) async fn cancel(
     query: web::Query<RunFilterQuery>,
     chosen: JsonBody<ChosenRuns>,
 ) -> ApiResult {
-    let runs = selectors(&app, &caller, query.into_inner(), &chosen).await?;
+    let runs = resolve_selectors(&app, &caller, query.into_inner(), &chosen).await?;
     change_each(&app, &caller, key, runs, ClientCommand::Cancel).await
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn retry(
     query: web::Query<RunFilterQuery>,
     chosen: JsonBody<ChosenRuns>,
 ) -> ApiResult {
-    let runs = selectors(&app, &caller, query.into_inner(), &chosen).await?;
+    let runs = resolve_selectors(&app, &caller, query.into_inner(), &chosen).await?;
     change_each(&app, &caller, key, runs, ClientCommand::Retry).await
 }
 
@@ -87,7 +87,7 @@ pub(crate) async fn retry_elements(
     check_number(chosen.elements.len(), "elements")?;
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
     let selector = |element: &u32| {
-        live_view::element(&run, Some(*element))?;
+        live_view::check_element(&run, Some(*element))?;
         let which = RunSelector { workspace: scope.name(), run: run.name.clone(), element: Some(*element) };
         Ok((*element as usize, which))
     };
@@ -104,7 +104,7 @@ fn check_number(count: usize, key: &str) -> ApiResult<()> {
 
 /// The runs, each with a number for its part of the idempotency key. Of a filter the oldest comes first, since later ones may
 /// depend on it.
-async fn selectors(
+async fn resolve_selectors(
     app: &App,
     caller: &Caller,
     mut query: RunFilterQuery,
@@ -120,10 +120,11 @@ async fn selectors(
         }
         (None, Some(expected)) => {
             query.workspace = Some(workspace.clone());
-            let wanted = query.states()?;
+            let wanted = query.parse_states()?;
             let selected = SelectedRuns::find(app, caller, &query).await?;
             let state = selected.state().fork();
-            let runs: Vec<_> = blocking(move || ApiResult::Ok(selected.in_states(&wanted).collect())).await?;
+            let runs: Vec<_> =
+                run_blocking(move || ApiResult::Ok(selected.in_states(&wanted).collect())).await?;
             if runs.len() as u64 != expected {
                 let detail =
                     format!("{} runs fit the filter now, not {expected}; nothing was changed", runs.len());
@@ -145,14 +146,14 @@ async fn change_each(
     chosen: Vec<(usize, RunSelector)>,
     command: fn(RunSelector) -> ClientCommand,
 ) -> ApiResult {
-    let ask = |(part, which): (usize, RunSelector)| async move {
-        (super::retry::ask(app, caller, key.part(part), command(which.clone())).await, which)
+    let send = |(part, which): (usize, RunSelector)| async move {
+        (super::retry::request_retry(app, caller, key.part(part), command(which.clone())).await, which)
     };
-    let mut answers = stream::iter(chosen).map(ask).buffered(AT_ONCE);
+    let mut results = stream::iter(chosen).map(send).buffered(AT_ONCE);
     let mut touched = TouchedRuns::default();
     let mut runs = BTreeSet::new();
-    while let Some((answer, RunSelector { run, element, .. })) = answers.next().await {
-        match answer {
+    while let Some((result, RunSelector { run, element, .. })) = results.next().await {
+        match result {
             Ok(outcome) => {
                 touched.elements += if let Outcome::Touched { elements } = outcome { elements } else { 0 };
                 runs.insert(run);

@@ -1,7 +1,7 @@
 //! Lists the outputs of runs and returns their files.
 
 use crate::app::App;
-use crate::body_stream::blob_body;
+use crate::body_stream::stream_blob;
 use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, LiveRun};
 use crate::problem::{self, ApiError, ApiResult};
@@ -31,7 +31,7 @@ impl OutputQuery {
         self.element.is_none() && (run.gang.is_some() || self.all_elements == Some(true))
     }
 
-    async fn outputs(&self, app: &App, run: &LiveRun) -> ApiResult<RunOutputs> {
+    async fn load_outputs(&self, app: &App, run: &LiveRun) -> ApiResult<RunOutputs> {
         let element = (!self.combines(run)).then_some(self.element.unwrap_or(0));
         Ok(RunOutputs::of(app, run.id, OutputScope { element, attempt: self.attempt }).await?)
     }
@@ -51,9 +51,9 @@ pub(crate) async fn list(
     let SelectedAttempt { run, slot, chosen, other_attempts } =
         select_attempt(&app, name.into_inner(), &query, &scope).await?;
     let mut items = Vec::new();
-    let outputs = query.outputs(&app, &run).await?;
+    let outputs = query.load_outputs(&app, &run).await?;
     for name in outputs.names() {
-        let whole = outputs.files(&app, name).await?;
+        let whole = outputs.load_files(&app, name).await?;
         items.push(OutputView {
             name: name.unwrap_or(DEFAULT_OUTPUT).to_owned(),
             tree: outputs.store(&app, &whole).await?.to_string(),
@@ -61,7 +61,8 @@ pub(crate) async fn list(
             bytes: whole.tree.total_bytes(),
         });
     }
-    let checkpoint = RunCheckpoints::of(&app, &run, slot.element).await?.view(&app, &run.workspace).await?;
+    let checkpoint =
+        RunCheckpoints::of(&app, &run, slot.element).await?.store_latest(&app, &run.workspace).await?;
     let attempt = chosen.map(|chosen| chosen.attempt);
     Ok(HttpResponse::Ok().json(OutputList {
         combined: query.combines(&run),
@@ -93,21 +94,21 @@ pub(crate) async fn file(
     let (name, path) = at.into_inner();
     let (output, file) = path.split_once('/').unwrap_or((&path, ""));
     let SelectedAttempt { run, .. } = select_attempt(&app, name, &query, &scope).await?;
-    let outputs = query.outputs(&app, &run).await?;
+    let outputs = query.load_outputs(&app, &run).await?;
     let run = run.name;
     let Some(known) = outputs.names().into_iter().find(|name| name.unwrap_or(DEFAULT_OUTPUT) == output)
     else {
         return Err(problem::not_found(format!(
             "run {run} has no output `{output}`; it has {}",
-            outputs.listed()
+            outputs.format_output_names()
         )));
     };
-    let whole = outputs.files(&app, known).await?;
-    file_or_entries(&app, &whole.tree, file, &format!("output {output} of run {run}")).await
+    let whole = outputs.load_files(&app, known).await?;
+    serve_file_or_entries(&app, &whole.tree, file, &format!("output {output} of run {run}")).await
 }
 
 /// A file of a directory, or all its entries if the path is empty. Errors call the directory `what`.
-pub(crate) async fn file_or_entries(app: &App, tree: &FolderTree, path: &str, what: &str) -> ApiResult {
+pub(crate) async fn serve_file_or_entries(app: &App, tree: &FolderTree, path: &str, what: &str) -> ApiResult {
     let path = path.trim_end_matches('/');
     if path.is_empty() {
         return Ok(HttpResponse::Ok().json(tree.entries()));
@@ -122,7 +123,7 @@ pub(crate) async fn file_or_entries(app: &App, tree: &FolderTree, path: &str, wh
         }
         None => return Err(problem::not_found(format!("{what} has no file `{path}`"))),
     };
-    let opened = blob_body(app, content, 0).await?;
+    let opened = stream_blob(app, content, 0).await?;
     let Some((length, body)) = opened else { return Err(not_stored(app, content).into()) };
     Ok(HttpResponse::Ok().content_type("application/octet-stream").no_chunking(length).streaming(body))
 }
@@ -143,8 +144,8 @@ async fn select_attempt(
     scope: &WorkspaceQuery,
 ) -> Result<SelectedAttempt, ApiError> {
     let run = live_view::run(app, scope.name(), name).await?;
-    let slot = live_view::element(&run, query.element)?;
-    let attempts = history_view::attempts(app, slot).await?;
+    let slot = live_view::check_element(&run, query.element)?;
+    let attempts = history_view::load_attempts(app, slot).await?;
     let numbered = |number| {
         let last = attempts.last().map_or(0, |last| last.attempt);
         let unknown = || problem::not_found(format!("there is no attempt {number}; the latest is {last}"));

@@ -1,7 +1,7 @@
 //! The dry run of a pipeline: which steps would run, when all would end, and the price.
 
 use crate::app::App;
-use crate::app::blocking;
+use crate::app::run_blocking;
 use crate::problem::ApiResult;
 use crate::routes::runs::dry_run;
 use crate::routes::runs::explain;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tidegate_admission::Submissions;
 use tidegate_api::Preview;
 use tidegate_api::PriceView;
-use tidegate_reconcile::trees::pipeline::graph_of;
+use tidegate_reconcile::trees::pipeline::build_graph;
 use tidegate_reconcile::trees::preview::admit_steps;
 use tidegate_scheduler::forecast::dry_run_steps;
 use tidegate_scheduler::job::Job;
@@ -33,10 +33,10 @@ pub(crate) async fn preview(
     }));
     let (mut steps, jobs) = admit_steps(app, submissions, &parent.submit, plan).await?;
     let fork = app.read(explain::forecast_fork).await?;
-    let graph = graph_of(plan);
+    let graph = build_graph(plan);
     let state = fork.state().fork();
     let workspace = parent.submit.workspace.clone();
-    let forecast = blocking(move || dry_run_steps(fork, parent, &graph, &jobs)).await?;
+    let forecast = run_blocking(move || dry_run_steps(fork, parent, &graph, &jobs)).await?;
     for (position, (pool, start)) in forecast.starts {
         let step = &mut steps[position as usize];
         step.pool = Some(pool);
@@ -61,8 +61,8 @@ pub(crate) async fn preview(
 
 /// The prices of all pools as one. An amount is unknown if one of its parts is.
 fn together(prices: &[PriceView]) -> PriceView {
-    let all = |word: fn(&PriceView) -> &str| {
-        Vec::from_iter(prices.iter().map(word).collect::<BTreeSet<_>>()).join(", ")
+    let all = |field: fn(&PriceView) -> &str| {
+        Vec::from_iter(prices.iter().map(field).collect::<BTreeSet<_>>()).join(", ")
     };
     let sum = |part: fn(&PriceView) -> Option<f64>| {
         prices.iter().try_fold(0.0, |sum, price| Some(sum + part(price)?))

@@ -2,7 +2,7 @@
 
 use super::dry_run::predict;
 use super::submit::submit;
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::history_view;
 use crate::idempotency_key::IdempotencyKey;
@@ -29,7 +29,7 @@ pub(crate) async fn show_job(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    Ok(HttpResponse::Ok().json(copy_of(&app, &caller, &scope, &name).await?))
+    Ok(HttpResponse::Ok().json(copy_job(&app, &caller, &scope, &name).await?))
 }
 
 /// Submits the job of a run again, as a new run of the caller.
@@ -47,10 +47,10 @@ pub(crate) async fn resubmit(
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<ResubmitRequest>,
 ) -> ApiResult {
-    let copy = copy_of(&app, &caller, &scope, &name).await?;
+    let copy = copy_job(&app, &caller, &scope, &name).await?;
     let warnings = copy.warnings.clone();
-    let request = changed_request(copy, wanted.into_inner().0).await?;
-    submit(&app, &caller, key, scope.of_run(request), warnings).await
+    let request = apply_changes(copy, wanted.into_inner().0).await?;
+    submit(&app, &caller, key, scope.apply_to(request), warnings).await
 }
 
 /// Predicts what would happen if the job of a run were submitted again. Nothing is queued.
@@ -67,16 +67,16 @@ pub(crate) async fn dry_run(
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<ResubmitRequest>,
 ) -> ApiResult {
-    let copy = copy_of(&app, &caller, &scope, &name).await?;
+    let copy = copy_job(&app, &caller, &scope, &name).await?;
     let warnings = copy.warnings.clone();
-    let request = changed_request(copy, wanted.into_inner().0).await?;
-    predict(&app, &caller, key, scope.of_run(request), warnings).await
+    let request = apply_changes(copy, wanted.into_inner().0).await?;
+    predict(&app, &caller, key, scope.apply_to(request), warnings).await
 }
 
-async fn changed_request(copy: JobCopy, wanted: ResubmitRequest) -> ApiResult<SubmitRequest> {
+async fn apply_changes(copy: JobCopy, wanted: ResubmitRequest) -> ApiResult<SubmitRequest> {
     let ResubmitRequest { name, changes } = wanted;
     let JobCopy { job, count, .. } = copy;
-    let job = blocking(move || with_changes(job, &changes).map_err(wrong_change)).await?;
+    let job = run_blocking(move || with_changes(job, &changes).map_err(wrong_change)).await?;
     let count = count.filter(|_| job["tidegate"]["array"].is_null());
     Ok(SubmitRequest { name, job, count, experiment: None, workspace: None })
 }
@@ -99,7 +99,7 @@ fn wrong_change(error: JobChangeError) -> ApiError {
     }
 }
 
-async fn copy_of(app: &App, caller: &Caller, scope: &WorkspaceQuery, name: &str) -> ApiResult<JobCopy> {
+async fn copy_job(app: &App, caller: &Caller, scope: &WorkspaceQuery, name: &str) -> ApiResult<JobCopy> {
     let run = live_view::run(app, scope.name(), name.to_owned()).await?;
     let (_, body) = history_view::run(app, run.id).await?;
     let mut copy = if run.settings.tree.has_steps {
@@ -149,7 +149,7 @@ pub(crate) fn copy_command(run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
 /// The document as it was submitted. Like the copy of a command job, it has no name and no parent, and is not held.
 async fn copy_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
     let shown: Value = serde_json::from_slice(body).map_err(internal)?;
-    let Some(Value::Object(mut keys)) = document_of(app, &shown).await? else {
+    let Some(Value::Object(mut keys)) = load_document(app, &shown).await? else {
         let name = &run.name;
         return Err(bad_request(match &run.parent {
             Some(parent) => {
@@ -172,9 +172,9 @@ async fn copy_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<JobCo
 }
 
 /// The document that the body of a pipeline or sweep refers to. `None` for any other body.
-pub(crate) async fn document_of(app: &App, body: &Value) -> ApiResult<Option<Value>> {
+pub(crate) async fn load_document(app: &App, body: &Value) -> ApiResult<Option<Value>> {
     let Some(address) = body["document"].as_str() else { return Ok(None) };
     let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
     let stored = stored.ok_or_else(|| internal(format!("the pipeline {address} is not stored")))?;
-    blocking(move || serde_json::from_slice::<Value>(&stored).map(Some).map_err(internal)).await
+    run_blocking(move || serde_json::from_slice::<Value>(&stored).map(Some).map_err(internal)).await
 }

@@ -1,6 +1,6 @@
 //! Says what to do about a failed trial that no retry reaches, since its sweep has completed within a run that has ended.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult};
@@ -8,30 +8,34 @@ use tidegate_scheduler::command::{ClientCommand, RunSelector};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::{Outcome, Refusal, State};
 
-/// As [`App::ask`]. The core would refer from such a trial to its pipeline, which has nothing to retry.
-pub(crate) async fn ask(
+/// As [`App::execute`]. The core would refer from such a trial to its pipeline, which has nothing to retry.
+pub(crate) async fn request_retry(
     app: &App,
     caller: &Caller,
     key: IdempotencyKey,
     command: ClientCommand,
 ) -> ApiResult<Outcome> {
-    let ClientCommand::Retry(which) = command.clone() else { return app.ask(caller, key, command).await };
-    match app.controller.ask_leader(Some(key.request()), command.requested_by(caller.requester())).await {
+    let ClientCommand::Retry(which) = command.clone() else { return app.execute(caller, key, command).await };
+    match app
+        .controller
+        .execute_on_leader(Some(key.request()), command.requested_by(caller.requester()))
+        .await
+    {
         Err(refusal @ (Refusal::BadRun { .. } | Refusal::NothingToRetry(_))) => {
             let mut problem = ApiError::from(refusal);
             let state = app.read(|core| core.state().fork()).await?;
-            if let Some(advice) = blocking(move || ApiResult::Ok(advice(&state, &which))).await? {
+            if let Some(advice) = run_blocking(move || ApiResult::Ok(advice(&state, &which))).await? {
                 problem.0.detail = advice;
             }
             Err(problem)
         }
-        answer => Ok(answer?),
+        result => Ok(result?),
     }
 }
 
 fn advice(state: &State, which: &RunSelector) -> Option<String> {
-    let (id, asked) = state.find_run(&which.workspace, &which.run)?;
-    let below = if asked.ending()? == Ending::Completed { state.descendants(id) } else { vec![id] };
+    let (id, requested) = state.find_run(&which.workspace, &which.run)?;
+    let below = if requested.ending()? == Ending::Completed { state.descendants(id) } else { vec![id] };
     let trees = state.trees();
     below.into_iter().filter(|run| trees.trial(*run).is_some()).find_map(|run| {
         let trial = state.run(run).filter(|trial| trial.ending() != Some(Ending::Completed))?;

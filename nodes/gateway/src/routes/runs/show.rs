@@ -5,7 +5,7 @@ use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, ElementPosition, LiveRun};
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::{stall_view, unused, use_view, vocabulary};
+use crate::{over_reservation, stall_view, use_view, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -44,20 +44,20 @@ pub(crate) async fn show(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
-    let slot = live_view::element(&run, query.element)?;
-    let position = live_view::position(&app, slot).await?;
+    let slot = live_view::check_element(&run, query.element)?;
+    let position = live_view::load_position(&app, slot).await?;
     let (row, body) = history_view::run(&app, run.id).await?;
     let job: Value = serde_json::from_slice(&body).map_err(crate::problem::internal)?;
-    let attempts = history_view::attempts(&app, slot).await?;
+    let attempts = history_view::load_attempts(&app, slot).await?;
     let mut details = details(&run, slot.element, job, &row, &attempts, position);
-    let interruptions = live_view::interruptions(&app, slot).await?;
+    let interruptions = live_view::load_interruptions(&app, slot).await?;
     details.evictions = interruptions.evictions;
     details.preemptions = interruptions.preemptions;
     details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
-    details.cost = costs::of_run(&app, run.id).await?;
+    details.cost = costs::load_for_run(&app, run.id).await?;
     details.summary.children = app.read(move |core| live_view::children(core, slot.run)).await?;
     if run.settings.tree.has_steps {
-        let plan = trees::pipeline::plan_of(&app, &body).await?;
+        let plan = trees::pipeline::load_plan(&app, &body).await?;
         describe_plan(&mut details, &plan);
         if run.state.is_over() && !plan.is_sweep {
             details.notes.extend(step_notes(&app, run.id, &plan).await?);
@@ -69,14 +69,14 @@ pub(crate) async fn show(
             outputs.names().iter().map(|name| name.unwrap_or(DEFAULT_OUTPUT).to_owned()).collect();
     }
     details.notes.extend(clash_notes(&app, &run).await?);
-    details.after = live_view::dependencies(&app, run.id).await?;
-    let expire = app.controller.outputs_retention().and_then(|span| removed_after(&run, &row, span));
+    details.after = live_view::load_dependencies(&app, run.id).await?;
+    let expire = app.controller.outputs_retention().and_then(|span| removal_time(&run, &row, span));
     details.settings.outputs_removed_after =
         expire.filter(|time| Some(time) != details.settings.removed_after.as_ref());
     details.notes.splice(0..0, history_view::queue_notes(&app, run.id).await?);
     if run.count > 1 && query.element.is_none() {
         let mut others =
-            history_view::missing_result_notes(&app, run.id, run.count, Some(slot.element)).await?;
+            history_view::load_missing_result_notes(&app, run.id, run.count, Some(slot.element)).await?;
         others.retain(|line| !details.notes.contains(line));
         details.notes.extend(others);
     }
@@ -85,7 +85,7 @@ pub(crate) async fn show(
     details.notes.extend(live_view::storage_note(&app, run.state));
     details.notes.extend(live_view::blockage_notes(&app, &run.workspace, &run.name));
     details.notes.extend(app.read(move |core| stall_view::notes(core.state(), slot)).await?);
-    details.notes.extend(unused::notes(&app, &run).await?);
+    details.notes.extend(over_reservation::build_notes(&app, &run).await?);
     if let ElementPosition::Placed { fence, node, .. } = position
         && let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence.to_string())
     {
@@ -100,15 +100,15 @@ pub(crate) async fn show(
 async fn step_notes(app: &App, pipeline: RunId, plan: &PipelinePlan) -> ApiResult<Vec<String>> {
     let positions = 0..plan.children();
     let makers: Vec<_> = app
-        .read(move |core| positions.map(|position| producing_run(core, pipeline, position)).collect())
+        .read(move |core| positions.map(|position| find_producing_run(core, pipeline, position)).collect())
         .await?;
     let mut notes = Vec::new();
     for (step, run) in plan.steps.iter().zip(makers) {
         let Some(run) = run else { continue };
         let mut own = if run.settings.tree.has_steps {
-            trees::sweep::caveats::of_run(app, run.id).await?
+            trees::sweep::caveats::load_for_run(app, run.id).await?
         } else {
-            history_view::missing_result_notes(app, run.id, run.count, None).await?
+            history_view::load_missing_result_notes(app, run.id, run.count, None).await?
         };
         own.extend(clash_notes(app, &run).await?);
         notes.extend(own.iter().map(|note| format!("step {}: {note}", step.name)));
@@ -122,7 +122,7 @@ async fn step_notes(app: &App, pipeline: RunId, plan: &PipelinePlan) -> ApiResul
 }
 
 /// The run that has made the outputs of a step: its own, or the one that it reuses.
-fn producing_run(core: &Core, pipeline: RunId, position: u32) -> Option<LiveRun> {
+fn find_producing_run(core: &Core, pipeline: RunId, position: u32) -> Option<LiveRun> {
     let state = core.state();
     let step = state.trees().step_at(pipeline, position)?;
     let own = state.run(step)?;
@@ -179,7 +179,7 @@ fn details(
             Timestamp::of(WallMicros(run.submitted.0.saturating_add(span.0.saturating_mul(1000))))
         }),
         settings: RunSettings {
-            removed_after: removed_after(run, row, run.retention),
+            removed_after: removal_time(run, row, run.retention),
             code_times: run.settings.attempts.code_times.map(|blob| format!("blob:{}", Digest::from(blob))),
             ..RunSettings::from(&run.settings)
         },
@@ -201,10 +201,10 @@ fn details(
 }
 
 /// When an ended run, or its outputs, will be removed: after the retention time, or later if its user asked for that.
-fn removed_after(run: &LiveRun, row: &RunRow, retention: Millis) -> Option<Timestamp> {
+fn removal_time(run: &LiveRun, row: &RunRow, retention: Millis) -> Option<Timestamp> {
     let ended = row.ended.filter(|_| run.state.is_over())?;
-    let usual = WallMicros(ended.0.saturating_add(retention.0.saturating_mul(1000)));
-    let until = run.settings.keep_until.map_or(usual, |wanted| wanted.max(usual));
+    let by_default = WallMicros(ended.0.saturating_add(retention.0.saturating_mul(1000)));
+    let until = run.settings.keep_until.map_or(by_default, |wanted| wanted.max(by_default));
     Timestamp::of(until.min(FOR_EVER))
 }
 
@@ -285,6 +285,7 @@ fn view(run: &LiveRun, attempt: &HistoryAttempt, position: ElementPosition) -> A
             .map(|artifacts| artifacts.confinement.clone())
             .filter(|text| !text.is_empty()),
         has_stacks: attempt.artifacts.as_ref().is_some_and(|artifacts| artifacts.stacks.is_some()),
-        log_may_lack_end: live == Some(tidegate_api::RunState::NotResponding) || attempt.log_may_lack_end(),
+        log_may_lack_end: live == Some(tidegate_api::RunState::NotResponding)
+            || attempt.is_log_end_uncertain(),
     }
 }

@@ -2,12 +2,12 @@
 
 mod fold;
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, LiveRun};
 use crate::problem::{ApiError, ApiResult, not_found};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::stall_view::last_stalled_element;
+use crate::stall_view::find_last_stalled;
 use actix_web::{HttpResponse, get, web};
 use fold::InstanceDump;
 use futures_util::{StreamExt, stream};
@@ -41,7 +41,7 @@ pub(crate) struct StacksQuery {
     (status = 200, description = "The stacks", body = RunStacks),
 ))]
 #[get("/api/v1/runs/{name}/stacks")]
-pub(crate) async fn stacks(
+pub(crate) async fn get_stacks(
     app: web::Data<App>,
     name: web::Path<String>,
     query: web::Query<StacksQuery>,
@@ -51,7 +51,7 @@ pub(crate) async fn stacks(
     if run.settings.tree.has_steps {
         return Err(not_running(name_steps(&app, &run).await?));
     }
-    let attempts = attempts_of(&app, &run, query.element, query.attempt).await?;
+    let attempts = load_attempts(&app, &run, query.element, query.attempt).await?;
     let newest = |is_wanted: fn(&HistoryAttempt) -> bool| {
         attempts.iter().filter(|(_, found)| is_wanted(found)).map(|(_, found)| found.attempt).max()
     };
@@ -75,7 +75,7 @@ pub(crate) async fn stacks(
     if dumps.is_empty() {
         return Err(not_found(format!("run {} has no attempt {attempt}", run.name)));
     }
-    let folded = blocking(move || {
+    let folded = run_blocking(move || {
         let taken_at = dumps.iter().filter_map(|instance| Timestamp::of(instance.dump.taken)).min();
         let problems = fold::problems(&dumps);
         Ok::<_, ApiError>(RunStacks { attempt, of_stall, taken_at, groups: fold::groups(&dumps), problems })
@@ -84,25 +84,26 @@ pub(crate) async fn stacks(
 }
 
 /// All attempts of the elements that [`StacksQuery`] selects, each with its element.
-async fn attempts_of(
+async fn load_attempts(
     app: &App,
     run: &LiveRun,
     element: Option<u32>,
     attempt: Option<u32>,
 ) -> ApiResult<Vec<(u32, HistoryAttempt)>> {
     let stalled = run.stall.as_ref().filter(|stall| stall.run == run.name).and_then(|stall| stall.element);
-    let first = live_view::element(run, element.or(stalled))?;
+    let first = live_view::check_element(run, element.or(stalled))?;
     let count = if run.gang.is_some() && element.is_none() { run.count } else { 1 };
     let may_choose = run.count > 1 && run.gang.is_none() && element.or(stalled).is_none();
     history_view::query(app, move |history| {
         let mut start = first.element;
-        if may_choose && (attempt.is_some() || history.attempts(first)?.iter().all(|row| row.ended.is_some()))
+        if may_choose
+            && (attempt.is_some() || history.list_attempts(first)?.iter().all(|row| row.ended.is_some()))
         {
-            start = last_stalled_element(history, first.run, attempt)?.unwrap_or(start);
+            start = find_last_stalled(history, first.run, attempt)?.unwrap_or(start);
         }
         let mut all = Vec::new();
         for element in start..start + count {
-            for row in history.attempts(Slot { element, ..first })? {
+            for row in history.list_attempts(Slot { element, ..first })? {
                 all.push((element, HistoryAttempt::read(row)?));
             }
         }
@@ -117,9 +118,9 @@ fn stored_stacks(attempt: &HistoryAttempt) -> Option<&StoredLog> {
 
 async fn fetch(app: &App, attempt: &HistoryAttempt, of_stall: bool) -> Result<StackDump, StacksUnavailable> {
     if attempt.ended.is_none() {
-        return app.controller.stacks_on_node(attempt.node, attempt.fence, of_stall).await;
+        return app.controller.fetch_node_stacks(attempt.node, attempt.fence, of_stall).await;
     }
-    app.controller.stored_stacks(stored_stacks(attempt).ok_or(StacksUnavailable::NotKept)?).await
+    app.controller.load_stored_stacks(stored_stacks(attempt).ok_or(StacksUnavailable::NotKept)?).await
 }
 
 /// Says which runs to ask for in place of a pipeline or sweep.

@@ -31,7 +31,7 @@ pub(crate) async fn submit_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    submit(&app, &caller, key, scope.of_run(request.into_inner().0), Vec::new()).await
+    submit(&app, &caller, key, scope.apply_to(request.into_inner().0), Vec::new()).await
 }
 
 /// Admits and queues a run. `warnings` are added to those of admission.
@@ -48,9 +48,9 @@ pub(super) async fn submit(
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let mut admitted = admit_request(app, caller, &submissions, request, &|| key.run_name(0)).await?;
     admitted.warnings.extend(warnings);
-    let answer = queue_run(app, caller, key, admitted).await?;
-    let mut response = if answer.known { HttpResponse::Ok() } else { HttpResponse::Created() };
-    Ok(response.insert_header(("Location", answer.url.clone())).json(answer))
+    let reply = queue_run(app, caller, key, admitted).await?;
+    let mut response = if reply.known { HttpResponse::Ok() } else { HttpResponse::Created() };
+    Ok(response.insert_header(("Location", reply.url.clone())).json(reply))
 }
 
 pub(crate) async fn queue_run(
@@ -61,7 +61,7 @@ pub(crate) async fn queue_run(
 ) -> ApiResult<SubmitAnswer> {
     let name = job.submit.name.clone();
     let workspace = job.submit.workspace.clone();
-    let outcome = app.ask(caller, key, ClientCommand::SubmitJob(job)).await?;
+    let outcome = app.execute(caller, key, ClientCommand::SubmitJob(job)).await?;
     let known = matches!(outcome, Outcome::Submitted { known: true, .. });
     tracing::debug!(run = %name, %workspace, known, "submission accepted");
     if let Outcome::Submitted { run, known: true } = outcome {

@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::problem::ApiResult;
 use crate::routes::parameters;
-use crate::routes::pools::recorded_name;
+use crate::routes::pools::resolve_pool_name;
 use crate::{live_view, use_view};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
@@ -34,10 +34,10 @@ pub(crate) struct TopQuery {
     (status = 200, description = "One page of elements", body = Page<TopItem>),
 ))]
 #[get("/api/v1/top")]
-pub(crate) async fn top(app: web::Data<App>, query: web::Query<TopQuery>) -> ApiResult {
+pub(crate) async fn list_top(app: web::Data<App>, query: web::Query<TopQuery>) -> ApiResult {
     let mut query = query.into_inner();
-    query.pool = recorded_name(&app, query.pool).await?;
-    let after = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0);
+    query.pool = resolve_pool_name(&app, query.pool).await?;
+    let after = parameters::parse_cursor(query.cursor.as_deref())?.unwrap_or(0);
     let limit = query.limit.unwrap_or(1000).clamp(1, 10_000);
     let found = app.read(move |core| {
         let later = core.state().attempts().filter(|(fence, _)| fence.0 > after);

@@ -9,7 +9,7 @@ use crate::history_view;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::mlflow::check;
-use crate::routes::mlflow::history::thinned;
+use crate::routes::mlflow::history::downsample;
 use crate::routes::mlflow::runs::PAGE_BYTES;
 use crate::routes::parameters::{self, WorkspaceQuery};
 use actix_web::{HttpResponse, delete, get, post, web};
@@ -64,8 +64,8 @@ pub(crate) struct TrackedRunsQuery {
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery>) -> ApiResult {
     let workspace = WorkspaceQuery { workspace: query.workspace.clone() }.name();
     let (runs, mut next_cursor) = match &query.runs {
-        Some(names) => (named(&app, &workspace, names, &query).await?, None),
-        None => matching(&app, workspace, &query).await?,
+        Some(names) => (find_by_names(&app, &workspace, names, &query).await?, None),
+        None => search_runs(&app, workspace, &query).await?,
     };
     let jobs: BTreeSet<RunId> = runs.iter().filter_map(|run| run.job.as_ref().map(|job| job.run)).collect();
     let jobs = app.read(|core| {
@@ -75,21 +75,21 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery
     });
     let jobs = jobs.await?;
     let found = runs.len();
-    let items = history_view::query(&app, move |history| views_of_page(history, runs, &jobs)).await?;
+    let items = history_view::query(&app, move |history| build_page_views(history, runs, &jobs)).await?;
     if items.len() < found {
         if query.runs.is_some() {
             let detail =
                 format!("these runs have more than {PAGE_BYTES} bytes of values; name fewer at once");
             return Err(problem::too_large(detail).at("runs"));
         }
-        let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
+        let skipped = parameters::parse_cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
         next_cursor = Some((skipped + items.len()).to_string());
     }
     Ok(HttpResponse::Ok().json(Page::<TrackedRun> { items, next_cursor }))
 }
 
 /// The first runs, up to the one that fills a page.
-fn views_of_page(
+fn build_page_views(
     history: &RunHistory,
     runs: Vec<TrackedItem>,
     jobs: &BTreeMap<RunId, LiveRun>,
@@ -99,7 +99,7 @@ fn views_of_page(
     for run in runs {
         let job = run.job.as_ref().and_then(|job| jobs.get(&job.run));
         for (run, values) in history.with_values(vec![run])? {
-            let job_tags = history.tags_of_silent_job(&run)?;
+            let job_tags = history.load_silent_job_tags(&run)?;
             let shown = view(run, &values, job, job_tags);
             bytes += serde_json::to_vec(&shown).map_err(problem::internal)?.len();
             views.push(shown);
@@ -111,7 +111,7 @@ fn views_of_page(
     Ok(views)
 }
 
-async fn named(
+async fn find_by_names(
     app: &App,
     workspace: &str,
     names: &str,
@@ -130,12 +130,12 @@ async fn named(
     Ok(runs)
 }
 
-async fn matching(
+async fn search_runs(
     app: &App,
     workspace: String,
     query: &TrackedRunsQuery,
 ) -> ApiResult<(Vec<TrackedItem>, Option<String>)> {
-    let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
+    let skipped = parameters::parse_cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_RUNS);
     let job = match query.job.clone() {
         Some(name) => {
@@ -147,7 +147,7 @@ async fn matching(
         }
         None => None,
     };
-    let scope = RunScope { job, ..listed_runs(workspace, query.experiment.clone(), query.text.clone()) };
+    let scope = RunScope { job, ..list_scope(workspace, query.experiment.clone(), query.text.clone()) };
     let filter = parse_filter(query.filter.as_deref())?;
     let order = SearchOrder::parse(query.order_by.as_deref().as_slice(), &RUN_SCHEMA)
         .map_err(|error| problem::bad_request(with_advice(&error)).at("order_by"))?;
@@ -159,7 +159,7 @@ async fn matching(
 }
 
 /// The scope of lists: it includes jobs that have logged nothing, and excludes deleted runs.
-fn listed_runs(workspace: String, experiment_name: Option<String>, text: Option<String>) -> RunScope {
+fn list_scope(workspace: String, experiment_name: Option<String>, text: Option<String>) -> RunScope {
     RunScope {
         workspace,
         experiment_name,
@@ -186,11 +186,11 @@ fn parse_filter(text: Option<&str>) -> ApiResult<SearchFilter> {
 }
 
 pub(super) async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
-    tracking::find(app, workspace, name).await.map_err(|problem| in_own_terms(problem.into(), name))
+    tracking::find(app, workspace, name).await.map_err(|problem| convert_mlflow_error(problem.into(), name))
 }
 
 /// Gives an error of MLflow's API the type that it has on other routes.
-fn in_own_terms(problem: ApiError, name: &str) -> ApiError {
+fn convert_mlflow_error(problem: ApiError, name: &str) -> ApiError {
     match problem.status {
         400 => problem::bad_request(problem.detail.clone()),
         403 => ApiError::new(403, "not-yours", "The run belongs to another user", problem.detail.clone()),
@@ -231,7 +231,7 @@ fn view(
         status: run.status,
         started: time(run.started),
         // A pipeline has no attempt of its own, and starts with its first step.
-        never_started: run.lacks_start && whole_job.is_none_or(|job| job.started.is_none()),
+        never_started: run.is_start_missing && whole_job.is_none_or(|job| job.started.is_none()),
         ended: run.ended.and_then(time),
         params: values.texts(ValueKind::Param).iter().cloned().collect(),
         tags: values.texts(ValueKind::Tag).iter().cloned().collect(),
@@ -261,7 +261,7 @@ pub(crate) struct PointsQuery {
     (status = 200, description = "The points of each metric", body = MetricHistories),
 ))]
 #[get("/api/v1/tracked-runs/{name}/metrics")]
-pub(crate) async fn metrics(
+pub(crate) async fn get_metrics(
     app: web::Data<App>,
     name: web::Path<String>,
     query: web::Query<PointsQuery>,
@@ -275,7 +275,7 @@ pub(crate) async fn metrics(
                 values.metrics.into_iter().filter(|(name, _)| key.as_ref().is_none_or(|key| key == name))
             {
                 let points =
-                    thinned(history.points(&run, &name, replaced)?, max_points.unwrap_or(usize::MAX))
+                    downsample(history.load_points(&run, &name, replaced)?, max_points.unwrap_or(usize::MAX))
                         .into_iter();
                 let points = points.map(|(point, attempt)| MetricPoint {
                     step: point.step,
@@ -305,8 +305,8 @@ pub(crate) async fn move_run(
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<MoveTrackedRun>,
 ) -> ApiResult {
-    check::experiment_name(&wanted.experiment)
-        .map_err(|problem| in_own_terms(problem, &name).at("experiment"))?;
+    check::validate_experiment_name(&wanted.experiment)
+        .map_err(|problem| convert_mlflow_error(problem, &name).at("experiment"))?;
     change(&app, &caller, &scope.name(), &name, TrackingChange::Move(wanted.experiment.clone())).await
 }
 
@@ -335,5 +335,7 @@ async fn change(
 ) -> ApiResult {
     let key = run_key(app, workspace, name).await?;
     let changed = tracking::track(app, caller, workspace, (ItemKind::Run, key), change).await;
-    changed.map(|_| HttpResponse::NoContent().finish()).map_err(|problem| in_own_terms(problem.into(), name))
+    changed
+        .map(|_| HttpResponse::NoContent().finish())
+        .map_err(|problem| convert_mlflow_error(problem.into(), name))
 }

@@ -1,7 +1,7 @@
 //! Lists the runs and steps below a run.
 
 use super::show::summary;
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::history_view;
 use crate::live_view::{self, LiveRun};
 use crate::problem::ApiResult;
@@ -36,18 +36,18 @@ pub(crate) struct TreeQuery {
     (status = 200, description = "One page of the tree", body = Page<ChildView>),
 ))]
 #[get("/api/v1/runs/{name}/tree")]
-pub(crate) async fn tree(
+pub(crate) async fn get_tree(
     app: web::Data<App>,
     name: web::Path<String>,
     query: web::Query<TreeQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let root = live_view::run(&app, scope.name(), name.into_inner()).await?.id;
-    let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
+    let skipped = parameters::parse_cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
     let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
     let state = app.read(|core| core.state().fork()).await?;
     let fork = state.fork();
-    let parents = blocking(move || {
+    let parents = run_blocking(move || {
         let runs = fork.descendants(root).into_iter().chain([root]);
         ApiResult::Ok(runs.filter(|run| fork.has_steps(*run)).collect::<Vec<_>>())
     });
@@ -56,7 +56,7 @@ pub(crate) async fn tree(
         plans.insert(run, plan_of_run(&app, run).await?);
     }
     let end = skipped.saturating_add(limit);
-    let page = blocking(move || {
+    let page = run_blocking(move || {
         let mut first = Vec::new();
         // One item more than requested shows whether there is a next page.
         walk(&state, &plans, root, 1, end.saturating_add(1), &mut first);
@@ -68,18 +68,18 @@ pub(crate) async fn tree(
     Ok(HttpResponse::Ok().json(Page { items: page.into_iter().map(|(_, view)| view).collect(), next_cursor }))
 }
 
-/// Adds what is below a parent, with what the tree itself knows, until there are `most` items.
+/// Adds what is below a parent, with what the tree itself knows, until there are `limit` items.
 fn walk(
     state: &State,
     plans: &BTreeMap<RunId, Arc<PipelinePlan>>,
     parent: RunId,
     depth: u32,
-    most: usize,
+    limit: usize,
     all: &mut Vec<(Option<RunId>, ChildView)>,
 ) {
     let name = |run| state.run(run).map(|run| run.name.to_string());
     let mut add = |run: Option<RunId>, step, needs| {
-        if all.len() == most {
+        if all.len() == limit {
             return;
         }
         let record = run.and_then(|run| state.trees().step(run)).cloned().unwrap_or_default();
@@ -96,12 +96,12 @@ fn walk(
         };
         all.push((run, view));
         if let Some(run) = run {
-            walk(state, plans, run, depth + 1, most, all);
+            walk(state, plans, run, depth + 1, limit, all);
         }
     };
     let Some(plan) = plans.get(&parent).filter(|plan| !plan.is_sweep) else {
         let number = |trial| Some((state.trees().step(trial)?.position + 1).to_string());
-        for child in state.trees().children(parent).take(most) {
+        for child in state.trees().children(parent).take(limit) {
             add(Some(child), number(child), Vec::new());
         }
         return;
@@ -131,7 +131,7 @@ async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiRe
         }
         Ok(rows)
     });
-    let known = live.into_iter().zip(rows.await?).zip(costs::of_runs(app, runs).await?);
+    let known = live.into_iter().zip(rows.await?).zip(costs::load_for_runs(app, runs).await?);
     for ((_, view), ((live, row), cost)) in page.iter_mut().filter(|(run, _)| run.is_some()).zip(known) {
         // Retrying a step that was refused removes its run.
         let Some((live, (row, attempt))) = live.zip(row) else { continue };

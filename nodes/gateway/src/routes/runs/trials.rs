@@ -39,10 +39,10 @@ pub(crate) async fn list(
         };
         bad_request(format!("run {} is no sweep, so it has no trials{advice}", run.name))
     })?;
-    let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
+    let skipped = parameters::parse_cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_TRIALS);
     let now = SweepSnapshot::take(&app, run.id).await?;
-    let values = now.values(&app, sweep).await?;
+    let values = now.load_values(&app, sweep).await?;
     let is_listed =
         |at: &u32| now.trial_state(*at).is_some_and(|state| query.state.is_none_or(|only| only == state));
     let mut all: Vec<u32> = (0..now.runs.len() as u32).filter(is_listed).collect();
@@ -60,7 +60,7 @@ pub(crate) async fn list(
     let next_cursor = (all.len().saturating_sub(skipped) > limit).then(|| (skipped + limit).to_string());
     let best = now.best(sweep, &values);
     let wanted = all.into_iter().skip(skipped).take(limit).chain(best);
-    let mut items = views(&app, sweep, &now, wanted.map(|at| (at, values[at as usize]))).await?;
+    let mut items = build_views(&app, sweep, &now, wanted.map(|at| (at, values[at as usize]))).await?;
     Ok(HttpResponse::Ok().json(SweepView {
         name: run.name,
         state: run.state,
@@ -71,14 +71,19 @@ pub(crate) async fn list(
         planned: sweep.rules.trials,
         counts: now.counts(),
         best: best.and_then(|_| items.pop()),
-        notes: now.lack(&app, sweep, &values).await?.into_iter().chain(now.caveats(sweep, &values)).collect(),
-        cost: costs::of_run(&app, run.id).await?,
+        notes: now
+            .explain_missing_values(&app, sweep, &values)
+            .await?
+            .into_iter()
+            .chain(now.caveats(sweep, &values))
+            .collect(),
+        cost: costs::load_for_run(&app, run.id).await?,
         items,
         next_cursor,
     }))
 }
 
-async fn views(
+async fn build_views(
     app: &App,
     sweep: &SweepSettings,
     now: &SweepSnapshot,
@@ -119,7 +124,7 @@ async fn views(
         let mut all = Vec::new();
         for (run, mut view) in views {
             if let Some((metric, value)) = metric.as_ref().zip(view.value) {
-                view.step = metric.step_of(history, run, value)?;
+                view.step = metric.find_step(history, run, value)?;
             }
             if let Some(row) = history.run(run)? {
                 view.started_at = row.started.and_then(Timestamp::of);

@@ -79,23 +79,27 @@ pub(crate) async fn wait(
     let workspace = scope.name();
     let name = name.into_inner();
     let known = options.state.as_deref().map(RunState::from_str).transpose()?;
-    let (run, first) = live_view::status(&app, workspace.clone(), name.clone()).await?;
+    let (run, first) = live_view::load_status(&app, workspace.clone(), name.clone()).await?;
     // Created before the status is read again, so that no change is missed.
     let mut watcher = RunWatcher::new(&app.controller, run);
     if sse::are_wanted(&request) {
         return Ok(events(app, watcher, workspace, name));
     }
-    let mut leadership_moved = std::pin::pin!(app.controller.leadership_moved());
+    let mut leadership_moved = std::pin::pin!(app.controller.wait_for_leader_change());
     let until =
         Instant::now() + options.timeout_s.map_or(Duration::from_secs(30), Duration::from_secs).min(MAX_WAIT);
     let mut status = first;
     while !options.is_met(&status, known) {
-        status = live_view::status(&app, workspace.clone(), name.clone()).await?.1;
+        status = live_view::load_status(&app, workspace.clone(), name.clone()).await?.1;
         if options.is_met(&status, known) || Instant::now() >= until {
             break;
         }
         let change = async {
-            if options.until == Until::Ended { watcher.ended().await } else { watcher.changed().await }
+            if options.until == Until::Ended {
+                watcher.wait_for_end().await
+            } else {
+                watcher.wait_for_change().await
+            }
         };
         tokio::select! {
             changed = timeout_at(until, change) => if changed == Ok(false) { break },
@@ -115,7 +119,7 @@ struct RunStateEvents {
 
 fn events(app: web::Data<App>, watcher: RunWatcher, workspace: String, name: String) -> HttpResponse {
     let controller = app.controller.clone();
-    let leadership_moved = Box::pin(async move { controller.leadership_moved().await });
+    let leadership_moved = Box::pin(async move { controller.wait_for_leader_change().await });
     let events =
         stream::unfold(Some(RunStateEvents { watcher, leadership_moved, last: None }), move |next| {
             let app = app.clone();
@@ -125,7 +129,7 @@ fn events(app: web::Data<App>, watcher: RunWatcher, workspace: String, name: Str
                 let mut events = next?;
                 let silent = Instant::now() + sse::KEEP_ALIVE_INTERVAL;
                 loop {
-                    let status = match live_view::status(&app, workspace.clone(), name.clone()).await {
+                    let status = match live_view::load_status(&app, workspace.clone(), name.clone()).await {
                         Ok((_, status)) => status,
                         Err(problem) => {
                             return Some((Ok::<_, Infallible>(sse::event("problem", &problem.0)), None));
@@ -138,7 +142,7 @@ fn events(app: web::Data<App>, watcher: RunWatcher, workspace: String, name: Str
                         return Some((Ok(event), (!over).then_some(events)));
                     }
                     tokio::select! {
-                        changed = timeout_at(silent, events.watcher.changed()) => match changed {
+                        changed = timeout_at(silent, events.watcher.wait_for_change()) => match changed {
                             Ok(true) => {}
                             Ok(false) => return None,
                             Err(_) => return Some((Ok(sse::keep_alive()), Some(events))),

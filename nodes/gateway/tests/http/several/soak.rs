@@ -19,10 +19,10 @@ fn disconnected_log_readers_release_their_streams_and_excess_ones_are_refused() 
         let path_and_query = "/api/v1/runs/one/logs?follow=true".to_owned();
         let head = HttpRequest { method: "GET".to_owned(), path_and_query, headers: headers.into() };
         runtime.block_on(async {
-            let (body, answering) = follower.controller().forward(ControllerId(leader), head).await?.split();
+            let (body, responding) = follower.controller().forward(ControllerId(leader), head).await?.split();
             // A controller that has already responded reads no more of the body. This is not an error.
             drop(body.end().await);
-            let (head, body) = answering.head().await?;
+            let (head, body) = responding.receive_head().await?;
             assert_eq!(head.status, 200);
             Ok::<_, ForwardError>(body)
         })

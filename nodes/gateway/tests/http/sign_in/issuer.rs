@@ -18,7 +18,7 @@ pub(super) struct MockIssuer {
 #[derive(Default)]
 struct IssuerScript {
     /// Status and body, by path.
-    answers: BTreeMap<&'static str, (u16, Value)>,
+    responses: BTreeMap<&'static str, (u16, Value)>,
     /// The paths and bodies of all requests.
     received: String,
 }
@@ -48,10 +48,10 @@ impl MockIssuer {
             "issuer": url, "authorization_endpoint": format!("{url}/auth"), "token_endpoint": format!("{url}/token"),
             "jwks_uri": format!("{url}/keys"), "userinfo_endpoint": format!("{url}/me"),
         });
-        issuer.answer("/.well-known/openid-configuration", 200, metadata);
+        issuer.set_response("/.well-known/openid-configuration", 200, metadata);
         let (x, y) = issuer.key.public_key().as_ref()[1..].split_at(32);
         let [x, y] = [x, y].map(|coordinate| BASE64URL_NOPAD.encode(coordinate));
-        issuer.answer(
+        issuer.set_response(
             "/keys",
             200,
             json!({"keys": [{"kty": "new"}, {"kty": "EC", "crv": "P-256", "kid": "k", "x": x, "y": y}]}),
@@ -61,8 +61,8 @@ impl MockIssuer {
         issuer
     }
 
-    pub(super) fn answer(&self, path: &'static str, status: u16, body: Value) {
-        self.script.lock().unwrap().answers.insert(path, (status, body));
+    pub(super) fn set_response(&self, path: &'static str, status: u16, body: Value) {
+        self.script.lock().unwrap().responses.insert(path, (status, body));
     }
 
     pub(super) fn has_received(&self, text: &str) -> bool {
@@ -80,7 +80,7 @@ fn serve(mut stream: TcpStream, script: &Mutex<IssuerScript>) {
     let mut script = script.lock().unwrap();
     script.received += path;
     reader.take(length.unwrap_or(0)).read_to_string(&mut script.received).unwrap();
-    let (status, body) = script.answers.get(path).cloned().unwrap_or((404, Value::Null));
+    let (status, body) = script.responses.get(path).cloned().unwrap_or((404, Value::Null));
     let body = body.to_string();
     let response = format!(
         "HTTP/1.1 {status} X\r\nLocation: /elsewhere\r\nContent-Length: {}\r\n\r\n{body}",

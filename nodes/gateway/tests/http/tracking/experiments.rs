@@ -3,7 +3,7 @@
 use super::{each, log, new_run};
 use crate::cluster::submit;
 use crate::harness::{TestGateway, job};
-use crate::models::ask;
+use crate::models::call_ok;
 use serde_json::{Value, json};
 
 fn curve(server: &TestGateway, run: &str, query: &str) -> Value {
@@ -20,7 +20,7 @@ fn experiments_count_jobs_and_tracked_runs_but_no_deleted_ones() {
     }
     log(&server, "logging", "1", &[]);
     new_run(&server, "kept");
-    ask(&server, "POST runs/delete", json!({"run_id": new_run(&server, "deleted")}));
+    call_ok(&server, "POST runs/delete", json!({"run_id": new_run(&server, "deleted")}));
 
     let counts = |query: &str| each(&server.get(&format!("/experiments?{query}")).json()["items"], "runs");
     assert_eq!(counts("text=PET"), json!([2]));
@@ -70,7 +70,7 @@ fn points_are_placed_by_step_by_their_number_or_by_the_time_since_the_runs_first
     let points = [("wide", i64::MIN, 1000), ("wide", i64::MAX, 1001), ("plain", 0, 1010), ("plain", 0, 1030)];
     let metrics =
         points.map(|(key, step, time)| json!({"key": key, "value": 1, "step": step, "timestamp": time}));
-    ask(&server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics}));
+    call_ok(&server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics}));
     let places = |query: &str| each(&curve(&server, &run, query)["buckets"], "x");
     assert_eq!(places("key=wide&buckets=0"), json!([i64::MIN, i64::MAX]));
     assert_eq!(places("key=plain"), json!([0, 1]));

@@ -120,8 +120,8 @@ fn what_a_restricted_token_makes_keeps_its_role_and_belongs_to_its_user() {
     assert_eq!(ann.get("/runs?mine=true").1["items"][0]["owner"], "ann:contributor");
     assert_eq!(ann.get("/schedules/a/status").1["owner"], "ann:contributor");
     for (line, body) in changes {
-        let (status, answer) = ann.send(&line, &body);
-        assert!(status < 300, "{line}: {answer}");
+        let (status, response) = ann.send(&line, &body);
+        assert!(status < 300, "{line}: {response}");
     }
 }
 

@@ -83,7 +83,7 @@ impl Files {
                 Ok(Reply::Done)
             }
             READ => {
-                let file = self.file(reader)?;
+                let file = self.lookup_file(reader)?;
                 let offset = reader.u64()?;
                 let mut bytes = vec![0; (reader.u32()? as usize).min(MAX_READ)];
                 match file.read_at(&mut bytes, offset)? {
@@ -92,63 +92,63 @@ impl Files {
                 }
             }
             WRITE => {
-                let file = self.file(reader)?;
+                let file = self.lookup_file(reader)?;
                 let offset = reader.u64()?;
-                done(file.write_all_at(reader.bytes()?, offset))
+                to_reply(file.write_all_at(reader.read_bytes()?, offset))
             }
-            LSTAT => attributes(&fs::symlink_metadata(path(reader)?)?),
-            FSTAT => attributes(&self.file(reader)?.metadata()?),
+            LSTAT => attributes(&fs::symlink_metadata(read_path(reader)?)?),
+            FSTAT => attributes(&self.lookup_file(reader)?.metadata()?),
             SETSTAT => {
-                let path = path(reader)?;
-                done(Attributes::read(reader)?.give_to_path(path))
+                let path = read_path(reader)?;
+                to_reply(Attributes::read(reader)?.give_to_path(path))
             }
             FSETSTAT => {
-                let file = self.file(reader)?;
-                done(Attributes::read(reader)?.give_to(file))
+                let file = self.lookup_file(reader)?;
+                to_reply(Attributes::read(reader)?.give_to(file))
             }
             OPENDIR => {
-                let path = path(reader)?;
+                let path = read_path(reader)?;
                 let folder = Handle::Folder(path.to_owned(), fs::read_dir(path)?, vec!["..", "."]);
                 Ok(self.keep(folder))
             }
             READDIR => self.list(reader),
-            REMOVE => done(fs::remove_file(path(reader)?)),
+            REMOVE => to_reply(fs::remove_file(read_path(reader)?)),
             MKDIR => {
-                let path = path(reader)?;
+                let path = read_path(reader)?;
                 let mode = Attributes::read(reader)?.permissions.unwrap_or(0o777);
-                done(DirBuilder::new().mode(mode).create(path))
+                to_reply(DirBuilder::new().mode(mode).create(path))
             }
-            RMDIR => done(fs::remove_dir(path(reader)?)),
-            REALPATH => real_path(path(reader)?),
-            STAT => attributes(&fs::metadata(path(reader)?)?),
+            RMDIR => to_reply(fs::remove_dir(read_path(reader)?)),
+            REALPATH => resolve_path(read_path(reader)?),
+            STAT => attributes(&fs::metadata(read_path(reader)?)?),
             RENAME => {
-                let from = path(reader)?;
-                let to = path(reader)?;
+                let from = read_path(reader)?;
+                let to = read_path(reader)?;
                 // Unlike the extension, this must not replace a file.
                 if fs::symlink_metadata(to).is_ok() {
                     return Err(io::ErrorKind::AlreadyExists.into());
                 }
-                done(fs::rename(from, to))
+                to_reply(fs::rename(from, to))
             }
-            READLINK => Ok(one_name(fs::read_link(path(reader)?)?.as_os_str())),
+            READLINK => Ok(one_name(fs::read_link(read_path(reader)?)?.as_os_str())),
             // OpenSSH sends the target first, although the draft names the link first.
-            SYMLINK => done(symlink(path(reader)?, path(reader)?)),
-            EXTENDED => self.extension(reader),
+            SYMLINK => to_reply(symlink(read_path(reader)?, read_path(reader)?)),
+            EXTENDED => self.handle_extension(reader),
             _ => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 
-    fn extension(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
+    fn handle_extension(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
         match reader.text()? {
-            "posix-rename@openssh.com" => done(fs::rename(path(reader)?, path(reader)?)),
-            "hardlink@openssh.com" => done(fs::hard_link(path(reader)?, path(reader)?)),
-            "fsync@openssh.com" => done(self.file(reader)?.sync_all()),
+            "posix-rename@openssh.com" => to_reply(fs::rename(read_path(reader)?, read_path(reader)?)),
+            "hardlink@openssh.com" => to_reply(fs::hard_link(read_path(reader)?, read_path(reader)?)),
+            "fsync@openssh.com" => to_reply(self.lookup_file(reader)?.sync_all()),
             _ => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 
     fn open_file(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
-        let path = path(reader)?;
+        let path = read_path(reader)?;
         let flags = reader.u32()?;
         let mode = Attributes::read(reader)?.permissions.unwrap_or(0o666);
         let has = |flag: u32| flags & flag != 0;
@@ -171,7 +171,7 @@ impl Files {
         Reply::Message(HANDLE, Message::default().bytes(&number.to_be_bytes()))
     }
 
-    fn file(&self, reader: &mut SshValues<'_>) -> io::Result<&File> {
+    fn lookup_file(&self, reader: &mut SshValues<'_>) -> io::Result<&File> {
         match self.open.get(&number(reader)?) {
             Some(Handle::File(file)) => Ok(file),
             Some(Handle::Folder(..)) | None => Err(unknown()),
@@ -209,20 +209,20 @@ fn describe_name(names: Message, name: &OsStr, found: &fs::Metadata) -> Message 
     describe(names.bytes(name.as_bytes()).bytes(&long_name(name.as_bytes(), found)), found)
 }
 
-fn path<'a>(reader: &mut SshValues<'a>) -> io::Result<&'a Path> {
-    let path = Path::new(OsStr::from_bytes(reader.bytes()?));
+fn read_path<'a>(reader: &mut SshValues<'a>) -> io::Result<&'a Path> {
+    let path = Path::new(OsStr::from_bytes(reader.read_bytes()?));
     Ok(if path.as_os_str().is_empty() { Path::new(".") } else { path })
 }
 
 fn number(reader: &mut SshValues<'_>) -> io::Result<u32> {
-    SshValues(reader.bytes()?).u32()
+    SshValues(reader.read_bytes()?).u32()
 }
 
 fn unknown() -> io::Error {
     wrong("there is no such open file")
 }
 
-fn done(result: io::Result<()>) -> io::Result<Reply> {
+fn to_reply(result: io::Result<()>) -> io::Result<Reply> {
     result.map(|()| Reply::Done)
 }
 
@@ -231,7 +231,7 @@ fn attributes(found: &fs::Metadata) -> io::Result<Reply> {
 }
 
 /// A path without links and dots. Its last part need not exist: clients ask before they create it.
-fn real_path(path: &Path) -> io::Result<Reply> {
+fn resolve_path(path: &Path) -> io::Result<Reply> {
     let found = match fs::canonicalize(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());

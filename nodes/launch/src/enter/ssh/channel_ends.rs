@@ -38,22 +38,22 @@ pub(super) struct ChannelOutput {
     pub(super) events: mpsc::Sender<(u32, ChannelEvent)>,
     /// How many bytes the client still takes.
     pub(super) window: Arc<Semaphore>,
-    pub(super) piece: usize,
+    pub(super) chunk_size: usize,
 }
 
 impl ChannelOutput {
     /// Sends an event. Returns false if the connection has ended.
-    pub(super) async fn tell(&self, event: ChannelEvent) -> bool {
+    pub(super) async fn send_event(&self, event: ChannelEvent) -> bool {
         self.events.send((self.number, event)).await.is_ok()
     }
 
     /// Sends output as the client has room for it. Returns false if the channel is closed.
     pub(super) async fn print(&self, is_error: bool, bytes: &[u8]) -> bool {
-        for piece in bytes.chunks(self.piece) {
+        for chunk in bytes.chunks(self.chunk_size) {
             // A piece is far shorter than `u32` can count.
-            let Ok(room) = self.window.acquire_many(piece.len() as u32).await else { return false };
-            room.forget();
-            if !self.tell(ChannelEvent::Output { is_error, bytes: piece.to_vec() }).await {
+            let Ok(permits) = self.window.acquire_many(chunk.len() as u32).await else { return false };
+            permits.forget();
+            if !self.send_event(ChannelEvent::Output { is_error, bytes: chunk.to_vec() }).await {
                 return false;
             }
         }

@@ -4,7 +4,7 @@
 
 use std::{collections::HashMap, io, sync::Arc};
 
-use tidegate_wire::enter::{INPUT_WINDOW, PIECE_BYTES, TerminalSize};
+use tidegate_wire::enter::{CHUNK_BYTES, INPUT_WINDOW, TerminalSize};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{
@@ -46,7 +46,7 @@ struct Channel {
     theirs: u32,
     output: ChannelOutput,
     /// How many bytes the client may still send.
-    room: u32,
+    window: u32,
     /// How many were used since the client was last given room.
     taken: u32,
     input: Option<mpsc::UnboundedSender<ChannelInput>>,
@@ -70,16 +70,16 @@ impl Channels {
     pub(super) fn handle(&mut self, message: &[u8], out: &mut Outgoing) -> io::Result<()> {
         let mut reader = SshValues(message);
         match reader.byte()? {
-            SERVICE_REQUEST => out.push(&Message::new(SERVICE_ACCEPT).bytes(reader.bytes()?).0),
+            SERVICE_REQUEST => out.push(&Message::new(SERVICE_ACCEPT).bytes(reader.read_bytes()?).0),
             // A controller has let this client in, so any login succeeds.
             USERAUTH_REQUEST => out.push(&Message::new(USERAUTH_SUCCESS).0),
             GLOBAL_REQUEST => {
-                reader.bytes()?;
+                reader.read_bytes()?;
                 if reader.flag()? { out.push(&Message::new(REQUEST_FAILURE).0) } else { Ok(()) }
             }
             CHANNEL_OPEN => self.open(reader, out),
             CHANNEL_WINDOW_ADJUST => {
-                let window = &self.channel(&mut reader)?.output.window;
+                let window = &self.lookup_channel(&mut reader)?.output.window;
                 let more = reader.u32()? as usize;
                 if window.available_permits() + more > u32::MAX as usize {
                     return Err(wrong("a channel has too large a window"));
@@ -88,14 +88,14 @@ impl Channels {
                 Ok(())
             }
             kind @ (CHANNEL_DATA | CHANNEL_EXTENDED_DATA) => {
-                let channel = self.channel(&mut reader)?;
+                let channel = self.lookup_channel(&mut reader)?;
                 if kind == CHANNEL_EXTENDED_DATA {
                     reader.u32()?;
                 }
-                channel.take(reader.bytes()?)
+                channel.take(reader.read_bytes()?)
             }
             CHANNEL_EOF => {
-                self.channel(&mut reader)?.give(ChannelInput::End);
+                self.lookup_channel(&mut reader)?.give(ChannelInput::End);
                 Ok(())
             }
             CHANNEL_CLOSE => self.close(reader.u32()?, out),
@@ -104,7 +104,7 @@ impl Channels {
         }
     }
 
-    fn channel(&mut self, reader: &mut SshValues<'_>) -> io::Result<&mut Channel> {
+    fn lookup_channel(&mut self, reader: &mut SshValues<'_>) -> io::Result<&mut Channel> {
         let number = reader.u32()?;
         self.open.get_mut(&number).ok_or_else(|| wrong(format!("there is no channel {number}")))
     }
@@ -131,11 +131,11 @@ impl Channels {
         }
         let number = self.next;
         self.next = self.next.wrapping_add(1);
-        let piece = (window.min(max) as usize).clamp(1, PIECE_BYTES);
+        let chunk_size = (window.min(max) as usize).clamp(1, CHUNK_BYTES);
         let window = Arc::new(Semaphore::new(window as usize));
-        let output = ChannelOutput { number, events: self.events.clone(), window, piece };
+        let output = ChannelOutput { number, events: self.events.clone(), window, chunk_size };
         let mut channel =
-            Channel { theirs, output, room: WINDOW, taken: 0, input: None, setup: None, is_closed: false };
+            Channel { theirs, output, window: WINDOW, taken: 0, input: None, setup: None, is_closed: false };
         match target {
             None => {
                 channel.setup = Some(CommandSetup::default());
@@ -159,7 +159,7 @@ impl Channels {
     }
 
     fn request(&mut self, mut reader: SshValues<'_>, out: &mut Outgoing) -> io::Result<()> {
-        let channel = self.channel(&mut reader)?;
+        let channel = self.lookup_channel(&mut reader)?;
         let kind = reader.text()?;
         let wants_reply = reader.flag()?;
         let is_done = channel.carry_out(kind, reader)?;
@@ -189,7 +189,7 @@ impl Channels {
                 self.open.remove(&number);
                 refuse(theirs, CONNECT_FAILED, &reason, out)
             }
-            ChannelEvent::Taken(count) => channel.give_room(count as u32, out),
+            ChannelEvent::Taken(count) => channel.adjust_window(count as u32, out),
             ChannelEvent::Output { is_error: false, bytes } => {
                 out.push(&Message::new(CHANNEL_DATA).u32(theirs).bytes(&bytes).0)
             }
@@ -218,8 +218,8 @@ impl Channel {
             &Message::new(CHANNEL_OPEN_CONFIRMATION)
                 .u32(self.theirs)
                 .u32(number)
-                .u32(self.room)
-                .u32(PIECE_BYTES as u32)
+                .u32(self.window)
+                .u32(CHUNK_BYTES as u32)
                 .0,
         )
     }
@@ -238,20 +238,20 @@ impl Channel {
     }
 
     fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let rest = self.room.checked_sub(bytes.len() as u32);
-        self.room = rest.ok_or_else(|| wrong("the client has sent more than a channel takes"))?;
+        let rest = self.window.checked_sub(bytes.len() as u32);
+        self.window = rest.ok_or_else(|| wrong("the client has sent more than a channel takes"))?;
         self.give(ChannelInput::Data(bytes.to_vec()));
         Ok(())
     }
 
     /// Lets the client send more, not for each piece.
-    fn give_room(&mut self, taken: u32, out: &mut Outgoing) -> io::Result<()> {
+    fn adjust_window(&mut self, taken: u32, out: &mut Outgoing) -> io::Result<()> {
         self.taken += taken;
         if self.taken < WINDOW / 8 {
             return Ok(());
         }
         let more = std::mem::take(&mut self.taken);
-        self.room += more;
+        self.window += more;
         out.push(&Message::new(CHANNEL_WINDOW_ADJUST).u32(self.theirs).u32(more).0)
     }
 
@@ -278,7 +278,7 @@ impl Channel {
             "shell" | "exec" | "subsystem" => {
                 let request = match kind {
                     "shell" => SessionRequest::Shell,
-                    "exec" => SessionRequest::Line(reader.bytes()?.to_vec()),
+                    "exec" => SessionRequest::Line(reader.read_bytes()?.to_vec()),
                     _ if reader.text()? == "sftp" => SessionRequest::Sftp,
                     _ => return Ok(false),
                 };

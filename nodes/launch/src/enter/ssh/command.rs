@@ -47,7 +47,7 @@ pub(super) async fn run(
             126
         }
     };
-    output.tell(ChannelEvent::Exited(code)).await;
+    output.send_event(ChannelEvent::Exited(code)).await;
 }
 
 fn start(setup: CommandSetup, request: SessionRequest) -> io::Result<(Child, CommandStdio)> {
@@ -80,16 +80,16 @@ async fn attend(
 ) -> i32 {
     let group = command.id().and_then(|id| Pid::from_raw(id.cast_signed()));
     let signal = |name: &str| group.map_or(Ok(()), |group| signals::send(group, name));
-    let (pieces, queued) = mpsc::unbounded_channel();
+    let (chunks, queued) = mpsc::unbounded_channel();
     let CommandStdio { input: typed, outputs, terminal } = stdio;
     let output_closed = &Notify::new();
     let listening = async {
-        let mut pieces = Some(pieces);
+        let mut chunks = Some(chunks);
         while let Some(next) = input.recv().await {
             // Each fails only if the command has just ended.
             match next {
-                ChannelInput::Data(piece) => drop(pieces.as_ref().map(|pieces| pieces.send(piece))),
-                ChannelInput::End => pieces = None,
+                ChannelInput::Data(chunk) => drop(chunks.as_ref().map(|chunks| chunks.send(chunk))),
+                ChannelInput::End => chunks = None,
                 ChannelInput::Resize(size) => drop(terminal.as_ref().map(|to| stdio::resize(to, size))),
                 ChannelInput::Signal(name) => drop(signal(&name)),
                 ChannelInput::OutputClosed => {
@@ -105,7 +105,7 @@ async fn attend(
     };
     let typing = async {
         let taken = async |count| {
-            output.tell(ChannelEvent::Taken(count)).await;
+            output.send_event(ChannelEvent::Taken(count)).await;
         };
         typed.copy(queued, taken).await;
         std::future::pending::<()>().await;
@@ -114,7 +114,7 @@ async fn attend(
     let printing = join_all(outputs.into_iter().map(|(stream, from)| {
         let is_error = stream == LogStream::Stderr;
         let copying =
-            copy_output(from, ended.clone(), async move |piece| output.print(is_error, &piece).await);
+            copy_output(from, ended.clone(), async move |chunk| output.print(is_error, &chunk).await);
         async move {
             // The pipe is closed then, so the command gets SIGPIPE, as under sshd.
             tokio::select! {

@@ -64,7 +64,7 @@ pub(super) fn offer() -> io::Result<Vec<u8>> {
 }
 
 /// The lists of methods in a `KEXINIT`, and what follows them.
-fn lists_of(offer: &[u8]) -> io::Result<(Vec<&str>, SshValues<'_>)> {
+fn parse_name_lists(offer: &[u8]) -> io::Result<(Vec<&str>, SshValues<'_>)> {
     let mut reader = SshValues(offer);
     reader.take(17)?;
     Ok(((0..10).map(|_| reader.text()).collect::<io::Result<_>>()?, reader))
@@ -72,7 +72,7 @@ fn lists_of(offer: &[u8]) -> io::Result<(Vec<&str>, SshValues<'_>)> {
 
 /// Checks that the client's `KEXINIT` has our methods. Returns whether the next message is a wrong guess, to be ignored.
 pub(super) fn check_offer(offer: &[u8]) -> io::Result<bool> {
-    let (lists, mut reader) = lists_of(offer)?;
+    let (lists, mut reader) = parse_name_lists(offer)?;
     let ciphers = CIPHERS.join(",");
     for (list, ours, what) in [
         (lists[0], EXCHANGE, "KexAlgorithms"),
@@ -93,14 +93,14 @@ pub(super) fn check_offer(offer: &[u8]) -> io::Result<bool> {
 
 /// Answers the client's public key. Returns the answer, the keys, and the digest of the exchange: that of the first one names the
 /// connection in all later ones.
-pub(super) fn answer(
+pub(super) fn reply_to_init(
     init: &[u8],
     greetings: &Greetings,
     host: &HostKey,
     connection: Option<&[u8]>,
 ) -> io::Result<(Vec<u8>, Keys, Vec<u8>)> {
     let failed = |_| wrong("the client's public key cannot be used");
-    let theirs = SshValues(init.get(1..).unwrap_or_default()).bytes()?;
+    let theirs = SshValues(init.get(1..).unwrap_or_default()).read_bytes()?;
     let random = SystemRandom::new();
     let secret = EphemeralPrivateKey::generate(&X25519, &random).map_err(failed)?;
     let ours = secret.compute_public_key().map_err(failed)?;
@@ -109,17 +109,17 @@ pub(super) fn answer(
     let shared = Message::default().positive(&shared).0;
 
     let host_key = Message::default().bytes(HOST_KEY.as_bytes()).bytes(host.0.public_key().as_ref()).0;
-    let said =
+    let transcript =
         greetings.lines.iter().chain(&greetings.offers).fold(Message::default(), |all, one| all.bytes(one));
-    let said = said.bytes(&host_key).bytes(theirs).bytes(ours.as_ref()).raw(&shared).0;
-    let exchange = digest(&SHA256, &said).as_ref().to_vec();
+    let transcript = transcript.bytes(&host_key).bytes(theirs).bytes(ours.as_ref()).raw(&shared).0;
+    let exchange = digest(&SHA256, &transcript).as_ref().to_vec();
     let signature = Message::default().bytes(HOST_KEY.as_bytes()).bytes(host.0.sign(&exchange).as_ref()).0;
     let reply = Message::new(KEX_ECDH_REPLY).bytes(&host_key).bytes(ours.as_ref()).bytes(&signature).0;
 
     let connection = connection.unwrap_or(&exchange);
-    let derive = |letter: u8| -> io::Result<KeyBytes> {
+    let derive = |label: u8| -> io::Result<KeyBytes> {
         let base = [&shared[..], &exchange].concat();
-        let first = digest(&SHA256, &[&base[..], &[letter], connection].concat());
+        let first = digest(&SHA256, &[&base[..], &[label], connection].concat());
         let second = digest(&SHA256, &[&base[..], first.as_ref()].concat());
         [first.as_ref(), second.as_ref()]
             .concat()
@@ -127,7 +127,7 @@ pub(super) fn answer(
             .map_err(|_| wrong("the keys have another length"))
     };
     // Each direction has the first cipher of the client's list that this server knows.
-    let (lists, _) = lists_of(&greetings.offers[0])?;
+    let (lists, _) = parse_name_lists(&greetings.offers[0])?;
     let cipher = |list: &str, key: u8, nonce: u8| {
         let name = list.split(',').find(|name| CIPHERS.contains(name)).unwrap_or(CHACHA);
         PacketCipher::new(name, &derive(key)?, &derive(nonce)?)

@@ -38,13 +38,13 @@ impl<'a> SshValues<'a> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
-    pub(in crate::enter) fn bytes(&mut self) -> io::Result<&'a [u8]> {
+    pub(in crate::enter) fn read_bytes(&mut self) -> io::Result<&'a [u8]> {
         let length = self.u32()?;
         self.take(length as usize)
     }
 
     pub(in crate::enter) fn text(&mut self) -> io::Result<&'a str> {
-        std::str::from_utf8(self.bytes()?).map_err(|_| wrong("a text is not UTF-8"))
+        std::str::from_utf8(self.read_bytes()?).map_err(|_| wrong("a text is not UTF-8"))
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!((reader.u32().unwrap(), reader.u64().unwrap()), (7, 1 << 40));
         assert_eq!(reader.text().unwrap(), "name");
         assert!(reader.byte().is_err());
-        assert!(SshValues(&[0xff, 0xff, 0xff, 0xff, 1]).bytes().is_err(), "longer than the message");
+        assert!(SshValues(&[0xff, 0xff, 0xff, 0xff, 1]).read_bytes().is_err(), "longer than the message");
     }
 
     #[test]

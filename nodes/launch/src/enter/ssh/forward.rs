@@ -36,11 +36,11 @@ pub(super) async fn run(
     };
     match connected {
         Ok((from, to)) => {
-            output.tell(ChannelEvent::Connected).await;
+            output.send_event(ChannelEvent::Connected).await;
             pass(from, to, input, &output).await;
-            output.tell(ChannelEvent::Closed).await;
+            output.send_event(ChannelEvent::Closed).await;
         }
-        Err(error) => drop(output.tell(ChannelEvent::NotConnected(error.to_string())).await),
+        Err(error) => drop(output.send_event(ChannelEvent::NotConnected(error.to_string())).await),
     }
 }
 
@@ -56,7 +56,7 @@ async fn pass(
             && count > 0
             && output.print(false, &bytes[..count]).await
         {}
-        output.tell(ChannelEvent::EndOfOutput).await;
+        output.send_event(ChannelEvent::EndOfOutput).await;
     };
     let sending = send(to, input, output);
     tokio::pin!(receiving, sending);
@@ -75,9 +75,9 @@ async fn send(
 ) -> io::Result<()> {
     while let Some(next) = input.recv().await {
         match next {
-            ChannelInput::Data(piece) => {
-                to.write_all(&piece).await?;
-                output.tell(ChannelEvent::Taken(piece.len())).await;
+            ChannelInput::Data(chunk) => {
+                to.write_all(&chunk).await?;
+                output.send_event(ChannelEvent::Taken(chunk.len())).await;
             }
             ChannelInput::End => return to.shutdown().await,
             // Only sessions have these.

@@ -37,7 +37,7 @@ impl Incoming {
     }
 
     /// The first line of a connection, without its end.
-    pub(super) fn first_line(&mut self) -> io::Result<Option<Vec<u8>>> {
+    pub(super) fn read_first_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let Some(end) = self.bytes.iter().position(|byte| *byte == b'\n') else {
             // RFC 4253 allows 255 characters.
             return if self.bytes.len() > 255 { Err(wrong("this is no SSH client")) } else { Ok(None) };
@@ -146,8 +146,8 @@ mod tests {
                 (1..40).map(|length| vec![length; usize::from(length) * 50]).collect();
             contents.iter().for_each(|content| there.push(content).unwrap());
             let mut arrived = Vec::new();
-            for piece in there.bytes.chunks(11) {
-                here.push(piece);
+            for chunk in there.bytes.chunks(11) {
+                here.push(chunk);
                 while let Some(content) = here.next().unwrap() {
                     arrived.push(content);
                 }

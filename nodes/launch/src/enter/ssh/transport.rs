@@ -53,7 +53,7 @@ impl Transport {
     /// The client has sent something wrong, or ends the connection.
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         if self.greetings.lines[0].is_empty() {
-            match self.incoming.first_line()? {
+            match self.incoming.read_first_line()? {
                 Some(line) => self.greetings.lines[0] = line,
                 None => return Ok(None),
             }
@@ -62,7 +62,7 @@ impl Transport {
             match message.first().copied().unwrap_or(DEBUG) {
                 KEXINIT => self.begin_exchange(message)?,
                 KEX_ECDH_INIT if std::mem::take(&mut self.ignores_next) => {}
-                KEX_ECDH_INIT => self.answer_exchange(&message)?,
+                KEX_ECDH_INIT => self.handle_exchange(&message)?,
                 NEWKEYS => {
                     let key = self
                         .next_key
@@ -97,12 +97,13 @@ impl Transport {
         Ok(())
     }
 
-    fn answer_exchange(&mut self, init: &[u8]) -> io::Result<()> {
+    fn handle_exchange(&mut self, init: &[u8]) -> io::Result<()> {
         if !self.is_exchanging || self.greetings.offers[0].is_empty() {
             return Err(wrong("the client has not offered any methods"));
         }
-        let answered = exchange::answer(init, &self.greetings, &self.host, self.connection.as_deref())?;
-        let (reply, keys, digest) = answered;
+        let exchanged =
+            exchange::reply_to_init(init, &self.greetings, &self.host, self.connection.as_deref())?;
+        let (reply, keys, digest) = exchanged;
         self.outgoing.push(&reply)?;
         self.outgoing.push(&[NEWKEYS])?;
         self.outgoing.use_key(keys.to_client);
@@ -118,7 +119,7 @@ mod tests {
     use crate::enter::ssh::fuzz_client;
 
     /// What a client sends up to its public key.
-    fn greeting() -> Vec<u8> {
+    fn build_greeting() -> Vec<u8> {
         let mut client = Outgoing::new();
         client.bytes = b"SSH-2.0-test\r\n".to_vec();
         client.push(&exchange::offer().unwrap()).unwrap();
@@ -130,7 +131,7 @@ mod tests {
     #[test]
     fn keys_are_agreed_on_before_anything_else() {
         let mut transport = Transport::new().unwrap();
-        transport.incoming.push(&greeting());
+        transport.incoming.push(&build_greeting());
         assert_eq!(transport.next().unwrap(), None);
         assert!(!transport.is_exchanging && transport.connection.is_some());
         let mut hasty = Transport::new().unwrap();
@@ -150,7 +151,7 @@ mod tests {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) as usize % below
         };
-        let greeting = greeting();
+        let greeting = build_greeting();
         for _ in 0..2_000 {
             let mut damaged = greeting.clone();
             for _ in 0..=draw(4) {

@@ -54,7 +54,7 @@ impl SlurmAllocation {
         let work = env::current_dir()?;
         let shown = env::var_os(env_vars::PWD).map_or(work.clone(), PathBuf::from);
         let mut job = SlurmAllocation {
-            nodes: node_names::of_instances(&plan),
+            nodes: node_names::list_for_instances(&plan),
             plan,
             slurm: slurm.clone(),
             folder: attempt.join(FOLDER),
@@ -77,7 +77,7 @@ impl SlurmAllocation {
         plan::read(&Path::new(&attempt).join(FOLDER).join(FILE))
     }
 
-    pub(super) fn key(&self) -> io::Result<Arc<SealingKey>> {
+    pub(super) fn parse_key(&self) -> io::Result<Arc<SealingKey>> {
         SealingKey::from_text(self.plan.key.as_deref().unwrap_or_default())
             .map(Arc::new)
             .map_err(io::Error::other)
@@ -143,10 +143,10 @@ impl SlurmAllocation {
             ("JOB_NUM_NODES NNODES", number(plan.instances())),
             ("NTASKS NPROCS", tasks),
             ("NTASKS_PER_NODE", settings.ntasks_per_node.and_then(number)),
-            ("TASKS_PER_NODE", Some(repeated(&self.tasks()))),
+            ("TASKS_PER_NODE", Some(format_counts(&self.tasks()))),
             ("CPUS_PER_TASK", settings.cpus_per_task.and_then(number)),
             ("CPUS_ON_NODE", number(self.cpus())),
-            ("JOB_CPUS_PER_NODE", Some(repeated(&vec![self.cpus(); self.nodes.len()]))),
+            ("JOB_CPUS_PER_NODE", Some(format_counts(&vec![self.cpus(); self.nodes.len()]))),
             ("JOB_GPUS", env::var(env_vars::CUDA_VISIBLE_DEVICES).ok().filter(|_| self.slurm.gpus > 0)),
             ("PROCID LOCALID NODEID GTIDS", number(0)),
             ("JOB_USER", Some(user.clone())),
@@ -164,13 +164,13 @@ impl SlurmAllocation {
             .into_iter()
             .chain(interface::variables(plan.own_address()))
             .chain(node_names::for_torchrun(plan));
-        let all = named(of_slurm).chain(others.map(|(name, value)| (name.to_owned(), value)));
+        let all = make_variables(of_slurm).chain(others.map(|(name, value)| (name.to_owned(), value)));
         self.variables.extend(all.filter(|(name, _)| env::var_os(name).is_none()));
     }
 }
 
 /// Makes `SLURM_*` variables. Each entry has names without that prefix, separated by spaces, and their common value.
-pub(super) fn named<const N: usize>(
+pub(super) fn make_variables<const N: usize>(
     values: [(&'static str, Option<String>); N],
 ) -> impl Iterator<Item = (String, String)> {
     values.into_iter().flat_map(|(names, value)| {
@@ -179,7 +179,7 @@ pub(super) fn named<const N: usize>(
 }
 
 /// A number for each node, as in `2(x3),1`.
-pub(super) fn repeated(counts: &[u32]) -> String {
+pub(super) fn format_counts(counts: &[u32]) -> String {
     let text = |same: &[u32]| {
         if same.len() == 1 { same[0].to_string() } else { format!("{}(x{})", same[0], same.len()) }
     };

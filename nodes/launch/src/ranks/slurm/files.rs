@@ -14,8 +14,8 @@ pub(super) fn file_name(pattern: &str, variables: &Variables) -> String {
     let mut name = String::new();
     let mut rest = pattern;
     while let Some((before, after)) = rest.split_once('%') {
-        let (width, letters) = after.split_at(after.bytes().take_while(u8::is_ascii_digit).count());
-        let value = match letters.chars().next() {
+        let (width, suffix) = after.split_at(after.bytes().take_while(u8::is_ascii_digit).count());
+        let value = match suffix.chars().next() {
             Some('%') => Some("%".to_owned()),
             Some('j') => get("_JOB_ID"),
             Some('J') => {
@@ -32,7 +32,7 @@ pub(super) fn file_name(pattern: &str, variables: &Variables) -> String {
             Some('t') => get("_PROCID"),
             _ => None,
         };
-        rest = if value.is_some() { &letters[1..] } else { after };
+        rest = if value.is_some() { &suffix[1..] } else { after };
         let value = value.unwrap_or("%".to_owned());
         let width = value.parse::<u64>().and(width.parse::<usize>()).map_or(0, |width| width.min(10));
         name += &format!("{before}{value:0>width$}");

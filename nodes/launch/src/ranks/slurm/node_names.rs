@@ -12,7 +12,7 @@ use crate::ranks::plan::RanksPlan;
 
 const IS_HOST: &str = "is_host=1";
 
-pub(super) fn of_instances(plan: &RanksPlan) -> Vec<String> {
+pub(super) fn list_for_instances(plan: &RanksPlan) -> Vec<String> {
     let host = host_name();
     let uses_name = plan.instances() == 1 || is_on_one_host(plan) && !addresses_of(&host).is_empty();
     let name = |(instance, address): (u32, &String)| match address.as_str() {
@@ -71,7 +71,7 @@ mod tests {
         let mut plan = crate::ranks::tests::plan("true", 1);
         assert!(for_torchrun(&plan).is_empty());
         plan.addresses = vec!["192.0.2.1".to_owned(), "192.0.2.2".to_owned()];
-        assert_eq!(of_instances(&plan), plan.addresses);
+        assert_eq!(list_for_instances(&plan), plan.addresses);
         assert!(for_torchrun(&plan).contains(&(PET_RDZV_CONF, IS_HOST.to_owned())));
         plan.instance = 1;
         assert_eq!(for_torchrun(&plan), [(PET_LOCAL_ADDR, "192.0.2.2".to_owned())]);

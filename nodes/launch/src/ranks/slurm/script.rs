@@ -42,8 +42,8 @@ pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
     // One pipe keeps the order of the lines in the file.
     let to_stderr =
         Some(to_stderr).filter(|_| output.is_none() || error.is_some()).unwrap_or(to_stdout.try_clone()?);
-    let words = command_line(job, &variables[PATH])?;
-    let (program, arguments) = words.split_first().ok_or(SlurmError::NoCommand)?;
+    let args = build_command_line(job, &variables[PATH])?;
+    let (program, arguments) = args.split_first().ok_or(SlurmError::NoCommand)?;
     let child = Command::new(program)
         .args(arguments)
         .env_clear()
@@ -75,10 +75,10 @@ pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
 }
 
 /// The agent has made a shell's command line of the script, unless that is a single simple command.
-fn command_line(job: &SlurmAllocation, path: &str) -> io::Result<Vec<String>> {
+fn build_command_line(job: &SlurmAllocation, path: &str) -> io::Result<Vec<String>> {
     let text = match job.plan.command.as_slice() {
         [shell, option, text] if option == "-c" && (shell == "/bin/bash" || shell == "/bin/sh") => text,
-        words => return Ok(words.to_vec()),
+        args => return Ok(args.to_vec()),
     };
     let file = job.folder.join("slurm_script");
     let first = text.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or(&job.plan.command[0]);
@@ -87,15 +87,15 @@ fn command_line(job: &SlurmAllocation, path: &str) -> io::Result<Vec<String>> {
     let restore =
         if is_login { format!("PATH='{}':$PATH ", path.replace('\'', r"'\''")) } else { String::new() };
     fs::write(&file, restore + text)?;
-    let interpreter = first.trim().splitn(2, [' ', '\t']).map(|word| word.trim().to_owned());
+    let interpreter = first.trim().splitn(2, [' ', '\t']).map(|arg| arg.trim().to_owned());
     Ok(interpreter.chain([file.display().to_string()]).chain(job.slurm.settings.arguments.clone()).collect())
 }
 
 fn copy(mut from: PipeReader, mut log: impl Write, mut file: Option<File>) -> io::Result<()> {
-    let mut piece = vec![0; 64 << 10];
-    while let count @ 1.. = from.read(&mut piece)? {
-        log.write_all(&piece[..count]).and_then(|()| log.flush())?;
-        if let Some(Err(error)) = file.as_mut().map(|file| file.write_all(&piece[..count])) {
+    let mut chunk = vec![0; 64 << 10];
+    while let count @ 1.. = from.read(&mut chunk)? {
+        log.write_all(&chunk[..count]).and_then(|()| log.flush())?;
+        if let Some(Err(error)) = file.as_mut().map(|file| file.write_all(&chunk[..count])) {
             eprintln!("tidegate: cannot write the output file: {error}; the rest is only in the run's log");
             file = None;
         }

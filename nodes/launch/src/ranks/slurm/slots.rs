@@ -22,7 +22,7 @@ pub(super) struct NodeShare {
 
 impl NodeShare {
     /// Which of the instance's GPUs a task sees; none stands for all.
-    pub(super) fn gpus_of(&self, task: u32, step: &JobStep) -> Vec<u32> {
+    pub(super) fn task_gpus(&self, task: u32, step: &JobStep) -> Vec<u32> {
         let each = step.gpus_per_task as usize;
         let all = self.gpus.iter().map(|(number, _)| *number);
         if each == 0 { all.collect() } else { all.skip(task as usize * each).take(each).collect() }
@@ -84,7 +84,7 @@ fn place(step: &JobStep, mut nodes: Vec<NodeShare>) -> Option<Vec<NodeShare>> {
     let wanted = step.nodes.unwrap_or(nodes.len() as u32).min(step.tasks).max(1);
     let cpus = if step.overcommits { 0 } else { step.cpus_per_task };
     let gpus = step.gpus_per_node.max(step.gpus.div_ceil(wanted));
-    let room = |node: &NodeShare| {
+    let capacity = |node: &NodeShare| {
         let limits = [
             (node.cpus.len() as u32).checked_div(cpus),
             (node.gpus.len() as u32).checked_div(step.gpus_per_task),
@@ -92,15 +92,15 @@ fn place(step: &JobStep, mut nodes: Vec<NodeShare>) -> Option<Vec<NodeShare>> {
         ];
         limits.into_iter().flatten().min().unwrap_or(u32::MAX)
     };
-    nodes.retain(|node| room(node) > 0 && node.gpus.len() as u32 >= gpus);
+    nodes.retain(|node| capacity(node) > 0 && node.gpus.len() as u32 >= gpus);
     if (step.nodes.is_some() || step.gpus > 0) && nodes.len() < wanted as usize {
         return None;
     }
-    nodes.sort_by_key(|node| Reverse(room(node)));
+    nodes.sort_by_key(|node| Reverse(capacity(node)));
     nodes.truncate(wanted as usize);
     nodes.sort_by_key(|node| node.instance);
     for _ in 0..step.tasks {
-        nodes.iter_mut().filter(|node| node.tasks < room(node)).min_by_key(|node| node.tasks)?.tasks += 1;
+        nodes.iter_mut().filter(|node| node.tasks < capacity(node)).min_by_key(|node| node.tasks)?.tasks += 1;
     }
     for node in &mut nodes {
         node.cpus.truncate((node.tasks * cpus) as usize);

@@ -22,12 +22,12 @@ use tokio::{
 
 use super::{
     SlurmAllocation, SlurmError,
-    allocation::{named, repeated},
+    allocation::{format_counts, make_variables},
     environment::{ScriptStart, ShellLimits},
     files,
     slots::{self, NodeShare},
     step::JobStep,
-    task::{FromTask, PIECE_BYTES, SIGNALS, StepTask, ToTask},
+    task::{CHUNK_BYTES, FromTask, SIGNALS, StepTask, ToTask},
     time_limit,
 };
 use crate::ranks::{
@@ -61,8 +61,8 @@ struct RunningTask {
 pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd, SlurmError> {
     let limits = ShellLimits::read();
     // Each CPU and each task takes descriptors.
-    let most = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).map_err(io::Error::from)?;
+    let max = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: max, maximum: max }).map_err(io::Error::from)?;
     let input = match &step.input {
         Some(path) => File::open(path).map_err(|error| SlurmError::Path { path: path.clone(), error })?,
         None => io::stdin().as_fd().try_clone_to_owned()?.into(),
@@ -75,7 +75,7 @@ pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd,
     let address = server::resolve(job.plan.own_address(), listener.local_addr()?.port()).await?.to_string();
     let mut mpirun = start_supervisors(job, &step, number, &shares, &address)?;
     let links = tokio::select! {
-        links = accept(listener, job.key()?, tasks.len()) => links?.ok_or(SlurmError::Unreached(address))?,
+        links = accept(listener, job.parse_key()?, tasks.len()) => links?.ok_or(SlurmError::Unreached(address))?,
         Some(status) = async { Some(mpirun.as_mut()?.wait().await) } => return Ok(status?.into()),
     };
     let (events, received) = mpsc::channel(16);
@@ -86,7 +86,7 @@ pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd,
     for (rank, (mut to, from)) in links.into_iter().enumerate() {
         to.send(&tasks[rank]).await?;
         running[rank].to = Some(to);
-        tokio::spawn(hear(rank, from, events.clone()));
+        tokio::spawn(receive_from_task(rank, from, events.clone()));
     }
     let code = supervise(&step, running, received, read_input(input, events)).await?;
     Ok(match mpirun {
@@ -106,13 +106,13 @@ fn describe(
 ) -> io::Result<Vec<StepTask>> {
     let start = ScriptStart::read(job)?;
     let names: Vec<&str> = shares.iter().map(|share| job.nodes[share.instance as usize].as_str()).collect();
-    let counts = repeated(&shares.iter().map(|share| share.tasks).collect::<Vec<_>>());
+    let counts = format_counts(&shares.iter().map(|share| share.tasks).collect::<Vec<_>>());
     let mut tasks = Vec::new();
     for (node, share) in shares.iter().enumerate() {
         let ranks: Vec<String> =
             (tasks.len()..).take(share.tasks as usize).map(|rank| rank.to_string()).collect();
         for (local, rank) in (0..).zip(&ranks) {
-            let place = named([
+            let place = make_variables([
                 ("PROCID", Some(rank.clone())),
                 ("LOCALID", Some(format!("{local}"))),
                 ("NODEID", Some(node.to_string())),
@@ -132,7 +132,7 @@ fn describe(
                 start: start.clone(),
                 place: place.chain([("SLURMD_NODENAME".to_owned(), names[node].to_owned())]).collect(),
                 limits,
-                gpus: share.gpus_of(local, step),
+                gpus: share.task_gpus(local, step),
                 is_mpi: step.is_mpi == Some(true),
                 is_daemon: step.is_daemon,
             });
@@ -151,7 +151,7 @@ fn start_supervisors(
 ) -> io::Result<Option<Child>> {
     if step.is_mpi != Some(true) {
         let instances = shares.iter().flat_map(|share| (0..share.tasks).map(|_| share.instance)).collect();
-        return match stand_in::ask(&StandInRequest::Tasks { srun: srun.to_owned(), instances })? {
+        return match stand_in::send_request(&StandInRequest::Tasks { srun: srun.to_owned(), instances })? {
             RankEnd::SUCCESS => Ok(None),
             _ => Err(io::Error::other("the run is being stopped, so no step can start")),
         };
@@ -193,7 +193,7 @@ async fn accept(
     Ok(Some(links.into_values().collect()))
 }
 
-async fn hear(rank: usize, mut from: SealedReceiver, events: mpsc::Sender<StepEvent>) {
+async fn receive_from_task(rank: usize, mut from: SealedReceiver, events: mpsc::Sender<StepEvent>) {
     loop {
         // SIGKILL ends the supervisor with its task, and a supervisor without `srun` kills its task.
         let message =
@@ -233,14 +233,14 @@ fn read_input(mut input: File, events: mpsc::Sender<StepEvent>) -> Arc<Semaphore
     let permits = wanted.clone();
     let runtime = tokio::runtime::Handle::current();
     std::thread::spawn(move || {
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut chunk = vec![0; CHUNK_BYTES];
         while let Ok(permit) = runtime.block_on(permits.acquire()) {
             permit.forget();
             let count = input
-                .read(&mut piece)
+                .read(&mut chunk)
                 .inspect_err(|error| eprintln!("srun: error: cannot read the input: {error}"));
             let _step_has_ended =
-                events.blocking_send(StepEvent::ForAll(ToTask::Input(piece[..count.unwrap_or(0)].to_vec())));
+                events.blocking_send(StepEvent::ForAll(ToTask::Input(chunk[..count.unwrap_or(0)].to_vec())));
         }
     });
     wanted
@@ -256,12 +256,12 @@ async fn supervise(
     let after = |seconds| (seconds > 0).then(|| Instant::now() + Duration::from_secs(seconds));
     let mut kill_at = after(step.time);
     let mut highest = 0;
-    let mut pieces = 0;
+    let mut chunks = 0;
     let width = (tasks.len() - 1).to_string().len();
     while tasks.iter().any(|task| task.to.is_some()) {
         let event = tokio::select! {
             Some(event) = events.recv() => event,
-            () = server::at(kill_at) => {
+            () = server::sleep_until(kill_at) => {
                 eprintln!("srun: error: the remaining tasks are killed, for --time, --wait or --kill-on-bad-exit");
                 return Ok(if highest > 0 { highest } else { 128 + libc::SIGKILL });
             }
@@ -269,13 +269,13 @@ async fn supervise(
         match event {
             StepEvent::ForAll(message) => {
                 for to in tasks.iter_mut().filter_map(|task| task.to.as_mut()) {
-                    let _heard_as_its_end = to.send(&message).await;
+                    let _reported_as_its_end = to.send(&message).await;
                 }
             }
             StepEvent::From(_, FromTask::Took(count)) => {
                 // The fastest task sets the pace.
-                if count > pieces {
-                    pieces = count;
+                if count > chunks {
+                    chunks = count;
                     input.add_permits(1);
                 }
             }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use tidegate_os::env_vars::PATH;
-use tidegate_spec::{SlurmOption, slurm_options};
+use tidegate_spec::{SlurmOption, parse_slurm_options};
 
 use super::{
     SlurmAllocation, SlurmError,
@@ -59,8 +59,8 @@ pub(super) struct JobStep {
 }
 
 impl JobStep {
-    pub(super) fn read(job: &SlurmAllocation, words: &[String]) -> Result<JobStep, SlurmError> {
-        let (options, command) = slurm_options(words, true)?;
+    pub(super) fn read(job: &SlurmAllocation, args: &[String]) -> Result<JobStep, SlurmError> {
+        let (options, command) = parse_slurm_options(args, true)?;
         command.first().ok_or(SlurmError::NoCommand)?;
         let settings = &job.slurm.settings;
         let variables = own_variables();
@@ -91,13 +91,18 @@ impl JobStep {
     }
 
     /// What `mpirun` asks of `ssh`.
-    pub(super) fn daemon(job: &SlurmAllocation, host: &str, line: &[String]) -> Result<JobStep, SlurmError> {
-        let instance = mpi::instance_of(host).filter(|instance| *instance < job.plan.instances());
+    pub(super) fn for_daemon(
+        job: &SlurmAllocation,
+        host: &str,
+        line: &[String],
+    ) -> Result<JobStep, SlurmError> {
+        let instance = mpi::parse_instance(host).filter(|instance| *instance < job.plan.instances());
         Ok(JobStep {
             command: vec![line.join(" ")],
             variables: own_variables(),
             folder: env::current_dir()?,
-            candidates: instance.map_or_else(|| instances_named(job, host), |instance| Ok(vec![instance]))?,
+            candidates: instance
+                .map_or_else(|| resolve_instances(job, host), |instance| Ok(vec![instance]))?,
             tasks: 1,
             overlaps: true,
             is_daemon: true,
@@ -119,17 +124,17 @@ impl JobStep {
                 self.cpus_per_task = option.count()?;
                 self.variables.insert("SLURM_CPUS_PER_TASK".to_owned(), value.clone());
             }
-            "gpus-per-task" => self.gpus_per_task = option.gpus()?.1,
-            "gres" | "gpus-per-node" => self.gpus_per_node = option.gpus()?.1,
-            "gpus" => self.gpus = option.gpus()?.1,
+            "gpus-per-task" => self.gpus_per_task = option.parse_gpus()?.1,
+            "gres" | "gpus-per-node" => self.gpus_per_node = option.parse_gpus()?.1,
+            "gpus" => self.gpus = option.parse_gpus()?.1,
             "nodelist" => {
-                self.candidates = instances_named(job, value)?;
+                self.candidates = resolve_instances(job, value)?;
                 self.nodes.get_or_insert(value.split(',').count().min(self.candidates.len()) as u32);
             }
             "exclude" => {
                 for name in value.split(',') {
                     // Of instances that share a host, each mention excludes one.
-                    let first = instances_named(job, name)?
+                    let first = resolve_instances(job, name)?
                         .into_iter()
                         .find(|instance| self.candidates.contains(instance));
                     self.candidates.retain(|instance| Some(*instance) != first);
@@ -140,7 +145,7 @@ impl JobStep {
             "overcommit" => self.overcommits = true,
             "label" => self.label = true,
             "kill-on-bad-exit" => self.kill_on_bad_exit = value != "0",
-            "time" => self.time = option.seconds()?,
+            "time" => self.time = option.parse_seconds()?,
             "wait" => self.wait = number()?.into(),
             "input" => self.input = file,
             "output" => self.output = file,
@@ -171,7 +176,7 @@ impl JobStep {
     }
 }
 
-fn instances_named(job: &SlurmAllocation, list: &str) -> Result<Vec<u32>, SlurmError> {
+fn resolve_instances(job: &SlurmAllocation, list: &str) -> Result<Vec<u32>, SlurmError> {
     let own = host_name();
     let has_name = |instance: u32, name: &str| {
         job.nodes[instance as usize] == name || instance == job.plan.instance && name == own
@@ -192,14 +197,14 @@ fn uses_open_mpi(command: &[String]) -> bool {
         // The task reports a file that cannot be read.
         let is_read = file.is_file()
             && File::open(file).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).is_ok();
-        let marks = if head.starts_with(b"\x7fELF") {
+        let markers = if head.starts_with(b"\x7fELF") {
             ["\0libmpi.so.40\0", "\0libmpi_mpifh.so"]
         } else {
             ["from mpi4py ", "import mpi4py"]
         };
         let text = String::from_utf8_lossy(&head);
-        is_read && marks.iter().any(|mark| text.contains(mark))
+        is_read && markers.iter().any(|marker| text.contains(marker))
     };
-    command.iter().any(|word| word == "mpi4py")
+    command.iter().any(|arg| arg == "mpi4py")
         || program.into_iter().chain(command.iter().take(8).map(PathBuf::from)).any(is_mpi)
 }

@@ -27,7 +27,7 @@ use crate::ranks::{
 };
 
 /// The most input or output in one message. A longer line is broken.
-pub(super) const PIECE_BYTES: usize = 64 << 10;
+pub(super) const CHUNK_BYTES: usize = 64 << 10;
 /// The signals that `srun` passes on.
 pub(super) const SIGNALS: [i32; 5] =
     [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
@@ -77,24 +77,24 @@ pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result
         .await
         .map_err(|error| SlurmError::Path { path: format!("srun at {srun}"), error })?;
     server::keep_alive(&stream)?;
-    let (mut to, mut from) = channel::open(stream, job.key()?, Side::Member).await?;
+    let (mut to, mut from) = channel::open(stream, job.parse_key()?, Side::Member).await?;
     to.send(&rank.parse::<usize>().map_err(io::Error::other)?).await?;
     let task: StepTask = from.receive().await?.ok_or(SlurmError::NoCommand)?;
-    let (to, (input, pieces)) = (Mutex::new(to), mpsc::unbounded_channel());
+    let (to, (input, chunks)) = (Mutex::new(to), mpsc::unbounded_channel());
     let started = start(job, &task);
     let process = started.as_ref().ok().and_then(Child::id);
     let supervise = async {
         let end = match started {
-            Ok(child) => watch_task(child, pieces, &to, Duration::from_millis(job.plan.grace_ms)).await?,
+            Ok(child) => watch_task(child, chunks, &to, Duration::from_millis(job.plan.grace_ms)).await?,
             Err(error) => {
                 let program = &task.command[0];
                 let node = &job.nodes[job.plan.instance as usize];
                 let text = format!("srun: error: cannot start {program} on {node}: {error}\n").into_bytes();
-                tell(&to, FromTask::Output { is_error: true, text }).await?;
+                send(&to, FromTask::Output { is_error: true, text }).await?;
                 RankEnd::Code(error.raw_os_error().unwrap_or(1))
             }
         };
-        tell(&to, FromTask::Ended(end)).await.map(|()| end)
+        send(&to, FromTask::Ended(end)).await.map(|()| end)
     };
     let mut listening = std::pin::pin!(listen(&mut from, input, process));
     let ended = tokio::select! {
@@ -117,7 +117,7 @@ fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
     task.limits.adopt()?;
     let here = ScriptStart::read(job)?;
     let mut variables = here.adopt_variables(&task.start, task.variables.clone());
-    let mut words = task.command.iter().map(|word| here.adopt_text(&task.start, word));
+    let mut args = task.command.iter().map(|arg| here.adopt_text(&task.start, arg));
     let folder = here.adopt_text(&task.start, &task.folder);
     if folder != task.folder {
         fs::create_dir_all(&folder)?;
@@ -130,7 +130,7 @@ fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
     } else {
         variables.extend(task.place.clone());
         node_names::keep_one_host(&mut variables);
-        let program = words.next().unwrap_or_default();
+        let program = args.next().unwrap_or_default();
         // Slurm also looks in the working folder, after the PATH.
         let path = variables.get(tidegate_os::env_vars::PATH).map_or("", String::as_str);
         let is_found =
@@ -145,11 +145,11 @@ fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
             task.gpus.iter().filter_map(|number| all.split(',').nth(*number as usize)).collect();
         variables.insert(CUDA_VISIBLE_DEVICES.to_owned(), own.join(","));
     }
-    command.args(words).env_clear().envs(variables).env(PWD, &folder).current_dir(&folder);
+    command.args(args).env_clear().envs(variables).env(PWD, &folder).current_dir(&folder);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
 }
 
-async fn tell(to: &Mutex<SealedSender>, message: FromTask) -> io::Result<()> {
+async fn send(to: &Mutex<SealedSender>, message: FromTask) -> io::Result<()> {
     to.lock().await.send(&message).await
 }
 
@@ -162,7 +162,7 @@ async fn listen(
     while let Some(message) = from.receive().await? {
         match message {
             // The task may have closed its input.
-            ToTask::Input(piece) => drop(input.send(piece)),
+            ToTask::Input(chunk) => drop(input.send(chunk)),
             ToTask::LimitSignal(number) => time_limit::send_signal(process, number)?,
             // The whole run is being stopped. A second signal could interrupt a task that saves its work.
             ToTask::Signal(libc::SIGTERM) if terminate.recv().now_or_never().is_some() => {}
@@ -176,7 +176,7 @@ async fn listen(
 
 async fn watch_task(
     mut child: Child,
-    pieces: mpsc::UnboundedReceiver<Vec<u8>>,
+    chunks: mpsc::UnboundedReceiver<Vec<u8>>,
     to: &Mutex<SealedSender>,
     grace: Duration,
 ) -> io::Result<RankEnd> {
@@ -188,7 +188,7 @@ async fn watch_task(
     let (running, ended) = watch::channel(());
     let (status, ..) = tokio::try_join!(
         child.wait().inspect(|_| drop(running)),
-        feed(stdin, pieces, to, ended.clone()),
+        feed(stdin, chunks, to, ended.clone()),
         copy(stdout, false, to, ended.clone(), grace),
         copy(stderr, true, to, ended, grace),
     )?;
@@ -197,19 +197,19 @@ async fn watch_task(
 
 async fn feed(
     mut stdin: ChildStdin,
-    mut pieces: mpsc::UnboundedReceiver<Vec<u8>>,
+    mut chunks: mpsc::UnboundedReceiver<Vec<u8>>,
     to: &Mutex<SealedSender>,
     mut ended: watch::Receiver<()>,
 ) -> io::Result<()> {
     for count in 1.. {
         let write =
-            async { stdin.write_all(&pieces.recv().await.filter(|piece| !piece.is_empty())?).await.ok() };
+            async { stdin.write_all(&chunks.recv().await.filter(|chunk| !chunk.is_empty())?).await.ok() };
         let written = tokio::select! {
             written = write => written,
             _ended = ended.changed() => None,
         };
         let Some(()) = written else { break };
-        tell(to, FromTask::Took(count)).await?;
+        send(to, FromTask::Took(count)).await?;
     }
     Ok(())
 }
@@ -231,7 +231,7 @@ async fn copy(
             sleep(grace).await;
         }
     });
-    let mut held = Vec::with_capacity(PIECE_BYTES);
+    let mut held = Vec::with_capacity(CHUNK_BYTES);
     loop {
         let count = tokio::select! {
             biased;
@@ -239,9 +239,9 @@ async fn copy(
             () = &mut too_late => 0,
         };
         let line_end = held.iter().rposition(|byte| b"\n\r".contains(byte)).map(|at| at + 1);
-        let ready = line_end.unwrap_or(if count == 0 || held.len() >= PIECE_BYTES { held.len() } else { 0 });
+        let ready = line_end.unwrap_or(if count == 0 || held.len() >= CHUNK_BYTES { held.len() } else { 0 });
         if ready > 0 {
-            tell(to, FromTask::Output { is_error, text: held.drain(..ready).collect() }).await?;
+            send(to, FromTask::Output { is_error, text: held.drain(..ready).collect() }).await?;
         }
         if count == 0 {
             return Ok(());

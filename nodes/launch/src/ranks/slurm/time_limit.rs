@@ -86,7 +86,7 @@ impl LimitAlarm {
 
 /// The number of the next signal. `None` once the run is being stopped.
 pub(super) async fn next_signal() -> Option<i32> {
-    match spawn_blocking(|| stand_in::ask(&StandInRequest::LimitSignal)).await {
+    match spawn_blocking(|| stand_in::send_request(&StandInRequest::LimitSignal)).await {
         Ok(Ok(RankEnd::Signal(number))) => Some(number),
         _ => None,
     }
@@ -102,14 +102,14 @@ pub(super) fn send_signal(process: Option<u32>, number: i32) -> io::Result<()> {
 }
 
 /// `scontrol requeue`, for the job or the array task that calls it.
-pub(super) fn requeue(job: &SlurmAllocation, words: &[String]) -> Result<RankEnd, SlurmError> {
+pub(super) fn requeue(job: &SlurmAllocation, args: &[String]) -> Result<RankEnd, SlurmError> {
     let get = |name: &str| job.slurm.variables.get(name).cloned().unwrap_or_default();
     let own = get("SLURM_JOB_ID");
     let task = format!("{}_{}", get("SLURM_ARRAY_JOB_ID"), get("SLURM_ARRAY_TASK_ID"));
-    let named = words.join(" ").to_lowercase();
+    let named = args.join(" ").to_lowercase();
     let named = named.trim_start_matches("jobid=").trim_start_matches("job=");
     if named != own && named != task {
         return Err(SlurmError::OtherJob(own));
     }
-    Ok(stand_in::ask(&StandInRequest::Requeue)?)
+    Ok(stand_in::send_request(&StandInRequest::Requeue)?)
 }

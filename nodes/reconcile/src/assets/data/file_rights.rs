@@ -1,7 +1,7 @@
 //! Chooses the Unix user as which the server opens a `folder` datastore.
 
 use crate::error::{ReconcileError, ReconcileFault, ReconcileResult};
-use crate::services::{Services, blocking};
+use crate::services::{Services, run_blocking};
 use std::sync::LazyLock;
 use tidegate_os::env_vars::TIDEGATE_UNIX_USER;
 use tidegate_os::unix_user::{Accounts, FileUser, RunUser};
@@ -11,7 +11,7 @@ static ACCOUNTS: LazyLock<Accounts> =
     LazyLock::new(|| Accounts::new(std::env::var(TIDEGATE_UNIX_USER).ok().filter(|name| !name.is_empty())));
 
 /// The rights of a caller who has no Unix user, which are those of the default user of runs. `None` means the server's own.
-pub(super) async fn without_unix_user(
+pub(super) async fn resolve_default_user(
     app: &Services,
     caller: &Requester,
 ) -> ReconcileResult<Option<RunUser>> {
@@ -25,7 +25,7 @@ pub(super) async fn without_unix_user(
         );
         ReconcileError::from(ReconcileFault::Datastore(detail))
     };
-    if let Some(default) = blocking(move || ACCOUNTS.find(None).map_err(unusable)).await? {
+    if let Some(default) = run_blocking(move || ACCOUNTS.find(None).map_err(unusable)).await? {
         return Ok(Some(default.rights.clone()));
     }
     // Where Unix users keep people apart, lacking one must not give the rights of root.

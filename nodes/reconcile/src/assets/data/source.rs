@@ -6,7 +6,7 @@ use crate::error::{ReconcileError, ReconcileFault, ReconcileResult, internal, in
 use crate::runs::{history, live};
 use crate::services::Services;
 use crate::trees::pipeline::plan_of_run;
-use crate::trees::sweep::best_trial;
+use crate::trees::sweep::find_best_trial;
 use std::path::Path;
 use std::time::Duration;
 use tidegate_admission::shares::{self, ShareHolder, budgets};
@@ -21,7 +21,7 @@ use tidegate_store::FolderTree;
 use tokio::task::JoinError;
 
 /// A request waits this long for a silent store.
-const PATIENCE: Duration = Duration::from_secs(20);
+const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub enum FoundFiles {
     /// With `true`, the only file of the folder is meant.
@@ -38,17 +38,17 @@ pub(super) async fn find(
     is_folder: bool,
 ) -> ReconcileResult<(FoundFiles, Option<String>)> {
     let admission = &app.admission;
-    let places = app.admission.data_places(workspace).await?;
+    let places = app.admission.load_data_places(workspace).await?;
     let mut address = address.to_owned();
     let mut is_file = false;
     let mut run = None;
     let mut listing = None;
     if let Some(DataAddress::Asset { name, version }) = DataAddress::parse(&address) {
-        let (_, data) = places.data(&name, &version)?;
+        let (_, data) = places.find_data(&name, &version)?;
         listing = data.origin.and_then(|origin| origin.listing);
         address = data.path;
         is_file = data.kind.as_deref() == Some(DataKind::UriFile.name());
-    } else if let Some((name, remote)) = remote_output(app, workspace, &address).await? {
+    } else if let Some((name, remote)) = find_remote_output(app, workspace, &address).await? {
         address = remote;
         run = Some(name);
     } else if is_logged_address(&address) && !address.starts_with("models:") {
@@ -67,7 +67,7 @@ pub(super) async fn find(
         match places.place(&address, is_folder)? {
             DataPlace::Remote(path) => FoundFiles::Remote(Box::new(RemotePath { listing, ..*path })),
             DataPlace::Own(path) => {
-                let (tree, is_file) = admission.own_files(&places, &path).await?;
+                let (tree, is_file) = admission.load_own_files(&places, &path).await?;
                 FoundFiles::Stored(tree, is_file)
             }
         }
@@ -88,7 +88,7 @@ pub async fn find_below(
     let files = match find(app, caller, workspace, address, false).await?.0 {
         files if below.is_empty() => files,
         FoundFiles::Stored(tree, _) => {
-            let part = tree.part(below).map_err(|error| invalid(error.to_string()))?;
+            let part = tree.extract_part(below).map_err(|error| invalid(error.to_string()))?;
             let (tree, is_file) =
                 part.ok_or_else(|| not_found(format!("there is no file at `{below:.300}`")))?;
             FoundFiles::Stored(tree, is_file)
@@ -113,7 +113,7 @@ pub fn check_reachable(app: &Services, caller: &Requester, path: &RemotePath) ->
 }
 
 /// The run and the address in a datastore, if `azureml://jobs/RUN/outputs/OUTPUT[/paths/PATH]` names an output that went there.
-pub async fn remote_output(
+pub async fn find_remote_output(
     app: &Services,
     workspace: &str,
     address: &str,
@@ -123,11 +123,11 @@ pub async fn remote_output(
     let [name, "outputs", output, ..] = parts[..] else { return Ok(None) };
     // The name may also be an id of MLflow's API.
     let Ok(run) = live::run(app, workspace.to_owned(), name.to_owned()).await else { return Ok(None) };
-    let (run, name, output) = match remote_step(app, run.id, output).await? {
+    let (run, name, output) = match find_remote_step(app, run.id, output).await? {
         Some((step, output)) => (live::run(app, workspace.to_owned(), step.clone()).await?, step, output),
         None => (run, name.to_owned(), output.to_owned()),
     };
-    let (run, name) = match best_trial(app, run.id).await? {
+    let (run, name) = match find_best_trial(app, run.id).await? {
         Some((_, trial)) => (live::run(app, workspace.to_owned(), trial.clone()).await?, trial),
         None => (run, name),
     };
@@ -146,7 +146,11 @@ pub async fn remote_output(
 }
 
 /// The run of the step that writes this output of a pipeline to a datastore, and the output's name there.
-async fn remote_step(app: &Services, id: RunId, output: &str) -> ReconcileResult<Option<(String, String)>> {
+async fn find_remote_step(
+    app: &Services,
+    id: RunId,
+    output: &str,
+) -> ReconcileResult<Option<(String, String)>> {
     if !app.read(move |core: &Core| core.state().has_steps(id)).await? {
         return Ok(None);
     }
@@ -197,10 +201,10 @@ pub async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteErro
     path: RemotePath,
     work: W,
 ) -> ReconcileResult<impl Future<Output = Result<Result<T, RemoteError>, JoinError>> + use<T, W>> {
-    let allowed = app.admission.data_places(workspace).await?.allowed;
-    let mut access = RemoteAccess { allowed, patience: PATIENCE, ..RemoteAccess::default() };
+    let allowed = app.admission.load_data_places(workspace).await?.allowed;
+    let mut access = RemoteAccess { allowed, timeout: STORE_TIMEOUT, ..RemoteAccess::default() };
     for name in path.store.secrets() {
-        let value = app.controller.secret(workspace, &name).await?.ok_or_else(|| {
+        let value = app.controller.read_secret(workspace, &name).await?.ok_or_else(|| {
             invalid(format!(
                 "the datastore needs the secret {name}; store it with `tidegate secret set {name}`"
             ))
@@ -208,11 +212,11 @@ pub async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteErro
         access.secrets.insert(name, value.0);
     }
     if matches!(path.store, RemoteStore::Folder { .. }) {
-        access.user = file_rights::without_unix_user(app, caller).await?;
+        access.user = file_rights::resolve_default_user(app, caller).await?;
     }
     let of_user = budgets::OPEN_STORES.take(1).await?;
     let holder = ShareHolder::Workspace(workspace.to_owned());
-    let of_workspace = budgets::OPEN_STORES_OF_WORKSPACE.take_for(holder, 1, shares::PATIENCE).await?;
+    let of_workspace = budgets::OPEN_STORES_OF_WORKSPACE.take_for(holder, 1, shares::WAIT_TIMEOUT).await?;
     Ok(tokio::task::spawn_blocking(move || {
         let _shares = [of_user, of_workspace];
         work(&Remote::open(&path, &access)?)

@@ -1,10 +1,10 @@
 //! Pins the inputs that a run has made, as outputs or with MLflow: the job gets the address of their files as they are now.
 
 use super::source;
-use crate::assets::data::source::remote_output;
+use crate::assets::data::source::find_remote_output;
 use crate::error::ReconcileResult;
 use crate::rights::require_role;
-use crate::runs::artifacts::folder_of;
+use crate::runs::artifacts::store_folder;
 use crate::services::Services;
 use tidegate_admission::{AdmissionError, CommandRequest};
 use tidegate_api::{MODEL_PROPERTY, ModelDefinition};
@@ -55,7 +55,7 @@ async fn pin(
     }
     require_role(&app.controller.users(), &caller.user, AccessRole::Contributor, Some(workspace))?;
     for (name, address) in inputs {
-        let found = Box::pin(content(app, caller, workspace, &address)).await;
+        let found = Box::pin(resolve_content(app, caller, workspace, &address)).await;
         let (path, is_file) = found.map_err(|problem| problem.at(format!("{key}.inputs.{name}.path")))?;
         job.set_input_path(&name, &path);
         if is_file {
@@ -67,13 +67,13 @@ async fn pin(
 }
 
 /// The address of a folder with the files or of their place in a datastore, and whether `address` names its only file.
-async fn content(
+async fn resolve_content(
     app: &Services,
     caller: &Requester,
     workspace: &str,
     address: &str,
 ) -> ReconcileResult<(String, bool)> {
-    if let Some((_, remote)) = remote_output(app, workspace, address).await? {
+    if let Some((_, remote)) = find_remote_output(app, workspace, address).await? {
         return Ok((remote, false));
     }
     if address.starts_with("azureml:") {
@@ -81,6 +81,6 @@ async fn content(
         source::fill(app, caller, workspace, &mut files).await?;
         return Ok((files.path.unwrap_or_default(), files.is_file));
     }
-    let folder = folder_of(app, workspace, address).await?;
+    let folder = store_folder(app, workspace, address).await?;
     Ok((format!("tree:{}", folder.tree), folder.is_file))
 }

@@ -1,14 +1,14 @@
 //! Finds the files that a model is registered from, and the run that made them.
 
-use crate::assets::data::source::remote_output;
+use crate::assets::data::source::find_remote_output;
 use crate::error::{ReconcileResult, internal, invalid, not_found};
 use crate::runs::address::AddressedRun;
-use crate::runs::artifacts::{folder_of, joined};
+use crate::runs::artifacts::{joined, store_folder};
 use crate::runs::checkpoints::{self, RunCheckpoints};
 use crate::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs};
 use crate::runs::tracking::track;
 use crate::runs::{history, live, outputs};
-use crate::services::{Services, blocking};
+use crate::services::{Services, run_blocking};
 use serde_json::Value;
 use tidegate_api::{ModelDefinition, ModelLineage};
 use tidegate_controller::TrackError;
@@ -46,7 +46,7 @@ pub(crate) async fn fill(
     let part = match known {
         Some(known) => {
             addressed.check_whole()?;
-            part_of(&stored.files(app, known).await?.tree, &joined(directory, path))?
+            extract_part(&stored.load_files(app, known).await?.tree, &joined(directory, path))?
         }
         None if output == checkpoints::NAME && !addressed.is_whole_array() => {
             checkpoint_part(app, caller, run, element.unwrap_or(0), path).await?
@@ -62,32 +62,32 @@ pub(crate) async fn fill(
                 done => return done,
             }
         }
-        if let Ok(Some((_, address))) = Box::pin(remote_output(app, workspace, &source)).await {
+        if let Ok(Some((_, address))) = Box::pin(find_remote_output(app, workspace, &source)).await {
             return Err(not_found(tidegate_admission::PathError::Datastore(address).to_string()));
         }
-        let hint = hint(app, &addressed, is_default).await?;
+        let hint = build_hint(app, &addressed, is_default).await?;
         let yet = if run.state.is_over() { "" } else { " until it ends" };
         let logged = if may_be_logged { ", and has logged nothing of that name with MLflow" } else { "" };
         return Err(not_found(format!(
             "run {} has no files at `{output}/{path}`{logged}; its outputs{yet}: {}{hint}",
             run.name,
-            stored.listed()
+            stored.format_output_names()
         )));
     };
     let store = app.controller.blobs().local().clone();
     let bytes = tree.encode();
-    keep(app, caller, workspace, blocking(move || Ok(store.put(bytes)?)).await?, model).await?;
+    keep(app, caller, workspace, run_blocking(move || Ok(store.put(bytes)?)).await?, model).await?;
     model.is_file = is_file;
-    model.lineage = Some(ModelLineage { source, run_id: Some(run_id), ..lineage_of(app, run.id).await? });
+    model.lineage = Some(ModelLineage { source, run_id: Some(run_id), ..load_lineage(app, run.id).await? });
     Ok(())
 }
 
-fn part_of(whole: &FolderTree, path: &str) -> ReconcileResult<Option<(FolderTree, bool)>> {
-    whole.part(path).map_err(|error| invalid(format!("`{path}` cannot be used on its own: {error}")))
+fn extract_part(whole: &FolderTree, path: &str) -> ReconcileResult<Option<(FolderTree, bool)>> {
+    whole.extract_part(path).map_err(|error| invalid(format!("`{path}` cannot be used on its own: {error}")))
 }
 
 /// Where else the files may be that an address has not found.
-async fn hint(app: &Services, addressed: &AddressedRun, is_default: bool) -> ReconcileResult<String> {
+async fn build_hint(app: &Services, addressed: &AddressedRun, is_default: bool) -> ReconcileResult<String> {
     let AddressedRun { run, element, .. } = addressed;
     Ok(if addressed.is_whole_array() {
         format!(
@@ -110,7 +110,7 @@ async fn checkpoint_part(
 ) -> ReconcileResult<Option<(FolderTree, bool)>> {
     let checkpoints = RunCheckpoints::of(app, run, element).await?;
     let Some(latest) = checkpoints.saves.first() else { return Ok(None) };
-    let part = part_of(&latest.directory().map_err(internal)?.0, path)?;
+    let part = extract_part(&latest.directory_tree().map_err(internal)?.0, path)?;
     if let Some((tree, _)) = &part {
         checkpoints.import(app, caller, &run.workspace, tree).await?;
     }
@@ -125,10 +125,10 @@ pub async fn from_artifacts(
     source: &str,
     model: &mut ModelDefinition,
 ) -> ReconcileResult<()> {
-    let folder = folder_of(app, workspace, source).await?;
+    let folder = store_folder(app, workspace, source).await?;
     keep(app, caller, workspace, folder.tree, model).await?;
     model.is_file = folder.is_file;
-    let lineage = lineage_of_job(app, workspace, folder.job).await?;
+    let lineage = load_job_lineage(app, workspace, folder.job).await?;
     let run_id = folder.run_id;
     let model_id = folder.model_id;
     model.lineage = Some(ModelLineage { source: source.to_owned(), run_id, model_id, ..lineage });
@@ -178,7 +178,7 @@ async fn keep(
 }
 
 /// What a run has logged outlasts it, so only its name may be left.
-pub async fn lineage_of_job(
+pub async fn load_job_lineage(
     app: &Services,
     workspace: &str,
     job: Option<String>,
@@ -186,12 +186,12 @@ pub async fn lineage_of_job(
     let of = workspace.to_owned();
     let name = job.clone();
     match app.read(move |core| core.state().find_run(&of, &name?).map(|(run, _)| run)).await? {
-        Some(run) => lineage_of(app, run).await,
+        Some(run) => load_lineage(app, run).await,
         None => Ok(ModelLineage { run: job, ..ModelLineage::default() }),
     }
 }
 
-async fn lineage_of(app: &Services, run: RunId) -> ReconcileResult<ModelLineage> {
+async fn load_lineage(app: &Services, run: RunId) -> ReconcileResult<ModelLineage> {
     let (row, body) = history::run(app, run).await?;
     let mut job: Value = serde_json::from_slice(&body).map_err(internal)?;
     let text = |key: &str| job[key].as_str().map(str::to_owned);

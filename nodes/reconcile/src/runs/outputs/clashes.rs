@@ -24,7 +24,7 @@ pub async fn clash_notes(app: &Services, run: &LiveRun) -> ReconcileResult<Vec<S
         let is_of_user = |clash: &PathClash| {
             output.is_some() || !DAEMON_LOGS.iter().any(|log| clash.path.starts_with(log))
         };
-        let files = outputs.files(app, output).await;
+        let files = outputs.load_files(app, output).await;
         match files.map(|whole| Vec::from_iter(whole.clashes.into_iter().filter(is_of_user))) {
             Ok(clashes) if clashes.is_empty() => {}
             Ok(clashes) if outputs.is_file(output) => notes.push(format!(
@@ -35,7 +35,7 @@ pub async fn clash_notes(app: &Services, run: &LiveRun) -> ReconcileResult<Vec<S
             Ok(clashes) => notes.push(format!(
                 "output `{name}`: instances wrote different files of one name; the lowest instance's has that name, and the \
                  others are beside it: {}",
-                listed(&clashes)
+                format_clashes(&clashes)
             )),
             // Outputs can expire before their run.
             Err(problem) if problem.is_missing() => {}
@@ -46,7 +46,7 @@ pub async fn clash_notes(app: &Services, run: &LiveRun) -> ReconcileResult<Vec<S
     Ok(notes)
 }
 
-fn listed(clashes: &[PathClash]) -> String {
+fn format_clashes(clashes: &[PathClash]) -> String {
     let names: Vec<String> =
         clashes.iter().take(NAMED).map(|clash| format!("`{:.300}`", clash.kept_as)).collect();
     match clashes.len() - names.len() {

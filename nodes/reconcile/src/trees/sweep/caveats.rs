@@ -1,7 +1,7 @@
 //! Says why the best trial of a sweep may not have the best model.
 
 use super::facts::{SweepSnapshot, TrialValue};
-use super::words::number;
+use super::messages::number;
 use crate::error::ReconcileResult;
 use crate::services::Services;
 use crate::trees::pipeline::plan_of_run;
@@ -12,11 +12,11 @@ use tidegate_spec::SweepSettings;
 const BY_LAST_VALUE: &str = "`objective.score: last` or `--score last`";
 
 /// The caveats of a run that has steps or trials. A pipeline has none.
-pub async fn of_run(app: &Services, run: RunId) -> ReconcileResult<Vec<String>> {
+pub async fn load_for_run(app: &Services, run: RunId) -> ReconcileResult<Vec<String>> {
     let plan = plan_of_run(app, run).await?;
     let Some((sweep, _)) = plan.sweep() else { return Ok(Vec::new()) };
     let now = SweepSnapshot::take(app, run).await?;
-    Ok(now.caveats(sweep, &now.values(app, sweep).await?))
+    Ok(now.caveats(sweep, &now.load_values(app, sweep).await?))
 }
 
 impl SweepSnapshot {

@@ -99,7 +99,7 @@ impl SweepSnapshot {
         })
     }
 
-    pub(super) fn queued(&self) -> usize {
+    pub(super) fn count_queued(&self) -> usize {
         let open = (0..).zip(&self.phases).filter(|(_, phase)| **phase == TrialPhase::Open);
         open.filter(|(at, _)| self.trial_state(*at) == Some(TrialState::Queued)).count()
     }
@@ -121,7 +121,11 @@ impl SweepSnapshot {
     }
 
     /// By position. Without an objective no trial has a value.
-    pub async fn values(&self, app: &Services, sweep: &SweepSettings) -> ReconcileResult<Vec<TrialValue>> {
+    pub async fn load_values(
+        &self,
+        app: &Services,
+        sweep: &SweepSettings,
+    ) -> ReconcileResult<Vec<TrialValue>> {
         let Some(metric) = ObjectiveMetric::of(self, sweep) else {
             return Ok(vec![TrialValue::default(); self.runs.len()]);
         };
@@ -131,7 +135,7 @@ impl SweepSnapshot {
             summaries
                 .map(|(run, summary)| {
                     Ok(TrialValue {
-                        score: metric.value(history, *run, summary)?,
+                        score: metric.compute_value(history, *run, summary)?,
                         last: summary.map(|summary| summary.last),
                         reports: summary.map_or(0, |summary| summary.count),
                     })
@@ -157,13 +161,13 @@ impl SweepSnapshot {
     }
 
     /// The metrics that the first completed trials have logged.
-    async fn logged_names(&self, app: &Services) -> ReconcileResult<BTreeSet<String>> {
+    async fn load_logged_names(&self, app: &Services) -> ReconcileResult<BTreeSet<String>> {
         let workspace = self.workspace.clone();
         let runs = Vec::from_iter(self.completed().take(SILENT_TRIALS));
         history::query(app, move |history| {
             let mut items = Vec::new();
             for run in runs {
-                items.extend(history.tracked(&workspace, ItemKind::Run, &job_run_id(run, 0))?);
+                items.extend(history.find_tracked(&workspace, ItemKind::Run, &job_run_id(run, 0))?);
             }
             Ok(history
                 .with_values(items)?
@@ -176,21 +180,22 @@ impl SweepSnapshot {
     }
 
     /// Says what to do if trials have completed, and none has a value.
-    pub async fn lack(
+    pub async fn explain_missing_values(
         &self,
         app: &Services,
         sweep: &SweepSettings,
         values: &[TrialValue],
     ) -> ReconcileResult<Option<String>> {
-        let lacks = self.completed().next().is_some() && values.iter().all(|value| value.score.is_none());
-        let Some(metric) = sweep.metric.as_ref().filter(|_| lacks) else { return Ok(None) };
+        let is_missing =
+            self.completed().next().is_some() && values.iter().all(|value| value.score.is_none());
+        let Some(metric) = sweep.metric.as_ref().filter(|_| is_missing) else { return Ok(None) };
         if values.iter().any(|value| value.reports > 0) {
             let which = if sweep.rules.score == TrialScore::Last { "each trial's last" } else { "each" };
             return Ok(Some(format!(
                 "{which} value of `{metric}` is NaN or infinite; see whether training diverges, and narrow the search space"
             )));
         }
-        let names = self.logged_names(app).await?;
+        let names = self.load_logged_names(app).await?;
         let named: Vec<String> =
             names.iter().take(NAMED_METRICS).map(|name| format!("`{name:.60}`")).collect();
         let more = if names.len() > NAMED_METRICS { " and more" } else { "" };
@@ -227,30 +232,30 @@ impl ObjectiveMetric {
     }
 
     fn summaries(&self, history: &RunHistory, runs: &[RunId]) -> ReconcileResult<Vec<Option<PointSummary>>> {
-        Ok(history.metric_of_jobs(&self.workspace, runs, &self.name)?)
+        Ok(history.load_job_metrics(&self.workspace, runs, &self.name)?)
     }
 
     /// The step at which a trial has logged its score.
-    pub fn step_of(&self, history: &RunHistory, run: RunId, score: f64) -> ReconcileResult<Option<i64>> {
-        let mut points = self.points(history, run)?.into_iter().filter(|point| point.value == score);
+    pub fn find_step(&self, history: &RunHistory, run: RunId, score: f64) -> ReconcileResult<Option<i64>> {
+        let mut points = self.load_points(history, run)?.into_iter().filter(|point| point.value == score);
         let point = if self.score == TrialScore::Last { points.next_back() } else { points.next() };
         Ok(point.map(|point| point.step))
     }
 
     /// By step. History leaves out the points that a later attempt has repeated.
-    fn points(&self, history: &RunHistory, run: RunId) -> ReconcileResult<Vec<LoggedPoint>> {
-        let Some(item) = history.tracked(&self.workspace, ItemKind::Run, &job_run_id(run, 0))? else {
+    fn load_points(&self, history: &RunHistory, run: RunId) -> ReconcileResult<Vec<LoggedPoint>> {
+        let Some(item) = history.find_tracked(&self.workspace, ItemKind::Run, &job_run_id(run, 0))? else {
             return Ok(Vec::new());
         };
-        Ok(history.points(&item, &self.name, false)?.into_iter().map(|(point, _)| point).collect())
+        Ok(history.load_points(&item, &self.name, false)?.into_iter().map(|(point, _)| point).collect())
     }
 
     fn curve(&self, history: &RunHistory, run: RunId) -> ReconcileResult<Curve> {
-        Ok(Curve::new(self.goal, self.points(history, run)?.iter().map(|point| point.value)))
+        Ok(Curve::new(self.goal, self.load_points(history, run)?.iter().map(|point| point.value)))
     }
 
     /// The same as the score of the curve, mostly without reading it.
-    fn value(
+    fn compute_value(
         &self,
         history: &RunHistory,
         run: RunId,
@@ -287,10 +292,10 @@ impl TrialCurves {
     ) -> ReconcileResult<()> {
         let Some(metric) = ObjectiveMetric::of(now, sweep) else { return Ok(()) };
         if !self.is_checked && now.completed().nth(SILENT_TRIALS - 1).is_some() {
-            let names = now.logged_names(app).await?;
+            let names = now.load_logged_names(app).await?;
             self.is_misnamed = !names.is_empty()
                 && !names.contains(&metric.name)
-                && now.values(app, sweep).await?.iter().all(|value| value.reports == 0);
+                && now.load_values(app, sweep).await?.iter().all(|value| value.reports == 0);
             self.is_checked = !self.is_misnamed;
         }
         let has_policy = sweep.rules.policy.is_some();
@@ -311,13 +316,13 @@ impl TrialCurves {
         }
         let read = history::query(app, move |history| {
             let mut read = Vec::new();
-            for ((run, (at, ended, former)), summary) in
+            for ((run, (at, ended, previous)), summary) in
                 runs.iter().zip(due).zip(metric.summaries(history, &runs)?)
             {
                 let curve = match summary {
-                    _ if summary == former => None,
+                    _ if summary == previous => None,
                     _ if has_policy => Some(metric.curve(history, *run)?),
-                    _ => Some(Curve::new(metric.goal, metric.value(history, *run, summary)?)),
+                    _ => Some(Curve::new(metric.goal, metric.compute_value(history, *run, summary)?)),
                 };
                 read.push((at, (ended, summary), curve));
             }

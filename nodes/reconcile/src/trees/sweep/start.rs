@@ -2,8 +2,8 @@
 
 use super::facts::SweepSnapshot;
 use crate::error::{ReconcileResult, internal};
-use crate::services::blocking;
-use crate::trees::freshness::{FreshnessCheck, mapped_environment};
+use crate::services::run_blocking;
+use crate::trees::freshness::{FreshnessCheck, resolve_environment};
 use crate::trees::pipeline::{OpenPipeline, send};
 use crate::trees::reuse::{self, EarlierStep, ReuseVerdict};
 use crate::trees::step;
@@ -72,7 +72,8 @@ impl TrialStarter {
         let points: Vec<Value> = if sweep.sampling == Sampling::Bayesian {
             new.truncate(BAYESIAN_AT_ONCE);
             let mut trials = outcomes(sweep, now, curves);
-            let mut earlier = admitted.earlier_points(parent, check, &now.state, &trials).await?.into_iter();
+            let mut earlier =
+                admitted.find_earlier_points(parent, check, &now.state, &trials).await?.into_iter();
             let positions = new.clone();
             let propose = move || {
                 let point = |at| {
@@ -82,14 +83,14 @@ impl TrialStarter {
                 };
                 ReconcileResult::Ok(positions.into_iter().map(point).collect())
             };
-            blocking(propose).await?
+            run_blocking(propose).await?
         } else {
             new.truncate(AT_ONCE);
             let sampler = self.sampler.insert(sampler);
             new.iter().map(|at| sampler.propose(*at, &[])).collect()
         };
         let submit = |(at, point)| async move {
-            send(parent.app, admitted.trial(parent, check, sweep, &now.state, at, point).await?).await
+            send(parent.app, admitted.build_trial(parent, check, sweep, &now.state, at, point).await?).await
         };
         join_all(new.into_iter().zip(points).map(submit)).await.into_iter().collect()
     }
@@ -117,25 +118,25 @@ impl AdmittedTrial {
         let mut job = planned.job.clone();
         job.display_name = None;
         let submissions = Submissions::new(&app.admission, &parent.owner, SubmitPurpose::Run);
-        let name = step::unused_name(state, &parent.submit, &planned.name);
+        let name = step::pick_unused_name(state, &parent.submit, &planned.name);
         let AdmittedCommand { job, pinned, .. } =
             step::admit_below(&submissions, &parent.submit, &name, job).await?;
-        let why_never = reuse::why_never(app, planned, &job, &pinned).await?;
+        let why_never = reuse::explain_never_reused(app, planned, &job, &pinned).await?;
         let secrets = Vec::from_iter(
             pinned.secrets().iter().map(|name| state.secrets().get(workspace, name).map(|secret| secret.set)),
         );
-        let circumstances = json!([workspace, mapped_environment(app, &pinned.environment), secrets]);
+        let circumstances = json!([workspace, resolve_environment(app, &pinned.environment), secrets]);
         let objective = json!([sweep.metric, sweep.rules.goal]);
         Ok(AdmittedTrial {
             at: Instant::now(),
-            family: reuse::mark(json!([
+            family: reuse::cache_key(json!([
                 circumstances,
-                reuse::content(&job.submit.body, &job.settings)?,
+                reuse::flatten_content(&job.submit.body, &job.settings)?,
                 sweep.space,
                 sweep.seed,
                 objective
             ])),
-            policy: reuse::mark(json!([objective, sweep.rules.policy])),
+            policy: reuse::cache_key(json!([objective, sweep.rules.policy])),
             job,
             pinned,
             circumstances,
@@ -155,7 +156,7 @@ impl AdmittedTrial {
     }
 
     /// The points of the same search with other limits whose results are fresh, oldest first. A Bayesian sweep begins with these.
-    async fn earlier_points(
+    async fn find_earlier_points(
         &self,
         parent: &OpenPipeline<'_>,
         check: &FreshnessCheck<'_>,
@@ -174,12 +175,12 @@ impl AdmittedTrial {
             .filter_map(|run| Some((run, state.trees().trial(run)?.values.parse::<Value>().ok()?)))
             .filter(|(_, point)| !seen.contains(point))
             .unzip();
-        let stale = Box::pin(check.why_stale(&self.job, &self.pinned, runs)).await?;
+        let stale = Box::pin(check.explain_stale(&self.job, &self.pinned, runs)).await?;
         let fresh = points.into_iter().zip(stale).filter_map(|(point, why)| why.is_none().then_some(point));
         Ok(fresh.rev().filter(|point| seen.insert(point.clone())).collect())
     }
 
-    async fn trial(
+    async fn build_trial(
         &self,
         parent: &OpenPipeline<'_>,
         check: &FreshnessCheck<'_>,
@@ -189,7 +190,7 @@ impl AdmittedTrial {
         point: Value,
     ) -> ReconcileResult<TreeCommand> {
         let mut job = self.job.clone();
-        job.submit.name = step::unused_name(state, &parent.submit, &(position + 1).to_string());
+        job.submit.name = step::pick_unused_name(state, &parent.submit, &(position + 1).to_string());
         let mut command = self.pinned.clone();
         for (name, value) in SweepSettings::inputs(&point) {
             command.inputs.insert(name.clone(), JobInput::Literal(value));
@@ -202,13 +203,15 @@ impl AdmittedTrial {
         let mut result = None;
         record.why_run.clone_from(&self.why_never);
         if self.why_never.is_none() {
-            let same =
-                reuse::mark(json!([self.circumstances, reuse::content(&job.submit.body, &job.settings)?]));
+            let same = reuse::cache_key(json!([
+                self.circumstances,
+                reuse::flatten_content(&job.submit.body, &job.settings)?
+            ]));
             record.marks.push(same);
             record.marks.extend(sweep.rules.policy.map(|_| self.policy));
             record.marks.extend((sweep.sampling == Sampling::Bayesian).then_some(self.family));
             if !parent.plan.force_rerun {
-                result = self.earlier_result(check, state, same, &mut record).await?;
+                result = self.find_earlier_result(check, state, same, &mut record).await?;
             }
         }
         if result.is_some() {
@@ -217,7 +220,7 @@ impl AdmittedTrial {
         Ok(TreeCommand::Step { parent: parent.id, job, record, result })
     }
 
-    async fn earlier_result(
+    async fn find_earlier_result(
         &self,
         check: &FreshnessCheck<'_>,
         state: &State,

@@ -7,12 +7,12 @@ use serde_json::{Map, Value};
 
 use super::requirements::Requirements;
 use super::{CondaFile, EnvironmentRef, InlineEnvironment};
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::Field;
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::CommandJob;
-use crate::load::read_source;
-use crate::source_map::SourceMap;
-use crate::tree::parse_yaml;
+use crate::reader::fields::Field;
+use crate::reader::load::read_source;
+use crate::reader::source_map::SourceMap;
+use crate::reader::tree::parse_yaml;
 
 /// The environment of a conda file in `folder`.
 pub(super) fn read(root: &Field<'_>, folder: &Path) -> Result<InlineEnvironment, SpecError> {
@@ -121,8 +121,8 @@ mod tests {
     fn a_conda_file_that_is_missing_is_told_and_one_that_is_wrong_is_refused() {
         let (mut missing, folder) = job(JOB, None);
         let before = missing.clone();
-        let told = missing.include_conda_file(folder.path()).unwrap().expect("a reason").to_string();
-        assert!(told.contains("job.yml:4:3: environment.conda_file: `"), "{told}");
+        let message = missing.include_conda_file(folder.path()).unwrap().expect("a reason").to_string();
+        assert!(message.contains("job.yml:4:3: environment.conda_file: `"), "{message}");
         assert_eq!(missing, before);
         let (mut wrong, folder) = job(JOB, Some("dependencies: [{pip: [-r none.txt]}]\n"));
         let refused = wrong.include_conda_file(folder.path()).unwrap_err().to_string();

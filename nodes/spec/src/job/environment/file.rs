@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{Build, InlineEnvironment, conda, project, requirements};
-use crate::data_path::DataPath;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields};
-use crate::load::read_source;
-use crate::source::SourceText;
-use crate::tree::{Value, parse_yaml};
+use crate::addresses::data_path::DataPath;
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::reader::fields::{Field, Fields};
+use crate::reader::load::read_source;
+use crate::reader::source::SourceText;
+use crate::reader::tree::{Value, parse_yaml};
 
 /// Reads the definition of an environment. Its relative paths start at the file's folder.
 ///
@@ -44,7 +44,7 @@ fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEn
     match path.file_name().and_then(|name| name.to_str()) {
         Some("pyproject.toml" | "uv.lock") => return project::read(beside),
         Some(name) if name.starts_with("Dockerfile") || name.starts_with("Containerfile") => {
-            let path = Some(DataPath::parse(".").rebased(folder));
+            let path = Some(DataPath::parse(".").rebase(folder));
             let build = Some(Build { path, dockerfile_path: Some(name.to_owned()) });
             return Ok(InlineEnvironment { build, ..InlineEnvironment::default() });
         }
@@ -79,7 +79,7 @@ mod tests {
     use serde_json::json;
 
     /// The environment in the first file, or the error without the folder's path.
-    fn environment(files: &[(&str, &str)]) -> Result<serde_json::Value, String> {
+    fn load_environment(files: &[(&str, &str)]) -> Result<serde_json::Value, String> {
         let folder = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let path = folder.path().join(name);
@@ -95,7 +95,7 @@ mod tests {
     fn a_list_of_packages_becomes_a_conda_file() {
         let requirements = "# what training needs\nnumpy==2.1.0  # fixed\n\n-r more/extra.txt\n--extra-index-url \
                             https://h/simple\npandas \\\n  >=2\n-e git+https://h/x.git#egg=x\n";
-        let found = environment(&[
+        let found = load_environment(&[
             ("requirements.txt", requirements),
             ("more/extra.txt", "-r ../requirements.txt\n-c pins.txt\nrich\n"),
             ("more/pins.txt", "idna==3\n"),
@@ -116,11 +116,11 @@ mod tests {
     #[test]
     fn local_packages_are_refused_with_their_line() {
         for line in ["-e .", "./wheels/a.whl", "a @ file:///a", "../lib", "a.whl", "--find-links wheels"] {
-            let error = environment(&[("requirements.txt", &format!("numpy\n{line}\n"))]).unwrap_err();
+            let error = load_environment(&[("requirements.txt", &format!("numpy\n{line}\n"))]).unwrap_err();
             assert!(error.starts_with("requirements.txt:2:1: "), "{error}");
             assert!(error.contains(&format!("`{line}`")) && error.contains("`code`"), "{error}");
         }
-        let missing = environment(&[("requirements.txt", "-r other.txt\n")]).unwrap_err();
+        let missing = load_environment(&[("requirements.txt", "-r other.txt\n")]).unwrap_err();
         assert!(missing.starts_with("requirements.txt:1:1: `other.txt` cannot be read"), "{missing}");
     }
 
@@ -128,11 +128,12 @@ mod tests {
     fn a_conda_file_is_read_with_the_lists_that_it_names() {
         let conda = "name: sk\nchannels: [conda-forge]\ndependencies:\n  - python=3.10\n  - pip:\n    - -r requirements.txt\n    \
                      - rich\n";
-        let found = environment(&[("conda.yml", conda), ("requirements.txt", "numpy\n")]);
+        let found = load_environment(&[("conda.yml", conda), ("requirements.txt", "numpy\n")]);
         let dependencies = json!(["python=3.10", {"pip": ["numpy", "rich"]}]);
         let expected = json!({"name": "sk", "channels": ["conda-forge"], "dependencies": dependencies});
         assert_eq!(found, Ok(json!({"conda_file": expected})));
-        let local = environment(&[("conda.yml", &conda.replace("-r requirements.txt", "-e ."))]).unwrap_err();
+        let local =
+            load_environment(&[("conda.yml", &conda.replace("-r requirements.txt", "-e ."))]).unwrap_err();
         assert!(local.starts_with("conda.yml:6:7: dependencies[1].pip[0]: `-e .` "), "{local}");
     }
 
@@ -146,10 +147,10 @@ mod tests {
         for first in ["pyproject.toml", "uv.lock"] {
             let mut files = [("pyproject.toml", project), ("uv.lock", lock)];
             files.sort_by_key(|(name, _)| *name != first);
-            assert_eq!(environment(&files), Ok(expected.clone()));
+            assert_eq!(load_environment(&files), Ok(expected.clone()));
         }
         let member = lock.replace("virtual = \".\"", "editable = \"../lib\"");
-        let refused = environment(&[("pyproject.toml", project), ("uv.lock", &member)]).unwrap_err();
+        let refused = load_environment(&[("pyproject.toml", project), ("uv.lock", &member)]).unwrap_err();
         assert!(refused.starts_with("uv.lock: ") && refused.contains("`../lib`"), "{refused}");
     }
 
@@ -158,11 +159,14 @@ mod tests {
         let project =
             "[project]\nname = \"train\"\nrequires-python = \">=3.10, <4\"\ndependencies = [\"numpy>=2\"]\n";
         let expected = json!({"project": {"pyproject": project}, "files": {".python-version": "3.12"}});
-        assert_eq!(environment(&[("pyproject.toml", project), (".python-version", "3.12")]), Ok(expected));
+        assert_eq!(
+            load_environment(&[("pyproject.toml", project), (".python-version", "3.12")]),
+            Ok(expected)
+        );
         for other in
             ["[tool.other]\nname = \"x\"\n", "[project]\nname = \"x\"\ndynamic = [\"dependencies\"]\n"]
         {
-            let refused = environment(&[("pyproject.toml", other)]).unwrap_err();
+            let refused = load_environment(&[("pyproject.toml", other)]).unwrap_err();
             assert!(refused.contains("`uv lock`"), "{refused}");
         }
     }

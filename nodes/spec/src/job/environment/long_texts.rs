@@ -1,8 +1,8 @@
 //! The files of an environment that are too long to be part of a job. They are uploaded, and the job has their addresses.
 
 use super::InlineEnvironment;
-use crate::credentials::credentials;
-use crate::data_path::DataPath;
+use crate::addresses::credentials::credentials;
+use crate::addresses::data_path::DataPath;
 
 /// A longer lock file or list of packages is uploaded, because the server limits the size of a job.
 pub(super) const MAX_BYTES: usize = 32 << 10;

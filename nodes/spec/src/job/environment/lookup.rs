@@ -1,7 +1,7 @@
 //! The names by which an environment is looked up and shown, and the tools that it needs.
 
 use super::{CondaFile, EnvironmentRef, InlineEnvironment};
-use crate::nearest::nearest;
+use crate::diagnostics::suggestion::nearest;
 
 impl EnvironmentRef {
     /// The version that was added last.
@@ -83,7 +83,7 @@ impl EnvironmentRef {
             }
             EnvironmentRef::Inline(environment) => {
                 let InlineEnvironment { name, version, image, conda_file, .. } = environment.as_ref();
-                for image in image.iter().flat_map(|image| [image.as_str(), untagged(image)]) {
+                for image in image.iter().flat_map(|image| [image.as_str(), strip_tag(image)]) {
                     let short = image.strip_prefix("docker.io/").unwrap_or(image);
                     let short = short.strip_prefix("library/").unwrap_or(short);
                     keys.extend([image.to_owned(), short.to_owned()]);
@@ -131,7 +131,7 @@ fn split_reference(written: &str) -> (&str, Option<String>) {
 }
 
 /// Removes the tag and the digest from an image name, but not the port of its registry.
-fn untagged(image: &str) -> &str {
+fn strip_tag(image: &str) -> &str {
     let image = image.split_once('@').map_or(image, |(image, _)| image);
     match image.rsplit_once(':') {
         Some((name, tag)) if !tag.contains('/') => name,

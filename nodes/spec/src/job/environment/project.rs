@@ -8,9 +8,9 @@ use toml::{Table, Value};
 
 use super::requirements::{RELATIVE_INDEX, is_relative};
 use super::{InlineEnvironment, PythonProject};
-use crate::error::{ErrorLocation, SpecError, SpecProblem};
-use crate::load::read_source;
-use crate::source::SourceText;
+use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::reader::load::read_source;
+use crate::reader::source::SourceText;
 
 /// What to do about a project whose packages only `uv` can tell.
 const LOCK: &str = "run `uv lock` beside it, and submit again";
@@ -21,7 +21,7 @@ const FURTHER_FILES: [&str; 2] = [".python-version", "uv.toml"];
 /// The environment of the project in `folder`.
 pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
     let project = read_source(&folder.join("pyproject.toml"))?;
-    let whole = table(&project)?;
+    let whole = parse_table(&project)?;
     let dependencies = whole.get("project").and_then(|project| project.get("dependencies")?.as_array());
     if dependencies.is_none() && whole.get("tool").is_some_and(|tool| tool.get("poetry").is_some()) {
         let what = "its packages are in Poetry's own table; run `poetry export -o requirements.txt`, and name that file";
@@ -36,7 +36,7 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
     for name in FURTHER_FILES.into_iter().filter(|name| folder.join(name).exists()) {
         let source = read_source(&folder.join(name))?;
         if name == "uv.toml" && !lock.exists() {
-            check_indexes(&source, Some(&table(&source)?))?;
+            check_indexes(&source, Some(&parse_table(&source)?))?;
         }
         files.insert(name.to_owned(), source.text.clone());
     }
@@ -49,7 +49,7 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
     }
     let lock = read_source(&lock)?;
     check_sources(&lock)?;
-    let locked = table(&lock)?;
+    let locked = parse_table(&lock)?;
     if let Some(line) =
         dependencies.into_iter().flatten().filter_map(Value::as_str).find(|line| !is_locked(line, &locked))
     {
@@ -64,28 +64,27 @@ fn is_locked(dependency: &str, lock: &Table) -> bool {
     let plain = |name: &str| name.to_lowercase().replace(['_', '.'], "-");
     // uv compares versions as numbers: 2023.07.0 is 2023.7.
     let limit = |text: &str| {
-        let (operator, version) =
-            text.split_at(text.find(|letter: char| letter.is_ascii_digit()).unwrap_or(0));
+        let (operator, version) = text.split_at(text.find(|c: char| c.is_ascii_digit()).unwrap_or(0));
         let numbers: Vec<&str> = version.split('.').map(|number| number.trim_start_matches('0')).collect();
         format!("{operator}{}", numbers.join(".").trim_end_matches('.'))
     };
     let limits = |text: &str| {
         text.replace(' ', "").split(',').filter(|one| !one.is_empty()).map(limit).collect::<BTreeSet<_>>()
     };
-    let end = dependency.find(|letter: char| !letter.is_alphanumeric() && !"-_.".contains(letter));
+    let end = dependency.find(|c: char| !c.is_alphanumeric() && !"-_.".contains(c));
     let (name, rest) = dependency.split_at(end.unwrap_or(dependency.len()));
-    let is_plain = rest.chars().all(|letter| letter.is_ascii_digit() || " .,<>=!~*".contains(letter));
+    let is_plain = rest.chars().all(|c| c.is_ascii_digit() || " .,<>=!~*".contains(c));
     let mut packages = lock.get("package").and_then(Value::as_array).into_iter().flatten();
     let is_project = |package: &&Value| {
         let source = package.get("source").and_then(Value::as_table);
         source.is_some_and(|source| source.values().any(|place| place.as_str() == Some(".")))
     };
     let Some(project) = packages.find(is_project) else { return true };
-    let asked = project.get("metadata").and_then(|metadata| metadata.get("requires-dist")?.as_array());
-    asked.into_iter().flatten().any(|asked| {
-        let text = |key: &str| asked.get(key).and_then(Value::as_str).unwrap_or_default();
+    let requirements = project.get("metadata").and_then(|metadata| metadata.get("requires-dist")?.as_array());
+    requirements.into_iter().flatten().any(|requirement| {
+        let text = |key: &str| requirement.get(key).and_then(Value::as_str).unwrap_or_default();
         // A package from a source of its own has no limits there.
-        let has_source = ["git", "url", "path"].iter().any(|key| asked.get(key).is_some());
+        let has_source = ["git", "url", "path"].iter().any(|key| requirement.get(key).is_some());
         plain(text("name")) == plain(name)
             && (!is_plain || has_source || limits(text("specifier")) == limits(rest))
     })
@@ -94,7 +93,7 @@ fn is_locked(dependency: &str, lock: &Table) -> bool {
 /// Refuses packages in other local folders, which a node does not have. The project itself is installed from the job's
 /// `code`.
 fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
-    let lock_table = table(lock)?;
+    let lock_table = parse_table(lock)?;
     let packages = lock_table.get("package").and_then(Value::as_array).into_iter().flatten();
     for package in packages {
         let Some(source) = package.get("source").and_then(Value::as_table) else { continue };
@@ -147,7 +146,7 @@ fn check_unlocked(source: &SourceText, whole: &Table) -> Result<(), SpecError> {
     Ok(())
 }
 
-fn table(source: &Arc<SourceText>) -> Result<Table, SpecError> {
+fn parse_table(source: &Arc<SourceText>) -> Result<Table, SpecError> {
     source.text.parse().map_err(|error: toml::de::Error| {
         let problem = SpecProblem::Malformed { what: error.message().to_owned() };
         match error.span() {
@@ -178,8 +177,9 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             std::fs::write(folder.path().join("pyproject.toml"), pyproject).unwrap();
             std::fs::write(folder.path().join("uv.lock"), lock).unwrap();
-            let said = read(folder.path()).map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
-            assert!(said.contains(expected), "{pyproject}: {said}");
+            let message =
+                read(folder.path()).map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
+            assert!(message.contains(expected), "{pyproject}: {message}");
         }
     }
 }

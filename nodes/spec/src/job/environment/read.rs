@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::{CondaFile, EnvironmentRef, InlineEnvironment, PythonProject, file};
-use crate::data_path::DataPath;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::Field;
+use crate::addresses::data_path::DataPath;
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::output::read_version;
 use crate::keys::types::{KeyType, between};
 use crate::keys::{DeclaredKeys, JobKey, KeyMap, KeyShape};
-use crate::tree::Value;
+use crate::reader::fields::Field;
+use crate::reader::tree::Value;
 
 const FORMS: &str = "a map, or a reference such as `azureml:name:version`, `azureml:name@label`, \
                      `azureml://registries/...`, `file:./environment.yml` or `file:./requirements.txt`";
@@ -30,11 +30,11 @@ impl EnvironmentRef {
         if written.strip_prefix("azureml:").is_some_and(|rest| !rest.is_empty()) {
             return Ok(EnvironmentRef::Reference(written.clone()));
         }
-        let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '@');
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '@');
         let nearest = if folder.is_some_and(|folder| folder.join(written).is_file()) {
             Some(format!("file:{written}"))
         } else {
-            (!written.is_empty() && written.chars().all(word)).then(|| format!("azureml:{written}"))
+            (!written.is_empty() && written.chars().all(is_name_char)).then(|| format!("azureml:{written}"))
         };
         let found = field.node.value.describe();
         Err(field.error(SpecProblem::Invalid { expected: FORMS.to_owned(), found, nearest }))
@@ -70,10 +70,10 @@ pub(super) fn version_as_written(field: &Field<'_>) -> Result<String, SpecError>
 }
 
 pub(super) fn path(field: &Field<'_>) -> Result<DataPath, SpecError> {
-    Ok(DataPath::parse(&field.text()?).rebased(field.folder.unwrap_or(Path::new(""))))
+    Ok(DataPath::parse(&field.text()?).rebase(field.folder.unwrap_or(Path::new(""))))
 }
 
-pub(super) fn conda_file(field: &Field<'_>) -> Result<CondaFile, SpecError> {
+pub(super) fn parse_conda_file(field: &Field<'_>) -> Result<CondaFile, SpecError> {
     match (&field.node.value, field.node.to_json()) {
         (Value::Text(_), _) => path(field).map(CondaFile::Path),
         (_, serde_json::Value::Object(content)) => Ok(CondaFile::Inline(content)),
@@ -81,8 +81,8 @@ pub(super) fn conda_file(field: &Field<'_>) -> Result<CondaFile, SpecError> {
     }
 }
 
-pub(super) fn operating_system(field: &Field<'_>) -> Result<String, SpecError> {
-    field.choice(&[("linux", "linux"), ("windows", "windows")], str::to_lowercase).map(str::to_owned)
+pub(super) fn parse_os(field: &Field<'_>) -> Result<String, SpecError> {
+    field.parse_choice(&[("linux", "linux"), ("windows", "windows")], str::to_lowercase).map(str::to_owned)
 }
 
 pub(super) const PROJECT: KeyType<PythonProject> =
@@ -107,10 +107,10 @@ fn project(field: &Field<'_>) -> Result<PythonProject, SpecError> {
 }
 
 pub(super) const FILES: KeyType<BTreeMap<String, String>> =
-    KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: files };
+    KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: parse_files };
 
 /// Nodes write these files into one folder, so their names are plain.
-fn files(field: &Field<'_>) -> Result<BTreeMap<String, String>, SpecError> {
+fn parse_files(field: &Field<'_>) -> Result<BTreeMap<String, String>, SpecError> {
     let file = |(name, text): (&str, Field<'_>)| {
         let is_plain = name.chars().all(|one| one.is_ascii_alphanumeric() || "-_.".contains(one));
         if !is_plain || name.trim_matches('.').is_empty() || name.len() > 100 {
@@ -124,7 +124,7 @@ fn files(field: &Field<'_>) -> Result<BTreeMap<String, String>, SpecError> {
 }
 
 pub(super) const INFERENCE_CONFIG: KeyType<serde_json::Value> =
-    KeyType { shape: KeyShape::Keys(ROUTES), read: routes };
+    KeyType { shape: KeyShape::Keys(ROUTES), read: parse_routes };
 
 const ROUTES: &KeyMap = &KeyMap::new(&[&[
     JobKey::new("liveness_route", KeyShape::Keys(ROUTE), "Answers while the server is alive.").required(true),
@@ -136,7 +136,7 @@ const ROUTE: &KeyMap = &KeyMap::new(&[&[
     JobKey::new("path", KeyShape::Text, "The path in the URL.").required(true),
 ]]);
 
-fn routes(field: &Field<'_>) -> Result<serde_json::Value, SpecError> {
+fn parse_routes(field: &Field<'_>) -> Result<serde_json::Value, SpecError> {
     let fields = field.read_declared(ROUTES)?;
     for key in ROUTES.names() {
         let route = fields.required(key)?.read_declared(ROUTE)?;

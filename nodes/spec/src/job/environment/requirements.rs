@@ -10,10 +10,10 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::{CondaFile, InlineEnvironment, long_texts};
-use crate::credentials::credentials;
-use crate::error::{SpecError, SpecProblem};
-use crate::load::read_source;
-use crate::source::SourceText;
+use crate::addresses::credentials::credentials;
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::reader::load::read_source;
+use crate::reader::source::SourceText;
 
 /// What ends a line for Python, and so for pip.
 const LINE_ENDS: [char; 10] =
@@ -60,7 +60,7 @@ impl<'a> Requirements<'a> {
             return Ok(());
         }
         let folder = path.parent().unwrap_or(Path::new(""));
-        for (place, line) in joined_lines(&source.text) {
+        for (place, line) in join_lines(&source.text) {
             let refuse = |what| SpecError::within(source, place.clone(), SpecProblem::LocalPath { what });
             self.add(&line, folder, &refuse)?;
         }
@@ -145,7 +145,7 @@ impl<'a> Requirements<'a> {
 }
 
 /// The lines with their places in the text. A backslash joins a line that is no comment with the next one.
-fn joined_lines(text: &str) -> Vec<(Range<usize>, String)> {
+fn join_lines(text: &str) -> Vec<(Range<usize>, String)> {
     let mut lines: Vec<(Range<usize>, String)> = Vec::new();
     let mut rest = text.trim_start_matches('\u{feff}');
     let mut goes_on = false;

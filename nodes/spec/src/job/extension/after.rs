@@ -3,11 +3,11 @@
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use std::fmt;
 
-use crate::error::SpecError;
-use crate::fields::Field;
+use crate::diagnostics::error::SpecError;
 use crate::keys::types::KeyType;
 use crate::keys::{JobKey, KeyMap, KeyShape};
-use crate::tree::Value;
+use crate::reader::fields::Field;
+use crate::reader::tree::Value;
 
 /// A run that must end first. Written as the run's name if it must complete, else as a map.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,8 +28,8 @@ pub enum DependsOn {
 }
 
 impl DependsOn {
-    pub fn named(word: &str) -> Option<DependsOn> {
-        WORDS.iter().find(|(known, _)| *known == word).map(|(_, on)| *on)
+    pub fn named(name: &str) -> Option<DependsOn> {
+        KEYWORDS.iter().find(|(known, _)| *known == name).map(|(_, on)| *on)
     }
 }
 
@@ -72,7 +72,7 @@ const KEYS: &KeyMap = &KeyMap::new(&[&[
 .schema("JobAfterEnd")
 .description("A run that must end in a certain way.");
 
-const WORDS: [(&str, DependsOn); 3] =
+const KEYWORDS: [(&str, DependsOn); 3] =
     [("completed", DependsOn::Completed), ("failed", DependsOn::Failed), ("ended", DependsOn::Ended)];
 
 fn read(field: &Field<'_>) -> Result<After, SpecError> {
@@ -83,7 +83,7 @@ fn read(field: &Field<'_>) -> Result<After, SpecError> {
         }
         Value::Map(_) => {
             let fields = field.read_declared(KEYS)?;
-            let on = fields.read("on", |field| field.choice(&WORDS, str::to_lowercase))?;
+            let on = fields.read("on", |field| field.parse_choice(&KEYWORDS, str::to_lowercase))?;
             Ok(After { run: fields.required("run")?.name(NAME)?, on: on.unwrap_or_default() })
         }
         Value::Null | Value::List(_) => {

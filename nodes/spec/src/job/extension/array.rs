@@ -3,9 +3,9 @@
 use serde::Serialize;
 use tidegate_scheduler::sorting::CompactSort;
 
-use crate::error::SpecError;
-use crate::fields::Field;
-use crate::tree::Value;
+use crate::diagnostics::error::SpecError;
+use crate::reader::fields::Field;
+use crate::reader::tree::Value;
 
 /// What tells the elements of an array apart. Elements are numbered from 0 in both forms.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -54,7 +54,7 @@ impl ArrayElements {
     pub fn bounds(&self) -> Option<(u32, u32, u32)> {
         let Self::Indices(text) = self else { return None };
         let ranges = text.split(',').filter_map(range).map(|range| (range.first, range.last(), range.step));
-        ranges.reduce(|(least, most, step), (first, last, _)| (least.min(first), most.max(last), step))
+        ranges.reduce(|(min, max, step), (first, last, _)| (min.min(first), max.max(last), step))
     }
 
     /// The index and the value of an element. In a list the index is the element's number; in a range the value is the index.
@@ -90,7 +90,7 @@ impl ArrayIndices {
     }
 
     /// The number of the element with this index. The error is the array's indices, if it is none of them.
-    pub fn element(&self, index: u32) -> Result<u32, &str> {
+    pub fn find_element(&self, index: u32) -> Result<u32, &str> {
         let Some(text) = &self.0 else { return Ok(index) };
         let mut before = 0;
         for range in text.split(',').map_while(range) {

@@ -1,9 +1,9 @@
 //! The tasks of AutoML, with Azure's names of their metrics and algorithms.
 
-use crate::error::SpecError;
-use crate::fields::{Field, Fields};
+use crate::diagnostics::error::SpecError;
 use crate::pipeline::{not_yet, present};
-use crate::tree::shorten;
+use crate::reader::fields::{Field, Fields};
+use crate::reader::tree::shorten;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TableTask {
@@ -21,16 +21,16 @@ const FORECASTERS: &str = "light_gbm elastic_net exponential_smoothing seasonal_
                            xg_boost_regressor random_forest naive seasonal_average average knn gradient_boosting \
                            lasso_lars sgd decision_tree";
 /// Azure has these too.
-const LACKING: [&str; 3] = ["prophet", "tcn_forecaster", "arimax"];
-const USUAL: u32 = 6;
+const UNSUPPORTED: [&str; 3] = ["prophet", "tcn_forecaster", "arimax"];
+const DEFAULT_COUNT: u32 = 6;
 
 /// One of some words, in any of Azure's spellings, such as `LightGBM` and `light_gbm`.
-pub(super) fn word(field: &Field<'_>, known: &[&'static str]) -> Result<&'static str, SpecError> {
+pub(super) fn parse_keyword(field: &Field<'_>, known: &[&'static str]) -> Result<&'static str, SpecError> {
     let plain = |text: &str| text.to_lowercase().replace('_', "");
     let spelt = |written: &str| {
         known.iter().find(|name| plain(name) == plain(written)).map(|name| (*name).to_owned())
     };
-    field.choice(&Vec::from_iter(known.iter().map(|name| (*name, *name))), |written| {
+    field.parse_choice(&Vec::from_iter(known.iter().map(|name| (*name, *name))), |written| {
         spelt(written).unwrap_or_default()
     })
 }
@@ -44,7 +44,7 @@ impl TableTask {
             return Err(not_yet(field, format!("the task `{}`", shorten(&written)), advice));
         }
         let all = [TableTask::Classification, TableTask::Regression, TableTask::Forecasting];
-        field.choice(&all.map(|task| (task.name(), task)), str::to_lowercase)
+        field.parse_choice(&all.map(|task| (task.name(), task)), str::to_lowercase)
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -75,28 +75,28 @@ impl TableTask {
     }
 }
 
-/// The learners that the lists under `training` leave, at most `most`.
-pub(super) fn chosen(
+/// The learners that the lists under `training` leave, at most `max`.
+pub(super) fn choose_learners(
     own: &Fields<'_>,
     task: TableTask,
-    mut most: Option<u32>,
+    mut max: Option<u32>,
     warnings: &mut Vec<SpecError>,
 ) -> Result<Vec<&'static str>, SpecError> {
-    let (all, lacking) = match task {
+    let (all, unsupported) = match task {
         TableTask::Classification => (CLASSIFIERS, &[][..]),
         TableTask::Regression => (REGRESSORS, &[][..]),
-        TableTask::Forecasting => (FORECASTERS, &LACKING[..]),
+        TableTask::Forecasting => (FORECASTERS, &UNSUPPORTED[..]),
     };
     let mut learners: Vec<&str> = all.split_whitespace().collect();
-    let known = [&learners[..], lacking].concat();
+    let known = [&learners[..], unsupported].concat();
     if let Some(training) = present(own, "training") {
         for (key, stays) in [("allowed_training_algorithms", true), ("blocked_training_algorithms", false)] {
             let list = present(&Fields::of(&training)?, key).map_or(Ok(Vec::new()), |list| list.list())?;
-            let names = list.iter().map(|name| word(name, &known)).collect::<Result<Vec<_>, _>>()?;
+            let names = list.iter().map(|name| parse_keyword(name, &known)).collect::<Result<Vec<_>, _>>()?;
             learners.retain(|learner| names.is_empty() || names.contains(learner) == stays);
             for (field, name) in list.iter().zip(names).filter(|_| stays) {
-                most.get_or_insert(u32::MAX);
-                if lacking.contains(&name) {
+                max.get_or_insert(u32::MAX);
+                if unsupported.contains(&name) {
                     warnings.push(
                         field.contradiction(format!("`{name}` is not available here, and is left out")),
                     );
@@ -108,6 +108,6 @@ pub(super) fn chosen(
             return Err(training.contradiction(what));
         }
     }
-    learners.truncate(most.unwrap_or(USUAL) as usize);
+    learners.truncate(max.unwrap_or(DEFAULT_COUNT) as usize);
     Ok(learners)
 }

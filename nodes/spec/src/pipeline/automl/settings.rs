@@ -2,12 +2,12 @@
 
 use serde_json::{Map, Value, json};
 
-use super::learners::{TableTask, word};
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MapSchema};
-use crate::pipeline::search_space::number;
-use crate::pipeline::{entries_of, present};
-use crate::tree;
+use super::learners::{TableTask, parse_keyword};
+use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::pipeline::search_space::parse_number;
+use crate::pipeline::{present, read_entries};
+use crate::reader::fields::{Field, Fields, MapSchema};
+use crate::reader::tree;
 
 pub(super) const KEYS: &[&str] = &[
     "target_column_name",
@@ -117,15 +117,17 @@ pub(super) fn read(
         settings[key] = match key {
             "target_column_name" | "weight_column_name" => json!(field.name("the name of a column")?),
             "positive_label" if task == TableTask::Classification => json!(field.text()?),
-            "primary_metric" => json!(word(&field, task.metrics())?),
+            "primary_metric" => json!(parse_keyword(&field, task.metrics())?),
             "validation_data_size" | "test_data_size" => {
-                let share = Some(number(&field)?).filter(|share| (0.0..1.0).contains(share));
+                let share = Some(parse_number(&field)?).filter(|share| (0.0..1.0).contains(share));
                 json!(share.ok_or_else(|| field.invalid("a share of the rows, such as 0.2"))?)
             }
             "n_cross_validations" => auto_or_count(&field, 2)?,
             "cv_split_column_names" => names(&field)?,
-            "featurization" => featurization(&field.read_map(&FEATURIZATION)?, warnings)?,
-            "forecasting" if task == TableTask::Forecasting => forecasting(&field.read_map(&FORECASTING)?)?,
+            "featurization" => read_featurization(&field.read_map(&FEATURIZATION)?, warnings)?,
+            "forecasting" if task == TableTask::Forecasting => {
+                read_forecasting(&field.read_map(&FORECASTING)?)?
+            }
             "positive_label" | "forecasting" => {
                 return Err(
                     field.contradiction(format!("the task {} has no such setting; remove it", task.name()))
@@ -138,23 +140,27 @@ pub(super) fn read(
         own.required("forecasting")?;
     }
     own.read("log_verbosity", |field| {
-        word(field, &["not_set", "debug", "info", "warning", "error", "critical"])
+        parse_keyword(field, &["not_set", "debug", "info", "warning", "error", "critical"])
     })?;
     if let Some(training) = own.read("training", |field| field.read_map(&TRAINING))? {
         settings["explain"] = json!(training.read("enable_model_explainability", Field::boolean)?);
     }
     for (map, key, why) in IDLE {
         let is_off = |field: &Field<'_>| {
-            field.boolean().is_ok_and(|on| !on) || word(field, &["none", "non_distributed"]).is_ok()
+            field.boolean().is_ok_and(|on| !on) || parse_keyword(field, &["none", "non_distributed"]).is_ok()
         };
-        let found = entries_of(own, map)?.into_iter().find(|(name, field)| *name == key && !is_off(field));
+        let found = read_entries(own, map)?.into_iter().find(|(name, field)| *name == key && !is_off(field));
         warnings.extend(found.map(|(_, field)| field.error(SpecProblem::NoEffect { why })));
     }
     Ok(settings)
 }
 
-fn auto_or_count(field: &Field<'_>, least: u32) -> Result<Value, SpecError> {
-    if word(field, &["auto"]).is_ok() { Ok(json!("auto")) } else { field.count(least).map(Value::from) }
+fn auto_or_count(field: &Field<'_>, min: u32) -> Result<Value, SpecError> {
+    if parse_keyword(field, &["auto"]).is_ok() {
+        Ok(json!("auto"))
+    } else {
+        field.count(min).map(Value::from)
+    }
 }
 
 fn one_or_more<'a>(field: &Field<'a>) -> Vec<Field<'a>> {
@@ -165,23 +171,25 @@ fn names(field: &Field<'_>) -> Result<Value, SpecError> {
     one_or_more(field).iter().map(|name| name.name("the name of a column")).collect()
 }
 
-fn featurization(given: &Fields<'_>, warnings: &mut Vec<SpecError>) -> Result<Value, SpecError> {
+fn read_featurization(given: &Fields<'_>, warnings: &mut Vec<SpecError>) -> Result<Value, SpecError> {
     // Without quotes, YAML 1.1 reads `off` as false.
     let mode = |mode: &Field<'_>| match mode.node.value {
         tree::Value::Bool(false) => Ok("off"),
-        _ => word(mode, &["auto", "off", "custom"]),
+        _ => parse_keyword(mode, &["auto", "off", "custom"]),
     };
     let known: Vec<&str> = TRANSFORMERS.split_whitespace().collect();
     let blocked = present(given, "blocked_transformers").as_ref().map(one_or_more).unwrap_or_default();
-    let blocked = blocked.iter().map(|name| word(name, &known)).collect::<Result<Vec<_>, _>>()?;
+    let blocked = blocked.iter().map(|name| parse_keyword(name, &known)).collect::<Result<Vec<_>, _>>()?;
     let mut kinds = Map::new();
-    for (column, kind) in entries_of(given, "column_name_and_types")? {
-        let kind =
-            word(&kind, &["numeric", "categorical", "categorical_hash", "datetime", "text", "ignore"])?;
+    for (column, kind) in read_entries(given, "column_name_and_types")? {
+        let kind = parse_keyword(
+            &kind,
+            &["numeric", "categorical", "categorical_hash", "datetime", "text", "ignore"],
+        )?;
         kinds.insert(column.to_owned(), json!(kind.trim_end_matches("_hash")));
     }
     let mut imputers = Vec::new();
-    for (name, list) in entries_of(given, "transformer_params")? {
+    for (name, list) in read_entries(given, "transformer_params")? {
         if !name.eq_ignore_ascii_case("imputer") {
             warnings.push(list.error(SpecProblem::NoEffect { why: "only the `imputer` has settings" }));
             continue;
@@ -191,17 +199,17 @@ fn featurization(given: &Fields<'_>, warnings: &mut Vec<SpecError>) -> Result<Va
             let parameters = imputer.required("parameters")?.read_map(&IMPUTER)?;
             let strategies = ["mean", "median", "most_frequent", "constant", "ffill"];
             let mut checked = parameters.map.node.to_json();
-            checked["strategy"] = json!(word(&parameters.required("strategy")?, &strategies)?);
+            checked["strategy"] = json!(parse_keyword(&parameters.required("strategy")?, &strategies)?);
             imputers.push(json!({"fields": names(&imputer.required("fields")?)?, "parameters": checked}));
         }
     }
     Ok(json!({
         "mode": given.read("mode", mode)?, "blocked_transformers": blocked, "column_name_and_types": kinds, "imputers": imputers,
-        "date_order": given.read("date_order", |order| word(order, &["dmy", "mdy", "ymd"]))?,
+        "date_order": given.read("date_order", |order| parse_keyword(order, &["dmy", "mdy", "ymd"]))?,
     }))
 }
 
-fn forecasting(given: &Fields<'_>) -> Result<Value, SpecError> {
+fn read_forecasting(given: &Fields<'_>) -> Result<Value, SpecError> {
     given.required("time_column_name")?;
     let mut settings = json!({});
     for (key, field) in given.map.entries()?.into_iter().filter(|(key, _)| present(given, key).is_some()) {
@@ -212,7 +220,7 @@ fn forecasting(given: &Fields<'_>) -> Result<Value, SpecError> {
                 field.list()?.iter().map(|lag| lag.count(1)).collect::<Result<_, _>>()?
             }
             "target_aggregate_function" => {
-                let how = word(&field, &["none", "sum", "max", "min", "mean"])?;
+                let how = parse_keyword(&field, &["none", "sum", "max", "min", "mean"])?;
                 if how != "none" {
                     given.required("frequency")?;
                 }

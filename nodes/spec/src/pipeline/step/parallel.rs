@@ -4,16 +4,16 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{DEFAULTS, OF_STEP, STRUCTURE, StepDraft, output_kind};
-use crate::error::SpecError;
-use crate::fields::{Field, Fields};
+use crate::diagnostics::error::SpecError;
 use crate::job::{ArrayElements, DataKind, malformed};
 use crate::keys::JOB_KEYS;
-use crate::literal::Literal;
 use crate::pipeline::compile::{COMPONENT_KEYS, PipelineDraft, PlanCompiler};
 use crate::pipeline::expression::{InputValue, InputValues, ParentValues, StepPorts};
 use crate::pipeline::mini_batches::{self, MiniBatchTask, OUTPUTS, SETTINGS, SHARDS};
-use crate::pipeline::{entries_of, not_yet, present};
-use crate::tree::YamlNode;
+use crate::pipeline::{not_yet, present, read_entries};
+use crate::reader::fields::{Field, Fields};
+use crate::reader::tree::YamlNode;
+use crate::values::literal::Literal;
 
 /// The keys that both a parallel component and its step can have, beside [`SETTINGS`] and [`DEFAULTS`].
 const TASK: &[&str] = &["task", "input_data", "queue_settings"];
@@ -34,7 +34,7 @@ impl PlanCompiler<'_> {
         if let Some((key, field)) = step.map.entries()?.into_iter().find(|(key, _)| !known.contains(key)) {
             return Err(field.unknown_key(key, &known));
         }
-        for (name, output) in entries_of(step, "outputs")? {
+        for (name, output) in read_entries(step, "outputs")? {
             draft.outputs.insert(name.to_owned(), output_kind(&output, pipeline)?);
         }
         // The pool of a job is among its settings, where `--pool` overrides it.
@@ -62,7 +62,7 @@ impl PlanCompiler<'_> {
         let given = std::mem::take(&mut draft.inputs);
         draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
         draft.inputs = self.bind_inputs(&fields, caller.map(|(step, _)| (step, &given)))?;
-        draft.outputs = self.declared_outputs(&fields)?;
+        draft.outputs = self.read_outputs(&fields)?;
         draft.take(&fields, &keys, &ParentValues::default())?;
         let Some((step, pipeline)) = caller else { return self.split(component, draft) };
         let fields = self.lenient(step, &[STRUCTURE, &keys, OF_STEP].concat())?;
@@ -77,7 +77,7 @@ impl PlanCompiler<'_> {
         let task = shards.take_task(step)?;
         let given = shards.inputs.clone();
         let name = std::mem::take(&mut shards.inherited.name);
-        let mut merge = shards.merging(&task);
+        let mut merge = shards.build_merge_step(&task);
         (shards.inherited.name, merge.inherited.name) = match name.as_str() {
             "" => ("shards".to_owned(), "merge".to_owned()),
             _ => (format!("{name}-shards"), name),
@@ -103,13 +103,13 @@ impl StepDraft {
         let node = YamlNode::deserialize(&json!(self.job)).map_err(malformed)?;
         let task = MiniBatchTask::read(&Field::root(&node, step.source()), &self.inputs, &self.outputs);
         let task = task.map_err(|error| {
-            let key = self.origin.key_of(error.place().key.as_deref().unwrap_or_default());
+            let key = self.origin.map_key(error.place().key.as_deref().unwrap_or_default());
             SpecError::at_key(&key, error.problem().clone())
         })?;
         for (of_job, of_task) in
             [("code", "code"), ("environment", "environment"), ("command", "program_arguments")]
         {
-            self.origin.moved.push((of_job.to_owned(), self.origin.key_of(&format!("task.{of_task}"))));
+            self.origin.moved.push((of_job.to_owned(), self.origin.map_key(&format!("task.{of_task}"))));
             let value = self.job["task"][of_task].clone();
             if !value.is_null() {
                 self.job.insert(of_job.to_owned(), value);
@@ -123,7 +123,7 @@ impl StepDraft {
     }
 
     /// The step that merges takes the outputs. It has the same environment, which is known to have Python.
-    fn merging(&self, task: &MiniBatchTask) -> StepDraft {
+    fn build_merge_step(&self, task: &MiniBatchTask) -> StepDraft {
         let mut merge = StepDraft {
             job: self.job.clone(),
             origin: self.origin.clone(),
@@ -152,7 +152,7 @@ impl StepDraft {
         for (name, value) in
             self.job.get("environment_variables").and_then(Value::as_object).into_iter().flatten()
         {
-            let moved = value.as_str().map(|text| mini_batches::redirected(text, &self.outputs).into());
+            let moved = value.as_str().map(|text| mini_batches::redirect_outputs(text, &self.outputs).into());
             variables.insert(name.clone(), moved.unwrap_or_else(|| value.clone()));
         }
         self.job.insert("environment_variables".to_owned(), variables.into());

@@ -4,12 +4,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::StepDraft;
-use crate::error::{SpecError, SpecProblem};
-use crate::fields::Field;
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::{malformed, spark};
 use crate::pipeline::compile::PlanCompiler;
 use crate::pipeline::expression::{GivenSource, InputValue};
-use crate::tree::YamlNode;
+use crate::reader::fields::Field;
+use crate::reader::tree::YamlNode;
 
 impl StepDraft {
     /// The keys that the step and its component can have beyond those of a command.
@@ -19,11 +19,7 @@ impl StepDraft {
 }
 
 impl PlanCompiler<'_> {
-    pub(super) fn spark_as_command(
-        &mut self,
-        step: &Field<'_>,
-        draft: &mut StepDraft,
-    ) -> Result<(), SpecError> {
+    pub(super) fn convert_spark(&mut self, step: &Field<'_>, draft: &mut StepDraft) -> Result<(), SpecError> {
         // Azure ML demands a size of such a step, since a pipeline's pool cannot run Spark there.
         if draft.job.get("compute").and_then(Value::as_str).is_some_and(|pool| !pool.ends_with("serverless"))
             && let Some(Value::Object(resources)) = draft.job.get_mut("resources")
@@ -32,15 +28,15 @@ impl PlanCompiler<'_> {
             let problem = SpecProblem::NoEffect {
                 why: "the step runs in a pool; for this size give it `compute: serverless`",
             };
-            self.warn(SpecError::at_key(&draft.origin.key_of("resources.instance_type"), problem));
+            self.warn(SpecError::at_key(&draft.origin.map_key("resources.instance_type"), problem));
         }
         let node = YamlNode::deserialize(&json!(draft.job)).map_err(malformed)?;
-        let job = spark::command_job(&Field::root(&node, step.source())).map_err(|error| {
-            let key = draft.origin.key_of(error.place().key.as_deref().unwrap_or_default());
+        let job = spark::build_command_job(&Field::root(&node, step.source())).map_err(|error| {
+            let key = draft.origin.map_key(error.place().key.as_deref().unwrap_or_default());
             SpecError::at_key(&key, error.problem().clone())
         })?;
         draft.job = Field::root(&job, step.source()).object()?;
-        draft.origin.moved.push(("command".to_owned(), draft.origin.key_of("args")));
+        draft.origin.moved.push(("command".to_owned(), draft.origin.map_key("args")));
         for input in draft.inputs.values_mut() {
             if let InputValue::Data(data) = input {
                 data.mode.take_if(|mode| spark::is_direct(mode));

@@ -4,17 +4,17 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{OF_STEP, PROGRAM, SHARED, STRUCTURE, StepDraft, is_pipeline, output_kind};
-use crate::error::{SpecError, SpecProblem};
-use crate::expand::double_braces;
-use crate::fields::{Field, Fields, dotted};
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::malformed;
 use crate::keys::JOB_KEYS;
 use crate::pipeline::compile::{PipelineDraft, PlanCompiler};
 use crate::pipeline::expression::{InputValue, StepPorts, expressions};
 use crate::pipeline::keys::{SEARCH, SWEEP_KEYS};
 use crate::pipeline::sweep::SweepSettings;
-use crate::pipeline::{entries_of, instead, present};
-use crate::tree::{self, YamlNode, shorten};
+use crate::pipeline::{instead, present, read_entries};
+use crate::reader::fields::{Field, Fields, join_key_path};
+use crate::reader::tree::{self, YamlNode, shorten};
+use crate::values::expand::double_braces;
 
 /// The keys that only a sweep which is no step has.
 const OF_JOB: [&str; 3] = ["name", "experiment_name", "parent_job_name"];
@@ -41,13 +41,16 @@ impl PlanCompiler<'_> {
         for (name, value) in SweepSettings::inputs(&first) {
             if draft.inputs.insert(name.clone(), InputValue::Literal(value)).is_some() {
                 let problem = SpecProblem::NoEffect { why: "the parameter of this name replaces it" };
-                self.warn(SpecError::at_key(&dotted(&sweep.map.key, &format!("inputs.{name}")), problem));
+                self.warn(SpecError::at_key(
+                    &join_key_path(&sweep.map.key, &format!("inputs.{name}")),
+                    problem,
+                ));
             }
         }
         refuse_fixed(sweep, &first)?;
         self.with_component(&sweep.required("trial")?, |this, trial, registered| {
             draft.component = registered;
-            this.trial(sweep, trial, &mut draft, &first, pipeline)
+            this.compile_trial(sweep, trial, &mut draft, &first, pipeline)
         })?;
         draft.take(sweep, &own, &pipeline.values)?;
         if let Some(seconds) = trial_timeout {
@@ -75,7 +78,8 @@ impl PlanCompiler<'_> {
     ) -> Result<(SweepSettings, Option<u64>), SpecError> {
         let mut filled = Map::new();
         for (key, field) in SEARCH.iter().filter_map(|key| Some((key.name, present(sweep, key.name)?))) {
-            filled.extend(pipeline.values.setting(&field, None)?.map(|value| (key.to_owned(), value)));
+            filled
+                .extend(pipeline.values.resolve_setting(&field, None)?.map(|value| (key.to_owned(), value)));
         }
         let node = YamlNode::deserialize(&Value::Object(filled)).map_err(malformed)?;
         let mut field = Field::root(&node, sweep.map.source());
@@ -86,7 +90,7 @@ impl PlanCompiler<'_> {
     }
 
     /// A trial is a component, or has a command whose inputs and outputs are those of the sweep.
-    fn trial(
+    fn compile_trial(
         &mut self,
         sweep: &Fields<'_>,
         trial: &Field<'_>,
@@ -104,9 +108,9 @@ impl PlanCompiler<'_> {
                 .iter()
                 .any(|key| fields.get(key).is_some());
         if is_component {
-            let declared = entries_of(&fields, "inputs")?;
+            let declared = read_entries(&fields, "inputs")?;
             let declared = || declared.iter().map(|(name, _)| *name);
-            if let Some((name, field)) = entries_of(sweep, "search_space")?
+            if let Some((name, field)) = read_entries(sweep, "search_space")?
                 .into_iter()
                 .find(|(name, _)| !declared().any(|input| input == *name))
             {
@@ -116,13 +120,13 @@ impl PlanCompiler<'_> {
                 )));
             }
             let given = std::mem::take(&mut draft.inputs);
-            self.command_component(trial, Some((&sweep.map, &given)), draft)?;
+            self.compile_command_component(trial, Some((&sweep.map, &given)), draft)?;
         } else {
             refuse_others(trial, [PROGRAM, SHARED, &["$schema", "type"]].concat())?;
             fields.required("command")?;
             draft.take(&fields, &[PROGRAM, SHARED].concat(), &pipeline.values)?;
         }
-        for (name, output) in entries_of(sweep, "outputs")? {
+        for (name, output) in read_entries(sweep, "outputs")? {
             if draft.outputs.get(name).map_or(!is_component, Option::is_none) {
                 draft.outputs.insert(name.to_owned(), output_kind(&output, pipeline)?);
             }
@@ -143,7 +147,7 @@ impl PlanCompiler<'_> {
         for key in ["command", "environment_variables", "tidegate"] {
             let Some(value) = draft.job.get_mut(key) else { continue };
             let refuse =
-                |what| SpecError::at_key(&draft.origin.key_of(key), SpecProblem::Contradiction { what });
+                |what| SpecError::at_key(&draft.origin.map_key(key), SpecProblem::Contradiction { what });
             as_inputs(value, first).map_err(|name| {
                 let known =
                     instead(&name.0, first.as_object().into_iter().flat_map(Map::keys).map(String::as_str));
@@ -151,9 +155,10 @@ impl PlanCompiler<'_> {
             })?;
         }
         let whole = json!(draft.job).to_string();
-        for (name, field) in entries_of(sweep, "search_space")? {
+        for (name, field) in read_entries(sweep, "search_space")? {
             let variable = format!("AZUREML_SWEEP_{name}");
-            if !expressions(&whole).any(|(_, words)| words == ["inputs", name]) && !whole.contains(&variable)
+            if !expressions(&whole).any(|(_, segments)| segments == ["inputs", name])
+                && !whole.contains(&variable)
             {
                 self.warn(field.contradiction(format!(
                     "the command does not use `${{{{search_space.{name}}}}}`, so only the variable {variable} has this value"
@@ -176,8 +181,8 @@ fn as_inputs(value: &mut Value, first: &Value) -> Result<(), UnknownParameter> {
     match value {
         Value::Object(map) => map.values_mut().try_for_each(|value| as_inputs(value, first)),
         Value::String(text) => {
-            let found = expressions(text).filter(|(_, words)| words[0] == "search_space");
-            let found: Vec<_> = found.map(|(place, words)| (place, words[1..].join("."))).collect();
+            let found = expressions(text).filter(|(_, segments)| segments[0] == "search_space");
+            let found: Vec<_> = found.map(|(place, segments)| (place, segments[1..].join("."))).collect();
             for (place, name) in found.into_iter().rev() {
                 if first.get(&name).is_none() {
                     return Err(UnknownParameter(name));
@@ -194,7 +199,7 @@ fn refuse_fixed(fields: &Fields<'_>, first: &Value) -> Result<(), SpecError> {
     for field in FIXED.iter().filter_map(|key| fields.get(key)) {
         let written = field.node.to_json().to_string();
         if expressions(&written).any(
-            |(_, words)| matches!(words[..], ["search_space" | "inputs", name] if first.get(name).is_some()),
+            |(_, segments)| matches!(segments[..], ["search_space" | "inputs", name] if first.get(name).is_some()),
         ) {
             return Err(field.contradiction(
                 "this is the same for all trials; only the command and its variables can use a parameter",

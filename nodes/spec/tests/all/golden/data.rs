@@ -1,7 +1,9 @@
 //! Compares what is read from files of datastores and data with what the Azure ML client sent for them.
 
 use serde_json::{Value, json};
-use tidegate_spec::{DataAddress, DataPath, DatastoreSpec, FileKind, RemoteStore, file_kind, read_keys};
+use tidegate_spec::{
+    DataAddress, DataPath, DatastoreSpec, FileKind, RemoteStore, detect_file_kind, read_keys,
+};
 
 use super::{golden, rows, shared};
 
@@ -13,7 +15,7 @@ fn datastores_have_the_place_and_the_credentials_that_the_client_sends() {
     for row in files {
         let file = azureml.join("examples").join(&row.path);
         let sent = golden(&azureml, &row, "/datastores/");
-        assert_eq!(file_kind(&file).unwrap(), Some(FileKind::Other("datastore".to_owned())));
+        assert_eq!(detect_file_kind(&file).unwrap(), Some(FileKind::Other("datastore".to_owned())));
         let mut keys = Value::Object(read_keys(&file).unwrap());
         let sent = &sent["properties"];
         let plain =
@@ -58,7 +60,7 @@ fn a_path_of_data_is_local_where_the_client_uploads_it() {
     for row in files {
         let file = azureml.join("examples").join(&row.path);
         let sent = golden(&azureml, &row, "/data/");
-        assert_eq!(file_kind(&file).unwrap(), Some(FileKind::Other("data".to_owned())));
+        assert_eq!(detect_file_kind(&file).unwrap(), Some(FileKind::Other("data".to_owned())));
         let keys = Value::Object(read_keys(&file).unwrap());
         let sent = &sent["properties"];
         assert_eq!(

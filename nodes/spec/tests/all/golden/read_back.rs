@@ -44,7 +44,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
 ];
 
 /// `None` for the requests that only upload.
-fn kind_of(path: &[&str]) -> Option<RestKind> {
+fn detect_kind(path: &[&str]) -> Option<RestKind> {
     Some(match path[1..] {
         ["jobs", _] => RestKind::Job,
         ["computes", _] => RestKind::Compute,
@@ -118,11 +118,11 @@ fn leaves(key: &str, value: &Value) -> BTreeMap<String, String> {
         Value::String(text) => text.trim_start_matches("azureml:").to_owned(),
         other => other.to_string(),
     };
-    let is_word = text.chars().all(|letter| letter.is_alphanumeric() || "_[]\",".contains(letter));
+    let is_keyword = text.chars().all(|c| c.is_alphanumeric() || "_[]\",".contains(c));
     let text = match text.parse::<f64>() {
         Ok(number) => number.to_string(),
         _ if key.ends_with("start_time") => text.replace('T', " "),
-        _ if is_word => text.to_lowercase().replace('_', ""),
+        _ if is_keyword => text.to_lowercase().replace('_', ""),
         _ => text,
     };
     [(key.replace("Imputer", "imputer"), text)].into()
@@ -141,8 +141,8 @@ fn comparable_leaves(mut keys: Value, folder: &Path) -> BTreeMap<String, String>
 }
 
 fn differences(file: &BTreeMap<String, String>, read: &BTreeMap<String, String>) -> Vec<String> {
-    let is_among = |usual: &[(&str, &str)], key: &str, value: &str| {
-        usual.iter().any(|(name, default)| {
+    let is_among = |defaults: &[(&str, &str)], key: &str, value: &str| {
+        defaults.iter().any(|(name, default)| {
             key.ends_with(&format!(".{name}")) && (default.is_empty() || *default == value)
         })
     };
@@ -156,7 +156,7 @@ fn differences(file: &BTreeMap<String, String>, read: &BTreeMap<String, String>)
 }
 
 /// What differs after a client has got a resource and put it back.
-fn lost_in_an_answer(kind: RestKind, keys: &Value) -> Vec<String> {
+fn diff_round_trip(kind: RestKind, keys: &Value) -> Vec<String> {
     let again = read_rest(kind, &write_rest(kind, keys, WORKSPACE), &mut |_| None).unwrap().keys;
     let mut wanted = leaves("", keys);
     wanted.retain(|key, _| {
@@ -183,7 +183,7 @@ fn every_request_is_read_back_into_what_its_file_says() {
         let mut found = Vec::new();
         for request in recorded["requests"].as_array().unwrap() {
             let path: Vec<&str> = request["path"].as_str().unwrap().split('/').collect();
-            let Some(kind) = kind_of(&path) else { continue };
+            let Some(kind) = detect_kind(&path) else { continue };
             let reading = read_rest(kind, &request["body"], &mut |reference| match reference {
                 RestReference::Environment { name, version } | RestReference::Component { name, version } => {
                     made.get(&format!("azureml:{name}:{version}")).cloned()
@@ -196,7 +196,7 @@ fn every_request_is_read_back_into_what_its_file_says() {
                 Ok(reading) => {
                     read += 1;
                     found.extend(reading.warnings.iter().map(ToString::to_string));
-                    found.extend(lost_in_an_answer(kind, &reading.keys));
+                    found.extend(diff_round_trip(kind, &reading.keys));
                     made.insert(
                         format!("azureml:{}:{}", path[2], path[path.len() - 1]),
                         reading.keys.clone(),
@@ -205,8 +205,9 @@ fn every_request_is_read_back_into_what_its_file_says() {
                     last = (row.accepted || kind == RestKind::OnlineDeployment).then_some(reading.keys);
                 }
                 Err(error) => {
-                    let said = error.to_string();
-                    *refused.entry(said.split('`').nth(1).unwrap_or(&said).to_owned()).or_insert(0) += 1;
+                    let message = error.to_string();
+                    *refused.entry(message.split('`').nth(1).unwrap_or(&message).to_owned()).or_insert(0) +=
+                        1;
                 }
             }
         }

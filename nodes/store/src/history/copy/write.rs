@@ -3,9 +3,9 @@
 use rusqlite::{Connection, params_from_iter};
 
 use super::cell::Cell;
-use super::piece::CopyError;
+use super::chunk::CopyError;
 use super::tables::{Column, ColumnKind, GONE, RUNS, RowChange, TABLES};
-use crate::history::removed::{self, RemovedRows};
+use crate::history::tombstones::{self, RemovedRows};
 
 /// Decodes the changes of a piece and checks them against the columns of the tables.
 pub(super) fn decode_changes(bytes: &[u8]) -> Result<Vec<RowChange>, CopyError> {
@@ -49,17 +49,17 @@ fn check(change: &RowChange) -> Result<(), RowError> {
             return Err(RowError::WrongType { table: table.name, column: name });
         }
     }
-    if change.table == GONE && removed_rows(change).is_none() {
+    if change.table == GONE && parse_removed_rows(change).is_none() {
         return Err(RowError::InvalidElement);
     }
     Ok(())
 }
 
 /// Reads a record of removed rows: the log entry, the run and the rows.
-fn removed_rows(change: &RowChange) -> Option<(i64, i64, RemovedRows)> {
+fn parse_removed_rows(change: &RowChange) -> Option<(i64, i64, RemovedRows)> {
     match change.cells[..] {
         [Cell::Integer(index), Cell::Integer(run), Cell::Integer(element)] => {
-            Some((index, run, RemovedRows::of_column(element)?))
+            Some((index, run, RemovedRows::from_column(element)?))
         }
         _ => None,
     }
@@ -80,8 +80,8 @@ pub(super) fn write_changes(db: &Connection, changes: &[RowChange]) -> rusqlite:
     let mut insert_tag =
         db.prepare_cached("INSERT OR REPLACE INTO tags (run, key, value) VALUES (?1, ?2, ?3)")?;
     for change in changes {
-        if let (GONE, Some((index, run, rows))) = (change.table, removed_rows(change)) {
-            removed::replay(db, index, run, rows)?;
+        if let (GONE, Some((index, run, rows))) = (change.table, parse_removed_rows(change)) {
+            tombstones::replay(db, index, run, rows)?;
         }
         inserts[usize::from(change.table)].execute(params_from_iter(&change.cells))?;
         if change.table == RUNS {

@@ -27,7 +27,7 @@ fn the_newest_checkpoint_is_kept_as_long_as_the_outputs() {
     let second = save(&mut fixture, &blobs, fence, "epoch 2");
     assert_eq!(fixture.history().checkpoint(slot).unwrap().unwrap().tree, second[1]);
     assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 2);
-    assert_eq!(blobs.missing(&first).unwrap().len(), 2);
+    assert_eq!(blobs.find_missing(&first).unwrap().len(), 2);
 
     // Another attempt needs the checkpoint.
     fixture.end(fence, End::System { reason: "lost".into() });
@@ -48,7 +48,7 @@ fn a_replaced_checkpoint_is_freed_unless_a_client_counts_on_its_content() {
     let [unused, wanted, newest] =
         ["a", "b", "c"].map(|text| save(&mut fixture, &blobs, fence, &text.repeat(100_000)));
     assert!(blobs.hold(&wanted).unwrap().is_empty());
-    let mut candidates = fixture.history().large_files_of(&[unused[1], wanted[1], newest[1]]).unwrap();
+    let mut candidates = fixture.history().find_large_files(&[unused[1], wanted[1], newest[1]]).unwrap();
     let backup = blobs.keep_for_backup();
     assert!(fixture.history().free_blobs(&mut candidates).unwrap().is_empty());
     drop(backup);

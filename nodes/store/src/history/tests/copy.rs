@@ -1,8 +1,8 @@
 //! Tests of copying history from another controller.
 
 use super::*;
-use crate::history::copy::{CopyError, CopyPiece};
-use crate::history::{HistoryError, RunFilter, removed};
+use crate::history::copy::{CopyChunk, CopyError};
+use crate::history::{HistoryError, RunFilter, tombstones};
 use tidegate_wire::history::{CopyCursor, LogPosition};
 
 /// The tables that queries read.
@@ -47,18 +47,18 @@ pub(super) fn rows(fixture: &HistoryFixture) -> String {
 }
 
 /// Copies a whole history with at most `full` bytes per piece. Returns the pieces.
-fn copy(from: &RunHistory, complete: u64, to: &RunHistory, full: usize) -> Vec<CopyPiece> {
-    from.mark(complete).unwrap();
-    let mut pieces = Vec::new();
+fn copy(from: &RunHistory, complete: u64, to: &RunHistory, full: usize) -> Vec<CopyChunk> {
+    from.mark_applied(complete).unwrap();
+    let mut chunks = Vec::new();
     loop {
-        let piece = from.export_up_to(&to.copy_cursor(), full).unwrap();
-        let piece = CopyPiece::decode(&piece.encode()).unwrap();
-        to.import(&piece).unwrap();
-        let last = piece.is_last();
+        let chunk = from.export_up_to(&to.copy_cursor(), full).unwrap();
+        let chunk = CopyChunk::decode(&chunk.encode()).unwrap();
+        to.import(&chunk).unwrap();
+        let last = chunk.is_last();
         assert!(last || to.is_behind());
-        pieces.push(piece);
+        chunks.push(chunk);
         if last {
-            return pieces;
+            return chunks;
         }
     }
 }
@@ -94,8 +94,8 @@ fn a_new_controller_copies_everything_and_then_applies_events() {
     assert!(matches!(refused, HistoryError::Behind { applied: 0, needs: n } if n == needs), "{refused}");
     assert!(new.history().sweep_blobs(std::time::Duration::ZERO).unwrap_err().is_behind());
 
-    let pieces = copy(fixture.history(), fixture.state.applied(), new.history(), 700);
-    assert!(pieces.len() > 3, "{}", pieces.len());
+    let chunks = copy(fixture.history(), fixture.state.applied(), new.history(), 700);
+    assert!(chunks.len() > 3, "{}", chunks.len());
     assert!(!new.history().is_behind());
     assert_eq!(new.history().gap(), None);
     assert_eq!(new.rows(), rows(&fixture));
@@ -111,21 +111,21 @@ fn a_new_controller_copies_everything_and_then_applies_events() {
 }
 
 #[test]
-fn known_rows_are_not_sent_and_repeated_pieces_change_nothing() {
+fn known_rows_are_not_sent_and_repeated_chunks_change_nothing() {
     let mut fixture = fixture_with_three_runs();
     let mut late = HistoryReplica::new();
     late.history().apply(&fixture.events).unwrap();
     let run = fixture.submit(submission("new", 3, "{}"));
     let whole = fixture.history().export_up_to(&CopyCursor::after(LogPosition::default()), 1 << 20).unwrap();
-    let pieces = copy(fixture.history(), fixture.state.applied(), late.history(), 200);
+    let chunks = copy(fixture.history(), fixture.state.applied(), late.history(), 200);
     assert_eq!(late.rows(), rows(&fixture));
-    let bytes: usize = pieces.iter().map(|piece| piece.changes.len()).sum();
+    let bytes: usize = chunks.iter().map(|chunk| chunk.changes.len()).sum();
     assert!(bytes < whole.changes.len() / 3, "{bytes} of {}", whole.changes.len());
 
     let before = dump(late.folder.path(), &["applied", "gone"]);
-    late.history().import(pieces.last().unwrap()).unwrap();
-    for piece in &pieces[..pieces.len() - 1] {
-        let refused = late.history().import(piece).unwrap_err();
+    late.history().import(chunks.last().unwrap()).unwrap();
+    for chunk in &chunks[..chunks.len() - 1] {
+        let refused = late.history().import(chunk).unwrap_err();
         assert!(matches!(refused, HistoryError::Copy(CopyError::OutOfPlace)), "{refused}");
     }
     copy(fixture.history(), fixture.state.applied(), late.history(), 1 << 20);
@@ -158,7 +158,7 @@ fn rows_removed_at_the_sender_are_removed_in_the_copy() {
     }
     fixture.apply(vec![Command::Plan(PlanCommand::Forget { runs })]);
     fixture.retry("three", None);
-    assert_eq!(fixture.history().runs(&RunFilter::default(), None, 10).unwrap().items.len(), 1);
+    assert_eq!(fixture.history().list_runs(&RunFilter::default(), None, 10).unwrap().items.len(), 1);
     copy(fixture.history(), fixture.state.applied(), late.history(), 1 << 20);
     assert_eq!(late.rows(), rows(&fixture));
 }
@@ -173,17 +173,17 @@ fn a_history_too_far_behind_copies_everything() {
         let run = fixture.state.find_run("default", name).unwrap().0;
         fixture.apply(vec![Command::Plan(PlanCommand::Forget { runs: vec![run] })]);
     }
-    removed::prune(&fixture.history().writer().db, 1).unwrap();
-    let pieces = copy(fixture.history(), fixture.state.applied(), late.history(), 300);
-    assert!(pieces[0].anew && pieces[1..].iter().all(|piece| !piece.anew));
+    tombstones::prune(&fixture.history().writer().db, 1).unwrap();
+    let chunks = copy(fixture.history(), fixture.state.applied(), late.history(), 300);
+    assert!(chunks[0].anew && chunks[1..].iter().all(|chunk| !chunk.anew));
     assert_eq!(late.rows(), rows(&fixture));
 
     // The copy can be copied in turn. It also lacks old records of removed rows, so this copy starts from nothing.
     let other = HistoryReplica::new();
     let base = fixture.events.len() / 2;
     other.history().apply(&fixture.events[..base]).unwrap();
-    let pieces = copy(late.history(), fixture.state.applied(), other.history(), 300);
-    assert!(pieces[0].anew);
+    let chunks = copy(late.history(), fixture.state.applied(), other.history(), 300);
+    assert!(chunks[0].anew);
     assert_eq!(other.rows(), rows(&fixture));
 }
 
@@ -231,7 +231,7 @@ fn a_copy_that_ends_before_the_gap_leaves_history_behind() {
     assert!(!late.history().is_behind());
     assert!(!late.history().set_gap(fixture.state.applied() + 7).unwrap());
     assert!(late.history().set_gap(fixture.state.applied() + 8).unwrap());
-    assert!(late.history().mark(1 << 40).unwrap_err().is_behind());
+    assert!(late.history().mark_applied(1 << 40).unwrap_err().is_behind());
     late.history().accept_loss(fixture.state.applied() + 8).unwrap();
     assert!(!late.history().is_behind());
     assert_eq!(late.rows(), rows(&fixture));
@@ -243,11 +243,11 @@ fn a_mark_survives_a_restart_and_events_of_marked_entries_are_ignored() {
     let before = fixture.dump();
     let index = fixture.state.applied();
     assert!(!fixture.history().set_gap(0).unwrap());
-    fixture.history().mark(index).unwrap();
+    fixture.history().mark_applied(index).unwrap();
     fixture.reopen();
     assert!(!fixture.history().set_gap(index).unwrap());
     assert_eq!(fixture.history().applied_index(), index);
-    fixture.history().mark(index - 1).unwrap();
+    fixture.history().mark_applied(index - 1).unwrap();
     let again = fixture.events.clone();
     fixture.history().apply(&again).unwrap();
     let rows =
@@ -271,7 +271,7 @@ fn missing_blobs_are_listed_until_they_are_stored() {
     copy(fixture.history(), fixture.state.applied(), new.history(), 1 << 20);
     let mut rounds = Vec::new();
     loop {
-        let missing = new.history().missing_blobs().unwrap();
+        let missing = new.history().find_missing_blobs().unwrap();
         if missing.is_empty() {
             break;
         }
@@ -295,35 +295,35 @@ fn the_list_of_missing_blobs_is_not_limited() {
         fixture.submit(submission(&format!("run{run}"), 1, &format!("[{}]", named.join(","))));
         digests_not_stored.extend(digests);
     }
-    let missing = fixture.history().missing_blobs().unwrap();
+    let missing = fixture.history().find_missing_blobs().unwrap();
     assert_eq!(missing.len(), digests_not_stored.len());
     assert!(digests_not_stored.iter().all(|digest| missing.contains(digest)));
 }
 
 #[test]
-fn damaged_or_invalid_pieces_are_refused_completely() {
+fn damaged_or_invalid_chunks_are_refused_completely() {
     let fixture = fixture_with_three_runs();
-    let piece = fixture
+    let chunk = fixture
         .history()
         .export(&CopyCursor::after(LogPosition::default()), fixture.state.applied())
         .unwrap();
-    let bytes = piece.encode();
-    assert_eq!(CopyPiece::decode(&bytes), Ok(piece.clone()));
+    let bytes = chunk.encode();
+    assert_eq!(CopyChunk::decode(&bytes), Ok(chunk.clone()));
     for at in [0, 31, 32, 40, bytes.len() / 2, bytes.len() - 1] {
         let mut damaged = bytes.clone();
         damaged[at] ^= 1;
-        assert_eq!(CopyPiece::decode(&damaged), Err(CopyError::Damaged));
+        assert_eq!(CopyChunk::decode(&damaged), Err(CopyError::Damaged));
     }
     for length in [0, 32, 39, bytes.len() - 1] {
-        assert_eq!(CopyPiece::decode(&bytes[..length]), Err(CopyError::Damaged));
+        assert_eq!(CopyChunk::decode(&bytes[..length]), Err(CopyError::Damaged));
     }
     let sealed = |rest: &[u8]| [Digest::of(rest).as_bytes(), rest].concat();
     let other = [&99_i64.to_le_bytes()[..], &bytes[40..]].concat();
-    assert_eq!(CopyPiece::decode(&sealed(&other)), Err(CopyError::Format { found: 99 }));
+    assert_eq!(CopyChunk::decode(&sealed(&other)), Err(CopyError::Format { found: 99 }));
     let nonsense = [&bytes[32..40], b"nonsense"].concat();
-    assert!(matches!(CopyPiece::decode(&sealed(&nonsense)), Err(CopyError::Unreadable(_))));
-    let large = vec![0; tidegate_wire::history::MAX_PIECE_BYTES + 1];
-    assert!(matches!(CopyPiece::decode(&large), Err(CopyError::TooLarge { .. })));
+    assert!(matches!(CopyChunk::decode(&sealed(&nonsense)), Err(CopyError::Unreadable(_))));
+    let large = vec![0; tidegate_wire::history::MAX_CHUNK_BYTES + 1];
+    assert!(matches!(CopyChunk::decode(&large), Err(CopyError::TooLarge { .. })));
 
     let new = HistoryReplica::new();
     let empty = dump(new.folder.path(), &["applied"]);
@@ -334,14 +334,14 @@ fn damaged_or_invalid_pieces_are_refused_completely() {
         &rmp_serde::to_vec(&(0, (1, 2, "x"), [(); 0])).unwrap(),
         &rmp_serde::to_vec(&(0, (1, 2, ()), [(); 0])).unwrap(),
         b"\xc1",
-        &piece.changes[..piece.changes.len() - 1],
+        &chunk.changes[..chunk.changes.len() - 1],
     ] {
-        let refused = new.history().import(&CopyPiece { changes: changes.to_vec(), ..piece.clone() });
+        let refused = new.history().import(&CopyChunk { changes: changes.to_vec(), ..chunk.clone() });
         assert!(matches!(refused, Err(HistoryError::Copy(CopyError::Unreadable(_)))), "{refused:?}");
     }
     assert_eq!(dump(new.folder.path(), &["applied"]), empty);
     assert_eq!(new.rows(), "");
-    new.history().import(&piece).unwrap();
+    new.history().import(&chunk).unwrap();
     assert_eq!(new.rows(), rows(&fixture));
 }
 

@@ -74,9 +74,9 @@ fn copies_from_every_position_while_the_sender_adds_events() {
             sender.history().apply(&events[..given]).unwrap();
             loop {
                 // One row per piece, so that the sender adds events after each row.
-                let piece = sender.history().export_up_to(&receiver.history().copy_cursor(), 1).unwrap();
-                receiver.history().import(&piece).unwrap();
-                if piece.is_last() && given == events.len() {
+                let chunk = sender.history().export_up_to(&receiver.history().copy_cursor(), 1).unwrap();
+                receiver.history().import(&chunk).unwrap();
+                if chunk.is_last() && given == events.len() {
                     break;
                 }
                 let next = events.len().min(given + step);

@@ -16,9 +16,9 @@ fn a_run_is_recorded_from_submission_to_end() {
     assert_eq!((row.run, row.pool.as_str(), row.ending), (run, "cpu", None));
     assert_eq!(row.submit, Submit { body: Vec::new(), ..submission("first", 1, BODY) });
     assert_eq!(row.display_name.as_deref(), Some("Shown"));
-    assert_eq!(fixture.history().body(run).unwrap().unwrap(), BODY.as_bytes());
+    assert_eq!(fixture.history().load_body(run).unwrap().unwrap(), BODY.as_bytes());
     assert_eq!(
-        fixture.history().tags(run).unwrap(),
+        fixture.history().list_tags(run).unwrap(),
         [("bare".to_owned(), None), ("team".to_owned(), Some("blue".to_owned()))]
     );
 
@@ -34,13 +34,13 @@ fn a_run_is_recorded_from_submission_to_end() {
     assert_eq!(row.ended, Some(WallMicros(fixture.state.applied() * 1_000_000)));
     assert_eq!(row.started, Some(report(first, End::Stopped).started), "the start of the first attempt");
     assert_eq!(row.report, Some(report(second, End::Succeeded)));
-    let attempts = fixture.history().attempts(slot).unwrap();
+    let attempts = fixture.history().list_attempts(slot).unwrap();
     let listed: Vec<_> =
         attempts.iter().map(|row| (row.fence, row.attempt, row.accepted(), row.reason.as_deref())).collect();
     assert_eq!(listed, [(first, 1, false, Some("exit code 3")), (second, 2, true, None)]);
     assert_eq!(attempts[0].report, Some(report(first, End::Exited { code: 3 })));
     assert_eq!(fixture.history().attempt(second).unwrap().as_ref(), attempts.get(1));
-    let element = fixture.history().element(slot).unwrap().unwrap();
+    let element = fixture.history().load_element(slot).unwrap().unwrap();
     assert_eq!((element.ending, element.fence), (Ending::Completed, Some(second)));
     assert_eq!(fixture.history().applied_index(), fixture.state.applied());
 }
@@ -76,7 +76,7 @@ fn lost_attempts_are_recorded_with_a_reason() {
     let row = fixture.history().run(run).unwrap().unwrap();
     assert_eq!((row.ending, row.failed, row.report), (Some(Ending::Failed), 1, None));
     assert!(row.reason.unwrap().contains("no longer knows"));
-    let attempts = fixture.history().attempts(Slot { run, element: 0 }).unwrap();
+    let attempts = fixture.history().list_attempts(Slot { run, element: 0 }).unwrap();
     assert_eq!(attempts.len(), fences.len());
     assert!(attempts.iter().all(|attempt| attempt.ended.is_some() && !attempt.accepted()));
 }
@@ -99,7 +99,7 @@ fn elements_cancelled_together_are_listed_individually() {
     let mut listed = Vec::new();
     let mut cursor = None;
     loop {
-        let page = fixture.history().elements(run, None, cursor, 700).unwrap();
+        let page = fixture.history().list_elements(run, None, cursor, 700).unwrap();
         listed.extend(page.items);
         cursor = page.next;
         if cursor.is_none() {
@@ -109,18 +109,18 @@ fn elements_cancelled_together_are_listed_individually() {
     assert_eq!(listed.iter().map(|row| row.element).collect::<Vec<_>>(), (0..5000).collect::<Vec<_>>());
     assert!(listed.iter().skip(1).all(|row| row.ending == Ending::Canceled));
     assert_eq!(listed[2500].index + 2, listed[2501].index, "element 2500 was cancelled before the others");
-    let one = |element| fixture.history().element(Slot { run, element }).unwrap();
+    let one = |element| fixture.history().load_element(Slot { run, element }).unwrap();
     assert_eq!(one(4999).unwrap(), listed[4999]);
     assert_eq!(one(2500).unwrap(), listed[2500]);
     assert_eq!(one(5000), None);
-    let completed = fixture.history().elements(run, Some(Ending::Completed), None, 10).unwrap().items;
+    let completed = fixture.history().list_elements(run, Some(Ending::Completed), None, 10).unwrap().items;
     assert_eq!(completed, listed[..1]);
-    let canceled = fixture.history().elements(run, Some(Ending::Canceled), None, 3).unwrap().items;
+    let canceled = fixture.history().list_elements(run, Some(Ending::Canceled), None, 3).unwrap().items;
     assert_eq!(canceled, listed[1..4]);
 
     fixture.retry("array", Some(3000));
-    assert_eq!(fixture.history().element(Slot { run, element: 3000 }).unwrap(), None);
-    assert!(fixture.history().element(Slot { run, element: 3001 }).unwrap().is_some());
+    assert_eq!(fixture.history().load_element(Slot { run, element: 3000 }).unwrap(), None);
+    assert!(fixture.history().load_element(Slot { run, element: 3001 }).unwrap().is_some());
     let row = fixture.history().run(run).unwrap().unwrap();
     assert_eq!((row.ending, row.ended, row.canceled), (None, None, 4998));
 }
@@ -131,17 +131,17 @@ fn other_events_are_listed() {
     let run = fixture.submit(submission("run", 3, "{}"));
     fixture.cancel("run", Some(1));
     fixture.retry("run", Some(1));
-    let of_run = fixture.history().events(EventFilter::Run(run), None, 100).unwrap().items;
+    let of_run = fixture.history().list_events(EventFilter::Run(run), None, 100).unwrap().items;
     assert!(matches!(of_run[0].what, What::Retried { .. }), "the newest event comes first");
     assert_eq!(of_run.len(), 3);
-    let of_node = fixture.history().events(EventFilter::Node(NodeId(1)), None, 100).unwrap().items;
+    let of_node = fixture.history().list_events(EventFilter::Node(NodeId(1)), None, 100).unwrap().items;
     assert_eq!(of_node.len(), 2, "the node was requested and became ready: {of_node:?}");
-    let all = fixture.history().events(EventFilter::All, None, 100).unwrap().items;
+    let all = fixture.history().list_events(EventFilter::All, None, 100).unwrap().items;
     assert_eq!(all.len(), 7, "two events of the pool, two of the node and three of the run");
     let mut paged = Vec::new();
     let mut cursor = None;
     loop {
-        let page = fixture.history().events(EventFilter::All, cursor, 1).unwrap();
+        let page = fixture.history().list_events(EventFilter::All, cursor, 1).unwrap();
         paged.extend(page.items);
         cursor = page.next;
         if cursor.is_none() {

@@ -7,7 +7,7 @@ use crate::history::run_list::list_query;
 use crate::history::{HistoryCursor, RunFilter};
 
 fn names(fixture: &HistoryFixture, filter: &RunFilter) -> Vec<String> {
-    let page = fixture.history().runs(filter, None, 100).unwrap();
+    let page = fixture.history().list_runs(filter, None, 100).unwrap();
     page.items.into_iter().map(|row| row.submit.name).collect()
 }
 
@@ -84,17 +84,17 @@ fn runs_can_be_excluded_or_selected_by_their_numbers() {
         page.items.into_iter().map(|row| row.submit.name).collect()
     };
     let all = RunFilter::default();
-    let page = history.runs_except(|run| run == gamma, &all, None, 2).unwrap();
+    let page = history.list_runs_except(|run| run == gamma, &all, None, 2).unwrap();
     assert_eq!(page.next, Some(HistoryCursor::after(number("beta"))));
     assert_eq!(names(page), ["Delta", "beta"]);
 
     let open = RunFilter { endings: vec![None], experiment: Some("two".into()), ..all.clone() };
     let among = [delta, RunId(99), gamma, alpha];
-    assert_eq!(names(history.runs_among(&among, &open, 5).unwrap()), ["Delta", "gamma"]);
+    assert_eq!(names(history.filter_runs(&among, &open, 5).unwrap()), ["Delta", "gamma"]);
     let ended = vec![Some(Ending::Canceled), Some(Ending::Failed)];
     let ended = RunFilter { endings: ended, ..all.clone() };
-    assert_eq!(names(history.runs_among(&among, &ended, 5).unwrap()), ["alpha"]);
-    let first = history.runs_among(&among, &all, 1).unwrap();
+    assert_eq!(names(history.filter_runs(&among, &ended, 5).unwrap()), ["alpha"]);
+    let first = history.filter_runs(&among, &all, 1).unwrap();
     assert_eq!(first.next, Some(HistoryCursor::after(delta)));
     assert_eq!(names(first), ["Delta"]);
 }
@@ -143,17 +143,17 @@ fn a_cursor_stays_valid_when_runs_are_added() {
         fixture.submit(submission(&format!("run{i}"), 1, "{}"));
     }
     let filter = RunFilter::default();
-    let first = fixture.history().runs(&filter, None, 4).unwrap();
+    let first = fixture.history().list_runs(&filter, None, 4).unwrap();
     fixture.submit(submission("later", 1, "{}"));
     let cursor: HistoryCursor = first.next.unwrap().to_string().parse().unwrap();
-    let second = fixture.history().runs(&filter, Some(cursor), 4).unwrap();
-    let third = fixture.history().runs(&filter, second.next, 4).unwrap();
+    let second = fixture.history().list_runs(&filter, Some(cursor), 4).unwrap();
+    let third = fixture.history().list_runs(&filter, second.next, 4).unwrap();
     assert_eq!(third.next, None);
     let listed: Vec<_> =
         first.items.iter().chain(&second.items).chain(&third.items).map(|row| row.run.0).collect();
     assert_eq!(listed, (1..=10).rev().collect::<Vec<_>>());
     // A page that contains the last run has no next page.
-    assert_eq!(fixture.history().runs(&filter, None, 11).unwrap().next, None);
+    assert_eq!(fixture.history().list_runs(&filter, None, 11).unwrap().next, None);
 }
 
 #[test]
@@ -169,8 +169,8 @@ fn queries_for_unknown_ids_are_empty() {
     let history = fixture.history();
     assert_eq!(history.run(RunId(7)).unwrap(), None);
     assert_eq!(history.find_run("default", "x").unwrap(), None);
-    assert_eq!(history.body(RunId(7)).unwrap(), None);
+    assert_eq!(history.load_body(RunId(7)).unwrap(), None);
     assert_eq!(history.attempt(Fence(7)).unwrap(), None);
-    assert_eq!(history.element(Slot { run: RunId(7), element: 0 }).unwrap(), None);
-    assert!(history.elements(RunId(7), None, None, 5).unwrap().items.is_empty());
+    assert_eq!(history.load_element(Slot { run: RunId(7), element: 0 }).unwrap(), None);
+    assert!(history.list_elements(RunId(7), None, None, 5).unwrap().items.is_empty());
 }

@@ -79,7 +79,7 @@ fn compare(fixture: &HistoryFixture) {
         );
         assert_eq!(row.ending, run.elements.ending(), "{id}");
         assert_eq!(row.cancel_requested, run.cancel_requested, "{id}");
-        let elements = history.elements(id, None, None, 1000).unwrap().items;
+        let elements = history.list_elements(id, None, None, 1000).unwrap().items;
         let ended: Vec<_> = (0..run.elements.count())
             .filter_map(|element| match run.elements.state(element) {
                 Some(ElementState::Ended(ending)) => Some((element, ending)),
@@ -89,7 +89,7 @@ fn compare(fixture: &HistoryFixture) {
         assert_eq!(elements.iter().map(|row| (row.element, row.ending)).collect::<Vec<_>>(), ended, "{id}");
         run_count += 1;
     }
-    assert_eq!(history.runs(&Default::default(), None, 1000).unwrap().items.len(), run_count);
+    assert_eq!(history.list_runs(&Default::default(), None, 1000).unwrap().items.len(), run_count);
     for (fence, attempt) in fixture.state.attempts() {
         let row = history.attempt(fence).unwrap().unwrap();
         assert_eq!((row.slot, row.ended), (attempt.slot, None));

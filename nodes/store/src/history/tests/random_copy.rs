@@ -6,8 +6,8 @@ use rand::{Rng, SeedableRng};
 
 use super::random::random_command;
 use super::*;
-use crate::history::copy::CopyPiece;
-use crate::history::removed;
+use crate::history::copy::CopyChunk;
+use crate::history::tombstones;
 use crate::history::{EventFilter, RunFilter};
 
 /// A history, with the number of events that it was given.
@@ -54,20 +54,20 @@ impl RandomReplica {
 /// The results of all queries.
 fn query_results(history: &RunHistory) -> Vec<String> {
     let mut results = Vec::new();
-    let runs = history.runs(&RunFilter::default(), None, 1000).unwrap().items;
+    let runs = history.list_runs(&RunFilter::default(), None, 1000).unwrap().items;
     for row in &runs {
         let run = row.run;
-        results.push(format!("{row:?} {:?}", history.tags(run).unwrap()));
-        results.push(format!("{:?}", history.elements(run, None, None, 1000).unwrap()));
-        results.push(format!("{:?}", history.events(EventFilter::Run(run), None, 1000).unwrap()));
+        results.push(format!("{row:?} {:?}", history.list_tags(run).unwrap()));
+        results.push(format!("{:?}", history.list_elements(run, None, None, 1000).unwrap()));
+        results.push(format!("{:?}", history.list_events(EventFilter::Run(run), None, 1000).unwrap()));
         for element in 0..row.submit.count {
-            results.push(format!("{:?}", history.attempts(Slot { run, element }).unwrap()));
+            results.push(format!("{:?}", history.list_attempts(Slot { run, element }).unwrap()));
         }
     }
     for filter in [EventFilter::All, EventFilter::Node(NodeId(1))] {
         let mut cursor = None;
         loop {
-            let page = history.events(filter, cursor, 1000).unwrap();
+            let page = history.list_events(filter, cursor, 1000).unwrap();
             results.push(format!("{page:?}"));
             cursor = page.next;
             if cursor.is_none() {
@@ -96,17 +96,17 @@ fn fill_gap(
     events: &[Event],
     random: &mut StdRng,
 ) {
-    let mut pieces = 0;
+    let mut chunks = 0;
     while receiver.history().is_behind() {
         let sender = &mut senders[random.random_range(0..2)];
         if random.random_ratio(1, 3) {
             let more = random.random_range(0..20);
             sender.apply(events, events.len().min(sender.given + more), random);
         }
-        sender.history().mark(sender.complete(events)).unwrap();
+        sender.history().mark_applied(sender.complete(events)).unwrap();
         let full = [1, 300, 3000, 1 << 20][random.random_range(0..4_usize)];
-        let piece = match sender.history().export_up_to(&receiver.history().copy_cursor(), full) {
-            Ok(piece) => CopyPiece::decode(&piece.encode()).unwrap(),
+        let chunk = match sender.history().export_up_to(&receiver.history().copy_cursor(), full) {
+            Ok(chunk) => CopyChunk::decode(&chunk.encode()).unwrap(),
             Err(error) => {
                 assert!(error.is_behind(), "{error}");
                 // The sender adds events, so that it can send later.
@@ -118,21 +118,21 @@ fn fill_gap(
             continue; // the piece was lost
         }
         let before = receiver.history().applied_index();
-        receiver.history().import(&piece).unwrap();
-        assert!(piece.is_last() || receiver.history().applied_index() == before);
+        receiver.history().import(&chunk).unwrap();
+        assert!(chunk.is_last() || receiver.history().applied_index() == before);
         if random.random_ratio(1, 10) {
-            receiver.history().import(&piece).unwrap();
+            receiver.history().import(&chunk).unwrap();
         }
         if random.random_ratio(1, 8) {
             receiver.reopen();
         }
-        if piece.is_last() {
+        if chunk.is_last() {
             // If the copy ended inside the gap, a later one must get further.
             let all = events.len();
             senders.iter_mut().for_each(|sender| sender.apply(events, all.min(sender.given + 30), random));
         }
-        pieces += 1;
-        assert!(pieces < 100_000);
+        chunks += 1;
+        assert!(chunks < 100_000);
     }
 }
 
@@ -151,7 +151,7 @@ fn test_random_history(random: &mut StdRng) {
     for sender in &mut senders {
         sender.apply(events, random.random_range(behind..=events.len()), random);
         if random.random_ratio(1, 4) {
-            removed::prune(&sender.history().writer().db, random.random_range(0..5)).unwrap();
+            tombstones::prune(&sender.history().writer().db, random.random_range(0..5)).unwrap();
         }
     }
     // The receiver gets a snapshot at a random log entry.

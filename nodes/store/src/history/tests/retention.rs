@@ -61,17 +61,17 @@ fn forgetting_a_run_removes_its_rows_and_only_its_own_blobs() {
         "recently stored blobs are kept"
     );
     assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 1);
-    assert_eq!(blobs.missing(&[loose]).unwrap(), [loose]);
+    assert_eq!(blobs.find_missing(&[loose]).unwrap(), [loose]);
 
     fixture.apply(vec![Command::Plan(PlanCommand::Forget { runs: vec![old] })]);
     assert_eq!(fixture.history().run(old).unwrap(), None);
-    assert!(fixture.history().attempts(Slot { run: old, element: 0 }).unwrap().is_empty());
+    assert!(fixture.history().list_attempts(Slot { run: old, element: 0 }).unwrap().is_empty());
     assert_eq!(fixture.history().run(new).unwrap().unwrap().ending, Some(Ending::Completed));
     let swept = fixture.history().sweep_blobs(Duration::ZERO).unwrap();
     assert_eq!(swept.blobs, 4, "three artifacts and the specification");
-    assert_eq!(blobs.missing(&old_blobs).unwrap(), old_blobs);
+    assert_eq!(blobs.find_missing(&old_blobs).unwrap(), old_blobs);
     let kept = [&new_blobs[..], &[code, code_tree, input, new_body]].concat();
-    assert!(blobs.missing(&kept).unwrap().is_empty());
+    assert!(blobs.find_missing(&kept).unwrap().is_empty());
 
     fixture.apply(vec![Command::Plan(PlanCommand::Forget { runs: vec![new] })]);
     let rows =
@@ -99,10 +99,10 @@ fn outputs_can_expire_before_their_run() {
     fixture.history().expire_outputs(Box::new(select_old));
     assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 2, "the directory and its file");
     let all = [&[old_file, old_tree, old_log][..], &kept_blobs].concat();
-    assert_eq!(blobs.missing(&all).unwrap(), [old_file, old_tree]);
-    assert!(fixture.history().body(old).unwrap().is_some());
+    assert_eq!(blobs.find_missing(&all).unwrap(), [old_file, old_tree]);
+    assert!(fixture.history().load_body(old).unwrap().is_some());
     assert!(
-        fixture.history().missing_blobs().unwrap().is_empty(),
+        fixture.history().find_missing_blobs().unwrap().is_empty(),
         "other controllers are not asked for them"
     );
 }
@@ -134,7 +134,7 @@ fn blobs_of_every_source_of_roots_are_kept() {
     is_stopping.store(true, Ordering::Relaxed);
     let error = fixture.history().sweep_blobs(Duration::ZERO).unwrap_err();
     assert!(error.to_string().contains("the second"), "{error}");
-    assert!(blobs.missing(&kept).unwrap().is_empty());
+    assert!(blobs.find_missing(&kept).unwrap().is_empty());
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn an_object_that_a_specification_names_keeps_what_it_names() {
     fixture.submit(submission("parent", 1, &body));
     fixture.submit(submission("named-before", 1, &later));
     fixture.history().sweep_blobs(Duration::ZERO).unwrap();
-    assert_eq!(blobs.missing(&[plan, step, input, data, later_input, mentioned]).unwrap(), [mentioned]);
+    assert_eq!(blobs.find_missing(&[plan, step, input, data, later_input, mentioned]).unwrap(), [mentioned]);
 }
 
 #[test]
@@ -175,8 +175,8 @@ fn nothing_is_removed_if_the_results_of_an_attempt_cannot_be_read() {
         let model = blobs.put(b"the model of the run".to_vec()).unwrap();
         let error = fixture.history().sweep_blobs(Duration::ZERO).unwrap_err().to_string();
         assert!(error.contains("it is not known which blobs are still needed"), "{error}");
-        assert!(blobs.missing(&[model]).unwrap().is_empty());
-        assert!(fixture.history().missing_blobs().is_ok(), "what can be read is still fetched");
+        assert!(blobs.find_missing(&[model]).unwrap().is_empty());
+        assert!(fixture.history().find_missing_blobs().is_ok(), "what can be read is still fetched");
     }
 }
 
@@ -191,7 +191,7 @@ fn nothing_is_removed_if_a_reference_cannot_be_read() {
     let db = rusqlite::Connection::open(fixture.folder.path().join("blobs/small.db")).unwrap();
     db.execute("UPDATE small SET data = x'00' WHERE digest = ?1", [tree.as_bytes()]).unwrap();
     assert!(fixture.history().sweep_blobs(Duration::ZERO).is_err());
-    assert!(blobs.missing(&[loose]).unwrap().is_empty());
+    assert!(blobs.find_missing(&[loose]).unwrap().is_empty());
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn shared_content_is_measured_once_and_only_for_its_workspace() {
     });
     let mut meter = StorageMeter::new(fixture.history(), |_| Vec::new());
     meter.add("model", "best:1", vec![HeldContent::File(content)]).unwrap();
-    let items = meter.with_runs_of("default").unwrap();
+    let items = meter.measure_workspace("default").unwrap();
     let measured: Vec<_> = items.iter().map(|item| (item.kind, item.name.as_str(), item.bytes)).collect();
     let size = |digest: Digest| blobs.len(&digest).unwrap().unwrap();
     let expected = [
@@ -215,7 +215,9 @@ fn shared_content_is_measured_once_and_only_for_its_workspace() {
         ("outputs", "first", size(tree)),
     ];
     assert_eq!(measured, expected);
-    assert!(StorageMeter::new(fixture.history(), |_| Vec::new()).with_runs_of("other").unwrap().is_empty());
+    assert!(
+        StorageMeter::new(fixture.history(), |_| Vec::new()).measure_workspace("other").unwrap().is_empty()
+    );
 }
 
 #[test]
@@ -236,7 +238,7 @@ fn the_files_of_a_quarantined_tree_are_kept() {
 
     assert!(fixture.history().sweep_blobs(Duration::ZERO).is_err());
     assert!(blobs.check(&content).unwrap());
-    assert_eq!(fixture.history().missing_blobs().unwrap(), [tree]);
+    assert_eq!(fixture.history().find_missing_blobs().unwrap(), [tree]);
 }
 
 #[test]
@@ -246,8 +248,8 @@ fn a_damaged_small_job_counts_as_missing_until_it_is_stored_again() {
     let db = rusqlite::Connection::open(fixture.folder.path().join("blobs/small.db")).unwrap();
     assert_eq!(db.execute("UPDATE small SET data = x'00'", []).unwrap(), 1);
     let history = fixture.history();
-    assert_eq!(history.missing_blobs().unwrap(), [Digest::of(b"{}")]);
-    assert!(StorageMeter::new(history, |_| Vec::new()).with_runs_of("default").is_ok());
+    assert_eq!(history.find_missing_blobs().unwrap(), [Digest::of(b"{}")]);
+    assert!(StorageMeter::new(history, |_| Vec::new()).measure_workspace("default").is_ok());
     assert!(history.sweep_blobs(Duration::ZERO).is_err());
 
     history.inner.blobs.put(b"{}".to_vec()).unwrap();

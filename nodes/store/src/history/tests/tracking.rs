@@ -54,12 +54,12 @@ impl HistoryFixture {
     }
 
     fn tracked(&self, key: &str) -> (TrackedItem, ItemValues) {
-        let run = self.history().tracked("default", ItemKind::Run, key).unwrap().unwrap();
+        let run = self.history().find_tracked("default", ItemKind::Run, key).unwrap().unwrap();
         self.history().with_values(vec![run]).unwrap().remove(0)
     }
 
     /// A running job, its attempt, and the id of its own run.
-    fn running(&mut self, name: &str) -> (RunId, Fence, String) {
+    fn start_job(&mut self, name: &str) -> (RunId, Fence, String) {
         let run = self.submit(Submit { retries: 0, ..submission(name, 1, "{}") });
         (run, self.start(run, 0), job_run_id(run, 0))
     }
@@ -72,7 +72,7 @@ fn create(name: &str) -> TrackingChange {
 #[test]
 fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_nothing() {
     let mut fixture = HistoryFixture::new();
-    let (run, first, id) = fixture.running("train");
+    let (run, first, id) = fixture.start_job("train");
     for _ in 0..2 {
         fixture.log(first, &id, "0.1", &[(0, 9.0), (1, 8.0), (2, 0.5), (3, f64::NAN)]).unwrap();
     }
@@ -86,12 +86,12 @@ fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_noth
     fixture.log(first, &id, "0.1", &[(4, 0.1)]).unwrap();
 
     let (item, values) = fixture.tracked(&id);
-    let points = fixture.history().points(&item, "loss", false).unwrap();
+    let points = fixture.history().load_points(&item, "loss", false).unwrap();
     let points: Vec<_> = points.iter().map(|(point, attempt)| (point.value, *attempt)).collect();
     assert_eq!(points, [(9.0, 1), (8.0, 1), (7.0, 2)]);
-    assert_eq!(fixture.history().points(&item, "loss", true).unwrap().len(), 6);
+    assert_eq!(fixture.history().load_points(&item, "loss", true).unwrap().len(), 6);
     let window = CurveWindow { by_time: false, range: 0..=9, buckets: 10 };
-    let curve = fixture.history().curve(&item, "loss", &window).unwrap();
+    let curve = fixture.history().load_curve(&item, "loss", &window).unwrap();
     assert_eq!(curve.buckets.iter().map(|bucket| bucket.max).collect::<Vec<_>>(), [9.0, 8.0, 7.0]);
     assert_eq!(curve.attempts, [AttemptOnset { attempt: 2, x: 2 }]);
     let summary = values.metrics[0].1;
@@ -102,8 +102,8 @@ fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_noth
 #[test]
 fn the_job_decides_how_its_runs_end_and_no_other_job_changes_them() {
     let mut fixture = HistoryFixture::new();
-    let (_, attempt, id) = fixture.running("train");
-    let (_, other, _) = fixture.running("other");
+    let (_, attempt, id) = fixture.start_job("train");
+    let (_, other, _) = fixture.start_job("other");
     fixture.track(Some(attempt), ItemKind::Run, "nested", create("nested")).unwrap();
     let finished = TrackingChange::Update { name: None, status: Some("FINISHED".into()), ended: Some(1) };
     fixture.track(Some(attempt), ItemKind::Run, &id, finished).unwrap();
@@ -122,7 +122,7 @@ fn the_job_decides_how_its_runs_end_and_no_other_job_changes_them() {
 #[test]
 fn copies_and_blob_roots_cover_tracked_runs_until_their_job_is_deleted() {
     let mut fixture = HistoryFixture::new();
-    let (_, attempt, id) = fixture.running("train");
+    let (_, attempt, id) = fixture.start_job("train");
     fixture.log(attempt, &id, "0.1", &[(0, 1.0)]).unwrap();
     let file = StoredFile { path: "model/weights".into(), digest: Digest::of(b"w"), size: 1 };
     fixture.track(Some(attempt), ItemKind::Run, &id, TrackingChange::PutFile(file.clone())).unwrap();
@@ -131,12 +131,12 @@ fn copies_and_blob_roots_cover_tracked_runs_until_their_job_is_deleted() {
     let folder = TempDir::new().unwrap();
     let copy = open(folder.path());
     for is_kept in [true, false] {
-        let piece = fixture.history().export(&copy.copy_cursor(), fixture.state.applied()).unwrap();
-        copy.import(&piece).unwrap();
+        let chunk = fixture.history().export(&copy.copy_cursor(), fixture.state.applied()).unwrap();
+        copy.import(&chunk).unwrap();
         let rows = |folder: &Path| dump(folder, &["tracked", "tracked_values", "tracked_points"]);
         assert_eq!(rows(folder.path()), rows(fixture.folder.path()));
-        assert_eq!(copy.referenced().unwrap().contains(&file.digest), is_kept);
-        assert_eq!(copy.tracked("default", ItemKind::Run, &id).unwrap().is_some(), is_kept);
+        assert_eq!(copy.referenced_digests().unwrap().contains(&file.digest), is_kept);
+        assert_eq!(copy.find_tracked("default", ItemKind::Run, &id).unwrap().is_some(), is_kept);
         fixture.apply(vec![client(ClientCommand::DeleteRun {
             workspace: "default".into(),
             run: "train".into(),
@@ -152,10 +152,10 @@ fn loss(step: i64, value: f64) -> TrackingChange {
 #[test]
 fn a_job_logs_to_an_ended_job_of_its_owner_but_cannot_delete_it() {
     let mut fixture = HistoryFixture::new();
-    let (_, training, id) = fixture.running("train");
+    let (_, training, id) = fixture.start_job("train");
     fixture.log(training, &id, "0.1", &[(1, 9.0)]).unwrap();
     fixture.end(training, End::Exited { code: 0 });
-    let (_, later, _) = fixture.running("later");
+    let (_, later, _) = fixture.start_job("later");
     for (author, change) in [
         (("bob", Some(LASTING_RESULTS)), loss(2, 1.0)),
         (("ann", None), loss(2, 1.0)),
@@ -172,7 +172,7 @@ fn a_job_logs_to_an_ended_job_of_its_owner_but_cannot_delete_it() {
 fn points_of_attempts_add_up_until_one_has_a_step() {
     for (version, counts) in [(Some(LASTING_RESULTS), [4, 5, 3]), (None, [1, 2, 3])] {
         let mut fixture = HistoryFixture::new();
-        let (run, first, id) = fixture.running("train");
+        let (run, first, id) = fixture.start_job("train");
         fixture.log(first, &id, "0.1", &[(0, 0.5), (0, 0.9), (0, 0.7)]).unwrap();
         fixture.end(first, End::Exited { code: 1 });
         fixture.retry("train", None);
@@ -181,7 +181,7 @@ fn points_of_attempts_add_up_until_one_has_a_step() {
             fixture.track_as(("ann", version), Some(second), ItemKind::Run, &id, change).unwrap();
             let (item, values) = fixture.tracked(&id);
             assert_eq!(values.metrics[0].1.count, count);
-            assert_eq!(fixture.history().points(&item, "loss", false).unwrap().len() as u64, count);
+            assert_eq!(fixture.history().load_points(&item, "loss", false).unwrap().len() as u64, count);
         }
     }
 }
@@ -189,7 +189,7 @@ fn points_of_attempts_add_up_until_one_has_a_step() {
 #[test]
 fn a_kept_run_outlasts_its_job_without_its_files_also_in_a_copy() {
     let mut fixture = HistoryFixture::new();
-    let (_, attempt, id) = fixture.running("train");
+    let (_, attempt, id) = fixture.start_job("train");
     fixture.log(attempt, &id, "0.1", &[(0, 1.0)]).unwrap();
     let file = StoredFile { path: "weights".into(), digest: Digest::of(b"w"), size: 1 };
     for change in [TrackingChange::PutFile(file.clone()), TrackingChange::Keep] {
@@ -206,15 +206,15 @@ fn a_kept_run_outlasts_its_job_without_its_files_also_in_a_copy() {
     copy.import(&fixture.history().export(&copy.copy_cursor(), fixture.state.applied()).unwrap()).unwrap();
     let mut expected = before;
     expected.job = None;
-    assert_eq!(copy.tracked("default", ItemKind::Run, &id).unwrap().as_ref(), Some(&expected));
+    assert_eq!(copy.find_tracked("default", ItemKind::Run, &id).unwrap().as_ref(), Some(&expected));
     assert_eq!(fixture.tracked(&id), (expected, values));
-    assert!(!copy.referenced().unwrap().contains(&file.digest));
+    assert!(!copy.referenced_digests().unwrap().contains(&file.digest));
 }
 
 #[test]
 fn a_copy_removes_withdrawn_points_and_keeps_those_that_reuse_their_row() {
     let mut fixture = HistoryFixture::new();
-    let (_, attempt, id) = fixture.running("train");
+    let (_, attempt, id) = fixture.start_job("train");
     let folder = TempDir::new().unwrap();
     let copy = open(folder.path());
     let withdraw = || TrackingChange::Withdraw("loss".into());
@@ -223,8 +223,8 @@ fn a_copy_removes_withdrawn_points_and_keeps_those_that_reuse_their_row() {
         for change in changes {
             fixture.track(Some(attempt), ItemKind::Run, &id, change).unwrap();
         }
-        let piece = fixture.history().export(&copy.copy_cursor(), fixture.state.applied()).unwrap();
-        copy.import(&piece).unwrap();
+        let chunk = fixture.history().export(&copy.copy_cursor(), fixture.state.applied()).unwrap();
+        copy.import(&chunk).unwrap();
         let copied = dump(folder.path(), &["tracked_points"]);
         assert_eq!(copied, dump(fixture.folder.path(), &["tracked_points"]));
         assert_eq!(copied.lines().count(), row_count);
@@ -234,7 +234,7 @@ fn a_copy_removes_withdrawn_points_and_keeps_those_that_reuse_their_row() {
 #[test]
 fn a_withdrawal_leaves_no_record_while_an_earlier_release_may_copy_it() {
     let mut fixture = HistoryFixture::new();
-    let (_, attempt, id) = fixture.running("train");
+    let (_, attempt, id) = fixture.start_job("train");
     for change in [loss(1, 0.9), TrackingChange::Withdraw("loss".into())] {
         fixture.track_as(("ann", None), Some(attempt), ItemKind::Run, &id, change).unwrap();
     }
@@ -244,7 +244,7 @@ fn a_withdrawal_leaves_no_record_while_an_earlier_release_may_copy_it() {
 #[test]
 fn points_without_steps_still_add_up_after_a_withdrawal() {
     let mut fixture = HistoryFixture::new();
-    let (run, mut attempt, id) = fixture.running("train");
+    let (run, mut attempt, id) = fixture.start_job("train");
     for value in [0.9, 0.8] {
         fixture.track(Some(attempt), ItemKind::Run, &id, loss(0, value)).unwrap();
         fixture.end(attempt, End::Exited { code: 1 });
@@ -256,7 +256,7 @@ fn points_without_steps_still_add_up_after_a_withdrawal() {
     }
     let (item, values) = fixture.tracked(&id);
     assert_eq!(values.metrics[0].1.count, 2);
-    assert_eq!(fixture.history().points(&item, "loss", false).unwrap().len(), 2);
+    assert_eq!(fixture.history().load_points(&item, "loss", false).unwrap().len(), 2);
 }
 
 #[test]

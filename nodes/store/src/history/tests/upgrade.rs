@@ -42,9 +42,9 @@ fn a_history_of_version_1_is_upgraded_and_can_be_copied() {
     fixture.cancel("array", None);
     let query_results = |fixture: &HistoryFixture| {
         let history = fixture.history();
-        let elements = history.elements(run, None, None, 100).unwrap();
-        let attempts = history.attempts(Slot { run, element: 3 }).unwrap();
-        (history.run(run).unwrap(), history.tags(run).unwrap(), elements, attempts)
+        let elements = history.list_elements(run, None, None, 100).unwrap();
+        let attempts = history.list_attempts(Slot { run, element: 3 }).unwrap();
+        (history.run(run).unwrap(), history.list_tags(run).unwrap(), elements, attempts)
     };
     let before = query_results(&fixture);
     as_version_1(&mut fixture);
@@ -57,19 +57,19 @@ fn a_history_of_version_1_is_upgraded_and_can_be_copied() {
 
     let folder = TempDir::new().unwrap();
     let copy = open(folder.path());
-    let mut pieces = 0;
-    fixture.history().mark(fixture.state.applied()).unwrap();
+    let mut chunks = 0;
+    fixture.history().mark_applied(fixture.state.applied()).unwrap();
     loop {
-        let piece = fixture.history().export_up_to(&copy.copy_cursor(), 200).unwrap();
-        assert_eq!(piece.anew, pieces == 0, "version 1 has no records of removed rows");
-        copy.import(&piece).unwrap();
-        pieces += 1;
-        if piece.is_last() {
+        let chunk = fixture.history().export_up_to(&copy.copy_cursor(), 200).unwrap();
+        assert_eq!(chunk.anew, chunks == 0, "version 1 has no records of removed rows");
+        copy.import(&chunk).unwrap();
+        chunks += 1;
+        if chunk.is_last() {
             break;
         }
     }
     drop(copy);
-    assert!(pieces > 2);
+    assert!(chunks > 2);
     let rows = |folder: &Path| dump(folder, &["runs", "tags", "attempts", "elements", "canceled", "events"]);
     assert_eq!(rows(folder.path()), rows(fixture.folder.path()));
 }
@@ -83,17 +83,17 @@ fn a_copy_from_an_upgraded_history_ends_without_new_events() {
     as_version_1(&mut fixture);
     fixture.reopen();
     let mut cursor = CopyCursor::after(LogPosition::default());
-    let mut pieces = 0;
+    let mut chunks = 0;
     loop {
-        let piece = fixture.history().export_up_to(&cursor, 500).unwrap();
-        cursor = piece.next();
-        pieces += 1;
-        assert!(pieces < 100);
-        if piece.is_last() {
+        let chunk = fixture.history().export_up_to(&cursor, 500).unwrap();
+        cursor = chunk.next();
+        chunks += 1;
+        assert!(chunks < 100);
+        if chunk.is_last() {
             break;
         }
     }
-    assert!(pieces > 3);
+    assert!(chunks > 3);
 }
 
 #[test]
@@ -144,6 +144,6 @@ fn values_of_other_releases_are_read_or_give_a_clear_error() {
     assert!(refused.contains("Submit"), "the error must name the unreadable type: {refused}");
     let unknown = rmp_serde::to_vec_named(&LaterEvent::Teleported { run: 1 }).unwrap();
     put(&mut fixture, "events", "what", unknown);
-    let refused = fixture.history().events(EventFilter::All, None, 10).unwrap_err().to_string();
+    let refused = fixture.history().list_events(EventFilter::All, None, 10).unwrap_err().to_string();
     assert!(refused.contains("`Teleported`"), "the error must name the unknown variant: {refused}");
 }

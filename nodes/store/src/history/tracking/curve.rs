@@ -141,7 +141,7 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn curve(
+    pub fn load_curve(
         &self,
         run: &TrackedItem,
         key: &str,
@@ -158,7 +158,7 @@ fn read(db: &Connection, item: i64, key: &str, window: &CurveWindow) -> rusqlite
     let attempts = AttemptPoints::list(db, item, metric, summary.counts_all())?;
     let first_step = attempts.iter().map(|points| points.bounds.first_step).min().unwrap_or(0);
     let last_time = attempts.iter().map(|points| points.bounds.last_time).max().unwrap_or(0);
-    let origin = if window.by_time { Some(first_time_of_run(db, item)?) } else { None };
+    let origin = if window.by_time { Some(find_first_time(db, item)?) } else { None };
     let is_numbered = !window.by_time && summary.count > 1 && first_step == 0 && summary.last.step == 0;
     let logged = match origin {
         Some(origin) => 0..=last_time.saturating_sub(origin),
@@ -190,7 +190,7 @@ fn read(db: &Connection, item: i64, key: &str, window: &CurveWindow) -> rusqlite
 }
 
 /// All metrics of a run count time from the same moment, so that they can share a chart.
-fn first_time_of_run(db: &Connection, item: i64) -> rusqlite::Result<i64> {
+fn find_first_time(db: &Connection, item: i64) -> rusqlite::Result<i64> {
     db.prepare_cached("SELECT coalesce(min(first_time), 0) FROM tracked_points WHERE item = ?1")?
         .query_row([item], |row| row.get(0))
 }

@@ -63,7 +63,7 @@ pub struct TrackedItem {
     pub status: String,
     pub started: i64,
     /// No start of its job is recorded, so `started` is the submission. MLflow's clients expect a time there.
-    pub lacks_start: bool,
+    pub is_start_missing: bool,
     /// Of experiments and models: the last change.
     pub ended: Option<i64>,
     pub is_deleted: bool,
@@ -107,14 +107,14 @@ pub(super) fn job_location(key: &str) -> String {
     format!("mlflow-artifacts:/runs/{key}/artifacts")
 }
 
-/// The start of a query for [`stored`]: `t` is the item, `x` its experiment and `r` its job.
+/// The start of a query for [`read_stored`]: `t` is the item, `x` its experiment and `r` its job.
 pub(super) const STORED: &str = "SELECT r.name, r.submitted, r.started, r.ended, r.ending, t.id, t.key, t.experiment, x.name,
         t.name, t.user, t.owner, t.status, t.started, t.ended, t.deleted, t.location, t.job, t.element, t.fence
     FROM tracked t
     LEFT JOIN tracked x ON x.workspace = t.workspace AND x.kind = 0 AND x.key = t.experiment
     LEFT JOIN runs r ON r.run = t.job";
 
-/// The start of a query for [`unopened`].
+/// The start of a query for [`read_unopened`].
 pub(super) const JOBS: &str = "SELECT r.name, r.submitted, r.started, r.ended, r.ending, r.run, r.experiment, r.display_name FROM runs r";
 
 /// Reads an item as the clients left it.
@@ -134,7 +134,7 @@ fn as_logged(kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
         owner: row.get(11)?,
         status: row.get(12)?,
         started: row.get(13)?,
-        lacks_start: false,
+        is_start_missing: false,
         ended: row.get(14)?,
         is_deleted: row.get(15)?,
         location: row.get(16)?,
@@ -143,7 +143,7 @@ fn as_logged(kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
 }
 
 /// Reads an item as it is shown.
-pub(super) fn stored(db: &Connection, kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
+pub(super) fn read_stored(db: &Connection, kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
     let mut item = as_logged(kind, row)?;
     match item.job.as_ref().filter(|_| kind == ItemKind::Run).map(|job| (job.run, job.element, job.fence)) {
         Some((run, element, None)) => follow_job(db, row, run, element, &mut item)?,
@@ -154,7 +154,7 @@ pub(super) fn stored(db: &Connection, kind: ItemKind, row: &Row<'_>) -> rusqlite
 }
 
 /// The own run of a job to which nothing was logged.
-pub(super) fn unopened(
+pub(super) fn read_unopened(
     db: &Connection,
     row: &Row<'_>,
     element: Option<u32>,
@@ -176,7 +176,7 @@ pub(super) fn unopened(
     Ok(item)
 }
 
-fn status_of(ending: Option<&str>) -> &'static str {
+fn ending_to_status(ending: Option<&str>) -> &'static str {
     match ending {
         Some("Completed") => "FINISHED",
         Some("Failed") => "FAILED",
@@ -214,8 +214,8 @@ fn follow_job(
         }
     }
     let open = if is_placed { "RUNNING" } else { "SCHEDULED" };
-    item.status = end.as_ref().map_or(open, |(_, ending)| status_of(Some(ending))).to_owned();
-    item.lacks_start = started.is_none();
+    item.status = end.as_ref().map_or(open, |(_, ending)| ending_to_status(Some(ending))).to_owned();
+    item.is_start_missing = started.is_none();
     item.started = started.unwrap_or(submitted) / 1000;
     item.ended = end.map(|(ended, _)| ended / 1000);
     Ok(())
@@ -234,7 +234,7 @@ fn end_with_attempt(db: &Connection, fence: Fence, item: &mut TrackedItem) -> ru
     let end: Option<(i64, Option<String>)> =
         query.query_row([integer(fence.0)], |row| row.try_into()).optional()?;
     if let Some((ended, ending)) = end {
-        item.status = status_of(ending.as_deref()).to_owned();
+        item.status = ending_to_status(ending.as_deref()).to_owned();
         item.ended = Some(ended / 1000);
     }
     Ok(())
@@ -245,7 +245,7 @@ fn end_with_attempt(db: &Connection, fence: Fence, item: &mut TrackedItem) -> ru
 /// - `Some(Some(element))`: its own, because the job is an array.
 /// - `Some(None)`: that of the whole job, which is a gang or has one element.
 /// - `None`: the job or the element does not exist.
-pub(super) fn own_element(
+pub(super) fn find_own_element(
     db: &Connection,
     run: RunId,
     element: u32,
@@ -257,20 +257,20 @@ pub(super) fn own_element(
     Ok(submit.map(|submit| (submit.count > 1 && submit.scheduling.gang.is_none()).then_some(element)))
 }
 
-fn one(
+fn find_one(
     db: &Connection,
     kind: ItemKind,
     condition: &str,
     values: impl Params,
 ) -> rusqlite::Result<Option<TrackedItem>> {
     let mut query = db.prepare_cached(&format!("{STORED} WHERE t.workspace = ?1 AND {condition}"))?;
-    query.query_row(values, |row| stored(db, kind, row)).optional()
+    query.query_row(values, |row| read_stored(db, kind, row)).optional()
 }
 
 /// The run in this row.
 pub(super) fn run_in_row(db: &Connection, id: i64) -> rusqlite::Result<TrackedItem> {
     static QUERY: LazyLock<String> = LazyLock::new(|| format!("{STORED} WHERE t.id = ?1"));
-    db.prepare_cached(&QUERY)?.query_row([id], |row| stored(db, ItemKind::Run, row))
+    db.prepare_cached(&QUERY)?.query_row([id], |row| read_stored(db, ItemKind::Run, row))
 }
 
 /// Finds an item by its id, also one that has no row yet.
@@ -280,7 +280,7 @@ pub(super) fn find(
     kind: ItemKind,
     key: &str,
 ) -> rusqlite::Result<Option<TrackedItem>> {
-    if let Some(item) = one(db, kind, "t.kind = ?2 AND t.key = ?3", (workspace, kind as u8, key))? {
+    if let Some(item) = find_one(db, kind, "t.kind = ?2 AND t.key = ?3", (workspace, kind as u8, key))? {
         return Ok(Some(item));
     }
     let (ItemKind::Run, Some((run, number))) = (kind, job_of_run_id(key)) else {
@@ -288,19 +288,19 @@ pub(super) fn find(
             (kind == ItemKind::Experiment && key == DEFAULT_EXPERIMENT).then(TrackedItem::default_experiment)
         );
     };
-    let element = own_element(db, run, number)?.filter(|element| element.unwrap_or(0) == number);
+    let element = find_own_element(db, run, number)?.filter(|element| element.unwrap_or(0) == number);
     let Some(element) = element else { return Ok(None) };
     let mut query = db.prepare_cached(&format!("{JOBS} WHERE r.run = ?1 AND r.workspace = ?2"))?;
-    query.query_row((run.0, workspace), |row| unopened(db, row, element)).optional()
+    query.query_row((run.0, workspace), |row| read_unopened(db, row, element)).optional()
 }
 
 /// Finds an experiment by its name, also a deleted one.
-pub(super) fn experiment_named(
+pub(super) fn find_experiment(
     db: &Connection,
     workspace: &str,
     name: &str,
 ) -> rusqlite::Result<Option<TrackedItem>> {
-    match one(db, ItemKind::Experiment, "t.kind = 0 AND t.name = ?2", (workspace, name))? {
+    match find_one(db, ItemKind::Experiment, "t.kind = 0 AND t.name = ?2", (workspace, name))? {
         None => {
             Ok(find(db, workspace, ItemKind::Experiment, DEFAULT_EXPERIMENT)?
                 .filter(|item| item.name == name))

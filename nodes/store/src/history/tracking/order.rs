@@ -23,11 +23,11 @@ impl SearchOrder {
             let mut parser = FilterParser::new(clause, schema);
             let unreadable = || FilterError::Order(clause.chars().take(300).collect());
             while !parser.is_at_end() {
-                let key = match parser.key() {
+                let key = match parser.parse_key() {
                     Err(FilterError::Syntax { .. }) => Err(unreadable()),
                     key => key,
                 }?;
-                let is_descending = !parser.keyword("ASC") && parser.keyword("DESC");
+                let is_descending = !parser.eat_keyword("ASC") && parser.eat_keyword("DESC");
                 if key.kind == KeyKind::Dataset {
                     return Err(unreadable());
                 }

@@ -52,7 +52,7 @@ pub struct LoggedKeys {
 /// These queries fail only when the database cannot be read.
 impl RunHistory {
     /// The experiments of a workspace, the one with the newest run first.
-    pub fn experiments_with_counts(&self, workspace: &str) -> Result<Vec<ExperimentRow>, HistoryError> {
+    pub fn list_experiments(&self, workspace: &str) -> Result<Vec<ExperimentRow>, HistoryError> {
         self.read_at_once(|db| {
             db.prepare_cached(EXPERIMENTS)?
                 .query_map([workspace], |row| {
@@ -68,7 +68,7 @@ impl RunHistory {
     }
 
     /// The keys of these runs, up to 5,000 of each kind.
-    pub fn logged_keys(&self, runs: &[TrackedItem]) -> Result<LoggedKeys, HistoryError> {
+    pub fn list_logged_keys(&self, runs: &[TrackedItem]) -> Result<LoggedKeys, HistoryError> {
         self.read_at_once(|db| {
             let mut keys = LoggedKeys::default();
             for run in runs {

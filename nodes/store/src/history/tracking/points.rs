@@ -10,8 +10,8 @@ use tidegate_scheduler::stored;
 
 use super::values::ValueStamp;
 use super::{ValueKind, values};
-use crate::history::removed::{self, RemovedRows};
 use crate::history::rows::unpack;
+use crate::history::tombstones::{self, RemovedRows};
 
 const POINT_BYTES: usize = 24;
 
@@ -36,12 +36,12 @@ impl LoggedPoint {
         (self.step, self.time).cmp(&(other.step, other.time)).then(self.value.total_cmp(&other.value))
     }
 
-    fn words(self) -> [[u8; 8]; 3] {
+    fn to_le_bytes(self) -> [[u8; 8]; 3] {
         [self.step.to_le_bytes(), self.time.to_le_bytes(), self.value.to_le_bytes()]
     }
 }
 
-fn unpacked(data: &[u8]) -> impl Iterator<Item = LoggedPoint> + '_ {
+fn unpack_points(data: &[u8]) -> impl Iterator<Item = LoggedPoint> + '_ {
     data.as_chunks::<8>().0.as_chunks::<3>().0.iter().map(|[step, time, value]| LoggedPoint {
         step: i64::from_le_bytes(*step),
         time: i64::from_le_bytes(*time),
@@ -151,7 +151,7 @@ impl AttemptPoints {
         )?;
         let mut rows = query.query((self.item, self.metric, self.attempt))?;
         while let Some(row) = rows.next()? {
-            for point in unpacked(row.get_ref(0)?.as_blob()?) {
+            for point in unpack_points(row.get_ref(0)?.as_blob()?) {
                 if self.replaced_from.is_none_or(|from| point.step < from) {
                     visit(point);
                 }
@@ -162,7 +162,7 @@ impl AttemptPoints {
 }
 
 /// The points of a metric that count, each with its attempt, in no order.
-pub(super) fn counting(
+pub(super) fn load_effective(
     db: &Connection,
     item: i64,
     metric: i64,
@@ -187,10 +187,11 @@ pub(super) fn add(
     let place = (item, ValueKind::Metric, key);
     let known = values::get(db, place, |row| Ok((row.get(2)?, unpack::<PointSummary>(row, 0)?)))?;
     let mut seen = match known {
-        Some((metric, _)) => stored_near(db, item, metric, attempt, points)?,
+        Some((metric, _)) => load_overlapping(db, item, metric, attempt, points)?,
         None => HashSet::new(),
     };
-    let new: Vec<LoggedPoint> = points.iter().copied().filter(|point| seen.insert(point.words())).collect();
+    let new: Vec<LoggedPoint> =
+        points.iter().copied().filter(|point| seen.insert(point.to_le_bytes())).collect();
     let Some(first_step) = new.iter().map(|point| point.step).min() else { return Ok(()) };
     let metric = match known {
         Some((metric, _)) => metric,
@@ -222,7 +223,7 @@ pub(super) fn add(
     let summary = if earlier_points_stay {
         new.into_iter().fold(before, PointSummary::with)
     } else {
-        counting(db, item, metric, counts_all)?
+        load_effective(db, item, metric, counts_all)?
             .into_iter()
             .map(|(point, _)| point)
             .fold(None, PointSummary::with)
@@ -258,10 +259,10 @@ pub(super) fn withdraw(
         delete.query_map((item, metric, attempt), |row| row.get(0))?.collect::<Result<_, _>>()?;
     if records_removal {
         for row in deleted {
-            removed::record(db, index, RunId(row), RemovedRows::Points)?;
+            tombstones::record(db, index, RunId(row), RemovedRows::Points)?;
         }
     }
-    let rest = counting(db, item, metric, before.counts_all())?;
+    let rest = load_effective(db, item, metric, before.counts_all())?;
     let latest = rest.iter().map(|(_, attempt)| *attempt).max().unwrap_or(0);
     let steps =
         rest.iter().filter(|(_, attempt)| *attempt == latest && latest > 1).map(|(point, _)| point.step);
@@ -273,7 +274,7 @@ pub(super) fn withdraw(
 }
 
 /// The stored points that could equal one of `points`. Only rows whose steps and times overlap theirs are read.
-fn stored_near(
+fn load_overlapping(
     db: &Connection,
     item: i64,
     metric: i64,
@@ -288,7 +289,7 @@ fn stored_near(
     let mut rows = query.query((item, metric, attempt, first_time, last_time, first_step, last_step))?;
     let mut near = HashSet::new();
     while let Some(row) = rows.next()? {
-        near.extend(unpacked(row.get_ref(0)?.as_blob()?).map(LoggedPoint::words));
+        near.extend(unpack_points(row.get_ref(0)?.as_blob()?).map(LoggedPoint::to_le_bytes));
     }
     Ok(near)
 }
@@ -310,8 +311,8 @@ fn append(
         .optional()?;
     let (id, data) = newest.filter(|(_, data)| data.len() < FULL_ROW).unzip();
     let mut data = data.unwrap_or_default();
-    points.iter().for_each(|point| data.extend_from_slice(point.words().as_flattened()));
-    let PointBounds { first_step, last_step, first_time, last_time } = bounds(unpacked(&data));
+    points.iter().for_each(|point| data.extend_from_slice(point.to_le_bytes().as_flattened()));
+    let PointBounds { first_step, last_step, first_time, last_time } = bounds(unpack_points(&data));
     db.prepare_cached(
         "INSERT OR REPLACE INTO tracked_points
             (id, item, metric, attempt, first_step, last_step, first_time, last_time, changed, data)

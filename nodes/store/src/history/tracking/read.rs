@@ -17,7 +17,7 @@ use crate::{Digest, cancellation};
 /// All of these fail only when the database cannot be read.
 impl RunHistory {
     /// Finds an item of a workspace by its id, also a deleted one.
-    pub fn tracked(
+    pub fn find_tracked(
         &self,
         workspace: &str,
         kind: ItemKind,
@@ -28,11 +28,11 @@ impl RunHistory {
 
     /// Finds an experiment by its name, also a deleted one.
     pub fn experiment_named(&self, workspace: &str, name: &str) -> Result<Option<TrackedItem>, HistoryError> {
-        self.read_at_once(|db| item::experiment_named(db, workspace, name))
+        self.read_at_once(|db| item::find_experiment(db, workspace, name))
     }
 
     /// The items of a kind, the newest first: those in one experiment, or all of the workspace.
-    pub fn tracked_items(
+    pub fn list_tracked(
         &self,
         workspace: &str,
         kind: ItemKind,
@@ -43,7 +43,7 @@ impl RunHistory {
             db.prepare_cached(&format!(
                 "{STORED} WHERE t.workspace = ?1 AND t.kind = ?2 AND {condition} ORDER BY t.id DESC"
             ))?
-            .query_map((workspace, kind as u8, experiment), |row| item::stored(db, kind, row))?
+            .query_map((workspace, kind as u8, experiment), |row| item::read_stored(db, kind, row))?
             .collect::<Result<Vec<_>, _>>()
         })?;
         // `Default` gets its row before any other experiment.
@@ -54,7 +54,7 @@ impl RunHistory {
     }
 
     /// The tags of the run's job, until something is logged to the run. From then on they are among its values.
-    pub fn tags_of_silent_job(&self, run: &TrackedItem) -> Result<BTreeMap<String, String>, HistoryError> {
+    pub fn load_silent_job_tags(&self, run: &TrackedItem) -> Result<BTreeMap<String, String>, HistoryError> {
         let Some(job) = run.job.as_ref().filter(|_| !run.is_stored()) else { return Ok(BTreeMap::new()) };
         self.read_at_once(|db| {
             let mut query = db.prepare_cached("SELECT key, coalesce(value, '') FROM tags WHERE run = ?1")?;
@@ -79,7 +79,7 @@ impl RunHistory {
 
     /// The points of a metric by step, each with its attempt; 0 is a user. `with_replaced` adds those that a later attempt has
     /// replaced.
-    pub fn points(
+    pub fn load_points(
         &self,
         run: &TrackedItem,
         key: &str,
@@ -89,7 +89,7 @@ impl RunHistory {
             let place = (run.id, ValueKind::Metric, key);
             match values::get(db, place, |row| Ok((row.get(2)?, unpack::<PointSummary>(row, 0)?)))? {
                 Some((metric, summary)) => {
-                    points::counting(db, run.id, metric, with_replaced || summary.counts_all())
+                    points::load_effective(db, run.id, metric, with_replaced || summary.counts_all())
                 }
                 None => Ok(Vec::new()),
             }
@@ -99,7 +99,7 @@ impl RunHistory {
     }
 
     /// The summary of one metric for each of these jobs, from their own runs. It reads no point.
-    pub fn metric_of_jobs(
+    pub fn load_job_metrics(
         &self,
         workspace: &str,
         jobs: &[RunId],
@@ -116,8 +116,12 @@ impl RunHistory {
     }
 
     /// The artifact at `path`, or all below it, sorted. The empty path is the top folder.
-    pub fn tracked_files(&self, item: &TrackedItem, path: &str) -> Result<Vec<StoredFile>, HistoryError> {
-        self.read_at_once(|db| values::files(db, item.id, path, u32::MAX))
+    pub fn list_tracked_files(
+        &self,
+        item: &TrackedItem,
+        path: &str,
+    ) -> Result<Vec<StoredFile>, HistoryError> {
+        self.read_at_once(|db| values::list_files(db, item.id, path, u32::MAX))
     }
 
     /// Adds the content of all artifacts. It is read in pages, because a long read keeps the write-ahead log from shrinking.

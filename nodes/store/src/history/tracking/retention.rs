@@ -4,7 +4,7 @@ use rusqlite::Connection;
 use tidegate_scheduler::ids::RunId;
 
 use super::{ItemKind, ValueKind, item, values};
-use crate::history::removed::{self, RemovedRows};
+use crate::history::tombstones::{self, RemovedRows};
 
 /// The attribute of an item from which a model was registered.
 pub(super) const KEPT: &str = "kept";
@@ -41,6 +41,6 @@ fn detach(db: &Connection, index: u64, id: i64, kind: u8) -> rusqlite::Result<()
 }
 
 pub(super) fn purge(db: &Connection, index: u64, item: i64) -> rusqlite::Result<()> {
-    removed::record(db, index, RunId(item.unsigned_abs()), RemovedRows::Tracked)?;
-    removed::drop_tracked(db, item)
+    tombstones::record(db, index, RunId(item.unsigned_abs()), RemovedRows::Tracked)?;
+    tombstones::drop_tracked(db, item)
 }

@@ -225,7 +225,7 @@ fn visit_stored(
             if item.as_ref().is_some_and(|item| !scope.admits_names_of(item)) {
                 continue;
             }
-            let values = keys.iter().zip(4..).map(|(key, at)| value(db, item.as_ref(), key, row, at));
+            let values = keys.iter().zip(4..).map(|(key, at)| read_value(db, item.as_ref(), key, row, at));
             let values = values.collect::<Result<_, _>>()?;
             visit(match item {
                 Some(item) => SearchedRun::whole(item, values),
@@ -260,7 +260,7 @@ fn visit_silent_jobs(
         if !scope.admits_name(&name) && !display_name.is_some_and(|name| scope.admits_name(&name)) {
             continue;
         }
-        let run = item::unopened(db, row, None)?;
+        let run = item::read_unopened(db, row, None)?;
         let job = run.job.as_ref().map(|job| job.run.0);
         let values = keys.iter().map(|key| match key.kind {
             KeyKind::Attribute => Ok(attribute(&run, &key.name)),
@@ -275,7 +275,7 @@ fn visit_silent_jobs(
     Ok(())
 }
 
-fn value(
+fn read_value(
     db: &Connection,
     run: Option<&TrackedItem>,
     key: &SearchKey,

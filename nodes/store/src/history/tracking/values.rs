@@ -136,7 +136,12 @@ pub(super) fn put(
 }
 
 /// The file at `path`, or at most `limit` files below it, sorted. The empty path is the top folder.
-pub(super) fn files(db: &Connection, item: i64, path: &str, limit: u32) -> rusqlite::Result<Vec<StoredFile>> {
+pub(super) fn list_files(
+    db: &Connection,
+    item: i64,
+    path: &str,
+    limit: u32,
+) -> rusqlite::Result<Vec<StoredFile>> {
     if let Some(file) = get(db, (item, ValueKind::File, path), |row| unpack(row, 0))? {
         return Ok(vec![file]);
     }

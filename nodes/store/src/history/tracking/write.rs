@@ -63,7 +63,7 @@ pub(in crate::history) fn write_batch(
                 return Ok(None);
             }
         };
-        let attempt = attempt_of(db, &request)?;
+        let attempt = find_attempt(db, &request)?;
         let writer = RequestWriter { db, index, now, request: &request, attempt };
         // Beyond the positions of the entry's own events.
         let audit_position = ((position + 1) << 32) + verdicts.len() as u64;
@@ -121,7 +121,7 @@ pub(in crate::history) fn copy_job(
 }
 
 /// The job whose token was used, and the number of its attempt. The instances of a gang share both.
-fn attempt_of(db: &Connection, request: &TrackingRequest) -> rusqlite::Result<Option<(TrackedJob, u32)>> {
+fn find_attempt(db: &Connection, request: &TrackingRequest) -> rusqlite::Result<Option<(TrackedJob, u32)>> {
     let Some(fence) = request.author.attempt else { return Ok(None) };
     let found: Option<(u64, u32, u64, String)> = db
         .prepare_cached(
@@ -131,7 +131,7 @@ fn attempt_of(db: &Connection, request: &TrackingRequest) -> rusqlite::Result<Op
         .query_row((integer(fence.0), &request.workspace), |row| row.try_into())
         .optional()?;
     let Some((run, element, placed, name)) = found else { return Ok(None) };
-    let element = item::own_element(db, RunId(run), element)?.flatten();
+    let element = item::find_own_element(db, RunId(run), element)?.flatten();
     let number = db
         .prepare_cached("SELECT count(*) FROM attempts WHERE run = ?1 AND element = ?2 AND log_index <= ?3")?
         .query_row((run, element.unwrap_or(0), placed), |row| row.get(0))?;
@@ -176,13 +176,13 @@ impl RequestWriter<'_> {
             TrackingChange::DeleteTag(tag) => {
                 let unknown =
                     || TrackingRefusal::UnknownTag { tag: tag.clone(), kind: *kind, key: key.clone() };
-                self.text(&item, ValueKind::Tag, tag)?.ok_or_else(unknown)?;
+                self.load_text(&item, ValueKind::Tag, tag)?.ok_or_else(unknown)?;
                 self.put(&item, ValueKind::Tag, tag, None)?;
             }
             TrackingChange::NoteModel(json) => self.note_model(&item, json)?,
             TrackingChange::PutFile(file) => self.put_file(&item, file)?,
             TrackingChange::DeleteFiles(path) => {
-                for file in values::files(self.db, item.id, path, u32::MAX)? {
+                for file in values::list_files(self.db, item.id, path, u32::MAX)? {
                     self.put(&item, ValueKind::File, &file.path, None)?;
                 }
             }
@@ -315,7 +315,7 @@ impl RequestWriter<'_> {
 
     /// The experiment of this name, which is made or restored if necessary.
     fn experiment_named(&self, name: &str) -> Written<TrackedItem> {
-        let Some(found) = item::experiment_named(self.db, &self.request.workspace, name)? else {
+        let Some(found) = item::find_experiment(self.db, &self.request.workspace, name)? else {
             return self.add_experiment(&NewItem { name: name.to_owned(), ..NewItem::default() });
         };
         if found.is_deleted {
@@ -327,7 +327,7 @@ impl RequestWriter<'_> {
     }
 
     fn create_experiment(&self, new: &NewItem) -> Written<String> {
-        match item::experiment_named(self.db, &self.request.workspace, &new.name)? {
+        match item::find_experiment(self.db, &self.request.workspace, &new.name)? {
             None => Ok(self.add_experiment(new)?.key),
             // Jobs that start together all find the name free, and all mean the same experiment.
             Some(found) if self.attempt.is_some() && !found.is_deleted => Ok(found.key),
@@ -419,7 +419,7 @@ impl RequestWriter<'_> {
                 self.put(item, ValueKind::Tag, RUN_NAME_TAG, Some(name.as_bytes()))?
             }
             (ItemKind::Experiment, Some(name)) => {
-                let other = item::experiment_named(self.db, &self.request.workspace, name)?;
+                let other = item::find_experiment(self.db, &self.request.workspace, name)?;
                 if other.is_some_and(|other| other.key != item.key) {
                     return Err(TrackingRefusal::NameTaken(name.clone()).into());
                 }
@@ -485,7 +485,7 @@ impl RequestWriter<'_> {
         Ok(update.execute((item.id, experiment, self.index)).map(drop)?)
     }
 
-    fn text(
+    fn load_text(
         &self,
         item: &TrackedItem,
         kind: ValueKind,
@@ -509,7 +509,7 @@ impl RequestWriter<'_> {
         let attempt = self.stamp(item).attempt;
         let mut new = Vec::new();
         for text @ (kind, key, value) in texts {
-            match self.text(item, *kind, key)? {
+            match self.load_text(item, *kind, key)? {
                 Some((_, later)) if attempt != 0 && later > attempt => {}
                 Some(_) if *kind == ValueKind::Dataset => {}
                 Some((old, by)) if *kind == ValueKind::Param && attempt <= by => {
@@ -534,7 +534,7 @@ impl RequestWriter<'_> {
     }
 
     fn note_model(&self, item: &TrackedItem, json: &str) -> Written {
-        let before = self.text(item, ValueKind::Tag, MODELS_TAG)?;
+        let before = self.load_text(item, ValueKind::Tag, MODELS_TAG)?;
         // A user may have put anything into the tag.
         let mut models: Vec<Value> =
             before.and_then(|(list, _)| serde_json::from_str(&list).ok()).unwrap_or_default();
@@ -549,7 +549,7 @@ impl RequestWriter<'_> {
 
     fn put_file(&self, item: &TrackedItem, file: &StoredFile) -> Written {
         let path = &file.path;
-        let mut other = values::files(self.db, item.id, path, 1)?.pop().map(|other| other.path);
+        let mut other = values::list_files(self.db, item.id, path, 1)?.pop().map(|other| other.path);
         for folder in path.match_indices('/').map(|(at, _)| &path[..at]) {
             other = other
                 .or(values::get(self.db, (item.id, ValueKind::File, folder), |_| Ok(folder.to_owned()))?);

@@ -54,11 +54,11 @@ pub(super) fn instructions(file: &str) -> Vec<Instruction> {
 
 /// The words that end the here-documents of an instruction.
 fn here_documents(text: &str) -> Vec<String> {
-    let words = words(text);
-    let names = words.iter().enumerate().filter_map(|(at, (_, word))| {
-        let name = word.trim_start_matches(|letter: char| letter.is_ascii_digit()).strip_prefix("<<")?;
+    let tokens = tokenize(text);
+    let names = tokens.iter().enumerate().filter_map(|(at, (_, token))| {
+        let name = token.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix("<<")?;
         match name.strip_prefix('-').unwrap_or(name) {
-            "" => words.get(at + 1).map(|(_, name)| *name),
+            "" => tokens.get(at + 1).map(|(_, name)| *name),
             name => Some(name),
         }
     });
@@ -66,18 +66,18 @@ fn here_documents(text: &str) -> Vec<String> {
 }
 
 /// The words of an instruction, each with its position. Quoted spaces do not split a word.
-pub(super) fn words(text: &str) -> Vec<(usize, &str)> {
+pub(super) fn tokenize(text: &str) -> Vec<(usize, &str)> {
     let mut all = Vec::new();
     let mut start = None;
     let mut quote = None;
-    for (at, letter) in text.char_indices() {
+    for (at, c) in text.char_indices() {
         match quote {
-            None if letter.is_whitespace() => {
+            None if c.is_whitespace() => {
                 all.extend(start.take().map(|start| (start, &text[start..at])));
                 continue;
             }
-            None if matches!(letter, '"' | '\'') => quote = Some(letter),
-            Some(open) if open == letter => quote = None,
+            None if matches!(c, '"' | '\'') => quote = Some(c),
+            Some(open) if open == c => quote = None,
             _ => {}
         }
         start.get_or_insert(at);
@@ -87,17 +87,17 @@ pub(super) fn words(text: &str) -> Vec<(usize, &str)> {
 }
 
 /// A word without quotes, and with the values of its variables. `None` if it has a form that is not known here.
-pub(super) fn expand(word: &str, variables: &BTreeMap<String, String>) -> Option<String> {
+pub(super) fn expand(token: &str, variables: &BTreeMap<String, String>) -> Option<String> {
     /// Longer than any name of an image. Variables that repeat each other would fill the memory.
     const MAX_BYTES: usize = 4096;
-    let split_name = |text: &str| text.find(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    let split_name = |text: &str| text.find(|c: char| !c.is_alphanumeric() && c != '_');
     let mut done = String::new();
-    let mut rest = Some(word).filter(|word| word.len() <= MAX_BYTES)?;
+    let mut rest = Some(token).filter(|token| token.len() <= MAX_BYTES)?;
     while let Some((plain, after)) = rest.split_once('$') {
         done.push_str(plain);
         let inner;
         (inner, rest) = match after.strip_prefix('{') {
-            Some(inside) => closing_brace(inside).map(|end| (&inside[..end], &inside[end + 1..]))?,
+            Some(inside) => find_closing_brace(inside).map(|end| (&inside[..end], &inside[end + 1..]))?,
             None => after.split_at(split_name(after).unwrap_or(after.len())),
         };
         let (name, form) = inner.split_at(split_name(inner).unwrap_or(inner.len()));
@@ -119,10 +119,10 @@ pub(super) fn expand(word: &str, variables: &BTreeMap<String, String>) -> Option
 }
 
 /// Where the brace is closed that was opened before this text.
-fn closing_brace(text: &str) -> Option<usize> {
+fn find_closing_brace(text: &str) -> Option<usize> {
     let mut depth = 1;
-    text.find(|letter| {
-        match letter {
+    text.find(|c| {
+        match c {
             '{' => depth += 1,
             '}' => depth -= 1,
             _ => {}

@@ -17,7 +17,7 @@ use crate::data::{
 /// A larger listing would hold up a run that may read only a few files.
 const QUICK_LISTING: ListDepth = ListDepth::AllUpTo(20_000);
 /// The command has done its work by then, so its end does not wait long for a silent store.
-const CHECK_PATIENCE: Duration = Duration::from_secs(20);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What an input is compared with. It is kept in a file, since it can be large and the command may run for days.
 #[derive(Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl DataStaging<'_> {
     pub(super) fn watch_download(&self, item: &TransferItem, cached: CachedDownload) -> Staged<()> {
         // A download from the web is one file that starts over if it changes, and some servers give each answer a new time.
         if cached.is_new && !matches!(item.source.store, RemoteStore::Web { .. }) {
-            self.note_changes(item, &self.changed_files(item)?, "while it was downloaded");
+            self.note_changes(item, &self.find_changed_files(item)?, "while it was downloaded");
         }
         self.keep_baseline(item, &InputBaseline::Download(cached.stamps))
     }
@@ -87,8 +87,8 @@ impl DataStaging<'_> {
         if !is_stopped && activity.plan.notice.exists() {
             return;
         }
-        activity.limit_patience(CHECK_PATIENCE);
-        self.access.patience = activity.patience();
+        activity.limit_timeout(CHECK_TIMEOUT);
+        self.access.timeout = activity.timeout();
         // Of a stopped run, only an early-stopped trial can be reused, and that needs a fingerprint.
         let is_due = |input: &&ObservedInput| {
             input.check == InputCheck::Unchecked && (!is_stopped || input.fingerprint.is_some())
@@ -98,7 +98,7 @@ impl DataStaging<'_> {
             if !inputs.iter().filter(is_due).any(|input| input.name == item.name) {
                 continue;
             }
-            match self.changed_files(item) {
+            match self.find_changed_files(item) {
                 Ok(changed) if changed.is_empty() => self.conclude(item, InputCheck::Unchanged),
                 Ok(changed) => self.note_changes(item, &changed, "while the command ran"),
                 Err(failure) => {
@@ -112,10 +112,10 @@ impl DataStaging<'_> {
         }
     }
 
-    fn changed_files(&self, item: &TransferItem) -> Staged<Vec<String>> {
+    fn find_changed_files(&self, item: &TransferItem) -> Staged<Vec<String>> {
         self.activity.end_step();
         let (before, depth) = match files::read(&self.activity.folder.baseline(item))? {
-            InputBaseline::Download(stamps) => return Ok(stamps.written_in(&self.place(item))),
+            InputBaseline::Download(stamps) => return Ok(stamps.find_written_files(&self.place(item))),
             // A long listing would delay the stop.
             InputBaseline::Store { listing, depth: ListDepth::All } if self.activity.is_stopped() => {
                 (listing, QUICK_LISTING)

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tidegate_remote::{Moved, RemoteError, unsent_files};
+use tidegate_remote::{Moved, RemoteError, list_unsent_files};
 use tidegate_spec::RemoteStore;
 
 use super::{DataStaging, Staged, output_path};
@@ -17,7 +17,7 @@ use crate::data::{
 use crate::folder::InputLinks;
 
 /// The timeout for stores once the command was told to stop, so that a hanging store does not delay a cancellation.
-const STOPPED_PATIENCE: Duration = Duration::from_secs(5);
+const STOPPED_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl DataStaging<'_> {
     /// Uploads what the command has written. Without `secrets` nothing is uploaded: the attempt was superseded, and its
@@ -25,8 +25,8 @@ impl DataStaging<'_> {
     pub(in crate::data) fn finish(&mut self, secrets: Option<StoreSecrets>) {
         let activity = self.activity;
         if activity.is_stopped() {
-            activity.limit_patience(STOPPED_PATIENCE);
-            self.access.patience = activity.patience();
+            activity.limit_timeout(STOPPED_TIMEOUT);
+            self.access.timeout = activity.timeout();
         }
         if secrets.is_some()
             && !activity.is_stopped()
@@ -139,7 +139,7 @@ impl DataStaging<'_> {
     /// Lets a mount go on with its uploads as long as they work. What is left then is sent again, with the newest secrets.
     fn wait_for_mount(&mut self, item: &TransferItem, what: &str) -> Staged<()> {
         let cache = self.cache(item);
-        let patience = self.access.patience;
+        let timeout = self.access.timeout;
         let Some(mount) = self.by_rclone.iter_mut().find(|mount| mount.item.key() == item.key()) else {
             return Ok(());
         };
@@ -148,7 +148,8 @@ impl DataStaging<'_> {
         let mut progressed_at = Instant::now();
         let mut sent_bytes = before;
         let unsent = || {
-            unsent_files(&cache).map_err(|fault| RemoteError { address: item.source.address.clone(), fault })
+            list_unsent_files(&cache)
+                .map_err(|fault| RemoteError { address: item.source.address.clone(), fault })
         };
         // A folder of the cache can vanish while it is read.
         while !unsent().is_ok_and(|files| files.is_empty()) {
@@ -156,9 +157,9 @@ impl DataStaging<'_> {
                 progressed_at = Instant::now();
                 sent_bytes = mount.rclone.bytes();
             }
-            if mount.rclone.ended().is_some()
+            if mount.rclone.try_wait().is_some()
                 || mount.rclone.take_error().is_some()
-                || progressed_at.elapsed() > patience
+                || progressed_at.elapsed() > timeout
             {
                 break;
             }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use tidegate_remote::RemoteListing;
-use tidegate_spec::{FILE_LIMIT, TABLE_FILE, TableError, table_files};
+use tidegate_spec::{FILE_LIMIT, TABLE_FILE, TableError, select_table_files};
 
 use super::{DataStaging, Staged};
 use crate::data::files::{TransferFailure, TransferItem};
@@ -25,14 +25,14 @@ impl DataStaging<'_> {
         table.source.path = format!("{}/{TABLE_FILE}", item.source.path);
         self.open(&table)?.read(&mut definition)?;
         let files: Vec<&str> = listing.files().map(|file| file.path.as_str()).collect();
-        let kept = table_files(definition, &files).map_err(refuse)?;
+        let kept = select_table_files(definition, &files).map_err(refuse)?;
         listing.entries.retain(|entry| kept.contains(&entry.path));
         listing.is_part = true;
         Ok(listing)
     }
 
     /// The path that the command gets: the mount itself, or a folder of links into it if the listing selects only some files.
-    pub(super) fn part_of(
+    pub(super) fn link_selected_files(
         &self,
         item: &TransferItem,
         listing: &RemoteListing,

@@ -14,33 +14,33 @@ use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA};
 
 /// How the requests are answered, and how many there were.
 #[derive(Clone, Default)]
-pub(crate) struct BlobAnswers {
+pub(crate) struct BlobResponses {
     /// Number of blobs received, on streams of their own or in batches.
     pub(crate) puts: Arc<AtomicUsize>,
     /// Number of requests received.
-    pub(crate) asked: Arc<AtomicUsize>,
+    pub(crate) requests: Arc<AtomicUsize>,
     /// Accepts requests but does not answer them, like a stopped process.
     pub(crate) mute: Arc<AtomicBool>,
 }
 
-pub(crate) async fn serve(link: Link, blobs: BlobStore, bulk: BlobAnswers) {
-    let mut unanswered = Vec::new();
+pub(crate) async fn serve(link: Link, blobs: BlobStore, bulk: BlobResponses) {
+    let mut pending = Vec::new();
     while let Ok((request, stream)) = link.accept_bulk::<BulkRequest>().await {
-        bulk.asked.fetch_add(1, Ordering::Relaxed);
+        bulk.requests.fetch_add(1, Ordering::Relaxed);
         if bulk.mute.load(Ordering::Relaxed) {
-            unanswered.push(stream);
+            pending.push(stream);
             continue;
         }
         let blobs = blobs.clone();
         let bulk = bulk.clone();
         actix_rt::spawn(async move {
             // A test may have closed the link meanwhile.
-            let _answered = answer(request, stream, &blobs, &bulk.puts).await;
+            let _result = respond(request, stream, &blobs, &bulk.puts).await;
         });
     }
 }
 
-async fn answer(
+async fn respond(
     request: BulkRequest,
     mut stream: BulkStream,
     blobs: &BlobStore,
@@ -48,30 +48,30 @@ async fn answer(
 ) -> Result<(), BulkError> {
     let reply = match request {
         BulkRequest::HasBlobs { digests } => {
-            BulkReply::MissingBlobs { digests: blobs.missing(&digests).unwrap() }
+            BulkReply::MissingBlobs { digests: blobs.find_missing(&digests).unwrap() }
         }
         BulkRequest::GetBlob { digest, offset } => match blobs.open_blob(&digest).unwrap() {
             None if blobs.quarantined(&digest).is_some() => BulkReply::Damaged { is_lost: true },
             None => BulkReply::Missing,
             Some(mut reader) => {
-                stream.send.message(&BulkReply::Found { len: reader.len() }).await?;
+                stream.send.send_message(&BulkReply::Found { len: reader.len() }).await?;
                 reader.skip_check();
                 let mut bytes = Vec::new();
                 reader.read_to_end(&mut bytes).unwrap();
-                for piece in bytes[usize::try_from(offset).unwrap()..].chunks(MAX_DATA) {
-                    stream.send.message(&BulkReply::Data(BlobData(piece.to_vec()))).await?;
+                for chunk in bytes[usize::try_from(offset).unwrap()..].chunks(MAX_DATA) {
+                    stream.send.send_message(&BulkReply::Data(BlobData(chunk.to_vec()))).await?;
                 }
-                return stream.send.delivered().await;
+                return stream.send.wait_delivered().await;
             }
         },
         BulkRequest::PutPart(part) => {
             puts.fetch_add(usize::from(part.digest.is_some()), Ordering::Relaxed);
-            let offset = blobs.received(&part.name).unwrap();
-            stream.send.message(&BulkReply::Resume { offset }).await?;
+            let offset = blobs.received_len(&part.name).unwrap();
+            stream.send.send_message(&BulkReply::Resume { offset }).await?;
             let mut bytes = Vec::new();
             while offset + (bytes.len() as u64) < part.len {
-                let BlobData(piece) = stream.recv.message().await?;
-                bytes.extend(piece);
+                let BlobData(chunk) = stream.recv.message().await?;
+                bytes.extend(chunk);
             }
             let blobs = blobs.clone();
             let put = move || blobs.put_part(part, offset, &mut std::iter::once(Ok(bytes))).unwrap();
@@ -102,6 +102,6 @@ async fn answer(
         | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => BulkReply::Missing,
     };
-    stream.send.message(&reply).await?;
-    stream.send.delivered().await
+    stream.send.send_message(&reply).await?;
+    stream.send.wait_delivered().await
 }

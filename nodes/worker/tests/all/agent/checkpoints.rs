@@ -18,18 +18,18 @@ async fn the_next_attempt_gets_the_checkpoint() {
         "echo half > {place}/.state; echo whole > {place}/.model; mv {place}/.model {place}/model; while [ ! -e go ]; do sleep 0.01; done"
     );
     node.run(1, &command).await;
-    let first = node.controller.saved(1).await;
+    let first = node.controller.wait_saved(1).await;
     let files = node.controller.files(&Digest::from(first));
     assert_eq!(files, [("model".to_owned(), "whole\n".to_owned())], "an incomplete file must not be stored");
-    node.controller.say(ToWorker::CheckpointKept { fence: Fence(1), content: first }).await;
+    node.controller.send_message(ToWorker::CheckpointKept { fence: Fence(1), content: first }).await;
     std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
 
     let body = job(&format!("cat {place}/model; echo more >> {place}/model; cat {place}/model"), "");
     let mut second = assignment(2, &body);
     second.checkpoint = Some(first);
     node.run_assignment(second, Some(&body)).await;
-    let ended = node.controller.ended(2).await;
+    let ended = node.controller.wait_ended(2).await;
     assert_eq!(node.controller.stdout(&ended), "whole\nwhole\nmore\n");
 }
 
@@ -46,7 +46,7 @@ async fn an_earlier_attempt_on_the_same_machine_cannot_write_into_the_directory(
     }
     for fence in [1, 2] {
         std::fs::write(node.attempt(fence).join("wd/go"), "").unwrap();
-        let ended = node.controller.ended(fence).await;
+        let ended = node.controller.wait_ended(fence).await;
         assert_eq!(node.controller.stdout(&ended), format!("{fence}\n"));
     }
 }
@@ -57,9 +57,9 @@ async fn a_table_that_is_rewritten_when_its_command_dies_keeps_its_stored_versio
     let table = "$TIDEGATE_CHECKPOINT_DIR/done.csv";
     let die = format!("echo 1 > {table}; echo more > {table}.log; kill -KILL $$");
     node.run(1, &format!("echo 1,2,3 > {table}; until [ -e go ]; do sleep 0.01; done; {die}")).await;
-    node.controller.saved(1).await;
+    node.controller.wait_saved(1).await;
     std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
-    let last = node.controller.saved(1).await;
+    let last = node.controller.wait_saved(1).await;
     let files = node.controller.files(&Digest::from(last));
     assert_eq!((files.len(), files[0].1.as_str()), (2, "1,2,3\n"), "{files:?}");
 }
@@ -70,11 +70,11 @@ async fn a_file_that_keeps_growing_does_not_prevent_a_checkpoint() {
     let save = "echo whole > $TIDEGATE_CHECKPOINT_DIR/.m; mv $TIDEGATE_CHECKPOINT_DIR/.m $TIDEGATE_CHECKPOINT_DIR/model";
     let grow = "while [ ! -e go ]; do echo more >> $TIDEGATE_CHECKPOINT_DIR/metrics; done";
     node.run(1, &format!("{save}; {grow}")).await;
-    let saved = node.controller.saved(1).await;
+    let saved = node.controller.wait_saved(1).await;
     let files = node.controller.files(&Digest::from(saved));
     assert!(files.contains(&("model".to_owned(), "whole\n".to_owned())), "{files:?}");
     std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
 }
 
 #[actix_rt::test]
@@ -84,9 +84,9 @@ async fn an_evicted_command_gets_a_notice_and_its_last_checkpoint_is_stored_befo
     node.run(1, &format!("trap '{save}' TERM; touch ready; while true; do sleep 0.01; done")).await;
     node.controller.phase(1, Phase::Running).await;
     crate::agent::node::until("the command is ready", || node.attempt(1).join("wd/ready").exists()).await;
-    node.controller.say(ToWorker::Evicted { notice: Millis(60_000) }).await;
-    node.controller.say(ToWorker::Stop { fence: Fence(1), cause: StopCause::Evicted }).await;
-    let ended = node.controller.ended(1).await;
+    node.controller.send_message(ToWorker::Evicted { notice: Millis(60_000) }).await;
+    node.controller.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Evicted }).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Stopped, "a return after the notice counts as stopped");
     let is_checkpoint = |message: &&FromNode| matches!(message, FromNode::Say(FromWorker::Checkpoint { .. }));
     assert_eq!(
@@ -94,7 +94,7 @@ async fn an_evicted_command_gets_a_notice_and_its_last_checkpoint_is_stored_befo
         1,
         "the checkpoint comes before the end"
     );
-    let last = node.controller.saved(1).await;
+    let last = node.controller.wait_saved(1).await;
     let files = node.controller.files(&Digest::from(last));
     assert_eq!(files, [("last".to_owned(), "{\"why\":\"evicted\",\"seconds\":2}\n".to_owned())]);
 }
@@ -108,5 +108,5 @@ async fn progress_and_the_nodes_address_are_reported() {
     let progress = node.controller.progress().await;
     assert_eq!((progress.permille, progress.message.as_str()), (400, "epoch 4"));
     std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
-    node.controller.ended(1).await;
+    node.controller.wait_ended(1).await;
 }

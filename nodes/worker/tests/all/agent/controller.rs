@@ -30,10 +30,10 @@ use tidegate_wire::{
 };
 use tokio::time::timeout;
 
-use crate::agent::blobs::{BlobAnswers, serve};
+use crate::agent::blobs::{BlobResponses, serve};
 
 /// How long anything may take before a test gives up.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
 pub(crate) struct TestController {
@@ -45,7 +45,7 @@ pub(crate) struct TestController {
     received: VecDeque<FromNode>,
     /// The term in which it is leader, when it is.
     pub(crate) term: u64,
-    pub(crate) bulk: BlobAnswers,
+    pub(crate) bulk: BlobResponses,
     folder: Rc<TempDir>,
 }
 
@@ -71,7 +71,7 @@ impl TestController {
             link: None,
             received: VecDeque::new(),
             term: 1,
-            bulk: BlobAnswers::default(),
+            bulk: BlobResponses::default(),
             folder,
         }
     }
@@ -86,7 +86,7 @@ impl TestController {
             link: None,
             received: VecDeque::new(),
             term: 1,
-            bulk: BlobAnswers::default(),
+            bulk: BlobResponses::default(),
             folder: self.folder.clone(),
         }
     }
@@ -98,7 +98,7 @@ impl TestController {
     /// Waits for the node to connect, and becomes leader. Returns the node's incarnation and its attempts.
     pub(crate) async fn accept(&mut self) -> (u64, Vec<(Fence, Phase)>) {
         loop {
-            self.connected().await;
+            self.wait_connected().await;
             // This may be the link of an agent that was just killed, which then sends nothing.
             if let Some(attached) = self.try_lead().await {
                 return attached;
@@ -107,9 +107,8 @@ impl TestController {
     }
 
     /// Waits for the node to connect, without becoming leader.
-    pub(crate) async fn connected(&mut self) {
-        let link =
-            timeout(PATIENCE, self.endpoint.accept()).await.expect("a node connects").unwrap().unwrap();
+    pub(crate) async fn wait_connected(&mut self) {
+        let link = timeout(TIMEOUT, self.endpoint.accept()).await.expect("a node connects").unwrap().unwrap();
         let hello: MachineHello = rmp_serde::from_slice(&link.hello().payload).unwrap();
         assert_eq!((hello.node, link.peer().name.as_str()), (7, "n7"));
         self.received.clear();
@@ -124,8 +123,8 @@ impl TestController {
     }
 
     async fn try_lead(&mut self) -> Option<(u64, Vec<(Fence, Phase)>)> {
-        let asked = ToNode::Say(ToWorker::Attach { term: self.term });
-        self.link.as_ref().unwrap().send(MessageClass::Control, &asked).await.ok()?;
+        let request = ToNode::Say(ToWorker::Attach { term: self.term });
+        self.link.as_ref().unwrap().send(MessageClass::Control, &request).await.ok()?;
         loop {
             match self.next().await? {
                 FromNode::Say(FromWorker::Attach { incarnation, attempts }) => {
@@ -143,9 +142,9 @@ impl TestController {
     }
 
     /// Waits until the link is closed.
-    pub(crate) async fn closed(&mut self) {
+    pub(crate) async fn wait_closed(&mut self) {
         let link = self.link.take().unwrap();
-        timeout(PATIENCE, link.closed()).await.expect("the node closes the link");
+        timeout(TIMEOUT, link.closed()).await.expect("the node closes the link");
     }
 
     /// Closes the link. The node connects again.
@@ -169,7 +168,7 @@ impl TestController {
         self.endpoint = bind(&self.ca, &self.name);
     }
 
-    pub(crate) async fn say(&self, message: ToWorker) {
+    pub(crate) async fn send_message(&self, message: ToWorker) {
         self.link.as_ref().unwrap().send(MessageClass::Control, &ToNode::Say(message)).await.unwrap();
     }
 
@@ -182,13 +181,13 @@ impl TestController {
         if let Some(body) = body {
             self.send(ToNode::Body { id: assignment.body, body: body.as_bytes().to_vec() }).await;
         }
-        self.say(ToWorker::Start(Box::new(assignment))).await;
+        self.send_message(ToWorker::Start(Box::new(assignment))).await;
     }
 
     async fn next(&mut self) -> Option<FromNode> {
         loop {
             let received = self.link.as_ref().unwrap().recv::<FromNode>(MessageClass::Control);
-            match timeout(PATIENCE, received).await.expect("the node sends a message") {
+            match timeout(TIMEOUT, received).await.expect("the node sends a message") {
                 Ok(FromNode::Say(FromWorker::Heartbeat)) => {}
                 Ok(message) => return Some(message),
                 Err(_) => return None,
@@ -197,7 +196,7 @@ impl TestController {
     }
 
     /// Waits for the end of an attempt, and does not acknowledge it.
-    pub(crate) async fn ended(&mut self, fence: u64) -> Ended {
+    pub(crate) async fn wait_ended(&mut self, fence: u64) -> Ended {
         let fits = |message: &FromNode| matches!(message, FromNode::Ended { report, .. } if report.fence == Fence(fence));
         let FromNode::Ended { report, blobs } = self.wait(fits).await else { unreachable!() };
         for blob in blobs {
@@ -205,7 +204,11 @@ impl TestController {
         }
         let artifacts = Artifacts::decode(&report.artifacts).unwrap();
         let all: Vec<Digest> = artifacts.digests().collect();
-        assert_eq!(self.blobs.missing(&all).unwrap(), [], "the report refers only to blobs that were sent");
+        assert_eq!(
+            self.blobs.find_missing(&all).unwrap(),
+            [],
+            "the report refers only to blobs that were sent"
+        );
         Ended { report: *report, artifacts }
     }
 
@@ -218,7 +221,7 @@ impl TestController {
     }
 
     pub(crate) async fn acknowledge(&self, fence: u64) {
-        self.say(ToWorker::Acknowledge { fence: Fence(fence) }).await;
+        self.send_message(ToWorker::Acknowledge { fence: Fence(fence) }).await;
     }
 
     /// Acknowledges an end until `holds` is true. If the test is busy with the node's data for longer than a link may be
@@ -243,7 +246,7 @@ impl TestController {
     }
 
     /// Waits for the next checkpoint of an attempt. Returns its content.
-    pub(crate) async fn saved(&mut self, fence: u64) -> ContentId {
+    pub(crate) async fn wait_saved(&mut self, fence: u64) -> ContentId {
         let fits = |message: &FromNode| matches!(message, FromNode::Say(FromWorker::Checkpoint { fence: of, .. }) if *of == Fence(fence));
         match self.wait(fits).await {
             FromNode::Say(FromWorker::Checkpoint { content, .. }) => content,
@@ -269,7 +272,7 @@ impl TestController {
     }
 
     /// Waits until the node asks for a lease. Returns when it sent the request.
-    pub(crate) async fn asked_for_lease(&mut self) -> Millis {
+    pub(crate) async fn wait_lease_request(&mut self) -> Millis {
         match self.wait(|message| matches!(message, FromNode::Say(FromWorker::Renew { .. }))).await {
             FromNode::Say(FromWorker::Renew { sent }) => sent,
             _ => unreachable!(),
@@ -281,7 +284,7 @@ impl TestController {
             return self.received.remove(at).unwrap();
         }
         // The deadline is for the whole wait, since heartbeats keep coming.
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let next = tokio::time::timeout_at(deadline, self.next()).await;
             let message = next.expect("the message comes in time").expect("the link stays open");
@@ -297,7 +300,7 @@ impl TestController {
         for _ in 0..count {
             loop {
                 let received = self.link.as_ref().unwrap().recv::<FromNode>(MessageClass::Control);
-                match timeout(PATIENCE, received).await.expect("a heartbeat").unwrap() {
+                match timeout(TIMEOUT, received).await.expect("a heartbeat").unwrap() {
                     FromNode::Say(FromWorker::Heartbeat) => break,
                     message => self.received.push_back(message),
                 }
@@ -353,12 +356,12 @@ impl LogReader {
     pub(crate) async fn until(&mut self, text: &str) -> String {
         let mut all = String::new();
         while !all.contains(text) {
-            match timeout(PATIENCE, self.0.recv.message::<BulkReply>())
+            match timeout(TIMEOUT, self.0.recv.message::<BulkReply>())
                 .await
                 .expect("the log goes on")
                 .unwrap()
             {
-                BulkReply::Data(BlobData(piece)) => all.push_str(std::str::from_utf8(&piece).unwrap()),
+                BulkReply::Data(BlobData(chunk)) => all.push_str(std::str::from_utf8(&chunk).unwrap()),
                 other => panic!("{text:?} is not in the log: {all:?}, {other:?}"),
             }
         }
@@ -369,9 +372,8 @@ impl LogReader {
     pub(crate) async fn rest(&mut self) -> (Vec<u8>, BulkReply) {
         let mut all = Vec::new();
         loop {
-            match timeout(PATIENCE, self.0.recv.message::<BulkReply>()).await.expect("the log ends").unwrap()
-            {
-                BulkReply::Data(BlobData(piece)) => all.extend(piece),
+            match timeout(TIMEOUT, self.0.recv.message::<BulkReply>()).await.expect("the log ends").unwrap() {
+                BulkReply::Data(BlobData(chunk)) => all.extend(chunk),
                 last => return (all, last),
             }
         }

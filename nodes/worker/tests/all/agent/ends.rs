@@ -24,7 +24,7 @@ async fn exit_codes_and_signals_are_reported() {
     for (fence, (command, end)) in ends.into_iter().enumerate() {
         let fence = fence as u64 + 1;
         node.run(fence, command).await;
-        let ended = node.controller.ended(fence).await;
+        let ended = node.controller.wait_ended(fence).await;
         assert_eq!(*ended.end(), end, "{command}");
         if end == (End::Exited { code: 127 }) {
             assert!(node.controller.stderr(&ended).contains("no-such-program"));
@@ -36,7 +36,7 @@ async fn exit_codes_and_signals_are_reported() {
 async fn a_run_past_its_timeout_is_stopped() {
     let mut node = AgentNode::new().await;
     node.run_job(1, &job("sleep 1000", r#""limits":{"timeout":1}"#)).await;
-    assert_eq!(*node.controller.ended(1).await.end(), End::TimedOut);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::TimedOut);
 }
 
 #[actix_rt::test]
@@ -45,8 +45,8 @@ async fn a_run_that_is_stopped_can_still_write_outputs() {
     node.run(1, "trap 'echo bye > outputs/bye; exit 0' TERM; echo on; while :; do sleep 0.01; done").await;
     node.controller.phase(1, Phase::Running).await;
     node.controller.log(1, tidegate_wire::bulk::LogStream::Stdout, 0, true).await.until("on").await;
-    node.controller.say(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
-    let ended = node.controller.ended(1).await;
+    node.controller.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Stopped);
     assert_eq!(
         node.controller.files(&ended.artifacts.default.unwrap()),
@@ -60,9 +60,9 @@ async fn an_attempt_can_be_stopped_while_it_is_prepared() {
     // The controller does not have its body either, so the node asks again and again.
     let body = job("true", "");
     let id = tidegate_store::Digest::of(body.as_bytes());
-    node.controller.say(ToWorker::Start(Box::new(crate::agent::node::assignment(1, &body)))).await;
-    node.controller.say(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
-    let ended = node.controller.ended(1).await;
+    node.controller.send_message(ToWorker::Start(Box::new(crate::agent::node::assignment(1, &body)))).await;
+    node.controller.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
+    let ended = node.controller.wait_ended(1).await;
     let missing = matches!(ended.end(), End::System { reason } if reason.contains(&id.to_string()));
     assert!(*ended.end() == End::Stopped || missing, "{:?}", ended.end());
 }
@@ -83,7 +83,7 @@ async fn a_job_that_cannot_start_gives_the_reason() {
     for (fence, (body, expected)) in jobs.into_iter().enumerate() {
         let fence = fence as u64 + 1;
         node.run_job(fence, &body).await;
-        let ended = node.controller.ended(fence).await;
+        let ended = node.controller.wait_ended(fence).await;
         let End::CannotStart { reason } = ended.end() else { panic!("{:?}", ended.end()) };
         assert!(reason.contains(expected), "{reason}");
         assert_eq!(ended.report.started.0, 0);
@@ -98,7 +98,7 @@ async fn missing_contents_are_a_failure_of_the_system() {
     let mut node = AgentNode::new().await;
     let nowhere = tidegate_store::Digest::of(b"nowhere");
     node.run_job(1, &job("true", &format!(r#""code":"tree:{nowhere}""#))).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     let End::System { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains(&nowhere.to_string()), "{reason}");
 }
@@ -111,7 +111,7 @@ async fn a_released_node_stops_its_runs_and_deletes_its_files() {
     node.controller.phase(1, Phase::Running).await;
     node.controller.phase(2, Phase::Running).await;
     assert!(node.has_keeper());
-    node.controller.say(ToWorker::Leave).await;
+    node.controller.send_message(ToWorker::Leave).await;
     assert!(node.agent_ends().await.success());
     assert!(!node.has_keeper());
     assert!(
@@ -139,6 +139,6 @@ async fn a_node_without_a_controller_stops_runs_that_ask_for_it_and_leaves() {
     node.start_agent();
     let (_, attempts) = node.controller.accept().await;
     assert_eq!(attempts, [(Fence(1), Phase::Finalizing)]);
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Stopped);
 }

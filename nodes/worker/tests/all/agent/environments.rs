@@ -39,7 +39,7 @@ async fn the_log_of_a_run_begins_with_its_preparation_and_can_be_followed_meanwh
     fs::write(node.path("conda.go"), "").unwrap();
     let (rest, end) = log.rest().await;
     assert!(matches!(end, BulkReply::LogEnd { complete: true, .. }), "{end:?}");
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Succeeded);
     let stored = node.controller.stdout(&ended);
     assert_eq!(begin + std::str::from_utf8(&rest).unwrap(), stored);
@@ -51,7 +51,7 @@ async fn the_log_of_a_run_begins_with_its_preparation_and_can_be_followed_meanwh
     node.controller.acknowledge(1).await;
     until("its directory is gone", || !node.attempt(1).exists()).await;
     node.run_job(2, &job_with(ONE_PACKAGE, "echo the command")).await;
-    let second = node.controller.ended(2).await;
+    let second = node.controller.wait_ended(2).await;
     assert_eq!(node.controller.stdout(&second), "the command\n", "the environment is there");
 }
 
@@ -59,7 +59,7 @@ async fn the_log_of_a_run_begins_with_its_preparation_and_can_be_followed_meanwh
 async fn a_preparation_that_fails_ends_the_run_with_its_reason_and_its_log() {
     let mut node = node_with("seq 30000; echo greeter 1.2 does not exist >&2; exit 1").await;
     node.run_job(1, &job_with(ONE_PACKAGE, "echo never")).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(
         reason.contains("conda create failed") && reason.ends_with("greeter 1.2 does not exist"),
@@ -88,7 +88,7 @@ async fn an_agent_that_is_killed_leaves_no_build_and_the_next_builds_again() {
     node.start_agent();
     assert_eq!(node.controller.accept().await.1, [], "the attempt was not started");
     node.run_job(1, &job).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!((ended.end(), lines(&builds)), (&End::Succeeded, 2));
     assert!(node.controller.stdout(&ended).ends_with("done\n"));
 }

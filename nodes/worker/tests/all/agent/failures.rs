@@ -10,7 +10,7 @@ use tidegate_scheduler::{
 use crate::agent::node::{AgentNode, job, lines, until};
 
 /// A command that adds a line to a file when it starts, and then waits for another file.
-fn counting_command(node: &AgentNode, count: &str) -> String {
+fn build_counting_command(node: &AgentNode, count: &str) -> String {
     let count = node.path(count);
     let go = node.path("go");
     format!(
@@ -23,11 +23,11 @@ fn counting_command(node: &AgentNode, count: &str) -> String {
 #[actix_rt::test]
 async fn a_run_survives_its_agent_and_the_next_agent_takes_over() {
     let mut node = AgentNode::new().await;
-    let command = counting_command(&node, "count");
+    let command = build_counting_command(&node, "count");
     node.run(1, &command).await;
     node.run(2, "echo early; exit 4").await;
     node.controller.phase(1, Phase::Running).await;
-    assert_eq!(*node.controller.ended(2).await.end(), End::Exited { code: 4 });
+    assert_eq!(*node.controller.wait_ended(2).await.end(), End::Exited { code: 4 });
     until("the run has started", || lines(&node.path("count")) == 1).await;
     node.kill_agent();
     node.start_agent();
@@ -35,14 +35,14 @@ async fn a_run_survives_its_agent_and_the_next_agent_takes_over() {
     assert_eq!(incarnation, node.incarnation);
     // An end that was not acknowledged is sent again.
     assert_eq!(attempts, [(Fence(1), Phase::Running), (Fence(2), Phase::Finalizing)]);
-    let second = node.controller.ended(2).await;
+    let second = node.controller.wait_ended(2).await;
     assert_eq!(
         (second.end(), node.controller.stdout(&second).as_str()),
         (&End::Exited { code: 4 }, "early\n")
     );
     node.controller.acknowledge(2).await;
     fs::write(node.path("go"), "").unwrap();
-    let first = node.controller.ended(1).await;
+    let first = node.controller.wait_ended(1).await;
     assert_eq!((first.end(), node.controller.stdout(&first).as_str()), (&End::Succeeded, "done\n"));
     assert_eq!(
         node.controller.files(&first.artifacts.default.unwrap()),
@@ -57,7 +57,7 @@ async fn a_run_survives_its_agent_and_the_next_agent_takes_over() {
 #[actix_rt::test]
 async fn a_run_that_ends_without_an_agent_is_reported_by_the_next() {
     let mut node = AgentNode::new().await;
-    node.run(1, &counting_command(&node, "count")).await;
+    node.run(1, &build_counting_command(&node, "count")).await;
     node.controller.phase(1, Phase::Running).await;
     until("the run has started", || lines(&node.path("count")) == 1).await;
     node.kill_agent();
@@ -65,7 +65,7 @@ async fn a_run_that_ends_without_an_agent_is_reported_by_the_next() {
     until("the run has ended", || node.attempt(1).join("wd/outputs/x").exists()).await;
     node.start_agent();
     node.controller.accept().await;
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
     assert_eq!(lines(&node.path("count")), 1);
 }
 
@@ -100,7 +100,9 @@ async fn agents_killed_at_any_moment_lose_no_run_and_repeat_none() {
         let (_, known) = node.controller.accept().await;
         // Acknowledged, but the agent died before it read the acknowledgement.
         for (fence, _) in known.iter().filter(|(fence, _)| !open.contains(&fence.0)) {
-            node.controller.say(ToWorker::Stop { fence: *fence, cause: StopCause::Superseded }).await;
+            node.controller
+                .send_message(ToWorker::Stop { fence: *fence, cause: StopCause::Superseded })
+                .await;
         }
     }
     assert!(open.is_empty(), "{open:?}");
@@ -113,7 +115,7 @@ async fn agents_killed_at_any_moment_lose_no_run_and_repeat_none() {
 #[actix_rt::test]
 async fn sigterm_ends_the_agent_but_not_the_run() {
     let mut node = AgentNode::new().await;
-    node.run(1, &counting_command(&node, "count")).await;
+    node.run(1, &build_counting_command(&node, "count")).await;
     node.controller.phase(1, Phase::Running).await;
     node.signal_agent(rustix::process::Signal::TERM);
     assert!(node.agent_ends().await.success());
@@ -121,7 +123,7 @@ async fn sigterm_ends_the_agent_but_not_the_run() {
     node.start_agent();
     assert_eq!(node.controller.accept().await.1, [(Fence(1), Phase::Running)]);
     fs::write(node.path("go"), "").unwrap();
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
     assert_eq!(lines(&node.path("count")), 1);
 }
 
@@ -131,10 +133,10 @@ async fn runs_of_a_keeper_that_died_are_lost_by_the_system() {
     node.run(1, "sleep 1000").await;
     node.controller.phase(1, Phase::Running).await;
     node.kill_keeper();
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert!(matches!(ended.end(), End::System { .. }), "{:?}", ended.end());
     node.run(2, "echo again").await;
-    let ended = node.controller.ended(2).await;
+    let ended = node.controller.wait_ended(2).await;
     assert_eq!(node.controller.stdout(&ended), "again\n");
 }
 
@@ -143,7 +145,7 @@ async fn an_end_is_sent_on_every_link_until_it_is_acknowledged() {
     let mut node = AgentNode::new().await;
     node.run(1, "echo kept; head -c 20000 /dev/zero | tr '\\0' x > outputs/x").await;
     for _ in 0..3 {
-        let ended = node.controller.ended(1).await;
+        let ended = node.controller.wait_ended(1).await;
         assert_eq!(node.controller.stdout(&ended), "kept\n");
         assert_eq!(node.controller.files(&ended.artifacts.default.unwrap())[0].1.len(), 20000);
         node.controller.close_link();
@@ -158,7 +160,7 @@ async fn an_end_is_sent_on_every_link_until_it_is_acknowledged() {
 #[actix_rt::test]
 async fn a_controller_with_a_new_address_is_found_and_runs_go_on() {
     let mut node = AgentNode::new().await;
-    node.run(1, &counting_command(&node, "count")).await;
+    node.run(1, &build_counting_command(&node, "count")).await;
     node.controller.phase(1, Phase::Running).await;
     node.controller.vanish().await;
     fs::write(node.path("go"), "").unwrap();
@@ -166,7 +168,7 @@ async fn a_controller_with_a_new_address_is_found_and_runs_go_on() {
     node.controller.reappear();
     node.write_address();
     assert_eq!(node.controller.accept().await.1.len(), 1);
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
 }
 
 #[actix_rt::test]
@@ -177,8 +179,8 @@ async fn a_superseded_attempt_is_stopped_and_deleted() {
     node.kill_agent();
     node.start_agent();
     assert_eq!(node.controller.accept().await.1, [(Fence(1), Phase::Running)]);
-    node.controller.say(ToWorker::Stop { fence: Fence(1), cause: StopCause::Superseded }).await;
-    assert_eq!(*node.controller.ended(1).await.end(), End::Stopped);
+    node.controller.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Superseded }).await;
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Stopped);
     node.controller.acknowledge(1).await;
     until("its directory is gone", || !node.attempt(1).exists()).await;
 }
@@ -191,5 +193,5 @@ async fn a_second_agent_on_the_same_folder_is_refused() {
     assert!(!output.status.success());
     assert!(String::from_utf8_lossy(&output.stderr).contains("in use"), "{output:?}");
     node.run(1, "true").await;
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
 }

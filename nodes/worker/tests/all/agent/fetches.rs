@@ -11,17 +11,17 @@ async fn the_part_of_an_earlier_agent_is_continued_unless_it_is_damaged() {
     let mut node = AgentNode::new().await;
     let incoming = node.config.folder.join("cache/incoming");
     fs::create_dir_all(&incoming).unwrap();
-    for (fence, letter) in [(1, "a"), (2, "b")] {
-        let digest = node.controller.blobs.put(letter.repeat(300_000)).unwrap();
+    for (fence, text) in [(1, "a"), (2, "b")] {
+        let digest = node.controller.blobs.put(text.repeat(300_000)).unwrap();
         let part = incoming.join(digest.hex()).with_extension("part");
         fs::write(&part, "aaa").unwrap();
         let inputs = format!(r#""inputs":{{"text":{{"type":"uri_file","path":"blob:{digest}"}}}}"#);
         node.run_job(fence, &job("head -c 5 ${{inputs.text}}", &inputs)).await;
-        let ended = node.controller.ended(fence).await;
+        let ended = node.controller.wait_ended(fence).await;
         assert_eq!(*ended.end(), End::Succeeded);
-        assert_eq!(node.controller.stdout(&ended), letter.repeat(5));
+        assert_eq!(node.controller.stdout(&ended), text.repeat(5));
         assert!(!part.exists());
-        assert_eq!(node.log().contains("has arrived damaged"), letter == "b");
+        assert_eq!(node.log().contains("has arrived damaged"), text == "b");
     }
 }
 
@@ -34,6 +34,6 @@ async fn a_job_that_arrives_damaged_is_requested_again() {
     fs::remove_file(&stored).unwrap();
     fs::write(&stored, body.replace('x', "y")).unwrap();
     node.run_assignment(assignment(1, &body), None).await;
-    let end = format!("{:?}", node.controller.ended(1).await.end());
+    let end = format!("{:?}", node.controller.wait_ended(1).await.end());
     assert!(end.starts_with("CannotStart") && end.contains("no other controller has it"), "{end}");
 }

@@ -16,14 +16,14 @@ use crate::agent::{
 
 /// A node with three controllers. The first one leads, in term 1.
 async fn three_controllers() -> (AgentNode, TestController, TestController) {
-    let mut node = AgentNode::prepared(|_| {});
+    let mut node = AgentNode::prepare(|_| {});
     let mut second = node.controller.peer("c2");
     let mut third = node.controller.peer("c3");
     node.write_addresses(&[node.controller.address(), second.address(), third.address()]);
     node.start_agent();
-    node.controller.connected().await;
-    second.connected().await;
-    third.connected().await;
+    node.controller.wait_connected().await;
+    second.wait_connected().await;
+    third.wait_connected().await;
     assert_eq!(node.controller.lead(1).await, []);
     (node, second, third)
 }
@@ -45,7 +45,7 @@ async fn an_end_is_sent_to_the_current_leader_only() {
     node.controller.phase(1, Phase::Running).await;
     assert_eq!(second.lead(2).await, [(Fence(1), Phase::Running)]);
     fs::write(&go, "").unwrap();
-    let ended = second.ended(1).await;
+    let ended = second.wait_ended(1).await;
     assert_eq!((ended.end(), second.stdout(&ended).as_str()), (&End::Succeeded, "here\ndone\n"));
     second.acknowledge(1).await;
     until("its directory is gone", || !node.attempt(1).exists()).await;
@@ -57,38 +57,38 @@ async fn an_end_is_sent_to_the_current_leader_only() {
 }
 
 #[actix_rt::test]
-async fn an_end_that_the_former_leader_did_not_acknowledge_is_sent_to_the_next() {
+async fn an_end_that_the_previous_leader_did_not_acknowledge_is_sent_to_the_next() {
     let (mut node, mut second, _third) = three_controllers().await;
     node.run(1, "head -c 20000 /dev/zero | tr '\\0' x > outputs/x").await;
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
     assert_eq!(second.lead(2).await, [(Fence(1), Phase::Finalizing)]);
-    let ended = second.ended(1).await;
+    let ended = second.wait_ended(1).await;
     assert_eq!(second.files(&ended.artifacts.default.unwrap())[0].1.len(), 20_000);
     second.acknowledge(1).await;
     until("its directory is gone", || !node.attempt(1).exists()).await;
 }
 
 #[actix_rt::test]
-async fn orders_of_a_former_leader_are_ignored() {
+async fn orders_of_a_previous_leader_are_ignored() {
     let (mut node, mut second, mut third) = three_controllers().await;
     node.run(1, "exec sleep 1000").await;
     node.controller.phase(1, Phase::Running).await;
     node.run(2, "true").await;
-    node.controller.ended(2).await;
+    node.controller.wait_ended(2).await;
     let known = [(Fence(1), Phase::Running), (Fence(2), Phase::Finalizing)];
     assert_eq!(second.lead(2).await, known);
     let body = job("true", "");
     for stale in [&node.controller, &third] {
-        stale.say(ToWorker::Stop { fence: Fence(1), cause: StopCause::Superseded }).await;
-        stale.say(ToWorker::Acknowledge { fence: Fence(2) }).await;
+        stale.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Superseded }).await;
+        stale.send_message(ToWorker::Acknowledge { fence: Fence(2) }).await;
         stale.assign(assignment(3, &body), Some(&body)).await;
-        stale.say(ToWorker::Leave).await;
+        stale.send_message(ToWorker::Leave).await;
     }
     // These requests use the same streams, so the node has read all the orders before it answers.
     assert_eq!(third.lead(3).await, known);
     assert_eq!(node.controller.lead(4).await, known);
-    node.controller.say(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
-    assert_eq!(*node.controller.ended(1).await.end(), End::Stopped);
+    node.controller.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Stopped);
 }
 
 #[actix_rt::test]
@@ -96,17 +96,17 @@ async fn a_lower_term_is_ignored_and_the_same_term_is_answered_again() {
     let (node, mut second, mut third) = three_controllers().await;
     assert_eq!(second.lead(5).await, []);
     assert_eq!(second.lead(5).await, []);
-    third.say(ToWorker::Attach { term: 4 }).await;
-    node.controller.say(ToWorker::Attach { term: 1 }).await;
+    third.send_message(ToWorker::Attach { term: 4 }).await;
+    node.controller.send_message(ToWorker::Attach { term: 1 }).await;
     until("both are refused", || node.log().matches("led in an earlier term").count() == 2).await;
     second.assign(assignment(1, &job("true", "")), Some(&job("true", ""))).await;
-    assert_eq!(*second.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*second.wait_ended(1).await.end(), End::Succeeded);
     second.heartbeats(2).await;
     assert_eq!(third.lead(6).await, [(Fence(1), Phase::Finalizing)]);
     // An answer to the lower term would have come before this one.
-    let said: Vec<&FromNode> = third.received().iter().collect();
-    assert!(matches!(said[..], [FromNode::Say(FromWorker::Reachable { .. })]), "{said:?}");
-    assert_eq!(*third.ended(1).await.end(), End::Succeeded);
+    let messages: Vec<&FromNode> = third.received().iter().collect();
+    assert!(matches!(messages[..], [FromNode::Say(FromWorker::Reachable { .. })]), "{messages:?}");
+    assert_eq!(*third.wait_ended(1).await.end(), End::Succeeded);
 }
 
 #[actix_rt::test]
@@ -117,22 +117,22 @@ async fn new_controllers_are_connected_and_removed_ones_are_disconnected() {
     node.run(1, "exec sleep 1000").await;
     node.controller.phase(1, Phase::Running).await;
     node.write_addresses(&[node.controller.address(), second.address()]);
-    second.connected().await;
+    second.wait_connected().await;
     node.controller.heartbeats(1).await;
     assert_eq!(second.lead(2).await, [(Fence(1), Phase::Running)]);
     // The first controller is replaced. The link to the leader stays open.
     node.write_addresses(&[second.address(), third.address()]);
-    node.controller.closed().await;
-    third.connected().await;
-    second.say(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
-    assert_eq!(*second.ended(1).await.end(), End::Stopped);
+    node.controller.wait_closed().await;
+    third.wait_connected().await;
+    second.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
+    assert_eq!(*second.wait_ended(1).await.end(), End::Stopped);
     // A file without addresses is an error, and disconnects no controller.
     fs::write(&node.config.controller_file, "# soon\n").unwrap();
     until("the error is logged", || node.log().contains("names no controller")).await;
     second.heartbeats(1).await;
     // Even the leader is disconnected when its address is removed. The other controller is already connected.
     node.write_addresses(&[third.address()]);
-    second.closed().await;
+    second.wait_closed().await;
     assert_eq!(third.lead(3).await, [(Fence(1), Phase::Finalizing)]);
 }
 
@@ -152,21 +152,21 @@ async fn without_a_leader_runs_are_stopped_even_if_controllers_are_connected() {
     until("the run was told to stop", || stopped.exists()).await;
     let attempts = second.lead(2).await;
     assert_eq!(attempts.last(), Some(&(Fence(2), Phase::Running)));
-    let ended = second.ended(1).await;
+    let ended = second.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Stopped);
     assert!(ended.notes().contains("no controller was heard"), "{}", ended.notes());
 }
 
 #[actix_rt::test]
 async fn a_node_without_a_leader_leaves_even_if_controllers_are_connected() {
-    let mut node = AgentNode::prepared(|config| config.leave_after = 2);
+    let mut node = AgentNode::prepare(|config| config.leave_after = 2);
     let mut second = node.controller.peer("c2");
     node.write_addresses(&[node.controller.address(), second.address()]);
     node.start_agent();
-    node.controller.connected().await;
-    second.connected().await;
+    node.controller.wait_connected().await;
+    second.wait_connected().await;
     assert!(node.agent_ends().await.success());
-    second.closed().await;
+    second.wait_closed().await;
     assert!(!node.has_keeper());
 }
 
@@ -185,11 +185,11 @@ async fn controllers_that_do_not_lead_can_read_logs() {
     for log in &mut logs {
         assert_eq!(log.rest().await.0, b"done\n");
     }
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
 }
 
 #[actix_rt::test]
-async fn code_is_fetched_from_the_next_leader_if_the_former_does_not_answer() {
+async fn code_is_fetched_from_the_next_leader_if_the_previous_does_not_respond() {
     let (node, mut second, _third) = three_controllers().await;
     let source = node.path("source");
     fs::create_dir(&source).unwrap();
@@ -197,22 +197,22 @@ async fn code_is_fetched_from_the_next_leader_if_the_former_does_not_answer() {
     let code = node.controller.store_folder(&source);
     node.controller.bulk.mute.store(true, Ordering::Relaxed);
     node.run_job(1, &job("cat data", &format!(r#""code":"{code}""#))).await;
-    until("the node asks for the code", || node.controller.bulk.asked.load(Ordering::Relaxed) > 0).await;
+    until("the node asks for the code", || node.controller.bulk.requests.load(Ordering::Relaxed) > 0).await;
     // The former leader is still connected, but does not answer.
     assert_eq!(second.lead(2).await, [(Fence(1), Phase::Preparing)]);
-    let ended = second.ended(1).await;
+    let ended = second.wait_ended(1).await;
     assert_eq!(second.stdout(&ended), "fetched\n");
-    assert_eq!(node.controller.bulk.asked.load(Ordering::Relaxed), 1);
+    assert_eq!(node.controller.bulk.requests.load(Ordering::Relaxed), 1);
 }
 
 #[actix_rt::test]
-async fn outputs_are_sent_to_the_next_leader_if_the_former_does_not_answer() {
+async fn outputs_are_sent_to_the_next_leader_if_the_previous_does_not_respond() {
     let (node, mut second, _third) = three_controllers().await;
     node.controller.bulk.mute.store(true, Ordering::Relaxed);
     node.run(1, "head -c 5000000 /dev/zero | tr '\\0' x > outputs/large").await;
-    until("the node offers the output", || node.controller.bulk.asked.load(Ordering::Relaxed) > 0).await;
+    until("the node offers the output", || node.controller.bulk.requests.load(Ordering::Relaxed) > 0).await;
     assert_eq!(second.lead(2).await, [(Fence(1), Phase::Finalizing)]);
-    let ended = second.ended(1).await;
+    let ended = second.wait_ended(1).await;
     assert_eq!(second.files(&ended.artifacts.default.unwrap())[0].1.len(), 5_000_000);
 }
 
@@ -228,7 +228,7 @@ async fn a_leader_that_reads_nothing_does_not_delay_the_next() {
     until("all have ended", || (1..=60).all(reported)).await;
     assert_eq!(second.lead(2).await.len(), 60);
     for fence in 1..=60 {
-        assert_eq!(*second.ended(fence).await.end(), End::Succeeded);
+        assert_eq!(*second.wait_ended(fence).await.end(), End::Succeeded);
         second.acknowledge(fence).await;
     }
     until("all directories are gone", || fs::read_dir(node.config.folder.join("runs")).unwrap().count() == 0)

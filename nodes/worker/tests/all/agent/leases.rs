@@ -22,9 +22,9 @@ async fn run_leased(node: &mut AgentNode) -> i32 {
     let file = node.path("pid");
     let body = job(&format!("echo $$ > {}; exec sleep 1000", file.display()), "");
     node.run_assignment(Assignment { is_leased: true, ..assignment(1, &body) }, Some(&body)).await;
-    let sent = node.controller.asked_for_lease().await;
+    let sent = node.controller.wait_lease_request().await;
     assert!(!file.exists(), "it must not run without a lease");
-    node.controller.say(ToWorker::Renewed { sent, lost_after: LOST_AFTER }).await;
+    node.controller.send_message(ToWorker::Renewed { sent, lost_after: LOST_AFTER }).await;
     node.controller.phase(1, Phase::Running).await;
     let mut pid = None;
     until("the run has written its process id", || {
@@ -39,7 +39,7 @@ async fn run_leased(node: &mut AgentNode) -> i32 {
 async fn a_run_ends_if_the_leader_is_heard_but_renews_no_lease() {
     let mut node = AgentNode::new().await;
     let pid = run_leased(&mut node).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert!(!alive(pid));
     assert_eq!(*ended.end(), End::Stopped);
     assert!(ended.notes().contains("heard no controller"), "{}", ended.notes());
@@ -53,7 +53,7 @@ async fn a_run_ends_with_its_lease_if_the_agent_hangs() {
     until("the keeper has ended the run", || !alive(pid)).await;
     node.signal_agent(Signal::CONT);
     node.controller.accept().await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Stopped);
     assert!(ended.notes().contains("heard no controller"), "{}", ended.notes());
 }

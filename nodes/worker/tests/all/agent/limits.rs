@@ -18,7 +18,7 @@ impl SmallNodeDisk {
         match mount.output() {
             Ok(output) if output.status.success() => Some(Self(folder)),
             other => {
-                tidegate_skip::skipped(test, &format!("no file system can be mounted: {other:?}"));
+                tidegate_skip::report_skipped(test, &format!("no file system can be mounted: {other:?}"));
                 None
             }
         }
@@ -48,15 +48,15 @@ async fn on_a_full_disk_no_run_starts_and_the_reason_is_given() {
     })
     .await;
     node.run(1, "echo fine").await;
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
     fs::write(disk.path().join("ballast"), vec![1; 30 << 20]).unwrap();
     node.run(2, "echo fine").await;
-    let ended = node.controller.ended(2).await;
+    let ended = node.controller.wait_ended(2).await;
     let End::System { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains(&place.display().to_string()) && reason.contains("MiB free"), "{reason}");
     fs::remove_file(disk.path().join("ballast")).unwrap();
     node.run(3, "echo fine").await;
-    assert_eq!(*node.controller.ended(3).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(3).await.end(), End::Succeeded);
     drop(node);
 }
 
@@ -72,7 +72,7 @@ async fn a_log_that_fills_the_disk_is_kept_so_far_with_a_note() {
     })
     .await;
     node.run(1, "seq 100000000; exit 5").await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Exited { code: 5 });
     let text = node.controller.stdout(&ended);
     assert!(text.starts_with("1\n2\n") && text.len() > 15 << 20, "{}", text.len());
@@ -80,7 +80,7 @@ async fn a_log_that_fills_the_disk_is_kept_so_far_with_a_note() {
     let free = || rustix::fs::statvfs(disk.path()).map_or(0, |found| found.f_bavail * found.f_frsize);
     node.controller.acknowledge_until(1, "the disk has free space again", || free() > 17 << 20).await;
     node.run(2, "echo fine").await;
-    assert_eq!(*node.controller.ended(2).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(2).await.end(), End::Succeeded);
     drop(node);
 }
 
@@ -91,9 +91,12 @@ async fn a_run_that_exceeds_its_memory_fails_by_itself() {
     let mut assignment = crate::agent::node::assignment(1, &body);
     assignment.resources.memory_mib = 64;
     node.run_assignment(assignment, Some(&body)).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     if !ended.artifacts.confinement.contains("memory are enforced") {
-        tidegate_skip::skipped("a_run_that_exceeds_its_memory_fails_by_itself", &ended.artifacts.confinement);
+        tidegate_skip::report_skipped(
+            "a_run_that_exceeds_its_memory_fails_by_itself",
+            &ended.artifacts.confinement,
+        );
         return;
     }
     assert!(matches!(ended.end(), End::Signaled { out_of_memory: true, .. }), "{:?}", ended.end());
@@ -106,7 +109,7 @@ async fn a_run_that_needs_more_than_the_node_offers_is_refused() {
     let mut assignment = crate::agent::node::assignment(1, &body);
     assignment.resources.vcpu = 65;
     node.run_assignment(assignment, Some(&body)).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     let End::System { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("65 vCPU") && reason.contains("64 vCPU"), "{reason}");
 }

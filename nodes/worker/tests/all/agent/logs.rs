@@ -19,7 +19,7 @@ async fn a_log_can_be_followed_to_its_end_without_gaps() {
     node.controller.phase(1, Phase::Running).await;
     fs::write(node.attempt(1).join("wd/go"), "").unwrap();
     let (rest, end) = log.rest().await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     let stored = node.controller.stdout(&ended);
     assert!(format!("first\n{}", String::from_utf8(rest).unwrap()) == stored);
     assert!(stored.ends_with("200000\nlast"));
@@ -43,14 +43,14 @@ async fn a_log_can_be_followed_before_it_exists() {
     let mut log = node.controller.log(1, LogStream::Stdout, 0, true).await;
     assert_eq!(log.until("here\n").await, "here\n");
     assert!(matches!(log.rest().await.1, BulkReply::LogEnd { len: 5, complete: true }));
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
 }
 
 #[actix_rt::test]
 async fn a_log_past_its_limit_keeps_its_start_and_end_with_a_note() {
     let mut node = AgentNode::with(|config| config.log_limit_mib = 1).await;
     node.run(1, "echo first; seq 1000000; echo last").await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Succeeded);
     let log = ended.artifacts.stdout.clone().unwrap();
     let text = node.controller.stdout(&ended);
@@ -78,7 +78,7 @@ async fn the_agents_log_shows_each_step_of_an_attempt_under_the_name_of_its_run(
     let mut assignment = crate::agent::node::assignment(1, &body);
     assignment.run = "bold-owl".to_owned();
     node.run_assignment(assignment, Some(&body)).await;
-    node.controller.ended(1).await;
+    node.controller.wait_ended(1).await;
     let log = node.log();
     let mut lines = log.lines().filter(|line| line.contains("run=bold-owl"));
     for step in

@@ -12,7 +12,7 @@ async fn a_machine_that_was_removed_stops_its_runs_and_leaves() {
     // This controller does not lead.
     let mut second = node.controller.peer("c2");
     node.write_addresses(&[node.controller.address(), second.address()]);
-    second.connected().await;
+    second.wait_connected().await;
     node.run(1, "exec sleep 1000").await;
     node.controller.phase(1, Phase::Running).await;
     second.refuse(CloseCode::Removed);
@@ -52,7 +52,7 @@ async fn a_machine_reports_its_health_before_its_attempts() {
 
 #[actix_rt::test]
 async fn no_run_starts_before_the_setup_command_has_succeeded() {
-    let mut node = AgentNode::prepared(|config| config.joined = true);
+    let mut node = AgentNode::prepare(|config| config.joined = true);
     let go = node.path("go");
     // It also ends if the test fails, and its folder is deleted.
     let folder = node.folder.path().display();
@@ -60,7 +60,7 @@ async fn no_run_starts_before_the_setup_command_has_succeeded() {
     let command =
         format!("while [ -e {folder} ] && [ ! -e {go_on} ]; do sleep 0.01; done; echo no network; exit 3");
     node.start_agent();
-    node.controller.connected().await;
+    node.controller.wait_connected().await;
     node.controller.send(ToNode::SetUp { command }).await;
     node.controller.lead(1).await;
     let problem = |message: &FromNode| match message {

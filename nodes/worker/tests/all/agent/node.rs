@@ -21,7 +21,7 @@ use tidegate_store::Digest;
 use tidegate_transport::tls::PeerRole;
 use tidegate_worker::WorkerConfig;
 
-use crate::agent::controller::{PATIENCE, TestController};
+use crate::agent::controller::{TIMEOUT, TestController};
 
 pub(crate) struct AgentNode {
     pub(crate) controller: TestController,
@@ -39,7 +39,7 @@ impl AgentNode {
 
     /// A node with other settings, whose agent is connected.
     pub(crate) async fn with(change: impl FnOnce(&mut WorkerConfig)) -> Self {
-        let mut node = Self::prepared(change);
+        let mut node = Self::prepare(change);
         node.start_agent();
         let (incarnation, attempts) = node.controller.accept().await;
         assert_eq!(attempts, []);
@@ -48,7 +48,7 @@ impl AgentNode {
     }
 
     /// A node whose agent is not started yet.
-    pub(crate) fn prepared(change: impl FnOnce(&mut WorkerConfig)) -> Self {
+    pub(crate) fn prepare(change: impl FnOnce(&mut WorkerConfig)) -> Self {
         let controller = TestController::new();
         let folder = TempDir::new().unwrap();
         let capacity = Resources { vcpu: 64, memory_mib: 64 << 10, gpu_milli: 0 };
@@ -184,7 +184,7 @@ impl Drop for AgentNode {
         // On SIGTERM the keeper stops its runs, and exits.
         if let Some(pid) = self.keeper_pid().and_then(rustix::process::Pid::from_raw) {
             let _signaled = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while self.has_keeper() && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(5));
             }
@@ -223,9 +223,9 @@ pub(crate) fn assignment(fence: u64, body: &str) -> Assignment {
 
 /// Waits until `holds` is true.
 pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds() {
-        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting until: {what}");
+        assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?} waiting until: {what}");
         // Meanwhile this process must serve its own end of the link.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

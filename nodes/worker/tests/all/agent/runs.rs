@@ -14,7 +14,7 @@ use crate::agent::node::{AgentNode, assignment, job, until};
 async fn a_command_runs_and_its_output_is_kept() {
     let mut node = AgentNode::new().await;
     node.run(1, "echo hello; echo oops >&2; pwd; ls").await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Succeeded);
     let work = node.attempt(1).join("wd");
     assert_eq!(node.controller.stdout(&ended), format!("hello\n{}\nlogs\noutputs\n", work.display()));
@@ -41,7 +41,7 @@ async fn phases_are_reported_as_they_change() {
     node.run(1, "while [ ! -e go ]; do sleep 0.01; done").await;
     node.controller.phase(1, Phase::Running).await;
     fs::write(node.attempt(1).join("wd/go"), "").unwrap();
-    assert_eq!(*node.controller.ended(1).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
     node.controller.heartbeats(2).await;
 }
 
@@ -75,7 +75,7 @@ async fn a_command_gets_its_code_and_inputs_and_its_outputs_are_kept() {
         "./run.sh ${{inputs.rate}} ${{inputs.data}} ${{inputs.blob}} ${{outputs.model}} ${{outputs.one}}";
     for fence in [1, 2] {
         node.run_job(fence, &job(command, &more)).await;
-        let ended = node.controller.ended(fence).await;
+        let ended = node.controller.wait_ended(fence).await;
         assert_eq!(
             *ended.end(),
             End::Succeeded,
@@ -102,7 +102,7 @@ async fn large_outputs_are_sent_before_the_end_and_not_twice() {
     let mut node = AgentNode::new().await;
     let command = "head -c 5000000 /dev/zero | tr '\\0' x > outputs/large; seq 100000; for i in 1 2 3 4 5 6 7 8 9; do echo $i > outputs/$i; done";
     node.run(1, command).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(*ended.end(), End::Succeeded);
     let files = node.controller.files(&ended.artifacts.default.unwrap());
     let (name, large) = files.last().unwrap();
@@ -111,7 +111,7 @@ async fn large_outputs_are_sent_before_the_end_and_not_twice() {
     let sent = node.controller.bulk.puts.load(Ordering::Relaxed);
     assert_eq!(sent, 12, "the large file, nine small ones, the log and the tree");
     node.run(2, command).await;
-    let again = node.controller.ended(2).await;
+    let again = node.controller.wait_ended(2).await;
     assert_eq!(again.artifacts.stdout, ended.artifacts.stdout);
     assert_eq!(node.controller.bulk.puts.load(Ordering::Relaxed), sent);
 }
@@ -129,7 +129,7 @@ async fn a_body_that_was_not_sent_is_fetched() {
     element.slot.element = 2;
     element.slot.run = RunId(9);
     node.run_assignment(element, None).await;
-    let ended = node.controller.ended(5).await;
+    let ended = node.controller.wait_ended(5).await;
     assert_eq!(node.controller.stdout(&ended), "run-5 run-5 9 2/3 7\n");
 }
 
@@ -144,7 +144,7 @@ async fn a_command_gets_its_variables_and_none_of_the_agents_secrets() {
         ),
     )
     .await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     let text = node.controller.stdout(&ended);
     for line in
         ["A=1 2", "N=3", "AZUREML_RUN_ID=run-1", "TIDEGATE_WORKSPACE=main", "TIDEGATE_FENCE=1", "fine"]
@@ -168,14 +168,14 @@ async fn a_mapped_environment_is_on_the_path() {
     })
     .await;
     node.run(1, "greet").await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(node.controller.stdout(&ended), format!("from {}\n", place.display()));
     assert_eq!(
         (ended.notes().as_str(), ended.artifacts.environment),
         ("", format!("any: {}", place.display()))
     );
     node.run_job(2, &job("greet", "").replace("azureml:any:1", "azureml:gone")).await;
-    let ended = node.controller.ended(2).await;
+    let ended = node.controller.wait_ended(2).await;
     let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("/nowhere"), "{reason}");
 }
@@ -188,7 +188,7 @@ async fn many_runs_at_once_all_end() {
         node.run_job(fence, &body).await;
     }
     for fence in 1..=300 {
-        assert_eq!(*node.controller.ended(fence).await.end(), End::Succeeded);
+        assert_eq!(*node.controller.wait_ended(fence).await.end(), End::Succeeded);
         node.controller.acknowledge(fence).await;
     }
     until("all directories are gone", || fs::read_dir(node.config.folder.join("runs")).unwrap().count() == 0)
@@ -200,18 +200,18 @@ async fn many_runs_at_once_all_end() {
 async fn the_words_of_a_note_do_not_mark_the_disk_as_full() {
     let mut node = AgentNode::new().await;
     node.run(1, "echo x > 'disk was full'").await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert!(ended.notes().contains("disk was full"), "{}", ended.notes());
     assert!(!ended.artifacts.disk_was_full);
 }
 
 #[actix_rt::test]
-async fn a_search_path_with_an_expression_keeps_its_former_value() {
+async fn a_search_path_with_an_expression_keeps_its_previous_value() {
     let mut node = AgentNode::new().await;
     let keys =
         r#""inputs":{"tools":"/opt/x"},"environment_variables":{"PATH":"${{inputs.tools}}/bin:$PATH"}"#;
     node.run_job(1, &job("echo $PATH", keys)).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     let path = node.controller.stdout(&ended);
     assert!(path.starts_with(&format!("/opt/x/bin:{}", std::env::var("PATH").unwrap())), "{path}");
 }

@@ -4,7 +4,7 @@ use tidegate_keeper::protocol::{AttemptStatus, CommandOutcome, KeeperPhase, ToKe
 use tidegate_worker::keeper_client::{KeeperHandle, KeeperLaunch};
 use tokio::{io::AsyncReadExt, net::UnixStream, time::timeout};
 
-use crate::keeper::node::{self, Cgroups, KeeperNode, PATIENCE, alive};
+use crate::keeper::node::{self, Cgroups, KeeperNode, TIMEOUT, alive};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_agent_that_reconnects_finds_running_and_ended_attempts() {
@@ -14,8 +14,8 @@ async fn an_agent_that_reconnects_finds_running_and_ended_attempts() {
     node.start(running).await;
     node.start(ending).await;
     let keeper = node.agent.pid;
-    let first = node.started(1).await;
-    let second = node.started(2).await;
+    let first = node.wait_started(1).await;
+    let second = node.wait_started(2).await;
     node.disconnect_agent().await;
     std::fs::write(node.path("go"), "").unwrap();
     node::until("the second run has ended", || !alive(second));
@@ -37,7 +37,7 @@ async fn a_second_start_of_a_fence_is_answered_and_starts_nothing() {
     for _ in 0..10 {
         node.start(request.clone()).await;
     }
-    let pid = node.started(1).await;
+    let pid = node.wait_started(1).await;
     node.start(request.clone()).await;
     std::fs::write(node.path("go"), "").unwrap();
     let exit = node.exit(1).await;
@@ -47,7 +47,7 @@ async fn a_second_start_of_a_fence_is_answered_and_starts_nothing() {
         node.list().await;
     }
     assert_eq!(node.exit(1).await, exit);
-    assert_eq!(node.started(1).await, pid);
+    assert_eq!(node.wait_started(1).await, pid);
     assert_eq!(node.text("1.out"), "once\n");
 }
 
@@ -55,9 +55,9 @@ async fn a_second_start_of_a_fence_is_answered_and_starts_nothing() {
 async fn a_new_agent_replaces_the_old_one() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let mut second = KeeperHandle::connect(node.folder.path()).await.unwrap().expect("a keeper is running");
-    assert_eq!(timeout(PATIENCE, node.agent.next()).await.unwrap(), None);
+    assert_eq!(timeout(TIMEOUT, node.agent.next()).await.unwrap(), None);
     second.send(&ToKeeper::List).await.unwrap();
-    assert!(timeout(PATIENCE, second.next()).await.unwrap().is_some());
+    assert!(timeout(TIMEOUT, second.next()).await.unwrap().is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -66,9 +66,9 @@ async fn a_connection_that_is_no_agent_is_closed_and_does_no_harm() {
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0, 0, 0, 1, 0xa4, 0, 0, 0]] {
         let mut stream = UnixStream::connect(node.path("keeper.sock")).await.unwrap();
         tokio::io::AsyncWriteExt::write_all(&mut stream, bytes).await.unwrap();
-        let mut answer = Vec::new();
-        timeout(PATIENCE, stream.read_to_end(&mut answer)).await.unwrap().unwrap();
-        assert!(answer.is_empty());
+        let mut response = Vec::new();
+        timeout(TIMEOUT, stream.read_to_end(&mut response)).await.unwrap().unwrap();
+        assert!(response.is_empty());
     }
     assert_eq!(node.run(1, "exit 4").await.outcome, CommandOutcome::Code(4));
 }

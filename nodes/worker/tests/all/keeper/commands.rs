@@ -94,15 +94,15 @@ async fn a_command_that_cannot_start_gives_the_reason() {
         let mut node = KeeperNode::new(cgroups).await;
         let base = |fence, argv: &[&str], node: &KeeperNode| request(fence, argv, node.folder.path());
         node.start(base(1, &["no-such-program"], &node)).await;
-        let error = node.failed(1).await;
+        let error = node.wait_failed(1).await;
         assert!(error.contains("no-such-program: No such file") && error.contains("PATH="), "{error}");
         node.start(base(2, &["/no/such/program"], &node)).await;
-        let error = node.failed(2).await;
+        let error = node.wait_failed(2).await;
         assert!(error.contains("/no/such/program") && error.contains("No such file"), "{error}");
         let mut bad_folder = base(3, &["/bin/true"], &node);
         bad_folder.cwd = "/no/such/folder".into();
         node.start(bad_folder).await;
-        let error = node.failed(3).await;
+        let error = node.wait_failed(3).await;
         assert!(
             error.contains("working directory /no/such/folder") && error.contains("No such file"),
             "{error}"
@@ -110,19 +110,19 @@ async fn a_command_that_cannot_start_gives_the_reason() {
         let mut bad_log = base(4, &["/bin/true"], &node);
         bad_log.stderr = "/no/such/log".into();
         node.start(bad_log).await;
-        let error = node.failed(4).await;
+        let error = node.wait_failed(4).await;
         assert!(error.contains("log file /no/such/log"), "{error}");
         fs::write(node.path("data"), "text").unwrap();
         node.start(base(5, &["./data"], &node)).await;
-        let error = node.failed(5).await;
+        let error = node.wait_failed(5).await;
         assert!(error.contains("./data") && error.contains("Permission denied"), "{error}");
         node.start(base(6, &[], &node)).await;
-        assert!(node.failed(6).await.contains("empty"));
+        assert!(node.wait_failed(6).await.contains("empty"));
         node.start(base(7, &["/bin/true", "a\0b"], &node)).await;
-        assert!(node.failed(7).await.contains("NUL"));
+        assert!(node.wait_failed(7).await.contains("NUL"));
         let huge = "x".repeat(200 * 1024);
         node.start(base(8, &["/bin/true", &huge], &node)).await;
-        assert!(node.failed(8).await.contains("Argument list too long"));
+        assert!(node.wait_failed(8).await.contains("Argument list too long"));
         let listed = node.list().await;
         assert_eq!(listed.len(), 8);
         assert!(listed.iter().all(|status| matches!(status.phase, KeeperPhase::StartFailed { .. })));
@@ -142,7 +142,7 @@ async fn two_hundred_runs_at_once_all_end() {
             node.start(request).await;
         }
         for fence in 0..200 {
-            node.started(fence).await;
+            node.wait_started(fence).await;
         }
         let running = node
             .list()

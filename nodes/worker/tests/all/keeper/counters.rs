@@ -13,7 +13,7 @@ async fn a_daemon_counts_for_its_own_run_and_shared_pages_count_once() {
         let mut commands = Vec::new();
         for (fence, line) in [(1, daemon.as_str()), (2, "exec sleep 1000")] {
             node.start(node.shell(fence, line)).await;
-            commands.push(node.started(fence).await as i32);
+            commands.push(node.wait_started(fence).await as i32);
         }
         let keeper = number_in(&node.path("keeper")) as i32;
         let read = |fence: u64| {

@@ -17,7 +17,7 @@ async fn a_new_keeper_kills_leftover_processes_and_reports_their_runs_lost() {
             sleep 1000 & echo $! > child; echo $$ > ready; trap '' TERM; while :; do sleep 0.05; done";
         let request = node.shell(2, line);
         node.start(request.clone()).await;
-        let main = node.started(2).await;
+        let main = node.wait_started(2).await;
         let pids = [
             main,
             number_in(&node.path("ready")),

@@ -33,8 +33,8 @@ async fn a_leased_run_ends_with_its_lease_without_an_agent() {
         node.start(request).await;
         let request = node.shell(2, "exec sleep 1000");
         node.start(request).await;
-        let run = node.started(1).await;
-        let other = node.started(2).await;
+        let run = node.wait_started(1).await;
+        let other = node.wait_started(2).await;
         let escaped = number_in(&node.path("escaped"));
         node.disconnect_agent().await;
         until("the run is dead", || !alive(run) && !alive(escaped));
@@ -51,7 +51,7 @@ async fn a_leased_command_dies_with_its_keeper() {
     lease(&node, 3_600_000).await;
     let request = leased(&node, 1, "exec sleep 1000");
     node.start(request).await;
-    let run = node.started(1).await;
+    let run = node.wait_started(1).await;
     let keeper = node.agent.pid;
     kill(keeper, libc::SIGKILL);
     // No other keeper is started before.
@@ -76,16 +76,16 @@ async fn no_leased_run_starts_without_a_lease() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let request = leased(&node, 1, "echo ran > ran");
     node.start(request).await;
-    assert!(node.failed(1).await.contains("lease"));
+    assert!(node.wait_failed(1).await.contains("lease"));
     lease(&node, 0).await;
     let request = leased(&node, 2, "echo ran > ran");
     node.start(request).await;
-    assert!(node.failed(2).await.contains("lease"));
+    assert!(node.wait_failed(2).await.contains("lease"));
     assert!(!node.path("ran").exists());
 }
 
 /// Gives the keeper a lease that covers only the attempts with these fences.
-async fn naming_lease(node: &KeeperNode, left_ms: u64, fences: &[u64]) {
+async fn grant_lease_for(node: &KeeperNode, left_ms: u64, fences: &[u64]) {
     let lease = Lease { end_ms: boot_ms() + left_ms, grace_max_ms: left_ms / 2 };
     node.agent.send(&ToKeeper::NamingLease { lease, fences: fences.to_vec() }).await.unwrap();
 }
@@ -105,11 +105,11 @@ fn is_frozen(pid: u32) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn named_runs_freeze_and_only_those_that_are_named_again_go_on() {
-    let Some(mut node) = KeeperNode::confined("named_runs_freeze").await else { return };
+    let Some(mut node) = KeeperNode::try_confined("named_runs_freeze").await else { return };
     if !node.agent.confinement.freezer {
-        return tidegate_skip::skipped("named_runs_freeze", "no freezer may be used");
+        return tidegate_skip::report_skipped("named_runs_freeze", "no freezer may be used");
     }
-    naming_lease(&node, 3_600_000, &[1, 2]).await;
+    grant_lease_for(&node, 3_600_000, &[1, 2]).await;
     std::fs::create_dir(node.path("wd")).unwrap();
     let cwd = node.path("wd");
     let kept =
@@ -118,9 +118,9 @@ async fn named_runs_freeze_and_only_those_that_are_named_again_go_on() {
     let line = "trap 'touch executed' TERM; until [ -e go ]; do sleep 0.05; done; touch executed";
     let replaced = StartRequest { cwd, ..leased(&node, 2, line) };
     node.start(replaced).await;
-    let kept = node.started(1).await;
-    let replaced = node.started(2).await;
-    naming_lease(&node, 100, &[1, 2]).await;
+    let kept = node.wait_started(1).await;
+    let replaced = node.wait_started(2).await;
+    grant_lease_for(&node, 100, &[1, 2]).await;
     until("both are frozen", || is_frozen(kept) && is_frozen(replaced));
     assert!(node.path("checkpoint-request").exists());
 
@@ -131,7 +131,7 @@ async fn named_runs_freeze_and_only_those_that_are_named_again_go_on() {
     node.start(clock).await;
     assert_eq!(node.exit(3).await.cause, Cause::TimedOut);
 
-    naming_lease(&node, 3_600_000, &[1]).await;
+    grant_lease_for(&node, 3_600_000, &[1]).await;
     let kept = node.exit(1).await;
     let replaced = node.exit(2).await;
     assert_eq!((kept.outcome, kept.cause), (CommandOutcome::Code(7), Cause::Natural));

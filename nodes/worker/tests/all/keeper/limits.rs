@@ -11,7 +11,7 @@ const HUNGRY: &str =
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_run_that_exceeds_its_memory_limit_is_killed_and_reported() {
     let Some(mut node) =
-        KeeperNode::confined("a_run_that_exceeds_its_memory_limit_is_killed_and_reported").await
+        KeeperNode::try_confined("a_run_that_exceeds_its_memory_limit_is_killed_and_reported").await
     else {
         return;
     };
@@ -37,7 +37,7 @@ async fn a_run_that_exceeds_its_memory_limit_is_killed_and_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_child_killed_for_memory_is_reported_even_if_the_command_succeeds() {
     let Some(mut node) =
-        KeeperNode::confined("a_child_killed_for_memory_is_reported_even_if_the_command_succeeds").await
+        KeeperNode::try_confined("a_child_killed_for_memory_is_reported_even_if_the_command_succeeds").await
     else {
         return;
     };
@@ -50,7 +50,7 @@ async fn a_child_killed_for_memory_is_reported_even_if_the_command_succeeds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_run_has_no_more_processes_than_allowed() {
-    let Some(mut node) = KeeperNode::confined("a_run_has_no_more_processes_than_allowed").await else {
+    let Some(mut node) = KeeperNode::try_confined("a_run_has_no_more_processes_than_allowed").await else {
         return;
     };
     let mut request = node.shell(1, "i=0; while [ $i -lt 20 ]; do sleep 1000 & i=$((i+1)); echo $i; done");
@@ -64,7 +64,7 @@ async fn a_run_has_no_more_processes_than_allowed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_run_gets_no_more_cpu_time_than_allowed() {
-    let Some(mut node) = KeeperNode::confined("a_run_gets_no_more_cpu_time_than_allowed").await else {
+    let Some(mut node) = KeeperNode::try_confined("a_run_gets_no_more_cpu_time_than_allowed").await else {
         return;
     };
     let mut request = node.shell(1, "while :; do :; done");

@@ -16,7 +16,7 @@ use tidegate_worker::keeper_client::{KeeperHandle, KeeperLaunch};
 use tokio::time::timeout;
 
 /// How long anything may take before a test gives up.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the keeper uses cgroups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,12 +63,12 @@ impl KeeperNode {
     }
 
     /// A node with cgroups. If this machine has none for us, prints the reason and returns `None`.
-    pub(crate) async fn confined(test: &str) -> Option<Self> {
+    pub(crate) async fn try_confined(test: &str) -> Option<Self> {
         let node = Self::new(Cgroups::With).await;
         if node.agent.confinement.memory && node.agent.confinement.pids && node.agent.confinement.cpu {
             return Some(node);
         }
-        tidegate_skip::skipped(test, &format!("{:?}", node.agent.confinement.notes));
+        tidegate_skip::report_skipped(test, &format!("{:?}", node.agent.confinement.notes));
         None
     }
 
@@ -89,7 +89,7 @@ impl KeeperNode {
         self.agent.send(&ToKeeper::Start(request)).await.unwrap();
     }
 
-    pub(crate) async fn started(&mut self, fence: u64) -> u32 {
+    pub(crate) async fn wait_started(&mut self, fence: u64) -> u32 {
         loop {
             if let Some(pid) = self.started.get(&fence) {
                 return *pid;
@@ -98,7 +98,7 @@ impl KeeperNode {
         }
     }
 
-    pub(crate) async fn failed(&mut self, fence: u64) -> String {
+    pub(crate) async fn wait_failed(&mut self, fence: u64) -> String {
         loop {
             assert!(!self.started.contains_key(&fence), "the attempt was started");
             if let Some(error) = self.failed.get(&fence) {
@@ -136,7 +136,7 @@ impl KeeperNode {
     }
 
     async fn receive(&mut self) {
-        let message = timeout(PATIENCE, self.agent.next()).await.expect("the keeper sent no message in time");
+        let message = timeout(TIMEOUT, self.agent.next()).await.expect("the keeper sent no message in time");
         match message.expect("the keeper closed the connection") {
             FromKeeper::Welcome { .. } => panic!("the keeper sent a second welcome"),
             FromKeeper::Started { fence, pid, .. } => drop(self.started.insert(fence, pid)),
@@ -158,12 +158,12 @@ impl KeeperNode {
         let (orders, news) = KeeperHandle::connect(self.folder.path()).await.unwrap().unwrap().split();
         drop((orders, news));
         // The agent's own connection ends because it was replaced.
-        while let Some(_message) = timeout(PATIENCE, self.agent.next()).await.unwrap() {}
+        while let Some(_message) = timeout(TIMEOUT, self.agent.next()).await.unwrap() {}
     }
 
     /// The exit of an attempt. Lists all attempts until it has one.
     pub(crate) async fn exit_from_list(&mut self, fence: u64) -> Exit {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let listed = self.list().await;
             if let Some(KeeperPhase::Exited(exit)) =
@@ -215,7 +215,7 @@ impl Drop for KeeperNode {
         }
         self.stop_keeper();
         if !thread::panicking() {
-            assert_eq!(cgroups_of(self.folder.path()), Vec::<PathBuf>::new(), "cgroups are left");
+            assert_eq!(find_cgroups(self.folder.path()), Vec::<PathBuf>::new(), "cgroups are left");
         }
     }
 }
@@ -256,7 +256,7 @@ pub(crate) fn frames(orders: &[ToKeeper]) -> Vec<u8> {
 }
 
 /// The cgroups made for a folder that still exist.
-pub(crate) fn cgroups_of(folder: &Path) -> Vec<PathBuf> {
+pub(crate) fn find_cgroups(folder: &Path) -> Vec<PathBuf> {
     use std::os::unix::fs::MetadataExt;
     let metadata = fs::metadata(folder).unwrap();
     let name = format!("tidegate-test-{:x}-{:x}", metadata.dev(), metadata.ino());
@@ -288,9 +288,9 @@ pub(crate) fn kill(pid: u32, signal: i32) {
 
 /// Waits until `holds` is true.
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds() {
-        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting until: {what}");
+        assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?} waiting until: {what}");
         thread::sleep(Duration::from_millis(5));
     }
 }

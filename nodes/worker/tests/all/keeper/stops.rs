@@ -46,7 +46,7 @@ async fn escaped_processes_are_killed_after_a_stop() {
         let request = node.shell(1, &format!("{ESCAPE} echo $$ > ready; exec sleep 1000"));
         node.start(request).await;
         let main = number_in(&node.path("ready"));
-        assert_eq!(node.started(1).await, main);
+        assert_eq!(node.wait_started(1).await, main);
         stop(&node, 1, 100).await;
         let exit = node.exit(1).await;
         assert_gone(&escaped(node.folder.path()));
@@ -116,7 +116,7 @@ async fn a_child_of_the_command_uses_the_grace_period_too() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_fork_bomb_can_be_stopped() {
-    let Some(mut node) = KeeperNode::confined("a_fork_bomb_can_be_stopped").await else {
+    let Some(mut node) = KeeperNode::try_confined("a_fork_bomb_can_be_stopped").await else {
         return;
     };
     let script = "
@@ -144,7 +144,7 @@ async fn a_timeout_ends_a_run_even_without_an_agent() {
         request.timeout_ms = Some(500);
         request.grace_ms = 100;
         node.start(request).await;
-        let pid = node.started(1).await;
+        let pid = node.wait_started(1).await;
         node.disconnect_agent().await;
         node::until("the run is dead", || !alive(pid));
         node.reconnect().await;
@@ -174,7 +174,7 @@ async fn a_keeper_that_shuts_down_stops_its_runs_and_the_next_reports_their_ends
     let mut node = KeeperNode::new(Cgroups::With).await;
     let request = node.shell(1, "exec sleep 1000");
     node.start(request).await;
-    let pid = node.started(1).await;
+    let pid = node.wait_started(1).await;
     node.agent.send(&ToKeeper::Shutdown).await.unwrap();
     node.exit(1).await;
     assert!(!alive(pid));
@@ -190,7 +190,7 @@ async fn a_command_that_is_signaled_together_with_its_keeper_was_stopped() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let request = node.shell(1, "exec sleep 1000");
     node.start(request).await;
-    let command = node.started(1).await;
+    let command = node.wait_started(1).await;
     let keeper = node.agent.pid;
     // Like a service manager: one process after another, and the keeper not first.
     node::kill(command, libc::SIGTERM);
@@ -211,11 +211,11 @@ async fn a_keeper_exits_when_it_has_neither_an_agent_nor_a_run() {
     assert_eq!(node.run(1, "sleep 1; exit 4").await.outcome, CommandOutcome::Code(4));
     let request = node.shell(2, "sleep 1; echo lived > lived");
     node.start(request).await;
-    node.started(2).await;
+    node.wait_started(2).await;
     node.disconnect_agent().await;
     node::until("the keeper has exited", || !alive(keeper));
     assert_eq!(node.text("lived"), "lived\n");
-    assert_eq!(node::cgroups_of(node.folder.path()), Vec::<std::path::PathBuf>::new());
+    assert_eq!(node::find_cgroups(node.folder.path()), Vec::<std::path::PathBuf>::new());
     node.reconnect().await;
     assert_eq!(node.exit_from_list(1).await.outcome, CommandOutcome::Code(4));
     assert_eq!(node.exit_from_list(2).await.outcome, CommandOutcome::Code(0));
@@ -233,7 +233,7 @@ async fn an_idle_slot_is_removed_and_made_again() {
             node.exit(round * 4 + fence).await;
         }
         node::until("all slots are removed", || {
-            let roots = node::cgroups_of(node.folder.path());
+            let roots = node::find_cgroups(node.folder.path());
             let groups = roots.iter().flat_map(|root| std::fs::read_dir(root).unwrap().flatten());
             groups.filter(|entry| entry.file_name().to_string_lossy().starts_with("slot-")).count() == 0
         });

@@ -65,11 +65,12 @@ impl PublishedResults {
 
 /// The longest of the names that is part of the file name, between characters such as `_` and `.`.
 fn bears<'a>(file: &str, names: &BTreeSet<&'a str>) -> Option<&'a str> {
-    let mark = |c: Option<char>| c.is_none_or(|c| !c.is_alphanumeric());
+    let is_boundary = |c: Option<char>| c.is_none_or(|c| !c.is_alphanumeric());
     let part = |name: &&&str| {
         !name.is_empty()
             && file.match_indices(**name).any(|(at, found)| {
-                mark(file[..at].chars().next_back()) && mark(file[at + found.len()..].chars().next())
+                is_boundary(file[..at].chars().next_back())
+                    && is_boundary(file[at + found.len()..].chars().next())
             })
     };
     names.iter().filter(part).max_by_key(|name| name.len()).copied()

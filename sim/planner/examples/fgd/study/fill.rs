@@ -59,18 +59,18 @@ fn arrivals(cluster: &TraceCluster, pods: &Pods, load: u32, random: &mut Random)
     let enough = cluster.gpu_milli * u64::from(load) / 100;
     let mut order = pods.shapes.clone();
     random.shuffle(&mut order);
-    let mut asked: u64 = order.iter().map(|shape| u64::from(shape.gpu.milli())).sum();
-    while asked > enough {
+    let mut requested: u64 = order.iter().map(|shape| u64::from(shape.gpu.milli())).sum();
+    while requested > enough {
         let Some(shape) = order.pop() else { break };
-        asked -= u64::from(shape.gpu.milli());
-        if asked <= enough {
+        requested -= u64::from(shape.gpu.milli());
+        if requested <= enough {
             return order;
         }
     }
     // The list has at least one pod with a GPU, so the loop ends.
-    while asked < enough {
+    while requested < enough {
         let Some(shape) = random.pick(&pods.shapes) else { break };
-        asked += u64::from(shape.gpu.milli());
+        requested += u64::from(shape.gpu.milli());
         order.push(*shape);
     }
     order
@@ -90,14 +90,14 @@ fn fill_by(
     arrivals: &[TaskShape],
     looks: &BTreeSet<u32>,
 ) -> Fill {
-    let mut rooms = CapacityIndex::new(rule);
-    for (n, room) in cluster.nodes.iter().enumerate() {
-        rooms.put(NodeId(n as u64), *room);
+    let mut capacities = CapacityIndex::new(rule);
+    for (n, capacity) in cluster.nodes.iter().enumerate() {
+        capacities.put(NodeId(n as u64), *capacity);
     }
     let none = BTreeSet::new();
     fill(cluster, arrivals, looks, |shape| {
-        let choice = rooms.best(shape, &none);
-        choice.is_some_and(|choice| rooms.take(choice.node, shape, choice.devices).is_some())
+        let choice = capacities.best(shape, &none);
+        choice.is_some_and(|choice| capacities.take(choice.node, shape, choice.devices).is_some())
     })
 }
 
@@ -107,7 +107,7 @@ fn fill(
     looks: &BTreeSet<u32>,
     mut place: impl FnMut(&TaskShape) -> bool,
 ) -> Fill {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut fill = Fill::default();
     let mut arrived = 0u64;
     let mut allocated = 0u64;
@@ -129,21 +129,21 @@ fn fill(
         }
     }
     fill.allocated.extend(looks.map(|look| (look, percent(allocated))));
-    fill.took = began.elapsed();
+    fill.took = started.elapsed();
     fill
 }
 
 fn place_anywhere(nodes: &mut [FreeCapacity], shape: &TaskShape, random: &mut Random) -> bool {
     let fitting: Vec<usize> = (0..nodes.len()).filter(|n| nodes[*n].fits(shape)).collect();
-    let Some(room) = random.pick(&fitting).map(|n| &mut nodes[*n]) else { return false };
+    let Some(capacity) = random.pick(&fitting).map(|n| &mut nodes[*n]) else { return false };
     let devices = match shape.gpu {
         GpuNeed::Share(milli) => {
-            let free = room.gpus.free();
+            let free = capacity.gpus.free();
             let enough: Vec<usize> = (0..free.len()).filter(|n| free[*n] >= milli).collect();
             random.pick(&enough).and_then(|n| Devices::one(*n))
         }
-        GpuNeed::None | GpuNeed::Whole(_) => room.unshared(shape.gpu),
+        GpuNeed::None | GpuNeed::Whole(_) => capacity.unshared(shape.gpu),
     };
-    let left = devices.and_then(|devices| room.minus(shape, devices));
-    left.map(|left| *room = left).is_some()
+    let left = devices.and_then(|devices| capacity.minus(shape, devices));
+    left.map(|left| *capacity = left).is_some()
 }

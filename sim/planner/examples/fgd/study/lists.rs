@@ -41,14 +41,14 @@ impl TraceCluster {
                 .ok_or_else(|| row.wrong(gpu, &format!("a node may have up to {} GPUs", Gpus::COUNT)))?;
             let model = match row.text(model)? {
                 "" => None,
-                name => Some(number_of(name, &mut models).ok_or_else(|| {
+                name => Some(intern_model(name, &mut models).ok_or_else(|| {
                     row.wrong(model, &format!("there may be up to {} models", GpuModel::COUNT))
                 })?),
             };
             let cpu = amount(row, cpu)?;
             let memory_mib = amount(row, memory)?;
-            let room = FreeCapacity { cpu, memory_mib, gpus, model };
-            if nodes.insert(row.text(sn)?, room).is_some() {
+            let capacity = FreeCapacity { cpu, memory_mib, gpus, model };
+            if nodes.insert(row.text(sn)?, capacity).is_some() {
                 return Err(row.wrong(sn, "another node has the same name"));
             }
         }
@@ -66,7 +66,7 @@ fn amount(row: TableRow<'_>, column: usize) -> Result<u64> {
     row.number::<u32>(column).map(u64::from)
 }
 
-fn number_of(name: &str, models: &mut BTreeMap<String, GpuModel>) -> Option<GpuModel> {
+fn intern_model(name: &str, models: &mut BTreeMap<String, GpuModel>) -> Option<GpuModel> {
     if let Some(model) = models.get(name) {
         return Some(*model);
     }

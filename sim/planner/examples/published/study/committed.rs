@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use tidegate_planner::outcome::JobOutcome;
-use tidegate_planner::policies::waiting::{Room, WaitingJobs};
+use tidegate_planner::policies::waiting::{BackfillCapacity, WaitingJobs};
 use tidegate_planner::policies::{JobOrder, ReferenceMachine, Request};
 use tidegate_sim_base::Micros;
 
@@ -25,7 +25,7 @@ pub(crate) struct CommittedReplay<'a> {
 impl<'a> CommittedReplay<'a> {
     /// No job may need more processors than the machine has.
     pub(crate) fn new(
-        processors: u32,
+        cpus: u32,
         requests: &'a [Request],
         runs: &[Micros],
         order: JobOrder,
@@ -33,7 +33,7 @@ impl<'a> CommittedReplay<'a> {
     ) -> CommittedReplay<'a> {
         CommittedReplay {
             requests,
-            machine: ReferenceMachine::new(processors, requests, runs, Micros(0)),
+            machine: ReferenceMachine::new(cpus, requests, runs, Micros(0)),
             now: Micros(0),
             next: 0,
             queue: WaitingJobs::new(order),
@@ -48,7 +48,7 @@ impl<'a> CommittedReplay<'a> {
         while !self.queue.is_empty() || self.next < self.requests.len() {
             match self.queue.first() {
                 Some(chosen) => {
-                    self.make_room(self.requests[chosen].processors);
+                    self.free_cpus(self.requests[chosen].cpus);
                     self.start(chosen);
                 }
                 None => self.handle_event(),
@@ -62,13 +62,13 @@ impl<'a> CommittedReplay<'a> {
         self.machine.into_outcomes().0
     }
 
-    fn make_room(&mut self, needed: u32) {
+    fn free_cpus(&mut self, needed: u32) {
         if self.machine.free() >= needed {
             return;
         }
         let mut free = self.machine.free();
         let enough = self.running.iter().find(|(_, job)| {
-            free += self.requests[*job].processors;
+            free += self.requests[*job].cpus;
             free >= needed
         });
         let reserved = enough.map_or(self.now, |(end, _)| *end);
@@ -81,11 +81,12 @@ impl<'a> CommittedReplay<'a> {
     /// Starts jobs that end before the reservation. There is no rule for processors that it leaves.
     fn backfill(&mut self, reserved: Micros) {
         let Some(ends_within) = reserved.since(self.now).0.checked_sub(1).map(Micros) else { return };
-        let mut room = Room { free: self.machine.free(), ends_within, extra: 0 };
+        let mut capacity = BackfillCapacity { free: self.machine.free(), ends_within, extra: 0 };
         let mut last = None;
-        while let Some(job) = self.passing.as_ref().and_then(|passing| passing.next_fitting(last, &room)) {
+        while let Some(job) = self.passing.as_ref().and_then(|passing| passing.next_fitting(last, &capacity))
+        {
             self.start(job);
-            room.free = self.machine.free();
+            capacity.free = self.machine.free();
             last = Some(job);
         }
     }

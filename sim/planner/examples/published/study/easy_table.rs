@@ -83,9 +83,9 @@ pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison>
     expected.check_rules("semantics", &RULES)?;
     expected.check_definition("bounded_slowdown", "max(1,(wait+run)/max(run,10))")?;
     expected.check_definition("avg_flow", "wait+run")?;
-    let processors = expected.count("procs")?;
+    let cpus = expected.count("procs")?;
     let instants = Instants::of(expected)?;
-    let jobs = kept_rows(log::read(log)?, expected, processors)?;
+    let jobs = filter_rows(log::read(log)?, expected, cpus)?;
     let mut rows = Vec::new();
     if expected.has("jobs_after_filter") {
         let published = f64::from(expected.count("jobs_after_filter")?);
@@ -101,19 +101,19 @@ pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison>
                  /clairvoyant"
             )));
         };
-        let ours = replay(&jobs, processors, &policy, instants);
+        let ours = replay(&jobs, cpus, &policy, instants);
         rows.extend(expected.compare(name, row, &ours)?);
     }
-    let title = format!("{}: {} jobs on {processors} processors", expected.title(), jobs.len());
+    let title = format!("{}: {} jobs on {cpus} processors", expected.title(), jobs.len());
     Ok(Comparison { title, tolerance: expected.tolerance()?, rows })
 }
 
 /// The rows that the filter leaves, in the order of submission.
-fn kept_rows(rows: Vec<LogRow>, expected: &ExpectedFile, processors: u32) -> Result<Vec<LogRow>> {
+fn filter_rows(rows: Vec<LogRow>, expected: &ExpectedFile, cpus: u32) -> Result<Vec<LogRow>> {
     let mut rules = Vec::new();
     for rule in expected.list("filter")? {
         let text = rule.as_str().ok_or_else(|| expected.wrong("`filter` must be a list of texts"))?;
-        rules.push(FilterRule::parse(text, processors).map_err(|what| expected.wrong(what))?);
+        rules.push(FilterRule::parse(text, cpus).map_err(|what| expected.wrong(what))?);
     }
     let keep = |mut row: LogRow| rules.iter().all(|rule| rule.apply(&mut row)).then_some(row);
     let mut rows: Vec<LogRow> = rows.into_iter().filter_map(keep).collect();
@@ -123,16 +123,14 @@ fn kept_rows(rows: Vec<LogRow>, expected: &ExpectedFile, processors: u32) -> Res
             expected.wrong("the filter keeps jobs that run longer than requested, so estimates mean nothing")
         );
     }
-    match rows.iter().any(|row| row.processors(REQUESTED) > processors) {
-        true => {
-            Err(expected.wrong(format!("the filter keeps jobs that need more than {processors} processors")))
-        }
+    match rows.iter().any(|row| row.cpus(REQUESTED) > cpus) {
+        true => Err(expected.wrong(format!("the filter keeps jobs that need more than {cpus} processors"))),
         false if rows.is_empty() => Err(expected.wrong("the filter keeps no job")),
         false => Ok(rows),
     }
 }
 
-fn replay(rows: &[LogRow], processors: u32, policy: &TablePolicy, instants: Instants) -> Measures {
+fn replay(rows: &[LogRow], cpus: u32, policy: &TablePolicy, instants: Instants) -> Measures {
     let runs: Vec<Micros> = rows.iter().map(|row| row.time(RUN)).collect();
     let estimate = |row: &LogRow| match policy.estimate {
         EstimateSource::RunTime => row.time(RUN),
@@ -140,18 +138,18 @@ fn replay(rows: &[LogRow], processors: u32, policy: &TablePolicy, instants: Inst
     };
     let request = |row: &LogRow| Request {
         submitted: row.time(SUBMIT),
-        processors: row.processors(REQUESTED),
+        cpus: row.cpus(REQUESTED),
         estimate: estimate(row),
     };
     let requests: Vec<Request> = rows.iter().map(request).collect();
-    let mut scheduler = Easy::new(&requests, processors);
+    let mut scheduler = Easy::new(&requests, cpus);
     if policy.shortest_first {
         scheduler = scheduler.passing_in(JobOrder::by_estimate(&requests));
     }
-    let mut machine = ReferenceMachine::new(processors, &requests, &runs, Micros(0));
+    let mut machine = ReferenceMachine::new(cpus, &requests, &runs, Micros(0));
     match instants {
         Instants::OneByOne => simulate_one_by_one(&mut machine, &requests, &mut scheduler),
         Instants::Together => drop(simulate(&mut machine, &requests, &mut scheduler, None)),
     }
-    Measures::of(&requests, &runs, &machine.into_outcomes().0, processors)
+    Measures::of(&requests, &runs, &machine.into_outcomes().0, cpus)
 }

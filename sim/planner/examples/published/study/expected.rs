@@ -68,14 +68,14 @@ impl ExpectedFile {
     /// by words that their texts must have.
     pub(crate) fn check_rules(&self, key: &str, known: &[(&str, &[&str])]) -> Result<()> {
         for (name, text) in self.texts(key)? {
-            let Some((_, words)) = known.iter().find(|(begin, _)| name.starts_with(begin)) else {
+            let Some((_, keywords)) = known.iter().find(|(begin, _)| name.starts_with(begin)) else {
                 let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
                 return Err(
                     self.wrong(format!("unknown rule `{key}.{name}`; known are: {}", names.join(", ")))
                 );
             };
             let text = text.to_lowercase();
-            if let Some(missing) = words.iter().find(|word| !text.contains(**word)) {
+            if let Some(missing) = keywords.iter().find(|keyword| !text.contains(**keyword)) {
                 return Err(self.wrong(format!(
                     "`{key}.{name}` is another rule than the known one, which says `{missing}`"
                 )));
@@ -136,7 +136,7 @@ impl ExpectedFile {
             let known = Measures::NAMES.join(", ");
             return Err(self.wrong(format!("`{policy}`: unknown figure `{figure}`; known are: {known}")));
         };
-        let allowed = self.tolerance()?.allowed(published);
+        let allowed = self.tolerance()?.max_difference(published);
         Ok(ComparedFigure {
             policy: policy.to_owned(),
             figure: figure.to_owned(),

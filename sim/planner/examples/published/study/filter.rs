@@ -8,7 +8,7 @@ pub(crate) enum FilterRule {
     /// Drops a row that meets any of the conditions.
     DropIf(Vec<Condition>),
     /// Takes allocated processors for requested ones, or the reverse, if only one of them is known.
-    EitherProcessors,
+    EitherCpus,
     /// A job was killed at its limit, so a longer run time is an error of the log.
     CutAtLimit,
     KeepOrder,
@@ -44,16 +44,16 @@ const CUT: &str = "ifrequestedtime<runtime:runtime:=requestedtime";
 
 impl FilterRule {
     /// Reads a rule, such as `drop if run time (col 4) <= 0`.
-    pub(crate) fn parse(text: &str, processors: u32) -> Result<FilterRule> {
+    pub(crate) fn parse(text: &str, cpus: u32) -> Result<FilterRule> {
         let plain: String = text.to_lowercase().split_whitespace().collect();
         if let Some(conditions) = text.trim().strip_prefix("drop if ") {
-            let conditions = conditions.split(" or ").map(|one| Condition::parse(one, processors));
+            let conditions = conditions.split(" or ").map(|one| Condition::parse(one, cpus));
             if let Some(conditions) = conditions.collect::<Option<Vec<Condition>>>() {
                 return Ok(FilterRule::DropIf(conditions));
             }
         }
         match plain.as_str() {
-            EITHER => Ok(FilterRule::EitherProcessors),
+            EITHER => Ok(FilterRule::EitherCpus),
             "keeplogorder" => Ok(FilterRule::KeepOrder),
             _ if plain.starts_with(CUT) => Ok(FilterRule::CutAtLimit),
             _ => Err(anyhow!(
@@ -67,7 +67,7 @@ impl FilterRule {
     pub(crate) fn apply(&self, row: &mut LogRow) -> bool {
         match self {
             FilterRule::DropIf(conditions) => !conditions.iter().any(|condition| condition.is_met(row)),
-            FilterRule::EitherProcessors => {
+            FilterRule::EitherCpus => {
                 let allocated = row.get(ALLOCATED);
                 let requested = row.get(REQUESTED);
                 let known = if requested > 0.0 { requested } else { allocated };
@@ -85,11 +85,11 @@ impl FilterRule {
 
 impl Condition {
     /// Reads `NAME (col N) <= NUMBER`; the number may be `MaxProcs`.
-    fn parse(text: &str, processors: u32) -> Option<Condition> {
+    fn parse(text: &str, cpus: u32) -> Option<Condition> {
         let (column, rest) = text.split_once("(col ")?.1.split_once(')')?;
         let (sign, value) = rest.trim().split_once(' ')?;
         let value = match value.trim() {
-            "MaxProcs" => f64::from(processors),
+            "MaxProcs" => f64::from(cpus),
             number => number.parse().ok()?,
         };
         let column = column.trim().parse().ok().filter(|column| (1..=18).contains(column))?;
@@ -127,7 +127,7 @@ mod tests {
             Ok(FilterRule::CutAtLimit)
         );
         for unknown in ["drop if the user is unknown", "drop if queue (col 19) > 1", "sort by user"] {
-            assert!(parse(unknown).is_err_and(|said| said.contains(unknown)), "{unknown}");
+            assert!(parse(unknown).is_err_and(|message| message.contains(unknown)), "{unknown}");
         }
     }
 }

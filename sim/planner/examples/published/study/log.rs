@@ -32,7 +32,7 @@ impl LogRow {
     }
 
     /// A number of processors.
-    pub(crate) fn processors(&self, column: usize) -> u32 {
+    pub(crate) fn cpus(&self, column: usize) -> u32 {
         self.get(column).max(0.0) as u32
     }
 }

@@ -55,12 +55,7 @@ impl Measures {
         })
     }
 
-    pub(crate) fn of(
-        requests: &[Request],
-        runs: &[Micros],
-        outcomes: &[JobOutcome],
-        processors: u32,
-    ) -> Measures {
+    pub(crate) fn of(requests: &[Request], runs: &[Micros], outcomes: &[JobOutcome], cpus: u32) -> Measures {
         let mut sums = Measures::default();
         let mut work = 0.0;
         let span = Span { warm_up: Micros(0), end: Micros(u64::MAX) };
@@ -81,7 +76,7 @@ impl Measures {
             sums.wait += wait;
             sums.worst_wait = sums.worst_wait.max(wait);
             sums.turnaround += turnaround;
-            work += in_seconds(*runs) * f64::from(request.processors);
+            work += in_seconds(*runs) * f64::from(request.cpus);
             last_start = last_start.max(outcome.started.unwrap_or_default());
             last_end = last_end.max(outcome.ended.unwrap_or_default());
         }
@@ -94,7 +89,7 @@ impl Measures {
             wait: sums.wait / jobs,
             turnaround: sums.turnaround / jobs,
             makespan: in_seconds(last_end.since(first)),
-            utilisation: work / (in_seconds(last_start.since(first)) * f64::from(processors)),
+            utilisation: work / (in_seconds(last_start.since(first)) * f64::from(cpus)),
             ..sums
         }
     }

@@ -57,13 +57,13 @@ impl<'a> NumberedMachines<'a> {
         let ends = self.taken.iter().flatten().map(|other| self.places[*other].end);
         let mut times: Vec<Micros> = ends.filter(|end| *end > now).chain([now]).collect();
         times.sort();
-        let Request { processors, estimate, .. } = self.requests[job];
+        let Request { cpus, estimate, .. } = self.requests[job];
         let place = times.into_iter().find_map(|begin| {
             let end = begin.after(estimate);
             let apart = |other: &usize| self.places[*other].end <= begin || self.places[*other].begin >= end;
             let free = (0..self.taken.len()).filter(|machine| self.taken[*machine].iter().all(apart));
-            let machines: Vec<usize> = free.take(processors as usize).collect();
-            (machines.len() == processors as usize).then_some(Allocation { begin, end, machines })
+            let machines: Vec<usize> = free.take(cpus as usize).collect();
+            (machines.len() == cpus as usize).then_some(Allocation { begin, end, machines })
         });
         self.places[job] = place.expect("the machines are free after the last end, and the job fits them");
         self.places[job].machines.iter().for_each(|machine| self.taken[*machine].push(job));
@@ -120,12 +120,12 @@ impl<'a> NumberedMachines<'a> {
 }
 
 impl Scheduler for NumberedMachines<'_> {
-    fn submitted(&mut self, _: Micros, job: usize) {
+    fn on_submitted(&mut self, _: Micros, job: usize) {
         self.queue.push(job);
         self.new.push(job);
     }
 
-    fn ended(&mut self, _: Micros, job: usize) {
+    fn on_ended(&mut self, _: Micros, job: usize) {
         self.give_back(job);
         self.some_ended = true;
     }

@@ -16,11 +16,11 @@ pub(crate) fn simulate_one_by_one(
         machine.advance(now);
         let ended: Vec<usize> = std::iter::from_fn(|| machine.end_next()).collect();
         while let Some((job, _)) = waiting.next_if(|(_, at)| *at <= now) {
-            scheduler.submitted(now, job);
+            scheduler.on_submitted(now, job);
             scheduler.pass(now, machine);
         }
         for job in ended {
-            scheduler.ended(now, job);
+            scheduler.on_ended(now, job);
             scheduler.pass(now, machine);
         }
     }

@@ -33,7 +33,7 @@ pub(crate) fn compare(list: &Path, expected: &ExpectedFile) -> Result<Comparison
     expected.check_definition("slowdown", "(wait+run)/run")?;
     let machines = expected.count("machines")?;
     let jobs = read_jobs(list)?;
-    if let Some(at) = jobs.requests.iter().position(|job| job.processors > machines) {
+    if let Some(at) = jobs.requests.iter().position(|job| job.cpus > machines) {
         bail!("{}: job {} needs more than {machines} machines", list.display(), jobs.names[at]);
     }
     let tolerance = expected.tolerance()?;
@@ -58,7 +58,7 @@ pub(crate) fn compare(list: &Path, expected: &ExpectedFile) -> Result<Comparison
             rows.push(expected.figure(policy, figure, published, &ours)?);
         }
         if let Some(schedule) = schedule_beside(expected.path(), policy) {
-            let other = differing(&jobs, &outcomes, &places, &schedule, tolerance.allowed(0.0))?;
+            let other = count_differing(&jobs, &outcomes, &places, &schedule, tolerance.max_difference(0.0))?;
             rows.push(ComparedFigure {
                 policy: policy.clone(),
                 figure: "jobs placed otherwise".to_owned(),
@@ -86,7 +86,7 @@ fn read_jobs(path: &Path) -> Result<BatsimJobs> {
     let trace = trace.map_err(|error| anyhow!("{}: {error}", path.display()))?;
     let request = |job: &WorkloadJob| Request {
         submitted: job.submitted,
-        processors: job.processors(),
+        cpus: job.cpus(),
         estimate: job.requested.unwrap_or(UNKNOWN),
     };
     Ok(BatsimJobs {
@@ -104,7 +104,7 @@ fn replay(jobs: &BatsimJobs, machines: u32, backfill: BackfillKind) -> (Vec<JobO
 }
 
 /// The number of jobs that started at another time or on other machines than in the published schedule, or are missing.
-fn differing(
+fn count_differing(
     jobs: &BatsimJobs,
     outcomes: &[JobOutcome],
     places: &[Allocation],

@@ -18,13 +18,13 @@ impl Tolerance {
     /// Takes the first of `1e-9 relative`, `2 %`, `within 1e-3 s` and `published decimals` in the text.
     pub(crate) fn parse(value: &Value) -> Result<Tolerance> {
         let text = value.as_str().context("`tolerance` must be a text, such as `exact to 1e-9 relative`")?;
-        let words: Vec<&str> = text.split([' ', ';', ',']).filter(|word| !word.is_empty()).collect();
-        let number = |word: &str| word.parse::<f64>().ok().filter(|number| *number >= 0.0);
-        let found = words.windows(2).enumerate().find_map(|(at, pair)| match pair {
+        let tokens: Vec<&str> = text.split([' ', ';', ',']).filter(|token| !token.is_empty()).collect();
+        let number = |token: &str| token.parse::<f64>().ok().filter(|number| *number >= 0.0);
+        let found = tokens.windows(2).enumerate().find_map(|(at, pair)| match pair {
             ["published", "decimals"] => Some(Tolerance::PublishedDecimals),
             [amount, "relative"] => number(amount).map(Tolerance::Relative),
             [amount, "%"] => number(amount).map(|percent| Tolerance::Relative(percent / 100.0)),
-            [amount, "s"] if at > 0 && words[at - 1] == "within" => number(amount).map(Tolerance::Absolute),
+            [amount, "s"] if at > 0 && tokens[at - 1] == "within" => number(amount).map(Tolerance::Absolute),
             _ => None,
         });
         found.ok_or_else(|| {
@@ -36,7 +36,7 @@ impl Tolerance {
     }
 
     /// The largest difference that counts as the same.
-    pub(crate) fn allowed(self, published: f64) -> f64 {
+    pub(crate) fn max_difference(self, published: f64) -> f64 {
         match self {
             Tolerance::Relative(part) => part * published.abs(),
             Tolerance::Absolute(amount) => amount,
@@ -71,8 +71,8 @@ mod tests {
         assert_eq!(parse("accept 2 % here"), Ok(Tolerance::Relative(0.02)));
         assert_eq!(parse("all 801 start times within 1e-3 s and more"), Ok(Tolerance::Absolute(1e-3)));
         assert_eq!(parse("exact to the two published decimals"), Ok(Tolerance::PublishedDecimals));
-        assert!(parse("roughly equal").is_err_and(|said| said.contains("`roughly equal`")));
-        let allowed = |published| Tolerance::PublishedDecimals.allowed(published);
+        assert!(parse("roughly equal").is_err_and(|message| message.contains("`roughly equal`")));
+        let allowed = |published| Tolerance::PublishedDecimals.max_difference(published);
         assert!(allowed(0.657) < 0.000_51 && allowed(75.07) < 0.0051 && allowed(258.3) < 0.0051);
     }
 }

@@ -30,10 +30,10 @@ const POLICIES: [(&str, &str, Score); 5] = [
     ("SJF", "(estimate, submit)", |job| seconds(job.estimate)),
     ("F1", "log10(estimate)*procs + 870*log10(submit)", f1),
     ("WFP3", "-((-1-submit)/estimate)^3*procs", |job| {
-        -((-1.0 - seconds(job.submitted)) / seconds(job.estimate)).powi(3) * f64::from(job.processors)
+        -((-1.0 - seconds(job.submitted)) / seconds(job.estimate)).powi(3) * f64::from(job.cpus)
     }),
     ("UNICEP", "-((-1-submit)+1e-15)/(log2(procs+1e-15)*estimate)", |job| {
-        let width = libm::log2(f64::from(job.processors) + 1e-15);
+        let width = libm::log2(f64::from(job.cpus) + 1e-15);
         -((-1.0 - seconds(job.submitted)) + 1e-15) / (width * seconds(job.estimate))
     }),
 ];
@@ -44,13 +44,12 @@ fn seconds(time: Micros) -> f64 {
 
 pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison> {
     expected.check_rules("semantics", &RULES)?;
-    let processors = expected.count("procs")?;
-    let jobs = numbered_jobs(log::read(log)?);
+    let cpus = expected.count("procs")?;
+    let jobs = sort_jobs(log::read(log)?);
     let windows = windows(&jobs, expected)?;
-    if let Some(window) = windows.iter().find(|jobs| jobs.iter().any(|(job, _)| job.processors > processors))
-    {
-        let widest = window.iter().map(|(job, _)| job.processors).max().unwrap_or_default();
-        return Err(expected.wrong(format!("a job needs {widest} processors, and `procs` is {processors}")));
+    if let Some(window) = windows.iter().find(|jobs| jobs.iter().any(|(job, _)| job.cpus > cpus)) {
+        let widest = window.iter().map(|(job, _)| job.cpus).max().unwrap_or_default();
+        return Err(expected.wrong(format!("a job needs {widest} processors, and `procs` is {cpus}")));
     }
     let mut rows = Vec::new();
     for (at, row) in expected.list("table")?.iter().enumerate() {
@@ -66,11 +65,11 @@ pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison>
         check_formula(name, formula, expected)?;
         let backfill = row.get("backfill").and_then(Value::as_bool).unwrap_or(false);
         let each: Vec<Measures> =
-            windows.iter().map(|window| replay(window, processors, *score, backfill)).collect();
+            windows.iter().map(|window| replay(window, cpus, *score, backfill)).collect();
         let title = if backfill { format!("{name} with backfill") } else { name.to_owned() };
         rows.extend(expected.compare(&title, row, &Measures::mean(&each))?);
     }
-    let title = format!("{}: {} windows on {processors} processors", expected.title(), windows.len());
+    let title = format!("{}: {} windows on {cpus} processors", expected.title(), windows.len());
     Ok(Comparison { title, tolerance: expected.tolerance()?, rows })
 }
 
@@ -87,14 +86,14 @@ fn check_formula(policy: &str, known: &str, expected: &ExpectedFile) -> Result<(
 }
 
 /// Jobs in the order of their numbers, and how long they run.
-fn numbered_jobs(mut rows: Vec<LogRow>) -> Vec<(Request, Micros)> {
+fn sort_jobs(mut rows: Vec<LogRow>) -> Vec<(Request, Micros)> {
     rows.retain(|row| row.get(RUN) != 0.0);
     rows.sort_by(|a, b| a.get(NUMBER).total_cmp(&b.get(NUMBER)));
     let job = |row: LogRow| {
         let runs = log::seconds(if row.get(RUN) < 0.0 { 10.0 } else { row.get(RUN) });
         let request = Request {
             submitted: row.time(SUBMIT),
-            processors: row.processors(ALLOCATED).max(row.processors(REQUESTED)),
+            cpus: row.cpus(ALLOCATED).max(row.cpus(REQUESTED)),
             estimate: if row.get(REQUESTED_TIME) == -1.0 { runs } else { row.time(REQUESTED_TIME) },
         };
         (request, runs)
@@ -122,9 +121,9 @@ fn windows<'a>(
     windows.collect()
 }
 
-fn replay(window: &[(Request, Micros)], processors: u32, score: Score, backfill: bool) -> Measures {
+fn replay(window: &[(Request, Micros)], cpus: u32, score: Score, backfill: bool) -> Measures {
     let (requests, runs): (Vec<Request>, Vec<Micros>) = window.iter().copied().unzip();
     let order = JobOrder::by_score(&requests, score);
-    let outcomes = CommittedReplay::new(processors, &requests, &runs, order, backfill).simulate();
-    Measures::of(&requests, &runs, &outcomes, processors)
+    let outcomes = CommittedReplay::new(cpus, &requests, &runs, order, backfill).simulate();
+    Measures::of(&requests, &runs, &outcomes, cpus)
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::super::words::number;
+use super::super::text::number;
 use super::super::{PlanPart, PlanReport, ReasonPart};
 use super::escape;
 use super::verdicts::with_code;
@@ -23,7 +23,7 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
         seeds => format!("{} times, each time with other luck in boots, evictions and timing", seeds.len()),
     };
     let _ = writeln!(text, ". Each plan was simulated {seeds}.</p>");
-    let mut warnings: Vec<String> = report.plans.iter().flat_map(unended).collect();
+    let mut warnings: Vec<String> = report.plans.iter().flat_map(describe_unended).collect();
     if !report.is_complete {
         warnings.insert(
             0,
@@ -38,7 +38,7 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
         );
     }
     let nodes = report.back_test.as_ref().and_then(|test| test.nodes.as_ref());
-    warnings.extend(nodes.filter(|nodes| !nodes.holds).map(ComparedNodes::in_words));
+    warnings.extend(nodes.filter(|nodes| !nodes.holds).map(ComparedNodes::describe));
     if warnings.is_empty() {
         return text;
     }
@@ -47,7 +47,7 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
 }
 
 /// Overload, and jobs that had not ended or could not start, as sentences.
-fn unended(plan: &PlanPart) -> Vec<String> {
+fn describe_unended(plan: &PlanPart) -> Vec<String> {
     let count = |figure: Figure| plan.figure(figure).map_or(0.0, |band| band.p50);
     let name = escape(&plan.name);
     let waiting = count(Figure::StillWaiting);
@@ -74,7 +74,7 @@ fn unended(plan: &PlanPart) -> Vec<String> {
 }
 
 /// The words and signs of the table of plans.
-pub(super) fn how_to_read(report: &PlanReport) -> String {
+pub(super) fn render_legend(report: &PlanReport) -> String {
     let mut text = "In use is what jobs had taken of the nodes that were paid for.".to_owned();
     if report.seeds.len() > 1 {
         text.push_str(
@@ -113,7 +113,8 @@ pub(super) fn assumptions(report: &PlanReport) -> String {
     let rows = std::iter::once(used)
         .chain(jobs.rows_repaired.iter().map(|part| row("repaired", part)))
         .chain(jobs.rows_left_out.iter().map(|part| row("left out", part)));
-    let read: String = jobs.what_was_read().iter().map(|text| format!("<li>{}</li>", escape(text))).collect();
+    let read: String =
+        jobs.describe_reading().iter().map(|text| format!("<li>{}</li>", escape(text))).collect();
     format!(
         "<section><h2>What was assumed</h2>\n<ul>{items}</ul>\n<h3>Rows of the trace: {}</h3>\n<ul>{read}</ul>\n{}</section>\n",
         number(jobs.rows as f64),

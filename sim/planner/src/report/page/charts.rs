@@ -1,6 +1,6 @@
 //! The charts of the page, with their legends.
 
-use super::super::words::{number, value};
+use super::super::text::{number, value};
 use super::super::{PlanPart, PlanReport, chart};
 use super::escape;
 use crate::summary::{Figure, Unit};
@@ -9,7 +9,7 @@ use crate::summary::{Figure, Unit};
 pub(super) fn supply(report: &PlanReport) -> String {
     let with_supply = report.plans.iter().filter(|plan| !plan.supply.is_empty());
     let of_plan = |(at, plan): (usize, &PlanPart)| {
-        let charts: String = plan.supply.iter().map(|pool| chart_of(plan, pool)).collect();
+        let charts: String = plan.supply.iter().map(|pool| render_pool_chart(plan, pool)).collect();
         let open = if at == 0 { " open" } else { "" };
         format!("<details{open}><summary>{}</summary>\n{charts}</details>\n", escape(&plan.name))
     };
@@ -26,7 +26,7 @@ pub(super) fn supply(report: &PlanReport) -> String {
     format!("<section><h2>Demand, nodes and quota</h2>\n{}{plans}</section>\n", legend(&names))
 }
 
-fn chart_of(plan: &PlanPart, pool: &crate::study::PoolSupply) -> String {
+fn render_pool_chart(plan: &PlanPart, pool: &crate::study::PoolSupply) -> String {
     let quota = pool.within_quota.map(|quota| format!(", {} within quota", number(quota as f64)));
     format!(
         "<h3>{} <small>up to {} nodes{}</small></h3>\n{}\n",
@@ -43,15 +43,15 @@ fn legend(names: &[(&str, &str)]) -> String {
 }
 
 pub(super) fn waits_by_limit(report: &PlanReport) -> String {
-    stacked(report, "What jobs waited for", &Figure::WAITS_BY_LIMIT, Unit::Hours)
+    render_stacked(report, "What jobs waited for", &Figure::WAITS_BY_LIMIT, Unit::Hours)
 }
 
 /// A bar for each plan, divided by these figures.
-fn stacked(report: &PlanReport, title: &str, figures: &[Figure], unit: Unit) -> String {
+fn render_stacked(report: &PlanReport, title: &str, figures: &[Figure], unit: Unit) -> String {
     let plans: Vec<(&PlanPart, Vec<f64>)> =
         report.plans.iter().filter_map(|plan| Some((plan, plan.middles(figures)?))).collect();
-    let most = plans.iter().map(|(_, parts)| parts.iter().sum::<f64>()).fold(0.0, f64::max);
-    if most == 0.0 {
+    let max = plans.iter().map(|(_, parts)| parts.iter().sum::<f64>()).fold(0.0, f64::max);
+    if max == 0.0 {
         return String::new();
     }
     let shown = |at: &usize| plans.iter().any(|(_, parts)| parts[*at] > 0.0);
@@ -68,7 +68,7 @@ fn stacked(report: &PlanReport, title: &str, figures: &[Figure], unit: Unit) -> 
             value(unit, whole),
             parts[largest] / whole.max(f64::MIN_POSITIVE) * 100.0,
             figures[largest].label(),
-            chart::bar(parts, most)
+            chart::bar(parts, max)
         )
     };
     let bars: String = plans.iter().map(bar).collect();

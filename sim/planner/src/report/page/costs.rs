@@ -1,6 +1,6 @@
 //! The parts of the cost of a week, in dollars and in node hours.
 
-use super::super::words::value;
+use super::super::text::value;
 use super::super::{PlanPart, PlanReport, chart};
 use super::escape;
 use crate::summary::{Figure, Unit};
@@ -8,7 +8,7 @@ use crate::summary::{Figure, Unit};
 /// A bar for each plan with its parts below. They add up to the cost a week of the plan.
 pub(super) fn by_reason(report: &PlanReport) -> String {
     let costs = report.plans.iter().filter_map(|plan| plan.figure(Figure::CostPerWeek));
-    let most = costs.map(|cost| cost.p50).fold(0.0, f64::max);
+    let max = costs.map(|cost| cost.p50).fold(0.0, f64::max);
     let of_plan = |plan: &PlanPart| {
         let hours = plan.weekly_hours()?;
         let costs = plan.weekly_costs();
@@ -27,7 +27,7 @@ pub(super) fn by_reason(report: &PlanReport) -> String {
         let bar = costs
             .as_ref()
             .filter(|costs| costs.iter().any(|cost| *cost > 0.0))
-            .map(|costs| chart::bar(costs, most));
+            .map(|costs| chart::bar(costs, max));
         Some(format!(
             "<div class=\"stack\"><b>{}</b> <small>{}</small>{}<p class=\"legend\">{parts}</p></div>\n",
             escape(&plan.name),

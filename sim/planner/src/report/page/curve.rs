@@ -1,6 +1,6 @@
 //! The curve of cost against wait around an answer. Its labels are text of the page, which stays readable on a phone.
 
-use super::super::words::span;
+use super::super::text::span;
 use super::{escape, table};
 use crate::question::{Answer, CurvePoint};
 
@@ -17,7 +17,7 @@ pub(super) fn curve(answer: &Answer) -> String {
     let shows = escape(&answer.curve_shows);
     let row = |(at, point): (usize, &CurvePoint)| {
         let cost = point.cost_per_month.map_or("unknown".to_owned(), |cost| answer.dollars(cost));
-        let cells = [format!("{}: {}", letter(at), escape(&point.what)), cost, span(point.wait_seconds)];
+        let cells = [format!("{}: {}", point_label(at), escape(&point.what)), cost, span(point.wait_seconds)];
         cells.map(|cell| if point.is_answer { format!("<b>{cell}</b>") } else { cell }).to_vec()
     };
     let headings = ["nodes".to_owned(), format!("cost {}", answer.cost_is_for()), shows.clone()];
@@ -25,7 +25,7 @@ pub(super) fn curve(answer: &Answer) -> String {
 }
 
 /// The name of a point. A number would be taken for one of nodes.
-fn letter(at: usize) -> char {
+fn point_label(at: usize) -> char {
     ('A'..='Z').nth(at).unwrap_or('Z')
 }
 
@@ -47,7 +47,7 @@ fn chart(answer: &Answer, shows: &str) -> Option<String> {
         let y = 100.0 - 100.0 * cost / top;
         path.push_str(&format!("{}{x:.1} {y:.1}", if at == 0 { 'M' } else { 'L' }));
         let class = if point.is_answer { " class=\"chosen\"" } else { "" };
-        dots.push_str(&format!("<b{class} style=\"left:{x:.1}%;top:{y:.1}%\">{}</b>", letter(at)));
+        dots.push_str(&format!("<b{class} style=\"left:{x:.1}%;top:{y:.1}%\">{}</b>", point_label(at)));
     }
     let [top, half] = [top, top / 2.0].map(|cost| answer.dollars(cost));
     Some(format!(

@@ -21,8 +21,8 @@ pub(super) fn binds(report: &PlanReport) -> String {
 
 /// Text as markup, in which what stands in backticks is code.
 pub(super) fn with_code(text: &str) -> String {
-    let piece = |(at, piece): (usize, &str)| {
-        if at % 2 == 1 { format!("<code>{}</code>", escape(piece)) } else { escape(piece) }
+    let part = |(at, part): (usize, &str)| {
+        if at % 2 == 1 { format!("<code>{}</code>", escape(part)) } else { escape(part) }
     };
-    text.split('`').enumerate().map(piece).collect()
+    text.split('`').enumerate().map(part).collect()
 }

@@ -96,12 +96,12 @@ pub(crate) fn number(value: f64) -> Option<TraceTime> {
 }
 
 /// Reads a date such as `2017-03-04T17:20:00+01:00`, where all after the day may be missing.
-pub(crate) fn date(text: &str, order: Option<DateOrder>) -> Result<ReadDate, DateProblem> {
+pub(crate) fn parse_date(text: &str, order: Option<DateOrder>) -> Result<ReadDate, DateProblem> {
     let (day, rest) = match text.find(['T', ' ']) {
         Some(at) => (&text[..at], text[at + 1..].trim()),
         None => (text, ""),
     };
-    let day = calendar_day(day, order)?;
+    let day = parse_day(day, order)?;
     let (clock, zone) = split_zone(rest);
     let clock = match clock {
         "" => Time::MIDNIGHT,
@@ -117,44 +117,44 @@ pub(crate) fn date(text: &str, order: Option<DateOrder>) -> Result<ReadDate, Dat
 }
 
 /// The number of a month from its English name.
-pub(crate) fn month(word: &str) -> Option<usize> {
+pub(crate) fn month(name: &str) -> Option<usize> {
     const NAMES: &str =
         "january february march april may june july august september october november december";
-    let word = word.to_ascii_lowercase();
-    NAMES.split(' ').position(|name| word.len() >= 3 && name.starts_with(&word)).map(|at| at + 1)
+    let lowercase = name.to_ascii_lowercase();
+    NAMES.split(' ').position(|name| lowercase.len() >= 3 && name.starts_with(&lowercase)).map(|at| at + 1)
 }
 
 /// Rewrites `Thu Dec  7 19:14:55 2017` or `7-Dec-2017 7:14 PM` as the year, if it has one, and `12-7 19:14:55`.
-pub(crate) fn spelled(text: &str) -> Option<(Option<i32>, String)> {
+pub(crate) fn normalize_spelled(text: &str) -> Option<(Option<i32>, String)> {
     // LSF marks how it knows a time by a letter.
     const SKIPPED: [&str; 10] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun", "L", "E", "X"];
     let mut year = None;
     let mut named = None;
     let mut day = None;
     let mut clock = String::new();
-    let words = text.split([' ', ',']).flat_map(|word| {
-        let is_day = word.contains(char::is_alphabetic) && !word.contains(':');
-        word.split(move |c| is_day && matches!(c, '-' | '/'))
+    let tokens = text.split([' ', ',']).flat_map(|token| {
+        let is_day = token.contains(char::is_alphabetic) && !token.contains(':');
+        token.split(move |c| is_day && matches!(c, '-' | '/'))
     });
-    for word in words.filter(|word| !word.is_empty() && !SKIPPED.contains(word)) {
-        match (word.parse::<u16>().ok().filter(|_| !word.starts_with('+')), month(word)) {
-            (Some(number), _) if word.len() == 4 && year.is_none() => year = Some(i32::from(number)),
+    for token in tokens.filter(|token| !token.is_empty() && !SKIPPED.contains(token)) {
+        match (token.parse::<u16>().ok().filter(|_| !token.starts_with('+')), month(token)) {
+            (Some(number), _) if token.len() == 4 && year.is_none() => year = Some(i32::from(number)),
             (Some(number), _) if day.is_none() => day = Some(number),
             (Some(_), _) => return None,
             (None, Some(number)) => named = Some(number),
-            (None, None) => clock.extend([" ", word]),
+            (None, None) => clock.extend([" ", token]),
         }
     }
     Some((year, format!("{}-{}{clock}", named?, day?)))
 }
 
-fn calendar_day(text: &str, order: Option<DateOrder>) -> Result<Date, DateProblem> {
+fn parse_day(text: &str, order: Option<DateOrder>) -> Result<Date, DateProblem> {
     let mut parts = text.split(['-', '/', '.']);
     let (Some(a), Some(b), Some(c), None) = (parts.next(), parts.next(), parts.next(), parts.next()) else {
         return Err(DateProblem::NoDate);
     };
-    let digits = |part: &str, most: usize| -> Result<u16, DateProblem> {
-        let right = (1..=most).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
+    let digits = |part: &str, max: usize| -> Result<u16, DateProblem> {
+        let right = (1..=max).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
         if right { part.parse().map_err(|_| DateProblem::NoDate) } else { Err(DateProblem::NoDate) }
     };
     let (year, month, day) = if a.len() == 4 {
@@ -237,9 +237,9 @@ mod tests {
             ("2017-04-03T12:20:00-0500", true),
             ("2017-04-03T22:50:00+05:30", true),
         ] {
-            assert_eq!(date(text, None), Ok(ReadDate { micros: MOMENT, has_zone }), "{text}");
+            assert_eq!(parse_date(text, None), Ok(ReadDate { micros: MOMENT, has_zone }), "{text}");
         }
-        assert_eq!(date("2017-04-03", None).unwrap().micros, MOMENT - (17 * 60 + 20) * 60_000_000);
+        assert_eq!(parse_date("2017-04-03", None).unwrap().micros, MOMENT - (17 * 60 + 20) * 60_000_000);
     }
 
     #[test]
@@ -249,10 +249,10 @@ mod tests {
             ("3.4.2017 17:20:00", DateOrder::DayFirst),
             ("04/03/2017 5:20 PM", DateOrder::MonthFirst),
         ] {
-            assert_eq!(date(text, None), Err(DateProblem::Order));
-            assert_eq!(date(text, Some(order)).unwrap().micros, MOMENT, "{text}");
+            assert_eq!(parse_date(text, None), Err(DateProblem::Order));
+            assert_eq!(parse_date(text, Some(order)).unwrap().micros, MOMENT, "{text}");
         }
-        assert_eq!(date("04/30/2017", Some(DateOrder::DayFirst)), Err(DateProblem::NoDate));
+        assert_eq!(parse_date("04/30/2017", Some(DateOrder::DayFirst)), Err(DateProblem::NoDate));
     }
 
     #[test]
@@ -271,7 +271,7 @@ mod tests {
             "2017-04-03 17",
             "é-é-é",
         ] {
-            assert_eq!(date(text, Some(DateOrder::DayFirst)), Err(DateProblem::NoDate), "{text}");
+            assert_eq!(parse_date(text, Some(DateOrder::DayFirst)), Err(DateProblem::NoDate), "{text}");
         }
     }
 

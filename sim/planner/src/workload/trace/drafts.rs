@@ -70,10 +70,10 @@ impl Draft {
 
     /// Whether both rows say the same, apart from names.
     fn is_like(&self, other: &Draft) -> bool {
-        let said = |draft: &Draft| {
+        let describe = |draft: &Draft| {
             (draft.submitted, draft.job.waited, draft.job.runs, draft.job.instances, draft.job.needs)
         };
-        said(self) == said(other) && self.job.user == other.job.user
+        describe(self) == describe(other) && self.job.user == other.job.user
     }
 
     /// Keeps the first rule by which the row was changed.
@@ -104,7 +104,7 @@ pub(crate) struct Drafts {
     last: Option<TraceTime>,
     /// The date of moment 0, if the trace counts from there.
     pub(crate) begins: Option<WallMicros>,
-    pub(crate) processors: Option<u32>,
+    pub(crate) cpus: Option<u32>,
     pub(crate) notes: Vec<String>,
     /// Jobs count from this moment on.
     since: Option<TraceTime>,
@@ -225,7 +225,7 @@ impl Drafts {
             begins: self.begins,
             drawn_for: None,
             is_history: false,
-            processors: self.processors,
+            cpus: self.cpus,
             rows: self.rows,
             notes: self.notes,
             reading: self.reading,
@@ -338,8 +338,8 @@ impl Drafts {
         if let Some(error) = self.unreadable {
             return error;
         }
-        let most = self.rows.left_out.iter().max_by_key(|(_, rows)| rows.count);
-        match most {
+        let max = self.rows.left_out.iter().max_by_key(|(_, rows)| rows.count);
+        match max {
             None => TraceError::new("the trace has no rows"),
             Some((reason, rows)) => TraceError {
                 line: rows.first_lines.first().copied(),

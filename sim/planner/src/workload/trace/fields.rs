@@ -23,7 +23,7 @@ pub(crate) enum JobField {
     State,
     Nodes,
     /// Processors of a parallel job, which may be on any nodes.
-    Processors,
+    ParallelCpus,
     Cpus,
     Gpus,
     /// Thousandths of the one GPU that a job has.
@@ -53,7 +53,7 @@ impl JobField {
     }
 
     /// The field that a column of this name has in a table.
-    fn named(name: &str) -> Option<JobField> {
+    fn from_name(name: &str) -> Option<JobField> {
         let name = plain(name);
         let found = TABLE.names().find(|(known, ..)| *known == name);
         found.map(|(_, field, _)| field).or((name == "limit").then_some(JobField::Limit))
@@ -87,7 +87,7 @@ impl ColumnNames {
             match entry.split_once('=') {
                 Some((field, column)) => {
                     let field =
-                        JobField::named(field).ok_or_else(|| UnknownJobField { name: excerpt(field) })?;
+                        JobField::from_name(field).ok_or_else(|| UnknownJobField { name: excerpt(field) })?;
                     names.chosen.push((field, column.trim().to_owned()));
                 }
                 // `sacct -o` takes a width after each name.

@@ -1,7 +1,7 @@
 //! Finds the columns of `sacct --noheader` by their values.
 
 use super::TraceError;
-use super::dates::date;
+use super::dates::parse_date;
 use super::values::clock;
 use tidegate_scheduler::sorting::CompactSort;
 
@@ -20,7 +20,7 @@ fn shape(text: &str) -> ValueShape {
     const STATES: [&str; 8] =
         ["COMPLETED", "FAILED", "CANCELLED", "TIMEOUT", "RUNNING", "PENDING", "OUT_OF_ME", "NODE_FAIL"];
     match text {
-        _ if text.contains('T') && date(text, None).is_ok() => ValueShape::Date,
+        _ if text.contains('T') && parse_date(text, None).is_ok() => ValueShape::Date,
         _ if (text.matches(':').count() == 2 && clock(text).is_some()) || text == "UNLIMITED" => {
             ValueShape::Clock
         }
@@ -32,7 +32,7 @@ fn shape(text: &str) -> ValueShape {
 }
 
 /// The names of the columns; `None` if the lines do not begin with a job of `sacct`.
-pub(crate) fn sacct_names(lines: &[Vec<u8>]) -> Result<Option<Vec<String>>, TraceError> {
+pub(crate) fn infer_sacct_names(lines: &[Vec<u8>]) -> Result<Option<Vec<String>>, TraceError> {
     let lines: Vec<_> = lines.iter().map(|line| String::from_utf8_lossy(line)).collect();
     let rows = lines.iter().filter(|line| !line.trim().is_empty()).map(|line| {
         if line.contains('|') { line.split('|').collect() } else { line.split_whitespace().collect() }
@@ -70,7 +70,7 @@ fn names(rows: &[Vec<&str>], width: usize) -> Option<Vec<String>> {
     let ends = match (&dates[..], clocks.first()) {
         ([.., start, end], Some(elapsed)) => rows.iter().any(|row| {
             let [start, end] =
-                [start, end].map(|at| date(row[*at], None).ok().map(|date| date.micros / 1_000_000));
+                [start, end].map(|at| parse_date(row[*at], None).ok().map(|date| date.micros / 1_000_000));
             let span = end.zip(start).map(|(end, start)| (end - start) as f64);
             span.is_some_and(|span| span > 0.0 && Some(span) == clock(row[*elapsed]))
         }),

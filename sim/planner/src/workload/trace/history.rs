@@ -51,7 +51,7 @@ impl HistoryJobs {
             TraceError::at(line, format!("the run cannot be read: {}", excerpt(&error.to_string())))
         })?;
         let mut draft =
-            if record.jobid.is_some() { self.philly(line, &record) } else { self.run(line, &record) };
+            if record.jobid.is_some() { self.parse_philly(line, &record) } else { self.run(line, &record) };
         if let (Ok(draft), Some(id)) = (&mut draft, record.jobid.or(record.name)) {
             draft.identify(id);
         }
@@ -74,14 +74,14 @@ impl HistoryJobs {
         self.drafts.finish()
     }
 
-    fn moment(
+    fn parse_time(
         &mut self,
         line: u64,
         column: &str,
         text: Option<&str>,
     ) -> Result<Option<TraceTime>, RowRefusal> {
         let Some(text) = text else { return Ok(None) };
-        let moment = self.values.moment(&TableCell { line, column, text: text.into() })?;
+        let moment = self.values.parse_time(&TableCell { line, column, text: text.into() })?;
         if let Some(moment) = moment {
             self.drafts.see(moment);
         }
@@ -91,16 +91,16 @@ impl HistoryJobs {
     /// A run of Tidegate.
     fn run(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
         let submitted =
-            self.moment(line, "submitted_at", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
-        let started = self.moment(line, "started_at", record.started.as_deref())?;
-        let ended = self.moment(line, "ended_at", record.ended.as_deref())?;
-        let (known, open) = self.attempts(line, &record.attempts)?;
+            self.parse_time(line, "submitted_at", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
+        let started = self.parse_time(line, "started_at", record.started.as_deref())?;
+        let ended = self.parse_time(line, "ended_at", record.ended.as_deref())?;
+        let (known, open) = self.sum_attempts(line, &record.attempts)?;
         let count = record.count.unwrap_or(1).max(1);
         let is_array = count > 1 && record.gang.is_none();
         if is_array && started.is_some() && record.attempts.is_empty() {
             return Err(ELEMENTS.into());
         }
-        let unended = unended(record, started, open)?;
+        let unended = classify_unended(record, started, open)?;
         let between =
             |from: TraceTime, to: TraceTime| to.micros().saturating_sub(from.micros()).max(0).unsigned_abs();
         let runs = match (known, started, ended) {
@@ -150,13 +150,13 @@ impl HistoryJobs {
     }
 
     /// A job of Philly. It has the GPUs of its last attempt.
-    fn philly(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
+    fn parse_philly(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
         self.philly = true;
         let submitted =
-            self.moment(line, "submitted_time", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
+            self.parse_time(line, "submitted_time", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
         let last = record.attempts.last().ok_or(NEVER_RAN)?;
-        let (known, open) = self.attempts(line, &record.attempts)?;
-        let started = self.moment(line, "start_time", record.attempts[0].started.as_deref())?;
+        let (known, open) = self.sum_attempts(line, &record.attempts)?;
+        let started = self.parse_time(line, "start_time", record.attempts[0].started.as_deref())?;
         let hosts = u32::try_from(last.detail.len()).unwrap_or(u32::MAX);
         let gpus = last.detail.iter().map(|host| host.gpus.len()).sum::<usize>();
         let size =
@@ -185,7 +185,7 @@ impl HistoryJobs {
     }
 
     /// The run time of all attempts that have ended, and the start of the last one if it has not.
-    fn attempts(
+    fn sum_attempts(
         &mut self,
         line: u64,
         attempts: &[RecordedAttempt],
@@ -193,8 +193,8 @@ impl HistoryJobs {
         let mut known = 0u64;
         let mut open = None;
         for attempt in attempts {
-            let started = self.moment(line, "attempts.started", attempt.started.as_deref())?;
-            let ended = self.moment(line, "attempts.ended", attempt.ended.as_deref())?;
+            let started = self.parse_time(line, "attempts.started", attempt.started.as_deref())?;
+            let ended = self.parse_time(line, "attempts.ended", attempt.ended.as_deref())?;
             open = if ended.is_none() { started } else { None };
             if let (Some(started), Some(ended)) = (started, ended) {
                 let span = ended.micros().saturating_sub(started.micros()).max(0);
@@ -206,7 +206,7 @@ impl HistoryJobs {
 }
 
 /// What a run does now. `open` is the start of an attempt that has not ended.
-fn unended(
+fn classify_unended(
     record: &HistoryRecord,
     started: Option<TraceTime>,
     open: Option<TraceTime>,

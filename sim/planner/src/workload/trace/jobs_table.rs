@@ -19,7 +19,7 @@ pub(crate) fn read<R: BufRead>(
     options: &TraceOptions,
 ) -> Result<Workload, TraceError> {
     let named = Some(options.columns.header.clone()).filter(|names| !names.is_empty());
-    let guessed = if named.is_none() { headerless::sacct_names(lines.look()?)? } else { None };
+    let guessed = if named.is_none() { headerless::infer_sacct_names(lines.look()?)? } else { None };
     let note = guessed.as_ref().map(|names| {
         format!(
             "The file has no names of columns. By their values they are {}; `--columns` takes the list of `sacct -o`.",
@@ -38,7 +38,8 @@ pub(crate) fn read<R: BufRead>(
     let mut columns: Vec<(usize, usize)> = Vec::new();
     for (at, name) in table.header().all().iter().enumerate() {
         // Of two columns with one name, the first counts.
-        let new = reader.column(name).filter(|column| columns.iter().all(|(_, known)| known != column));
+        let new =
+            reader.register_column(name).filter(|column| columns.iter().all(|(_, known)| known != column));
         columns.extend(new.map(|column| (at, column)));
     }
     let mut row = Row::new();
@@ -63,22 +64,22 @@ fn take<R: BufRead>(
         return reader.leave_out(row.line, RowRule::NO_JOB);
     }
     for (at, column) in columns {
-        reader.put_at(row.line, *column, &table.cell(row, *at)?.text)?;
+        reader.put_at(row.line, *column, &table.read_cell(row, *at)?.text)?;
     }
     reader.end_row(row.line)
 }
 
-fn reader_of<'a>(system: &'static JobSystem, header: &Header, options: &'a TraceOptions) -> JobReader<'a> {
+fn build_reader<'a>(system: &'static JobSystem, header: &Header, options: &'a TraceOptions) -> JobReader<'a> {
     let mut reader = JobReader::new(system, options, b',');
     for name in header.all() {
-        reader.column(name);
+        reader.register_column(name);
     }
     reader
 }
 
 /// The schedulers whose output this may be.
 fn candidates(header: &Header) -> impl Iterator<Item = &'static JobSystem> {
-    let is_marked = |system: &&JobSystem| system.marks.split(' ').any(|mark| header.has(&[mark]));
+    let is_marked = |system: &&JobSystem| system.markers.split(' ').any(|marker| header.has(&[marker]));
     [&SGE, &LSF, &SLURM]
         .into_iter()
         .filter(is_marked)
@@ -87,7 +88,7 @@ fn candidates(header: &Header) -> impl Iterator<Item = &'static JobSystem> {
 
 /// Whether these are the columns of jobs. What is still missing then gets a message of its own.
 fn is_header(header: &Header, options: &TraceOptions) -> bool {
-    let table = reader_of(&TABLE, header, options);
+    let table = build_reader(&TABLE, header, options);
     let timed = table.has(Submit) || table.has(Start);
     let lasting = table.has(Duration) || table.has(End);
     usize::from(table.has_sizes()) + usize::from(timed) + usize::from(lasting) >= 2
@@ -99,5 +100,5 @@ fn is_header(header: &Header, options: &TraceOptions) -> bool {
 /// Own tables have columns such as `job_id` and `exit_code` too, so the system that understands most is taken.
 fn best_system(header: &Header, options: &TraceOptions) -> &'static JobSystem {
     let systems = std::iter::once(&TABLE).chain(candidates(header));
-    systems.max_by_key(|system| reader_of(system, header, options).understood()).unwrap_or(&TABLE)
+    systems.max_by_key(|system| build_reader(system, header, options).understood()).unwrap_or(&TABLE)
 }

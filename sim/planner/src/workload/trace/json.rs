@@ -80,12 +80,12 @@ pub(crate) fn error(error: &serde_json::Error) -> TraceError {
 type TakeRecord<'a> = dyn FnMut(u64, Map<String, Value>) -> Result<(), TraceError> + 'a;
 
 /// Gives each record to `take` with its line. Several lists, pages of lists or records may follow one another.
-pub(crate) fn records(text: impl BufRead, take: &mut TakeRecord<'_>) -> Result<(), TraceError> {
+pub(crate) fn read_records(text: impl BufRead, take: &mut TakeRecord<'_>) -> Result<(), TraceError> {
     let line = Cell::new(1);
-    let room = Cell::new(MAX_RECORD);
-    let limited = RecordLimit { from: JsonText::new(text, &line), room: &room };
+    let remaining = Cell::new(MAX_RECORD);
+    let limited = RecordLimit { from: JsonText::new(text, &line), remaining: &remaining };
     let mut parser = serde_json::Deserializer::from_reader(limited);
-    let mut found = FoundRecords { take, line: &line, room: &room, stopped: None };
+    let mut found = FoundRecords { take, line: &line, remaining: &remaining, stopped: None };
     loop {
         let parsed = JsonRecords { found: &mut found, id: None, are_keyed: false }.deserialize(&mut parser);
         parsed.map_err(|wrong| found.stopped.take().unwrap_or_else(|| error(&wrong)))?;
@@ -100,15 +100,16 @@ pub(crate) fn records(text: impl BufRead, take: &mut TakeRecord<'_>) -> Result<(
 struct RecordLimit<'a, R> {
     from: R,
     /// Bytes that the current record may still have.
-    room: &'a Cell<u64>,
+    remaining: &'a Cell<u64>,
 }
 
 impl<R: Read> Read for RecordLimit<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(buffer)?;
-        let room = self.room.get().checked_sub(read as u64);
-        self.room
-            .set(room.ok_or_else(|| io::Error::other(format!("a job is longer than {MAX_RECORD} bytes")))?);
+        let remaining = self.remaining.get().checked_sub(read as u64);
+        self.remaining.set(
+            remaining.ok_or_else(|| io::Error::other(format!("a job is longer than {MAX_RECORD} bytes")))?,
+        );
         Ok(read)
     }
 }
@@ -116,7 +117,7 @@ impl<R: Read> Read for RecordLimit<'_, R> {
 struct FoundRecords<'a, 'b> {
     take: &'a mut TakeRecord<'b>,
     line: &'a Cell<u64>,
-    room: &'a Cell<u64>,
+    remaining: &'a Cell<u64>,
     /// Why `take` has refused a record.
     stopped: Option<TraceError>,
 }
@@ -134,7 +135,7 @@ impl<'de> DeserializeSeed<'de> for JsonRecords<'_, '_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        self.found.room.set(MAX_RECORD);
+        self.found.remaining.set(MAX_RECORD);
         deserializer.deserialize_any(self)
     }
 }
@@ -173,9 +174,9 @@ impl<'de> Visitor<'de> for JsonRecords<'_, '_, '_> {
                 record.clear();
             } else if key == "steps" {
                 // Slurm lists the steps of a job in it, which can be thousands.
-                let room = found.room.replace(u64::MAX);
+                let remaining = found.remaining.replace(u64::MAX);
                 map.next_value::<IgnoredAny>()?;
-                found.room.set(room);
+                found.remaining.set(remaining);
             } else {
                 record.insert(key, map.next_value()?);
             }

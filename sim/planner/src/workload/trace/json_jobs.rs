@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::super::{Workload, spot};
 use super::history::HistoryJobs;
-use super::json::records;
+use super::json::read_records;
 use super::reader::JobReader;
 use super::systems::{JobSystem, SLURM, SYSTEMS, TABLE};
 use super::table::plain;
@@ -28,7 +28,7 @@ pub(crate) fn read(
     options: &TraceOptions,
 ) -> Result<Workload, TraceError> {
     let mut jobs = None;
-    records(text.reader(), &mut |line, record| {
+    read_records(text.reader(), &mut |line, record| {
         if record.contains_key("gap_seconds")
             || record.get("metadata").is_some_and(|metadata| metadata.get("gap_seconds").is_some())
         {
@@ -57,11 +57,12 @@ impl<'a> JsonJobs<'a> {
             return named(system);
         }
         let keys: Vec<String> = record.keys().map(|key| plain(key)).collect();
-        let has =
-            |marks: &str| marks.split(' ').any(|mark| keys.iter().any(|key| key == mark && !key.is_empty()));
+        let has = |markers: &str| {
+            markers.split(' ').any(|marker| keys.iter().any(|key| key == marker && !key.is_empty()))
+        };
         let mut table = JobReader::new(&TABLE, options, b',');
         for key in record.keys() {
-            table.column(key);
+            table.register_column(key);
         }
         let is_nested =
             |key: &&str| record.get(*key).is_some_and(|value| value.is_array() || value.is_object());
@@ -76,7 +77,7 @@ impl<'a> JsonJobs<'a> {
             if system.format == SLURM.format {
                 ["tres", "time"].iter().any(is_nested)
             } else {
-                has(system.marks)
+                has(system.markers)
             }
         };
         named(SYSTEMS.into_iter().find(is_marked).unwrap_or(&TABLE))
@@ -97,7 +98,7 @@ fn take(reader: &mut JobReader<'_>, line: u64, mut record: Map<String, Value>) -
             return Ok(());
         }
         TraceFormat::Kubernetes => {
-            let containers = containers(&mut record);
+            let containers = take_containers(&mut record);
             record.insert("containers".to_owned(), containers);
         }
         _ => {}
@@ -107,7 +108,7 @@ fn take(reader: &mut JobReader<'_>, line: u64, mut record: Map<String, Value>) -
 }
 
 /// Takes the template of pods from a Job, and gives what each container requests. A limit stands for a missing request.
-fn containers(job: &mut Map<String, Value>) -> Value {
+fn take_containers(job: &mut Map<String, Value>) -> Value {
     let template =
         job.get_mut("spec").and_then(|spec| spec.as_object_mut()?.remove("template")).unwrap_or_default();
     let requests = |container: &Value| {

@@ -55,7 +55,7 @@ impl<R: BufRead> Lines<R> {
 
     fn read(&mut self, line: &mut Vec<u8>) -> Result<bool, TraceError> {
         line.clear();
-        let mut begun = false;
+        let mut started = false;
         loop {
             let before = self.taken + self.ahead.len() as u64;
             let chunk = match self.text.fill_buf() {
@@ -63,12 +63,12 @@ impl<R: BufRead> Lines<R> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return Err(TraceError::broken(before, &error)),
             };
-            let Some(first) = chunk.first() else { return Ok(begun) };
+            let Some(first) = chunk.first() else { return Ok(started) };
             if std::mem::take(&mut self.after_return) && *first == b'\n' {
                 self.text.consume(1);
                 continue;
             }
-            begun = true;
+            started = true;
             let end = chunk.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
             line.extend_from_slice(&chunk[..end.unwrap_or(chunk.len())]);
             self.after_return = end.is_some_and(|end| chunk[end] == b'\r');

@@ -75,13 +75,13 @@ fn named(name: &str, value: &str) -> (String, String) {
 }
 
 /// The words of a text. Spaces between double quotes end none.
-fn words(text: &str) -> Vec<&str> {
+fn split_tokens(text: &str) -> Vec<&str> {
     let mut quoted = false;
-    let ends_word = |c: char| {
+    let ends_token = |c: char| {
         quoted ^= c == '"';
         c == ' ' && !quoted
     };
-    text.split(ends_word).filter(|word| !word.is_empty()).map(|word| word.trim_matches('"')).collect()
+    text.split(ends_token).filter(|token| !token.is_empty()).map(|token| token.trim_matches('"')).collect()
 }
 
 /// `04/16/2026 10:19:48;E;17.server;user=ann ...`. `E` is the end of a job, `R` that of a run that is repeated.
@@ -97,7 +97,7 @@ fn pbs_record(line: &str) -> LogLine {
         }
         // Each element of an array has its own record.
         "E" | "R" if has_values && !id.contains("[]") => {
-            let values = words(values).into_iter().filter_map(|word| word.split_once('='));
+            let values = split_tokens(values).into_iter().filter_map(|token| token.split_once('='));
             let values = values.map(|(name, value)| named(name, value.trim_matches('"')));
             LogLine::Job(values.chain([named("id", id)]).collect())
         }
@@ -110,23 +110,23 @@ fn pbs_record(line: &str) -> LogLine {
 fn lsf_record(line: &str) -> LogLine {
     const FIRST: &str =
         "- - eventTime jobId - - numProcessors submitTime beginTime - startTime userName queue resReq";
-    let words = words(line);
+    let tokens = split_tokens(line);
     let job = || {
-        let after_list = |at: usize| at.checked_add(1)?.checked_add(words.get(at)?.parse().ok()?);
+        let after_list = |at: usize| at.checked_add(1)?.checked_add(tokens.get(at)?.parse().ok()?);
         let hosts = after_list(22)?;
         let end = after_list(hosts)?;
-        let hosts = words.get(hosts + 1..end)?;
-        let rest = words.get(end..)?;
-        let first = FIRST.split(' ').zip(&words).filter(|(name, _)| *name != "-");
+        let hosts = tokens.get(hosts + 1..end)?;
+        let rest = tokens.get(end..)?;
+        let first = FIRST.split(' ').zip(&tokens).filter(|(name, _)| *name != "-");
         let mut values: NamedValues = first.map(|(name, value)| named(name, value)).collect();
         values.extend([named("execHost", &hosts.join(":")), named("projectName", rest.get(24)?)]);
         values.extend(rest.get(29).map(|index| named("idx", index)));
         // Its place differs between versions.
-        let effective = rest.iter().skip(30).find(|word| word.contains("rusage["));
+        let effective = rest.iter().skip(30).find(|token| token.contains("rusage["));
         values.extend(effective.map(|request| named("effectiveResReq", request)));
         Some(values)
     };
-    match words.first() {
+    match tokens.first() {
         Some(&"JOB_FINISH") => job().map_or(LogLine::LeftOut(INCOMPLETE), LogLine::Job),
         _ if line.starts_with("\"JOB_RESIZE\" ") || line.starts_with("\"EVENT_ADRSV_FINISH\" ") => {
             LogLine::LeftOut(RowRule::NO_JOB)

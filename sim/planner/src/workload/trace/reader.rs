@@ -58,7 +58,7 @@ pub(crate) struct JobReader<'a> {
 impl<'a> JobReader<'a> {
     pub(crate) fn new(system: &'static JobSystem, options: &'a TraceOptions, separator: u8) -> JobReader<'a> {
         let chosen = options.columns.chosen().map(|(name, field, scale)| (plain(name), field, scale));
-        let usual = system.names().filter(|(_, field, _)| !options.columns.chooses(*field));
+        let defaults = system.names().filter(|(_, field, _)| !options.columns.chooses(*field));
         let order = (system.format == TraceFormat::Sge).then_some(DateOrder::MonthFirst);
         let mut values = Values::new(options.dates.or(order), separator);
         values.saved = options.saved;
@@ -66,7 +66,7 @@ impl<'a> JobReader<'a> {
         JobReader {
             system,
             options,
-            known: chosen.chain(usual).collect(),
+            known: chosen.chain(defaults).collect(),
             columns: Vec::new(),
             by_name: HashMap::new(),
             fields: BTreeSet::new(),
@@ -96,12 +96,12 @@ impl<'a> JobReader<'a> {
 
     /// Whether the columns say how large jobs are.
     pub(crate) fn has_sizes(&self) -> bool {
-        use JobField::{Cpus, Gpus, Nodes, Processors, VmSize};
-        [Cpus, Gpus, Nodes, Processors, VmSize].into_iter().any(|field| self.has(field))
+        use JobField::{Cpus, Gpus, Nodes, ParallelCpus, VmSize};
+        [Cpus, Gpus, Nodes, ParallelCpus, VmSize].into_iter().any(|field| self.has(field))
     }
 
     /// Notes that the trace has this column. Gives its number if its values are needed.
-    pub(crate) fn column(&mut self, name: &str) -> Option<usize> {
+    pub(crate) fn register_column(&mut self, name: &str) -> Option<usize> {
         let at = match self.by_name.get(name) {
             Some(at) => *at,
             None => self.add_column(name)?,
@@ -122,8 +122,8 @@ impl<'a> JobReader<'a> {
         };
         let meaning = exact.map(|(rank, (_, field, scale))| (*field, rank, *scale)).or_else(with_unit);
         let list = self.system.lists.iter().find(|(list, _)| *list == bare).map(|(_, split)| *split);
-        let room = if meaning.is_some() || list.is_some() { 2 * MAX_NAMES } else { MAX_NAMES };
-        if self.columns.len() >= room || name.len() > MAX_FIELD {
+        let capacity = if meaning.is_some() || list.is_some() { 2 * MAX_NAMES } else { MAX_NAMES };
+        if self.columns.len() >= capacity || name.len() > MAX_FIELD {
             return None;
         }
         self.fields.extend(meaning.map(|(field, ..)| field));
@@ -143,7 +143,7 @@ impl<'a> JobReader<'a> {
     }
 
     fn put_named(&mut self, line: u64, name: &str, text: &str) -> Result<(), TraceError> {
-        self.column(name).map_or(Ok(()), |column| self.put_at(line, column, text))
+        self.register_column(name).map_or(Ok(()), |column| self.put_at(line, column, text))
     }
 
     pub(crate) fn put_at(&mut self, line: u64, at: usize, text: &str) -> Result<(), TraceError> {
@@ -178,7 +178,7 @@ impl<'a> JobReader<'a> {
     /// Makes a job of the values that were put.
     pub(crate) fn end_row(&mut self, line: u64) -> Result<(), TraceError> {
         self.row.line = line;
-        let draft = self.draft();
+        let draft = self.build_draft();
         self.row = JobRow::default();
         self.drafts.add(line, draft)
     }
@@ -189,7 +189,7 @@ impl<'a> JobReader<'a> {
 
     /// `line` is where the names of the columns are.
     pub(crate) fn finish(mut self, line: u64) -> Result<Workload, TraceError> {
-        if let Some(problem) = self.lacks() {
+        if let Some(problem) = self.describe_missing() {
             return Err(TraceError::at(line, problem));
         }
         if self.has_part_of_day && !self.has_other_moments {
@@ -199,8 +199,8 @@ impl<'a> JobReader<'a> {
         }
         self.values.check()?;
         self.drafts.notes = self.notes();
-        let used = self.used();
-        let ignored = self.ignored();
+        let used = self.used_columns();
+        let ignored = self.ignored_columns();
         let mut workload = self.drafts.finish()?;
         let cut = workload.rows.repaired.get(&CUT).map_or(0, |rows| rows.count);
         if cut * 2 > workload.jobs.len() as u64 {
@@ -215,7 +215,7 @@ impl<'a> JobReader<'a> {
     }
 
     /// Says which column is missing, and what to do.
-    fn lacks(&self) -> Option<String> {
+    fn describe_missing(&self) -> Option<String> {
         use JobField::{Cpus, Duration, End, Start, Submit};
         let names = excerpt(&self.columns.iter().map(|column| &*column.name).collect::<Vec<_>>().join(", "));
         let is_seen = |name: &str| self.by_name.keys().any(|seen| plain(seen) == plain(name));
@@ -244,13 +244,16 @@ impl<'a> JobReader<'a> {
             ));
         }
         let of = |field| self.system.columns.iter().find(|(known, _)| *known == field);
-        let usual =
+        let defaults =
             of(field).or(of(End)).and_then(|(_, names)| names.split([' ', ':']).next()).unwrap_or(name);
-        Some(format!("{} has no column `{usual}`; make it with `{}`", self.system.name, self.system.command))
+        Some(format!(
+            "{} has no column `{defaults}`; make it with `{}`",
+            self.system.name, self.system.command
+        ))
     }
 
     fn notes(&self) -> Vec<String> {
-        use JobField::{Cpus, Gpus, Processors, Submit};
+        use JobField::{Cpus, Gpus, ParallelCpus, Submit};
         let mut notes = Vec::new();
         let zone = "The trace names no time zone; its dates were read as UTC.";
         match self.system.format {
@@ -272,7 +275,7 @@ impl<'a> JobReader<'a> {
                 "The trace does not say when jobs were submitted; each counts as submitted when it started.",
             ),
             (
-                self.has(Gpus) && !self.has(Cpus) && !self.has(Processors),
+                self.has(Gpus) && !self.has(Cpus) && !self.has(ParallelCpus),
                 "The trace does not say how many processors a job has; each GPU counts with one.",
             ),
         ];
@@ -297,7 +300,7 @@ impl<'a> JobReader<'a> {
         notes
     }
 
-    fn used(&self) -> Vec<UsedColumn> {
+    fn used_columns(&self) -> Vec<UsedColumn> {
         let used =
             self.columns.iter().filter_map(|column| Some((column.meaning?, column.units.clone()?, column)));
         let mut used: Vec<_> = used.collect();
@@ -312,7 +315,7 @@ impl<'a> JobReader<'a> {
     }
 
     /// A key of JSON is named without its parts, unless one of these is used.
-    fn ignored(&self) -> Vec<String> {
+    fn ignored_columns(&self) -> Vec<String> {
         fn root(column: &SeenColumn) -> &str {
             column.name.split('.').next().unwrap_or_default()
         }

@@ -20,7 +20,7 @@ const COLUMNS: usize = 18;
 const MAX_SECONDS: f64 = 1e10;
 
 const TOO_LARGE: RowRule = RowRule("it is larger than the machine");
-const NO_PROCESSORS: RowRule = RowRule("it has no number of processors");
+const NO_CPUS: RowRule = RowRule("it has no number of processors");
 const NO_RUN_TIME: RowRule = RowRule("its run time is 0 or unknown");
 const NO_LIMIT: RowRule = RowRule("it has no requested time, unlike other jobs");
 const BEFORE: RowRule = RowRule("it was submitted before the log begins");
@@ -62,15 +62,16 @@ pub(crate) fn read<R: BufRead>(mut lines: Lines<R>, options: &TraceOptions) -> R
             header.read(&String::from_utf8_lossy(comment));
         } else if !text.is_empty() {
             let number = lines.number();
-            let row = numbers(number, text);
-            let draft = row.and_then(|row| draft(number, &row, header.machine(), options.swf, &mut drafts));
+            let row = parse_numbers(number, text);
+            let draft =
+                row.and_then(|row| build_draft(number, &row, header.machine(), options.swf, &mut drafts));
             drafts.add(number, draft)?;
         }
     }
     if drafts.any(|draft| draft.job.requested.is_some()) {
         drafts.leave_out(NO_LIMIT, |draft| draft.job.requested.is_none());
     }
-    drafts.processors = header.machine();
+    drafts.cpus = header.machine();
     drafts.begins = header.unix_start.map(|seconds| WallMicros(seconds.saturating_mul(1_000_000)));
     match (&header.zone, drafts.begins) {
         (Some(zone), Some(_)) => drafts.note(format!("The machine stood in {zone}; dates are in UTC.")),
@@ -88,7 +89,7 @@ pub fn read_swf_rows(reader: impl BufRead) -> Result<Vec<[f64; COLUMNS]>, TraceE
     while lines.take(&mut line)? {
         let text = line.trim_ascii();
         if !text.is_empty() && !text.starts_with(b";") {
-            rows.push(numbers(lines.number(), text).map_err(|refusal| match refusal {
+            rows.push(parse_numbers(lines.number(), text).map_err(|refusal| match refusal {
                 RowRefusal::Value(_, error) | RowRefusal::Trace(error) => error,
                 RowRefusal::Row(reason) => TraceError::at(lines.number(), reason.0),
             })?);
@@ -100,7 +101,7 @@ pub fn read_swf_rows(reader: impl BufRead) -> Result<Vec<[f64; COLUMNS]>, TraceE
 /// What the comments say about the machine.
 #[derive(Default)]
 struct SwfHeader {
-    processors: Option<u32>,
+    cpus: Option<u32>,
     nodes: Option<u32>,
     unix_start: Option<u64>,
     zone: Option<String>,
@@ -111,7 +112,7 @@ impl SwfHeader {
         let Some((key, value)) = comment.split_once(':') else { return };
         let value = value.trim();
         match key.trim() {
-            "MaxProcs" => self.processors = value.parse().ok().filter(|count| *count > 0),
+            "MaxProcs" => self.cpus = value.parse().ok().filter(|count| *count > 0),
             "MaxNodes" => self.nodes = value.parse().ok().filter(|count| *count > 0),
             "UnixStartTime" => self.unix_start = value.parse().ok().filter(|seconds| *seconds > 0),
             "TimeZoneString" => self.zone = Some(excerpt(value)),
@@ -120,7 +121,7 @@ impl SwfHeader {
     }
 
     fn machine(&self) -> Option<u32> {
-        self.processors.or(self.nodes)
+        self.cpus.or(self.nodes)
     }
 }
 
@@ -133,7 +134,7 @@ fn number(field: &[u8]) -> Option<f64> {
     std::str::from_utf8(field).ok()?.parse().ok().filter(|number: &f64| number.abs() <= MAX_SECONDS)
 }
 
-fn numbers(line: u64, text: &[u8]) -> Result<[f64; COLUMNS], RowRefusal> {
+fn parse_numbers(line: u64, text: &[u8]) -> Result<[f64; COLUMNS], RowRefusal> {
     let mut row = [-1.0; COLUMNS];
     let mut count = 0;
     for field in fields(text) {
@@ -161,7 +162,7 @@ fn numbers(line: u64, text: &[u8]) -> Result<[f64; COLUMNS], RowRefusal> {
     Ok(row)
 }
 
-fn draft(
+fn build_draft(
     line: u64,
     row: &[f64; COLUMNS],
     machine: Option<u32>,
@@ -175,8 +176,8 @@ fn draft(
     let waited = column(3);
     let limit = column(9);
     let used = column(5);
-    let asked = column(8);
-    let instances = size(used, asked, machine, rules)?;
+    let requested = column(8);
+    let instances = count_cpus(used, requested, machine, rules)?;
     let runs = if rules == SwfRules::Zhang && column(4) < 0.0 { 10.0 } else { column(4) };
     if runs <= 0.0 {
         return Err(NO_RUN_TIME.into());
@@ -204,7 +205,7 @@ fn draft(
     }
     match rules {
         SwfRules::Gaussier => {
-            if used <= 0.0 || asked <= 0.0 {
+            if used <= 0.0 || requested <= 0.0 {
                 draft.repair(COPIED);
             }
             draft.cut_to_limit();
@@ -215,13 +216,13 @@ fn draft(
 }
 
 /// The number of processors of a job.
-fn size(used: f64, asked: f64, machine: Option<u32>, rules: SwfRules) -> Result<u32, RowRule> {
-    let larger = used.max(asked);
+fn count_cpus(used: f64, requested: f64, machine: Option<u32>, rules: SwfRules) -> Result<u32, RowRule> {
+    let larger = used.max(requested);
     if rules == SwfRules::Gaussier && machine.is_some_and(|machine| larger > f64::from(machine)) {
         return Err(TOO_LARGE);
     }
-    let size = if rules == SwfRules::Gaussier && asked > 0.0 { asked } else { larger };
-    if (1.0..=f64::from(u32::MAX)).contains(&size) { Ok(size as u32) } else { Err(NO_PROCESSORS) }
+    let size = if rules == SwfRules::Gaussier && requested > 0.0 { requested } else { larger };
+    if (1.0..=f64::from(u32::MAX)).contains(&size) { Ok(size as u32) } else { Err(NO_CPUS) }
 }
 
 /// Takes the run time as the requested time where there is none.

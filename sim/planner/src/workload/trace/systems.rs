@@ -25,7 +25,7 @@ pub(crate) struct JobSystem {
     /// Prints all that a plan needs.
     pub(crate) command: &'static str,
     /// Plain names of columns or JSON keys by which its files are recognised.
-    pub(crate) marks: &'static str,
+    pub(crate) markers: &'static str,
     /// For each field its columns as `NAME` or `NAME:UNIT`. The first one for which a row has a value counts.
     pub(crate) columns: &'static [(JobField, &'static str)],
     /// Columns that hold lists, by their plain names. `cpu` in `AllocTRES` becomes the column `AllocTRES.cpu`.
@@ -55,7 +55,7 @@ pub(crate) const TABLE: JobSystem = JobSystem {
     format: TraceFormat::Table,
     name: "a table",
     command: "",
-    marks: "",
+    markers: "",
     columns: &[
         (Id, "job_id id run_id job_number"),
         (Task, "task task_id array_index array_task_id job_index"),
@@ -75,7 +75,7 @@ pub(crate) const TABLE: JobSystem = JobSystem {
         (Limit, "walltime requested_time time_limit limit_s"),
         (State, "state status"),
         (Nodes, "nodes node_num num_nodes instances num_instances instance_count node_count nnodes"),
-        (Processors, "procs processors requested_number_of_resources num_procs nprocs"),
+        (ParallelCpus, "procs processors requested_number_of_resources num_procs nprocs"),
         (
             Cpus,
             "cpus cpu_num num_cpu num_cpus vcpus vcpu cores cpu_milli:milli ncpus cpu_count num_cores cpu_cores \
@@ -105,7 +105,7 @@ pub(crate) const SLURM: JobSystem = JobSystem {
     name: "the output of sacct",
     command: "sacct --allusers --parsable2 --allocations --duplicates \
               --format=JobID,User,Account,Partition,Submit,Eligible,Start,Elapsed,Timelimit,State,NNodes,ReqTRES,AllocTRES",
-    marks: "elapsed elapsedraw alloccpus reqcpus ncpus nnodes reqtres alloctres exitcode timelimit timelimitraw tres",
+    markers: "elapsed elapsedraw alloccpus reqcpus ncpus nnodes reqtres alloctres exitcode timelimit timelimitraw tres",
     columns: &[
         (Id, "JobID JobIDRaw"),
         (Name, "JobName name"),
@@ -146,7 +146,7 @@ pub(crate) const SLURM: JobSystem = JobSystem {
         (Pool, "Partition"),
     ],
     lists: &[("alloctres", |text| pairs(text, &[','])), ("reqtres", |text| pairs(text, &[',']))],
-    prepare: slurm,
+    prepare: prepare_slurm,
     note: None,
 };
 
@@ -154,7 +154,7 @@ pub(crate) const PBS: JobSystem = JobSystem {
     format: TraceFormat::Pbs,
     name: "the output of PBS",
     command: "qstat -x -t -f -F json",
-    marks: "resourcelist jobowner",
+    markers: "resourcelist jobowner",
     columns: &[
         (Id, "id"),
         (Submit, "ctime qtime"),
@@ -174,7 +174,7 @@ pub(crate) const PBS: JobSystem = JobSystem {
         (Pool, "queue"),
     ],
     lists: &[("resourcelistnodes", |text| pairs(text, &[':', '+'])), ("resourcelistselect", chunks)],
-    prepare: pbs,
+    prepare: prepare_pbs,
     note: None,
 };
 
@@ -183,7 +183,7 @@ pub(crate) const LSF: JobSystem = JobSystem {
     name: "the output of LSF",
     command: "bjobs -a -u all -json -o 'jobid jobindex stat user proj_name queue submit_time start_time run_time \
               runtimelimit nreq_slot exec_host effective_resreq'",
-    marks: "stat nallocslot nreqslot minreqproc exechost nexechost runtimelimit projname effectiveresreq",
+    markers: "stat nallocslot nreqslot minreqproc exechost nexechost runtimelimit projname effectiveresreq",
     columns: &[
         (Id, "JOBID"),
         (Task, "JOBINDEX idx"),
@@ -208,7 +208,7 @@ pub(crate) const LSF: JobSystem = JobSystem {
         (Pool, "QUEUE"),
     ],
     lists: &[("effectiveresreq", rusage), ("resreq", rusage), ("exechost", hosts)],
-    prepare: lsf,
+    prepare: prepare_lsf,
     note: None,
 };
 
@@ -216,7 +216,7 @@ pub(crate) const SGE: JobSystem = JobSystem {
     format: TraceFormat::Sge,
     name: "the accounting of Grid Engine",
     command: "qacct -d 30 -j",
-    marks: "qname",
+    markers: "qname",
     columns: &[
         (Id, "job_number"),
         (Task, "task_number taskid"),
@@ -235,7 +235,7 @@ pub(crate) const SGE: JobSystem = JobSystem {
         (Kind, "granted_pe"),
     ],
     lists: &[("category", |text| pairs(text, &[',', ' ']))],
-    prepare: sge,
+    prepare: prepare_sge,
     note: Some(
         "Grid Engine does not record a job's nodes. A job has one, unless `mpi` or `orte` is in the name of its parallel \
          environment.",
@@ -246,7 +246,7 @@ pub(crate) const AZURE_ML: JobSystem = JobSystem {
     format: TraceFormat::AzureMl,
     name: "the output of Azure ML",
     command: "az ml job list --all-results true -o json",
-    marks: "creationcontext provisioningstate",
+    markers: "creationcontext provisioningstate",
     columns: &[
         (Id, "name"),
         (Submit, "creation_context.created_at"),
@@ -261,7 +261,7 @@ pub(crate) const AZURE_ML: JobSystem = JobSystem {
         (Kind, "type"),
     ],
     lists: &[],
-    prepare: azure_ml,
+    prepare: prepare_azure_ml,
     note: None,
 };
 
@@ -269,7 +269,7 @@ pub(crate) const KUBERNETES: JobSystem = JobSystem {
     format: TraceFormat::Kubernetes,
     name: "the output of kubectl",
     command: "kubectl get jobs --all-namespaces -o json",
-    marks: "apiversion spec",
+    markers: "apiversion spec",
     columns: &[
         (Id, "metadata.name"),
         (Submit, "metadata.creationTimestamp"),
@@ -294,7 +294,7 @@ pub(crate) const KUBERNETES: JobSystem = JobSystem {
 };
 
 /// An element of an array is `123_4`, and those that wait have one row: `123_[5-9,12%2]`.
-fn slurm(row: &mut JobRow) -> Result<(), RowRule> {
+fn prepare_slurm(row: &mut JobRow) -> Result<(), RowRule> {
     let id = row.text(Id);
     if id.contains('.') {
         return Err(RowRule::STEP);
@@ -319,7 +319,7 @@ fn slurm(row: &mut JobRow) -> Result<(), RowRule> {
     Ok(())
 }
 
-fn pbs(row: &mut JobRow) -> Result<(), RowRule> {
+fn prepare_pbs(row: &mut JobRow) -> Result<(), RowRule> {
     if row.text(Id).contains("[]") {
         return Err(ARRAY);
     }
@@ -334,23 +334,23 @@ fn pbs(row: &mut JobRow) -> Result<(), RowRule> {
 }
 
 /// LSF estimates the end of a job that runs.
-fn lsf(row: &mut JobRow) -> Result<(), RowRule> {
+fn prepare_lsf(row: &mut JobRow) -> Result<(), RowRule> {
     if row.phase == JobPhase::Running {
         row.change(End, |_| None);
     }
     Ok(())
 }
 
-fn sge(row: &mut JobRow) -> Result<(), RowRule> {
+fn prepare_sge(row: &mut JobRow) -> Result<(), RowRule> {
     let environment = row.text(Kind).to_ascii_lowercase();
     if environment.contains("mpi") || environment.contains("orte") {
-        row.swap(Cpus, Processors);
+        row.swap(Cpus, ParallelCpus);
     }
     row.phase = JobPhase::Ended;
     Ok(())
 }
 
-fn azure_ml(row: &mut JobRow) -> Result<(), RowRule> {
+fn prepare_azure_ml(row: &mut JobRow) -> Result<(), RowRule> {
     if matches!(row.text(Kind), "pipeline" | "sweep" | "automl") {
         return Err(PARENT);
     }

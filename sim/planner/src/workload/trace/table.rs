@@ -12,7 +12,7 @@ use super::{Lines, TraceError};
 mod layout;
 mod row;
 
-use layout::{Layout, layout, layout_of_rows, no_names, of_words};
+use layout::{Layout, detect_layout, detect_row_layout, detect_spaced_layout, no_names};
 use row::MAX_COLUMNS;
 
 pub(crate) use row::Row;
@@ -92,10 +92,12 @@ impl<R: BufRead> Table<R> {
         let found = {
             let first = lines.look()?;
             let mut row = Row::new();
-            let separated = (0..first.len()).find_map(|at| Some((at, layout(first, at, known, &mut row)?)));
+            let separated =
+                (0..first.len()).find_map(|at| Some((at, detect_layout(first, at, known, &mut row)?)));
             // A title has words too, so they are tried last.
-            separated
-                .or_else(|| (0..first.len()).find_map(|at| Some((at, of_words(first, at, known, &mut row)?))))
+            separated.or_else(|| {
+                (0..first.len()).find_map(|at| Some((at, detect_spaced_layout(first, at, known, &mut row)?)))
+            })
         };
         let Some((at, (layout, separator, header))) = found else { return Err(no_names(lines.look()?)) };
         let mut last = Vec::new();
@@ -108,7 +110,7 @@ impl<R: BufRead> Table<R> {
 
     /// A table that has no line of column names.
     pub(crate) fn with_names(mut lines: Lines<R>, names: Vec<String>) -> Result<Table<R>, TraceError> {
-        let (layout, separator) = layout_of_rows(lines.look()?, names.len())?;
+        let (layout, separator) = detect_row_layout(lines.look()?, names.len())?;
         Ok(Table { lines, layout, separator, header: Header::of(1, names), last: Vec::new() })
     }
 
@@ -116,14 +118,14 @@ impl<R: BufRead> Table<R> {
     pub(crate) fn is_ragged(&self, row: &Row) -> bool {
         let names = self.header.names.len();
         match self.layout {
-            Layout::Words => row.columns != names,
+            Layout::Whitespace => row.columns != names,
             _ => self.separator == b'|' && (names..row.columns).any(|at| !row.field(at).is_empty()),
         }
     }
 
     /// Whether a row is the sum of the others, or has the names again, as where files were joined.
     pub(crate) fn is_no_data(&self, row: &Row) -> bool {
-        let is = |at: usize, word: &str| row.field(at).eq_ignore_ascii_case(word.as_bytes());
+        let is = |at: usize, keyword: &str| row.field(at).eq_ignore_ascii_case(keyword.as_bytes());
         // The first name of a file may follow the mark of its encoding.
         let names = &self.header.names;
         is(0, "total") || is(0, "sum") || (names.len() > 1 && (1..names.len()).all(|at| is(at, &names[at])))
@@ -154,7 +156,7 @@ impl<R: BufRead> Table<R> {
             row.clear(self.lines.number());
             match &mut self.layout {
                 Layout::Aligned(columns) => row.cut(&self.last, columns),
-                Layout::Words => row.split(&self.last),
+                Layout::Whitespace => row.split(&self.last),
                 Layout::Separated(csv) => read_record(csv, &mut self.lines, &mut self.last, row)?,
             }
             if !row.is_empty() {
@@ -163,7 +165,7 @@ impl<R: BufRead> Table<R> {
         }
     }
 
-    pub(crate) fn cell<'a>(&'a self, row: &'a Row, column: usize) -> Result<TableCell<'a>, TraceError> {
+    pub(crate) fn read_cell<'a>(&'a self, row: &'a Row, column: usize) -> Result<TableCell<'a>, TraceError> {
         let name = self.header.names.get(column).map_or("", String::as_str);
         let field = row.field(column);
         let cell = TableCell { line: row.line, column: name, text: Cow::Borrowed("") };

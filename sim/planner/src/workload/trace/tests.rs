@@ -38,7 +38,7 @@ fn a_table_gives_the_same_jobs_however_it_is_saved() {
     );
     assert_eq!(first.needs, Resources { vcpu: 8, memory_mib: 0, gpu_milli: 8000 });
     assert_eq!((second.instances, second.needs.gpu_milli, second.runs), (2, 6000, Micros(157_500_000)));
-    let marked = |mark: &[u8], text: Vec<u8>| [mark, &text].concat();
+    let marked = |prefix: &[u8], text: Vec<u8>| [prefix, &text].concat();
     let old: Vec<u8> = TABLE.chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect();
     let reversed: String = TABLE
         .lines()
@@ -136,8 +136,8 @@ const LOG: &str = "\
 #[test]
 fn a_log_is_filtered_by_the_chosen_rules() {
     let workload = read_bytes(LOG.as_bytes()).unwrap();
-    assert_eq!((workload.processors, workload.begins.unwrap().0), (Some(100), 843_480_031_000_000));
-    let runs: Vec<(u32, Micros)> = workload.jobs.iter().map(|job| (job.processors(), job.runs)).collect();
+    assert_eq!((workload.cpus, workload.begins.unwrap().0), (Some(100), 843_480_031_000_000));
+    let runs: Vec<(u32, Micros)> = workload.jobs.iter().map(|job| (job.cpus(), job.runs)).collect();
     assert_eq!(runs, [(10, Micros::seconds(100)), (10, Micros::seconds(200)), (10, Micros::seconds(200))]);
     assert_eq!((workload.rows.used, workload.rows.repaired.len(), workload.rows.total()), (1, 2, 7));
     let job = &workload.jobs[0];
@@ -147,11 +147,11 @@ fn a_log_is_filtered_by_the_chosen_rules() {
     );
     let options = TraceOptions { swf: SwfRules::Zhang, ..TraceOptions::default() };
     let workload = read(LOG.as_bytes(), &options).unwrap();
-    let asked: Vec<(u32, Micros, Option<Micros>)> =
-        workload.jobs.iter().map(|job| (job.processors(), job.runs, job.requested)).collect();
-    assert_eq!(asked.len(), 5);
-    assert_eq!(asked[1], (10, Micros::seconds(300), Some(Micros::seconds(200))));
-    assert_eq!(asked[4], (10, Micros::seconds(9), Some(Micros::seconds(9))));
+    let requested: Vec<(u32, Micros, Option<Micros>)> =
+        workload.jobs.iter().map(|job| (job.cpus(), job.runs, job.requested)).collect();
+    assert_eq!(requested.len(), 5);
+    assert_eq!(requested[1], (10, Micros::seconds(300), Some(Micros::seconds(200))));
+    assert_eq!(requested[4], (10, Micros::seconds(9), Some(Micros::seconds(9))));
 }
 
 #[test]

@@ -49,7 +49,7 @@ pub(crate) fn decode<'a>(reader: impl BufRead + 'a) -> Result<TraceText<'a>, Tra
     } else {
         look(Box::new(whole))?
     };
-    if let Some((_, kind, remedy)) = NO_TEXT.iter().find(|(mark, ..)| begin.starts_with(mark)) {
+    if let Some((_, kind, remedy)) = NO_TEXT.iter().find(|(magic, ..)| begin.starts_with(magic)) {
         return Err(TraceError::new(format!("the file is {kind}; {remedy}")));
     }
     let encoding = utf16(&begin);

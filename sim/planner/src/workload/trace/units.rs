@@ -77,11 +77,11 @@ pub(crate) struct ReadAmount {
 }
 
 fn units(field: JobField) -> &'static [ValueUnit] {
-    use JobField::{Cpus, Duration, Eligible, End, Gpus, Limit, Memory, Nodes, Processors, Start, Submit};
+    use JobField::{Cpus, Duration, Eligible, End, Gpus, Limit, Memory, Nodes, ParallelCpus, Start, Submit};
     match field {
         Submit | Eligible | Start | End | Duration | Limit => TIMES,
         Memory => MEMORY,
-        Nodes | Processors | Cpus | Gpus => COUNTS,
+        Nodes | ParallelCpus | Cpus | Gpus => COUNTS,
         _ => &[],
     }
 }
@@ -96,8 +96,8 @@ impl Scale {
         let mut text = plain(&text.replace('/', "per"));
         let mut per = Per::Job;
         let is_size = matches!(field, JobField::Cpus | JobField::Gpus | JobField::Memory);
-        if let Some((word, found)) = PER.iter().find(|(word, _)| is_size && text.contains(word)) {
-            text = text.replacen(word, "", 1);
+        if let Some((keyword, found)) = PER.iter().find(|(keyword, _)| is_size && text.contains(keyword)) {
+            text = text.replacen(keyword, "", 1);
             per = *found;
         }
         if text.is_empty() {
@@ -121,7 +121,7 @@ impl Scale {
         }
         let (text, per) = self.split_per(field, &cell.text);
         let endless = ["unlimited", "partition_limit", "invalid", "infinite", "infinity"];
-        if field == JobField::Limit && endless.iter().any(|word| word.eq_ignore_ascii_case(text)) {
+        if field == JobField::Limit && endless.iter().any(|keyword| keyword.eq_ignore_ascii_case(text)) {
             return Ok(None);
         }
         let (value, unit) = if is_time && text.contains(':') {
@@ -130,7 +130,7 @@ impl Scale {
         } else if let Some(found) = with_units(field, cell, text, values)? {
             found
         } else {
-            let Some(number) = values.number(&cell.with(text))? else { return Ok(None) };
+            let Some(number) = values.parse_number(&cell.with(text))? else { return Ok(None) };
             match self.unit {
                 Some(unit) => (number * unit.2, unit.0),
                 None if is_time => (number, "seconds"),
@@ -153,8 +153,8 @@ impl Scale {
 
     /// Cuts off what a value is for: Slurm writes `4000Mc` and `16Gn`, LSF `2/task`, and a host's name after a limit.
     fn split_per(self, field: JobField, text: &str) -> (&str, Per) {
-        if let Some((amount, word)) = text.split_once('/') {
-            match PER.iter().find(|(known, _)| known.strip_prefix("per") == Some(word)) {
+        if let Some((amount, keyword)) = text.split_once('/') {
+            match PER.iter().find(|(known, _)| known.strip_prefix("per") == Some(keyword)) {
                 Some((_, per)) => return (amount, *per),
                 None if field == JobField::Limit => return (amount, self.per),
                 None => {}
@@ -193,7 +193,7 @@ fn with_units(
         let decimal =
             kubernetes_memory_unit(unit).filter(|_| values.decimal_memory && field == JobField::Memory);
         let Some(unit) = decimal.or_else(|| find(units(field), &plain(unit))) else { return Ok(None) };
-        let Some(number) = values.number(&cell.with(number))? else { return Ok(None) };
+        let Some(number) = values.parse_number(&cell.with(number))? else { return Ok(None) };
         found = Some((found.map_or(0.0, |(sum, _)| sum) + number * unit.2, unit.0));
         text = rest;
     }

@@ -55,7 +55,7 @@ impl Values {
     }
 
     /// A number; `None` if the cell has none.
-    pub(crate) fn number(&mut self, cell: &TableCell<'_>) -> Result<Option<f64>, RowRefusal> {
+    pub(crate) fn parse_number(&mut self, cell: &TableCell<'_>) -> Result<Option<f64>, RowRefusal> {
         let mut text = Cow::Borrowed(cell.text.trim());
         if is_missing(&text) {
             return Ok(None);
@@ -112,7 +112,7 @@ impl Values {
     }
 
     /// Microseconds, from seconds or from a clock such as `2-03:04:05`.
-    pub(crate) fn duration(&mut self, cell: &TableCell<'_>) -> Result<Option<i64>, RowRefusal> {
+    pub(crate) fn parse_duration(&mut self, cell: &TableCell<'_>) -> Result<Option<i64>, RowRefusal> {
         let text = cell.text.trim();
         let seconds = if text.contains(':') {
             Some(
@@ -120,7 +120,7 @@ impl Values {
                     .ok_or_else(|| no_value(cell, NO_DURATION, "a duration", "3600` or `1-02:30:00"))?,
             )
         } else {
-            self.number(cell)?
+            self.parse_number(cell)?
         };
         match seconds {
             Some(seconds) if seconds.abs() > MAX_SECONDS => {
@@ -132,7 +132,7 @@ impl Values {
 
     /// A whole number; `None` also for -1, which many traces write for unknown.
     pub(crate) fn count(&mut self, cell: &TableCell<'_>) -> Result<Option<u32>, RowRefusal> {
-        match self.number(cell)? {
+        match self.parse_number(cell)? {
             None => Ok(None),
             Some(number) if number < 0.0 => Ok(None),
             Some(number) if number.fract() == 0.0 && number <= f64::from(u32::MAX) => Ok(Some(number as u32)),
@@ -140,26 +140,26 @@ impl Values {
         }
     }
 
-    pub(crate) fn moment(&mut self, cell: &TableCell<'_>) -> Result<Option<TraceTime>, RowRefusal> {
+    pub(crate) fn parse_time(&mut self, cell: &TableCell<'_>) -> Result<Option<TraceTime>, RowRefusal> {
         let text = cell.text.trim();
         if is_missing(text) {
             return Ok(None);
         }
         if text.contains(|c: char| c.is_ascii_lowercase())
-            && let Some((year, rest)) = dates::spelled(text)
+            && let Some((year, rest)) = dates::normalize_spelled(text)
         {
-            let year = year.map_or_else(|| self.year_of(cell, &rest), Ok)?;
-            return self.date(cell, &format!("{year}-{rest}")).map(Some);
+            let year = year.map_or_else(|| self.infer_year(cell, &rest), Ok)?;
+            return self.parse_date(cell, &format!("{year}-{rest}")).map(Some);
         }
         if text.contains([':', '/']) || text.matches(['-', '.']).count() > 1 {
-            return self.date(cell, text).map(Some);
+            return self.parse_date(cell, text).map(Some);
         }
-        let moment = self.number(cell)?.and_then(dates::number);
+        let moment = self.parse_number(cell)?.and_then(dates::number);
         moment.map(Some).ok_or_else(|| no_value(cell, NO_DATE, "a possible time", "2026-12-31T17:20:00Z"))
     }
 
     /// The last year in which this day and time came before the file was saved, in any zone.
-    fn year_of(&mut self, cell: &TableCell<'_>, rest: &str) -> Result<i32, RowRefusal> {
+    fn infer_year(&mut self, cell: &TableCell<'_>, rest: &str) -> Result<i32, RowRefusal> {
         let latest = self.saved.and_then(|saved| i64::try_from(saved.0 / 1_000_000 + 86_400).ok());
         let Some(latest) = latest.and_then(|at| time::OffsetDateTime::from_unix_timestamp(at).ok()) else {
             let problem =
@@ -167,21 +167,24 @@ impl Values {
             return Err(RowRefusal::Trace(cell.error(problem)));
         };
         self.no_year = true;
-        let this_year = dates::date(&format!("{}-{rest}", latest.year()), None);
+        let this_year = dates::parse_date(&format!("{}-{rest}", latest.year()), None);
         let has_come = this_year.is_ok_and(|date| date.micros / 1_000_000 <= latest.unix_timestamp());
         Ok(latest.year() - i32::from(!has_come))
     }
 
     /// A moment that must be a date. Spreadsheets turn dates into numbers such as 46145.4, which are no seconds.
-    pub(crate) fn calendar(&mut self, cell: &TableCell<'_>) -> Result<Option<TraceTime>, RowRefusal> {
-        match self.moment(cell)? {
+    pub(crate) fn parse_calendar_time(
+        &mut self,
+        cell: &TableCell<'_>,
+    ) -> Result<Option<TraceTime>, RowRefusal> {
+        match self.parse_time(cell)? {
             Some(TraceTime::Elapsed(_)) => Err(no_value(cell, NO_DATE, "a date", "2026-12-31T17:20:00Z")),
             moment => Ok(moment),
         }
     }
 
-    fn date(&mut self, cell: &TableCell<'_>, text: &str) -> Result<TraceTime, RowRefusal> {
-        match dates::date(text, self.order) {
+    fn parse_date(&mut self, cell: &TableCell<'_>, text: &str) -> Result<TraceTime, RowRefusal> {
+        match dates::parse_date(text, self.order) {
             Ok(date) => {
                 self.no_zone |= !date.has_zone;
                 Ok(TraceTime::Date(date.micros))
@@ -194,8 +197,9 @@ impl Values {
 
 /// Whether a cell says that it has no value.
 pub(crate) fn is_missing(text: &str) -> bool {
-    const WORDS: [&str; 10] = ["", "-", "-/-", "undefined", "unknown", "none", "null", "nan", "na", "n/a"];
-    WORDS.iter().any(|word| word.eq_ignore_ascii_case(text))
+    const PLACEHOLDERS: [&str; 10] =
+        ["", "-", "-/-", "undefined", "unknown", "none", "null", "nan", "na", "n/a"];
+    PLACEHOLDERS.iter().any(|placeholder| placeholder.eq_ignore_ascii_case(text))
 }
 
 /// Seconds of `days-hours:minutes:seconds`, where days and hours may be missing.
@@ -233,7 +237,7 @@ fn two_ways(cell: &TableCell<'_>) -> TraceError {
 
 fn order_is_missing(cell: &TableCell<'_>, text: &str) -> TraceError {
     let meaning = |order| {
-        let micros = dates::date(text, Some(order)).ok()?.micros;
+        let micros = dates::parse_date(text, Some(order)).ok()?.micros;
         let day = time::OffsetDateTime::from_unix_timestamp(micros / 1_000_000).ok()?.date();
         Some(format!("{day} with `--dates {order}`"))
     };
@@ -276,33 +280,33 @@ mod tests {
             ("Unknown", None),
         ] {
             let micros = seconds.map(|seconds: f64| (seconds * 1e6) as i64);
-            assert_eq!(values.duration(&cell(text)).unwrap(), micros, "{text}");
+            assert_eq!(values.parse_duration(&cell(text)).unwrap(), micros, "{text}");
         }
         for text in ["about 5", "1:2:3:4", "1:99", "inf", "1e99", "#DIV/0!"] {
-            assert!(matches!(values.duration(&cell(text)), Err(RowRefusal::Value(..))), "{text}");
+            assert!(matches!(values.parse_duration(&cell(text)), Err(RowRefusal::Value(..))), "{text}");
         }
     }
 
     #[test]
     fn a_comma_is_read_only_where_it_can_mean_one_thing() {
         let mut semicolons = Values::new(None, b';');
-        assert_eq!(semicolons.number(&cell("35,932")).unwrap(), Some(35.932));
-        let both = semicolons.number(&cell("1.234")).unwrap_err();
+        assert_eq!(semicolons.parse_number(&cell("35,932")).unwrap(), Some(35.932));
+        let both = semicolons.parse_number(&cell("1.234")).unwrap_err();
         assert!(message(both).starts_with("trace: line 3, column `x`: `1.234` could be read in two ways"));
         let mut points = Values::new(None, b';');
-        assert_eq!(points.number(&cell("1.234")).unwrap(), Some(1.234));
+        assert_eq!(points.parse_number(&cell("1.234")).unwrap(), Some(1.234));
         assert!(points.check().is_err(), "all points may separate thousands");
-        assert_eq!(points.number(&cell("1.234")).unwrap(), Some(1.234));
-        assert_eq!(points.number(&cell("88.51")).unwrap(), Some(88.51));
+        assert_eq!(points.parse_number(&cell("1.234")).unwrap(), Some(1.234));
+        assert_eq!(points.parse_number(&cell("88.51")).unwrap(), Some(88.51));
         assert!(points.check().is_ok());
-        assert_eq!(points.number(&cell("1\u{a0}234")).unwrap(), Some(1234.0));
-        let thousands = Values::new(None, b',').number(&cell("1,234")).unwrap_err();
+        assert_eq!(points.parse_number(&cell("1\u{a0}234")).unwrap(), Some(1234.0));
+        let thousands = Values::new(None, b',').parse_number(&cell("1,234")).unwrap_err();
         assert!(matches!(thousands, RowRefusal::Trace(_)));
     }
 
     #[test]
     fn a_date_with_two_meanings_is_refused_with_both() {
-        let error = Values::new(None, b',').moment(&cell("03/04/2017 17:20")).unwrap_err();
+        let error = Values::new(None, b',').parse_time(&cell("03/04/2017 17:20")).unwrap_err();
         assert_eq!(
             message(error),
             "trace: line 3, column `x`: `03/04/2017 17:20` is 2017-04-03 with `--dates day-first`, or 2017-03-04 with \
@@ -310,7 +314,7 @@ mod tests {
         );
         let mut values = Values::new(Some(DateOrder::DayFirst), b',');
         assert_eq!(
-            values.moment(&cell("03/04/2017 17:20")).unwrap(),
+            values.parse_time(&cell("03/04/2017 17:20")).unwrap(),
             Some(TraceTime::Date(1_491_240_000_000_000))
         );
         assert!(values.no_zone);

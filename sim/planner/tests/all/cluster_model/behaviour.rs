@@ -23,7 +23,7 @@ fn vms_are_paid_while_they_boot_work_and_idle() {
     assert!(spans(&jobs, &outcome).iter().all(|(wait, _)| wait.abs_diff(3 * MINUTE) < 10));
     assert!(outcome.jobs.iter().all(|job| job.waits.main() == Some(Limit::Boot)), "{:?}", outcome.jobs[0]);
     let pool = &outcome.pools[0];
-    assert_eq!((pool.vms, pool.most_vms), (3, 3));
+    assert_eq!((pool.vms, pool.max_vms), (3, 3));
     let minutes = |time: u64| (time as f64 / MINUTE as f64).round() as u64;
     let ByReason { work, unused, boot, idle, .. } = pool.vm_time;
     assert_eq!([work, unused, boot, idle, pool.vm_time.total()].map(minutes), [25, 5, 9, 15, 54]);

@@ -3,7 +3,7 @@
 use tidegate_planner::back_test::RecordedNodes;
 use tidegate_planner::cluster::CostWindow;
 use tidegate_planner::scenario::{Checkpoints, Evictions, PlannedPool, Scenario, TraceStep};
-use tidegate_planner::summary::{Figure, Group, of_cluster};
+use tidegate_planner::summary::{Figure, Group, summarize_cluster};
 use tidegate_planner::workload::WorkloadJob;
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::Millis;
@@ -16,7 +16,7 @@ const DAY: u64 = 24 * HOUR;
 fn figure(jobs: &[WorkloadJob], scenario: &Scenario) -> impl Fn(Figure) -> f64 + use<> {
     let mut jobs = workload(jobs.iter().cloned());
     jobs.jobs.sort_by_key(|job| job.submitted);
-    let figures = of_cluster(&jobs, scenario, &simulated(&jobs, scenario, 1));
+    let figures = summarize_cluster(&jobs, scenario, &simulated(&jobs, scenario, 1));
     move |figure| figures[&Group::All][&figure].value
 }
 
@@ -136,7 +136,7 @@ fn a_team_whose_jobs_are_not_judged_has_its_cost() {
     let of = |team: &str, day| WorkloadJob { team: Some(team.into()), ..job(day * DAY, 1, HOUR) };
     let jobs = workload([of("early", 0), of("late", 2)]);
     let scenario = Scenario { warm_up: Millis(DAY), ..scenario(1, on_demand(1)) };
-    let figures = of_cluster(&jobs, &scenario, &simulated(&jobs, &scenario, 1));
+    let figures = summarize_cluster(&jobs, &scenario, &simulated(&jobs, &scenario, 1));
     let [early, late, all] = [Group::Team("early".into()), Group::Team("late".into()), Group::All]
         .map(|group| figures[&group][&Figure::Cost].value);
     assert!((early + late - all).abs() < 1e-6, "{early} + {late} and {all}");
@@ -165,7 +165,7 @@ fn the_back_test_says_when_the_bill_was_another() {
         (bill.compare(&scenario, &late).node_hours.predicted - 72.0).abs() < 0.01,
         "the node exists before the job"
     );
-    assert!(billed(90.0).in_words().contains("off by more than 10 %"), "{}", billed(90.0).in_words());
+    assert!(billed(90.0).describe().contains("off by more than 10 %"), "{}", billed(90.0).describe());
     let busy =
         RecordedNodes::Busy([("main".to_owned(), Millis(3 * HOUR))].into()).compare(&scenario, &outcome);
     assert!(busy.holds && busy.cost.is_some_and(|cost| cost.happened == 3.0), "{busy:?}");

@@ -12,7 +12,7 @@ use tidegate_sim_base::Random;
 
 use super::{HOUR, MINUTE, job, pool, scenario, simulated, unwatched, workload};
 
-fn mixed() -> (Workload, Scenario) {
+fn mixed_workload() -> (Workload, Scenario) {
     let mut random = Random::stream(1, "mixed");
     let mut now = 0;
     let jobs = (0..3000).map(|_| {
@@ -39,7 +39,7 @@ fn mixed() -> (Workload, Scenario) {
 
 #[test]
 fn outcomes_do_not_depend_on_the_number_of_threads() {
-    let (jobs, scenario) = mixed();
+    let (jobs, scenario) = mixed_workload();
     let all = |threads| -> Vec<ClusterOutcome> {
         simulate_seeds(&jobs, &scenario, threads, &unwatched, |outcome| outcome)
             .expect("all seeds are simulated")
@@ -53,14 +53,14 @@ fn outcomes_do_not_depend_on_the_number_of_threads() {
 
 #[test]
 fn a_stop_keeps_the_seeds_that_had_ended() {
-    let (jobs, scenario) = mixed();
+    let (jobs, scenario) = mixed_workload();
     let jobs = Workload { jobs: vec![jobs.jobs; 3].concat(), ..Workload::default() };
     let reports = AtomicU64::new(0);
-    let stop_after = |most: u64| {
+    let stop_after = |max: u64| {
         let reports = &reports;
         reports.store(0, Ordering::Relaxed);
         move |_: SimulationProgress| {
-            if reports.fetch_add(1, Ordering::Relaxed) + 1 >= most {
+            if reports.fetch_add(1, Ordering::Relaxed) + 1 >= max {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
@@ -78,7 +78,7 @@ fn a_stop_keeps_the_seeds_that_had_ended() {
 
 #[test]
 fn a_larger_pool_has_the_same_vms_and_more() {
-    let (jobs, scenario) = mixed();
+    let (jobs, scenario) = mixed_workload();
     let mut larger = scenario.clone();
     larger.pools[0].max_nodes = 9;
     // The first VM is evicted at the same moment in both simulations.

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use tidegate_planner::report::{JOB_COLUMNS, PlanPart, PlanVerdict, job_rows};
+use tidegate_planner::report::{JOB_COLUMNS, PlanPart, PlanVerdict, write_job_rows};
 use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, Scenario, Seeds};
 use tidegate_planner::study::{
     Case, Jobs, MissingTimeLimits, Simulated, SimulatedBy, StudyWorkload, simulate_cases,
@@ -130,7 +130,7 @@ fn missing_time_limits_are_told_with_what_they_would_save() {
     let with = once(&missing.case(&without).expect("jobs wait"));
     let mean = |simulated: &Simulated| simulated.figures[0][&Group::All][&Figure::WaitMean].value;
     assert!(mean(&with) < mean(&without) / 2.0, "{} and {}", mean(&with), mean(&without));
-    let text = missing.saving(&without, &with).expect("both were simulated");
+    let text = missing.describe_saving(&without, &with).expect("both were simulated");
     assert!(text.starts_with("8 of 8 jobs have no time limit") && text.contains(" instead of "), "{text}");
 }
 
@@ -140,7 +140,8 @@ fn each_job_has_a_row_with_its_wait_and_the_reason() {
     let jobs = workload([named, job(31 * MINUTE, 1, HOUR), job(HOUR, 2, HOUR)]);
     let case = case(&jobs, scenario(1, pool(1, MINUTE)));
     let mut text = format!("{JOB_COLUMNS}\n").into_bytes();
-    job_rows(&mut text, &case, &jobs, &simulated(&jobs, &case.scenario, 1)).expect("memory can be written");
+    write_job_rows(&mut text, &case, &jobs, &simulated(&jobs, &case.scenario, 1))
+        .expect("memory can be written");
     let mut reader = csv::Reader::from_reader(text.as_slice());
     let names = reader.headers().expect("a first line").clone();
     let rows: Vec<csv::StringRecord> =

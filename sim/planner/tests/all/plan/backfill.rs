@@ -10,7 +10,7 @@ const JOBS: [(u64, u32, u64); 6] = [(0, 2, 4), (0, 3, 4), (0, 4, 9), (1, 3, 9), 
 
 fn jobs() -> Vec<WorkloadJob> {
     let seconds = Micros::seconds;
-    JOBS.iter().map(|(at, processors, runs)| job(seconds(*at), *processors, seconds(*runs))).collect()
+    JOBS.iter().map(|(at, cpus, runs)| job(seconds(*at), *cpus, seconds(*runs))).collect()
 }
 
 fn starts(jobs: &[WorkloadJob], policy: Policy) -> Vec<u64> {

@@ -10,7 +10,7 @@ use tidegate_planner::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-const PROCESSORS: u32 = 32;
+const CPUS: u32 = 32;
 
 /// More work than the machine can do, with times that often coincide and requests that are too long.
 fn busy_day() -> Vec<WorkloadJob> {
@@ -46,7 +46,7 @@ fn waits_and_use_add_up_at_any_time_of_the_simulation() {
     let jobs = busy_day();
     for policy in Policy::ALL {
         for until in [Micros::seconds(40_000), Micros::seconds(80_000)] {
-            let options = PolicyOptions { processors: PROCESSORS, warm_up: Micros(0), until: Some(until) };
+            let options = PolicyOptions { cpus: CPUS, warm_up: Micros(0), until: Some(until) };
             let replay = replay(&jobs, policy, &options);
             let figures = replay.figures(&jobs).expect("there are jobs");
             let ended = replay.outcomes.iter().filter(|outcome| outcome.ended.is_some()).count() as u64;
@@ -76,7 +76,7 @@ fn waits_and_use_add_up_at_any_time_of_the_simulation() {
             if policy != Policy::LeastAttainedService {
                 let held = |job: &WorkloadJob, outcome: &JobOutcome| {
                     let begin = outcome.started.unwrap_or(until);
-                    (begin, outcome.ended.unwrap_or(until), job.processors().into())
+                    (begin, outcome.ended.unwrap_or(until), job.cpus().into())
                 };
                 let mut busy = 0;
                 let mut total = 0;
@@ -85,7 +85,7 @@ fn waits_and_use_add_up_at_any_time_of_the_simulation() {
                     total += u128::from(at.since(since).0) * busy as u128;
                     busy += change;
                     since = at;
-                    assert!((0..=PROCESSORS.into()).contains(&busy), "{policy}: {busy} processors at {at}");
+                    assert!((0..=CPUS.into()).contains(&busy), "{policy}: {busy} processors at {at}");
                 }
                 assert_eq!(replay.usage.total(until), total, "{policy}");
             }

@@ -8,7 +8,7 @@ use study::compare;
 
 /// A file in the folder of reference data; `None` if it is missing.
 fn data(name: &str) -> Option<PathBuf> {
-    tidegate_skip::shared_folder("plan::published", &format!("data/{name}"))
+    tidegate_skip::find_shared_folder("plan::published", &format!("data/{name}"))
 }
 
 /// Checks all figures of a table, and returns how many there are.

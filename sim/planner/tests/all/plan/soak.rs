@@ -22,16 +22,16 @@ fn exponential(random: &mut Random) -> u64 {
 }
 
 /// Jobs that keep so many percent of the processors busy.
-fn queue(seed: u64, processors: u64, load: u64, runs: impl FnMut(&mut Random) -> u64) -> Vec<WorkloadJob> {
-    arrivals(seed, JOBS, SERVICE * 100 / (load * processors), runs)
+fn queue(seed: u64, cpus: u64, load: u64, runs: impl FnMut(&mut Random) -> u64) -> Vec<WorkloadJob> {
+    arrivals(seed, JOBS, SERVICE * 100 / (load * cpus), runs)
 }
 
 /// Mean waits over seeds by a policy, after a warm-up of a tenth.
-fn waits(policy: Policy, processors: u32, load: u64, runs: fn(&mut Random) -> u64) -> Vec<f64> {
+fn waits(policy: Policy, cpus: u32, load: u64, runs: fn(&mut Random) -> u64) -> Vec<f64> {
     let wait = |seed| {
-        let jobs = queue(seed, processors.into(), load, runs);
+        let jobs = queue(seed, cpus.into(), load, runs);
         let warm_up = jobs[jobs.len() / 10].submitted;
-        let replay = replay(&jobs, policy, &PolicyOptions { processors, warm_up, until: None });
+        let replay = replay(&jobs, policy, &PolicyOptions { cpus, warm_up, until: None });
         replay.figures(&jobs).expect("there are jobs").wait.mean.value * 1e6 / SERVICE as f64
     };
     (0..SEEDS).map(wait).collect()
@@ -49,7 +49,7 @@ fn ten_servers_wait_as_erlang_c_says() {
         for seed in 0..40 {
             let jobs = queue(seed, 10, load, exponential);
             let warm_up = jobs[jobs.len() / 10].submitted;
-            let options = PolicyOptions { processors: 10, warm_up, until: None };
+            let options = PolicyOptions { cpus: 10, warm_up, until: None };
             let replay = replay(&jobs, Policy::FirstComeFirstServed, &options);
             let figures = replay.figures(&jobs).expect("there are jobs");
             let counted = jobs.iter().zip(&replay.outcomes).filter(|(job, _)| job.submitted >= warm_up);
@@ -111,7 +111,7 @@ fn the_shortest_remaining_time_first_is_the_fastest_on_one_server() {
 
 /// Runs the jobs with the lowest rank, and pauses others for them. The rank may depend on the time that is left.
 struct Preemptive<R> {
-    processors: usize,
+    cpus: usize,
     rank: R,
     left: Vec<Micros>,
     counted: Micros,
@@ -120,11 +120,11 @@ struct Preemptive<R> {
 }
 
 impl<R: Fn(usize, Micros) -> u64> Scheduler for Preemptive<R> {
-    fn submitted(&mut self, _: Micros, job: usize) {
+    fn on_submitted(&mut self, _: Micros, job: usize) {
         self.active.insert(job);
     }
 
-    fn ended(&mut self, _: Micros, job: usize) {
+    fn on_ended(&mut self, _: Micros, job: usize) {
         self.active.remove(&job);
         self.running.remove(&job);
     }
@@ -136,7 +136,7 @@ impl<R: Fn(usize, Micros) -> u64> Scheduler for Preemptive<R> {
         self.counted = now;
         let mut order: Vec<usize> = self.active.iter().copied().collect();
         order.sort_by_key(|job| (self.rank)(*job, self.left[*job]));
-        let chosen: BTreeSet<usize> = order.into_iter().take(self.processors).collect();
+        let chosen: BTreeSet<usize> = order.into_iter().take(self.cpus).collect();
         self.running.difference(&chosen).for_each(|job| machine.pause(*job));
         chosen.difference(&self.running).for_each(|job| machine.start(*job));
         self.running = chosen;
@@ -144,25 +144,22 @@ impl<R: Fn(usize, Micros) -> u64> Scheduler for Preemptive<R> {
 }
 
 fn requests(jobs: &[WorkloadJob]) -> (Vec<Request>, Vec<Micros>) {
-    let request = |job: &WorkloadJob| Request {
-        submitted: job.submitted,
-        processors: job.processors(),
-        estimate: job.runs,
-    };
+    let request =
+        |job: &WorkloadJob| Request { submitted: job.submitted, cpus: job.cpus(), estimate: job.runs };
     jobs.iter().map(|job| (request(job), job.runs)).unzip()
 }
 
 fn simulate_preemptive(
     jobs: &[WorkloadJob],
-    processors: usize,
+    cpus: usize,
     rank: impl Fn(usize, Micros) -> u64,
 ) -> Vec<JobOutcome> {
     let (requests, runs) = requests(jobs);
-    let mut machine = ReferenceMachine::new(processors as u32, &requests, &runs, Micros(0));
+    let mut machine = ReferenceMachine::new(cpus as u32, &requests, &runs, Micros(0));
     let none = BTreeSet::new();
     let left = runs;
     let counted = Micros(0);
-    let mut scheduler = Preemptive { processors, rank, left, counted, active: none.clone(), running: none };
+    let mut scheduler = Preemptive { cpus, rank, left, counted, active: none.clone(), running: none };
     simulate(&mut machine, &requests, &mut scheduler, None);
     machine.into_outcomes().0
 }
@@ -226,13 +223,13 @@ fn urgent_jobs_hardly_wait_if_they_pause_others() {
 }
 
 #[test]
-fn gangs_that_start_in_order_leave_processors_idle() {
+fn gangs_that_start_in_order_leave_cpus_idle() {
     for (single, exact) in [(500_000, 8.0 / 7.0), (800_000, 1.470_588), (200_000, 1.020_408)] {
         let rate = |seed, policy| {
             let mut random = Random::new(seed);
             let mut next = || {
-                let processors = if random.chance(single) { 1 } else { 2 };
-                job(Micros(0), processors, Micros(random.exponential(SERVICE)))
+                let cpus = if random.chance(single) { 1 } else { 2 };
+                job(Micros(0), cpus, Micros(random.exponential(SERVICE)))
             };
             let jobs: Vec<WorkloadJob> = (0..JOBS).map(|_| next()).collect();
             let replay = simulate_all(&jobs, policy, 2);

@@ -7,10 +7,10 @@ use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
 /// A job that runs as long as its user has asked for.
-pub(crate) fn job(submitted: Micros, processors: u32, runs: Micros) -> WorkloadJob {
+pub(crate) fn job(submitted: Micros, cpus: u32, runs: Micros) -> WorkloadJob {
     WorkloadJob {
         submitted,
-        instances: processors,
+        instances: cpus,
         needs: Resources { vcpu: 1, ..Resources::default() },
         requested: Some(runs),
         runs,
@@ -18,8 +18,8 @@ pub(crate) fn job(submitted: Micros, processors: u32, runs: Micros) -> WorkloadJ
     }
 }
 
-pub(crate) fn simulate_all(jobs: &[WorkloadJob], policy: Policy, processors: u32) -> PolicyReplay {
-    replay(jobs, policy, &PolicyOptions { processors, warm_up: Micros(0), until: None })
+pub(crate) fn simulate_all(jobs: &[WorkloadJob], policy: Policy, cpus: u32) -> PolicyReplay {
+    replay(jobs, policy, &PolicyOptions { cpus, warm_up: Micros(0), until: None })
 }
 
 /// Jobs of one processor that come at random, `interval` microseconds apart on average. `runs` draws their run times.

@@ -116,11 +116,11 @@ fn cheapest_of_all(workload: &Workload) -> u64 {
         let with =
             |nodes| scenario(sizes.iter().map(|size| PlannedPool::new(size.0, size.0, nodes)).collect());
         let outcomes: Vec<ClusterOutcome> = (1..=8).map(|nodes| run(workload, &with(nodes), 1)).collect();
-        let least = |pool: usize| {
+        let min = |pool: usize| {
             let kept = outcomes.iter().filter(|outcome| start_soon(outcome, &jobs[pool]));
             kept.map(|outcome| outcome.pools[pool].cost.expect("a price").total()).min()
         };
-        (0..sizes.len()).map(least).sum::<Option<u64>>()
+        (0..sizes.len()).map(min).sum::<Option<u64>>()
     };
     (1..1 << SIZES.len()).filter_map(of_set).min().expect("some sizes hold all jobs")
 }
@@ -138,13 +138,9 @@ fn the_search_finds_the_cheapest_sizes_that_trying_everything_finds() {
         let workload = workload(seed, 80, 1200, kind);
         let best = buy("what should we buy", &largest(), &trace(&workload), &offers()).best.expect("a plan");
         let found = cost(&run(&workload, &best.scenario, 1));
-        let least = cheapest_of_all(&workload);
+        let min = cheapest_of_all(&workload);
         // One node more can save a boot by chance.
-        assert!(
-            found <= least + least / 200,
-            "{name}: {} costs {found}, and the cheapest {least}",
-            best.what
-        );
+        assert!(found <= min + min / 200, "{name}: {} costs {found}, and the cheapest {min}", best.what);
     }
 }
 
@@ -190,10 +186,10 @@ fn the_search_owns_as_many_nodes_as_trying_everything_does() {
     };
     let all: Vec<usize> = (0..150).collect();
     let outcomes = (0..8).flat_map(|owned| (0..8).map(move |rented| (owned, rented))).skip(1).map(mixed);
-    let least = outcomes.filter(|outcome| start_soon(outcome, &all)).map(|outcome| cost(&outcome)).min();
+    let min = outcomes.filter(|outcome| start_soon(outcome, &all)).map(|outcome| cost(&outcome)).min();
     let best = answer.best.as_ref().expect("a plan");
     assert!(best.nodes.contains("c4 owned"), "{}", best.nodes);
-    assert_eq!(Some(cost(&run(&workload, &best.scenario, 1))), least);
+    assert_eq!(Some(cost(&run(&workload, &best.scenario, 1))), min);
     let text = answer.owning[0].to_string();
     assert!(
         text.contains("Reserving a c4 pays from a use of 70 %")
@@ -207,9 +203,9 @@ fn more_nodes_than_keep_the_wait_are_bought_if_they_cost_less() {
     workload.jobs.iter_mut().step_by(4).for_each(|job| job.instances = 8);
     let answer = buy("what should we buy, p90 wait < 1d", &largest(), &trace(&workload), &offers()[1..2]);
     let with = |nodes| cost(&run(&workload, &scenario(vec![PlannedPool::new("main", "c4", nodes)]), 1));
-    let least = (8..=40).map(with).min().expect("costs");
+    let min = (8..=40).map(with).min().expect("costs");
     let found = cost(&run(&workload, &answer.best.expect("a plan").scenario, 1));
-    assert!(found <= least + least / 50 && with(8) > least + least / 10, "{found}, {least}, {}", with(8));
+    assert!(found <= min + min / 50 && with(8) > min + min / 10, "{found}, {min}, {}", with(8));
 }
 
 #[test]
@@ -228,7 +224,7 @@ fn an_answer_about_drawn_jobs_holds_for_other_draws() {
     let answer = buy("p90 wait < 30min", &today, &jobs, &offers()[1..2]);
     let best = answer.best.expect("a plan");
     let is_kept = |seed: &u64| {
-        let workload = jobs.of_seed(*seed).expect("jobs can be drawn");
+        let workload = jobs.for_seed(*seed).expect("jobs can be drawn");
         keeps(&answer.targets, &workload, &run(&workload, &best.scenario, *seed))
     };
     let kept = (1001..1041).filter(is_kept).count();
@@ -258,11 +254,11 @@ fn low_priority_nodes_on_which_runs_never_end_are_not_bought() {
     let bought = buy("what should we buy", &today, &jobs, &offers);
     assert_eq!(bought.best.expect("a plan").nodes, "3 x c4");
     let question = "p90 wait < 1h".parse().expect("a question");
-    let asked = answer(&question, &inquiry(&today, &jobs)).expect("an answer");
+    let queried = answer(&question, &inquiry(&today, &jobs)).expect("an answer");
     assert!(
-        asked.sentence.contains("late or more") && asked.sentence.ends_with("had not ended: 3."),
+        queried.sentence.contains("late or more") && queried.sentence.ends_with("had not ended: 3."),
         "{}",
-        asked.sentence
+        queried.sentence
     );
-    assert!(asked.others.iter().any(|other| other.nodes == "3 x c4"), "{asked}");
+    assert!(queried.others.iter().any(|other| other.nodes == "3 x c4"), "{queried}");
 }

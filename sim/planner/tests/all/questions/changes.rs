@@ -4,18 +4,18 @@ use tidegate_planner::question::Answer;
 use tidegate_planner::scenario::{PlannedPool, PlannedQuota, Scenario};
 use tidegate_scheduler::resources::Tier;
 
-use super::{ask, cluster, jobs};
+use super::{cluster, jobs, query};
 
-fn asked(question: &str, change: impl FnOnce(&mut Scenario)) -> Answer {
+fn query_with(question: &str, change: impl FnOnce(&mut Scenario)) -> Answer {
     let mut scenario = cluster();
     scenario.seeds.count = 2;
     change(&mut scenario);
-    ask(question, &scenario, &jobs()).expect("the question can be asked")
+    query(question, &scenario, &jobs()).expect("the question can be asked")
 }
 
 #[test]
 fn the_table_and_the_sentence_have_the_figure_that_was_asked_for() {
-    let answer = asked("average wait < 10 minutes for team vision", |_| {});
+    let answer = query_with("average wait < 10 minutes for team vision", |_| {});
     assert_eq!(answer.table()[0][1], "mean wait for team vision");
     assert!(
         answer.sentence.contains("runs of team vision start within")
@@ -26,7 +26,7 @@ fn the_table_and_the_sentence_have_the_figure_that_was_asked_for() {
 
 #[test]
 fn low_priority_nodes_are_counted_among_enough_nodes_if_today_has_too_few() {
-    let answer = asked("how much low-priority, p90 delay < 2h", |scenario| {
+    let answer = query_with("how much low-priority, p90 delay < 2h", |scenario| {
         scenario.pools[0].min_nodes = 0;
         scenario.pools[0].max_nodes = 2;
     });
@@ -37,11 +37,11 @@ fn low_priority_nodes_are_counted_among_enough_nodes_if_today_has_too_few() {
 
 #[test]
 fn a_quota_that_does_not_bind_is_not_asked_for() {
-    let roomy = asked("+8 vcpu of standardDSv3Family", |scenario| scenario.quotas[0].vcpu = 200);
+    let roomy = query_with("+8 vcpu of standardDSv3Family", |scenario| scenario.quotas[0].vcpu = 200);
     assert!(roomy.to_string().contains("This quota is not the bottleneck"));
     let best = roomy.best.expect("one more node helps");
     assert_eq!((best.quota_requests.len(), best.commands.len()), (0, 1), "{:?}", best.commands);
-    let narrow = asked("+8 vcpu of standardDSv3Family", |scenario| {
+    let narrow = query_with("+8 vcpu of standardDSv3Family", |scenario| {
         scenario.pools[0].min_nodes = 0;
         scenario.quotas.push(PlannedQuota { family: None, ..scenario.quotas[0].clone() });
     });
@@ -51,7 +51,7 @@ fn a_quota_that_does_not_bind_is_not_asked_for() {
 
 #[test]
 fn dedicated_quota_that_does_not_help_points_to_the_other_tier() {
-    let answer = asked("+1 vcpu of standardDSv3Family", |scenario| {
+    let answer = query_with("+1 vcpu of standardDSv3Family", |scenario| {
         scenario.quotas.push(PlannedQuota { tier: Tier::LowPriority, ..scenario.quotas[0].clone() });
     });
     assert!(answer.to_string().contains("+1 low-priority vcpu of standardDSv3Family"), "{answer}");
@@ -60,7 +60,7 @@ fn dedicated_quota_that_does_not_help_points_to_the_other_tier() {
 #[test]
 fn too_little_is_called_overloaded_and_not_best() {
     for question in ["-16 vcpu of standardDSv3Family", "-2 nodes"] {
-        let answer = asked(question, |_| {});
+        let answer = query_with(question, |_| {});
         assert!(
             answer.sentence.ends_with("the queue grows for as long as runs come."),
             "{}",
@@ -72,7 +72,7 @@ fn too_little_is_called_overloaded_and_not_best() {
 
 #[test]
 fn only_the_machines_of_today_are_paid_for() {
-    let answer = asked("p90 wait < 10min", |scenario| scenario.pools[0].is_paid = true);
+    let answer = query_with("p90 wait < 10min", |scenario| scenario.pools[0].is_paid = true);
     let best = answer.best.expect("machines");
     let added = f64::from(best.scenario.pools[0].max_nodes - 6);
     let cost = best.figures.cost.expect("a VM's price stands in").p50;
@@ -91,7 +91,7 @@ fn a_missing_low_priority_price_is_named_with_the_option_that_gives_it() {
         ("cost < 200/week", Tier::LowPriority),
         ("how much low-priority, p90 delay < 9h", Tier::Dedicated),
     ] {
-        let answer = asked(question, |scenario| {
+        let answer = query_with(question, |scenario| {
             scenario.sizes[0].low_priority = None;
             scenario.pools[0].tier = tier;
         });
@@ -111,13 +111,13 @@ fn a_change_of_one_pool_is_judged_by_its_own_runs() {
     scenario.quotas = Vec::new();
     scenario.pools.push(PlannedPool::new("small", "Standard_D8s_v3", 1));
     workload.jobs.iter_mut().step_by(2).for_each(|job| job.pool = Some("small".into()));
-    let sentence = ask("+3 nodes for pool small", &scenario, &workload).expect("an answer").sentence;
+    let sentence = query("+3 nodes for pool small", &scenario, &workload).expect("an answer").sentence;
     assert!(sentence.contains("runs of pool small start within") && !sentence.contains("only"), "{sentence}");
 }
 
 #[test]
 fn more_nodes_raise_only_the_quota_that_they_need() {
-    let answer = asked("+1 nodes for pool main", |scenario| {
+    let answer = query_with("+1 nodes for pool main", |scenario| {
         let spot = PlannedPool::new("spot", "Standard_D8s_v3", 4);
         scenario.pools.push(PlannedPool { tier: Tier::LowPriority, min_nodes: 0, ..spot });
         let all = PlannedQuota { family: None, ..scenario.quotas[0].clone() };
@@ -144,12 +144,12 @@ fn team_limit(scenario: &mut Scenario) {
 #[test]
 fn the_limit_of_a_team_is_named_and_can_be_asked_about() {
     for question in ["+8 vcpu of standardDSv3Family", "+8 vcpu of standardDSv3Family for team vision"] {
-        let sentence = asked(question, team_limit).sentence;
+        let sentence = query_with(question, team_limit).sentence;
         let end = "16 vCPU of all families for team vision; ask \"+8 vcpu of all for team vision\".";
         assert!(sentence.ends_with(end), "{sentence}");
     }
-    let more = asked("+8 vcpu of all for team vision", team_limit).best.expect("it helps").what;
+    let more = query_with("+8 vcpu of all for team vision", team_limit).best.expect("it helps").what;
     assert!(more.ends_with("24 vCPU of all families for team vision (8 nominal + 16 to borrow)"), "{more}");
-    let less = asked("-8 vcpu of all for team vision", team_limit).best.expect("there are 16").what;
+    let less = query_with("-8 vcpu of all for team vision", team_limit).best.expect("there are 16").what;
     assert!(less.ends_with(", 8 vCPU of all families for team vision"), "{less}");
 }

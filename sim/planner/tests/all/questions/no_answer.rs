@@ -5,10 +5,10 @@ use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::Millis;
 
-use super::{MINUTE, ask, cluster, jobs};
+use super::{MINUTE, cluster, jobs, query};
 
 fn why(question: &str, scenario: &Scenario) -> String {
-    let answer = ask(question, scenario, &jobs()).expect("the question can be asked");
+    let answer = query(question, scenario, &jobs()).expect("the question can be asked");
     assert_eq!(answer.best, None);
     answer.why_none.expect("a reason")
 }
@@ -19,7 +19,7 @@ fn a_wait_that_is_boot_time_needs_nodes_that_are_kept_ready() {
     let mut scenario = cluster();
     scenario.pools[0] =
         PlannedPool { boot, idle: Millis(0), ..PlannedPool::new("main", "Standard_D8s_v3", 6) };
-    let answer = ask("p90 wait < 2min", &scenario, &jobs()).expect("the question can be asked");
+    let answer = query("p90 wait < 2min", &scenario, &jobs()).expect("the question can be asked");
     let why = answer.notes.join(" ");
     assert!(why.contains("`headroom`"), "what was not tried is named");
     assert!(why.contains("p90 wait of jobs in pool main is 5min") && why.contains("to boot"), "{why}");
@@ -41,7 +41,7 @@ fn machines_that_are_paid_for_keep_any_limit_on_costs() {
     let mut scenario = cluster();
     scenario.pools[0].is_paid = true;
     scenario.seeds.count = 1;
-    let answer = ask("cost < 10/month", &scenario, &jobs()).expect("the question can be asked");
+    let answer = query("cost < 10/month", &scenario, &jobs()).expect("the question can be asked");
     assert_eq!(answer.best.expect("those of today").scenario.pools[0].max_nodes, 6);
 }
 
@@ -51,7 +51,7 @@ fn a_cost_without_prices_is_unknown() {
     scenario.sizes[0].dedicated = None;
     let reason = why("cost < 500/week", &scenario);
     assert!(reason.contains("no price: Standard_D8s_v3 (dedicated)"), "{reason}");
-    let answer = ask("p90 wait < 1h", &scenario, &jobs()).expect("the question can be asked");
+    let answer = query("p90 wait < 1h", &scenario, &jobs()).expect("the question can be asked");
     assert_eq!(answer.best.expect("nodes").figures.cost, None);
     assert!(answer.notes.iter().any(|note| note.contains("Standard_D8s_v3")), "{:?}", answer.notes);
 }
@@ -65,25 +65,26 @@ fn a_job_that_can_never_start_is_named_first() {
     };
     let mut workload = jobs();
     workload.jobs.insert(7, large.clone());
-    let answer = ask("p90 wait < 1h", &cluster(), &workload).expect("the question can be asked");
+    let answer = query("p90 wait < 1h", &cluster(), &workload).expect("the question can be asked");
     assert!(answer.to_string().starts_with("1 job can never start, such as huge: no VM"), "{answer}");
     assert!(answer.best.is_some(), "the others are planned for");
     let alone = Workload { jobs: vec![large], ..Workload::default() };
-    let answer = ask("p90 wait < 1h", &cluster(), &alone).expect("the question can be asked");
+    let answer = query("p90 wait < 1h", &cluster(), &alone).expect("the question can be asked");
     assert_eq!(answer.why_none.as_deref(), Some("no job in question can ever start"));
 }
 
 #[test]
 fn a_question_about_what_is_not_there_names_what_is() {
-    let error = |question| ask(question, &cluster(), &jobs()).expect_err("it is not there").to_string();
+    let error = |question| query(question, &cluster(), &jobs()).expect_err("it is not there").to_string();
     assert_eq!(error("p90 wait < 1h for team nlp"), "there is no team nlp; there are: speech, vision");
     let mut named = jobs();
     named.jobs[0].pool = Some("gpu".into());
     let message =
-        ask("p90 wait < 1h for pool gpu", &cluster(), &named).expect_err("no such pool").to_string();
+        query("p90 wait < 1h for pool gpu", &cluster(), &named).expect_err("no such pool").to_string();
     assert!(message.starts_with("jobs name the pool gpu, but the plan has only: main"), "{message}");
     let message = error("+8 vcpu of standardNDv2Family");
     assert!(message.ends_with("there are: standardDSv3Family"), "{message}");
-    let message = ask("nodes", &cluster(), &Workload::default()).expect_err("there are no jobs").to_string();
+    let message =
+        query("nodes", &cluster(), &Workload::default()).expect_err("there are no jobs").to_string();
     assert!(message.starts_with("there are no jobs"), "{message}");
 }

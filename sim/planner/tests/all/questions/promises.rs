@@ -11,10 +11,10 @@ use tidegate_sim_base::Micros;
 
 use super::judge::keeps;
 use super::typed_commands::apply;
-use super::{ask, cluster, inquiry, jobs, trace};
+use super::{cluster, inquiry, jobs, query, trace};
 
 /// In how many of 20 other seeds the commands of a choice keep the targets.
-fn kept(choice: &Choice, targets: &[Target], scenario: &Scenario) -> usize {
+fn count_kept(choice: &Choice, targets: &[Target], scenario: &Scenario) -> usize {
     let workload = jobs();
     let applied = apply(scenario, &choice.commands, &choice.scenario);
     assert_eq!(applied, choice.scenario, "the commands make the scenario that was simulated");
@@ -50,7 +50,7 @@ fn a_stopped_search_keeps_what_it_has_found() {
     let best = stopped.best.expect("the best until then");
     println!("{}", best.what);
     assert!(!stopped.is_complete);
-    assert!(kept(&best, &question.targets, &scenario) > 10);
+    assert!(count_kept(&best, &question.targets, &scenario) > 10);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn an_answer_has_no_month_that_its_nodes_cannot_cost() {
         job.requested = None;
     }
     let scenario = Scenario { seeds: Seeds { first: 1, count: 2 }, ..cluster() };
-    let answer = ask("p90 wait < 1h", &scenario, &workload).expect("an answer");
+    let answer = query("p90 wait < 1h", &scenario, &workload).expect("an answer");
     let sentence = &answer.sentence;
     assert!(
         sentence.contains(" for these runs, ") && sentence.contains("they need about 12 nodes"),

@@ -8,9 +8,9 @@ use tidegate_scheduler::resources::Tier;
 pub(super) fn apply(before: &Scenario, commands: &[String], assumed: &Scenario) -> Scenario {
     let mut scenario = before.clone();
     for command in commands {
-        let words = words(command);
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        match words.as_slice() {
+        let args = split_args(command);
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        match args.as_slice() {
             ["tidegate", "pool", "apply", "--name", name, settings @ ..] => {
                 let pool =
                     scenario.pools.iter_mut().find(|pool| pool.name == *name).expect("the pool exists");
@@ -29,13 +29,13 @@ pub(super) fn apply(before: &Scenario, commands: &[String], assumed: &Scenario) 
 }
 
 /// Splits a command at spaces, except between single quotes.
-fn words(command: &str) -> Vec<String> {
+fn split_args(command: &str) -> Vec<String> {
     let parts = command.split('\'').enumerate();
-    let words = parts.flat_map(|(at, part)| match at % 2 {
+    let args = parts.flat_map(|(at, part)| match at % 2 {
         0 => part.split_whitespace().map(str::to_owned).collect(),
         _ => vec![part.to_owned()],
     });
-    words.collect()
+    args.collect()
 }
 
 fn change_pool(pool: &mut PlannedPool, settings: &[&str]) {

@@ -51,7 +51,7 @@ fn simulate(seed: u64, tally: &mut ForecastTally) {
     let truth = Truth { random: Random::stream(seed, "truth"), started: BTreeMap::new() };
     let mut simulation = cluster(4, 4, QueueOrder::Fair, PoolPolicy::default(), truth);
     let mut random = Random::stream(seed, "arrivals");
-    let mut asked = Vec::new();
+    let mut queries = Vec::new();
     for number in 0..600 {
         // 16 runs fit at once, and each takes 16 minutes on average. For a while, more arrive than that.
         let pause = if number % 200 < 100 { MINUTE / 2 } else { 3 * MINUTE / 2 };
@@ -62,11 +62,11 @@ fn simulate(seed: u64, tally: &mut ForecastTally) {
             let found = estimate(simulation.present(), run, EstimateEffort { futures: 20, steps: 20_000 });
             let p50 = found.p50_ms.expect("the run is forecast to start");
             let p90 = found.p90_ms.expect("it starts");
-            asked.extend((p50 > 0).then_some((run, simulation.now(), p50, p90)));
+            queries.extend((p50 > 0).then_some((run, simulation.now(), p50, p90)));
         }
     }
     while simulation.step().is_some() {}
-    for (run, at, p50, p90) in asked {
+    for (run, at, p50, p90) in queries {
         let waited = simulation.outside().started[&run].since(at).0;
         tally.runs += 1;
         tally.by_p50 += u32::from(waited <= p50);

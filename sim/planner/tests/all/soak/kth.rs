@@ -15,19 +15,19 @@ use crate::cluster_model::{pool, scenario, simulated};
 const PUBLISHED: f64 = 92.576_539_733_629_5;
 
 fn log() -> Option<Workload> {
-    let path = tidegate_skip::shared_folder("soak::kth", "data/swf/kth_sp2_raw.swf.gz")?;
+    let path = tidegate_skip::find_shared_folder("soak::kth", "data/swf/kth_sp2_raw.swf.gz")?;
     let file = BufReader::new(File::open(path).expect("the log can be opened"));
     Some(read(file, &TraceOptions::default()).expect("the log is read"))
 }
 
 /// The average of (wait + run time) / run time, where run times count as 10 s at least.
-fn bounded_slowdown(log: &Workload) -> f64 {
+fn mean_bounded_slowdown(log: &Workload) -> f64 {
     let machine = PlannedPool { min_nodes: 100, order: QueueOrder::Strict, ..pool(100, 0) };
     let outcome = simulated(log, &scenario(1, machine), 1);
     let slowdown = |(job, started): (&WorkloadJob, Option<Micros>)| {
         let wait = started.expect("all jobs start").since(job.submitted).0;
-        let least = Micros::seconds(10).0;
-        ((wait + job.runs.0) as f64 / job.runs.0.max(least) as f64).max(1.0)
+        let min = Micros::seconds(10).0;
+        ((wait + job.runs.0) as f64 / job.runs.0.max(min) as f64).max(1.0)
     };
     let started = outcome.jobs.iter().map(|job| job.outcome.started);
     log.jobs.iter().zip(started).map(slowdown).sum::<f64>() / log.jobs.len() as f64
@@ -36,7 +36,7 @@ fn bounded_slowdown(log: &Workload) -> f64 {
 #[test]
 fn kth_sp2_is_simulated_as_by_easy() {
     let Some(log) = log() else { return };
-    let ours = bounded_slowdown(&log);
+    let ours = mean_bounded_slowdown(&log);
     println!(
         "average bounded slowdown {ours:.4}, published {PUBLISHED:.4}: {:+.2} %",
         100.0 * (ours / PUBLISHED - 1.0)

@@ -172,7 +172,7 @@ fn starts_after(seed: u64, members: u32, urgent: u8) -> Option<u64> {
     const HOUR: u64 = 3_600_000;
     let mut simulation = cluster(1, 4, QueueOrder::Fair, PoolPolicy::default(), RemainingWork::default());
     let mut random = Random::stream(seed, "urgent");
-    let ask = |simulation: &mut Simulation<RemainingWork>, name: String, count, priority| {
+    let submit = |simulation: &mut Simulation<RemainingWork>, name: String, count, priority| {
         let gang = (count > 1).then(Gang::default);
         let scheduling = Scheduling { gang, expected_time: Some(Millis(HOUR)), ..Scheduling::default() };
         let run = submit(simulation, name, count, priority, scheduling);
@@ -180,14 +180,14 @@ fn starts_after(seed: u64, members: u32, urgent: u8) -> Option<u64> {
         run
     };
     for first in 0..20 {
-        ask(&mut simulation, format!("first-{first}"), 1, urgent);
+        submit(&mut simulation, format!("first-{first}"), 1, urgent);
     }
-    let waits = ask(&mut simulation, "waits".into(), members, 10);
+    let waits = submit(&mut simulation, "waits".into(), members, 10);
     let mut number = 0;
     while simulation.now() < Millis(7 * 24 * HOUR) && !simulation.outside().since.contains_key(&waits) {
         simulation.advance_to(simulation.now().after(Millis(random.exponential(HOUR / 4 * 3 / 4))));
         number += 1;
-        ask(&mut simulation, number.to_string(), 1, urgent);
+        submit(&mut simulation, number.to_string(), 1, urgent);
     }
     simulation.outside().since.get(&waits).map(|started| started.0 / HOUR)
 }

@@ -1,7 +1,7 @@
 //! Clusters that do nothing, with and without a reason.
 
 use super::*;
-use crate::example::{apply, limit, node, part, pool, request, run, settings, submit};
+use crate::example::{add_node, apply, limit, part, pool, request, run, settings, submit};
 use tidegate_scheduler::command::{ClientCommand, Command, Observation, PlanCommand, PoolSettings};
 use tidegate_scheduler::ids::Slot;
 
@@ -24,7 +24,7 @@ impl IdleCluster {
 
     fn node(&mut self, at: usize) -> NodeId {
         let pool = self.pool(at);
-        node(&mut self.state, pool)
+        add_node(&mut self.state, pool)
     }
 
     fn start(&mut self, run: u64, element: u32, on: NodeId) {
@@ -40,7 +40,7 @@ impl IdleCluster {
     /// Looks once a second for this many seconds; returns the last result.
     fn after(&mut self, seconds: u64, silent: &[NodeId]) -> Option<String> {
         let silent = |node| silent.contains(&node);
-        let context = ScanContext { silent: &silent, now: Millis(0), patience: Millis::NEVER };
+        let context = ScanContext { silent: &silent, now: Millis(0), timeout: Millis::NEVER };
         let mut found = None;
         for _ in 0..=seconds {
             self.now = self.now.after(Micros::seconds(1));
@@ -120,7 +120,7 @@ fn a_pool_is_excused_as_long_as_it_has_a_reason() {
     apply(&mut cluster.state, vec![Command::Observed(Observation::NodeGone { node: coming })]);
     assert_eq!(cluster.after(30, &[]), None, "its provider failed, and is not asked for a moment");
     let none = |_| false;
-    let context = ScanContext { silent: &none, now: Millis(1_000_000), patience: Millis::NEVER };
+    let context = ScanContext { silent: &none, now: Millis(1_000_000), timeout: Millis::NEVER };
     cluster.possible_work.look(cluster.now, &cluster.state, &context);
     assert!(
         cluster.possible_work.look(cluster.now.after(SOON).after(SOON), &cluster.state, &context).is_some()

@@ -32,8 +32,8 @@ fn compare(site: &PackageSite, by_hand: &str, in_run: &str, cases: &[Case<'_>]) 
         for ran in [site.by_hand(&folder, &by_hand.replace("FILE", file))?, ours] {
             match expected {
                 Ok(packages) => ensure!(last_line(&ran) == *packages, "case {number}: {ran}"),
-                Err(words) => {
-                    ensure!(ran.to_string().contains(words) && ran.succeeded().is_err(), "case {number}")
+                Err(expected) => {
+                    ensure!(ran.to_string().contains(expected) && ran.succeeded().is_err(), "case {number}")
                 }
             }
         }

@@ -26,7 +26,7 @@ impl PackageSite {
     pub(super) fn start(test: &str) -> Result<Option<PackageSite>> {
         let Some(uv) = python_tool(test, "uv")? else { return Ok(None) };
         if Command::new("micromamba").arg("--version").output().is_err() {
-            tidegate_skip::skipped(test, "there is no micromamba");
+            tidegate_skip::report_skipped(test, "there is no micromamba");
             return Ok(None);
         }
         let folder = TempDir::new()?;

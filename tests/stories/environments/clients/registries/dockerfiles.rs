@@ -53,14 +53,14 @@ fn a_cancelled_build_leaves_no_step_and_no_container() -> Result<()> {
     };
     setting.publish("base")?;
     let cluster = server(&setting, "")?;
-    let mark = format!("step-of-{}", setting.registry.address());
-    submit(&cluster, &format!("FROM team/x:1\nRUN sleep 100; echo {mark}"), &["--name", "slow"])?
+    let marker = format!("step-of-{}", setting.registry.address());
+    submit(&cluster, &format!("FROM team/x:1\nRUN sleep 100; echo {marker}"), &["--name", "slow"])?
         .succeeded()?;
     let has_step = || -> Result<bool> {
         let mut lines = fs::read_dir("/proc")?
             .flatten()
             .filter_map(|process| fs::read(process.path().join("cmdline")).ok());
-        Ok(lines.any(|line| String::from_utf8_lossy(&line).contains(&mark)))
+        Ok(lines.any(|line| String::from_utf8_lossy(&line).contains(&marker)))
     };
     wait::until("the step to start", || Ok(has_step()?.then_some(())))?;
     cluster.tidegate(["run", "cancel", "slow"])?.succeeded()?;

@@ -8,7 +8,7 @@ use tokio::{io::AsyncWriteExt, net::TcpListener, task::spawn_blocking};
 use super::*;
 use crate::tls::{
     ClusterCa, PeerRole, Validity,
-    web::{Accepted, WebAcceptor, WebIdentity, certified},
+    web::{Accepted, WebAcceptor, WebIdentity, build_certified_key},
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -58,7 +58,7 @@ async fn a_server_of_the_cluster_is_accepted_at_any_address() {
         assert_eq!(read(server, trust).await.unwrap(), "hi");
     }
     let presented = spawn_blocking(move || {
-        presented_authority("any.example", BlockingStream::connect(server).unwrap()).unwrap()
+        fetch_authority("any.example", BlockingStream::connect(server).unwrap()).unwrap()
     });
     assert_eq!(presented.await.unwrap(), ca.fingerprint());
     assert!(ca.issue_web(&["two words".to_owned()]).is_err());
@@ -78,7 +78,7 @@ async fn other_cas_nodes_and_expired_certificates_are_refused() {
 
     let node = ca.issue(PeerRole::Worker, "n1", DAY).unwrap();
     let chain = [node.chain(), &[ca.cert().der().clone()]].concat();
-    let node = WebIdentity { key: certified(chain, node.key()).unwrap(), issued: None };
+    let node = WebIdentity { key: build_certified_key(chain, node.key()).unwrap(), issued: None };
     let refused = read(serve_with(&node).await, WebTrust::Fingerprint(ca.fingerprint())).await;
     assert!(matches!(refused, Err(WebError::Refused(RefusedServer::NotAServer))), "{refused:?}");
 
@@ -97,7 +97,7 @@ async fn other_cas_nodes_and_expired_certificates_are_refused() {
 #[tokio::test]
 async fn a_client_learns_the_new_ca_until_the_renewal_has_ended() {
     let old = ClusterCa::create("c1").unwrap();
-    let new = old.successor().unwrap();
+    let new = old.create_successor().unwrap();
     let successor = async |server, trust| {
         let connect = move || {
             let socket = BlockingStream::connect(server).unwrap();
@@ -122,7 +122,7 @@ async fn a_client_learns_the_new_ca_until_the_renewal_has_ended() {
         assert!(matches!(successor(server, trust).await, Err(WebError::Refused(_))));
     }
 
-    let new = new.without_former().unwrap();
+    let new = new.without_previous().unwrap();
     assert!(identity.is_due(&new, SystemTime::now()));
     let server = serve_with(&new.issue_web(&[]).unwrap()).await;
     for trust in known(&old) {
@@ -150,10 +150,10 @@ async fn plain_http_is_recognised_by_both_sides() {
     stream.shutdown().await.unwrap();
 
     let ca = ClusterCa::create("c1").unwrap();
-    let asked = tokio::spawn(read(address, WebTrust::Authority(ca.cert().clone())));
+    let request = tokio::spawn(read(address, WebTrust::Authority(ca.cert().clone())));
     let (mut stream, _) = listener.accept().await.unwrap();
     stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
-    assert!(matches!(asked.await.unwrap(), Err(WebError::NotTls)));
+    assert!(matches!(request.await.unwrap(), Err(WebError::NotTls)));
 }
 
 #[tokio::test]

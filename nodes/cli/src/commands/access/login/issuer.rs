@@ -16,19 +16,19 @@ const POLL_SECONDS: u64 = 5;
 pub(super) fn in_browser(client: &Client, issuer: &IssuerView) -> Result<String, CliError> {
     let listener = RedirectListener::bind(issuer.login_port)?;
     let port = listener.port;
-    let begun = client
+    let sign_in = client
         .begin_sign_in(&SignInBegin { origin: Some(format!("http://localhost:{port}")), session: false })?;
-    let advice = match ui::browser().map(|browser| ui::open(&browser, &begun.url)) {
+    let advice = match ui::browser().map(|browser| ui::open(&browser, &sign_in.url)) {
         Some(Ok(())) => "If no browser appears, open this link".to_owned(),
         Some(Err(error)) => format!("The browser does not start ({error:#}); open this link"),
         None => format!(
             "On another machine, first run `ssh -L {port}:127.0.0.1:{port} THIS_MACHINE`. Open this link"
         ),
     };
-    note(format_args!("sign in with {}. {advice}:\n  {}", issuer.label, begun.url));
-    let visit = listener.wait(begun.state.unwrap_or_default())?;
-    let finished = client.finish_sign_in(&SignInFinish { flow: begun.flow, query: visit.query.clone() });
-    visit.answer(&match &finished {
+    note(format_args!("sign in with {}. {advice}:\n  {}", issuer.label, sign_in.url));
+    let visit = listener.wait(sign_in.state.unwrap_or_default())?;
+    let finished = client.finish_sign_in(&SignInFinish { flow: sign_in.flow, query: visit.query.clone() });
+    visit.respond(&match &finished {
         Ok(_) => "You are signed in to Tidegate, and can close this tab.".to_owned(),
         Err(error) => format!("You are not signed in to Tidegate: {error}"),
     });
@@ -36,14 +36,14 @@ pub(super) fn in_browser(client: &Client, issuer: &IssuerView) -> Result<String,
 }
 
 pub(super) fn with_code(client: &Client, issuer: &IssuerView) -> Result<String, CliError> {
-    let begun = client.begin_sign_in(&SignInBegin { origin: None, session: false })?;
-    let code = begun.user_code.unwrap_or_default();
+    let sign_in = client.begin_sign_in(&SignInBegin { origin: None, session: false })?;
+    let code = sign_in.user_code.unwrap_or_default();
     note(format_args!(
         "to sign in with {}, open this page on any device:\n  {}\nand enter the code {code}",
-        issuer.label, begun.url
+        issuer.label, sign_in.url
     ));
-    let poll = SignInFinish { flow: begun.flow, query: String::new() };
-    let mut pause = begun.interval_s.unwrap_or(POLL_SECONDS).max(1);
+    let poll = SignInFinish { flow: sign_in.flow, query: String::new() };
+    let mut pause = sign_in.interval_s.unwrap_or(POLL_SECONDS).max(1);
     // The server refuses the poll once the code has expired.
     loop {
         sleep(Duration::from_secs(pause));

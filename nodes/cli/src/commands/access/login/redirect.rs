@@ -62,7 +62,7 @@ fn accept(listener: &TcpListener, wanted: &str, found: &mpsc::Sender<BrowserVisi
             // Browsers open spare connections, on which they send nothing.
             scope.spawn(move || match BrowserVisit::read(stream) {
                 Some(visit) if visit.query.split('&').any(|pair| pair == wanted) => drop(found.send(visit)),
-                Some(visit) => visit.answer("`tidegate login` waits for another sign-in. Open its link."),
+                Some(visit) => visit.respond("`tidegate login` waits for another sign-in. Open its link."),
                 None => {}
             });
         }
@@ -78,7 +78,7 @@ impl BrowserVisit {
         (path == SIGN_IN_PATH).then(|| BrowserVisit { stream, query: query.to_owned() })
     }
 
-    pub(super) fn answer(mut self, text: &str) {
+    pub(super) fn respond(mut self, text: &str) {
         let response = format!(
             "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nX-Content-Type-Options: nosniff\r\n\
              Cache-Control: no-store\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{text}",
@@ -104,8 +104,8 @@ mod tests {
         for state in ["theirs", "ours"] {
             let mut browser = connect();
             write!(browser, "GET {SIGN_IN_PATH}?state={state} HTTP/1.1\r\n\r\n").unwrap();
-            let answer = std::io::read_to_string(browser).unwrap();
-            assert_eq!(answer.contains("another sign-in"), state == "theirs");
+            let response = std::io::read_to_string(browser).unwrap();
+            assert_eq!(response.contains("another sign-in"), state == "theirs");
         }
         assert_eq!(waiting.join().unwrap(), "state=ours");
     }

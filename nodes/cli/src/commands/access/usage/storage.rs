@@ -15,8 +15,8 @@ pub(super) fn show(format: OutputFormat, client: &Client) -> Result<(), CliError
 fn describe(storage: &StorageView) -> String {
     let limit = match storage.max_bytes {
         None => ", and has no limit".to_owned(),
-        Some(most) if storage.bytes < most => format!(" of at most {}", size(most)),
-        Some(most) => format!(", and has reached its limit of {}", size(most)),
+        Some(limit) if storage.bytes < limit => format!(" of at most {}", size(limit)),
+        Some(limit) => format!(", and has reached its limit of {}", size(limit)),
     };
     let total = format!("workspace {} stores {}{limit}", storage.workspace, size(storage.bytes));
     if storage.largest.is_empty() {

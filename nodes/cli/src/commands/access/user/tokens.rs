@@ -1,6 +1,6 @@
 //! `tidegate user tokens` creates, lists and revokes named tokens.
 
-use super::{RoleArg, lifetime, print_token};
+use super::{RoleArg, parse_lifetime, print_token};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
@@ -35,7 +35,7 @@ pub(crate) struct NamedTokenCreateArgs {
     #[arg(long, value_enum)]
     role: Option<RoleArg>,
     /// How long the token is valid, such as `12h` or `never` [default: 90d]
-    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    #[arg(long, value_name = "TIME", value_parser = parse_lifetime)]
     expires: Option<UserTokenCreate>,
     #[command(flatten)]
     of: TokenUserArg,

@@ -8,9 +8,9 @@ use tidegate_client::{Client, ClientError};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 
 /// A longer value is cut off.
-const SHOWN_LETTERS: usize = 200;
+const SHOWN_CHARS: usize = 200;
 
-pub(super) fn stored_definition(client: &Client, endpoint: &str, name: &str) -> Result<Value, ClientError> {
+pub(super) fn fetch_definition(client: &Client, endpoint: &str, name: &str) -> Result<Value, ClientError> {
     Ok(client
         .asset(AssetKind::DEPLOYMENT, &format!("{endpoint}.{name}"), LATEST)?
         .definition
@@ -18,7 +18,7 @@ pub(super) fn stored_definition(client: &Client, endpoint: &str, name: &str) -> 
 }
 
 /// The keys of a stored definition, with the version that its model had then in place of an alias.
-pub(super) fn settings_of(definition: &Value) -> Value {
+pub(super) fn extract_settings(definition: &Value) -> Value {
     let mut keys = definition.clone();
     let pinned = keys.as_object_mut().and_then(|keys| keys.shift_remove("pinned")).unwrap_or_default();
     if let Some(model) = pinned["job"]["properties"][format!("{MODEL_PROPERTY}model")].as_str() {
@@ -31,7 +31,7 @@ pub(super) fn settings_of(definition: &Value) -> Value {
 /// Each setting by its dotted key, which `--set` takes.
 fn flat_settings(definition: &Value) -> BTreeMap<String, String> {
     let mut flat = BTreeMap::new();
-    let mut open = vec![(String::new(), settings_of(definition))];
+    let mut open = vec![(String::new(), extract_settings(definition))];
     while let Some((path, value)) = open.pop() {
         let key = path.trim_start_matches('.').to_owned();
         match value {
@@ -46,25 +46,29 @@ fn flat_settings(definition: &Value) -> BTreeMap<String, String> {
     flat
 }
 
-fn shown(key: &str, value: Option<&String>) -> String {
+fn format_value(key: &str, value: Option<&String>) -> String {
     match value {
         None => "(not set)".to_owned(),
         // A variable may hold a token, and this text may go to the log of a CI job.
         Some(_) if key.starts_with("environment_variables.") => "(hidden)".to_owned(),
         Some(text) if text.starts_with("tree:") || text.starts_with("blob:") => format!("{text:.17}"),
-        Some(text) if text.chars().count() > SHOWN_LETTERS => format!("{text:.SHOWN_LETTERS$}..."),
+        Some(text) if text.chars().count() > SHOWN_CHARS => format!("{text:.SHOWN_CHARS$}..."),
         Some(text) => text.clone(),
     }
 }
 
 /// Prints a line for each change, and returns whether there is any.
-pub(super) fn tell_changes(before: &Value, after: &Value) -> bool {
+pub(super) fn print_changes(before: &Value, after: &Value) -> bool {
     let old = flat_settings(before);
     let new = flat_settings(after);
     let changed: BTreeSet<&String> =
         old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).collect();
     for key in &changed {
-        note(format_args!("changed {key}: {} -> {}", shown(key, old.get(*key)), shown(key, new.get(*key))));
+        note(format_args!(
+            "changed {key}: {} -> {}",
+            format_value(key, old.get(*key)),
+            format_value(key, new.get(*key))
+        ));
     }
     let is_pinned_anew = before["pinned"]["job"] != after["pinned"]["job"];
     if changed.is_empty() && is_pinned_anew {

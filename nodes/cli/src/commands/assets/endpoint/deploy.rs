@@ -4,7 +4,7 @@ mod example;
 mod keys;
 mod model;
 
-use super::changes::{stored_definition, tell_changes};
+use super::changes::{fetch_definition, print_changes};
 use super::deployment::{gather, give_all_traffic, wait};
 use crate::commands::submit::require_environment;
 use crate::error::CliError;
@@ -49,13 +49,13 @@ pub(crate) struct DeployArgs {
     #[arg(long, value_name = "ENV")]
     environment: Option<String>,
     /// Number of replicas, or a range for autoscaling [default: 0-1]
-    #[arg(long, value_name = "N|MIN-MAX", value_parser = range, aliases = ["replicas", "instance-count"])]
+    #[arg(long, value_name = "N|MIN-MAX", value_parser = parse_range, aliases = ["replicas", "instance-count"])]
     instances: Option<(u32, u32)>,
     /// Number of requests that each instance handles at once [default: 64 for a command, otherwise 1]
     #[arg(long, value_name = "N")]
     concurrency: Option<u32>,
     /// Time limit for a response to begin, and for a pause in it [default: 10m for a command, otherwise 5s]
-    #[arg(long, value_name = "TIME", value_parser = crate::duration::duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::duration::parse_duration_arg)]
     timeout: Option<Duration>,
     /// Stop an instance after it has been idle for this long [default: 5m]
     #[arg(long, value_name = "TIME")]
@@ -92,16 +92,16 @@ pub(crate) struct DeployArgs {
     wait: bool,
 }
 
-fn range(text: &str) -> Result<(u32, u32), &'static str> {
+fn parse_range(text: &str) -> Result<(u32, u32), &'static str> {
     let (min, max) = text.split_once('-').unwrap_or((text, text));
     min.parse().ok().zip(max.parse().ok()).ok_or("give a number or a range, such as 2 or 0-4")
 }
 
 /// `None` if the server has no such thing.
-fn if_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match answer {
+fn if_found<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
         Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
-        answer => answer.map(Some),
+        result => result.map(Some),
     }
 }
 
@@ -111,8 +111,8 @@ impl DeployArgs {
         let name = self.name.clone().unwrap_or_else(|| model.endpoint_name());
         let known = if_found(client.endpoint(&name))?;
         let base = known.as_ref().and_then(|endpoint| self.base_in(endpoint));
-        let before = base.map(|base| stored_definition(client, &name, base)).transpose()?;
-        let command = self.command()?;
+        let before = base.map(|base| fetch_definition(client, &name, base)).transpose()?;
+        let command = self.build_command()?;
         let needs_model = command.as_ref().is_none_or(|line| line.contains("_MODEL_DIR"));
         let model = if self.name.is_none() && (before.is_some() || !needs_model) {
             let only_adjusts = command.is_none() && self.script.is_none() && self.has_settings()?;
@@ -120,7 +120,7 @@ impl DeployArgs {
         } else {
             Some(model.reference)
         };
-        let keys = self.keys(before.as_ref(), model, command)?;
+        let keys = self.build_keys(before.as_ref(), model, command)?;
         let here = Path::new("");
         let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
         if self.environment.is_some() {
@@ -128,7 +128,7 @@ impl DeployArgs {
         }
         spec.endpoint = Some(name.clone());
         spec.name = Some(self.deployment.clone());
-        let origins = self.origins()?;
+        let origins = self.parse_origins()?;
         let file = gather(spec, here)?;
         if known.is_none() {
             put_endpoint(client, &name, json!({"auth_mode": "key"}))?;
@@ -140,7 +140,7 @@ impl DeployArgs {
         let after = sent?.definition.unwrap_or_default();
         let mut can_roll_back = false;
         if let Some(before) = &before {
-            tell_changes(before, &after);
+            print_changes(before, &after);
             note("all other settings are kept; `--set KEY=null` restores a default");
             let has_failed = known
                 .iter()
@@ -157,7 +157,7 @@ impl DeployArgs {
         }
         let endpoint = give_all_traffic(client, &name, &self.deployment)?;
         if let Some(known) = &known {
-            self.tell_way_back(known, &endpoint, can_roll_back);
+            self.print_rollback_hint(known, &endpoint, can_roll_back);
         }
         let key =
             (endpoint.takes_keys && !self.no_key).then(|| client.create_endpoint_key(&name)).transpose()?;
@@ -192,7 +192,7 @@ impl DeployArgs {
     }
 
     /// The checked origins; `None` leaves the endpoint's list as it is.
-    fn origins(&self) -> Result<Option<Value>, CliError> {
+    fn parse_origins(&self) -> Result<Option<Value>, CliError> {
         if self.allow_origin.is_empty() {
             return Ok(None);
         }
@@ -203,7 +203,7 @@ impl DeployArgs {
         ))
     }
 
-    fn tell_way_back(&self, before: &EndpointStatus, after: &EndpointStatus, can_roll_back: bool) {
+    fn print_rollback_hint(&self, before: &EndpointStatus, after: &EndpointStatus, can_roll_back: bool) {
         let name = &after.name;
         if !before.traffic.is_empty() && before.traffic != after.traffic {
             let shares: Vec<_> = before.traffic.iter().map(|(to, share)| format!("{to}={share}")).collect();
@@ -231,7 +231,7 @@ fn allow_origins(client: &Client, name: &str, origins: Value) -> Result<(), Clie
     let mut after = before.clone();
     after["tidegate"]["allowed_origins"] = origins;
     put_endpoint(client, name, after.clone())?;
-    tell_changes(&before, &after);
+    print_changes(&before, &after);
     Ok(())
 }
 

@@ -94,7 +94,11 @@ impl KindCommands for DeploymentKind {
         Some(format!("`tidegate deployment wait {name}` waits until it serves"))
     }
 
-    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+    fn collect_findings(
+        &self,
+        path: &Path,
+        converted: Option<&Converted>,
+    ) -> Result<Vec<SpecError>, SpecError> {
         let spec = match converted {
             Some(converted) => DeploymentSpec::from_json(&converted.keys, None),
             None => DeploymentSpec::from_file(path),
@@ -229,8 +233,8 @@ pub(super) fn give_all_traffic(
 
 /// Tells what the instances do, until the deployment serves or has failed.
 pub(super) fn wait(client: &Client, endpoint: &str, name: &str) -> Result<EndpointStatus, CliError> {
-    let began = Instant::now();
-    let mut told = String::new();
+    let started_at = Instant::now();
+    let mut last_reported = String::new();
     let mut explained = Instant::now();
     loop {
         let status = client.endpoint(endpoint)?;
@@ -239,7 +243,7 @@ pub(super) fn wait(client: &Client, endpoint: &str, name: &str) -> Result<Endpoi
             status.deployments.iter().find(|deployment| deployment.name == name).ok_or_else(gone)?;
         let text = match deployment.state {
             DeploymentState::Ready | DeploymentState::Idle => return Ok(status),
-            DeploymentState::Failed => return Err(failed(client, deployment)),
+            DeploymentState::Failed => return Err(report_failure(client, deployment)),
             DeploymentState::Deleting => return Err(gone()),
             _ => deployment
                 .instances
@@ -252,7 +256,7 @@ pub(super) fn wait(client: &Client, endpoint: &str, name: &str) -> Result<Endpoi
                     )
                 }),
         };
-        let is_due = explained.elapsed() > Duration::from_secs(2).max(began.elapsed() / 2);
+        let is_due = explained.elapsed() > Duration::from_secs(2).max(started_at.elapsed() / 2);
         if is_due {
             explained = Instant::now();
             for warning in &deployment.warnings {
@@ -260,18 +264,20 @@ pub(super) fn wait(client: &Client, endpoint: &str, name: &str) -> Result<Endpoi
             }
         }
         if let Some(text) = text
-            .or_else(|| view::waiting(&status, is_due.then_some(deployment)?, client))
-            .filter(|text| *text != told)
+            .or_else(|| view::explain_wait(&status, is_due.then_some(deployment)?, client))
+            .filter(|text| *text != last_reported)
         {
             note(&text);
-            told = text;
+            last_reported = text;
         }
-        std::thread::sleep((began.elapsed() / 20).clamp(Duration::from_millis(50), Duration::from_secs(1)));
+        std::thread::sleep(
+            (started_at.elapsed() / 20).clamp(Duration::from_millis(50), Duration::from_secs(1)),
+        );
     }
 }
 
 /// Prints the end of the instance's errors, which has the traceback.
-fn failed(client: &Client, deployment: &DeploymentStatus) -> CliError {
+fn report_failure(client: &Client, deployment: &DeploymentStatus) -> CliError {
     if let Some(name) = deployment.failure.as_ref().and_then(|failure| failure.run.as_deref()) {
         let target = LogTarget {
             name,

@@ -1,6 +1,6 @@
 //! `tidegate endpoint rollback` goes back to the former version of a deployment.
 
-use super::changes::{stored_definition, tell_changes};
+use super::changes::{fetch_definition, print_changes};
 use super::deployment::wait;
 use super::{online, view};
 use crate::error::CliError;
@@ -34,9 +34,9 @@ impl RollbackArgs {
                 )));
             }
         };
-        let before = stored_definition(client, name, deployment)?;
+        let before = fetch_definition(client, name, deployment)?;
         client.roll_back_deployment(&format!("{name}.{deployment}"))?;
-        if !tell_changes(&before, &stored_definition(client, name, deployment)?) {
+        if !print_changes(&before, &fetch_definition(client, name, deployment)?) {
             note("nothing changes, because the last earlier version that worked is the same as this one");
         }
         format.print(&wait(client, name, deployment)?, |status| view::list(std::slice::from_ref(status)))

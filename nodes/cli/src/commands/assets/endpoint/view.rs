@@ -92,7 +92,7 @@ pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Cli
                 .collected_data
                 .as_ref()
                 .map(|data| format!("collects into `azureml:{data}@latest`"));
-            let notes = failure.into_iter().chain(waiting(endpoint, deployment, client)).chain(data);
+            let notes = failure.into_iter().chain(explain_wait(endpoint, deployment, client)).chain(data);
             parts.extend(notes.map(|text| format!("{}: {text}", deployment.name)));
         }
         parts.join("\n\n")
@@ -100,7 +100,7 @@ pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Cli
 }
 
 /// Why an instance has no node, and which instances hold room that it may need.
-pub(super) fn waiting(
+pub(super) fn explain_wait(
     endpoint: &EndpointStatus,
     deployment: &DeploymentStatus,
     client: &Client,

@@ -1,6 +1,6 @@
 //! `provider check --vm` rents one VM, and tests it with a run.
 
-use crate::commands::capacity::cost::{dollars, spent};
+use crate::commands::capacity::cost::{describe_spent_budget, dollars};
 use crate::error::CliError;
 use crate::output::note;
 use crate::table::span;
@@ -34,7 +34,9 @@ pub(super) fn check(client: &Client, provider: &str, wanted: &str) -> Result<Vec
     };
     let original = client.pools()?.items.into_iter().find(is_wanted);
     // The copy of the pool would begin its month anew.
-    if let Some(spent) = original.as_ref().and_then(|pool| spent(&pool.rental.as_ref()?.spending)) {
+    if let Some(spent) =
+        original.as_ref().and_then(|pool| describe_spent_budget(&pool.rental.as_ref()?.spending))
+    {
         return Ok(vec![finding("VM", "failed", format!("none was rented: pool {wanted} {spent}"))]);
     }
     let name = format!("check-{provider}-{:04x}", std::process::id() & 0xffff);
@@ -89,11 +91,11 @@ fn try_pool(client: &Client, pool: &PoolView, with_package: bool) -> Result<Vec<
         passed.push(finding("GPUs", "ok", format!("the run saw {0} of {0}", pool.gpus)));
     }
     job["command"] = script.join("\n").into();
-    let began = Instant::now();
+    let started = Instant::now();
     if let Some(failure) = run_on(client, &pool.name, job)? {
         return Ok(vec![finding("VM", "failed", failure)]);
     }
-    let took = span(began.elapsed().as_secs_f64());
+    let took = span(started.elapsed().as_secs_f64());
     passed.insert(0, finding("VM", "ok", format!("it joined and ran a command within {took}")));
     Ok(passed)
 }

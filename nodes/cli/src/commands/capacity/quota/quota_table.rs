@@ -39,8 +39,9 @@ pub(super) fn quota_table(quotas: &[QuotaView]) -> String {
 
 /// The nominal quota, with the limits for lending and borrowing if they are set.
 fn nominal(allowance: &QuotaAllowance) -> String {
-    let lends = allowance.lending_limit.filter(|_| allowance.nominal > 0).map(|most| format!("lends {most}"));
-    let borrows = allowance.borrowing_limit.map(|most| format!("borrows {most}"));
+    let lends =
+        allowance.lending_limit.filter(|_| allowance.nominal > 0).map(|limit| format!("lends {limit}"));
+    let borrows = allowance.borrowing_limit.map(|limit| format!("borrows {limit}"));
     let notes: Vec<String> = lends.into_iter().chain(borrows).collect();
     match notes.as_slice() {
         [] => allowance.nominal.to_string(),

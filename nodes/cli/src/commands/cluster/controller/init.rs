@@ -9,7 +9,7 @@ use std::fs::DirBuilder;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
-use tidegate_controller::{BundleFile, found};
+use tidegate_controller::{BundleFile, create_cluster};
 
 #[derive(Debug, Args)]
 pub(crate) struct ControllerInitArgs {
@@ -35,7 +35,7 @@ impl ControllerInitArgs {
     pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
         self.check()?;
         let texts: Vec<String> = self.addresses.iter().map(SocketAddr::to_string).collect();
-        let bundles = found(&self.cluster, &texts).map_err(anyhow::Error::from)?;
+        let bundles = create_cluster(&self.cluster, &texts).map_err(anyhow::Error::from)?;
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)

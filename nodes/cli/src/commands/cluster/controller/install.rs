@@ -10,7 +10,7 @@ use serde::Serialize;
 use std::net::{IpAddr, SocketAddr};
 use tidegate_api::{Joins, TokenCreate};
 use tidegate_client::{Client, Context, Contexts};
-use tidegate_controller::found;
+use tidegate_controller::create_cluster;
 use tidegate_server::{default_pool, token};
 
 const TOKEN_SECONDS: u64 = 3600;
@@ -50,9 +50,9 @@ impl ControllerInstallArgs {
             "Without a unit, `tidegate up --http 0.0.0.0:8770` starts a server that other machines can join",
         )?;
         if service.member()?.is_none() {
-            self.found(&service)?;
+            self.found_cluster(&service)?;
         }
-        let installed = service.installed()?;
+        let installed = service.load_installed()?;
         installed.check_same(self.listen, self.http)?;
         if self.cluster.as_ref().is_some_and(|name| *name != installed.member.cluster) {
             return Err(CliError::Usage(format!(
@@ -61,7 +61,7 @@ impl ControllerInstallArgs {
             )));
         }
         let client = service.start(&installed)?;
-        let lines = self.lines(&client, &installed)?;
+        let lines = self.build_join_lines(&client, &installed)?;
         format.print(&lines, |PastedLines { login, worker, controller, download }| {
             format!(
                 "\nTo use the cluster from another machine, with all rights:\n  {login}\n\n\
@@ -73,7 +73,7 @@ impl ControllerInstallArgs {
         })
     }
 
-    fn found(&self, service: &ControllerService) -> Result<(), CliError> {
+    fn found_cluster(&self, service: &ControllerService) -> Result<(), CliError> {
         let listen = match self.listen {
             Some(listen) if listen.port() == 0 || listen.ip().is_unspecified() => {
                 let text = "give the IP address and port at which other machines can connect";
@@ -84,13 +84,17 @@ impl ControllerInstallArgs {
         };
         let http = self.http.unwrap_or_else(|| public_http(listen));
         service.check_free(listen, http)?;
-        let bundles = found(self.cluster.as_deref().unwrap_or("tidegate"), &[listen.to_string()]);
+        let bundles = create_cluster(self.cluster.as_deref().unwrap_or("tidegate"), &[listen.to_string()]);
         let bundle =
             bundles.map_err(anyhow::Error::from)?.pop().ok_or_else(|| anyhow!("no bundle was made"))?;
         Ok(service.write(&bundle, &token::make(), listen, http)?)
     }
 
-    fn lines(&self, client: &Client, installed: &InstalledController) -> Result<PastedLines, CliError> {
+    fn build_join_lines(
+        &self,
+        client: &Client,
+        installed: &InstalledController,
+    ) -> Result<PastedLines, CliError> {
         let create = |joins, pool, uses| {
             let wanted = TokenCreate {
                 joins,

@@ -1,6 +1,6 @@
 //! `tidegate controller join` installs the bundle that a token gets.
 
-use super::members::{number, warn_of_two};
+use super::members::{parse_controller_id, warn_of_two};
 use super::service::{
     CONFIG, ControllerService, DATA, POLL, PORT, check_ports, create_folder, public_http, write_folder,
 };
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{ControllerRole, JoinTokenText};
 use tidegate_client::{Client, ServerTrust, Servers};
 use tidegate_controller::{JoinBundle, Membership, membership};
-use tidegate_machine::ask_to_join;
+use tidegate_machine::send_join_request;
 use tidegate_server::DEFAULT_HTTP;
 use tidegate_worker::own_address;
 
@@ -38,7 +38,7 @@ pub(crate) struct ControllerJoinArgs {
     #[arg(long)]
     install: bool,
     /// Controller to replace; with `--install`, its files on this machine are moved aside [default: the one that the token names]
-    #[arg(long, value_name = "ID", value_parser = number)]
+    #[arg(long, value_name = "ID", value_parser = parse_controller_id)]
     replaces: Option<u64>,
 }
 
@@ -60,16 +60,16 @@ impl ControllerJoinArgs {
     fn join(&self, data: &Path) -> Result<JoinedController, CliError> {
         // The directory is checked first, because joining uses up the token.
         if let Some(known) = membership(data).map_err(anyhow::Error::from)? {
-            return Err(taken(data, &known, "use another directory"));
+            return Err(taken_error(data, &known, "use another directory"));
         }
         create_folder(data)?;
         let token = join_token::read(&self.join_token)?;
-        let (bundle, clients_token) = ask(&token)?;
+        let (bundle, clients_token) = request_join(&token)?;
         let listen = self.listen.map_or_else(|| listen_address(&bundle), Ok)?;
         let config = write_folder(data, &bundle, &clients_token, listen, self.http.unwrap_or(DEFAULT_HTTP))?;
         if let Some(old) = self.replaces {
             // The controller has joined, so the command does not fail any more.
-            match cluster_client(&token, &clients_token).and_then(|cluster| is_leaving(&cluster, old)) {
+            match build_cluster_client(&token, &clients_token).and_then(|cluster| is_leaving(&cluster, old)) {
                 Ok(true) => note(format_args!("c{old} is removed once c{} votes", bundle.id)),
                 Ok(false) => note(format_args!(
                     "warning: the token does not replace c{old}; run `tidegate controller remove {old}`"
@@ -110,10 +110,10 @@ impl ControllerJoinArgs {
         if known.is_none_or(|known| Some(known.id) == self.replaces) {
             self.install_folder(&service, &token)?;
         }
-        let installed = service.installed()?;
+        let installed = service.load_installed()?;
         let member = &installed.member;
         installed.check_same(self.listen, self.http)?;
-        let cluster = cluster_client(&token, &installed.token)?;
+        let cluster = build_cluster_client(&token, &installed.token)?;
         let is_listed = || {
             Ok::<_, CliError>(
                 cluster.controllers()?.items.iter().any(|controller| controller.id == member.id),
@@ -124,7 +124,7 @@ impl ControllerJoinArgs {
                 "that is no member of the token's cluster. To give it up, run `systemctl stop tidegate-controller`, move {DATA} \
                  away, and repeat the command"
             );
-            return Err(taken(data, member, &advice));
+            return Err(taken_error(data, member, &advice));
         }
         let client = service.start(&installed)?;
         if let Some(old) = self.replaces {
@@ -142,16 +142,16 @@ impl ControllerJoinArgs {
             ))
         })?;
         let http = self.http.unwrap_or_else(|| public_http(listen));
-        let has_former = self.replaces.is_some() && !service.is_empty()?;
-        if has_former {
-            service.stop_former(token.authority)?;
+        let has_previous = self.replaces.is_some() && !service.is_empty()?;
+        if has_previous {
+            service.stop_previous(token.authority)?;
             check_ports(listen, http)?;
         } else {
             service.check_free(listen, http)?;
         }
         // The former files stay in place unless the cluster works without them.
-        let (bundle, clients_token) = ask(token)?;
-        let set_aside = if has_former { service.set_aside() } else { Ok(()) };
+        let (bundle, clients_token) = request_join(token)?;
+        let set_aside = if has_previous { service.set_aside() } else { Ok(()) };
         let written = set_aside.and_then(|()| service.write(&bundle, &clients_token, listen, http));
         Ok(written.with_context(|| {
             format!(
@@ -162,7 +162,7 @@ impl ControllerJoinArgs {
     }
 }
 
-fn cluster_client(token: &JoinTokenText, clients_token: &str) -> Result<Client, CliError> {
+fn build_cluster_client(token: &JoinTokenText, clients_token: &str) -> Result<Client, CliError> {
     let cluster = Client::of(Servers::new(token.servers.clone())?, Some(clients_token.to_owned()));
     Ok(cluster.trusting(ServerTrust::Fingerprint(token.authority))?.notifying(note))
 }
@@ -173,7 +173,7 @@ fn is_leaving(cluster: &Client, id: u64) -> Result<bool, CliError> {
     Ok(all.iter().all(|known| known.id != id || known.role == ControllerRole::Leaving))
 }
 
-fn taken(data: &Path, known: &Membership, advice: &str) -> CliError {
+fn taken_error(data: &Path, known: &Membership, advice: &str) -> CliError {
     let Membership { id, cluster, .. } = known;
     CliError::Usage(format!(
         "{} already belongs to controller c{id} of cluster {cluster}; {advice}",
@@ -182,26 +182,26 @@ fn taken(data: &Path, known: &Membership, advice: &str) -> CliError {
 }
 
 /// Uses the token. Returns the new controller's bundle, and the clients' token.
-fn ask(token: &JoinTokenText) -> Result<(JoinBundle, String), CliError> {
-    let joined = ask_to_join(token, None, note)?.controller;
+fn request_join(token: &JoinTokenText) -> Result<(JoinBundle, String), CliError> {
+    let joined = send_join_request(token, None, note)?.controller;
     let joined = joined.ok_or_else(|| anyhow!("the controllers have sent no join bundle"))?;
     Ok((serde_json::from_value(joined.bundle).context("the join bundle is not valid")?, joined.clients_token))
 }
 
 /// Removes controller `old`. While it works, it stays until `new` has caught up.
 fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
-    let mut told = false;
+    let mut notified = false;
     loop {
         let all = client.controllers()?.items;
-        let Some(former) = all.iter().find(|controller| controller.id == old) else {
+        let Some(previous) = all.iter().find(|controller| controller.id == old) else {
             note(format_args!("c{old} is no longer a member of the cluster"));
             return Ok(());
         };
         let is_joining =
             all.iter().any(|controller| controller.id == new && controller.role == ControllerRole::Joining);
-        if former.heard != Some(true) || !is_joining {
+        if previous.heard != Some(true) || !is_joining {
             // The token may have begun the removal, which could end before this request.
-            if former.role != ControllerRole::Leaving {
+            if previous.role != ControllerRole::Leaving {
                 client.remove_controller(old)?;
             }
             note(format_args!(
@@ -209,8 +209,8 @@ fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
             ));
             return Ok(());
         }
-        if !told {
-            told = true;
+        if !notified {
+            notified = true;
             note(format_args!(
                 "c{old} is removed once c{new} has all data; after Ctrl-C, repeat this command"
             ));

@@ -21,7 +21,7 @@ pub(crate) struct ControllerAddArgs {
     #[arg(long)]
     learner: bool,
     /// Replace this controller; its data directory must never be used again
-    #[arg(long, value_name = "ID", value_parser = number)]
+    #[arg(long, value_name = "ID", value_parser = parse_controller_id)]
     replaces: Option<u64>,
     /// File to write the join bundle to; it must not exist
     #[arg(long, value_name = "FILE")]
@@ -31,14 +31,14 @@ pub(crate) struct ControllerAddArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ControllerRemoveArgs {
     /// Number of the controller, as in `tidegate controller list`
-    #[arg(value_parser = number)]
+    #[arg(value_parser = parse_controller_id)]
     id: u64,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ControllerLeadArgs {
     /// Number of the controller, as in `tidegate controller list`
-    #[arg(value_parser = number)]
+    #[arg(value_parser = parse_controller_id)]
     id: u64,
 }
 
@@ -104,7 +104,7 @@ struct NewLeader {
 impl ControllerRemoveArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut others = client.controllers()?.items;
-        if let Some(old) = left_without_successor(&others, self.id) {
+        if let Some(old) = find_stranded(&others, self.id) {
             note(format_args!(
                 "warning: c{old}, which c{} was to replace, will be removed too, unless it first gets another successor",
                 self.id
@@ -129,7 +129,7 @@ impl ControllerRemoveArgs {
 }
 
 /// The leaving controller that waits for this one alone.
-fn left_without_successor(all: &[ControllerView], id: u64) -> Option<u64> {
+fn find_stranded(all: &[ControllerView], id: u64) -> Option<u64> {
     let stays = |controller: &&ControllerView| controller.role != ControllerRole::Leaving;
     let old = all.iter().filter(stays).find(|controller| controller.id == id)?.replaces?;
     let successors = all.iter().filter(stays).filter(|controller| controller.replaces == Some(old));
@@ -188,7 +188,7 @@ fn remarks(controllers: &[ControllerView]) -> Vec<String> {
     lines
 }
 
-fn missing(controller: &ControllerView) -> String {
+fn format_missing(controller: &ControllerView) -> String {
     match controller.missing.as_ref().map(|missing| (missing.files, missing.history)) {
         None => "-".to_owned(),
         Some((0, false)) => "nothing".to_owned(),
@@ -216,12 +216,12 @@ fn row(controller: &ControllerView) -> [String; 7] {
         controller.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
         or_dash(&controller.address),
         or_dash(&controller.http),
-        missing(controller),
+        format_missing(controller),
     ]
 }
 
 /// Parses a controller's number, with or without the `c` that lists show.
-pub(crate) fn number(text: &str) -> Result<u64, InvalidArgument> {
+pub(crate) fn parse_controller_id(text: &str) -> Result<u64, InvalidArgument> {
     let digits = text.strip_prefix('c').unwrap_or(text);
     digits.parse().map_err(|_| InvalidArgument::Expected("a controller's number, such as 2 or c2"))
 }
@@ -233,8 +233,12 @@ mod tests {
 
     #[test]
     fn controller_numbers_are_parsed() {
-        assert_eq!([number("3"), number("c12")], [Ok(3), Ok(12)]);
-        assert!(number("c").is_err() && number("-1").is_err() && number("first").is_err());
+        assert_eq!([parse_controller_id("3"), parse_controller_id("c12")], [Ok(3), Ok(12)]);
+        assert!(
+            parse_controller_id("c").is_err()
+                && parse_controller_id("-1").is_err()
+                && parse_controller_id("first").is_err()
+        );
     }
 
     #[test]

@@ -47,7 +47,7 @@ fn wait_for_connected(client: &Client) -> Result<String, CliError> {
         })?;
         let is_over = since.elapsed() >= CONNECTED_TIMEOUT;
         if is_over || !renewal.missing.iter().any(|member| member.connected) {
-            return Ok(missing(&renewal));
+            return Ok(format_missing(&renewal));
         }
         thread::sleep(POLL);
     }
@@ -64,7 +64,7 @@ fn page(authority: &AuthorityView) -> String {
 pub(crate) fn describe(renewal: &RenewalView) -> String {
     let missing = match renewal.missing_count {
         0 => "all members have new certificates".to_owned(),
-        _ => format!("without new certificates: {}", missing(renewal)),
+        _ => format!("without new certificates: {}", format_missing(renewal)),
     };
     let until = match renewal.ends_in_s {
         0 => "until no member is missing".to_owned(),
@@ -73,7 +73,7 @@ pub(crate) fn describe(renewal: &RenewalView) -> String {
     format!("trusted {until}, or until `tidegate controller renew-authority --now`; {missing}")
 }
 
-fn missing(renewal: &RenewalView) -> String {
+fn format_missing(renewal: &RenewalView) -> String {
     let name = |member: &MemberView| {
         let away = if member.connected { "" } else { ", away" };
         match &member.machine {

@@ -31,7 +31,8 @@ impl ControllerRunArgs {
     pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
         log_to_stderr();
         let file = ControllerFile::load(&self.config)?;
-        let program = program::program().context("cannot find the `tidegate` program to start agents")?;
+        let program =
+            program::current_program().context("cannot find the `tidegate` program to start agents")?;
         let join = match self.join {
             Some(folder) if folder.is_dir() => bundle_in(&folder, &file.data)?,
             bundle => bundle,

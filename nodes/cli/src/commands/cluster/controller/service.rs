@@ -60,7 +60,7 @@ impl ControllerService {
         })
     }
 
-    pub(super) fn installed(&self) -> anyhow::Result<InstalledController> {
+    pub(super) fn load_installed(&self) -> anyhow::Result<InstalledController> {
         let member = self.member()?.ok_or_else(|| {
             anyhow!("no controller is installed in {DATA}; run `tidegate controller install`")
         })?;
@@ -74,7 +74,7 @@ impl ControllerService {
     }
 
     pub(super) fn is_empty(&self) -> anyhow::Result<bool> {
-        self.as_user(|data| Ok(entries(data)?.is_empty()))
+        self.as_user(|data| Ok(list_entries(data)?.is_empty()))
     }
 
     /// Refuses what would keep a new controller from starting.
@@ -98,17 +98,17 @@ impl ControllerService {
     }
 
     /// Stops the unit of a controller that is to be replaced, unless it works or belongs to another cluster.
-    pub(super) fn stop_former(&self, authority: [u8; 32]) -> Result<(), CliError> {
+    pub(super) fn stop_previous(&self, authority: [u8; 32]) -> Result<(), CliError> {
         // A controller whose files cannot be read is broken, so it is stopped without these checks.
-        if let Ok(former) = self.installed() {
-            let Membership { id, cluster, .. } = &former.member;
-            if former.fingerprint.0 != authority {
+        if let Ok(previous) = self.load_installed() {
+            let Membership { id, cluster, .. } = &previous.member;
+            if previous.fingerprint.0 != authority {
                 let text = format!(
                     "--replaces: c{id} of {cluster} in {DATA} has another authority than the token; move the directory away first"
                 );
                 return Err(CliError::Usage(text));
             }
-            if former.client()?.without_retries().vitals().is_ok() {
+            if previous.build_client()?.without_retries().vitals().is_ok() {
                 let text = format!(
                     "--replaces: c{id} runs here; if it is to go, run `systemctl stop {}` first",
                     UNIT.name
@@ -126,7 +126,7 @@ impl ControllerService {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         self.as_user(|data| {
             // Inside, since the folder may be a disk of its own.
-            let files = entries(data)?;
+            let files = list_entries(data)?;
             let aside = data.join(format!("{REPLACED}{now}"));
             fs::create_dir(&aside).with_context(|| format!("cannot create {}", aside.display()))?;
             for name in files {
@@ -145,9 +145,9 @@ impl ControllerService {
     pub(super) fn start(&self, installed: &InstalledController) -> Result<Client, CliError> {
         UNIT.enable()?;
         let InstalledController { member, file, .. } = installed;
-        let client = installed.client()?;
+        let client = installed.build_client()?;
         let once = client.clone().without_retries();
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
             let why = match once.controllers() {
                 Ok(all)
@@ -158,7 +158,7 @@ impl ControllerService {
                 Ok(_) => "the cluster does not list its address".to_owned(),
                 Err(error) => error.with_advice(ConnectAdvice::None).to_string(),
             };
-            if began.elapsed() > START_TIMEOUT {
+            if started_at.elapsed() > START_TIMEOUT {
                 return Err(CliError::Unreachable(format!(
                     "c{} is installed, but not ready after {} s: {why}. `journalctl -u {}` says why; controllers must reach each \
                      other by UDP. Then repeat this command",
@@ -181,7 +181,7 @@ impl ControllerService {
 const REPLACED: &str = "replaced-";
 
 /// The names in a data folder, without those that are no part of a controller.
-fn entries(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
+fn list_entries(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !data.exists() {
         return Ok(Vec::new());
     }
@@ -236,7 +236,7 @@ pub(super) fn create_folder(data: &Path) -> anyhow::Result<()> {
 }
 
 impl InstalledController {
-    fn client(&self) -> Result<Client, CliError> {
+    fn build_client(&self) -> Result<Client, CliError> {
         let servers = Servers::parse(&local_url(self.file.http, self.file.http_tls))?;
         Ok(Client::of(servers, Some(self.token.clone()))
             .trusting(ServerTrust::Fingerprint(self.fingerprint.0))?)

@@ -1,6 +1,6 @@
 //! Finds what is wrong in the answers of the controllers, each with its remedy.
 
-use crate::commands::capacity::cost::spent;
+use crate::commands::capacity::cost::describe_spent_budget;
 use crate::table::{count, size, span};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ const SAME_RELEASE: &str = "install the same release on all controllers, and res
 /// At most this many machines with the same trouble are named.
 const NAMED: usize = 5;
 
-pub(super) enum ControllerAnswer {
+pub(super) enum ControllerResponse {
     Given(Box<VitalsView>),
     /// The controller's number, and the reason.
     Missing(u64, String),
@@ -72,42 +72,42 @@ struct Examination<'a> {
     /// The median of the controllers' clocks, so that the one wrong clock is named even if it is the leader's.
     clock: i64,
     has_leader: bool,
-    answers: Vec<&'a VitalsView>,
+    responses: Vec<&'a VitalsView>,
     /// The answer of the leader, or else the most recent one.
     cluster: &'a VitalsView,
     findings: Vec<DoctorFinding>,
 }
 
-pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
-    let mut answers = Vec::new();
+pub(super) fn check(all: &[ControllerResponse]) -> DoctorReport {
+    let mut responses = Vec::new();
     let mut missing = BTreeMap::new();
     let mut older = Vec::new();
-    for answer in all {
-        match answer {
-            ControllerAnswer::Given(vitals) => answers.push(&**vitals),
-            ControllerAnswer::Missing(id, why) => {
+    for response in all {
+        match response {
+            ControllerResponse::Given(vitals) => responses.push(&**vitals),
+            ControllerResponse::Missing(id, why) => {
                 missing.insert(*id, why.as_str());
             }
-            ControllerAnswer::Older(id) => older.push(*id),
+            ControllerResponse::Older(id) => older.push(*id),
         }
     }
-    answers.compact_sort_by_key(|vitals| vitals.controller);
-    let Some(cluster) = answers
+    responses.compact_sort_by_key(|vitals| vitals.controller);
+    let Some(cluster) = responses
         .iter()
         .copied()
         .max_by_key(|vitals| (vitals.leader == Some(vitals.controller), vitals.applied))
     else {
         return DoctorReport::default();
     };
-    let mut clocks: Vec<i64> = answers.iter().map(|vitals| vitals.clock).collect();
+    let mut clocks: Vec<i64> = responses.iter().map(|vitals| vitals.clock).collect();
     clocks.sort_unstable();
     // Of two that differ, nothing tells which is right.
     let clock = if clocks.len() < 3 { cluster.clock } else { clocks[clocks.len() / 2] };
-    let has_leader = answers.iter().any(|vitals| vitals.leader.is_some());
-    let mut examination = Examination { clock, has_leader, answers, cluster, findings: Vec::new() };
-    examination.majority();
-    examination.links(&missing);
-    examination.controllers();
+    let has_leader = responses.iter().any(|vitals| vitals.leader.is_some());
+    let mut examination = Examination { clock, has_leader, responses, cluster, findings: Vec::new() };
+    examination.check_majority();
+    examination.check_links(&missing);
+    examination.check_controllers();
     for id in older {
         examination.add(
             "versions",
@@ -116,10 +116,10 @@ pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
             SAME_RELEASE,
         );
     }
-    examination.nodes();
-    examination.capacity();
-    examination.configuration();
-    examination.findings.extend(examination.answers.iter().copied().flat_map(super::reconcilers::findings));
+    examination.check_nodes();
+    examination.check_capacity();
+    examination.check_configuration();
+    examination.findings.extend(examination.responses.iter().copied().flat_map(super::reconcilers::findings));
     examination.findings.compact_sort_by_key(|finding| finding.result);
     let rest =
         CHECKS.into_iter().filter(|check| examination.findings.iter().all(|finding| finding.check != *check));
@@ -139,7 +139,7 @@ impl Examination<'_> {
         self.findings.push(DoctorFinding { check, result, text: text.into(), remedy: remedy.into() });
     }
 
-    fn configuration(&mut self) {
+    fn check_configuration(&mut self) {
         for difference in &self.cluster.config_differences {
             self.add("config", Warning, &difference.text, &difference.remedy);
         }
@@ -153,7 +153,7 @@ impl Examination<'_> {
         }
     }
 
-    fn majority(&mut self) {
+    fn check_majority(&mut self) {
         let cluster = self.cluster;
         let voters: Vec<u64> = cluster
             .controllers
@@ -199,12 +199,12 @@ impl Examination<'_> {
         }
     }
 
-    fn links(&mut self, missing: &BTreeMap<u64, &str>) {
+    fn check_links(&mut self, missing: &BTreeMap<u64, &str>) {
         for other in
             self.cluster.controllers.iter().filter(|controller| controller.role != ControllerRole::Leaving)
         {
             let id = other.id;
-            let others = || self.answers.iter().filter(|vitals| vitals.controller != other.id);
+            let others = || self.responses.iter().filter(|vitals| vitals.controller != other.id);
             let is_linked = others().any(|vitals| vitals.peers.contains(&id));
             let cut: Vec<String> = others()
                 .filter(|vitals| !vitals.peers.contains(&id) && vitals.controller < id)
@@ -248,9 +248,9 @@ impl Examination<'_> {
         }
     }
 
-    fn controllers(&mut self) {
+    fn check_controllers(&mut self) {
         let cluster = self.cluster;
-        for vitals in self.answers.clone() {
+        for vitals in self.responses.clone() {
             let name = format!("c{}", vitals.controller);
             if vitals.version != cluster.version {
                 let text = format!(
@@ -263,7 +263,7 @@ impl Examination<'_> {
                 let text = format!("the clock of {name} is {off} the other controllers");
                 // Machines refuse runs from a leader with another time.
                 match self
-                    .answers
+                    .responses
                     .iter()
                     .find(|other| offset(other.clock - self.clock).is_none())
                     .filter(|_| vitals.leader == Some(vitals.controller))
@@ -278,8 +278,8 @@ impl Examination<'_> {
                     None => self.add("clocks", Warning, text, SET_CLOCK),
                 }
             }
-            self.certificates(vitals, &name);
-            self.damaged_files(vitals, &name);
+            self.check_certificates(vitals, &name);
+            self.check_damaged_files(vitals, &name);
             if let Some(free) = shortage(vitals.disk) {
                 let remedy =
                     "free space there, or shorten `[retention]`; `tidegate run delete` removes ended runs";
@@ -296,7 +296,7 @@ impl Examination<'_> {
         }
     }
 
-    fn damaged_files(&mut self, vitals: &VitalsView, name: &str) {
+    fn check_damaged_files(&mut self, vitals: &VitalsView, name: &str) {
         let Some(damaged @ 1..) = vitals.damaged_files else { return };
         let files = count(damaged, "damaged file");
         let digests = vitals.damaged_digests.join(", ");
@@ -307,7 +307,7 @@ impl Examination<'_> {
         self.add("disks", Warning, text, remedy);
     }
 
-    fn certificates(&mut self, vitals: &VitalsView, name: &str) {
+    fn check_certificates(&mut self, vitals: &VitalsView, name: &str) {
         if let Some(problem) = &vitals.https_problem {
             let text =
                 format!("{name} cannot use its `http.certificate`, and serves the former one: {problem}");
@@ -357,7 +357,7 @@ impl Examination<'_> {
         }
     }
 
-    fn nodes(&mut self) {
+    fn check_nodes(&mut self) {
         let cluster = self.cluster;
         let of_machine = "there: `tidegate worker status` and the agent's log, then restart it. If it is lost: `tidegate node revoke NODE`";
         for (is_machine, remedy) in
@@ -378,7 +378,7 @@ impl Examination<'_> {
                 let version = node
                     .version
                     .as_ref()
-                    .filter(|version| !version.split([' ', '/']).any(|word| word == release))?;
+                    .filter(|version| !version.split([' ', '/']).any(|token| token == release))?;
                 Some((
                     Warning,
                     format!("the agent runs {version}, and c{} runs {release}", cluster.controller),
@@ -410,8 +410,8 @@ impl Examination<'_> {
         });
     }
 
-    fn capacity(&mut self) {
-        self.providers();
+    fn check_capacity(&mut self) {
+        self.check_providers();
         if self.cluster.standby {
             let mend = "`tidegate backup restore --take-over`";
             return self.add("pools", Warning, "the cluster was restored, so no run starts", mend);
@@ -419,10 +419,10 @@ impl Examination<'_> {
         if self.cluster.draining {
             self.add("pools", Warning, "the cluster is drained, so no run starts", "`tidegate resume`");
         }
-        self.cluster.pools.iter().for_each(|pool| self.pool(pool));
+        self.cluster.pools.iter().for_each(|pool| self.check_pool(pool));
     }
 
-    fn providers(&mut self) {
+    fn check_providers(&mut self) {
         for provider in &self.cluster.providers {
             let name = &provider.name;
             if let Some(problem) = &provider.problem {
@@ -433,7 +433,7 @@ impl Examination<'_> {
                     format!("`tidegate provider check {name}`"),
                 );
             }
-            if let Some(spent) = spent(&provider.spending) {
+            if let Some(spent) = describe_spent_budget(&provider.spending) {
                 self.add(
                     "providers",
                     Failed,
@@ -444,7 +444,7 @@ impl Examination<'_> {
         }
     }
 
-    fn pool(&mut self, pool: &PoolView) {
+    fn check_pool(&mut self, pool: &PoolView) {
         let (option, of) = match pool.workspace.as_str() {
             "default" => Default::default(),
             other => (format!(" --workspace {other}"), format!(" of workspace {other}")),
@@ -475,7 +475,7 @@ impl Examination<'_> {
                 format!("{subject} is drained, and has {}", count(pool.open_runs as usize, "open run"));
             self.add("pools", Warning, text, format!("`tidegate pool resume {name}`"));
         }
-        if let Some(spent) = pool.rental.as_ref().and_then(|rental| spent(&rental.spending)) {
+        if let Some(spent) = pool.rental.as_ref().and_then(|rental| describe_spent_budget(&rental.spending)) {
             self.add(
                 "pools",
                 Failed,
@@ -522,7 +522,7 @@ mod tests {
     use serde_json::{Value, json};
 
     /// What is found once `change` has broken something in the answers of three controllers.
-    fn found(change: impl FnOnce(&mut [Value; 3])) -> String {
+    fn examine_with(change: impl FnOnce(&mut [Value; 3])) -> String {
         let controllers = [1, 2, 3].map(|id| {
             json!({"id": id, "address": format!("h{id}:8771"), "http": format!("https://h{id}:8770"), "role": "voter", "leader": id == 1, "supports": 3})
         });
@@ -543,41 +543,45 @@ mod tests {
             own
         });
         change(&mut all);
-        let answer = |(id, own): (u64, Value)| match own {
-            Value::Null => ControllerAnswer::Missing(id, "no answer".into()),
-            Value::String(_) => ControllerAnswer::Older(id),
-            own => ControllerAnswer::Given(serde_json::from_value(own).unwrap()),
+        let response = |(id, own): (u64, Value)| match own {
+            Value::Null => ControllerResponse::Missing(id, "no answer".into()),
+            Value::String(_) => ControllerResponse::Older(id),
+            own => ControllerResponse::Given(serde_json::from_value(own).unwrap()),
         };
-        super::super::text(&check(&(1..).zip(all).map(answer).collect::<Vec<_>>()))
+        super::super::text(&check(&(1..).zip(all).map(response).collect::<Vec<_>>()))
     }
 
     #[test]
     fn each_fault_is_named_with_its_remedy() {
         let all = [
-            found(|_| ()),
-            found(|all| all[1]["https_problem"] = json!("h.pem with h.key: KeyMismatch")),
-            found(|all| all[2] = Value::Null),
-            found(|all| (all[0]["peers"], all[2]["peers"]) = (json!([2]), json!([2]))),
-            found(|all| {
+            examine_with(|_| ()),
+            examine_with(|all| all[1]["https_problem"] = json!("h.pem with h.key: KeyMismatch")),
+            examine_with(|all| all[2] = Value::Null),
+            examine_with(|all| (all[0]["peers"], all[2]["peers"]) = (json!([2]), json!([2]))),
+            examine_with(|all| {
                 (all[0]["leader"], all[0]["peers"], all[1], all[2]) =
                     (Value::Null, json!([]), Value::Null, Value::Null)
             }),
-            found(|all| all[0]["controllers"][2]["role"] = json!("learner")),
-            found(|all| (all[0]["clock"], all[0]["nodes"][1]["clock_offset"]) = (json!(90), json!(-600))),
-            found(|all| (all[1]["version"], all[0]["nodes"][0]["version"]) = (json!("0.9"), json!("0.8"))),
-            found(|all| {
+            examine_with(|all| all[0]["controllers"][2]["role"] = json!("learner")),
+            examine_with(|all| {
+                (all[0]["clock"], all[0]["nodes"][1]["clock_offset"]) = (json!(90), json!(-600))
+            }),
+            examine_with(|all| {
+                (all[1]["version"], all[0]["nodes"][0]["version"]) = (json!("0.9"), json!("0.8"))
+            }),
+            examine_with(|all| {
                 (all[1]["https_certificate_expires"], all[0]["nodes"][0]["certificate_expires"]) =
                     (json!(-1), json!(7200))
             }),
-            found(|all| {
+            examine_with(|all| {
                 all[0]["nodes"][2]["disk"] = json!({"free_bytes": 4u64 << 30, "total_bytes": 100u64 << 30})
             }),
-            found(|all| {
+            examine_with(|all| {
                 (0..7).for_each(|at| all[0]["nodes"][at]["unlimited"] = json!("no limit is enforced (none)"))
             }),
         ];
         insta::assert_snapshot!(all.join("\n"));
-        let older = found(|all| all[2] = json!("older"));
+        let older = examine_with(|all| all[2] = json!("older"));
         assert!(older.contains("versions      c3 runs an older") && !older.contains("http_url"), "{older}");
     }
 }

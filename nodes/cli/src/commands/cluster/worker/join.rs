@@ -11,7 +11,7 @@ use clap::Args;
 use std::collections::BTreeMap;
 use std::process::Command;
 use tidegate_machine::{self as machine, JoinOptions, MachineFolder, SystemdUnit};
-use tidegate_os::program::program;
+use tidegate_os::program::current_program;
 
 #[derive(Debug, Args)]
 pub(crate) struct WorkerJoinArgs {
@@ -47,7 +47,7 @@ impl WorkerJoinArgs {
         if self.install {
             return self.join_and_install();
         }
-        let folder = self.data.folder()?;
+        let folder = self.data.open_folder()?;
         let token = join_token::read(&self.join_token)?;
         let labels: BTreeMap<String, String> = self.label.into_iter().collect();
         let member = machine::join(
@@ -74,7 +74,7 @@ impl WorkerJoinArgs {
         if folder.is_running()? {
             note("its agents are running already");
         } else if !self.installing {
-            note(format_args!("start its agents:\n{}", machine::how_to_start(&folder)));
+            note(format_args!("start its agents:\n{}", machine::format_start_help(&folder)));
         }
         format.print(&member, |_| String::new())
     }
@@ -87,9 +87,9 @@ impl WorkerJoinArgs {
             return Err(CliError::Usage(text.to_owned()));
         }
         unit.prepare("Without a unit: leave out --install, and then start `tidegate worker run`")?;
-        let words = std::env::args_os().skip(1);
-        let words = words.map(|word| if word == "--install" { "--installing".into() } else { word });
-        let joined = program().and_then(|program| Command::new(program).args(words).status());
+        let args = std::env::args_os().skip(1);
+        let args = args.map(|arg| if arg == "--install" { "--installing".into() } else { arg });
+        let joined = current_program().and_then(|program| Command::new(program).args(args).status());
         let joined = joined.context("cannot start `tidegate worker join`")?;
         if !joined.success() {
             return Err(CliError::Command(joined.code().and_then(|code| code.try_into().ok()).unwrap_or(2)));

@@ -1,6 +1,6 @@
 //! The options of `tidegate worker join` that say what the machine offers, and how it is checked.
 
-use crate::duration::duration;
+use crate::duration::parse_duration_arg;
 use clap::Args;
 use std::num::NonZeroU32;
 use tidegate_machine::NodeOptions;
@@ -19,7 +19,7 @@ pub(super) struct NodeOptionArgs {
     #[arg(long, value_name = "COMMAND", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     health_check: Option<String>,
     /// Time limit for the health check, after which it counts as failed [default: 60s]
-    #[arg(long, value_name = "TIME", value_parser = time_limit, requires = "health_check")]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_limit, requires = "health_check")]
     health_check_timeout: Option<NonZeroU32>,
 }
 
@@ -34,7 +34,7 @@ impl From<NodeOptionArgs> for NodeOptions {
     }
 }
 
-fn time_limit(text: &str) -> Result<NonZeroU32, &'static str> {
-    let seconds = u32::try_from(duration(text)?.as_secs()).ok();
+fn parse_time_limit(text: &str) -> Result<NonZeroU32, &'static str> {
+    let seconds = u32::try_from(parse_duration_arg(text)?.as_secs()).ok();
     seconds.and_then(NonZeroU32::new).ok_or("give a time of 1s or more, such as 90s or 5m")
 }

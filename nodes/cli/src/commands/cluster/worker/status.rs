@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
-use tidegate_keeper::frozen_runs;
+use tidegate_keeper::read_frozen_runs;
 use tidegate_machine::MachineFolder;
 
 #[derive(Debug, Serialize)]
@@ -34,7 +34,7 @@ struct MachineStatus<'a> {
 }
 
 pub(super) fn run(format: OutputFormat, folder: &MachineFolder) -> Result<(), CliError> {
-    let member = folder.joined()?;
+    let member = folder.require_membership()?;
     let left = folder.certificates_end(&member).map(|end| match end.duration_since(SystemTime::now()) {
         Ok(left) => left.as_secs().cast_signed(),
         Err(expired) => -expired.duration().as_secs().cast_signed(),
@@ -42,7 +42,7 @@ pub(super) fn run(format: OutputFormat, folder: &MachineFolder) -> Result<(), Cl
     let mut frozen = Vec::new();
     for node in &member.nodes {
         frozen.extend(
-            frozen_runs(&folder.node(*node))
+            read_frozen_runs(&folder.node(*node))
                 .with_context(|| format!("cannot read which runs of n{node} are frozen"))?,
         );
     }
@@ -53,7 +53,7 @@ pub(super) fn run(format: OutputFormat, folder: &MachineFolder) -> Result<(), Cl
         pool: &member.pool,
         nodes: member.nodes.iter().map(|node| format!("n{node}")).collect(),
         running: folder.is_running()?,
-        unreachable: folder.why_unreachable(&member).unwrap_or_else(|error| Some(format!("{error:#}"))),
+        unreachable: folder.diagnose_unreachable(&member).unwrap_or_else(|error| Some(format!("{error:#}"))),
         frozen_runs: frozen.len(),
         frozen_for_s: frozen.iter().map(Duration::as_secs).max(),
         certificates_end_in_s: left,

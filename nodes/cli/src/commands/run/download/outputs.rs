@@ -28,7 +28,7 @@ pub(super) struct DownloadOutput {
 
 impl DownloadOutput {
     /// The artifacts and logged models of a tracked run, to be written below `folder`.
-    pub(super) fn logged(
+    pub(super) fn list_logged(
         client: &Client,
         run: &TrackedRun,
         folder: &Path,
@@ -55,7 +55,7 @@ pub(super) enum OutputSelection<'a> {
 impl OutputSelection<'_> {
     /// The selected outputs of one element and its checkpoint, to be written below `folder`. Adds the names of all its
     /// outputs to `names`.
-    pub(super) fn of_element(
+    pub(super) fn select_for_element(
         self,
         list: OutputList,
         element: Option<u32>,
@@ -118,7 +118,7 @@ impl ResumableSource for OutputContents<'_> {
 }
 
 /// Downloads the list of files in an output.
-pub(super) fn files_of(client: &Client, found: &DownloadOutput) -> Result<OutputFiles, CliError> {
+pub(super) fn fetch_files(client: &Client, found: &DownloadOutput) -> Result<OutputFiles, CliError> {
     let output = &found.output;
     let of_output = || format!("output {}", output.name);
     let bytes = list_blob(client, &of_output(), output.tree.parse().map_err(anyhow::Error::from)?)?;
@@ -126,12 +126,12 @@ pub(super) fn files_of(client: &Client, found: &DownloadOutput) -> Result<Output
     if !found.is_checkpoint {
         return Ok(OutputFiles { tree, ..OutputFiles::default() });
     }
-    let description = CheckpointRecord::description(&tree).with_context(of_output)?;
+    let description = CheckpointRecord::find_description(&tree).with_context(of_output)?;
     let description = description.map(|digest| list_blob(client, &of_output(), digest)).transpose()?;
     let record =
         CheckpointRecord::decode(&tree, description.as_deref(), OTHER_RUN).with_context(of_output)?;
     let save = record.saves.into_iter().next().unwrap_or_default();
-    let (tree, times) = save.directory().with_context(of_output)?;
+    let (tree, times) = save.directory_tree().with_context(of_output)?;
     Ok(OutputFiles {
         tree,
         times: Some(times),

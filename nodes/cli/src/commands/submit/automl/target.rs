@@ -16,14 +16,14 @@ const HEAD_BYTES: u64 = 4 << 20;
 /// The header may stand below a title, within so many rows.
 const HEADER_ROWS: usize = 50;
 /// Whole numbers with more values than this are amounts.
-const MOST_CLASSES: usize = 20;
+const MAX_CLASSES: usize = 20;
 const MISSING: [&str; 10] = ["", "?", "-", "–", "—", "na", "n/a", "nan", "null", "none"];
 /// The characters of Windows-1252 from 0x80 on, where it differs from Unicode.
 const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
 /// The first values of a column, if the data is a delimited file here. Refuses what each trial would refuse: a column
 /// that it lacks, also among those that `others` options name, and a file without rows.
-pub(super) fn values(
+pub(super) fn read_values(
     file: &Path,
     target: &str,
     others: &[(&str, &[String])],
@@ -39,7 +39,7 @@ pub(super) fn values(
     read.with_context(|| format!("cannot read {}", file.display()))?;
     let text = decode(&head);
     // UTF-32, or no text at all.
-    if text.chars().take(8).any(|letter| letter == '\0') {
+    if text.chars().take(8).any(|c| c == '\0') {
         return Ok(None);
     }
     let refuse = |what: &str| CliError::Usage(format!("{} {what}", file.display()));
@@ -86,13 +86,13 @@ fn decode(bytes: &[u8]) -> String {
 
 /// The rows from the header on. That is the widest row that names the target, or else the first with several cells.
 fn table(text: &str, target: &str) -> Vec<StringRecord> {
-    let rows = |delimiter: u8, most: usize| {
+    let rows = |delimiter: u8, limit: usize| {
         // The parser sees a quote only at the very start of a cell.
-        let mark = char::from(delimiter);
-        let text = text.replace(&format!("{mark} \""), &format!("{mark}\""));
+        let separator = char::from(delimiter);
+        let text = text.replace(&format!("{separator} \""), &format!("{separator}\""));
         let mut options = csv::ReaderBuilder::new();
         options.delimiter(delimiter).has_headers(false).flexible(true).trim(csv::Trim::All);
-        Vec::from_iter(options.from_reader(text.as_bytes()).into_records().flatten().take(most))
+        Vec::from_iter(options.from_reader(text.as_bytes()).into_records().flatten().take(limit))
     };
     let mut headers = Vec::new();
     for delimiter in *b",|\t;" {
@@ -117,11 +117,11 @@ pub(super) fn task(values: &[String]) -> (&'static str, String) {
     let is_whole =
         |text: &&str| text.replace(',', ".").parse::<f64>().is_ok_and(|number| number.fract() == 0.0);
     let different = values.iter().collect::<BTreeSet<_>>().len();
-    let are_few = different <= MOST_CLASSES.min(values.len() / 4);
-    let words = values.iter().filter(|text| !is_number(text) && !is_amount(text)).count();
+    let are_few = different <= MAX_CLASSES.min(values.len() / 4);
+    let text_count = values.iter().filter(|text| !is_number(text) && !is_amount(text)).count();
     if are_few && values.iter().all(is_whole) {
         ("classification", format!("only {different} whole numbers"))
-    } else if values.iter().all(is_number) || !are_few && words <= (values.len() / 20).max(1) {
+    } else if values.iter().all(is_number) || !are_few && text_count <= (values.len() / 20).max(1) {
         ("regression", "amounts".to_owned())
     } else {
         ("classification", "text".to_owned())
@@ -133,12 +133,10 @@ fn is_amount(text: &str) -> bool {
     let text =
         ["USD", "EUR", "GBP", "CHF", "R$"].iter().find_map(|name| text.strip_prefix(name)).unwrap_or(text);
     let figure = text
-        .trim_start_matches(|letter: char| !letter.is_alphanumeric())
-        .trim_end_matches(|letter: char| !letter.is_ascii_digit());
+        .trim_start_matches(|c: char| !c.is_alphanumeric())
+        .trim_end_matches(|c: char| !c.is_ascii_digit());
     !figure.is_empty()
-        && figure
-            .chars()
-            .all(|letter| letter.is_ascii_digit() || letter.is_whitespace() || ".,'’".contains(letter))
+        && figure.chars().all(|c| c.is_ascii_digit() || c.is_whitespace() || ".,'’".contains(c))
 }
 
 #[cfg(test)]

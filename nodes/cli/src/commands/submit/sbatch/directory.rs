@@ -57,9 +57,9 @@ fn declares(pool: &PoolView, directory: &Path) -> bool {
 pub(super) fn make_expected(script: &str, directory: &Path) -> Result<(), CliError> {
     for name in ["outputs", "logs"] {
         let names_it = |line: &str| {
-            let mut words = line.split([' ', '\t', '>', '=', '"', '\'']);
+            let mut tokens = line.split([' ', '\t', '>', '=', '"', '\'']);
             !line.starts_with('#')
-                && words.any(|word| word.trim_start_matches("./").starts_with(&format!("{name}/")))
+                && tokens.any(|token| token.trim_start_matches("./").starts_with(&format!("{name}/")))
         };
         let makes_it = script.lines().any(|line| line.contains("mkdir") && line.contains(name));
         let path = directory.join(name);

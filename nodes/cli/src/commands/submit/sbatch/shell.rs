@@ -17,7 +17,7 @@ const OF_ONE_JOB: &str = "SLURM AZUREML_ AZURE_ML_ AZ_BATCH MLFLOW_RUN_ID MASTER
 
 /// Returns the address for the job, which is empty in a dry run. `None` if the server cannot store variables.
 pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<Option<String>, CliError> {
-    let variables = passed_variables(client.token());
+    let variables = collect_variables(client.token());
     if is_dry_run {
         return Ok(Some(String::new()));
     }
@@ -33,7 +33,7 @@ pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<Option<String>,
     Ok(address)
 }
 
-fn passed_variables(token: Option<&str>) -> BTreeMap<String, String> {
+fn collect_variables(token: Option<&str>) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     for (name, value) in std::env::vars_os() {
         match name.to_str().zip(value.to_str()) {

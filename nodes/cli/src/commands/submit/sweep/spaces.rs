@@ -18,13 +18,13 @@ pub(super) struct TypedSpace {
 
 impl TypedSpace {
     /// Also returns the words with an expression in place of each parameter.
-    pub(super) fn find(words: &[String]) -> Result<(TypedSpace, Vec<String>), CliError> {
+    pub(super) fn find(args: &[String]) -> Result<(TypedSpace, Vec<String>), CliError> {
         let mut space = TypedSpace::default();
         let mut before = String::new();
-        let mut new_words = Vec::new();
-        for word in words {
+        let mut new_args = Vec::new();
+        for arg in args {
             let mut new = String::new();
-            let mut rest = word.as_str();
+            let mut rest = arg.as_str();
             while let Some(end) = rest.find('}') {
                 // `${NAME}` and `${{inputs.x}}` are for the shell and for the run.
                 let start =
@@ -36,10 +36,10 @@ impl TypedSpace {
                 }
                 rest = &rest[end + 1..];
             }
-            new_words.push(new + rest);
-            before.clone_from(word);
+            new_args.push(new + rest);
+            before.clone_from(arg);
         }
-        Ok((space, new_words))
+        Ok((space, new_args))
     }
 
     /// The number of points, if it is finite.
@@ -60,14 +60,14 @@ impl TypedSpace {
             _ => (None, inner),
         };
         let tight = written.replace(", ", ",");
-        if tight.contains(|letter: char| letter.is_whitespace() || "\"'$;".contains(letter)) {
+        if tight.contains(|c: char| c.is_whitespace() || "\"'$;".contains(c)) {
             return Ok(None);
         }
         let choices = choices(&tight);
         let (distribution, size, meaning) = if tight.contains(',') && tight.starts_with("log:") {
             return Err(refuse("a range has two dots between its bounds: {log:1e-5..1e-1}"));
         } else if choices.len() > 1 {
-            let values: Vec<Value> = choices.iter().copied().map(value_of).collect();
+            let values: Vec<Value> = choices.iter().copied().map(parse_value).collect();
             let count = values.len() as u64;
             (
                 json!({"type": "choice", "values": values}),
@@ -75,7 +75,7 @@ impl TypedSpace {
                 format!("one of {}", choices.join(", ")),
             )
         } else if tight.contains("..") || tight.starts_with("log:") {
-            range(&tight).map_err(refuse)?
+            parse_range(&tight).map_err(refuse)?
         } else {
             if name.is_some() || tight.contains(',') {
                 self.meanings.push(format!("{{{inner}}} stays as it is: a parameter has several values"));
@@ -89,7 +89,7 @@ impl TypedSpace {
                 )));
             }
             Some(name) => name.to_owned(),
-            None => self.unused(option_before(before)),
+            None => self.find_unused_name(option_before(before)),
         };
         self.meanings.push(format!("{name}: {meaning}"));
         self.sizes.push(size);
@@ -97,7 +97,7 @@ impl TypedSpace {
         Ok(Some(name))
     }
 
-    fn unused(&self, option: Option<String>) -> String {
+    fn find_unused_name(&self, option: Option<String>) -> String {
         let base = option.unwrap_or_else(|| "x".to_owned());
         let numbered = (2..=self.parameters.len() + 2).map(|number| format!("{base}{number}"));
         std::iter::once(base.clone())
@@ -110,41 +110,42 @@ impl TypedSpace {
 /// Splits at the commas that are outside of brackets, so that `[64,32],[128]` has two values.
 fn choices(text: &str) -> Vec<&str> {
     let mut depth = 0u32;
-    let divides = |letter: char| {
-        match letter {
+    let divides = |c: char| {
+        match c {
             '[' | '(' => depth += 1,
             ']' | ')' => depth = depth.saturating_sub(1),
             _ => {}
         }
-        letter == ',' && depth == 0
+        c == ',' && depth == 0
     };
     let choices = text.split(divides).collect();
     // A bracket that is never closed is an ordinary character.
     if depth == 0 { choices } else { text.split(',').collect() }
 }
 
-fn is_in_name(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || letter == '_'
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
 }
 
 /// `batch_size` after `--batch-size`, and `model_lr` after `model.lr=`.
 fn option_before(text: &str) -> Option<String> {
-    let word = text.split_whitespace().next_back()?;
-    let option =
-        word.strip_suffix('=').or_else(|| (word.starts_with('-') && !word.contains('=')).then_some(word))?;
+    let token = text.split_whitespace().next_back()?;
+    let option = token
+        .strip_suffix('=')
+        .or_else(|| (token.starts_with('-') && !token.contains('=')).then_some(token))?;
     let name = option.trim_start_matches(['-', '+']).replace(['-', '.'], "_");
     (name.starts_with(|first: char| first.is_ascii_alphabetic()) && name.chars().all(is_in_name))
         .then_some(name)
 }
 
 /// A number only if the command would get it as it was typed: `007` and `1.10` stay text.
-fn value_of(text: &str) -> Value {
+fn parse_value(text: &str) -> Value {
     let number =
         serde_json::from_str::<serde_json::Number>(text).ok().filter(|number| number.to_string() == text);
     number.map_or_else(|| json!(text), Value::Number)
 }
 
-fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
+fn parse_range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
     let (is_log, bounds) = written.strip_prefix("log:").map_or((false, written), |bounds| (true, bounds));
     let texts: Vec<&str> = bounds.split("..").collect();
     if texts.iter().any(|text| text.is_empty() || text.parse::<f64>().is_ok_and(|number| !number.is_finite()))

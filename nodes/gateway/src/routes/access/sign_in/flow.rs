@@ -73,7 +73,7 @@ impl PendingSignIn {
 }
 
 /// The authorization code in the query with which a browser has returned.
-pub(super) fn code_in(query: &str, flow: &CodeFlow, issuer: &str) -> ApiResult<String> {
+pub(super) fn extract_code(query: &str, flow: &CodeFlow, issuer: &str) -> ApiResult<String> {
     let response = Query::<AuthorizationResponse>::from_query(query).ok().map(Query::into_inner);
     let response = response
         .filter(|response| {

@@ -1,7 +1,7 @@
 //! Lists, reads and writes the files of datastores and data assets.
 
-use crate::app::{App, blocking};
-use crate::body_stream::{blob_body, body_of};
+use crate::app::{App, run_blocking};
+use crate::body_stream::{body_of, stream_blob};
 use crate::caller::Caller;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, internal, too_large};
@@ -110,9 +110,9 @@ pub(crate) async fn list(
     Ok(HttpResponse::Ok().json(listing))
 }
 
-struct PieceSender(mpsc::Sender<Bytes>);
+struct ChunkSender(mpsc::Sender<Bytes>);
 
-impl Write for PieceSender {
+impl Write for ChunkSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.blocking_send(Bytes::copy_from_slice(bytes)).map_err(|_| io::ErrorKind::BrokenPipe)?;
         Ok(bytes.len())
@@ -128,7 +128,7 @@ impl Write for PieceSender {
     (status = 200, description = "The file's content", content((crate::routes::parameters::Bytes = "application/octet-stream"))),
 ))]
 #[get("/api/v1/data-files/content")]
-pub(crate) async fn content(
+pub(crate) async fn get_content(
     app: web::Data<App>,
     caller: Caller,
     at: web::Query<DataPathQuery>,
@@ -138,14 +138,14 @@ pub(crate) async fn content(
         FoundFiles::Stored(tree, is_file) => {
             let digest =
                 tree.files().next().filter(|_| is_file).ok_or_else(|| bad_request("this is a directory"))?.1;
-            let opened = blob_body(&app, digest, 0).await?;
+            let opened = stream_blob(&app, digest, 0).await?;
             let (length, body) = opened.ok_or_else(|| internal(format!("blob {digest} is not stored")))?;
             return Ok(HttpResponse::Ok().content_type(BINARY).no_chunking(length).streaming(body));
         }
         FoundFiles::Remote(path) => *path,
     };
-    let (pieces, mut arriving) = mpsc::channel(4);
-    let read = move |remote: &Remote| remote.read(&mut PieceSender(pieces));
+    let (chunks, mut arriving) = mpsc::channel(4);
+    let read = move |remote: &Remote| remote.read(&mut ChunkSender(chunks));
     let reading = source::start(&app, &caller, &scope.name(), path, read).await?;
     let end = async move {
         reading.await.map_err(internal)?.map_err(|error| ApiError::from(source::problem(&error)))
@@ -171,14 +171,14 @@ pub(crate) async fn copy(
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<DataCopy>,
 ) -> ApiResult {
-    let DataCopy { from, is_file: said_file, mut to } = wanted.into_inner().0;
+    let DataCopy { from, is_file: declared_file, mut to } = wanted.into_inner().0;
     let workspace = scope.name();
     let found = find(&app, &caller, &workspace, &DataPathQuery { path: from, below: None }).await;
     let FoundFiles::Stored(tree, is_file) = found.map_err(|problem| problem.at("from"))? else {
         return Err(bad_request("files go from one datastore to another by a run, or by a local directory")
             .at("from"));
     };
-    let is_file = is_file || said_file;
+    let is_file = is_file || declared_file;
     let file = match (tree.entries(), is_file) {
         ([TreeEntry { path, kind: TreeKind::File { .. } }], true) => Some(path.clone()),
         (_, true) => return Err(bad_request("the directory must have one file").at("is_file")),
@@ -192,7 +192,7 @@ pub(crate) async fn copy(
     }
     let files = tree.files().count() as u64;
     let bytes = tree.total_bytes();
-    let warnings = match app.admission.data_places(&workspace).await?.place(&to, !is_file)? {
+    let warnings = match app.admission.load_data_places(&workspace).await?.place(&to, !is_file)? {
         DataPlace::Own(path) => {
             let add = |_: &mut _, whole: FolderTree| whole.with_part(&path, &tree, is_file).map_err(conflict);
             app.admission.change_own_files(&workspace, caller.requester(), add).await?;
@@ -224,7 +224,7 @@ async fn upload(
         return Err(internal(format!("blob {digest} is not stored")));
     }
     let store = app.controller.blobs().local().clone();
-    let folder = blocking(move || {
+    let folder = run_blocking(move || {
         let folder = tempfile::tempdir().map_err(internal)?;
         materialize(&tree, folder.path(), &store, FileMode::Copy).map(|()| folder).map_err(internal)
     });

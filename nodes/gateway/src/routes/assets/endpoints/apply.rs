@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tidegate_admission::{
     AdmissionError, AdmissionFault, AdmittedCommand, CheckedDefinition, CommandRequest, Submissions,
-    SubmitPurpose, references_of_any,
+    SubmitPurpose, collect_references,
 };
 use tidegate_api::AssetPut;
 use tidegate_reconcile::assets::models::LabelChanges;
@@ -80,7 +80,7 @@ impl KindHandler for DeploymentKind {
 
     fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
         DeploymentSpec::from_json(definition, None).map_err(wrong)?;
-        CheckedDefinition::new(definition, references_of_any(&definition["pinned"]["job"], "definition")?)
+        CheckedDefinition::new(definition, collect_references(&definition["pinned"]["job"], "definition")?)
     }
 
     fn prepare<'a>(
@@ -107,8 +107,8 @@ impl KindHandler for DeploymentKind {
             let table = call.app.serving.refresh(&call.app.controller).await?;
             let Some(deployment) = table.deployments.get(call.asset) else { return Ok(()) };
             let stored = &deployment.stored;
-            let former = stored.former().map(|former| former.version.as_str());
-            delete_earlier(call.app, call.asset, &stored.asset, former).await
+            let previous = stored.previous().map(|previous| previous.version.as_str());
+            delete_earlier(call.app, call.asset, &stored.asset, previous).await
         })
     }
 
@@ -161,11 +161,11 @@ async fn complete_endpoint(
         // Controllers of machine version 3 look for the owner here.
         keys.insert("owner".to_owned(), known.map_or(caller.user(), |endpoint| &endpoint.owner).into());
     }
-    traffic_labels(&spec, &table, known, true)
+    build_traffic_labels(&spec, &table, known, true)
 }
 
 /// The labels to set. A file may name deployments that come later.
-pub(super) fn traffic_labels(
+pub(super) fn build_traffic_labels(
     wanted: &EndpointSpec,
     table: &RoutingTable,
     known: Option<&StoredEndpoint>,
@@ -216,7 +216,7 @@ async fn complete_deployment(
 ) -> ApiResult<(AssetKey, LabelChanges)> {
     let (of, name) = split(&asset.name)?;
     let spec = DeploymentSpec::from_json(keys, None).map_err(|error| bad_spec("definition.", &[error]))?;
-    let (table, endpoint) = owned(app, caller, &asset.workspace, of).await?;
+    let (table, endpoint) = load_owned(app, caller, &asset.workspace, of).await?;
     require_upgraded(app, keys, "/tidegate/spread").await?;
     let known = table.deployments.get(asset).map(|routed| &routed.stored);
     if known.is_some_and(|stored| stored.is_deleted()) {
@@ -242,8 +242,9 @@ async fn complete_deployment(
         ApiResult::Ok(*pinned)
     };
     let job = admit.await.map_err(|mut problem: ApiError| {
-        let renamed =
-            |key: String| format!("definition.{}", DeploymentSpec::key_of(key.trim_start_matches("job.")));
+        let renamed = |key: String| {
+            format!("definition.{}", DeploymentSpec::map_job_key(key.trim_start_matches("job.")))
+        };
         problem.0.key = problem.0.key.take().map(renamed);
         problem
     })?;
@@ -267,7 +268,7 @@ async fn complete_deployment(
 }
 
 /// An endpoint that the caller may change, in a table that is up to date.
-pub(crate) async fn owned(
+pub(crate) async fn load_owned(
     app: &App,
     caller: &Caller,
     workspace: &str,

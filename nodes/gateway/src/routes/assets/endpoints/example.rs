@@ -1,6 +1,6 @@
 //! Suggests a request with which to try a deployment.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
@@ -33,14 +33,14 @@ pub(crate) async fn show(
     // A custom scoring script or server defines its own request format.
     let body = match model {
         Some(model) if serving.spec.script.is_none() && serving.spec.command.is_none() => {
-            of_model(&app, model).await?
+            load_from_model(&app, model).await?
         }
         _ => None,
     };
     Ok(HttpResponse::Ok().json(ExampleRequest { body }))
 }
 
-async fn of_model(app: &App, model: Digest) -> ApiResult<Option<String>> {
+async fn load_from_model(app: &App, model: Digest) -> ApiResult<Option<String>> {
     let (tree, _memory) = outputs::tree(app, model).await?;
     let mut texts = BTreeMap::new();
     for name in EXAMPLE_FILES {
@@ -50,7 +50,8 @@ async fn of_model(app: &App, model: Digest) -> ApiResult<Option<String>> {
             texts.insert(name.to_owned(), String::from_utf8_lossy(&bytes).into_owned());
         }
     }
-    let example = blocking(move || ApiResult::Ok(example_request(&|name| texts.get(name).cloned()))).await?;
+    let example =
+        run_blocking(move || ApiResult::Ok(example_request(&|name| texts.get(name).cloned()))).await?;
     Ok(example.map(|request| request.to_string()))
 }
 

@@ -1,6 +1,6 @@
 //! Takes a deployment back to its former version.
 
-use super::apply::{conflict, label, owned, split};
+use super::apply::{conflict, label, load_owned, split};
 use super::status;
 use crate::app::App;
 use crate::caller::Caller;
@@ -11,7 +11,7 @@ use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{post, web};
 use serde_json::{Value, json};
 use tidegate_api::{EndpointStatus, MODEL_PROPERTY};
-use tidegate_reconcile::assets::{added, command, owners};
+use tidegate_reconcile::assets::{command, owners, to_added_version};
 use tidegate_reconcile::schedules::stored::user_created;
 use tidegate_reconcile::serving::stored::{CLEARED, StoredDeployment};
 use tidegate_scheduler::Refusal;
@@ -32,7 +32,7 @@ pub(crate) async fn roll_back(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let (of, name) = split(&name)?;
-    let (table, endpoint) = owned(&app, &caller, &scope.name(), of).await?;
+    let (table, endpoint) = load_owned(&app, &caller, &scope.name(), of).await?;
     let asset = endpoint.deployment_key(name);
     let found = table.deployments.get(&asset).filter(|found| !found.stored.is_deleted());
     let stored = &found.ok_or_else(|| Refusal::unknown_asset(&asset, None))?.stored;
@@ -40,27 +40,32 @@ pub(crate) async fn roll_back(
     let outcome = match app.earlier_outcome(key).await? {
         Some(outcome) => outcome,
         None => {
-            let put = put_former(&app, &caller, name, stored)?;
-            app.ask(&caller, key, command(asset.clone(), put)).await?
+            let put = restore_previous(&app, &caller, name, stored)?;
+            app.execute(&caller, key, command(asset.clone(), put)).await?
         }
     };
-    let (version, _) = added(outcome)?;
+    let (version, _) = to_added_version(outcome)?;
     owners::sign(&app, &caller, &asset, &version).await?;
     if stored.ledger.failure.is_some() {
         let cleared = label(CLEARED, Some(stored.ledger.failed_at.to_string()));
-        app.ask(&caller, key.part(1), command(asset.clone(), cleared)).await?;
+        app.execute(&caller, key.part(1), command(asset.clone(), cleared)).await?;
     }
     DeploymentKind.after_put(AssetCall { app: &app, caller: &caller, asset: &asset }, key).await?;
-    status::answer(&app, &scope, of).await
+    status::respond_with_status(&app, &scope, of).await
 }
 
 /// The change that makes the former version the newest one.
-fn put_former(app: &App, caller: &Caller, name: &str, stored: &StoredDeployment) -> ApiResult<AssetChange> {
-    let former = stored.former().and_then(|former| stored.asset.version(&former.version));
-    let former = former
+fn restore_previous(
+    app: &App,
+    caller: &Caller,
+    name: &str,
+    stored: &StoredDeployment,
+) -> ApiResult<AssetChange> {
+    let previous = stored.previous().and_then(|previous| stored.asset.version(&previous.version));
+    let previous = previous
         .ok_or_else(|| conflict(format!("deployment {name} has no earlier version that has worked")))?;
     // As with any other change, the instances belong to the user who makes it.
-    let mut keys: Value = serde_json::from_slice(&former.definition).map_err(internal)?;
+    let mut keys: Value = serde_json::from_slice(&previous.definition).map_err(internal)?;
     keys["pinned"]["owner"] = caller.user().into();
     keys["pinned"]["owner_created"] = json!(user_created(&app.controller, caller.user()));
     // With `@latest`, the next change of a setting would bring back the model that is rolled back here.
@@ -70,5 +75,5 @@ fn put_former(app: &App, caller: &Caller, name: &str, stored: &StoredDeployment)
         keys["model"] = format!("azureml:{model}").into();
     }
     let definition = serde_json::to_vec(&keys).map_err(internal)?;
-    Ok(AssetChange::Put { version: None, definition, blobs: former.blobs.clone() })
+    Ok(AssetChange::Put { version: None, definition, blobs: previous.blobs.clone() })
 }

@@ -45,7 +45,7 @@ pub(crate) async fn show(
     let minutes = end.saturating_sub(length)..end;
     let millis = |time: Duration| time.as_secs_f64() * 1000.0;
     let mut values: BTreeMap<String, Vec<Option<f64>>> = BTreeMap::new();
-    for deployment in table.deployments_of(&endpoint.stored) {
+    for deployment in table.endpoint_deployments(&endpoint.stored) {
         for counts in deployment.meter.by_minute(minutes.clone()) {
             for (series, value) in [
                 ("requests", Some(f64::from(counts.requests))),

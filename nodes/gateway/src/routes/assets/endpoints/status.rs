@@ -52,10 +52,10 @@ pub(crate) async fn show(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    answer(&app, &scope, &name).await
+    respond_with_status(&app, &scope, &name).await
 }
 
-pub(super) async fn answer(app: &App, scope: &WorkspaceQuery, name: &str) -> ApiResult {
+pub(super) async fn respond_with_status(app: &App, scope: &WorkspaceQuery, name: &str) -> ApiResult {
     let table = app.serving.refresh(&app.controller).await?;
     let key = AssetKey::new(&scope.name(), AssetKind::ENDPOINT, name);
     if let Some(why) = table.unreadable.get(&key) {
@@ -76,8 +76,8 @@ fn endpoint(app: &App, table: &RoutingTable, stored: &StoredEndpoint) -> Endpoin
         keys: stored.key_ids().map(str::to_owned).collect(),
         traffic: stored.traffic.clone(),
         mirror_traffic: stored.mirror.clone(),
-        deployments: table.deployments_of(stored).map(|routed| deployment(app, routed)).collect(),
-        warnings: table.unreadable_deployments_of(stored),
+        deployments: table.endpoint_deployments(stored).map(|routed| deployment(app, routed)).collect(),
+        warnings: table.describe_unreadable(stored),
     }
 }
 

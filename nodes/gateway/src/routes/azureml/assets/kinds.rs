@@ -3,7 +3,7 @@
 use super::{FOLDER, stage};
 use crate::problem::ApiResult;
 use crate::routes::arm::{ArmCall, escape};
-use crate::routes::azureml::blob::view::stored;
+use crate::routes::azureml::blob::view::resolve_stored;
 use crate::routes::azureml::{named, text};
 use actix_web::http::Method;
 use futures_util::future::LocalBoxFuture;
@@ -127,7 +127,7 @@ impl ArmCollection for ModelKind {
 async fn pin_model(call: &ArmCall, keys: &mut Value) -> ApiResult<Option<String>> {
     let path = keys["path"].as_str().unwrap_or_default().to_owned();
     if path.starts_with("azureml://datastores/") {
-        let (tree, is_file) = stored(call, &path).await?;
+        let (tree, is_file) = resolve_stored(call, &path).await?;
         keys["path"] = tree.into();
         keys["is_file"] = is_file.into();
     } else if path.starts_with("tree:")

@@ -1,8 +1,8 @@
 //! Uploads. The SDK sends a folder file by file, and a large file block by block. Each is stored at once; this controller
 //! remembers their names until the SDK confirms the folder, which then appears whole by one change.
 
-use super::{account_path, blob_name, signature, view};
-use crate::app::blocking;
+use super::{account_path, blob_name, create_signature, view};
+use crate::app::run_blocking;
 use crate::body_stream::store_body;
 use crate::guard::SESSION_LIFETIME;
 use crate::problem::{ApiError, ApiResult, bad_request, internal, too_large};
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::time::Instant;
 use tidegate_admission::shares::budgets;
-use tidegate_reconcile::runs::artifacts::tree_of;
+use tidegate_reconcile::runs::artifacts::build_tree;
 use tidegate_store::tracking::StoredFile;
 use tidegate_store::{BlobReader, BlobStore, Digest, FolderTree, TreeKind};
 
@@ -39,7 +39,7 @@ pub(crate) struct OpenUploads {
 }
 
 struct OpenUpload {
-    begun: Instant,
+    started_at: Instant,
     bytes: usize,
     /// By the name of the file and the id of the block, which is empty for a whole file.
     parts: BTreeMap<(String, String), (Digest, u64)>,
@@ -73,7 +73,7 @@ fn with_upload<T>(
     }
     let mut own = uploads.of_users.entry(call.caller.user().to_owned()).or_default();
     // Their signatures have expired.
-    own.retain(|_, upload| upload.begun.elapsed() < SESSION_LIFETIME);
+    own.retain(|_, upload| upload.started_at.elapsed() < SESSION_LIFETIME);
     if own.iter().map(|(key, upload)| key.len() + ENTRY_BYTES + upload.bytes).sum::<usize>() + bytes
         > BYTES_OF_USER
     {
@@ -81,7 +81,7 @@ fn with_upload<T>(
             "your unfinished uploads have too many files; `tidegate data cp` copies large directories",
         ));
     }
-    let new = || OpenUpload { begun: Instant::now(), bytes: 0, parts: BTreeMap::new(), folder: None };
+    let new = || OpenUpload { started_at: Instant::now(), bytes: 0, parts: BTreeMap::new(), folder: None };
     let upload = own.entry(format!("{}/{container}/{id}", call.workspace)).or_insert_with(new);
     upload.bytes += bytes;
     Ok(work(upload))
@@ -100,7 +100,7 @@ pub(super) async fn put(body: web::Payload, call: ArmCall) -> ApiResult {
             "only the uploads of `azure-ai-ml` are taken here; `tidegate data cp` writes other files",
         ));
     }
-    app.check_room(&call.caller, Some(&call.workspace)).await?;
+    app.check_storage_limit(&call.caller, Some(&call.workspace)).await?;
     let limit = app.config.limits.blob;
     let stored = match call.query("comp") {
         None | Some("block") => {
@@ -146,7 +146,7 @@ async fn join_blocks(call: &ArmCall, name: &str, mut body: web::Payload) -> ApiR
     })?;
     let blocks = blocks.ok_or_else(|| bad_request("the list names a block that was not uploaded"))?;
     let blobs = call.app.controller.blobs();
-    blobs.check_room_for(blocks.iter().map(|(_, size)| size).sum())?;
+    blobs.check_space_for(blocks.iter().map(|(_, size)| size).sum())?;
     let reader = JoinedBlocks { store: blobs.local().clone(), left: blocks.into_iter(), open: None };
     Ok(blobs.put_stream(reader, None, call.app.config.limits.blob).await?)
 }
@@ -185,7 +185,7 @@ async fn confirm(call: &ArmCall) -> ApiResult<()> {
     let container = call.part("container");
     let limit = call.app.config.limits.folder;
     let is_code = container.starts_with(CODE);
-    let tree = blocking(move || folder_of(files, is_code)).await?;
+    let tree = run_blocking(move || build_folder(files, is_code)).await?;
     if tree.total_bytes() > limit {
         return Err(too_large(format!("a directory has at most {limit} bytes")));
     }
@@ -205,16 +205,16 @@ async fn confirm(call: &ArmCall) -> ApiResult<()> {
     })
 }
 
-fn folder_of(mut files: Vec<StoredFile>, is_code: bool) -> ApiResult<FolderTree> {
+fn build_folder(mut files: Vec<StoredFile>, is_code: bool) -> ApiResult<FolderTree> {
     if !is_code {
-        return Ok(tree_of(files)?);
+        return Ok(build_tree(files)?);
     }
     // Each name begins with that of the local folder, unless the code is one file.
     for file in &mut files {
         file.path.drain(..file.path.find('/').map_or(0, |slash| slash + 1));
     }
     // Blobs have no modes, and `./train.sh` must work.
-    let mut entries = tree_of(files)?.entries().to_vec();
+    let mut entries = build_tree(files)?.entries().to_vec();
     for entry in &mut entries {
         if let TreeKind::File { executable, .. } = &mut entry.kind {
             *executable = true;
@@ -225,13 +225,14 @@ fn folder_of(mut files: Vec<StoredFile>, is_code: bool) -> ApiResult<FolderTree>
 
 /// The SDK looks for code by a hash of its own. Code is no asset here, so it is sent again, and stored once.
 pub(super) async fn list_code(call: ArmCall) -> ApiResult {
-    call.page(Vec::new(), None)
+    call.respond_with_page(Vec::new(), None)
 }
 
 pub(super) async fn start_code(call: ArmCall) -> ApiResult {
     let id = call.app.uploads.new_id();
     let url = format!("{}{}{CODE}{id}", call.origin(), account_path(&call));
-    let credential = json!({"credentialType": "SAS", "sasUri": format!("{url}?{}", signature(&call, &id)?)});
+    let credential =
+        json!({"credentialType": "SAS", "sasUri": format!("{url}?{}", create_signature(&call, &id)?)});
     ok(
         json!({"pendingUploadId": id, "blobReferenceForConsumption": {"blobUri": url, "credential": credential}}),
     )

@@ -41,19 +41,23 @@ pub(crate) fn folder_uri(digest: &str, name: &str) -> String {
 }
 
 /// An address that the SDK can download. Without the name of a folder, the only file of stored content is meant.
-pub(crate) async fn content_uri(call: &ArmCall, address: &str, folder: Option<&str>) -> ApiResult<String> {
+pub(crate) async fn resolve_content_uri(
+    call: &ArmCall,
+    address: &str,
+    folder: Option<&str>,
+) -> ApiResult<String> {
     Ok(match (address.strip_prefix("tree:"), folder) {
         (None, _) => address.to_owned(),
         (Some(digest), Some(name)) => folder_uri(digest, name),
         (Some(digest), None) => {
-            let file = at(call, &format!("Files/{digest}/"), address, "").await?.pop();
+            let file = list_at(call, &format!("Files/{digest}/"), address, "").await?.pop();
             file.map_or_else(|| address.to_owned(), |file| uri(ARTIFACT_STORE, &file.name))
         }
     })
 }
 
 /// Our address for one that only the facade knows.
-pub(crate) async fn own_address(call: &ArmCall, address: &str) -> ApiResult<Option<String>> {
+pub(crate) async fn resolve_own_address(call: &ArmCall, address: &str) -> ApiResult<Option<String>> {
     let account = format!("{}{}", call.origin(), super::account_path(call));
     if let Some((container, path)) = address.strip_prefix(&account).and_then(|rest| rest.split_once('/')) {
         return Ok(Some(uri(container, path)));
@@ -62,7 +66,7 @@ pub(crate) async fn own_address(call: &ArmCall, address: &str) -> ApiResult<Opti
     Ok(match path.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>()[..] {
         ["Folders" | "Files", digest, _] => Some(format!("tree:{digest}")),
         ["Folders", digest, _, ref rest @ ..] => {
-            Some(stored_below(call, &format!("tree:{digest}"), &rest.join("/")).await?.0)
+            Some(resolve_stored_below(call, &format!("tree:{digest}"), &rest.join("/")).await?.0)
         }
         ["Outputs", run, output, ref rest @ ..] => {
             Some(format!("azureml://jobs/{run}/outputs/{output}/paths/{}", rest.join("/")))
@@ -75,11 +79,11 @@ pub(crate) async fn own_address(call: &ArmCall, address: &str) -> ApiResult<Opti
 }
 
 /// The content address of files in the cluster's store, and whether its only file is meant.
-pub(crate) async fn stored(call: &ArmCall, address: &str) -> ApiResult<(String, bool)> {
-    stored_below(call, address, "").await
+pub(crate) async fn resolve_stored(call: &ArmCall, address: &str) -> ApiResult<(String, bool)> {
+    resolve_stored_below(call, address, "").await
 }
 
-async fn stored_below(call: &ArmCall, address: &str, below: &str) -> ApiResult<(String, bool)> {
+async fn resolve_stored_below(call: &ArmCall, address: &str, below: &str) -> ApiResult<(String, bool)> {
     let listing: DataListing =
         call.get(&format!("/data-files?recursive=true&limit=1&{}", query(address, below))).await?;
     let tree = listing.tree.ok_or_else(|| {
@@ -95,12 +99,12 @@ fn query(address: &str, below: &str) -> String {
 }
 
 /// The file with this name in the request's container, or the files in the folder with it.
-pub(super) async fn below(call: &ArmCall, name: &str) -> ApiResult<Vec<FacadeBlob>> {
+pub(super) async fn list_below(call: &ArmCall, name: &str) -> ApiResult<Vec<FacadeBlob>> {
     let parts: Vec<&str> = name.split('/').collect();
     let top = |depth: usize| format!("{}/", parts[..depth].join("/"));
     let mut all = match (call.part("container"), &parts[..]) {
         (ARTIFACT_STORE, ["ExperimentRun", run, ..]) => {
-            of_run(call, &top(2), run.strip_prefix("dcid.").unwrap_or(run), name).await?
+            list_run_blobs(call, &top(2), run.strip_prefix("dcid.").unwrap_or(run), name).await?
         }
         (ARTIFACT_STORE, ["Outputs", run, output, ..]) => {
             let outputs: OutputList =
@@ -110,22 +114,24 @@ pub(super) async fn below(call: &ArmCall, name: &str) -> ApiResult<Vec<FacadeBlo
                 .iter()
                 .find(|item| item.name == *output)
                 .map(|item| format!("tree:{}", item.tree));
-            at(call, &top(3), &stored.unwrap_or(format!("azureml://jobs/{run}/outputs/{output}")), name)
+            list_at(call, &top(3), &stored.unwrap_or(format!("azureml://jobs/{run}/outputs/{output}")), name)
                 .await?
         }
         (ARTIFACT_STORE, ["Folders", digest, _, ..]) => {
-            at(call, &top(3), &format!("tree:{digest}"), name).await?
+            list_at(call, &top(3), &format!("tree:{digest}"), name).await?
         }
-        (ARTIFACT_STORE, ["Files", digest, ..]) => at(call, &top(2), &format!("tree:{digest}"), name).await?,
+        (ARTIFACT_STORE, ["Files", digest, ..]) => {
+            list_at(call, &top(2), &format!("tree:{digest}"), name).await?
+        }
         (container, _) if container == ARTIFACT_STORE || container.starts_with(upload::CODE) => Vec::new(),
-        (container, _) => at(call, "", &uri(container, ""), name).await?,
+        (container, _) => list_at(call, "", &uri(container, ""), name).await?,
     };
     all.retain(|blob| blob.name.starts_with(name));
     Ok(all)
 }
 
 /// What lies at `name`, if the files at `address` are shown in the folder `top`.
-async fn at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<Vec<FacadeBlob>> {
+async fn list_at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<Vec<FacadeBlob>> {
     let below = name.strip_prefix(top).unwrap_or_default().trim_matches('/');
     let wanted = DataPathQuery { path: address.to_owned(), below: Some(below.to_owned()) };
     let inside = |path: &str, is_file: bool| match below {
@@ -175,7 +181,7 @@ async fn at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<V
     })
 }
 
-async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<Vec<FacadeBlob>> {
+async fn list_run_blobs(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<Vec<FacadeBlob>> {
     let run = escape(run);
     let mut all = Vec::new();
     let details: RunDetails = call.get(&format!("/runs/{run}")).await?;
@@ -186,7 +192,7 @@ async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<V
             format!("{top}user_logs/std_log_node_{node}.txt")
         };
         if file.starts_with(name) {
-            let bytes = log::whole(call, &details.summary, node).await?;
+            let bytes = log::read_all(call, &details.summary, node).await?;
             let size = bytes.len() as u64;
             if file == name {
                 return Ok(vec![FacadeBlob { name: file, size, content: FacadeContent::Log(bytes) }]);
@@ -207,7 +213,7 @@ async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<V
     {
         let top =
             folder.name.strip_prefix("models/").map_or(top.to_owned(), |model| format!("{top}{model}/"));
-        all.extend(at(call, &top, &format!("tree:{}", folder.tree), name).await?);
+        all.extend(list_at(call, &top, &format!("tree:{}", folder.tree), name).await?);
     }
     Ok(all)
 }

@@ -77,7 +77,7 @@ pub(super) fn read(
     name: Option<&str>,
     mut variables: Map<String, Value>,
 ) -> ApiResult<(&'static str, Vec<WantedField>)> {
-    check::length("query", text, MAX_LENGTH)?;
+    check::validate_length("query", text, MAX_LENGTH)?;
     let document =
         query::parse_query::<&str>(text).map_err(|error| invalid(format!("Syntax Error: {error}")))?;
     let operations = document.definitions.iter().filter_map(|definition| match definition {
@@ -139,7 +139,7 @@ fn as_json<'a>(
         String(text) => text.as_str().into(),
         Boolean(flag) => (*flag).into(),
         Null => Value::Null,
-        Enum(word) => (*word).into(),
+        Enum(variant) => (*variant).into(),
         List(items) => items.iter().map(|item| as_json(item, variables, bytes)).collect::<ApiResult<_>>()?,
         Object(fields) => {
             let fields = fields

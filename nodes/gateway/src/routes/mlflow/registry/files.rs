@@ -2,12 +2,12 @@
 
 use crate::problem::ApiResult;
 use crate::routes::mlflow::artifacts::send;
-use crate::routes::mlflow::call::{MlflowCall, answer};
+use crate::routes::mlflow::call::{MlflowCall, respond};
 use crate::routes::mlflow::error::missing;
 use serde_json::json;
 use tidegate_admission::model;
 use tidegate_api::ModelDefinition;
-use tidegate_reconcile::runs::artifacts::{VERSIONS, checked_path};
+use tidegate_reconcile::runs::artifacts::{VERSIONS, normalize_path};
 
 fn folder(definition: &ModelDefinition) -> Option<String> {
     Some(format!("{VERSIONS}/{}", definition.path.as_ref()?.strip_prefix("tree:")?))
@@ -31,15 +31,17 @@ pub(super) fn location(definition: &ModelDefinition) -> String {
 }
 
 async fn definition(call: &MlflowCall) -> ApiResult<ModelDefinition> {
-    Ok(model::stored(&call.read_version(call.model_name("name")?, &call.model_version()?).await?)?)
+    Ok(model::parse_definition(
+        &call.read_version(call.parse_model_name("name")?, &call.parse_model_version()?).await?,
+    )?)
 }
 
 pub(super) async fn download_uri(call: MlflowCall) -> ApiResult {
-    answer(json!({"artifact_uri": location(&definition(&call).await?)}))
+    respond(json!({"artifact_uri": location(&definition(&call).await?)}))
 }
 
 pub(super) async fn download(call: MlflowCall) -> ApiResult {
-    let path = checked_path(call.required("path")?)?;
+    let path = normalize_path(call.required("path")?)?;
     let folder = folder(&definition(&call).await?)
         .ok_or_else(|| missing("The version has no files on this server."))?;
     send(&call, &format!("{folder}/{path}")).await

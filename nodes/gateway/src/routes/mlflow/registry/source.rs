@@ -11,8 +11,8 @@ use crate::routes::mlflow::error::{coded, denied, invalid};
 use std::path::Path;
 use tidegate_admission::model;
 use tidegate_api::{ModelDefinition, ModelLineage};
-use tidegate_reconcile::assets::models::source::{from_artifacts, lineage_of_job};
-use tidegate_reconcile::runs::artifacts::unescaped;
+use tidegate_reconcile::assets::models::source::{from_artifacts, load_job_lineage};
+use tidegate_reconcile::runs::artifacts::unescape;
 use tidegate_reconcile::runs::tracking::{is_id, run_key};
 use tidegate_spec::ModelReference;
 use tidegate_store::tracking::{ItemKind, TrackedItem, TrackingRefusal, ValueKind};
@@ -24,10 +24,10 @@ struct NamedItem {
     run: Option<String>,
 }
 
-pub(super) async fn definition(call: &MlflowCall, is_prompt: bool) -> ApiResult<ModelDefinition> {
+pub(super) async fn build_definition(call: &MlflowCall, is_prompt: bool) -> ApiResult<ModelDefinition> {
     let source = call.required("source")?.to_owned();
-    check::length("source", &source, 4096)?;
-    let text = |field| call.filled(field).map(|text| text.map(str::to_owned));
+    check::validate_length("source", &source, 4096)?;
+    let text = |field| call.non_empty(field).map(|text| text.map(str::to_owned));
     let run_id = text("run_id")?;
     let model_id = text("model_id")?;
     let run_link = text("run_link")?;
@@ -49,7 +49,7 @@ pub(super) async fn definition(call: &MlflowCall, is_prompt: bool) -> ApiResult<
     };
     match ModelReference::parse(source).filter(is_version) {
         Some(wanted) => copy(call, given, &wanted).await,
-        None => logged(call, given).await,
+        None => resolve_logged(call, given).await,
     }
 }
 
@@ -60,8 +60,8 @@ async fn copy(call: &MlflowCall, given: ModelLineage, wanted: &ModelReference) -
     if is_prompt(model.labels()) {
         return Err(wrong(&given.source, "Prompt versions cannot be used as model version sources."));
     }
-    let found = super::chosen(&wanted.name, model, &wanted.choice)?;
-    let definition = model::stored(found)?;
+    let found = super::choose_version(&wanted.name, model, &wanted.choice)?;
+    let definition = model::parse_definition(found)?;
     let known = definition.lineage.clone().unwrap_or_default();
     let differs = |given: &Option<String>, known| given.is_some() && given != known;
     if differs(&given.run_id, &known.run_id) || differs(&given.model_id, &known.model_id) {
@@ -75,10 +75,10 @@ async fn copy(call: &MlflowCall, given: ModelLineage, wanted: &ModelReference) -
 }
 
 /// The source is what a run has logged, or is stored elsewhere.
-async fn logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<ModelDefinition> {
+async fn resolve_logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<ModelDefinition> {
     let source = given.source.as_str();
-    let run = named(call, ItemKind::Run, given.run_id.as_deref()).await?;
-    let model = named(call, ItemKind::Model, given.model_id.as_deref()).await?;
+    let run = find_item(call, ItemKind::Run, given.run_id.as_deref()).await?;
+    let model = find_item(call, ItemKind::Model, given.model_id.as_deref()).await?;
     match given.model_id {
         Some(_) => check_form(source, "model_id", model.as_ref())?,
         None => check_form(source, "run_id", run.as_ref())?,
@@ -89,7 +89,7 @@ async fn logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<ModelDefini
         _ => path.split('/').find(|part| scheme == "mlflow-artifacts" && is_item_id(part)),
     };
     let is_model = scheme != "runs" && id.is_some_and(|id| id.starts_with("m-"));
-    let holder = named(call, if is_model { ItemKind::Model } else { ItemKind::Run }, id).await?;
+    let holder = find_item(call, if is_model { ItemKind::Model } else { ItemKind::Run }, id).await?;
     if scheme == "models" && (!is_model || holder.is_none())
         || is_model && given.model_id.is_some() && given.model_id.as_deref() != id
     {
@@ -116,7 +116,7 @@ async fn logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<ModelDefini
     let job = all().find_map(|named| Some(named.item.job.as_ref()?.name.clone()));
     let known = match definition.lineage.take() {
         Some(known) => known,
-        None => lineage_of_job(&call.app, &call.workspace, job).await?,
+        None => load_job_lineage(&call.app, &call.workspace, job).await?,
     };
     let lineage = ModelLineage {
         location: place.filter(|_| is_model && definition.path.is_none()).map(str::to_owned),
@@ -145,7 +145,7 @@ fn not_contained(source: &str, field: &str) -> ApiError {
 }
 
 /// The run or logged model with this id, if there is one. One of another workspace is refused.
-async fn named(call: &MlflowCall, kind: ItemKind, id: Option<&str>) -> ApiResult<Option<NamedItem>> {
+async fn find_item(call: &MlflowCall, kind: ItemKind, id: Option<&str>) -> ApiResult<Option<NamedItem>> {
     let Some(id) = id else { return Ok(None) };
     let key = run_key(&call.app, &call.workspace, id).await?;
     let all = call
@@ -155,9 +155,9 @@ async fn named(call: &MlflowCall, kind: ItemKind, id: Option<&str>) -> ApiResult
         })
         .await?;
     call.query(move |history, own| {
-        let found = history.with_values(history.tracked(own, kind, &key)?.into_iter().collect())?.pop();
+        let found = history.with_values(history.find_tracked(own, kind, &key)?.into_iter().collect())?.pop();
         for other in all.iter().filter(|_| found.is_none() && is_item_id(&key)) {
-            if history.tracked(other, kind, &key)?.is_some() {
+            if history.find_tracked(other, kind, &key)?.is_some() {
                 return Err(denied(format!(
                     "Invalid model version source: '{key}' is not in the workspace {own}."
                 )));
@@ -183,7 +183,7 @@ fn remote_path(uri: &str) -> Option<&str> {
 /// Refuses what would make a client that loads the version read other files than those of a model. `holder` is what the
 /// request's `field` names.
 fn check_form(source: &str, field: &str, holder: Option<&NamedItem>) -> ApiResult<()> {
-    let plain = unescaped(source).replace("%00", "\0");
+    let plain = unescape(source).replace("%00", "\0");
     let leaves = plain.contains('\0') || plain.split('/').any(|part| part == "..");
     if let Some(path) = remote_path(&plain).filter(|_| !plain.starts_with("file:")) {
         let is_absolute = path.starts_with('/') && !path.trim_matches('/').is_empty();

@@ -1,9 +1,9 @@
 //! Models and versions as MLflow shows and searches them.
 
 use super::{PROMPT, is_prompt};
-use crate::app::blocking;
+use crate::app::run_blocking;
 use crate::problem::ApiResult;
-use crate::routes::mlflow::call::{MlflowCall, answer};
+use crate::routes::mlflow::call::{MlflowCall, respond};
 use crate::routes::mlflow::error::invalid;
 use crate::routes::mlflow::fields::PageWanted;
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ fn tags(labels: &Labels) -> Value {
     labels_below(labels, TAG).map(|(key, value)| json!({"key": key, "value": value})).collect()
 }
 
-pub(super) fn model(name: &str, model: &Asset) -> ApiResult<Value> {
+pub(super) fn render_model(name: &str, model: &Asset) -> ApiResult<Value> {
     let aliases = model.versions().iter();
     let aliases = aliases
         .flat_map(|version| labels_below(&version.labels, ALIAS).map(|(alias, _)| (alias, &version.version)));
@@ -52,14 +52,14 @@ pub(super) fn model(name: &str, model: &Asset) -> ApiResult<Value> {
         "last_updated_timestamp": millis(model.changed()),
         "description": model.labels().get(DESCRIPTION),
         "user_id": model.owner(AssetKind::MODEL),
-        "latest_versions": latest(name, model, &[])?,
+        "latest_versions": render_latest(name, model, &[])?,
         "tags": tags(model.labels()),
         "aliases": aliases.map(|(alias, version)| json!({"alias": alias, "version": version})).collect::<Value>(),
     }))
 }
 
 /// The highest version in each of these stages, or in each stage if there are none.
-pub(super) fn latest(name: &str, model: &Asset, wanted: &[&str]) -> ApiResult<Vec<Value>> {
+pub(super) fn render_latest(name: &str, model: &Asset, wanted: &[&str]) -> ApiResult<Vec<Value>> {
     let mut stages = Vec::new();
     for stage in model.versions().iter().map(model::stage) {
         if !stages.contains(&stage) && (wanted.is_empty() || wanted.contains(&stage)) {
@@ -67,11 +67,11 @@ pub(super) fn latest(name: &str, model: &Asset, wanted: &[&str]) -> ApiResult<Ve
         }
     }
     let highest = |stage: &str| model::choose(model, &ModelChoice::Stage(stage.to_owned()));
-    stages.into_iter().filter_map(highest).map(|found| version(name, found)).collect()
+    stages.into_iter().filter_map(highest).map(|found| render_version(name, found)).collect()
 }
 
-pub(super) fn version(name: &str, version: &AssetVersion) -> ApiResult<Value> {
-    let definition = model::stored(version)?;
+pub(super) fn render_version(name: &str, version: &AssetVersion) -> ApiResult<Value> {
+    let definition = model::parse_definition(version)?;
     let lineage = definition.lineage.clone().unwrap_or_default();
     Ok(json!({
         "name": name,
@@ -112,8 +112,8 @@ fn of_model((name, model): &(&str, &Asset), key: &SearchKey) -> Option<SearchVal
     value(key, name, model.labels(), [model.created(), model.changed()])
 }
 
-fn of_version((name, version): &(&str, &AssetVersion), key: &SearchKey) -> Option<SearchValue> {
-    let definition = || model::stored(version).ok();
+fn version_search_value((name, version): &(&str, &AssetVersion), key: &SearchKey) -> Option<SearchValue> {
+    let definition = || model::parse_definition(version).ok();
     match (key.kind, key.name.as_str()) {
         (KeyKind::Attribute, "version_number") => Some(SearchValue::Number(model::number(version) as f64)),
         (KeyKind::Attribute, "run_id") => Some(SearchValue::Text(
@@ -127,7 +127,7 @@ fn of_version((name, version): &(&str, &AssetVersion), key: &SearchKey) -> Optio
 }
 
 /// Prompts are found only by a filter that has their tag.
-fn found<T>(
+fn filter_and_sort<T>(
     all: impl Iterator<Item = T>,
     (filter, order): (SearchFilter, SearchOrder),
     value: impl Fn(&T, &SearchKey) -> Option<SearchValue>,
@@ -162,47 +162,50 @@ fn search(
 }
 
 /// The registry has other words for a wrong size than the rest of MLflow.
-fn page(call: &MlflowCall, default: usize, most: usize) -> ApiResult<PageWanted> {
+fn parse_page(call: &MlflowCall, default: usize, max: usize) -> ApiResult<PageWanted> {
     match call.integer("max_results")? {
         Some(size @ ..=0) => Err(invalid(format!(
             "Invalid value for max_results. It must be a positive integer, but got {size}"
         ))),
-        Some(size) if size as usize > most => {
-            Err(call.wrong("max_results", &format!("It must be at most {most}.")))
+        Some(size) if size as usize > max => {
+            Err(call.wrong("max_results", &format!("It must be at most {max}.")))
         }
-        _ => call.page(default, most),
+        _ => call.parse_page(default, max),
     }
 }
 
 pub(super) async fn search_models(call: MlflowCall) -> ApiResult {
-    let page = page(&call, 100, 1000)?;
+    let page = parse_page(&call, 100, 1000)?;
     let search = search(&call, &MODELS, &[])?;
     let assets = call.assets().await?;
     let workspace = call.workspace.clone();
-    let list = blocking(move || {
-        let (models, next) = page.cut(found(assets.of_kind(&workspace, AssetKind::MODEL), search, of_model));
+    let list = run_blocking(move || {
+        let (models, next) =
+            page.cut(filter_and_sort(assets.of_kind(&workspace, AssetKind::MODEL), search, of_model));
         let models =
-            models.into_iter().map(|(name, asset)| model(name, asset)).collect::<ApiResult<Vec<_>>>();
+            models.into_iter().map(|(name, asset)| render_model(name, asset)).collect::<ApiResult<Vec<_>>>();
         models.map(|models| json!({"registered_models": models, "next_page_token": next}))
     });
-    answer(list.await?)
+    respond(list.await?)
 }
 
 pub(crate) async fn search_versions(call: MlflowCall) -> ApiResult {
-    let page = page(&call, 200_000, 200_000)?;
+    let page = parse_page(&call, 200_000, 200_000)?;
     let search = search(&call, &VERSIONS, &["last_updated_timestamp DESC"])?;
     let assets = call.assets().await?;
     let workspace = call.workspace.clone();
-    let list = blocking(move || {
+    let list = run_blocking(move || {
         let models = assets.of_kind(&workspace, AssetKind::MODEL);
         let mut all: Vec<_> = models
             .flat_map(|(name, model)| model.versions().iter().map(move |version| (name, version)))
             .collect();
         all.compact_sort_by_key(|&(name, version)| (name, Reverse(model::number(version))));
-        let (versions, next) = page.cut(found(all.into_iter(), search, of_version));
-        let versions =
-            versions.into_iter().map(|(name, stored)| version(name, stored)).collect::<ApiResult<Vec<_>>>();
+        let (versions, next) = page.cut(filter_and_sort(all.into_iter(), search, version_search_value));
+        let versions = versions
+            .into_iter()
+            .map(|(name, stored)| render_version(name, stored))
+            .collect::<ApiResult<Vec<_>>>();
         versions.map(|versions| json!({"model_versions": versions, "next_page_token": next}))
     });
-    answer(list.await?)
+    respond(list.await?)
 }

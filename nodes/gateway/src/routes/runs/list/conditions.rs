@@ -47,19 +47,19 @@ impl StateConditions {
         };
         let Some(name) = conditions.filter.pool.clone() else { return Ok(conditions) };
         history_view::query(app, move |history| {
-            let pools = Some(conditions.pools_named(history, &name)?);
+            let pools = Some(conditions.find_pools(history, &name)?);
             Ok(StateConditions { pools, ..conditions })
         })
         .await
     }
 
     /// The name of a deleted pool is found in the history of one of its runs.
-    fn pools_named(&self, history: &RunHistory, wanted: &str) -> ApiResult<BTreeSet<PoolId>> {
+    fn find_pools(&self, history: &RunHistory, wanted: &str) -> ApiResult<BTreeSet<PoolId>> {
         let mut names: BTreeMap<PoolId, String> =
             self.state.pools().map(|(id, pool)| (id, pool.settings.name.clone())).collect();
         for group in self.blocks.iter().flat_map(|block| block.groups(&self.state)) {
             if !names.contains_key(&group.pool) {
-                let rows = history.runs_among(&group.ids, &RunFilter::default(), 1)?.items;
+                let rows = history.filter_runs(&group.ids, &RunFilter::default(), 1)?.items;
                 names.extend(rows.into_iter().map(|row| (group.pool, row.pool)));
             }
         }

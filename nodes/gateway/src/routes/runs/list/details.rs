@@ -1,6 +1,6 @@
 //! Adds to listed runs what takes longer to find: their commands and costs, and why they wait.
 
-use crate::app::{App, blocking};
+use crate::app::{App, run_blocking};
 use crate::history_view;
 use crate::problem::ApiError;
 use crate::routes::runs::explain::forecast_fork;
@@ -17,11 +17,11 @@ const MAX_EXPLAINED: usize = 100;
 
 pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
     let ids: Vec<RunId> = runs.iter().map(|(id, _)| *id).collect();
-    for ((_, run), cost) in runs.iter_mut().zip(costs::of_runs(app, ids.clone()).await?) {
+    for ((_, run), cost) in runs.iter_mut().zip(costs::load_for_runs(app, ids.clone()).await?) {
         run.total_cost = cost.map(|cost| cost.total);
     }
     let commands = history_view::query(app, move |history| {
-        let of_run = |id| Ok(history.body(id)?.and_then(|body| command(&body)));
+        let of_run = |id| Ok(history.load_body(id)?.and_then(|body| command(&body)));
         ids.into_iter().map(of_run).collect::<Result<Vec<_>, ApiError>>()
     });
     for ((_, run), command) in runs.iter_mut().zip(commands.await?) {
@@ -46,7 +46,7 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     let (ids, waiting): (Vec<RunId>, Vec<&mut RunSummary>) = waiting.map(|(id, run)| (*id, run)).unzip();
     let Some(&first) = ids.first() else { return Ok(()) };
     let fork = app.read(forecast_fork).await?;
-    let reasons = blocking(move || {
+    let reasons = run_blocking(move || {
         let mut present = IndexedFork::around(fork, first);
         let of_run = |id| {
             let mut reasons = forecast::reasons(&mut present, id);
@@ -62,10 +62,10 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     for (run, reasons) in waiting.into_iter().zip(reasons.await?) {
         run.waits_for = reasons.iter().filter_map(kind).collect();
         // Most runs wait because the nodes are full, so prefer the reason why no more nodes are added.
-        let telling = reasons
+        let informative = reasons
             .iter()
             .rfind(|reason| !matches!(reason, Blocker::Capacity { .. } | Blocker::Queue { .. }));
-        run.wait_reason = telling
+        run.wait_reason = informative
             .or(reasons.first())
             .map(|reason| forecast::in_workspace(&reason.to_string(), &run.workspace));
     }

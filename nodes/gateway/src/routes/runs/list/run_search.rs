@@ -30,10 +30,11 @@ pub(super) struct RunSearch<'a> {
 }
 
 /// The runs with an attempt on a node, and the parents that have begun. A run can appear several times.
-pub(super) fn begun(core: &Core) -> Vec<RunId> {
+pub(super) fn find_started_runs(core: &Core) -> Vec<RunId> {
     let state = core.state();
-    let has_begun = |run: &RunId| state.run(*run).is_some_and(|run| run_state(core, run) != RunState::Queued);
-    let parents = state.trees().open_parents().filter(has_begun);
+    let has_started =
+        |run: &RunId| state.run(*run).is_some_and(|run| run_state(core, run) != RunState::Queued);
+    let parents = state.trees().open_parents().filter(has_started);
     state.attempts().map(|(_, attempt)| attempt.slot.run).chain(parents).collect()
 }
 
@@ -46,8 +47,11 @@ impl<'a> RunSearch<'a> {
     ) -> Result<RunSearch<'a>, ApiError> {
         let state = app.read(|core| core.state().fork()).await?;
         let conditions = Arc::new(StateConditions::new(app, caller, query, state).await?);
-        let mut placed: Vec<RunId> =
-            if states.iter().all(|state| state.is_over()) { Vec::new() } else { app.read(begun).await? };
+        let mut placed: Vec<RunId> = if states.iter().all(|state| state.is_over()) {
+            Vec::new()
+        } else {
+            app.read(find_started_runs).await?
+        };
         placed.sort_unstable_by(|a, b| b.cmp(a));
         placed.dedup();
         placed.retain(|run| conditions.matching(*run).is_some());
@@ -55,24 +59,24 @@ impl<'a> RunSearch<'a> {
     }
 
     /// The next rows that can be in one of the requested states.
-    pub(super) async fn rows(
+    pub(super) async fn next_rows(
         &self,
         from: Option<HistoryCursor>,
         limit: usize,
     ) -> Result<HistoryPage<RunRow>, ApiError> {
         let limit = limit as u32;
         if !self.states.iter().any(needs_attempt) {
-            return self.other_rows(from, limit).await;
+            return self.fetch_other_rows(from, limit).await;
         }
-        let placed = self.placed_rows(from, limit).await?;
+        let placed = self.fetch_placed_rows(from, limit).await?;
         if self.states.iter().all(needs_attempt) {
             return Ok(placed);
         }
-        Ok(merged(placed, self.other_rows(from, limit).await?, |row| row.run))
+        Ok(merge_pages(placed, self.fetch_other_rows(from, limit).await?, |row| row.run))
     }
 
     /// Runs that have ended or wait in the queue.
-    async fn other_rows(
+    async fn fetch_other_rows(
         &self,
         from: Option<HistoryCursor>,
         limit: u32,
@@ -83,21 +87,23 @@ impl<'a> RunSearch<'a> {
         let conditions = Arc::clone(&self.conditions);
         let read = move |history: &RunHistory| {
             if conditions.needs_history() {
-                let filter =
-                    RunFilter { endings: states.iter().map(ending).collect(), ..conditions.filter.clone() };
+                let filter = RunFilter {
+                    endings: states.iter().map(to_ending).collect(),
+                    ..conditions.filter.clone()
+                };
                 let except = |run| placed.contains(&run) || conditions.matching(run).is_none();
-                return Ok(history.runs_except(except, &filter, from, limit)?);
+                return Ok(history.list_runs_except(except, &filter, from, limit)?);
             }
             let runs = conditions.runs(&states, from.map(|from| from.run())).map(|(id, _)| id);
             let runs: Vec<RunId> = runs.filter(|run| !placed.contains(run)).take(limit as usize).collect();
             let last = runs.last().copied().filter(|_| runs.len() == limit as usize);
-            let page = history.runs_among(&runs, &RunFilter::default(), limit)?;
+            let page = history.filter_runs(&runs, &RunFilter::default(), limit)?;
             Ok(HistoryPage { next: page.next.or(last.map(HistoryCursor::after)), ..page })
         };
         history_view::query(self.app, read).await
     }
 
-    async fn placed_rows(
+    async fn fetch_placed_rows(
         &self,
         from: Option<HistoryCursor>,
         limit: u32,
@@ -115,7 +121,7 @@ impl<'a> RunSearch<'a> {
         });
         let runs = in_state.await?;
         let filter = self.conditions.filter.clone();
-        let read = move |history: &RunHistory| Ok(history.runs_among(&runs, &filter, limit)?);
+        let read = move |history: &RunHistory| Ok(history.filter_runs(&runs, &filter, limit)?);
         let page = history_view::query(self.app, read).await?;
         Ok(HistoryPage { next: page.next.or(last.map(HistoryCursor::after)), ..page })
     }
@@ -127,7 +133,7 @@ fn needs_attempt(state: &RunState) -> bool {
 }
 
 /// How runs in this state have ended; `None` if they have not.
-fn ending(state: &RunState) -> Option<Ending> {
+fn to_ending(state: &RunState) -> Option<Ending> {
     match state {
         RunState::Completed => Some(Ending::Completed),
         RunState::Failed => Some(Ending::Failed),
@@ -138,7 +144,7 @@ fn ending(state: &RunState) -> Option<Ending> {
 
 /// Merges pages of two lists that have no run in common. The result ends where the first of them does, because later runs of
 /// that list are not known yet.
-fn merged<T>(one: HistoryPage<T>, other: HistoryPage<T>, run: impl Fn(&T) -> RunId) -> HistoryPage<T> {
+fn merge_pages<T>(one: HistoryPage<T>, other: HistoryPage<T>, run: impl Fn(&T) -> RunId) -> HistoryPage<T> {
     let next = [one.next, other.next].into_iter().flatten().max_by_key(|next| next.run());
     let mut items = one.items;
     items.extend(other.items);
@@ -158,7 +164,7 @@ mod tests {
 
     #[test]
     fn merged_pages_lack_no_run() {
-        let merge = |one: HistoryPage<RunId>, other| merged(one, other, |run| *run);
+        let merge = |one: HistoryPage<RunId>, other| merge_pages(one, other, |run| *run);
         assert_eq!(merge(page(&[9, 5], None), page(&[7, 2], None)), page(&[9, 7, 5, 2], None));
         assert_eq!(merge(page(&[9, 5], Some(5)), page(&[7, 2], None)), page(&[9, 7, 5], Some(5)));
         assert_eq!(merge(page(&[9, 5], Some(5)), page(&[8, 7], Some(7))), page(&[9, 8, 7], Some(7)));

@@ -2,13 +2,13 @@
 //! for the conditions that the state does not know.
 
 use super::conditions::StateConditions;
-use super::run_search::begun;
+use super::run_search::find_started_runs;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
 use crate::problem::{ApiError, ApiResult, bad_request};
 use crate::routes::parameters;
-use crate::routes::pools::recorded_name;
+use crate::routes::pools::resolve_pool_name;
 use crate::vocabulary::{ending_state, run_state};
 use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -66,13 +66,17 @@ impl RunFilterQuery {
         Ok(RunFilter {
             workspace: self.workspace.clone(),
             experiment: self.experiment.clone(),
-            pool: recorded_name(app, self.pool.clone()).await?,
+            pool: resolve_pool_name(app, self.pool.clone()).await?,
             text: self.text.clone(),
-            submitted_from: self.since.as_deref().map(|text| parameters::time("since", text)).transpose()?,
+            submitted_from: self
+                .since
+                .as_deref()
+                .map(|text| parameters::parse_time("since", text))
+                .transpose()?,
             submitted_before: self
                 .before
                 .as_deref()
-                .map(|text| parameters::time("before", text))
+                .map(|text| parameters::parse_time("before", text))
                 .transpose()?,
             tag,
             ..RunFilter::default()
@@ -80,9 +84,9 @@ impl RunFilterQuery {
     }
 
     /// An empty list stands for all states.
-    pub(crate) fn states(&self) -> ApiResult<Vec<RunState>> {
+    pub(crate) fn parse_states(&self) -> ApiResult<Vec<RunState>> {
         let states =
-            self.state.iter().flat_map(|text| text.split(',')).map(|word| RunState::from_str(word.trim()));
+            self.state.iter().flat_map(|text| text.split(',')).map(|name| RunState::from_str(name.trim()));
         states.collect::<Result<_, _>>().map_err(|error| ApiError::from(error).at("state"))
     }
 
@@ -121,8 +125,8 @@ impl SelectedRuns {
         let names = query.names.clone();
         history_view::query(app, move |history| {
             let candidates = match &names {
-                Some(names) => Some(named(history, &conditions.state, names, &conditions.filter)?),
-                None if conditions.needs_history() => Some(history.matching_runs(&conditions.filter)?),
+                Some(names) => Some(find_by_names(history, &conditions.state, names, &conditions.filter)?),
+                None if conditions.needs_history() => Some(history.find_matching_runs(&conditions.filter)?),
                 None => None,
             };
             Ok(SelectedRuns { conditions, placed, candidates })
@@ -144,14 +148,14 @@ impl SelectedRuns {
             Some(ids) => Box::new(ids.iter().filter_map(|id| Some((*id, self.conditions.matching(*id)?)))),
             None => Box::new(self.conditions.runs(wanted, None)),
         };
-        runs.map(|(id, run)| (id, self.state_of(id, run)))
+        runs.map(|(id, run)| (id, self.run_state(id, run)))
             .filter(move |(_, state)| wanted.is_empty() || wanted.contains(state))
     }
 
     /// The number of runs in each state that has any.
     pub(crate) fn counts(&self) -> BTreeMap<RunState, u64> {
         if self.candidates.is_none() {
-            return self.conditions.counts(|id, run| self.state_of(id, run));
+            return self.conditions.counts(|id, run| self.run_state(id, run));
         }
         let mut counts = BTreeMap::new();
         for (_, state) in self.in_states(&[]) {
@@ -160,14 +164,14 @@ impl SelectedRuns {
         counts
     }
 
-    fn state_of(&self, id: RunId, run: &Run) -> RunState {
+    fn run_state(&self, id: RunId, run: &Run) -> RunState {
         let waiting = if run.cancel_requested { RunState::CancelRequested } else { RunState::Queued };
         run.ending().map(ending_state).or_else(|| self.placed.get(&id).copied()).unwrap_or(waiting)
     }
 
     /// The first `count` runs in these states by the parameter `sort`. Runs without the value come last, and of equal ones the
     /// newest comes first.
-    pub(super) fn sorted(
+    pub(super) fn sort_runs(
         &self,
         history: &RunHistory,
         states: &[RunState],
@@ -185,7 +189,7 @@ impl SelectedRuns {
                 names.sort_unstable();
                 names.into_iter().map(|(_, id)| id).zip(0..).collect()
             }
-            "took" => history.durations()?,
+            "took" => history.load_durations()?,
             "cost" => {
                 let mut costs = HashMap::new();
                 for (run, parts) in self.state().ledger_at(wall()).runs() {
@@ -213,11 +217,16 @@ impl SelectedRuns {
 
 /// Only the core knows the states of runs that have begun.
 fn states_of_placed(core: &Core) -> BTreeMap<RunId, RunState> {
-    let placed: HashSet<RunId> = begun(core).into_iter().collect();
+    let placed: HashSet<RunId> = find_started_runs(core).into_iter().collect();
     placed.into_iter().filter_map(|id| Some((id, run_state(core, core.state().run(id)?)))).collect()
 }
 
-fn named(history: &RunHistory, state: &State, names: &str, filter: &RunFilter) -> ApiResult<Vec<RunId>> {
+fn find_by_names(
+    history: &RunHistory,
+    state: &State,
+    names: &str,
+    filter: &RunFilter,
+) -> ApiResult<Vec<RunId>> {
     if names.split(',').count() > MAX_NAMES {
         return Err(bad_request(format!("`names` takes at most {MAX_NAMES} names")).at("names"));
     }
@@ -228,8 +237,9 @@ fn named(history: &RunHistory, state: &State, names: &str, filter: &RunFilter) -
     ids.dedup();
     let mut fitting = Vec::new();
     for part in ids.chunks(MAX_NAMES) {
-        fitting
-            .extend(history.runs_among(part, filter, MAX_NAMES as u32)?.items.into_iter().map(|row| row.run));
+        fitting.extend(
+            history.filter_runs(part, filter, MAX_NAMES as u32)?.items.into_iter().map(|row| row.run),
+        );
     }
     Ok(fitting)
 }

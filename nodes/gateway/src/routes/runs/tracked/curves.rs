@@ -58,7 +58,7 @@ pub(crate) async fn list(
     let curves = history_view::query(&app, move |history| {
         let mut curves = Vec::new();
         for (name, run) in runs {
-            curves.push(view(name, &history.curve(&run, &key, &window)?));
+            curves.push(view(name, &history.load_curve(&run, &key, &window)?));
         }
         Ok(curves)
     });

@@ -1,6 +1,6 @@
 //! Lists experiments, and the keys that their runs have logged.
 
-use super::{MAX_RUNS, listed_runs, parse_filter, time};
+use super::{MAX_RUNS, list_scope, parse_filter, time};
 use crate::app::App;
 use crate::history_view;
 use crate::problem::ApiResult;
@@ -37,12 +37,12 @@ pub(crate) async fn list(
     query: web::Query<ExperimentsQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
+    let skipped = parameters::parse_cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_EXPERIMENTS);
     let text = query.text.as_deref().unwrap_or_default().to_lowercase();
     let workspace = scope.name();
     let mut rows =
-        history_view::query(&app, move |history| Ok(history.experiments_with_counts(&workspace)?)).await?;
+        history_view::query(&app, move |history| Ok(history.list_experiments(&workspace)?)).await?;
     rows.retain(|row| (query.id.is_none() || row.id == query.id) && row.name.to_lowercase().contains(&text));
     let next_cursor = (rows.len().saturating_sub(skipped) > limit).then(|| (skipped + limit).to_string());
     let views = rows.into_iter().skip(skipped).take(limit).map(|row| ExperimentView {
@@ -70,17 +70,17 @@ pub(crate) struct LoggedKeysQuery {
     (status = 200, description = "The number of runs, and their keys", body = TrackedRunKeys),
 ))]
 #[get("/api/v1/tracked-runs:keys")]
-pub(crate) async fn keys(
+pub(crate) async fn list_keys(
     app: web::Data<App>,
     query: web::Query<LoggedKeysQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let scope = listed_runs(scope.name(), query.experiment.clone(), query.text.clone());
+    let scope = list_scope(scope.name(), query.experiment.clone(), query.text.clone());
     let filter = parse_filter(query.filter.as_deref())?;
-    let answer = history_view::query(&app, move |history| {
+    let response = history_view::query(&app, move |history| {
         let (newest, total) =
             history.search_and_count_runs(&scope, &filter, &SearchOrder::default(), (0, MAX_RUNS))?;
-        let logged = history.logged_keys(&newest)?;
+        let logged = history.list_logged_keys(&newest)?;
         Ok(TrackedRunKeys {
             total: total as u64,
             inspected: newest.len() as u64,
@@ -89,7 +89,7 @@ pub(crate) async fn keys(
             tags: key_views(logged.tags),
         })
     });
-    Ok(HttpResponse::Ok().json(answer.await?))
+    Ok(HttpResponse::Ok().json(response.await?))
 }
 
 fn key_views(uses: BTreeMap<String, KeyUse>) -> Vec<LoggedKey> {

@@ -48,7 +48,7 @@ impl<'a> FilterParser<'a> {
     }
 
     pub(super) fn filter(mut self) -> Parsed<Clause> {
-        let clause = if self.is_at_end() { Clause::All(Vec::new()) } else { self.alternatives(0)? };
+        let clause = if self.is_at_end() { Clause::All(Vec::new()) } else { self.parse_alternatives(0)? };
         if self.is_at_end() { Ok(clause) } else { Err(self.expected("AND or OR")) }
     }
 
@@ -56,7 +56,7 @@ impl<'a> FilterParser<'a> {
         self.rest.trim().is_empty()
     }
 
-    fn alternatives(&mut self, depth: usize) -> Parsed<Clause> {
+    fn parse_alternatives(&mut self, depth: usize) -> Parsed<Clause> {
         if depth > MAX_DEPTH {
             return Err(FilterError::TooLarge(MAX_DEPTH, "levels of parentheses"));
         }
@@ -64,54 +64,57 @@ impl<'a> FilterParser<'a> {
         let mut all = Vec::new();
         loop {
             if self.sign("(") {
-                all.push(self.alternatives(depth + 1)?);
+                all.push(self.parse_alternatives(depth + 1)?);
                 if !self.sign(")") {
                     return Err(self.expected("AND, OR or `)`"));
                 }
             } else {
-                all.push(self.comparison()?);
+                all.push(self.parse_comparison()?);
             }
-            if !self.keyword("AND") {
+            if !self.eat_keyword("AND") {
                 any.push(Clause::All(std::mem::take(&mut all)));
-                if !self.keyword("OR") {
+                if !self.eat_keyword("OR") {
                     return Ok(Clause::Any(any));
                 }
             }
         }
     }
 
-    fn comparison(&mut self) -> Parsed<Clause> {
+    fn parse_comparison(&mut self) -> Parsed<Clause> {
         self.tests += 1;
         if self.tests > MAX_TESTS {
             return Err(FilterError::TooLarge(MAX_TESTS, "comparisons"));
         }
-        let key = self.key()?;
+        let key = self.parse_key()?;
         let is_number = matches!(key.kind, KeyKind::Metric | KeyKind::MetricMin | KeyKind::MetricMax)
             || (key.kind == KeyKind::Attribute && self.schema.numbers.contains(&key.name.as_str()));
         let mut test = if let Some(&(sign, comparator)) = COMPARATORS.iter().find(|(sign, _)| self.sign(sign))
         {
-            self.compared_value(&key, is_number, sign, comparator)?
-        } else if self.keyword("IS") {
-            let is_null = !self.keyword("NOT");
-            self.keyword("NULL").then_some(ValueTest::IsNull(is_null)).ok_or_else(|| self.expected("NULL"))?
-        } else if let Some(word) = ["LIKE", "ILIKE"].into_iter().find(|word| self.keyword(word)) {
+            self.parse_value_test(&key, is_number, sign, comparator)?
+        } else if self.eat_keyword("IS") {
+            let is_null = !self.eat_keyword("NOT");
+            self.eat_keyword("NULL")
+                .then_some(ValueTest::IsNull(is_null))
+                .ok_or_else(|| self.expected("NULL"))?
+        } else if let Some(keyword) = ["LIKE", "ILIKE"].into_iter().find(|keyword| self.eat_keyword(keyword))
+        {
             if is_number {
                 return Err(FilterError::Comparator(
-                    word.to_owned(),
+                    keyword.to_owned(),
                     key.name,
                     "a number takes =, !=, <, <=, > or >=",
                 ));
             }
             let pattern = self.text()?;
-            let ignores_case = word == "ILIKE";
+            let ignores_case = keyword == "ILIKE";
             if pattern.chars().count() > MAX_PATTERN {
                 return Err(FilterError::TooLarge(MAX_PATTERN, "characters in a pattern of LIKE or ILIKE"));
             }
             let pattern = if ignores_case { pattern.to_lowercase() } else { pattern };
             ValueTest::Like { pattern: pattern.chars().collect(), ignores_case }
         } else {
-            let is_among = !self.keyword("NOT");
-            if !self.keyword("IN") {
+            let is_among = !self.eat_keyword("NOT");
+            if !self.eat_keyword("IN") {
                 return Err(self.expected("a comparator such as =, <, LIKE or IN"));
             }
             self.list(is_among, is_number || matches!(key.kind, KeyKind::Param | KeyKind::Tag))?
@@ -121,20 +124,20 @@ impl<'a> FilterParser<'a> {
         {
             let named = RUN_STATES
                 .iter()
-                .filter(|(_, word)| texts.iter().any(|text| text.eq_ignore_ascii_case(word)));
+                .filter(|(_, keyword)| texts.iter().any(|text| text.eq_ignore_ascii_case(keyword)));
             texts.extend(named.map(|(status, _)| (*status).to_owned()).collect::<Vec<_>>());
         }
         Ok(Clause::Test(key, test))
     }
 
-    fn compared_value(
+    fn parse_value_test(
         &mut self,
         key: &SearchKey,
         is_number: bool,
         sign: &str,
         comparator: FilterComparator,
     ) -> Parsed<ValueTest> {
-        let (value, is_quoted) = match self.quoted("'\"")? {
+        let (value, is_quoted) = match self.parse_quoted("'\"")? {
             Some(text) => (text, true),
             None => (self.bare().to_owned(), false),
         };
@@ -179,9 +182,9 @@ impl<'a> FilterParser<'a> {
         loop {
             let wrong = FilterError::List(format!(
                 "string value, punctuation, or whitespace, but got {}",
-                self.found()
+                self.describe_next()
             ));
-            match self.quoted("'\"")? {
+            match self.parse_quoted("'\"")? {
                 Some(text) if numbers.is_empty() => texts.push(text),
                 None if may_be_numbers && texts.is_empty() => {
                     numbers.push(self.bare().parse().map_err(|_| wrong)?)
@@ -205,19 +208,19 @@ impl<'a> FilterParser<'a> {
 
     /// Reads a value without quotes.
     fn bare(&mut self) -> &'a str {
-        self.word(|letter| letter.is_alphanumeric() || "+-._".contains(letter))
+        self.take_while(|c| c.is_alphanumeric() || "+-._".contains(c))
     }
 
     fn text(&mut self) -> Parsed<String> {
-        self.quoted("'\"")?.ok_or_else(|| FilterError::NotQuoted(self.found()))
+        self.parse_quoted("'\"")?.ok_or_else(|| FilterError::NotQuoted(self.describe_next()))
     }
 
     /// Reads a key such as `status`, `metrics.loss`, ``tags.`a b` `` or `min(metrics.loss)`.
-    pub(in crate::history::tracking) fn key(&mut self) -> Parsed<SearchKey> {
-        for (word, kind) in [("min", KeyKind::MetricMin), ("max", KeyKind::MetricMax)] {
+    pub(in crate::history::tracking) fn parse_key(&mut self) -> Parsed<SearchKey> {
+        for (keyword, kind) in [("min", KeyKind::MetricMin), ("max", KeyKind::MetricMax)] {
             let before = self.rest;
-            if self.schema.kinds.contains(&kind) && self.keyword(word) && self.sign("(") {
-                let key = self.plain_key()?;
+            if self.schema.kinds.contains(&kind) && self.eat_keyword(keyword) && self.sign("(") {
+                let key = self.parse_plain_key()?;
                 let is_whole = key.kind == KeyKind::Metric && self.sign(")");
                 return is_whole
                     .then_some(SearchKey { kind, ..key })
@@ -225,10 +228,10 @@ impl<'a> FilterParser<'a> {
             }
             self.rest = before;
         }
-        self.plain_key()
+        self.parse_plain_key()
     }
 
-    fn plain_key(&mut self) -> Parsed<SearchKey> {
+    fn parse_plain_key(&mut self) -> Parsed<SearchKey> {
         let first = self.name("_")?;
         let (kind, name) = if self.sign(".") {
             let known = ENTITIES
@@ -261,17 +264,17 @@ impl<'a> FilterParser<'a> {
     }
 
     fn name(&mut self, signs: &str) -> Parsed<String> {
-        match self.quoted("`\"'")? {
+        match self.parse_quoted("`\"'")? {
             Some(name) => Ok(name),
-            None => match self.word(|letter| letter.is_alphanumeric() || signs.contains(letter)) {
+            None => match self.take_while(|c| c.is_alphanumeric() || signs.contains(c)) {
                 "" => Err(self.expected("a key such as metrics.loss")),
-                word => Ok(word.to_owned()),
+                token => Ok(token.to_owned()),
             },
         }
     }
 
     /// Reads a text between two of the same quote. Inside, the quote is doubled or follows a backslash.
-    fn quoted(&mut self, quotes: &str) -> Parsed<Option<String>> {
+    fn parse_quoted(&mut self, quotes: &str) -> Parsed<Option<String>> {
         let mut chars = self.rest.trim_start().chars();
         let Some(quote) = chars.next().filter(|first| quotes.contains(*first)) else { return Ok(None) };
         let mut text = String::new();
@@ -288,18 +291,17 @@ impl<'a> FilterParser<'a> {
         Err(self.expected("a closing quote"))
     }
 
-    fn word(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
+    fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
         let rest = self.rest.trim_start();
-        let (word, after) = rest.split_at(rest.find(|letter| !belongs(letter)).unwrap_or(rest.len()));
+        let (token, after) = rest.split_at(rest.find(|c| !belongs(c)).unwrap_or(rest.len()));
         self.rest = after;
-        word
+        token
     }
 
     /// Reads this word if it comes next, in any case.
-    pub(in crate::history::tracking) fn keyword(&mut self, wanted: &str) -> bool {
+    pub(in crate::history::tracking) fn eat_keyword(&mut self, wanted: &str) -> bool {
         let before = self.rest;
-        let is_next =
-            self.word(|letter| letter.is_alphanumeric() || letter == '_').eq_ignore_ascii_case(wanted);
+        let is_next = self.take_while(|c| c.is_alphanumeric() || c == '_').eq_ignore_ascii_case(wanted);
         if !is_next {
             self.rest = before;
         }
@@ -313,7 +315,7 @@ impl<'a> FilterParser<'a> {
         true
     }
 
-    fn found(&self) -> String {
+    fn describe_next(&self) -> String {
         if self.is_at_end() {
             "the end".to_owned()
         } else {
@@ -322,6 +324,6 @@ impl<'a> FilterParser<'a> {
     }
 
     fn expected(&self, expected: &'static str) -> FilterError {
-        FilterError::Syntax { expected, found: self.found() }
+        FilterError::Syntax { expected, found: self.describe_next() }
     }
 }

@@ -21,7 +21,7 @@ fn program(test: &str, name: &str) -> Option<PathBuf> {
     let found =
         std::env::split_paths(&path).chain(tools).map(|folder| folder.join(name)).find(|file| file.is_file());
     if found.is_none() {
-        tidegate_skip::skipped(test, &format!("there is no {name}"));
+        tidegate_skip::report_skipped(test, &format!("there is no {name}"));
     }
     found
 }
@@ -42,15 +42,15 @@ async fn micromamba_makes_an_environment_from_a_local_channel() {
     })
     .await;
     node.run_job(1, &job_with(ONE_PACKAGE, "greet")).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     let log = node.controller.stdout(&ended);
     assert!(log.ends_with("s]\nhello from conda\n"), "{log}");
     node.run_job(2, &job_with(r#"{"dependencies":["greeter=7"]}"#, "greet")).await;
-    let ended = node.controller.ended(2).await;
+    let ended = node.controller.wait_ended(2).await;
     let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("greeter =7 * does not exist"), "{reason}");
     node.run_job(3, &job_with(r#"{"channels":["bioconda"],"dependencies":["greeter"]}"#, "greet")).await;
-    let ended = node.controller.ended(3).await;
+    let ended = node.controller.wait_ended(3).await;
     let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("`bioconda` is outside"), "{reason}");
 }
@@ -78,18 +78,18 @@ async fn uv_makes_an_environment_once_for_all_runs_that_need_it() {
     node.run_job(2, &job).await;
     let mut built = 0;
     for fence in [1, 2] {
-        let ended = node.controller.ended(fence).await;
+        let ended = node.controller.wait_ended(fence).await;
         let log = node.controller.stdout(&ended);
         assert!(log.contains("hello from a wheel\n"), "{log}");
         built += log.matches("uv is building the environment").count();
     }
     assert_eq!(built, 1);
     node.run_job(3, &job_with(&packages("nosuch"), "true")).await;
-    let ended = node.controller.ended(3).await;
+    let ended = node.controller.wait_ended(3).await;
     let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("pip install failed") && reason.contains("found for nosuch"), "{reason}");
     node.run_job(4, r#"{"command":"true","environment":"azureml:broken:1"}"#).await;
-    let ended = node.controller.ended(4).await;
+    let ended = node.controller.wait_ended(4).await;
     let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("uv pip install failed") && reason.contains("no-such-wheel"), "{reason}");
 }
@@ -107,7 +107,7 @@ impl PackageIndex {
         let mut server = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(server.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let port = line.split(' ').skip_while(|word| *word != "port").nth(1).unwrap();
+        let port = line.split(' ').skip_while(|token| *token != "port").nth(1).unwrap();
         Self { address: format!("http://127.0.0.1:{port}/"), server }
     }
 }
@@ -157,7 +157,7 @@ requires-dist = [{ name = "greeting" }]
             .to_string()
     };
     node.run_job(1, &job(lock)).await;
-    let ended = node.controller.ended(1).await;
+    let ended = node.controller.wait_ended(1).await;
     assert_eq!(
         *ended.end(),
         End::Succeeded,
@@ -166,11 +166,11 @@ requires-dist = [{ name = "greeting" }]
     );
     assert!(node.controller.stdout(&ended).ends_with("hello from a wheel\n"));
     node.run_job(2, &job(&lock.replace("packages.example", "other.example"))).await;
-    let ended = node.controller.ended(2).await;
+    let ended = node.controller.wait_ended(2).await;
     let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("`https://other.example/simple` is outside"), "{reason}");
     // A long lock file is not part of the job.
     let address = format!("blob:{}", node.controller.blobs.put(format!("{lock}# long\n")).unwrap());
     node.run_job(3, &job(&address)).await;
-    assert_eq!(*node.controller.ended(3).await.end(), End::Succeeded);
+    assert_eq!(*node.controller.wait_ended(3).await.end(), End::Succeeded);
 }

@@ -34,7 +34,7 @@ fn a_list_of_runs_is_read_with_runs_that_still_run() {
         (&*first.name, first.submitted, first.waited),
         ("first", Micros(250_000), Some(Micros::seconds(2)))
     );
-    assert_eq!((first.runs, first.whole_node, first.processors()), (Micros::seconds(298), true, 1));
+    assert_eq!((first.runs, first.whole_node, first.cpus()), (Micros::seconds(298), true, 1));
     // The last moment of the list is 12:05:00.
     assert_eq!((&*late.name, late.submitted, late.runs), ("late", Micros(60_250_000), Micros::seconds(180)));
     assert_eq!((&*queued.name, queued.runs, queued.waited), ("queued", first.runs, None));

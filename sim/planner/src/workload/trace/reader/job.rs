@@ -40,21 +40,21 @@ fn micros(seconds: f64) -> Micros {
 }
 
 impl JobReader<'_> {
-    pub(super) fn draft(&mut self) -> Result<Draft, RowRefusal> {
+    pub(super) fn build_draft(&mut self) -> Result<Draft, RowRefusal> {
         self.row.phase = JobPhase::of(self.row.text(State));
         for field in [State, Nodes, Step, Completions, Kind] {
-            self.mark(field, "");
+            self.mark_used(field, "");
         }
         (self.system.prepare)(&mut self.row)?;
         if !self.row.text(Step).is_empty() {
             return Err(RowRule::STEP.into());
         }
-        let mut draft = self.times()?;
-        let limit = self.amount(Limit)?.map(|limit| micros(limit.value));
+        let mut draft = self.read_times()?;
+        let limit = self.read_amount(Limit)?.map(|limit| micros(limit.value));
         draft.job.requested = limit.filter(|limit| limit.0 > 0);
-        self.size(&mut draft)?;
+        self.read_size(&mut draft)?;
         let [id, task, name, user, team, pool] = [Id, Task, Name, User, Team, Pool].map(|field| {
-            self.mark(field, "");
+            self.mark_used(field, "");
             self.row.text(field).to_owned()
         });
         draft.job.name = match (id.as_str(), task.as_str()) {
@@ -70,7 +70,7 @@ impl JobReader<'_> {
             [user, team, pool].map(|name| self.drafts.name(&name));
         draft.elements = self.row.elements.max(1);
         if draft.job.needs.gpu_milli > 0 {
-            self.mark(GpuModel, "");
+            self.mark_used(GpuModel, "");
             let model = gpu_model::canonical(self.gpu_model().unwrap_or_default());
             draft.job.gpu_model = self.drafts.name(&model);
         }
@@ -80,10 +80,11 @@ impl JobReader<'_> {
     }
 
     /// A job with its times and nothing else.
-    fn times(&mut self) -> Result<Draft, RowRefusal> {
+    fn read_times(&mut self) -> Result<Draft, RowRefusal> {
         // A table that has only starts is read as if no job had waited.
         let has_both = self.has(Submit) && self.has(Start);
-        let submitted = self.moment(if self.has(Submit) { Submit } else { Start })?.ok_or(NOT_SUBMITTED)?;
+        let submitted =
+            self.read_time(if self.has(Submit) { Submit } else { Start })?.ok_or(NOT_SUBMITTED)?;
         if submitted < TraceTime::Elapsed(0) {
             return Err(BEFORE.into());
         }
@@ -94,8 +95,8 @@ impl JobReader<'_> {
                 self.row.change(*field, |text| (text != "0").then_some(text));
             }
         }
-        let eligible = self.moment(Eligible)?;
-        let recorded = self.amount(Duration)?.map(|runs| micros(runs.value));
+        let eligible = self.read_time(Eligible)?;
+        let recorded = self.read_amount(Duration)?.map(|runs| micros(runs.value));
         let has_run = recorded.is_some_and(|runs| runs.0 > 0);
         let waits = !has_run && self.row.phase == JobPhase::Waiting;
         if (!has_run && self.row.phase == JobPhase::Held)
@@ -104,7 +105,7 @@ impl JobReader<'_> {
             return Err(HELD.into());
         }
         // The start of a job that waits is an estimate.
-        let start = if waits { None } else { self.moment(Start)? };
+        let start = if waits { None } else { self.read_time(Start)? };
         let eligible = eligible.filter(|at| *at > submitted && start.is_none_or(|start| *at <= start));
         let ready = eligible.unwrap_or(submitted);
         let mut draft = Draft::new(self.row.line, ready, WorkloadJob::default());
@@ -128,7 +129,7 @@ impl JobReader<'_> {
     ) -> Result<(), RowRefusal> {
         let phase = self.row.phase;
         let started = start.unwrap_or(draft.submitted);
-        let end = if recorded.is_none() { self.moment(End)? } else { None };
+        let end = if recorded.is_none() { self.read_time(End)? } else { None };
         [Some(started), end].into_iter().flatten().for_each(|moment| self.drafts.see(moment));
         let has_starts = self.has(Start) || self.system.format != TraceFormat::Table;
         // An empty end after a start says that the job still runs. An empty duration says nothing.
@@ -155,8 +156,9 @@ impl JobReader<'_> {
         Ok(())
     }
 
-    fn size(&mut self, draft: &mut Draft) -> Result<(), RowRefusal> {
-        let nodes = self.amount(Nodes)?.map(|nodes| nodes.value.ceil() as u32).filter(|nodes| *nodes > 0);
+    fn read_size(&mut self, draft: &mut Draft) -> Result<(), RowRefusal> {
+        let nodes =
+            self.read_amount(Nodes)?.map(|nodes| nodes.value.ceil() as u32).filter(|nodes| *nodes > 0);
         let count = nodes.unwrap_or(1);
         let total = |amount: Option<ReadAmount>, cpus: f64| {
             amount.map_or(0.0, |amount| match amount.per {
@@ -165,11 +167,12 @@ impl JobReader<'_> {
                 Per::Cpu => amount.value * cpus,
             })
         };
-        let processors = total(self.amount(Processors)?, 1.0);
-        let cpus = Some(total(self.amount(Cpus)?, 1.0)).filter(|cpus| *cpus > 0.0).unwrap_or(processors);
-        let mut gpus = total(self.amount(Gpus)?, cpus.max(1.0));
-        let memory_mib = total(self.amount(Memory)?, cpus.max(1.0)).ceil() as u64;
-        let share = self.amount(GpuShare)?.map_or(0.0, |share| share.value / 1000.0);
+        let parallel_cpus = total(self.read_amount(ParallelCpus)?, 1.0);
+        let cpus =
+            Some(total(self.read_amount(Cpus)?, 1.0)).filter(|cpus| *cpus > 0.0).unwrap_or(parallel_cpus);
+        let mut gpus = total(self.read_amount(Gpus)?, cpus.max(1.0));
+        let memory_mib = total(self.read_amount(Memory)?, cpus.max(1.0)).ceil() as u64;
+        let share = self.read_amount(GpuShare)?.map_or(0.0, |share| share.value / 1000.0);
         if gpus == 1.0 && share > 0.0 {
             gpus = share.min(1.0);
         }
@@ -177,11 +180,11 @@ impl JobReader<'_> {
         let mut size = Size { nodes, cpus: cpus.ceil() as u32, gpus: gpus.ceil() as u32, memory_mib };
         if cpus + gpus == 0.0 {
             let has_amounts =
-                self.has(Cpus) || self.has(Processors) || self.system.format == TraceFormat::Kubernetes;
+                self.has(Cpus) || self.has(ParallelCpus) || self.system.format == TraceFormat::Kubernetes;
             let names_nodes = nodes.is_some() && !has_amounts;
             if names_nodes || !self.row.text(VmSize).is_empty() || self.system.format == TraceFormat::AzureMl
             {
-                let needs = self.vm_size();
+                let needs = self.read_vm_size();
                 draft.job.instances = count;
                 draft.job.whole_node = needs.is_none();
                 draft.job.needs = needs.unwrap_or_default();
@@ -194,8 +197,8 @@ impl JobReader<'_> {
             }
         }
         let mut parts = size.divide(self.options.node_gpus)?;
-        if processors > 0.0 && gpus == 0.0 {
-            let count = processors.ceil() as u32;
+        if parallel_cpus > 0.0 && gpus == 0.0 {
+            let count = parallel_cpus.ceil() as u32;
             let needs =
                 Resources { vcpu: 1, memory_mib: memory_mib.div_ceil(u64::from(count)), gpu_milli: 0 };
             parts = Instances { count, needs, rounded: false };
@@ -216,15 +219,15 @@ impl JobReader<'_> {
     }
 
     /// What a node of the job has, if the row or its pool names a known size.
-    fn vm_size(&mut self) -> Option<Resources> {
-        self.mark(VmSize, "");
-        let name = self.known_size()?;
+    fn read_vm_size(&mut self) -> Option<Resources> {
+        self.mark_used(VmSize, "");
+        let name = self.find_known_size()?;
         let capacity = self.options.vm_sizes.get(&name).copied();
         self.vm_sizes.insert(name);
         capacity
     }
 
-    fn known_size(&self) -> Option<String> {
+    fn find_known_size(&self) -> Option<String> {
         let of_pool = self.pool_sizes.get(self.row.text(Pool)).map_or("", String::as_str);
         let mut names = [of_pool, self.row.text(VmSize)].into_iter().map(str::to_lowercase);
         names.find(|name| self.options.vm_sizes.contains_key(name))
@@ -241,12 +244,12 @@ impl JobReader<'_> {
             .text(Gpus)
             .split_once("gpu:")
             .and_then(|(_, rest)| rest.split([':', ',', '=', '(']).next());
-        let of_size = || self.options.gpu_models.get(&self.known_size()?).map(String::as_str);
+        let of_size = || self.options.gpu_models.get(&self.find_known_size()?).map(String::as_str);
         requested.filter(|model| model.contains(char::is_alphabetic)).or_else(of_size)
     }
 
     /// Notes that the value of a field was used, and in which unit.
-    fn mark(&mut self, field: JobField, unit: &'static str) {
+    fn mark_used(&mut self, field: JobField, unit: &'static str) {
         let Some(given) = &self.row.given[field as usize] else { return };
         let units = self.columns[given.column].units.get_or_insert_default();
         if !unit.is_empty() && !units.contains(&unit) {
@@ -254,7 +257,7 @@ impl JobReader<'_> {
         }
     }
 
-    fn amount(&mut self, field: JobField) -> Result<Option<ReadAmount>, RowRefusal> {
+    fn read_amount(&mut self, field: JobField) -> Result<Option<ReadAmount>, RowRefusal> {
         let Some(given) = &self.row.given[field as usize] else { return Ok(None) };
         let column = &self.columns[given.column];
         let scale = column.meaning.map(|(.., scale)| scale).unwrap_or_default();
@@ -274,18 +277,22 @@ impl JobReader<'_> {
             }
             _ => "",
         };
-        self.mark(field, sum.map_or("", |sum| sum.unit));
-        self.mark(field, per);
+        self.mark_used(field, sum.map_or("", |sum| sum.unit));
+        self.mark_used(field, per);
         Ok(sum)
     }
 
-    fn moment(&mut self, field: JobField) -> Result<Option<TraceTime>, RowRefusal> {
+    fn read_time(&mut self, field: JobField) -> Result<Option<TraceTime>, RowRefusal> {
         let Some(given) = &self.row.given[field as usize] else { return Ok(None) };
         let column = &self.columns[given.column];
         let cell =
             TableCell { line: self.row.line, column: &column.name, text: given.texts[0].as_str().into() };
         let unit = column.meaning.and_then(|(.., scale)| scale.unit);
-        let read = if unit == Some(&DATES) { self.values.calendar(&cell) } else { self.values.moment(&cell) };
+        let read = if unit == Some(&DATES) {
+            self.values.parse_calendar_time(&cell)
+        } else {
+            self.values.parse_time(&cell)
+        };
         let (moment, unit) = match (read?, unit) {
             (Some(TraceTime::Elapsed(micros)), Some(unit)) => {
                 (dates::number(micros as f64 / 1e6 * unit.2), unit.0)
@@ -301,7 +308,7 @@ impl JobReader<'_> {
             }
             (moment, _) => (moment, ""),
         };
-        self.mark(field, unit);
+        self.mark_used(field, unit);
         Ok(moment)
     }
 }

@@ -74,7 +74,7 @@ fn all_units_of_the_tables_exist_and_all_fields_have_their_names() {
 }
 
 #[test]
-fn sacct_is_read_in_its_usual_forms() {
+fn sacct_is_read_in_its_typical_forms() {
     let size = |columns: &str, values: &str| {
         let text = format!(
             "JobID|Submit|Start|End|{columns}\n1|2026-05-01T10:00:00|2026-05-01T10:00:05|2026-05-01T10:01:05|{values}\n"
@@ -112,9 +112,9 @@ fn the_backlog_of_a_list_is_simulated_and_told() {
     );
     assert_eq!(seconds(&workload), [1800, 1800, 1800, 1800, 1800, 1200]);
     assert_eq!((workload.jobs[1].needs.vcpu, workload.rows.repaired[&ESTIMATED].count), (2, 1));
-    let told = JobsPart::of(String::new(), &workload).simulated_in(None, &workload).backlog();
+    let reported = JobsPart::of(String::new(), &workload).simulated_in(None, &workload).backlog();
     assert_eq!(
-        told.unwrap(),
+        reported.unwrap(),
         "Backlog: when the jobs were listed, 4 still waited, for up to 30m00s so far, and 1 still ran."
     );
 }
@@ -184,7 +184,7 @@ fn any_table_is_read_by_its_columns_and_the_report_says_how() {
     };
     let part = JobsPart::of(String::new(), &workload).simulated_in(Some(&one_node), &workload);
     assert_eq!(
-        [part.what_was_read(), part.rules()].concat(),
+        [part.describe_reading(), part.rules()].concat(),
         [
             "2 rows of a table",
             "columns used: submit=when (seconds), duration=took_min (minutes), time_limit=limit_s (seconds), gpus=cards, \
@@ -203,7 +203,7 @@ fn a_job_in_json_has_a_limited_size() {
 }
 
 #[test]
-fn gpus_of_pbs_chunks_are_added_and_rounded_processors_are_told() {
+fn gpus_of_pbs_chunks_are_added_and_rounded_cpus_are_reported() {
     let record = "11/02/2026 12:01:00;E;1.s;user=a ctime=1793613600 start=1793613660 Resource_List.ncpus=24 \
                   Resource_List.nodect=3 Resource_List.select=2:ncpus=8:ngpus=2+ncpus=8:ngpus=2 end=1793620860\n";
     let job = &read_with(record, "").unwrap().jobs[0];

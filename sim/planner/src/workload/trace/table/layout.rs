@@ -14,11 +14,11 @@ pub(super) enum Layout {
     Separated(Box<csv_core::Reader>),
     Aligned(Vec<Range<usize>>),
     /// Spaces separate the fields, and none is empty.
-    Words,
+    Whitespace,
 }
 
 /// How the rows below line `at` are written, if its column names are `known`.
-pub(super) fn layout(
+pub(super) fn detect_layout(
     lines: &[Vec<u8>],
     at: usize,
     known: &dyn Fn(&Header) -> bool,
@@ -33,14 +33,14 @@ pub(super) fn layout(
         return known(&header).then_some((Layout::Aligned(columns), b' ', header));
     }
     SEPARATORS.into_iter().filter(|separator| lines[at].contains(separator)).find_map(|separator| {
-        let layout = separated(&lines[at], separator, row)?;
+        let layout = split_row(&lines[at], separator, row)?;
         let header = Header::new(number, row);
         known(&header).then_some((layout, separator, header))
     })
 }
 
 /// Splits a line into `row`; `None` if it is no complete row.
-fn separated(line: &[u8], separator: u8, row: &mut Row) -> Option<Layout> {
+fn split_row(line: &[u8], separator: u8, row: &mut Row) -> Option<Layout> {
     // `sacct` writes names as they are, with any quotes in them.
     let quoting = separator != b'|' || line.starts_with(b"\"");
     let mut csv = ReaderBuilder::new().delimiter(separator).quoting(quoting).build();
@@ -54,7 +54,7 @@ fn separated(line: &[u8], separator: u8, row: &mut Row) -> Option<Layout> {
 }
 
 /// As `layout`, for names between spaces.
-pub(super) fn of_words(
+pub(super) fn detect_spaced_layout(
     lines: &[Vec<u8>],
     at: usize,
     known: &dyn Fn(&Header) -> bool,
@@ -63,16 +63,16 @@ pub(super) fn of_words(
     row.clear(0);
     row.split(&lines[at]);
     let header = Header::new(at as u64 + 1, row);
-    (row.columns > 1 && known(&header)).then_some((Layout::Words, b' ', header))
+    (row.columns > 1 && known(&header)).then_some((Layout::Whitespace, b' ', header))
 }
 
 /// How rows are written that have this many fields. `sacct -p` ends each with a separator.
-pub(super) fn layout_of_rows(lines: &[Vec<u8>], fields: usize) -> Result<(Layout, u8), TraceError> {
+pub(super) fn detect_row_layout(lines: &[Vec<u8>], fields: usize) -> Result<(Layout, u8), TraceError> {
     let mut row = Row::new();
     let mut fits = |line: &Vec<u8>| {
         let found =
             SEPARATORS.into_iter().filter(|separator| line.contains(separator)).find_map(|separator| {
-                let layout = separated(line, separator, &mut row)?;
+                let layout = split_row(line, separator, &mut row)?;
                 let has_all =
                     row.columns == fields || (row.columns == fields + 1 && row.field(fields).is_empty());
                 has_all.then_some((layout, separator))
@@ -80,7 +80,7 @@ pub(super) fn layout_of_rows(lines: &[Vec<u8>], fields: usize) -> Result<(Layout
         found.or_else(|| {
             row.clear(0);
             row.split(line);
-            (row.columns == fields).then_some((Layout::Words, b' '))
+            (row.columns == fields).then_some((Layout::Whitespace, b' '))
         })
     };
     lines.iter().find_map(&mut fits).ok_or_else(|| {

@@ -60,35 +60,38 @@ impl Row {
 
     /// Fills the row from words between spaces. `Dec 20 16:25 L` and `60 second(s)` of `bjobs` are one each.
     pub(super) fn split(&mut self, line: &[u8]) {
-        let mut words: Vec<(Range<usize>, &str)> = Vec::new();
+        let mut tokens: Vec<(Range<usize>, &str)> = Vec::new();
         let mut begin = 0;
-        for word in line.split(u8::is_ascii_whitespace) {
-            if !word.is_empty() {
-                words.push((begin..begin + word.len(), std::str::from_utf8(word).unwrap_or("?")));
+        for token in line.split(u8::is_ascii_whitespace) {
+            if !token.is_empty() {
+                tokens.push((begin..begin + token.len(), std::str::from_utf8(token).unwrap_or("?")));
             }
-            begin += word.len() + 1;
+            begin += token.len() + 1;
         }
-        let word = |at: usize| words.get(at).map_or("", |(_, word)| *word);
+        let token = |at: usize| tokens.get(at).map_or("", |(_, token)| *token);
         let mut columns = Vec::new();
         let mut at = 0;
-        while at < words.len() && columns.len() < MAX_COLUMNS {
+        while at < tokens.len() && columns.len() < MAX_COLUMNS {
             let mut last = at;
-            if word(at + 2).contains(':') && word(at + 1).parse::<u8>().is_ok() && month(word(at)).is_some() {
+            if token(at + 2).contains(':')
+                && token(at + 1).parse::<u8>().is_ok()
+                && month(token(at)).is_some()
+            {
                 last += 2;
                 // The year comes only with the seconds.
-                if word(last).len() > 5 && word(last + 1).len() == 4 && word(last + 1).starts_with("20") {
+                if token(last).len() > 5 && token(last + 1).len() == 4 && token(last + 1).starts_with("20") {
                     last += 1;
                 }
-                if matches!(word(last + 1), "L" | "E" | "X") {
+                if matches!(token(last + 1), "L" | "E" | "X") {
                     last += 1;
                 }
-            } else if word(at).parse::<f64>().is_ok() {
-                let unit = word(at + 1);
+            } else if token(at).parse::<f64>().is_ok() {
+                let unit = token(at + 1);
                 if matches!(unit, "second(s)" | "K" | "M" | "G" | "T") || unit.ends_with("bytes") {
                     last += 1;
                 }
             }
-            columns.push(words[at].0.start..words[last].0.end);
+            columns.push(tokens[at].0.start..tokens[last].0.end);
             at = last + 1;
         }
         self.cut(line, &columns);

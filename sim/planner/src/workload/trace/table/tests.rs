@@ -6,7 +6,7 @@ fn rows(text: &str) -> Result<Vec<String>, TraceError> {
     let mut row = Row::new();
     let mut found = Vec::new();
     while table.next(&mut row)? {
-        let value = |name| table.cell(&row, table.header().find(&[name]).unwrap());
+        let value = |name| table.read_cell(&row, table.header().find(&[name]).unwrap());
         found.push(format!("{} {} {}", row.line, value("user")?.text, value("runtime")?.text));
     }
     Ok(found)
@@ -55,5 +55,5 @@ fn names_in_an_old_encoding_are_read() {
     let mut table = Table::open(Lines::new(&b"user,n\nJ\xFCrgen,5\n"[..]), &known).unwrap();
     let mut row = Row::new();
     assert!(table.next(&mut row).unwrap());
-    assert_eq!(table.cell(&row, 0).unwrap().text, "Jürgen");
+    assert_eq!(table.read_cell(&row, 0).unwrap().text, "Jürgen");
 }

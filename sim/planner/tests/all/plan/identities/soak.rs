@@ -3,14 +3,14 @@
 use tidegate_planner::policies::{Policy, PolicyOptions, replay};
 use tidegate_sim_base::Micros;
 
-use super::{PROCESSORS, busy_day};
+use super::{CPUS, busy_day};
 
 #[test]
 fn the_work_is_the_same_by_every_policy() {
     let jobs = busy_day();
-    let work: u128 = jobs.iter().map(|job| u128::from(job.runs.0) * u128::from(job.processors())).sum();
+    let work: u128 = jobs.iter().map(|job| u128::from(job.runs.0) * u128::from(job.cpus())).sum();
     for policy in Policy::ALL {
-        let options = PolicyOptions { processors: PROCESSORS, warm_up: Micros(0), until: None };
+        let options = PolicyOptions { cpus: CPUS, warm_up: Micros(0), until: None };
         let replay = replay(&jobs, policy, &options);
         assert_eq!(replay.usage.total(replay.span.end), work, "{policy}");
         let figures = replay.figures(&jobs).expect("there are jobs");

@@ -20,9 +20,9 @@ fn a_question_on_ten_thousand_jobs_takes_at_most_thirty_simulations() {
     let mut today = Scenario { shake: Millis(MINUTE), ..largest() };
     today.pools[0].boot = Spread([1, 2, 4].map(|minutes| Millis(minutes * MINUTE)).to_vec());
     // The watch is told a whole number before each simulation, so it counts them by itself.
-    let begun = Mutex::new(BTreeSet::new());
+    let started = Mutex::new(BTreeSet::new());
     let watch = |progress: SearchProgress| {
-        begun.lock().expect("no panic").insert(progress.done as u32);
+        started.lock().expect("no panic").insert(progress.done as u32);
         ControlFlow::Continue(())
     };
     let jobs = trace(&workload);
@@ -31,7 +31,7 @@ fn a_question_on_ten_thousand_jobs_takes_at_most_thirty_simulations() {
     let answer = answer(&"what should we buy".parse().expect("a question"), &inquiry).expect("an answer");
     println!("{}{answer}", answer.headline());
     let json = serde_json::to_value(&answer).expect("an answer can be written");
-    assert_eq!(json["simulations"], begun.lock().expect("no panic").len());
+    assert_eq!(json["simulations"], started.lock().expect("no panic").len());
     assert!(answer.simulations <= 30 && answer.ended_early > 0 && answer.curve.len() >= 4);
     let best = answer.best.expect("a plan");
     assert!(

@@ -2,20 +2,20 @@
 
 use tidegate_planner::question::FORMS;
 
-use super::kept;
-use crate::questions::{ask, cluster, jobs};
+use super::count_kept;
+use crate::questions::{cluster, jobs, query};
 
 #[test]
 fn each_form_is_answered_with_commands_that_keep_their_promise() {
     let workload = jobs();
     let scenario = cluster();
     for form in FORMS {
-        let answer = ask(form.example, &scenario, &workload).expect("the question can be asked");
+        let answer = query(form.example, &scenario, &workload).expect("the question can be asked");
         let best = answer.best.unwrap_or_else(|| panic!("{}: {:?}", form.example, answer.why_none));
         let less = answer.one_less.expect("there is a smaller scenario");
         assert!(!answer.targets.is_empty());
-        let with = kept(&best, &answer.targets, &scenario);
-        let without = kept(&less, &answer.targets, &scenario);
+        let with = count_kept(&best, &answer.targets, &scenario);
+        let without = count_kept(&less, &answer.targets, &scenario);
         println!("{}: kept with {with} of 20 other seeds, with one less {without}\n", form.example);
         assert!(with >= 16 && without < 16, "{}: {with} and {without} of 20", form.example);
     }

@@ -1,9 +1,9 @@
 //! Lays the options of `tidegate deploy` over the keys that the deployment has had.
 
 use super::DeployArgs;
-use crate::commands::assets::endpoint::changes::settings_of;
+use crate::commands::assets::endpoint::changes::extract_settings;
 use crate::commands::submit::{
-    command_line, is_shell_line, named_environment, set_all, variable, variable_as_text,
+    command_line, is_shell_line, named_environment, parse_variable, set_all, variable_as_text,
 };
 use crate::duration::for_server;
 use crate::error::CliError;
@@ -28,7 +28,7 @@ fn set(keys: &mut Value, key: &str, value: Value) -> Result<(), CliError> {
 
 impl DeployArgs {
     /// The server's command as a line for a shell, if one was given.
-    pub(super) fn command(&self) -> Result<Option<String>, CliError> {
+    pub(super) fn build_command(&self) -> Result<Option<String>, CliError> {
         let ways = [!self.words.is_empty(), self.command.is_some(), self.script.is_some()];
         if ways.into_iter().filter(|is_given| *is_given).count() > 1 {
             return Err(CliError::Usage(
@@ -36,8 +36,8 @@ impl DeployArgs {
             ));
         }
         if !is_shell_line(&self.words)
-            && !self.words.iter().any(|word| word == "-c")
-            && let Some(name) = self.words.iter().find_map(|word| variable_as_text(word))
+            && !self.words.iter().any(|arg| arg == "-c")
+            && let Some(name) = self.words.iter().find_map(|arg| variable_as_text(arg))
         {
             note(format_args!(
                 "warning: the server gets {name} as text; to expand it, put the whole command into one pair of single quotes"
@@ -55,7 +55,7 @@ impl DeployArgs {
     }
 
     /// The keys of the deployment, whose stored definition is `before`.
-    pub(super) fn keys(
+    pub(super) fn build_keys(
         &self,
         before: Option<&Value>,
         model: Option<String>,
@@ -63,7 +63,7 @@ impl DeployArgs {
     ) -> Result<Value, CliError> {
         let first =
             || json!({"scale_settings": {"min_instances": 0, "max_instances": 1}, "resources": {"cpus": 1}});
-        let mut keys = before.map_or_else(first, settings_of);
+        let mut keys = before.map_or_else(first, extract_settings);
         if let Some(script) = &self.script {
             use_script(&mut keys, script)?;
         } else if let Some(line) = command {
@@ -81,7 +81,7 @@ impl DeployArgs {
             set(&mut keys, key, value)?;
         }
         for typed in &self.env {
-            let (name, value) = variable(typed)?;
+            let (name, value) = parse_variable(typed)?;
             keys["environment_variables"][name] = value.into();
         }
         set_all(&mut keys, &self.set)?;
@@ -124,10 +124,10 @@ impl DeployArgs {
         set(keys, "code_configuration.scoring_script", Value::Null)?;
         // The current directory often holds gigabytes of weights, which a server such as vLLM does not need as code.
         if self.code.is_none() {
-            match local_word(&line, Path::new(".")) {
-                Some(word) => {
+            match find_local_path(&line, Path::new(".")) {
+                Some(arg) => {
                     note(format_args!(
-                        "the command names {word}, so it runs in a copy of the current directory"
+                        "the command names {arg}, so it runs in a copy of the current directory"
                     ));
                     set(keys, "code_configuration.code", ".".into())?;
                 }
@@ -168,14 +168,14 @@ fn scale(keys: &mut Value, min: u32, max: u32) -> Result<(), CliError> {
 }
 
 /// The first word of a command that is a path or a Python module in this directory, such as `serve.py` or `api.main:app`.
-fn local_word<'a>(line: &'a str, folder: &Path) -> Option<&'a str> {
-    let words = line.split(|letter: char| letter.is_whitespace() || "'\"=:;".contains(letter));
-    words.filter(|word| !word.is_empty() && !word.starts_with('/')).find(|word| {
-        let module = folder.join(word.trim_start_matches(['.', '/']).replace('.', "/"));
-        let path = folder.join(word);
+fn find_local_path<'a>(line: &'a str, folder: &Path) -> Option<&'a str> {
+    let tokens = line.split(|c: char| c.is_whitespace() || "'\"=:;".contains(c));
+    tokens.filter(|arg| !arg.is_empty() && !arg.starts_with('/')).find(|arg| {
+        let module = folder.join(arg.trim_start_matches(['.', '/']).replace('.', "/"));
+        let path = folder.join(arg);
         // A plain word, such as the model's name, may match a directory by chance.
         path.is_file()
-            || word.contains('/') && path.is_dir()
+            || arg.contains('/') && path.is_dir()
             || [module.with_extension("py"), module.join("__init__.py"), module.join("__main__.py")]
                 .iter()
                 .any(|file| file.is_file())
@@ -191,12 +191,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("api")).unwrap();
         std::fs::write(folder.path().join("api/main.py"), "").unwrap();
-        for (line, word) in [
+        for (line, expected) in [
             ("uvicorn api.main:app", Some("api.main")),
             ("python3 './api/main.py'", Some("./api/main.py")),
             ("/bin/sh -c 'vllm serve \"$TIDEGATE_MODEL_DIR\"/api --served-model-name api'", None),
         ] {
-            assert_eq!(local_word(line, folder.path()), word, "{line}");
+            assert_eq!(find_local_path(line, folder.path()), expected, "{line}");
         }
     }
 }

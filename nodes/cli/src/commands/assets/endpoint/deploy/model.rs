@@ -46,10 +46,7 @@ impl TypedModel {
     }
 
     pub(super) fn endpoint_name(&self) -> String {
-        let plain = self
-            .name
-            .chars()
-            .map(|letter| if letter.is_ascii_alphanumeric() || letter == '_' { letter } else { '-' });
+        let plain = self.name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
         plain.take(64).collect()
     }
 

@@ -1,0 +1,60 @@
+//! Writes the pool files and quota files of an answer into a folder, for `tidegate apply`.
+
+use crate::commands::capacity::pool::to_pool_spec;
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::note;
+use anyhow::Context;
+use serde_json::Value;
+use std::path::Path;
+use tidegate_planner::question::Answer;
+
+/// Refuses before the search what could not be written after it.
+pub(super) fn check(folder: &Path, questions: usize) -> Result<(), CliError> {
+    let refuse = |what: &str| Err(CliError::Usage(format!("--out {}: {what}", folder.display())));
+    if questions != 1 {
+        return refuse("it takes the answer to one question; ask one, such as \"what should we buy\"");
+    }
+    // Files of an earlier answer would be applied with the new ones.
+    if folder.exists() && !folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+        return refuse("this is no empty directory; name a new one");
+    }
+    Ok(())
+}
+
+pub(super) fn write(folder: &Path, result: &Answer, global: &GlobalOptions) -> Result<(), CliError> {
+    let Some(best) = result.best.as_ref().filter(|best| !best.files.is_empty()) else {
+        note(format_args!(
+            "nothing was written to {}: the answer changes no pool and no quota",
+            folder.display()
+        ));
+        return Ok(());
+    };
+    std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    for file in &best.files {
+        let mut content = Value::Null;
+        // A file replaces all settings of its pool, also those that no plan knows.
+        if let Some(like) = &file.like {
+            content = serde_json::to_value(to_pool_spec(&global.client()?.pool(like)?)?)
+                .map_err(anyhow::Error::from)?;
+        }
+        overlay(&mut content, &file.content);
+        let text = serde_saphyr::to_string(&content).map_err(anyhow::Error::from)?;
+        let path = folder.join(&file.name);
+        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    note(format_args!("the files are in {0}; `tidegate apply {0}` applies them", folder.display()));
+    Ok(())
+}
+
+/// Replaces what `changes` names, and keeps the other keys of each map.
+fn overlay(content: &mut Value, changes: &Value) {
+    match (content, changes) {
+        (Value::Object(content), Value::Object(changes)) => {
+            for (key, change) in changes {
+                overlay(content.entry(key).or_insert(Value::Null), change);
+            }
+        }
+        (content, changes) => *content = changes.clone(),
+    }
+}

@@ -1,0 +1,92 @@
+//! Tells the cluster with which file this controller has started, and logs what became of its keys.
+
+use super::{keys, view};
+use crate::controller::Controller;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tidegate_scheduler::command::{ClientCommand, ConfigCommand, ConfigFile};
+use tidegate_scheduler::ids::ControllerId;
+use tidegate_scheduler::{Core, Refusal, State, version};
+use tidegate_store::Digest;
+use tidegate_transport::host_list::HostList;
+
+/// How often a controller looks whether the cluster can take its file.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// What a controller's file says beyond its own addresses and programs.
+#[derive(Clone, Default)]
+pub struct OwnFile {
+    /// The keys of the shared configuration that it has.
+    pub shared: BTreeMap<String, Value>,
+    /// Defaults of shared keys that depend on how the controller was started.
+    pub defaults: BTreeMap<String, Value>,
+    /// Keys that stay in files, and that should be the same in all.
+    pub compared: BTreeMap<String, Value>,
+    /// The hosts that webhooks may call.
+    pub webhook_hosts: HostList,
+}
+
+impl OwnFile {
+    fn to_report(&self) -> ConfigFile {
+        let digest = |value| Digest::of(keys::write(value).as_bytes()).to_string();
+        ConfigFile {
+            shared: self.shared.iter().map(|(key, value)| (key.clone(), keys::write(value))).collect(),
+            compared: self.compared.iter().map(|(key, value)| (key.clone(), digest(value))).collect(),
+        }
+    }
+}
+
+/// Returns once the cluster knows the file, or the controller stops.
+pub(crate) async fn adopt(controller: &Controller) -> Option<()> {
+    let own = ControllerId(controller.membership().id);
+    let file = controller.0.handles.settings.file.to_report();
+    let state = |core: &Core| (core.state().fork(), core.is_leading());
+    let before = loop {
+        controller.readable().await.ok()?;
+        let (before, is_leading) = controller.read(state).await.ok()?;
+        let shared = before.configuration();
+        if shared.file(own) == Some(&file) {
+            break before;
+        }
+        if before.version() >= version::CONFIGURATION && (is_leading || shared.is_shared()) {
+            let command = ConfigCommand::File { controller: own, file: file.clone() };
+            match controller.execute_on_leader(None, ClientCommand::Configure(Box::new(command))).await {
+                Ok(_) => break before,
+                Err(refusal @ Refusal::TooMuch { .. }) => {
+                    tracing::error!("the cluster does not take this controller's file: {refusal}");
+                    return None;
+                }
+                Err(refusal) => {
+                    tracing::debug!(%refusal, "the cluster has not got this controller's file yet")
+                }
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    };
+    log(own, &before, &controller.read(state).await.ok()?.0);
+    Some(())
+}
+
+fn log(own: ControllerId, before: &State, after: &State) {
+    let [earlier, file] =
+        [before, after].map(|state| state.configuration().file(own).map(|file| &file.shared));
+    let all: BTreeSet<&String> = earlier.into_iter().chain(file).flat_map(BTreeMap::keys).collect();
+    for key in all {
+        let [was, is] = [before, after].map(|state| view::format_value(state.configuration(), key));
+        let [had, has] = [earlier, file].map(|file| file.is_some_and(|file| file.contains_key(key)));
+        if was != is && before.configuration().is_shared() {
+            tracing::warn!(
+                "this controller's file has changed {key} for the whole cluster, from {was} to {is}"
+            );
+        } else if had && !has {
+            tracing::warn!(
+                "{key} was removed from this controller's file, and the cluster keeps {is}; `tidegate config unset {key}` \
+                 restores the default"
+            );
+        }
+    }
+    for difference in view::differences(after).iter().filter(|found| found.controllers.contains(&own.0)) {
+        tracing::warn!("{}; {}", difference.text, difference.remedy);
+    }
+}

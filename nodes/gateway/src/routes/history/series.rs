@@ -1,0 +1,106 @@
+//! Returns the samples of pools and attempts, for charts.
+
+use crate::app::{App, run_blocking};
+use crate::problem::{ApiResult, not_found};
+use crate::routes::parameters::{self, WorkspaceQuery, WorkspacesQuery};
+use crate::routes::pools::resolve_pool_name;
+use crate::{history_view, live_view};
+use actix_web::{HttpResponse, get, web};
+use serde::Deserialize;
+use tidegate_api::SeriesView;
+use tidegate_reconcile::sampler::{
+    ATTEMPT_PAUSE, OF_ATTEMPTS, OF_POOLS, POOL_PAUSE, attempt_series, pool_series,
+};
+use tidegate_store::{SampleValues, Thinning};
+use utoipa::IntoParams;
+
+const POINTS: u64 = 300;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct PoolSeriesQuery {
+    /// Only this pool of the workspace, which is `default` if absent.
+    pool: Option<String>,
+    /// A time such as `2027-03-31`, or a span up to now; `24h` if absent. Samples are kept for 30 days.
+    since: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct RunSeriesQuery {
+    /// Index of the element; 0 if absent.
+    element: Option<u32>,
+    /// Number of the attempt, from 1; the latest one if absent.
+    attempt: Option<u32>,
+}
+
+/// Returns `queued` and `running` elements, `nodes` and their `vcpu` over time.
+///
+/// There are about 300 points at most, each the highest of its time. The controller that answers has taken the samples, so there is
+/// a gap where it did not run.
+#[utoipa::path(operation_id = "pool_series", tag = "cluster", params(PoolSeriesQuery, WorkspacesQuery), responses(
+    (status = 200, description = "The samples", body = SeriesView),
+))]
+#[get("/api/v1/series")]
+pub(crate) async fn get_pool_series(
+    app: web::Data<App>,
+    query: web::Query<PoolSeriesQuery>,
+    scope: web::Query<WorkspacesQuery>,
+) -> ApiResult {
+    let since = parameters::parse_time("since", query.since.as_deref().unwrap_or("24h"))?.0 / 1_000_000;
+    let workspace =
+        scope.0.workspace.or_else(|| query.pool.as_ref().map(|_| WorkspaceQuery::default().name()));
+    let pool = resolve_pool_name(&app, query.pool.clone()).await?;
+    let store = app.series.clone();
+    let series = pool_series(workspace.as_deref(), pool.as_deref());
+    let (samples, step) =
+        run_blocking(move || store.read(&series, since, (POINTS, Thinning::Highest))).await?;
+    Ok(HttpResponse::Ok().json(columns(OF_POOLS, samples, step + POOL_PAUSE)))
+}
+
+/// Returns what an attempt has used over time: `vcpu`, `memory_mib`, `gpu_percent` (the mean of its GPUs) and `gpu_memory_mib`.
+///
+/// There are about 300 points at most, each the mean of its time. The controller that answers has taken the samples, and keeps
+/// them for 30 days.
+#[utoipa::path(operation_id = "run_series", tag = "runs", params(("name" = String, Path, description = "The run"), RunSeriesQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The samples; none for an attempt of a few seconds", body = SeriesView),
+))]
+#[get("/api/v1/runs/{name}/series")]
+pub(crate) async fn get_run_series(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    query: web::Query<RunSeriesQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
+    let slot = live_view::check_element(&run, query.element)?;
+    let attempts = history_view::query(&app, move |history| Ok(history.list_attempts(slot)?)).await?;
+    let chosen = attempts.iter().rfind(|row| query.attempt.is_none_or(|number| number == row.attempt));
+    let (samples, step) = match (chosen, query.attempt) {
+        (None, Some(number)) => return Err(not_found(format!("there is no attempt {number}"))),
+        (None, None) => (Vec::new(), 0),
+        (Some(row), _) => {
+            // A restored cluster reuses fencing numbers, so older samples may belong to another attempt.
+            let store = app.series.clone();
+            let series = attempt_series(row.fence);
+            let since = row.placed.0 / 1_000_000;
+            run_blocking(move || store.read(&series, since.saturating_sub(60), (POINTS, Thinning::Mean)))
+                .await?
+        }
+    };
+    Ok(HttpResponse::Ok().json(columns(OF_ATTEMPTS, samples, step + ATTEMPT_PAUSE)))
+}
+
+/// Where samples are missing, a point without values keeps a chart from drawing a line.
+fn columns(names: [&str; 4], samples: Vec<(u64, SampleValues)>, typical_pause: u64) -> SeriesView {
+    let mut points: Vec<(u64, SampleValues)> = Vec::new();
+    for (at, values) in samples {
+        let gap = points.last().map(|(last, _)| *last).filter(|last| at - last > 2 * typical_pause);
+        points.extend(gap.map(|last| (last + 1, [None; 4])));
+        points.push((at, values));
+    }
+    let column =
+        |(at, name): (usize, &str)| (name.to_owned(), points.iter().map(|(_, values)| values[at]).collect());
+    let values = names.into_iter().enumerate().map(column).collect();
+    SeriesView { times: points.iter().map(|(at, _)| *at).collect(), values }
+}

@@ -1,0 +1,15 @@
+//! Slurm's batch scripts as jobs.
+
+mod job;
+mod options;
+mod script;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod values;
+
+pub use options::{SlurmOption, SlurmOptionError, parse_slurm_options};
+pub(crate) use script::convert;
+pub use script::{SbatchCall, is_batch_script};
+pub use settings::SlurmSettings;
+pub use values::{LimitSignal, clock_time};

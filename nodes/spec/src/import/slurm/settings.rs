@@ -1,0 +1,88 @@
+//! The map `tidegate.slurm`: what a batch script asks for beside its resources.
+
+use serde::{Deserialize, Serialize};
+
+use super::values::LimitSignal;
+use crate::diagnostics::error::SpecError;
+use crate::keys::job_keys;
+use crate::keys::types::{BOOLEAN, TEXT, TEXTS, at_least, text};
+use crate::reader::fields::Field;
+
+job_keys! {
+    /// With these settings, the command runs once, on the first instance, and has Slurm's variables and `srun`.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    pub struct SlurmSettings {
+        /// The number of tasks on all nodes together.
+        #[key(at_least(1), changes = Result)]
+        pub ntasks: Option<u32>,
+
+        /// The number of tasks on each node.
+        #[key(at_least(1), changes = Result)]
+        pub ntasks_per_node: Option<u32>,
+
+        /// The vCPUs of each task.
+        #[key(at_least(1), changes = Result)]
+        pub cpus_per_task: Option<u32>,
+
+        /// The GPUs of each task.
+        #[key(at_least(1), changes = Result)]
+        pub gpus_per_task: Option<u32>,
+
+        /// The name of a file that gets a copy of the log, with Slurm's `%j` and the like.
+        #[key(TEXT, changes = Result)]
+        pub output: Option<String>,
+
+        /// The same for standard error, which otherwise goes to `output`.
+        #[key(TEXT, changes = Result)]
+        pub error: Option<String>,
+
+        /// These files keep what they have.
+        #[key(BOOLEAN, changes = Result)]
+        pub append: bool,
+
+        /// The directory in which the script starts.
+        #[key(TEXT, changes = Result)]
+        pub chdir: Option<String>,
+
+        /// `$1` and so on.
+        #[key(TEXTS, changes = Result)]
+        pub arguments: Vec<String>,
+
+        /// The run gets whole nodes that have at least what `resources` names.
+        #[key(BOOLEAN, changes = Result)]
+        pub exclusive: bool,
+
+        /// A signal before the time limit: `USR1@300` for the tasks of `srun`, or `B:USR1@300` for the script.
+        #[key(text(read_signal), changes = Result)]
+        pub signal: Option<String>,
+    }
+}
+
+fn read_signal(field: &Field<'_>) -> Result<String, SpecError> {
+    let written = field.text()?;
+    LimitSignal::parse(&written).ok_or_else(|| field.invalid(LimitSignal::EXPECTED))?;
+    Ok(written)
+}
+
+impl SlurmSettings {
+    /// What `signal` asks for.
+    pub fn limit_signal(&self) -> Option<LimitSignal> {
+        LimitSignal::parse(self.signal.as_deref()?)
+    }
+
+    /// Whether the script works in a directory of its nodes, and not in a copy of its code.
+    pub fn works_in_place(&self) -> bool {
+        self.chdir.as_ref().is_some_and(|directory| directory.starts_with('/'))
+    }
+
+    /// The tasks of a run with so many nodes.
+    pub fn tasks(&self, nodes: u32) -> u32 {
+        self.ntasks.unwrap_or(self.ntasks_per_node.unwrap_or(1).saturating_mul(nodes))
+    }
+
+    /// The tasks on one of them. The first nodes get what cannot be spread evenly.
+    pub fn tasks_on(&self, node: u32, nodes: u32) -> u32 {
+        self.tasks(nodes).saturating_sub(node).div_ceil(nodes.max(1))
+    }
+}

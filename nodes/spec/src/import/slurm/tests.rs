@@ -1,0 +1,119 @@
+//! What the options of a script become.
+
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::{Converted, SbatchCall, SpecError, parse_slurm_options, read_str};
+
+fn script(options: &str) -> String {
+    format!("#!/bin/bash\n\n#SBATCH {options}\ntrue\n")
+}
+
+fn convert(options: &str) -> Result<Converted, SpecError> {
+    Converted::from_text(&script(options), "job.sh").map(Option::unwrap)
+}
+
+#[test]
+fn options_become_keys() {
+    for (options, key, value) in [
+        ("", "/resources", json!({"instance_count": 1, "cpus": 1})),
+        ("--job 'a # b' # -J c", "/display_name", json!("a # b")),
+        ("-Hpgpu", "/compute", json!("gpu")),
+        ("-t 90", "/limits/timeout", json!(5400)),
+        ("-t 1:30", "/limits/timeout", json!(120)),
+        ("-t soon --time=1-2", "/limits/timeout", json!(93_600)),
+        (
+            "-N2-4 -n5 -c2 --mem-per-cpu=1gb",
+            "/resources",
+            json!({"instance_count": 2, "cpus": 6, "memory": "6144Mi"}),
+        ),
+        (
+            "-n 8 --tasks-per-node 4 --gpus-per-task=2",
+            "/resources",
+            json!({"instance_count": 2, "cpus": 4, "gpus": 8}),
+        ),
+        ("-N2 -G4 --cpus-per-gpu=3", "/resources", json!({"instance_count": 2, "cpus": 6, "gpus": 2})),
+        ("--gres=gpu --ntasks-per-gpu=2", "/tidegate/slurm", json!({"ntasks_per_node": 2})),
+        ("--gres=scratch:9,gpu:a100:2", "/tidegate/require/gpu", json!("a100")),
+        ("--exclusive", "/resources", json!({"instance_count": 1})),
+        ("-n4 -G2 --exclusive", "/resources", json!({"instance_count": 1, "cpus": 4, "gpus": 2})),
+        ("--mem=0", "/tidegate/slurm", json!({"exclusive": true})),
+        ("-a 1-9:2%3", "/tidegate/max_concurrent", json!(3)),
+        ("-d afterok:a:b,afternotok:c", "/tidegate/after/2", json!({"run": "c", "on": "failed"})),
+        ("--export=NONE,A=b=c", "/environment_variables", json!({"A": "b=c"})),
+    ] {
+        let job = convert(options).unwrap();
+        assert_eq!(job.keys.pointer(key), Some(&value), "{options}");
+        assert!(job.document("job.sh", Path::new(".")).unwrap().findings().is_empty(), "{options}");
+    }
+}
+
+#[test]
+fn what_has_no_counterpart_is_named_with_its_line() {
+    for (options, is_refused) in [
+        ("--mail-type=END", false),
+        ("--gres=ssd:1", false),
+        ("--ntasks-per-gpu=1", false),
+        ("--begin=16:00", true),
+        ("--dependency=singleton", true),
+        ("--uid=0", true),
+    ] {
+        let note = convert(options).unwrap().notes[0].to_string();
+        assert!(
+            note.starts_with("job.sh:3:1: ") && note.contains(options.split('=').next().unwrap()),
+            "{note}"
+        );
+        assert_eq!(read_str(&script(options), "job.sh", ".").is_err(), is_refused, "{options}");
+    }
+    let late = convert("-c1\necho\n#SBATCH -c2").unwrap();
+    assert_eq!((&late.keys["resources"]["cpus"], late.notes[0].place().line), (&json!(1), Some(5)));
+}
+
+#[test]
+fn single_braces_in_a_script_are_left_alone() {
+    let text = script("-c1") + "python3 - <<END\nprint(f'{inputs.shape} {outputs.loss}')\nEND\n";
+    let crate::Document::Command(job) = read_str(&text, "job.sh", ".").unwrap() else { panic!("a job") };
+    assert_eq!(job.command, text);
+    assert!(crate::find_unsupported(&job).is_empty());
+}
+
+#[test]
+fn mistakes_are_refused() {
+    for (options, expected) in [
+        ("--partiton=a", "did you mean `--partition`"),
+        ("--mem-per=1", "ambiguous"),
+        ("--mem=1.5G", "found `1.5G`"),
+        ("--signal=USR3@9", "such as USR1@300"),
+        ("--signal=X:10", "such as USR1@300"),
+        ("-J", "needs a value"),
+        ("-J two words", "`words` is no option"),
+        ("-J 'a", "quote"),
+        ("-N1\r", "dos2unix"),
+        ("-d afterok:", "names of runs"),
+        ("-N1 -n4 --ntasks-per-node=2", "need 2 nodes"),
+    ] {
+        let error = convert(options).unwrap_err().to_string();
+        assert!(error.contains(expected), "{options}: {error}");
+    }
+    assert!(Converted::from_text("#SBATCH -N2\ncommand: x\n", "job.yml").unwrap().is_none());
+}
+
+#[test]
+fn the_command_line_overrides_the_script() {
+    let args = ["-c3", "--mem-per-cpu", "10", "job.sh", "-c4"].map(str::to_owned);
+    let (options, rest) = parse_slurm_options(&args, false).unwrap();
+    let job = SbatchCall { options, arguments: rest[1..].to_vec() }
+        .convert_text(&script("-n2 -c1 --mem=1G"), "job.sh")
+        .unwrap();
+    assert_eq!(job.keys["resources"], json!({"instance_count": 1, "cpus": 6, "memory": "60Mi"}));
+    assert_eq!(job.keys["tidegate"]["slurm"]["arguments"], json!(["-c4"]));
+}
+
+#[test]
+fn memory_per_gpu_without_gpus_gives_a_warning() {
+    let note = convert("--mem-per-gpu=1G").unwrap().notes[0].to_string();
+    assert!(note.contains("--mem-per-gpu reserves no memory"), "{note}");
+    assert!(read_str(&script("--mem-per-gpu=1G"), "job.sh", ".").is_ok());
+    assert!(convert("--mem-per-gpu=1G -G2").unwrap().notes.is_empty());
+}

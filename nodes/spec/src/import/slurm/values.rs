@@ -1,0 +1,100 @@
+//! The values of Slurm's options: counts, times, memory, GPUs and signals.
+
+use super::options::{SlurmOption, SlurmOptionError};
+
+impl SlurmOption {
+    pub fn invalid(&self, expected: &'static str) -> SlurmOptionError {
+        SlurmOptionError::Invalid { option: self.clone(), expected }
+    }
+
+    /// Of a range of nodes such as `2-4`, the least.
+    pub fn count(&self) -> Result<u32, SlurmOptionError> {
+        let range = self.value.split_once('-').filter(|_| self.name == "nodes");
+        let count = range.map_or(self.value.as_str(), |(min, _)| min).parse().ok();
+        count.filter(|count| *count > 0).ok_or_else(|| self.invalid("a whole number from 1"))
+    }
+
+    /// 0 is no limit.
+    pub fn parse_seconds(&self) -> Result<u64, SlurmOptionError> {
+        if ["unlimited", "infinite", "-1"].contains(&self.value.to_lowercase().as_str()) {
+            return Ok(0);
+        }
+        let minutes = self.value.parse::<u32>().ok().map(u64::from);
+        // Slurm rounds up to minutes too.
+        let minutes = minutes.or_else(|| Some(clock_time(&self.value)?.div_ceil(60)));
+        Ok(minutes.ok_or_else(|| self.invalid("minutes, or a time such as 01:30:00 or 2-00:00"))? * 60)
+    }
+
+    pub(super) fn parse_mebibytes(&self) -> Result<u64, SlurmOptionError> {
+        let invalid = || self.invalid("an amount such as 500M or 16G");
+        let digits = self.value.trim_end_matches(char::is_alphabetic);
+        let number = u64::from(digits.parse::<u32>().map_err(|_| invalid())?);
+        match self.value[digits.len()..].to_lowercase().as_str() {
+            "k" | "kb" => Ok(number.div_ceil(1024)),
+            "" | "m" | "mb" => Ok(number),
+            "g" | "gb" => Ok(number << 10),
+            "t" | "tb" => Ok(number << 20),
+            _ => Err(invalid()),
+        }
+    }
+
+    /// The model and the number in `[MODEL:]N`, or in `gpu[:MODEL][:N]` among the resources of `--gres`.
+    pub fn parse_gpus(&self) -> Result<(Option<&str>, u32), SlurmOptionError> {
+        let mut resources = self.value.split(',').map(|resource| resource.split(':').collect::<Vec<_>>());
+        let is_gres = self.name == "gres";
+        let mut of_gpus = resources.by_ref().filter(|parts| !is_gres || parts[0] == "gpu");
+        let Some(parts) = of_gpus.next() else { return Ok((None, 0)) };
+        let found = match parts[usize::from(is_gres)..] {
+            [] => Some((None, 1)),
+            [one] => one.parse().ok().map(|count| (None, count)).or(is_gres.then_some((Some(one), 1))),
+            [model, count] => count.parse().ok().map(|count| (Some(model), count)),
+            _ => None,
+        };
+        found
+            .filter(|_| of_gpus.next().is_none())
+            .ok_or_else(|| self.invalid("a number of GPUs of one model"))
+    }
+}
+
+/// The signals of Linux, in the order of their numbers.
+const SIGNAL_NAMES: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP \
+    TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+
+/// The signal that announces a time limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LimitSignal {
+    pub number: i32,
+    pub seconds_before: u16,
+    /// The script gets it, and not the tasks of `srun`.
+    pub is_for_script: bool,
+}
+
+impl LimitSignal {
+    pub(super) const EXPECTED: &str = "a signal and up to 65535 seconds, such as USR1@300 or B:TERM@60";
+
+    /// Reads `[{R|B}:]SIGNAL[@SECONDS]`. `R` concerns Slurm's reservations.
+    pub(super) fn parse(text: &str) -> Option<LimitSignal> {
+        let text = text.to_ascii_uppercase();
+        let (flags, rest) = text.split_once(':').unwrap_or(("", &text));
+        let (signal, seconds) = rest.split_once('@').unwrap_or((rest, "60"));
+        let (number, _) = (1..).zip(SIGNAL_NAMES.split(' ')).find(|(number, name)| {
+            signal.trim_start_matches("SIG") == *name || signal.parse::<i32>() == Ok(*number)
+        })?;
+        let signal =
+            LimitSignal { number, seconds_before: seconds.parse().ok()?, is_for_script: flags.contains('B') };
+        flags.trim_matches(['R', 'B']).is_empty().then_some(signal)
+    }
+}
+
+/// The seconds of `MM:SS`, `HH:MM:SS` or `DAYS-HH[:MM[:SS]]`, as Slurm reads them.
+pub fn clock_time(text: &str) -> Option<u64> {
+    let numbers = text.split(['-', ':']).map(|part| part.parse::<u32>().ok()).collect::<Option<Vec<_>>>()?;
+    let units: &[u64] =
+        match (text.split(':').next()?.matches('-').count(), text.matches('-').count(), numbers.len()) {
+            (1, 1, 2..=4) => &[86_400, 3600, 60, 1],
+            (0, 0, 3) => &[3600, 60, 1],
+            (0, 0, 2) => &[60, 1],
+            _ => return None,
+        };
+    Some(numbers.into_iter().zip(units).map(|(number, unit)| u64::from(number) * unit).sum())
+}

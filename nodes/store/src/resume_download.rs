@@ -1,0 +1,269 @@
+//! Writes the missing files of a folder tree and resumes interrupted downloads. Incomplete files have a temporary name.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read, Seek};
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{
+    AtFlags, Mode, OFlags, RenameFlags, mkdirat, openat, renameat, renameat_with, symlinkat, unlinkat,
+};
+use rustix::io::Errno;
+use tidegate_os::parallel::map_files;
+
+use crate::beneath::{open_folder_at, open_root, split};
+use crate::hashing::BackgroundDigest;
+use crate::tree::{FolderTree, TreeEntry, TreeKind};
+use crate::{Digest, LARGE_FILE_BYTES, MaterializeError, StoreError, hash_reader};
+
+/// A source of blobs that can resume an interrupted download.
+pub trait ResumableSource {
+    /// The bytes of a blob from `offset` on, or none if the blob does not exist. The caller checks the digest.
+    ///
+    /// # Errors
+    /// When the blob cannot be read.
+    fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError>;
+
+    /// Says that a blob has arrived damaged, so that the source can replace its copy before it is read again.
+    ///
+    /// # Errors
+    /// When the source has no good copy.
+    fn report_damage(&self, _digest: &Digest) -> Result<(), StoreError> {
+        Ok(())
+    }
+}
+
+/// The entries of a tree that a folder does not have yet.
+#[derive(Debug)]
+pub struct MissingEntries<'a> {
+    dest: PathBuf,
+    entries: Vec<&'a TreeEntry>,
+}
+
+impl<'a> MissingEntries<'a> {
+    /// Compares the folder `dest`, which need not exist, with `tree`. Writes nothing.
+    ///
+    /// # Errors
+    /// [`MaterializeError::Exists`] for the first entry that exists with another kind or content.
+    pub fn of(tree: &'a FolderTree, dest: &Path) -> Result<MissingEntries<'a>, MaterializeError> {
+        let missing = map_files(tree.entries(), tree.total_bytes(), &|entry| {
+            is_there(dest, entry).map(|found| !found)
+        })?;
+        let entries = tree
+            .entries()
+            .iter()
+            .zip(missing)
+            .filter_map(|(entry, is_missing)| is_missing.then_some(entry))
+            .collect();
+        Ok(MissingEntries { dest: dest.to_owned(), entries })
+    }
+
+    /// The total size of the missing files.
+    pub fn bytes(&self) -> u64 {
+        let size = |entry: &&TreeEntry| match entry.kind {
+            TreeKind::File { size, .. } => size,
+            TreeKind::Dir | TreeKind::Symlink { .. } => 0,
+        };
+        self.entries.iter().map(size).sum()
+    }
+
+    /// Writes the missing entries and creates the folder if necessary. If this is interrupted, no file is incomplete under its
+    /// final name, and the next call resumes.
+    ///
+    /// # Errors
+    /// When content is missing or damaged, or cannot be written.
+    pub fn write(&self, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
+        let root = self.create_root()?;
+        self.entries
+            .iter()
+            .try_for_each(|entry| EntryTarget::of(&self.dest, &root, &entry.path)?.write(&entry.kind, source))
+    }
+
+    /// Like [`Self::write`], but fetches and hashes large files on several cores.
+    ///
+    /// # Errors
+    /// The same as those of [`Self::write`].
+    pub fn write_in_parallel(&self, source: &(dyn ResumableSource + Sync)) -> Result<(), MaterializeError> {
+        let dest = &self.dest;
+        let root = self.create_root()?;
+        let write = |entry: &TreeEntry| EntryTarget::of(dest, &root, &entry.path)?.write(&entry.kind, source);
+        // Files with the same content may share a temporary name, so one thread writes them all.
+        let mut large: BTreeMap<Digest, Vec<&TreeEntry>> = BTreeMap::new();
+        for entry in &self.entries {
+            match entry.kind {
+                TreeKind::File { digest, size, .. } if size >= LARGE_FILE_BYTES => {
+                    large.entry(digest).or_default().push(entry)
+                }
+                _ => write(entry)?,
+            }
+        }
+        let large: Vec<_> = large.into_values().collect();
+        map_files(&large, self.bytes(), &|equal| equal.iter().copied().try_for_each(write)).map(drop)
+    }
+
+    fn create_root(&self) -> Result<OwnedFd, StoreError> {
+        let dest = &self.dest;
+        fs::create_dir_all(dest).map_err(|error| StoreError::io("create the directory", dest, error))?;
+        open_root(dest).map_err(|error| StoreError::io("open the directory", dest, error))
+    }
+}
+
+/// Whether an entry exists as the tree describes it.
+fn is_there(dest: &Path, entry: &TreeEntry) -> Result<bool, MaterializeError> {
+    let path = dest.join(&entry.path);
+    let io = |error| StoreError::io("look at", &path, error);
+    let found = match fs::symlink_metadata(&path) {
+        Ok(found) => found,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
+            return Err(MaterializeError::Exists(dest.to_owned()));
+        }
+        Err(error) => return Err(io(error).into()),
+    };
+    let same = match &entry.kind {
+        TreeKind::Dir => found.is_dir(),
+        TreeKind::Symlink { target } => {
+            found.is_symlink() && fs::read_link(&path).map_err(io)? == Path::new(target)
+        }
+        TreeKind::File { digest, size, .. } => {
+            found.is_file()
+                && found.len() == *size
+                && File::open(&path).and_then(|mut file| hash_reader(&mut file)).map_err(io)?.0 == *digest
+        }
+    };
+    if same { Ok(true) } else { Err(MaterializeError::Exists(path)) }
+}
+
+/// The target of an entry: its folder, opened without following links, and its name.
+struct EntryTarget<'a> {
+    path: PathBuf,
+    folder: OwnedFd,
+    name: &'a str,
+}
+
+/// A file of the tree.
+struct TreeFile<'a> {
+    digest: &'a Digest,
+    size: u64,
+    executable: bool,
+}
+
+impl<'a> EntryTarget<'a> {
+    fn of(dest: &Path, root: &OwnedFd, entry: &'a str) -> Result<EntryTarget<'a>, MaterializeError> {
+        let (parent, name) = split(entry);
+        let path = dest.join(entry);
+        let folder = open_folder_at(root, parent)
+            .map_err(|error| StoreError::io("open the directory of", &path, error))?;
+        Ok(EntryTarget { path, folder, name })
+    }
+
+    fn write(&self, kind: &TreeKind, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
+        match kind {
+            TreeKind::Dir => mkdirat(&self.folder, self.name, Mode::from_raw_mode(0o777))
+                .map_err(|error| self.create_error(error)),
+            TreeKind::Symlink { target } => {
+                symlinkat(target, &self.folder, self.name).map_err(|error| self.create_error(error))
+            }
+            TreeKind::File { digest, size, executable } => {
+                self.write_file(&TreeFile { digest, size: *size, executable: *executable }, source)
+            }
+        }
+    }
+
+    /// Writes a file under a temporary name and renames it once it is complete.
+    fn write_file(
+        &self,
+        content: &TreeFile<'_>,
+        source: &dyn ResumableSource,
+    ) -> Result<(), MaterializeError> {
+        let (end, mode) = if content.executable { ("-x", 0o777) } else { ("", 0o666) };
+        // Named by its digest, so that a later call can resume.
+        let part = format!(".{}{end}.part", content.digest);
+        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let opened = openat(&self.folder, part.as_str(), flags, Mode::from_raw_mode(mode));
+        let to = File::from(opened.map_err(|error| self.create_error(error))?);
+        let fetched = self.fetch(content, &to, source);
+        let is_useless = match &fetched {
+            Ok(complete) => !complete,
+            Err(_) => to.metadata().is_ok_and(|found| found.len() == 0),
+        };
+        if is_useless {
+            unlinkat(&self.folder, part.as_str(), AtFlags::empty())
+                .map_err(|error| self.create_error(error))?;
+        }
+        if !fetched? {
+            return Err(MaterializeError::Damaged { path: self.path.clone(), digest: *content.digest });
+        }
+        self.rename(&part)
+    }
+
+    /// Completes the file, in a second try if necessary. Returns whether it then has the expected content.
+    fn fetch(
+        &self,
+        content: &TreeFile<'_>,
+        mut to: &File,
+        source: &dyn ResumableSource,
+    ) -> Result<bool, MaterializeError> {
+        if self.fetch_rest(content, to, source)? {
+            return Ok(true);
+        }
+        // The part from an earlier call may be damaged, or the source. Start again from the first byte.
+        to.set_len(0).and_then(|()| to.rewind()).map_err(|error| self.io("empty", error))?;
+        source.report_damage(content.digest).map_err(|error| self.source_error(error))?;
+        self.fetch_rest(content, to, source)
+    }
+
+    /// Adds the file's path, since the source knows only its digest.
+    fn source_error(&self, error: StoreError) -> MaterializeError {
+        match error {
+            StoreError::Source(cause) => self.io("fetch", io::Error::other(cause)),
+            error => error.into(),
+        }
+    }
+
+    /// Appends the missing bytes. Returns whether the file then has the expected content.
+    fn fetch_rest(
+        &self,
+        content: &TreeFile<'_>,
+        mut to: &File,
+        source: &dyn ResumableSource,
+    ) -> Result<bool, MaterializeError> {
+        let mut digest = BackgroundDigest::default();
+        digest.copy(&mut to, &mut io::sink()).map_err(|error| self.io("read", error))?;
+        let length = digest.length();
+        if length < content.size {
+            let from = source.read_from(content.digest, length).map_err(|error| self.source_error(error))?;
+            let Some(from) = from else {
+                return Err(MaterializeError::Missing { path: self.path.clone(), digest: *content.digest });
+            };
+            // Read at most the announced size, so that a faulty source cannot fill the disk.
+            let mut from = from.take(content.size - length);
+            digest.copy(&mut from, &mut to).map_err(|error| self.io("fetch", error))?;
+        }
+        Ok(digest.finish() == (*content.digest, content.size))
+    }
+
+    fn rename(&self, part: &str) -> Result<(), MaterializeError> {
+        match renameat_with(&self.folder, part, &self.folder, self.name, RenameFlags::NOREPLACE) {
+            // The file system does not support `NOREPLACE`. `MissingEntries::of` found no file with this name.
+            Err(Errno::INVAL | Errno::NOSYS) => renameat(&self.folder, part, &self.folder, self.name),
+            renamed => renamed,
+        }
+        .map_err(|error| self.create_error(error))
+    }
+
+    fn create_error(&self, error: Errno) -> MaterializeError {
+        match error {
+            Errno::EXIST => MaterializeError::Exists(self.path.clone()),
+            error => self.io("create", error),
+        }
+    }
+
+    fn io(&self, doing: &'static str, error: impl Into<io::Error>) -> MaterializeError {
+        StoreError::io(doing, &self.path, error).into()
+    }
+}

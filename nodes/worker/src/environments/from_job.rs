@@ -1,0 +1,241 @@
+//! Makes the environments that jobs describe: packages, projects, and images.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    time::Instant,
+};
+
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    env_vars,
+};
+use tidegate_scheduler::message::End;
+use tidegate_spec::{
+    CondaFile, EnvironmentRef, InlineEnvironment, OutsideForbidden, PythonProject, azure_environment,
+};
+
+use super::{
+    BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments, activation,
+    addresses::resolve_all,
+    conda_file::CondaFileContent,
+    make_once,
+    once::on_thread,
+    project,
+    recipe::{Described, Recipe, short_digest},
+};
+use crate::{containers::PreparedImage, folder::make_traversable};
+
+/// What users are shown for an environment without a name.
+pub(super) const NAMELESS: &str = "the packages of the job";
+
+/// The packages of an environment that Azure ML offers under a name of its own.
+fn azure_packages(wanted: &EnvironmentRef) -> Option<Recipe> {
+    let found = azure_environment(wanted)?;
+    Some(Recipe::of(Described::Conda(CondaFileContent::from_index(found.python, found.packages))))
+}
+
+impl NodeEnvironments {
+    /// The environment that a job describes, and that the node's table does not have.
+    pub(super) async fn resolve_described(
+        &self,
+        wanted: &EnvironmentRef,
+        requester: EnvironmentUser<'_>,
+        again: Option<&str>,
+    ) -> Result<ChosenEnvironment, End> {
+        let name = &display_name(wanted);
+        let EnvironmentRef::Inline(environment) = wanted else {
+            let found = azure_packages(wanted).ok_or_else(|| {
+                refuse(format!(
+                    "no environment {name} is known: `tidegate environment apply` registers one, and `environments` in the server's \
+                     file maps a name to packages"
+                ))
+            })?;
+            return self.make_python(wanted, found, None, requester, again).await;
+        };
+        let of_image = environment.image.as_deref();
+        let image = of_image.or(environment.build.as_ref().map(|_| "of its Dockerfile"));
+        let runs_in_image = image.is_some() && self.live().containers;
+        let python = match self.read(name, environment)? {
+            None if !runs_in_image && self.live().conda => azure_packages(wanted),
+            python => python,
+        };
+        let prepared =
+            if runs_in_image { Some(self.images.prepare(environment, requester).await?) } else { None };
+        let mut chosen = match (python, image) {
+            (Some(python), _) => {
+                self.make_python(wanted, python, prepared.as_ref(), requester, again).await?
+            }
+            (None, Some(image)) if !runs_in_image => {
+                return Err(refuse(format!(
+                    "the job runs in the image {image}, but this node runs no containers: allow them with `tidegate config \
+                     set preparation.containers true`, or map the image to packages under `environments`"
+                )));
+            }
+            (None, _) => ChosenEnvironment::default(),
+        };
+        match (prepared, image) {
+            (Some(prepared), _) => {
+                let separator = if chosen.name.is_empty() { "" } else { ", with " };
+                chosen.name = format!("{}{separator}{}", prepared.name, chosen.name);
+                chosen.image = Some(prepared);
+            }
+            (None, Some(image)) => {
+                chosen.note = Some(format!(
+                    "the image {image} is not used, since this node runs no containers: only the packages of its environment are"
+                ));
+            }
+            (None, None) => {}
+        }
+        Ok(chosen)
+    }
+
+    fn read(&self, name: &str, environment: &InlineEnvironment) -> Result<Option<Recipe>, End> {
+        let of_environment = |reason: String| refuse(format!("the environment `{name}`: {reason}"));
+        let forbidden = |error: OutsideForbidden| of_environment(error.to_string());
+        let local = |text: &str| resolve_all(text, &self.settings.outside).map_err(forbidden);
+        let content = match (&environment.project, &environment.conda_file) {
+            (Some(PythonProject { pyproject, lock }), _) => {
+                let pyproject = project::for_uv(pyproject, lock.is_empty())
+                    .map_err(|error| of_environment(format!("its pyproject.toml is invalid: {error}")))?;
+                Described::Project { pyproject: local(&pyproject)?, lock: local(lock)? }
+            }
+            (None, None) => return Ok(None),
+            (None, Some(CondaFile::Path(_))) => return Err(of_environment(
+                "the content of its conda file was not sent with the job: submit the job again with a `tidegate` of this release".to_owned(),
+            )),
+            (None, Some(CondaFile::Inline(content))) => {
+                let content = CondaFileContent::read(content);
+                let content =
+                    content.map_err(|reason| of_environment(format!("its conda file: {reason}")))?;
+                Described::Conda(content.with_local_addresses(&self.settings.outside).map_err(forbidden)?)
+            }
+        };
+        let mut files = BTreeMap::new();
+        for (name, text) in &environment.files {
+            // Drop comments, so that a URL in one is not refused as external.
+            let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+            files.insert(name.clone(), local(&lines.join("\n"))?);
+        }
+        Ok(Some(Recipe { files, ..Recipe::of(content) }))
+    }
+
+    async fn make_python(
+        &self,
+        wanted: &EnvironmentRef,
+        mut recipe: Recipe,
+        image: Option<&PreparedImage>,
+        requester: EnvironmentUser<'_>,
+        again: Option<&str>,
+    ) -> Result<ChosenEnvironment, End> {
+        let name = &display_name(wanted);
+        if !self.can_install_packages(wanted) {
+            return Err(refuse(format!(
+                "the environment `{name}` has packages, but this node does not install them: the cluster's owner allows that with \
+                 `tidegate config set preparation.conda true`"
+            )));
+        }
+        let mut chosen = ChosenEnvironment::default();
+        let uv = self.uv_program();
+        let conda = self.conda_program();
+        if let (None, Some(_), Some(content)) = (&uv, &conda, project::as_conda_file(&recipe)) {
+            recipe.content = Described::Conda(content);
+            chosen.note = Some(
+                "this node has no uv, so pip has installed only the `dependencies` of the project".to_owned(),
+            );
+        }
+        if matches!(&recipe.content, Described::Conda(content) if content.without_conda().is_none()) {
+            recipe.cuda = self.detect_cuda().await.to_owned();
+        }
+        recipe.image = image.map(|image| image.root.clone());
+        let (place, key) = self.make(name, &recipe, image, requester, again).await?;
+        let (prefix, by) = if place.join("pyvenv.cfg").exists() {
+            (env_vars::VIRTUAL_ENV, uv.as_deref())
+        } else {
+            (env_vars::CONDA_PREFIX, conda.as_deref())
+        };
+        let by = by.and_then(Path::file_name).unwrap_or("a program that is gone".as_ref()).display();
+        chosen.name = format!("{name} (made by {by}, {key})");
+        let set = |name: &str| (name.to_owned(), place.display().to_string());
+        chosen.sets = vec![set(prefix), (env_vars::PYTHONNOUSERSITE.to_owned(), "1".to_owned())];
+        chosen.sets.extend(activation::variables(&place));
+        match &recipe.content {
+            Described::Conda(content) => chosen.sets.extend(content.variables.iter().cloned()),
+            Described::Project { pyproject, .. } => {
+                // So `uv run` in a command finds its packages installed.
+                chosen.sets.push(set(env_vars::UV_PROJECT_ENVIRONMENT));
+                let maker = self.maker(name, &recipe, &place, image, requester);
+                chosen.own_package = project::own_package(pyproject, &maker);
+            }
+            Described::Packages { .. } => {}
+        }
+        Ok(ChosenEnvironment { venv: Some(place), ..chosen })
+    }
+
+    /// Makes an environment unless it is there, and returns its folder and its key. Each Unix user has environments of its own, since
+    /// the user who makes one could change it.
+    ///
+    /// One that is made `again` gets a new folder, since runs may use the old one. A file beside the first folder names the newest.
+    pub(super) async fn make(
+        &self,
+        name: &str,
+        recipe: &Recipe,
+        image: Option<&PreparedImage>,
+        requester: EnvironmentUser<'_>,
+        again: Option<&str>,
+    ) -> Result<(PathBuf, String), End> {
+        let user = requester.account.map(|account| format!("u{}-", account.rights.user)).unwrap_or_default();
+        let first = recipe.key();
+        let newest = self.folder.join(format!("{user}{first}.newest"));
+        let key = match again {
+            Some(run) => short_digest(&format!("{first} {run}")),
+            None => fs::read_to_string(&newest).unwrap_or(first),
+        };
+        let place = self.folder.join(format!("{user}{key}"));
+        let build = async {
+            let since = Instant::now();
+            if requester.account.is_some() {
+                let open = self.folder.clone();
+                on_thread("let the run's user pass", move || make_traversable(&open)).await?;
+            }
+            let mut maker = self.maker(name, recipe, &place, image, requester);
+            maker.is_rebuild = again.is_some();
+            self.keep_image(image, requester)?;
+            self.install_uv(&mut maker).await?;
+            maker.make().await?;
+            self.seal(&place, image.is_some(), requester).await?;
+            if let Some(downloads) = maker.downloads {
+                self.measure(downloads).await?;
+            }
+            requester
+                .log
+                .line(&format!("the environment is ready after {:.1} s", since.elapsed().as_secs_f64()));
+            Ok(())
+        };
+        make_once(&place, requester.log, Box::pin(build)).await.map_err(|error| error.into_end(name))?;
+        if again.is_some() {
+            atomic_file::write(&newest, &key, PRIVATE, Durability::Synced).map_err(|error| {
+                BuildError::Io { what: "note the new directory".to_owned(), error }.into_end(name)
+            })?;
+        }
+        Ok((place, key))
+    }
+}
+
+/// What users are shown as the environment's name.
+fn display_name(wanted: &EnvironmentRef) -> String {
+    let is_named = |key: &String| match wanted {
+        EnvironmentRef::Reference(_) => true,
+        // An environment with packages is not named after its base image.
+        EnvironmentRef::Inline(inline) => {
+            let has_packages = inline.conda_file.is_some() || inline.project.is_some();
+            !has_packages || inline.name.is_some() || key.starts_with("conda:")
+        }
+    };
+    wanted.lookup_keys().pop().filter(is_named).unwrap_or_else(|| NAMELESS.to_owned())
+}
+
+fn refuse(reason: String) -> End {
+    End::CannotStart { reason }
+}

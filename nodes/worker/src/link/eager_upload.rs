@@ -1,0 +1,162 @@
+//! Sends large files while they are hashed, so that storing a file takes one pass and not two.
+//!
+//! This is only a head start. The upload that follows names each digest, and sends whatever has not arrived.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, Read, Seek},
+    os::unix::fs::MetadataExt,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+
+use tidegate_os::locked;
+use tidegate_store::{BlobPart, Digest, HandedFile, LARGE_FILE_BYTES, hash_reader};
+use tidegate_transport::link::Link;
+use tidegate_wire::bulk::BulkRequest;
+use tokio::{sync::Semaphore, task::JoinHandle};
+
+use super::{
+    put::{AT_ONCE, ContentSource, put_part},
+    remote::{LeaderClient, call},
+};
+use crate::threads::spawn_blocking;
+
+/// While this many files of the node are under way, the network is busy enough.
+static SENDING: Semaphore = Semaphore::const_new(AT_ONCE);
+
+/// The digests of files that no longer change, by the names of their parts.
+pub(crate) type FinalDigests = Arc<Mutex<BTreeMap<Digest, Digest>>>;
+
+/// Hashes the files of one upload. On drop, the controller is rid of those that were not stored.
+#[derive(Debug)]
+pub(crate) struct EarlySender {
+    remote: LeaderClient,
+    /// The folder of an attempt whose processes have all ended.
+    disposable: Option<PathBuf>,
+    known: FinalDigests,
+    /// By the digest of the file; `None` for files that could not be read.
+    parts: Mutex<BTreeMap<Option<Digest>, Vec<EarlyPart>>>,
+}
+
+#[derive(Debug)]
+struct EarlyPart {
+    name: Digest,
+    /// `None` without a head start. The name still counts, because an earlier agent may have sent some of the part.
+    way: Option<EarlyWay>,
+}
+
+#[derive(Debug)]
+enum EarlyWay {
+    Handed(HandedFile),
+    Sent(JoinHandle<()>),
+}
+
+impl EarlySender {
+    pub(crate) fn new(remote: &LeaderClient, disposable: Option<PathBuf>, known: FinalDigests) -> Self {
+        Self { remote: remote.clone(), disposable, known, parts: Mutex::default() }
+    }
+
+    /// The digest and number of the first bytes of a file, up to `max_bytes`. Blocks.
+    pub(super) fn hash(&self, file: File, max_bytes: u64) -> io::Result<(Digest, u64)> {
+        let found = file.metadata()?;
+        let len = found.len().min(max_bytes);
+        if len < LARGE_FILE_BYTES {
+            return hash_reader(&mut file.take(max_bytes));
+        }
+        // A restarted agent finds the same name, and continues the transfer.
+        let version = (self.remote.node, found.dev(), found.ino(), len, found.mtime(), found.mtime_nsec());
+        let name = Digest::of(format!("{version:?}").as_bytes());
+        if let Some(digest) = locked(&self.known).get(&name) {
+            return Ok((*digest, len));
+        }
+        let mut file = Arc::new(file);
+        // The agent's thread begins, because this one may have only the rights of the run's user.
+        let beginning = begin(
+            self.remote.clone(),
+            BlobPart { name, len, digest: None },
+            file.clone(),
+            self.disposable.clone(),
+        );
+        let runtime = &self.remote.runtime;
+        let way = runtime.block_on(runtime.spawn(beginning)).ok().flatten();
+        let hashed = match &way {
+            Some(EarlyWay::Handed(handed)) => Ok((handed.digest, handed.len)),
+            _ => file.rewind().and_then(|()| hash_reader(&mut file.take(len))),
+        };
+        let digest = hashed.as_ref().ok().map(|(digest, _)| *digest);
+        locked(&self.known).extend(digest.map(|digest| (name, digest)));
+        locked(&self.parts).entry(digest).or_default().push(EarlyPart { name, way });
+        hashed
+    }
+
+    /// Stops sending a content, and returns the name of its part if it has one.
+    pub(super) fn take_over(&self, digest: Digest) -> Option<Digest> {
+        let parts = locked(&self.parts);
+        let equal = parts.get(&Some(digest))?;
+        equal.iter().for_each(EarlyPart::stop);
+        equal.first().map(|part| part.name)
+    }
+}
+
+impl EarlyPart {
+    fn stop(&self) {
+        if let Some(EarlyWay::Sent(task)) = &self.way {
+            task.abort();
+        }
+    }
+}
+
+impl Drop for EarlySender {
+    fn drop(&mut self) {
+        let parts: Vec<EarlyPart> =
+            std::mem::take(&mut *locked(&self.parts)).into_values().flatten().collect();
+        parts.iter().for_each(EarlyPart::stop);
+        if !parts.is_empty() {
+            self.remote.runtime.spawn(discard(parts, self.remote.link_with_parts()));
+        }
+    }
+}
+
+async fn begin(
+    remote: LeaderClient,
+    part: BlobPart,
+    file: Arc<File>,
+    disposable: Option<PathBuf>,
+) -> Option<EarlyWay> {
+    if let Some(store) = remote.find_nearby_store().await {
+        let handed =
+            spawn_blocking(move || store.hand_over(&part.name, &file, part.len, disposable.as_deref()))
+                .await
+                .ok()?;
+        let handed = handed
+            .inspect_err(|error| tracing::info!(%error, "a file goes to the controller over the network"));
+        return handed.ok().map(EarlyWay::Handed);
+    }
+    let link = remote.link_with_parts()?;
+    let permit = SENDING.try_acquire().ok()?;
+    let sending = put_part(link, part, ContentSource::Open(file));
+    let task = tokio::spawn(async move {
+        if let Err(error) = sending.await {
+            tracing::debug!(?error, "the rest of a file is sent when its digest is known");
+        }
+        drop(permit);
+    });
+    Some(EarlyWay::Sent(task))
+}
+
+async fn discard(parts: Vec<EarlyPart>, link: Option<Link>) {
+    let mut handed = Vec::new();
+    for EarlyPart { name, way } in parts {
+        if let Some(EarlyWay::Handed(file)) = way {
+            handed.push(file);
+        } else if let Some(link) = &link
+            && let Err(error) = call(link, BulkRequest::DropPart { name }).await
+        {
+            tracing::debug!(%error, "the controller keeps an unused part until it expires");
+        }
+    }
+    // Deleting large files takes time.
+    drop(spawn_blocking(move || drop(handed)));
+}

@@ -1,0 +1,44 @@
+//! Decides whether the copies of files and history allow a change of members.
+//!
+//! A file is acknowledged once a majority of the voters has it. A new controller therefore votes only when it has all
+//! files, and a voter is removed only when a majority of the remaining ones has them. Each step is a separate change with
+//! its own survey, so a successor already receives new files during the survey for the removal. Only an unreachable voter
+//! is swapped for its successor in a single change.
+
+use crate::consensus::Members;
+use crate::controllers::FileSurvey;
+use crate::ids::ControllerId;
+
+/// Why a learner may not vote yet; `None` if it may.
+pub(crate) fn delays_vote(scan: &FileSurvey, id: ControllerId) -> Option<String> {
+    describe_missing(scan, id.0)
+}
+
+/// Why a voter may not be removed yet; `None` if it may. `is_reachable` says whether that voter is connected.
+pub(crate) fn delays_removal(
+    scan: &FileSurvey,
+    members: &Members,
+    id: ControllerId,
+    is_reachable: bool,
+) -> Option<String> {
+    // It may have the only copy of a file. If it is dead, a majority of the others has each acknowledged file between them.
+    if is_reachable && !scan.missing.contains_key(&id) {
+        return Some("the leader has not compared the controllers' files yet".to_owned());
+    }
+    let remaining = members.voters.iter().filter(|voter| **voter != id.0);
+    let reasons: Vec<String> = remaining.clone().filter_map(|voter| describe_missing(scan, *voter)).collect();
+    (reasons.len() * 2 >= remaining.count()).then(|| {
+        format!(
+            "a majority of the remaining voters must have all files and history, but {}",
+            reasons.join(", and ")
+        )
+    })
+}
+
+fn describe_missing(scan: &FileSurvey, id: u64) -> Option<String> {
+    match scan.missing.get(&ControllerId(id)) {
+        None => Some(format!("c{id} has not listed its files")),
+        Some(missing) if missing.is_nothing() => None,
+        Some(missing) => Some(format!("c{id} lacks {missing}")),
+    }
+}

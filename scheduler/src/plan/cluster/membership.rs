@@ -1,0 +1,230 @@
+//! Finds the next step from the present members of the Raft group to the desired ones.
+//!
+//! A new controller follows as a learner first, and votes once it has caught up, so that it never delays a majority. A
+//! controller that leaves is removed once its successor votes: in the same change, unless files must be copied (`copies.rs`).
+//! A leader transfers leadership before it leaves.
+
+use super::copies;
+use crate::consensus::{Members, MembershipChange, Progress, Role};
+use crate::controllers::{Controller, DesiredRole, FileSurvey};
+use crate::ids::ControllerId;
+use crate::mutants::{self, Mutant};
+use crate::state::State;
+use crate::version;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A learner at most this many entries behind the committed ones has caught up.
+const CAUGHT_UP: u64 = 100;
+
+/// What the leader knows of the Raft group.
+pub struct LeaderView<'a> {
+    pub own: ControllerId,
+    pub members: &'a Members,
+    /// Index of the last committed entry.
+    pub committed: u64,
+    /// How far each member's log has come, if that is known.
+    pub progress: &'a dyn Fn(ControllerId) -> Option<Progress>,
+    /// What the present members lack of files and history; `None` if the driver stores neither.
+    pub survey: Option<&'a FileSurvey>,
+}
+
+impl LeaderView<'_> {
+    fn is_connected(&self, id: u64) -> bool {
+        id == self.own.0 || (self.progress)(ControllerId(id)).is_some_and(|progress| progress.active)
+    }
+}
+
+/// A step towards the desired membership.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MembershipStep {
+    Change(MembershipChange),
+    /// Transfer leadership to this controller before anything else.
+    Transfer(ControllerId),
+    /// The controller is not a member any more: remove it from the table.
+    Forget(ControllerId),
+}
+
+/// Whether every controller has the role that it should have.
+pub fn is_settled(state: &State, members: &Members) -> bool {
+    let known = state.controllers().count();
+    let fits = |(id, controller): (ControllerId, &Controller)| match controller.wish {
+        DesiredRole::Voter => members.voters.contains(&id.0),
+        DesiredRole::Learner => members.learners.contains(&id.0),
+        DesiredRole::Leaving => false,
+    };
+    known == members.voters.len() + members.learners.len() && state.controllers().all(fits)
+}
+
+/// The next step; `None` when there is nothing to do, or only to wait.
+pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
+    let members = view.members;
+    if members.is_joint() && mutants::is(Mutant::StayJoint) {
+        return None;
+    }
+    if members.is_joint() {
+        // A leader that is not a voter of the new configuration must not lead it.
+        return if members.voters.contains(&view.own.0) {
+            Some(MembershipStep::Change(MembershipChange::leave_joint()))
+        } else {
+            successor(state, view).map(MembershipStep::Transfer)
+        };
+    }
+    let mut steps = Vec::new();
+    for (id, controller) in state.controllers() {
+        let votes = members.voters.contains(&id.0);
+        let follows = members.learners.contains(&id.0);
+        match controller.wish {
+            DesiredRole::Voter if !votes && !follows => steps.push((id.0, Role::Learner)),
+            DesiredRole::Voter
+                if follows
+                    && !mutants::is(Mutant::NeverPromote)
+                    // Two new voters could be a majority without the files that arrived after the survey.
+                    && (view.survey.is_none() || steps.iter().all(|(_, role)| *role != Role::Voter))
+                    && delays_vote(state, view, id, controller).is_none() =>
+            {
+                steps.push((id.0, Role::Voter))
+            }
+            DesiredRole::Learner if !follows => steps.push((id.0, Role::Learner)),
+            DesiredRole::Voter | DesiredRole::Learner | DesiredRole::Leaving => {}
+        }
+    }
+    let mut gone = None;
+    for id in list_leaving(state, view) {
+        if !members.contains(id.0) {
+            gone = Some(id);
+        } else if delays_removal(state, view, id, &steps).is_none() {
+            steps.push((id.0, Role::Gone));
+        }
+    }
+    if steps.iter().any(|(id, role)| *id == view.own.0 && *role != Role::Voter) {
+        if let Some(successor) = successor(state, view) {
+            return Some(MembershipStep::Transfer(successor));
+        }
+        // Keep the steps of the others: one of them makes the voter that can take over.
+        steps.retain(|(id, _)| *id != view.own.0);
+    }
+    // After a removal the remaining voters must be able to decide, also on this very change: a removal waits until a
+    // majority of them is heard. Learners can be removed at any time.
+    let removes_voter = |(id, role): &(u64, Role)| *role == Role::Gone && members.voters.contains(id);
+    let (removed_voters, mut steps): (Vec<_>, Vec<_>) = steps.into_iter().partition(removes_voter);
+    for step in removed_voters {
+        steps.push(step);
+        if !leaves_a_majority(&steps, view) {
+            steps.pop();
+        }
+    }
+    if steps.is_empty() {
+        gone.map(MembershipStep::Forget)
+    } else {
+        Some(MembershipStep::Change(MembershipChange { steps }))
+    }
+}
+
+/// The controllers that are to be removed. Unreachable ones come first, because each live voter that goes before them brings the
+/// cluster closer to losing its majority.
+fn list_leaving(state: &State, view: &LeaderView<'_>) -> Vec<ControllerId> {
+    let leaving = state.controllers().filter(|(_, controller)| controller.wish == DesiredRole::Leaving);
+    let (connected, unreachable): (Vec<_>, Vec<_>) =
+        leaving.map(|(id, _)| id).partition(|id| view.is_connected(id.0));
+    [unreachable, connected].concat()
+}
+
+/// Why controllers do not vote yet, or are not removed yet, as text for people.
+pub fn delays(state: &State, view: &LeaderView<'_>) -> BTreeMap<ControllerId, String> {
+    let delay = |id: ControllerId, controller: &Controller| match controller.wish {
+        DesiredRole::Voter if view.members.learners.contains(&id.0) => {
+            delays_vote(state, view, id, controller)
+        }
+        DesiredRole::Leaving if view.members.contains(id.0) => {
+            let is_needed =
+                view.members.voters.contains(&id.0) && !leaves_a_majority(&[(id.0, Role::Gone)], view);
+            delays_removal(state, view, id, &[]).or_else(|| {
+                is_needed.then(|| "a majority of the remaining voters must be connected".to_owned())
+            })
+        }
+        DesiredRole::Voter | DesiredRole::Learner | DesiredRole::Leaving => None,
+    };
+    state.controllers().filter_map(|(id, controller)| Some((id, delay(id, controller)?))).collect()
+}
+
+/// Why a learner may not vote yet.
+fn delays_vote(
+    state: &State,
+    view: &LeaderView<'_>,
+    id: ControllerId,
+    controller: &Controller,
+) -> Option<String> {
+    if !(view.progress)(id).is_some_and(|progress| has_caught_up(&progress, view.committed)) {
+        return Some("it is not connected, or has not caught up with the log".to_owned());
+    }
+    if !supports_version(state, controller) {
+        return Some("its release is older than the cluster's".to_owned());
+    }
+    copies::delays_vote(view.survey?, id)
+}
+
+/// Why a member may not be removed in one change with `steps`.
+fn delays_removal(
+    state: &State,
+    view: &LeaderView<'_>,
+    id: ControllerId,
+    steps: &[(u64, Role)],
+) -> Option<String> {
+    let voters = &view.members.voters;
+    let awaited = state.controllers().find(|(other, successor)| {
+        let votes = voters.contains(&other.0) || steps.contains(&(other.0, Role::Voter));
+        successor.replaces == Some(id) && successor.wish == DesiredRole::Voter && !votes
+    });
+    if let Some((successor, _)) = awaited {
+        return Some(format!("c{}, which replaces it, does not vote yet", successor.0));
+    }
+    let scan = view.survey.filter(|_| voters.contains(&id.0))?;
+    // An unreachable voter is removed in the same change that promotes its successor, since an extra voter in between would
+    // only raise the quorum.
+    let is_swap = |other: u64| {
+        !view.is_connected(id.0)
+            && state.controller(ControllerId(other)).is_some_and(|new| new.replaces == Some(id))
+    };
+    if steps.iter().any(|(other, role)| (*role == Role::Voter && !is_swap(*other)) || voters.contains(other))
+    {
+        return Some("another voter changes first".to_owned());
+    }
+    copies::delays_removal(scan, view.members, id, view.is_connected(id.0))
+}
+
+/// Whether a controller can apply entries of the version in force. One that cannot stops as soon as it learns of that
+/// version, and never votes.
+fn supports_version(state: &State, controller: &Controller) -> bool {
+    state.version() == version::FIRST || controller.card.supports >= state.version()
+}
+
+/// Whether a majority of the voters after these steps is heard.
+fn leaves_a_majority(steps: &[(u64, Role)], view: &LeaderView<'_>) -> bool {
+    let promoted = steps.iter().filter(|(_, role)| *role == Role::Voter).map(|(id, _)| *id);
+    let left = view
+        .members
+        .voters
+        .iter()
+        .copied()
+        .filter(|id| !steps.iter().any(|(step, role)| step == id && *role != Role::Voter));
+    let voters: BTreeSet<u64> = left.chain(promoted).collect();
+    voters.iter().filter(|id| view.is_connected(**id)).count() * 2 > voters.len()
+}
+
+/// Whether a member is heard, and has nearly all committed entries.
+pub(crate) fn has_caught_up(progress: &Progress, committed: u64) -> bool {
+    // Raft counts a new member as active before it was heard at all.
+    progress.active && progress.matched > 0 && progress.matched + CAUGHT_UP >= committed
+}
+
+/// The voter that leads after the present leader: one that stays, with the most entries. Any voter can end joint consensus.
+/// It must have caught up: Raft refuses all proposals during a transfer, and a failed one is repeated at once.
+fn successor(state: &State, view: &LeaderView<'_>) -> Option<ControllerId> {
+    let rank = |id: ControllerId| {
+        let progress = (view.progress)(id).filter(|progress| has_caught_up(progress, view.committed))?;
+        let stays = state.controller(id).is_some_and(|other| other.wish == DesiredRole::Voter);
+        (stays || view.members.is_joint()).then_some((stays, progress.matched, id))
+    };
+    let others = view.members.voters.iter().copied().map(ControllerId).filter(|id| *id != view.own);
+    others.filter_map(rank).max().map(|(.., id)| id)
+}

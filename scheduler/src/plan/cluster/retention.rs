@@ -1,0 +1,24 @@
+//! Drops runs that ended long ago.
+
+use crate::command::PlanCommand;
+use crate::ids::RunId;
+use crate::plan::pass::{Plan, PlanInput};
+
+/// How many ended runs one pass checks. If users keep more than that, newer runs are not dropped either.
+const RUNS_PER_PASS: usize = 65_536;
+
+pub(crate) fn retain(input: &PlanInput<'_>, plan: &mut Plan) {
+    let limits = input.limits;
+    let runs = input.state.runs();
+    let surplus = (runs.count_ended() as u64).saturating_sub(limits.retained_runs);
+    let ended = (0..).zip(runs.ended());
+    let forgotten =
+        ended.take_while(|(at, (ended, _))| *at < surplus || ended.after(limits.retention) <= input.now);
+    let is_kept = |run: &RunId| input.state.is_kept(*run, input.wall);
+    // Children go with their tree.
+    let roots = forgotten.map(|(_, (_, run))| run).filter(|run| input.state.trees().parent(*run).is_none());
+    let forget: Vec<RunId> = roots.take(RUNS_PER_PASS).filter(|run| !is_kept(run)).collect();
+    if !forget.is_empty() {
+        plan.commands.push(PlanCommand::Forget { runs: forget });
+    }
+}

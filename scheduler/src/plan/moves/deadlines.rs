@@ -1,0 +1,151 @@
+//! Keeps runs with a deadline on low-priority VMs while they are on schedule. A run that falls behind without a VM
+//! moves to a dedicated pool, and one that gets ahead there moves back.
+
+use super::run_moves::{find_dedicated_pools, move_run};
+use crate::command::PlanCommand;
+use crate::ids::{PoolId, RunId};
+use crate::index::Index;
+use crate::mutants::{self, Mutant};
+use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::scaling::node_count::elements_per_node;
+use crate::plan::scaling::pool_growth::{Growth, PoolsView};
+use crate::resources::Tier;
+use crate::state::deadline::Deadline;
+use crate::state::pools::Pool;
+use crate::state::runs::Run;
+use crate::time::Millis;
+use std::collections::BTreeMap;
+
+/// How many runs with a deadline one pass checks; the next pass begins with another run.
+const RUNS_PER_PASS: usize = 1024;
+
+/// The dedicated pools to which the runs of each pool may move.
+type DedicatedPools<'a> = BTreeMap<PoolId, Vec<(PoolId, &'a Pool)>>;
+
+/// A run with a deadline, its pool, and the dedicated pools to which it may move.
+struct DeadlineRun<'a> {
+    id: RunId,
+    run: &'a Run,
+    pool: &'a Pool,
+    others: &'a [(PoolId, &'a Pool)],
+}
+
+pub(crate) fn keep_deadlines<'a>(
+    input: &PlanInput<'a>,
+    index: &Index,
+    growth: &mut Growth<'_>,
+    plan: &mut Plan,
+) {
+    let mut runs_with_deadline = index.runs_with_deadline(input.now).take(RUNS_PER_PASS).peekable();
+    if runs_with_deadline.peek().is_none() {
+        return;
+    }
+    let decided = plan.decided_runs();
+    let mut others: DedicatedPools<'a> = BTreeMap::new();
+    for id in runs_with_deadline.filter(|id| !decided.contains(id)) {
+        let Some(run) = input.state.run(id) else { continue };
+        let Some(pool) = input.state.pool(run.pool) else { continue };
+        let others = others.entry(run.pool).or_insert_with(|| find_dedicated_pools(input.state, pool));
+        match pool.settings.tier {
+            Tier::LowPriority if run.startable() > 0 => {
+                wait_or_move(input, index, DeadlineRun { id, run, pool, others }, growth, plan);
+            }
+            Tier::Dedicated if run.startable() > 0 => {
+                move_anywhere(input, index, DeadlineRun { id, run, pool, others }, growth, plan);
+            }
+            Tier::Dedicated => return_to_low_priority(input, id, run, pool, plan),
+            Tier::LowPriority => {}
+        }
+    }
+}
+
+/// The run's deadline, if a change of VMs takes `change`. At least 1/40 of the work is counted for a change, so that
+/// long runs do not change VMs all the time.
+fn deadline(run: &Run, change: Millis) -> Option<Deadline> {
+    let settings = run.terms.as_deref()?;
+    let work = settings.expected_time?;
+    Some(Deadline { work, span: settings.deadline?, change: change.max(Millis(work.0 / 40)) })
+}
+
+fn worked(run: &Run) -> Millis {
+    run.terms.as_ref().map_or(Millis::default(), |settings| settings.worked)
+}
+
+/// Until when a run may wait for a low-priority VM if it can move to one of these dedicated pools after that.
+pub(crate) fn behind_at(run: &Run, dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
+    let deadline = deadline(run, move_time(dedicated)?)?;
+    Some(run.queued.after(deadline.behind_after(worked(run))).after(Millis(1)))
+}
+
+/// How long a run may need until it continues in one of these pools.
+fn move_time(dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
+    dedicated.iter().map(|(_, other)| other.usual_boot_time()).max()
+}
+
+/// Moves a run that waits for a low-priority VM once it is behind schedule and no VM is coming.
+fn wait_or_move(
+    input: &PlanInput<'_>,
+    index: &Index,
+    DeadlineRun { id, run, pool, others }: DeadlineRun<'_>,
+    growth: &mut Growth<'_>,
+    plan: &mut Plan,
+) {
+    let Some(deadline) = move_time(others).and_then(|change| deadline(run, change)) else { return };
+    let done = worked(run);
+    let passed = input.now.since(run.queued);
+    if !deadline.is_behind(done, passed) || mutants::is(Mutant::MissDeadline) {
+        return plan.look_again_at(run.queued.after(deadline.behind_after(done)).after(Millis(1)));
+    }
+    plan.waits = true;
+    // The nodes that are coming may go to other runs: a run without time to lose does not count on them.
+    if deadline.is_last(done, passed) || !is_coming(index, run, pool, growth) {
+        move_run(input, id, others, PoolsView::of(index), growth, plan);
+    }
+}
+
+/// Whether the run's pool has enough nodes on their way, or can request them.
+fn is_coming(index: &Index, run: &Run, pool: &Pool, growth: &mut Growth<'_>) -> bool {
+    let demand = run.demand();
+    let needed = u64::from(demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)));
+    let coming = index.pool_nodes(run.pool).map_or(0, |nodes| nodes.coming().len() as u64);
+    coming + growth.nodes(run.pool, pool) >= needed
+}
+
+/// Moves a run that waits for a dedicated VM to any other pool that has one, if none is coming.
+fn move_anywhere(
+    input: &PlanInput<'_>,
+    index: &Index,
+    DeadlineRun { id, run, pool, others }: DeadlineRun<'_>,
+    growth: &mut Growth<'_>,
+    plan: &mut Plan,
+) {
+    let cheaper = run.terms.as_ref().and_then(|settings| settings.cheaper);
+    let Some(cheaper) = cheaper.filter(|_| !is_coming(index, run, pool, growth)) else { return };
+    plan.waits = true;
+    let cheaper = input.state.pool(cheaper).map(|pool| (cheaper, pool));
+    let others = others.iter().copied().filter(|(other, _)| *other != run.pool);
+    let anywhere: Vec<(PoolId, &Pool)> = others.chain(cheaper).collect();
+    move_run(input, id, &anywhere, PoolsView::of(index), growth, plan);
+}
+
+/// Sends a run back to the low-priority pool from which it came, once it is far enough ahead of schedule.
+fn return_to_low_priority(input: &PlanInput<'_>, id: RunId, run: &Run, pool: &Pool, plan: &mut Plan) {
+    let Some(settings) = run.terms.as_deref() else { return };
+    let first = run.elements.placed().next().and_then(|(_, fence)| input.state.attempt(fence));
+    let Some(first) = first.filter(|first| first.stopping.is_none()) else { return };
+    // A run without checkpoints would start anew, and one that was evicted too often stays on dedicated VMs.
+    let was_evicted_too_often = settings.dedicated_after.is_some_and(|max| first.tries.evicted >= max);
+    if settings.checkpoints.is_empty() || run.is_protected() || was_evicted_too_often {
+        return;
+    }
+    let cheaper = settings.cheaper.filter(|from| input.state.may_choose_pool(*from));
+    let Some(cheaper) = cheaper.and_then(|from| input.state.pool(from)) else { return };
+    let change = pool.usual_boot_time().max(cheaper.usual_boot_time());
+    let Some(deadline) = deadline(run, change) else { return };
+    // Only work up to the last checkpoint counts: the rest is lost by the move.
+    match deadline.ahead_in(settings.worked, input.now.since(run.queued)) {
+        Some(Millis(0)) => plan.commands.push(PlanCommand::Postpone { run: id }),
+        Some(more) => plan.look_again_at(input.now.after(more.max(Millis::seconds(1)))),
+        None => {}
+    }
+}

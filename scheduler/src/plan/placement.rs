@@ -1,0 +1,9 @@
+//! Places queued runs on ready nodes, and reserves capacity for those that must wait.
+
+pub(super) mod excluded_nodes;
+pub(super) mod gang;
+pub(super) mod place;
+pub(super) mod reservation;
+pub(super) mod running_limit;
+pub(super) mod topology;
+pub(super) mod unplaced;

@@ -1,0 +1,97 @@
+//! Chooses the nodes for the members of a gang.
+
+use super::topology::share_out;
+use crate::demand::Demand;
+use crate::ids::NodeId;
+use crate::index::PoolNodes;
+use crate::mutants::{self, Mutant};
+use crate::policy::Topology;
+use crate::resources::Need;
+use crate::state::State;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The nodes with free capacity for `need`, each with the number of members that fit.
+pub(crate) fn hosts(nodes: &PoolNodes, need: &Need, without: &BTreeSet<NodeId>) -> Vec<(NodeId, u32)> {
+    let mut hosts = nodes.hosts(need);
+    hosts.retain(|(node, _)| !without.contains(node));
+    hosts
+}
+
+/// Groups the nodes by domain.
+fn by_domain(state: &State, hosts: Vec<(NodeId, u32)>) -> Vec<Vec<(NodeId, u32)>> {
+    let mut domains: BTreeMap<&str, Vec<(NodeId, u32)>> = BTreeMap::new();
+    for host in hosts {
+        let domain = state.node(host.0).map_or("", |node| &node.domain);
+        domains.entry(domain).or_default().push(host);
+    }
+    domains.into_values().collect()
+}
+
+/// How many members fit on these nodes in total.
+pub(crate) fn members_that_fit(hosts: &[(NodeId, u32)]) -> u32 {
+    hosts.iter().fold(0, |sum, (_, times)| sum.saturating_add(*times))
+}
+
+/// The nodes with free capacity in the domain that has the most.
+pub(crate) fn nearest(
+    state: &State,
+    nodes: &PoolNodes,
+    need: &Need,
+    without: &BTreeSet<NodeId>,
+) -> Vec<NodeId> {
+    let max =
+        by_domain(state, hosts(nodes, need, without)).into_iter().max_by_key(|hosts| members_that_fit(hosts));
+    max.into_iter().flatten().map(|(node, _)| node).collect()
+}
+
+/// For a gang that fits only across several domains: for how many members the best domain lacks room. The result is capped
+/// so that the total free capacity grows to at most twice the gang's size.
+pub(crate) fn count_missing_nearby(
+    state: &State,
+    nodes: &PoolNodes,
+    demand: &Demand,
+    without: &BTreeSet<NodeId>,
+) -> u32 {
+    let hosts = hosts(nodes, &demand.need, without);
+    let max = (2 * demand.members).saturating_sub(members_that_fit(&hosts));
+    let domains = by_domain(state, hosts);
+    let nearby = domains.iter().map(|hosts| members_that_fit(hosts)).max().unwrap_or(0);
+    demand.members.saturating_sub(nearby).min(max)
+}
+
+/// A node for each member; one node may host several. `None` if not all members fit, or not near enough to each other.
+pub(crate) fn choose(
+    state: &State,
+    nodes: &PoolNodes,
+    demand: &Demand,
+    without: &BTreeSet<NodeId>,
+) -> Option<Vec<NodeId>> {
+    let hosts = hosts(nodes, &demand.need, without);
+    let all: u64 = hosts.iter().map(|(_, times)| u64::from(*times)).sum();
+    if all < demand.members.into() {
+        return None;
+    }
+    let domains = by_domain(state, hosts);
+    let topology = if mutants::is(Mutant::ScatterGang) { Topology::Any } else { demand.topology };
+    let capacities: Vec<u32> = domains.iter().map(|hosts| members_that_fit(hosts)).collect();
+    let shares = share_out(&capacities, demand.members, topology)?;
+    let mut chosen = Vec::with_capacity(demand.members as usize);
+    for (mut hosts, mut share) in domains.into_iter().zip(shares) {
+        // The fullest nodes first. The sort is stable, so that equal nodes keep their order.
+        hosts.sort_by_key(|(_, times)| *times);
+        if nodes.are_unequal() {
+            // Members go to machines with more GPUs only if the others are full.
+            hosts.sort_by_cached_key(|(node, _)| state.node(*node).map(|node| node.gpus.free().len()));
+        }
+        let begins = chosen.len();
+        for (node, times) in hosts {
+            let taken = times.min(share);
+            chosen.extend(std::iter::repeat_n(node, taken as usize));
+            share -= taken;
+        }
+        // Ranks follow the node numbers, so that neighbours stay neighbours when a gang starts anew.
+        chosen[begins..].sort_unstable();
+    }
+    debug_assert_eq!(chosen.len(), demand.members as usize, "every member needs a node");
+    Some(chosen)
+}

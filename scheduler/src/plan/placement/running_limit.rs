@@ -1,0 +1,166 @@
+//! How many more elements each workspace may run. Part of that is reserved for a gang that has waited long: smaller
+//! runs would take it one by one for ever.
+
+use super::excluded_nodes::find_excluded_nodes;
+use super::gang;
+use crate::demand::Demand;
+use crate::ids::{NodeId, RunId, WorkspaceId};
+use crate::index::{DemandBounds, Index, PoolNodes};
+use crate::plan::pass::PlanInput;
+use crate::plan::scaling::node_count::elements_per_node;
+use crate::plan::scaling::pool_growth::Growth;
+use crate::policy::Topology;
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::runs::Band;
+use crate::time::Millis;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many more elements a workspace may run, and the gang for which some are reserved.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RunningLimit {
+    all: u32,
+    gang: Option<WaitingGang>,
+}
+
+/// A gang that has waited long, sorted by band and then by the time when it was queued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct WaitingGang {
+    band: Reverse<Band>,
+    queued: Millis,
+    run: RunId,
+    members: u32,
+}
+
+impl RunningLimit {
+    pub(crate) fn all(&self) -> u32 {
+        self.all
+    }
+
+    /// How many more elements any run may have.
+    pub(crate) fn unreserved(&self) -> u32 {
+        self.all.saturating_sub(self.gang.map_or(0, |gang| gang.members))
+    }
+
+    /// How many more elements this run may have.
+    pub(crate) fn of(&self, state: &State, run: RunId) -> u32 {
+        let Some(gang) = self.gang.filter(|gang| gang.run != run) else { return self.all };
+        if state.run(run).is_some_and(|run| run.band > gang.band.0) {
+            self.all
+        } else {
+            self.all.saturating_sub(gang.members)
+        }
+    }
+
+    /// Counts elements of a run that were placed.
+    pub(crate) fn take(&mut self, run: RunId, placed: u32) {
+        self.all -= placed;
+        self.gang = self.gang.filter(|gang| gang.run != run || placed == 0);
+    }
+}
+
+/// The limits of the workspaces that a pass has looked at.
+#[derive(Default)]
+pub(crate) struct RunningLimits(BTreeMap<WorkspaceId, RunningLimit>);
+
+impl RunningLimits {
+    pub(crate) fn of(
+        &mut self,
+        input: &PlanInput<'_>,
+        index: &Index,
+        growth: &mut Growth<'_>,
+        workspace: WorkspaceId,
+        released: &BTreeSet<NodeId>,
+    ) -> &mut RunningLimit {
+        self.0.entry(workspace).or_insert_with(|| {
+            let state = input.state;
+            let Some(limits) = state.workspace_of(workspace) else {
+                return RunningLimit { all: 0, gang: None };
+            };
+            // A workspace that may run nothing more has nothing to reserve.
+            let max_running = limits.limits.max_running.filter(|_| limits.room() > 0);
+            let gang = max_running.and_then(|max_running| {
+                find_gang_to_reserve(input, index, growth, workspace, max_running, released)
+            });
+            RunningLimit { all: limits.room(), gang }
+        })
+    }
+}
+
+/// The gang for which a workspace reserves elements, and how many, as the planner would decide now.
+pub(crate) fn find_reserved_gang(
+    input: &PlanInput<'_>,
+    index: &Index,
+    workspace: WorkspaceId,
+) -> Option<(RunId, u32)> {
+    let max_running = input.state.workspace_of(workspace)?.limits.max_running?;
+    let gang =
+        find_gang_to_reserve(input, index, &mut Growth::of(input), workspace, max_running, &BTreeSet::new())?;
+    Some((gang.run, gang.members))
+}
+
+/// The first gang of a workspace that has waited long and would start but for this limit. A gang that lacks nodes
+/// waits for those: other runs are not in its way. Nodes that this pass has `released` do not count.
+fn find_gang_to_reserve(
+    input: &PlanInput<'_>,
+    index: &Index,
+    growth: &mut Growth<'_>,
+    workspace: WorkspaceId,
+    max_running: u32,
+    released: &BTreeSet<NodeId>,
+) -> Option<WaitingGang> {
+    let state = input.state;
+    let mut found: Option<WaitingGang> = None;
+    for (id, pool) in state.pools().filter(|(_, pool)| pool.workspace == workspace) {
+        let Some(queue) = index.queue(id) else { continue };
+        queue.search(|_, demands| {
+            let DemandBounds { min, first, queued, .. } = demands.bounds;
+            let is_behind = |found: WaitingGang| (first.band(), queued) > (found.band, found.queued);
+            if !(2..=max_running).contains(&min.members)
+                || queued.after(input.limits.patience) > input.now
+                || found.is_some_and(is_behind)
+            {
+                return false;
+            }
+            // Ignore the topology for a whole branch: even if its smallest gang is scattered, a larger one may fit with new
+            // nodes.
+            let demand = if demands.is_item() { min } else { Demand { topology: Topology::Any, ..min } };
+            let fits =
+                fits_pool(input, pool, index.pool_nodes(id), &demand, growth.nodes(id, pool), released);
+            if fits
+                && demands.is_item()
+                && let Some(run) = state.run(first.run()).filter(|run| run.gang_at() <= input.now)
+            {
+                let gang =
+                    WaitingGang { band: Reverse(run.band), queued, run: first.run(), members: min.members };
+                found = Some(found.map_or(gang, |found| found.min(gang)));
+            }
+            fits
+        });
+    }
+    found
+}
+
+/// Whether a gang fits on the pool's nodes, with those on their way and those that the pool could request.
+fn fits_pool(
+    input: &PlanInput<'_>,
+    pool: &Pool,
+    nodes: Option<&PoolNodes>,
+    demand: &Demand,
+    growth: u64,
+    released: &BTreeSet<NodeId>,
+) -> bool {
+    let mut excluded = find_excluded_nodes(input, pool, nodes);
+    excluded.extend(released);
+    let capacity =
+        nodes.map_or(0, |nodes| gang::members_that_fit(&gang::hosts(nodes, &demand.need, &excluded)));
+    if capacity >= demand.members {
+        // There are enough nodes, if they are near enough to each other. It is unknown whether others would be.
+        return demand.topology != Topology::Required
+            || nodes.is_some_and(|nodes| gang::choose(input.state, nodes, demand, &excluded).is_some());
+    }
+    let new = nodes.map_or(0, |nodes| nodes.coming().len() as u64) + growth;
+    u64::from(capacity) + new * u64::from(elements_per_node(pool.capacity(), &demand.need))
+        >= demand.members.into()
+}

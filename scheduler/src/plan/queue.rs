@@ -1,0 +1,5 @@
+//! Decides the order in which the runs of a queue are considered.
+
+pub(super) mod band_promotion;
+pub(super) mod queue_walk;
+pub(super) mod team_share;

@@ -1,0 +1,32 @@
+//! Promotes runs that have waited long to the next band, so that new runs cannot delay them for ever.
+//!
+//! Only the first run of each demand is checked: ageing alone brings the others to the front.
+
+use crate::command::PlanCommand;
+use crate::index::Queue;
+use crate::plan::pass::{Plan, PlanInput};
+use crate::time::Millis;
+
+pub(crate) fn promote(input: &PlanInput<'_>, queue: &Queue, plan: &mut Plan) {
+    let mut due = Vec::new();
+    let steps = queue.search(|team, demands| {
+        if demands.bounds.rises_at > input.now {
+            if demands.bounds.rises_at < Millis::NEVER {
+                plan.look_again_at(demands.bounds.rises_at);
+            }
+            return false;
+        }
+        if demands.is_item()
+            && let Some(shape) = queue.shape(team, &demands.bounds.min)
+        {
+            for (run, at) in shape.promotions() {
+                if at <= input.now { due.push(run) } else { plan.look_again_at(at) }
+            }
+        }
+        true
+    });
+    plan.steps += steps;
+    if !due.is_empty() {
+        plan.commands.push(PlanCommand::Promote { runs: due });
+    }
+}

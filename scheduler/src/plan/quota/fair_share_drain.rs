@@ -1,0 +1,361 @@
+//! Fair-share drain: an account with a larger share gives nodes to one with a smaller share, and no work is lost. The
+//! node takes no new run, and is released when its runs have ended.
+//!
+//! The rule is Kueue's for fair sharing (KEP-1714, S2-a): an account gives a node only while its share without
+//! the node is at least the other's share with it, so that neither takes it back. Idle nodes are released
+//! whatever the shares are.
+
+use super::projected_quota::ProjectedQuota;
+use super::reclaim::takes_from;
+use crate::command::PlanCommand;
+use crate::ids::{NodeId, PoolId};
+use crate::index::Index;
+use crate::mutants::{self, Mutant};
+use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::scaling::node_request::NodeRequest;
+use crate::plan::scaling::scale::min_nodes;
+use crate::plan::stopping::preempt::cooldown_ends;
+use crate::resources::Tier;
+use crate::state::pools::Pool;
+use crate::state::quota::{Account, Now, Quota, Standing};
+use crate::time::Millis;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+/// For how many pools one pass drains nodes of others; the next pass begins with other pools.
+const RECEIVERS_PER_PASS: usize = 32;
+/// How many nodes one pass drains.
+const NODES_PER_PASS: usize = 64;
+/// The search ends after this many refusals: the accounts with the largest shares are tried first.
+const MAX_REFUSALS: usize = 8;
+
+/// Accounts that may take quota from each other: a region, a tier, and the family if each family has its own quota.
+pub(crate) type QuotaGroup = (String, Tier, Option<String>);
+
+pub(crate) fn quota_group(quota: &Quota, account: &Account) -> QuotaGroup {
+    (account.region.clone(), account.tier, quota.rivals(account))
+}
+
+/// A pool that can spare nodes; the greatest is tried first.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct DonorPool {
+    /// Idle nodes that are not headroom: they are taken first.
+    idle: u32,
+    /// The share of the pool's owner.
+    share: Standing,
+    /// The vCPU of the pool's nodes. Cordoned nodes are excluded, or the pool could lose its last usable node because of
+    /// them.
+    has: u64,
+    pool: Reverse<PoolId>,
+    spare: u32,
+}
+
+/// Finds the nodes that one pass drains for fair share.
+pub(crate) struct FairShareDrain {
+    now: Now,
+    /// Pools for which nodes are drained in this pass.
+    receivers: BTreeSet<PoolId>,
+    /// Pools for which too little could be drained, each with the vCPU that it needed.
+    failed: BTreeMap<PoolId, u64>,
+    donors: BTreeMap<QuotaGroup, BinaryHeap<DonorPool>>,
+    /// How many more nodes may be drained.
+    nodes_left: usize,
+}
+
+impl FairShareDrain {
+    pub(crate) fn of(input: &PlanInput<'_>, requests: &[NodeRequest]) -> FairShareDrain {
+        let now = input.moment();
+        let all: BTreeSet<PoolId> = requests.iter().map(|request| request.pool).collect();
+        let first = input.state.turn(input.now);
+        let receivers =
+            all.range(first..).chain(all.range(..first)).take(RECEIVERS_PER_PASS).copied().collect();
+        FairShareDrain {
+            now,
+            receivers,
+            failed: BTreeMap::new(),
+            donors: BTreeMap::new(),
+            nodes_left: NODES_PER_PASS,
+        }
+    }
+
+    /// A pool got a node back, so the next search lists the donors again.
+    pub(crate) fn forget_donors(&mut self) {
+        self.donors.clear();
+    }
+
+    /// Drains as many nodes as one batch needs, or none. Returns whether quota will be enough then.
+    pub(crate) fn drain_for(
+        &mut self,
+        input: &PlanInput<'_>,
+        index: &Index,
+        request: &NodeRequest,
+        projected: &mut ProjectedQuota,
+        reserved_for: &BTreeSet<Account>,
+        plan: &mut Plan,
+    ) -> bool {
+        if !self.receivers.contains(&request.pool)
+            || self.failed.get(&request.pool).is_some_and(|needed| *needed <= request.batch_vcpu())
+        {
+            return false;
+        }
+        let quota_group = quota_group(&projected.later, &request.account);
+        let mut donors = match self.donors.remove(&quota_group) {
+            Some(donors) => donors,
+            None => find_donors(input, index, &quota_group, projected, plan),
+        };
+        let mut search = DrainSearch {
+            input,
+            index,
+            request,
+            now: self.now,
+            projected,
+            taken: Vec::new(),
+            changed: false,
+        };
+        let is_enough = search.find_nodes(&mut donors, reserved_for, self.nodes_left);
+        let taken = search.taken;
+        let changed = search.changed;
+        // A failed search that took nodes has changed the donors: they are listed again next time.
+        if is_enough || !changed {
+            self.donors.insert(quota_group, donors);
+        }
+        if !is_enough {
+            self.failed.insert(request.pool, request.batch_vcpu());
+            return false;
+        }
+        self.nodes_left -= taken.len();
+        // Nodes that drain for fair share already need no command.
+        let stays = |node: &NodeId| input.state.node(*node).is_some_and(|node| !node.gives_way());
+        let pool = request.pool;
+        plan.commands.extend(taken.into_iter().filter(stays).map(|node| PlanCommand::GiveWay { node, pool }));
+        true
+    }
+}
+
+/// The pools of a quota group that can spare nodes.
+fn find_donors(
+    input: &PlanInput<'_>,
+    index: &Index,
+    (region, tier, family): &QuotaGroup,
+    projected: &ProjectedQuota,
+    plan: &mut Plan,
+) -> BinaryHeap<DonorPool> {
+    let mut gone: BTreeMap<PoolId, u32> = BTreeMap::new();
+    for node in projected.gone.iter().filter_map(|node| input.state.node(*node)) {
+        *gone.entry(node.pool).or_default() += u32::from(node.serves());
+    }
+    let mut donors = BinaryHeap::new();
+    for (id, pool) in input.state.pools() {
+        let is_in_group = pool.settings.region == *region
+            && pool.settings.tier == *tier
+            && family.as_ref().is_none_or(|family| *family == pool.settings.size.family);
+        let Some(nodes) = index.pool_nodes(id).filter(|_| is_in_group) else { continue };
+        let slow = projected.slow.get(&id).map_or(0, Vec::len) as u32;
+        let serving = (nodes.serving() + slow).saturating_sub(gone.get(&id).copied().unwrap_or(0));
+        let spare = serving.saturating_sub(pool.settings.min_instances).min(nodes.ready() as u32 + slow);
+        // Idle nodes of a pool with queued runs are kept for those runs.
+        let idle = if index.queue(id).is_none() { nodes.idle().len() as u32 } else { 0 };
+        let idle = idle.min(serving.saturating_sub(min_nodes(pool, Some(nodes))));
+        let cooldown_ends = cooldown_ends(pool);
+        if cooldown_ends > input.now {
+            plan.look_again_at(cooldown_ends);
+        } else if spare > 0 {
+            let has = u64::from(pool.capacity().vcpu) * u64::from(serving);
+            let share = projected.held.share(&pool.account(), 0);
+            donors.push(DonorPool { idle, share, has, pool: Reverse(id), spare });
+        }
+    }
+    donors
+}
+
+/// The pools that need not be asked again once one of them could not spare a node.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum RefusalScope {
+    /// A workspace other than the requester's.
+    Workspace(String),
+    /// Another team in the requester's workspace.
+    Team(Option<String>),
+    /// Another pool of the requester.
+    Pool(PoolId),
+}
+
+/// A search for nodes to drain for one request.
+struct DrainSearch<'a> {
+    input: &'a PlanInput<'a>,
+    index: &'a Index,
+    request: &'a NodeRequest,
+    now: Now,
+    projected: &'a mut ProjectedQuota,
+    taken: Vec<NodeId>,
+    /// Whether any node was taken, even if it was put back.
+    changed: bool,
+}
+
+impl<'a> DrainSearch<'a> {
+    /// Takes nodes pool by pool, and puts all of them back if they are not enough.
+    fn find_nodes(
+        &mut self,
+        donors: &mut BinaryHeap<DonorPool>,
+        reserved_for: &BTreeSet<Account>,
+        max: usize,
+    ) -> bool {
+        let mut skipped = Vec::new();
+        let mut refused = BTreeSet::new();
+        while !self.has_quota() && self.taken.len() < max && refused.len() < MAX_REFUSALS {
+            let Some(mut donor) = donors.pop() else { break };
+            let Some(pool) = self.input.state.pool(donor.pool.0) else { continue };
+            let account = pool.account();
+            // Earlier grants and drains may have lowered the share.
+            let share = self.projected.held.share(&account, 0);
+            if share < donor.share {
+                donors.push(DonorPool { share, ..donor });
+                continue;
+            }
+            // A quota account that cannot spare a node in one pool cannot spare one in its others.
+            let scope = self.refusal_scope(donor.pool.0, &account);
+            let is_candidate = donor.pool.0 != self.request.pool
+                && (donor.idle > 0 || !refused.contains(&scope))
+                && (donor.idle > 0 || !reserved_for.contains(&account))
+                && takes_from(&mut self.projected.later, pool, &self.request.account, self.now);
+            let node = if is_candidate { self.spare_node(&donor, pool) } else { None };
+            match node {
+                Some(node) => {
+                    self.take(node, pool);
+                    donor.has = donor.has.saturating_sub(pool.capacity().vcpu.into());
+                    donor.share = self.projected.held.share(&account, 0);
+                    donor.spare -= 1;
+                    donor.idle = donor.idle.saturating_sub(1);
+                    if donor.spare > 0 {
+                        donors.push(donor);
+                    }
+                }
+                // The idle nodes are used up: try the busy ones.
+                None if is_candidate && donor.idle > 0 => donors.push(DonorPool { idle: 0, ..donor }),
+                None => {
+                    if is_candidate {
+                        refused.insert(scope);
+                    }
+                    skipped.push(donor);
+                }
+            }
+        }
+        donors.extend(skipped);
+        let is_enough = self.has_quota();
+        // Several small nodes may have been taken before a large one that is enough alone.
+        for at in (0..self.taken.len()).rev() {
+            let node = self.taken[at];
+            let Some(pool) = self.find_pool(node) else { continue };
+            self.put_back(node, pool);
+            if is_enough && !self.has_quota() {
+                self.take(node, pool);
+            }
+        }
+        is_enough
+    }
+
+    fn refusal_scope(&self, pool: PoolId, account: &Account) -> RefusalScope {
+        let requester = &self.request.account;
+        if account.workspace != requester.workspace {
+            RefusalScope::Workspace(account.workspace.clone())
+        } else if account.team != requester.team {
+            RefusalScope::Team(account.team.clone())
+        } else {
+            RefusalScope::Pool(pool)
+        }
+    }
+
+    fn has_quota(&self) -> bool {
+        self.projected.later.room(&self.request.account, self.request.batch_vcpu(), self.now) > 0
+    }
+
+    fn take(&mut self, node: NodeId, pool: &Pool) {
+        let is_new = self.projected.gone.insert(node);
+        debug_assert!(is_new, "{node} is taken twice in one pass");
+        self.projected.count_drained(pool);
+        self.taken.push(node);
+        self.changed = true;
+    }
+
+    fn put_back(&mut self, node: NodeId, pool: &Pool) {
+        self.projected.gone.remove(&node);
+        self.projected.count_kept(pool);
+        self.taken.retain(|taken| *taken != node);
+    }
+
+    fn find_pool(&self, node: NodeId) -> Option<&'a Pool> {
+        let state = self.input.state;
+        state.pool(state.node(node)?.pool)
+    }
+
+    /// The next node of a pool, if its owner can spare it.
+    fn spare_node(&mut self, donor: &DonorPool, pool: &Pool) -> Option<NodeId> {
+        if donor.idle > 0 {
+            let mut idle = self.index.pool_nodes(donor.pool.0)?.idle().map(|(_, node)| node);
+            return idle.find(|node| !self.projected.gone.contains(node));
+        }
+        let node = self.next_node(donor.pool.0)?;
+        self.projected.count_drained(pool);
+        let leaves = self.leaves_enough(donor, pool) || mutants::is(Mutant::GiveAll);
+        self.projected.count_kept(pool);
+        leaves.then_some(node)
+    }
+
+    /// Whether the pool's owner keeps at least the share that the requesting account reaches.
+    fn leaves_enough(&self, donor: &DonorPool, pool: &Pool) -> bool {
+        let request = self.request;
+        let account = pool.account();
+        let needed = request.batch_vcpu();
+        let vcpu = u64::from(pool.capacity().vcpu);
+        if account.owner() == request.account.owner() {
+            // Nodes whose drain takes too long may stay, so they count for the receiver as they do for a donor.
+            let slow = self.projected.slow.get(&request.pool).into_iter().flatten();
+            let stay = slow.filter(|node| !self.projected.gone.contains(node)).count() as u64;
+            return donor.has.saturating_sub(vcpu) >= request.has + stay * request.vcpu + needed;
+        }
+        // Shares are compared between siblings: workspaces, or teams of one workspace.
+        let part = |standing: Standing| {
+            if account.workspace == request.account.workspace { standing.own } else { standing.workspace }
+        };
+        let share = |account, more| part(self.projected.held.share(account, more));
+        let stands = |account, more| part(self.projected.later.standing(account, more, self.now));
+        self.projected.later.may_go(&account, &request.account)
+            && share(&account, 0) >= share(&request.account, needed)
+            && stands(&account, vcpu) > stands(&request.account, needed)
+    }
+
+    /// The busy node that should be free first. If a drain in this pool took too long, another node is tried; the slow
+    /// one is taken only if there is no other.
+    fn next_node(&self, id: PoolId) -> Option<NodeId> {
+        let free = |node: &NodeId| !self.projected.gone.contains(node);
+        // Idle nodes of a pool with queued runs are kept for those runs.
+        let works = |node| self.input.state.node(node).is_some_and(|node| !node.is_idle());
+        let usable =
+            |(_, node): &(Millis, NodeId)| free(node) && works(*node) && !self.input.silent.contains(node);
+        let mut nodes = self.index.pool_nodes(id)?.clearing().filter(usable).peekable();
+        let mut slow = self.projected.slow.get(&id).into_iter().flatten().copied().filter(free);
+        match (slow.next(), nodes.peek().copied()) {
+            // No expected end is known: nodes are tried in turn, by number.
+            (Some(last), Some((Millis::NEVER, _))) => {
+                nodes.map(|(_, node)| node).min_by_key(|node| (*node < last, *node))
+            }
+            (slow, first) => first.map(|(_, node)| node).or(slow),
+        }
+    }
+}
+
+/// Cancels fair-share drains that no request needs any more.
+pub(crate) fn cancel_unneeded_drains(input: &PlanInput<'_>, mut projected: ProjectedQuota, plan: &mut Plan) {
+    let state = input.state;
+    let now = input.moment();
+    let is_unused = |node: &NodeId| !projected.gone.contains(node);
+    let mut stays: Vec<NodeId> = projected.slow.values().flatten().copied().filter(is_unused).collect();
+    let draining: Vec<NodeId> = projected.draining.iter().copied().filter(is_unused).collect();
+    for node in draining.into_iter().rev() {
+        let Some(pool) = state.node(node).and_then(|node| state.pool(node.pool)) else { continue };
+        if projected.later.room(&pool.account(), pool.capacity().vcpu.into(), now) > 0 {
+            projected.count_kept(pool);
+            stays.push(node);
+        }
+    }
+    plan.commands.extend(stays.into_iter().map(|node| PlanCommand::Stay { node }));
+}

@@ -1,0 +1,174 @@
+//! Grants nodes within quota, one request after another in fair-share order. A gang gets all nodes that it
+//! lacks, or none.
+//!
+//! If quota is short for the first request, it gets the quota of nodes that leave anyway, then its own quota is
+//! reclaimed, then nodes of accounts with larger shares are drained. The next request follows only if none of
+//! this is enough.
+
+mod taken_nodes;
+
+use super::fair_share_drain::{self, FairShareDrain, QuotaGroup};
+use super::fair_share_order::FairShareOrder;
+use super::projected_quota::ProjectedQuota;
+use super::reclaim::QuotaReclaim;
+use crate::command::PlanCommand;
+use crate::ids::PoolId;
+use crate::index::Index;
+use crate::mutants::{self, Mutant};
+use crate::plan::pass::{DrainMode, Plan, PlanInput};
+use crate::plan::scaling::node_request::NodeRequest;
+use crate::state::quota::{Account, Now, Quota};
+use std::collections::{BTreeMap, BTreeSet};
+use taken_nodes::NodesTakenInPass;
+
+/// Requests the nodes that quota allows, and makes more quota available for the others.
+pub(crate) fn grant(input: &PlanInput<'_>, index: &Index, mut requests: Vec<NodeRequest>, plan: &mut Plan) {
+    requests.retain(|request| request.nodes > 0);
+    if mutants::is(Mutant::IgnoreQuota) {
+        return requests.iter().for_each(|request| request_nodes(plan, request, request.nodes));
+    }
+    let now = input.moment();
+    let mut grants = QuotaGrants {
+        input,
+        index,
+        now,
+        quota: input.state.quota().clone(),
+        projected: None,
+        reclaim: QuotaReclaim::default(),
+        drains: FairShareDrain::of(input, &requests),
+        taken: NodesTakenInPass::default(),
+        reserved_for: BTreeSet::new(),
+        refused: BTreeMap::new(),
+    };
+    if let [single] = requests.as_mut_slice() {
+        grants.grant_at_once(single, plan);
+    }
+    // Shares are compared per VM family, so a large share of one does not delay grants in another.
+    let mut groups: BTreeMap<QuotaGroup, Vec<NodeRequest>> = BTreeMap::new();
+    for request in requests.into_iter().filter(|request| request.nodes > 0) {
+        groups
+            .entry(fair_share_drain::quota_group(&grants.quota, &request.account))
+            .or_default()
+            .push(request);
+    }
+    for requests in groups.into_values() {
+        let mut order = FairShareOrder::of(requests, &grants.quota, now);
+        while let Some(next) = order.next(&grants.quota) {
+            if grants.grant_batch(next.request(), plan) {
+                next.record_grant(&grants.quota)
+            } else {
+                next.record_refusal(&grants.quota)
+            }
+        }
+    }
+    grants.cancel_drains(plan);
+}
+
+struct QuotaGrants<'a> {
+    input: &'a PlanInput<'a>,
+    index: &'a Index,
+    now: Now,
+    /// Includes all grants of this pass, and quota that is reserved.
+    quota: Quota,
+    /// Computed only once a request exceeds the free quota.
+    projected: Option<ProjectedQuota>,
+    reclaim: QuotaReclaim,
+    drains: FairShareDrain,
+    taken: NodesTakenInPass,
+    /// Accounts for which quota is reserved.
+    reserved_for: BTreeSet<Account>,
+    /// The smallest batch that was refused since the last grant, by pool and `may_take`. Larger batches need not be tried.
+    refused: BTreeMap<(PoolId, bool), u64>,
+}
+
+impl QuotaGrants<'_> {
+    /// The fast path for a single request: grants all that the free quota allows.
+    fn grant_at_once(&mut self, single: &mut NodeRequest, plan: &mut Plan) {
+        let headroom = self.quota.room(&single.account, single.vcpu, self.now).min(single.nodes);
+        let granted = headroom - headroom % single.batch;
+        request_nodes(plan, single, granted);
+        self.quota.grant(&single.account, single.vcpu * granted, self.now);
+        single.nodes -= granted;
+        single.has += single.vcpu * granted;
+    }
+
+    /// Grants a batch, now or as soon as quota is free; returns whether it did.
+    fn grant_batch(&mut self, request: &NodeRequest, plan: &mut Plan) -> bool {
+        let requester = (request.pool, request.may_take);
+        if self.refused.get(&requester).is_some_and(|batch| *batch <= request.batch) {
+            return false;
+        }
+        let is_free = self.quota.room(&request.account, request.vcpu, self.now) >= request.batch;
+        if is_free {
+            request_nodes(plan, request, request.batch);
+        } else if self.will_have_quota(request, plan) {
+            plan.holds.insert(request.pool);
+            self.reserved_for.insert(request.account.clone());
+        } else {
+            self.refused.insert(requester, request.batch);
+            // A gang that has lost its quota in this pass no longer holds back the runs behind it.
+            let quota = self.input.state.quota();
+            if request.batch > 1 && quota.room(&request.account, request.vcpu, self.now) >= request.batch {
+                plan.holds.insert(request.pool);
+            }
+            return false;
+        }
+        // Nodes that were taken for this batch may leave more quota than it needs.
+        self.refused.clear();
+        self.quota.grant(&request.account, request.batch_vcpu(), self.now);
+        if let Some(projected) = &mut self.projected {
+            projected.grant(&request.account, request.batch_vcpu());
+        }
+        true
+    }
+
+    /// Whether quota for a batch will be free; reclaims or drains nodes if it would not.
+    fn will_have_quota(&mut self, request: &NodeRequest, plan: &mut Plan) -> bool {
+        // Only time renews a budget.
+        if let Some(span) = self.quota.resets_in(&request.account, self.now) {
+            plan.look_again_at(self.now.time.after(span));
+        }
+        let input = self.input;
+        let index = self.index;
+        let projected =
+            self.projected.get_or_insert_with(|| ProjectedQuota::of(input, index, &self.quota, plan));
+        let has_quota = |quota: &Quota| quota.room(&request.account, request.vcpu, self.now) >= request.batch;
+        if has_quota(&projected.soon) {
+            return true;
+        }
+        if !request.may_take {
+            return false;
+        }
+        let first = plan.commands.len();
+        let is_enough = self.reclaim.reclaim_for(input, index, request, projected, plan)
+            || has_quota(&projected.later)
+            || self.drains.drain_for(input, index, request, projected, &self.reserved_for, plan);
+        if self.taken.add(input, request, projected, plan, first) {
+            self.drains.forget_donors();
+        }
+        is_enough
+    }
+
+    /// Cancels fair-share drains that are not needed any more.
+    fn cancel_drains(self, plan: &mut Plan) {
+        let input = self.input;
+        let index = self.index;
+        let gives_way = |node| input.state.node(node).is_some_and(|node| node.gives_way());
+        // After an unfinished pass not all requests are known.
+        let is_known = plan.unfinished.is_empty() && input.drain == DrainMode::No;
+        if is_known && (self.projected.is_some() || index.leaving_nodes().any(gives_way)) {
+            let projected =
+                self.projected.unwrap_or_else(|| ProjectedQuota::of(input, index, &self.quota, plan));
+            fair_share_drain::cancel_unneeded_drains(input, projected, plan);
+        }
+    }
+}
+
+fn request_nodes(plan: &mut Plan, request: &NodeRequest, nodes: u64) {
+    assert!(nodes.is_multiple_of(request.batch), "nodes are requested in whole batches");
+    let pool = request.pool;
+    plan.commands.extend((0..nodes / request.batch).map(|_| match request.batch {
+        1 => PlanCommand::RequestNode { pool },
+        batch => PlanCommand::RequestNodes { pool, count: batch as u32 },
+    }));
+}

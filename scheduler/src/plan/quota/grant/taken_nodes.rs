@@ -1,0 +1,84 @@
+//! Tracks the nodes that one pass takes for each pool. They are chosen batch by batch, so a large node taken for a later
+//! batch may cover the earlier batches too. The nodes taken for those are then spared.
+
+use crate::command::PlanCommand;
+use crate::ids::{NodeId, PoolId};
+use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::quota::projected_quota::{ProjectedQuota, count};
+use crate::plan::scaling::node_request::NodeRequest;
+use crate::state::quota::Quota;
+use std::collections::BTreeMap;
+
+/// Nodes that are alike for quota: those of one pool, either reclaimed or drained.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct TakenNodeKind {
+    /// First in the order, so that reclaimed nodes are spared first: they lose work.
+    is_drained: bool,
+    pool: PoolId,
+}
+
+/// By the pool that gets the quota; the cheapest node of each kind is the first.
+#[derive(Debug, Default)]
+pub(super) struct NodesTakenInPass(BTreeMap<PoolId, BTreeMap<TakenNodeKind, Vec<NodeId>>>);
+
+/// The node that a command takes, and whether it is only drained.
+fn taken_node(command: &PlanCommand) -> Option<(NodeId, bool)> {
+    match command {
+        PlanCommand::ReclaimNode { node, .. } => Some((*node, false)),
+        PlanCommand::GiveWay { node, .. } => Some((*node, true)),
+        _ => None,
+    }
+}
+
+impl NodesTakenInPass {
+    /// Adds the nodes that the commands from `first` on take for a batch, and spares each earlier node without which
+    /// the batch still fits. Returns whether any was spared.
+    pub(super) fn add(
+        &mut self,
+        input: &PlanInput<'_>,
+        request: &NodeRequest,
+        projected: &mut ProjectedQuota,
+        plan: &mut Plan,
+        first: usize,
+    ) -> bool {
+        let state = input.state;
+        let now = input.moment();
+        let new: Vec<(NodeId, bool)> = plan.commands[first..].iter().filter_map(taken_node).collect();
+        if new.is_empty() {
+            return false;
+        }
+        let kinds = self.0.entry(request.pool).or_default();
+        let mut spared = Vec::new();
+        for (kind, nodes) in kinds.iter_mut() {
+            let Some(pool) = state.pool(kind.pool) else { continue };
+            while let Some(node) = nodes.last().copied() {
+                // Reclaimed quota comes at once, so a drain cannot replace it.
+                let quota = if kind.is_drained { &mut projected.later } else { &mut projected.soon };
+                count(quota, pool, Quota::charge, now);
+                let fits = quota.room(&request.account, request.batch_vcpu(), now) > 0;
+                count(quota, pool, Quota::refund, now);
+                if !fits {
+                    break;
+                }
+                if !kind.is_drained {
+                    count(&mut projected.soon, pool, Quota::charge, now);
+                }
+                // A reclaimed node that was in fair-share drain goes on draining.
+                if !projected.draining.contains(&node) {
+                    projected.count_kept(pool);
+                }
+                projected.gone.remove(&node);
+                spared.extend(nodes.pop());
+            }
+        }
+        for (node, is_drained) in new {
+            let Some(pool) = state.node(node).map(|node| node.pool) else { continue };
+            kinds.entry(TakenNodeKind { is_drained, pool }).or_default().push(node);
+        }
+        if !spared.is_empty() {
+            plan.commands
+                .retain(|command| taken_node(command).is_none_or(|(node, _)| !spared.contains(&node)));
+        }
+        !spared.is_empty()
+    }
+}

@@ -1,0 +1,7 @@
+//! Decides how many nodes each pool needs, and releases the others.
+
+pub(super) mod node_count;
+pub(super) mod node_request;
+pub(super) mod pool_growth;
+pub(super) mod scale;
+pub(super) mod serverless_pools;

@@ -1,0 +1,56 @@
+//! Deletes pools that were made for runs without a pool, once they have been empty as long as ended runs are kept. Until
+//! then their runs can be retried.
+
+use crate::command::ClientCommand;
+use crate::plan::pass::{Plan, PlanInput};
+use crate::resources::Tier;
+use crate::state::pools::Pool;
+use crate::state::quota::DecayingUse;
+use crate::time::Millis;
+use crate::version;
+
+/// How long such a pool stays at least without a run or a node.
+const UNUSED: Millis = Millis::seconds(24 * 3600);
+
+/// Proposes the deletion as a client would ask for it: every release can apply that, and refuses it if a run
+/// was submitted meanwhile.
+pub(crate) fn delete_unused(input: &PlanInput<'_>, plan: &mut Plan) {
+    let state = input.state;
+    let now = input.now;
+    if state.version() < version::LAST_ENDS {
+        return;
+    }
+    let unused = UNUSED.max(input.limits.retention);
+    let empty = state.pools().filter(|(id, pool)| {
+        let is_empty = pool.is_serverless() && !pool.deleting && last_use(pool, now) < now;
+        is_empty && state.pool_drain(*id).is_none() && state.is_as_created_for_runs(*id, pool)
+    });
+    for (id, pool) in empty {
+        // Runs may still move here from a pool for which this one stands in.
+        let before = state.pools().filter(|(other, before)| *other == id || may_move(before, pool));
+        let due = before.map(|(_, pool)| last_use(pool, now)).max().unwrap_or_default().after(unused);
+        if due > now {
+            plan.look_again_at(due);
+            continue;
+        }
+        let workspace = pool.settings.workspace.clone();
+        let pool = pool.settings.name.clone();
+        plan.requests.push(ClientCommand::DeletePool { workspace, pool, force: false });
+    }
+}
+
+/// Whether runs of `from` may move to `to`.
+fn may_move(from: &Pool, to: &Pool) -> bool {
+    let is_fallback = from.settings.policy.fallbacks.contains(&to.settings.name);
+    let is_dearer = (from.settings.tier, to.settings.tier) == (Tier::LowPriority, Tier::Dedicated);
+    from.workspace == to.workspace && (is_fallback || (from.is_serverless() && is_dearer))
+}
+
+/// When the pool last had a run. A run that moved to another pool did not end here, so the teams' use is consulted too.
+fn last_use(pool: &Pool, now: Millis) -> Millis {
+    if pool.nodes > 0 || pool.open_runs > 0 {
+        now
+    } else {
+        pool.teams.values().map(DecayingUse::changed).fold(pool.last_end, Millis::max)
+    }
+}

@@ -1,0 +1,22 @@
+//! Stops the runs that are still on a drained node at its deadline.
+
+use crate::command::PlanCommand;
+use crate::index::PoolNodes;
+use crate::plan::pass::{Plan, PlanInput};
+use crate::time::Millis;
+
+pub(crate) fn vacate(input: &PlanInput<'_>, nodes: Option<&PoolNodes>, plan: &mut Plan) {
+    let state = input.state;
+    for (_, id) in nodes.into_iter().flat_map(PoolNodes::cordoned).filter(|(is_busy, _)| *is_busy) {
+        let Some((node, deadline)) = state.node(id).and_then(|node| Some((node, node.drain_deadline?)))
+        else {
+            continue;
+        };
+        let mut attempts = node.attempts.iter().filter_map(|fence| state.attempt(*fence));
+        if deadline > input.wall {
+            plan.look_again_at(input.now.after(Millis((deadline.0 - input.wall.0).div_ceil(1000))));
+        } else if attempts.any(|attempt| attempt.stopping.is_none()) {
+            plan.commands.push(PlanCommand::Vacate { node: id });
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Lists the attempts that may be stopped for other runs, and the work that is lost with each.
+
+use crate::ids::{Fence, NodeId};
+use crate::index::PoolNodes;
+use crate::limits::agreed;
+use crate::mutants::{self, Mutant};
+use crate::resources::Resources;
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::runs::{Band, Run};
+use crate::time::Millis;
+use std::cmp::Reverse;
+
+/// How many nodes of a pool are considered.
+pub(crate) const NODES_CONSIDERED: usize = 4096;
+
+/// An attempt that may be stopped; the cheapest comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Victim {
+    /// The run's current band, including promotions. With its original band, a promoted run would start first and be
+    /// preempted again, in a loop.
+    pub(crate) band: Band,
+    /// vCPU times milliseconds since its last checkpoint. An attempt with a larger part of its node's GPUs or memory
+    /// counts with that part of the vCPU.
+    pub(crate) lost: u64,
+    /// The newest attempt first.
+    placed: Reverse<Millis>,
+    pub(crate) fence: Fence,
+}
+
+/// The attempts on a node that may be stopped, the cheapest first.
+pub(crate) fn stoppable(state: &State, node: NodeId, now: Millis) -> Option<Vec<Victim>> {
+    let node = state.node(node)?;
+    let pool = state.pool(node.pool)?;
+    let mut victims: Vec<Victim> =
+        node.attempts.iter().filter_map(|fence| victim(state, pool, *fence, now)).collect();
+    victims.sort_unstable();
+    Some(victims)
+}
+
+/// When the next attempt in a pool has run for `min_run_time`, before which it is not stopped.
+pub(crate) fn next_stoppable_at(
+    state: &State,
+    pool: &Pool,
+    nodes: &PoolNodes,
+    now: Millis,
+) -> Option<Millis> {
+    let min = pool.settings.policy.min_run_time;
+    if min.0 == 0 {
+        return None;
+    }
+    let on = |(_, node): (Resources, NodeId)| state.node(node).map(|node| node.attempts.iter());
+    let attempts = nodes.free().take(NODES_CONSIDERED).filter_map(on).flatten();
+    let placed = attempts.filter_map(|fence| Some(state.attempt(*fence)?.placed.after(min)));
+    placed.filter(|at| *at > now).min()
+}
+
+fn victim(state: &State, pool: &Pool, fence: Fence, now: Millis) -> Option<Victim> {
+    let attempt = state.attempt(fence).filter(|attempt| attempt.stopping.is_none())?;
+    let spared = |run: &Run| run.is_protected() && !mutants::is(Mutant::PreemptProtected);
+    let run = state.run(attempt.slot.run).filter(|run| !spared(run))?;
+    let young = now < attempt.placed.after(pool.settings.policy.min_run_time);
+    if young || attempt.tries.preempted >= agreed::PREEMPTIONS {
+        return None;
+    }
+    // If one member of a gang stops, all others lose their work too.
+    let members = u64::from(run.members());
+    let millionths = u128::from(attempt.resources.dominant_part(pool.capacity()));
+    let vcpu = millionths * u128::from(pool.capacity().vcpu) * u128::from(members);
+    let lost = u64::try_from(vcpu * u128::from(now.since(attempt.saved).0) / 1_000_000).unwrap_or(u64::MAX);
+    Some(Victim { band: run.band, lost, placed: Reverse(attempt.placed), fence })
+}
+
+/// The victims without which the run would not fit: takes the cheapest until it fits, then spares those that are not
+/// needed, the most expensive first. `None` if all of them are not enough.
+pub(crate) fn fewest(victims: Vec<Victim>, fits: impl Fn(&[Victim]) -> bool) -> Option<Vec<Victim>> {
+    let mut taken: Vec<Victim> = Vec::new();
+    let mut rest = victims.into_iter();
+    while !fits(&taken) {
+        taken.push(rest.next()?);
+    }
+    for at in (0..taken.len()).rev() {
+        let spared = taken.remove(at);
+        if !fits(&taken) {
+            taken.insert(at, spared);
+        }
+    }
+    Some(taken)
+}

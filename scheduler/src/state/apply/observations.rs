@@ -1,0 +1,270 @@
+//! Applies reports from agents, providers and the leader.
+
+use super::{ApplyContext, IndexUpdate, State};
+use crate::command::Observation;
+use crate::event::{NodeChange, What};
+use crate::ids::{NodeId, PoolId};
+use crate::message::{Report, ToWorker};
+use crate::mutants::{self, Mutant};
+use crate::resources::Tier;
+use crate::state::nodes::NodePhase;
+use crate::time::Millis;
+use crate::version;
+
+impl State {
+    pub(super) fn apply_observed(&mut self, observation: &Observation, context: &mut ApplyContext<'_>) {
+        match observation {
+            Observation::ControllerSeen { id, card } => self.on_controller_seen(*id, card, context),
+            Observation::NodeBooting { node } | Observation::NodeCreated { node, .. } => {
+                if let Observation::NodeCreated { vm, ago, .. } = observation {
+                    self.on_vm_created(*node, vm, *ago);
+                }
+                if self.nodes.get(node).is_some_and(|node| node.phase == NodePhase::Requested) {
+                    self.set_phase(*node, NodePhase::Booting, context);
+                }
+            }
+            Observation::NodeReady { node, incarnation } => self.on_node_ready(*node, *incarnation, context),
+            Observation::NodePlaced { node, domain } => {
+                if let Some(node) = self.nodes.get_mut(node) {
+                    node.domain = domain.as_str().into();
+                }
+                context.touch(IndexUpdate::Node(*node));
+            }
+            Observation::NodeReachable { node, address } => {
+                if let Some(node) = self.nodes.get_mut(node) {
+                    node.address = address.as_str().into();
+                }
+            }
+            Observation::NodeEvicted { node, notice } => self.on_node_evicted(*node, *notice, context),
+            Observation::NodeRefused { node, scarce, reason } => {
+                self.on_node_refused(*node, *scarce, reason, context);
+            }
+            Observation::Checkpointed { fence, content } => self.store_checkpoint(*fence, *content, context),
+            Observation::NodeFailed { node, reason } => self.on_node_failed(*node, reason, context),
+            Observation::Outage { span } => self.book_outage(*span),
+            Observation::Stalls { node, stalls } => self.on_stalls_reported(*node, stalls, context),
+            Observation::NodeLost { node } => self.on_node_lost(*node, context),
+            Observation::NodeGone { node } => self.on_node_gone(*node, context),
+            Observation::Ended { node, report } => self.attempt_ended(*node, report, context),
+            Observation::LogsSalvaged { node, report } => self.on_late_report(*node, report, context),
+            Observation::AttemptLost { fence } => {
+                self.attempt_lost(*fence, "its agent no longer knows it", context);
+            }
+            Observation::MachineChecked { node, problem } => {
+                self.on_machine_checked(*node, problem.as_deref(), context);
+            }
+            Observation::NodeCertified { node, authority } => {
+                self.on_node_certified(*node, *authority, context);
+            }
+        }
+    }
+
+    fn on_node_ready(&mut self, id: NodeId, incarnation: u64, context: &mut ApplyContext<'_>) {
+        let Some(node) = self.nodes.get(&id) else { return };
+        match node.phase {
+            NodePhase::Requested | NodePhase::Booting => {
+                let pool = node.pool;
+                let took = self.now.since(node.requested);
+                self.on_vm_ready(id, pool);
+                self.set_phase(id, NodePhase::Ready, context);
+                if let Some(node) = self.nodes.get_mut(&id) {
+                    node.incarnation = incarnation;
+                }
+                if let Some(pool) = self.pools.get_mut(&pool) {
+                    pool.boot_succeeded(took);
+                    if self.scarce.granted(pool) {
+                        // Other pools may have waited for the end of the same shortage.
+                        context.touch(IndexUpdate::Quota);
+                    }
+                }
+                context.touch(IndexUpdate::Pool(pool));
+                self.record_node(id, NodeChange::Ready, context);
+                self.cordon_with_pool(id, context);
+            }
+            NodePhase::Ready | NodePhase::Draining { .. } | NodePhase::Cordoned { .. }
+                if node.incarnation != incarnation =>
+            {
+                self.lose_attempts(id, "its node was recreated", context);
+                if let Some(node) = self.nodes.get_mut(&id) {
+                    node.incarnation = incarnation;
+                }
+            }
+            NodePhase::Unusable { .. }
+                if self.is_own_machine(id)
+                    && self.machines.node(id).is_some_and(|machine| !machine.is_revoked) =>
+            {
+                self.on_machine_returned(id, incarnation, context);
+            }
+            NodePhase::Ready
+            | NodePhase::Draining { .. }
+            | NodePhase::Unusable { .. }
+            | NodePhase::Leaving
+            | NodePhase::Cordoned { .. } => {}
+        }
+    }
+
+    /// A machine that joined, or was silent for long, has attached.
+    fn on_machine_returned(&mut self, id: NodeId, incarnation: u64, context: &mut ApplyContext<'_>) {
+        self.set_phase(id, NodePhase::Ready, context);
+        if let Some(node) = self.nodes.get_mut(&id) {
+            node.incarnation = incarnation;
+        }
+        self.record_node(id, NodeChange::Ready, context);
+        self.cordon_with_pool(id, context);
+        if let Some(reason) = self.machines.node(id).and_then(|machine| machine.drained.clone()) {
+            self.cordon(id, false, &reason, context);
+        }
+        self.cordon_unhealthy(id, context);
+    }
+
+    pub(super) fn on_node_failed(&mut self, id: NodeId, reason: &str, context: &mut ApplyContext<'_>) {
+        let Some(node) = self.nodes.get(&id) else { return };
+        if matches!(node.phase, NodePhase::Unusable { .. } | NodePhase::Leaving) {
+            return;
+        }
+        let pool = node.pool;
+        let now = self.now;
+        if node.is_coming() {
+            if let Some(pool) = self.pools.get_mut(&pool) {
+                pool.boot_failed(now, reason.to_owned());
+            }
+            self.on_vm_failed(id, reason);
+            context.touch(IndexUpdate::Pool(pool));
+        }
+        self.lose_attempts(id, &format!("its node failed: {reason}"), context);
+        self.set_phase(id, NodePhase::Unusable { reason: reason.to_owned() }, context);
+        self.record_node(id, NodeChange::Failed { reason: reason.to_owned() }, context);
+    }
+
+    fn on_node_lost(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
+        if !self.nodes.get(&id).is_some_and(|node| node.is_up()) {
+            return;
+        }
+        // A cloud may evict a VM without notice.
+        let pool = self.nodes.get(&id).and_then(|node| self.pools.get(&node.pool));
+        if self.rentals.vm(id).is_some() && pool.is_some_and(|pool| pool.settings.tier == Tier::LowPriority) {
+            return self.on_node_evicted(id, Millis(0), context);
+        }
+        let is_revoked = self.machines.node(id).is_some_and(|machine| machine.is_revoked);
+        let reason = if is_revoked && self.version >= version::STOPPED_MACHINES {
+            "its machine was removed from the cluster, and its lease has ended"
+        } else {
+            "its node was silent for too long"
+        };
+        self.lose_attempts(id, reason, context);
+        self.set_phase(id, NodePhase::Unusable { reason: "silent for too long".into() }, context);
+        self.record_node(id, NodeChange::Lost, context);
+    }
+
+    pub(super) fn on_node_gone(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
+        let Some(node) = self.nodes.get(&id) else { return };
+        let pool_id = node.pool;
+        let stage = node.stage();
+        let size = node.size;
+        let now = self.moment();
+        self.lose_attempts(id, "its node is gone", context);
+        self.record_node(id, NodeChange::Gone, context);
+        self.on_vm_gone(id, pool_id);
+        debug_assert!(self.fences_on(id).is_empty(), "{id} is removed while it has attempts");
+        self.nodes.remove(&id);
+        self.machines.remove_node(id);
+        self.authority.forget(id);
+        self.failing.remove(&id);
+        if let Some(pool) = self.pools.get_mut(&pool_id) {
+            pool.nodes -= 1;
+            let account = pool.account();
+            let vcpu = size.unwrap_or(*pool.capacity()).vcpu;
+            if !mutants::is(Mutant::SkipRefund) {
+                self.quota.refund(&account, stage, vcpu.into(), now);
+            }
+            context.touch(IndexUpdate::Quota);
+        }
+        context.touch(IndexUpdate::Node(id));
+        context.touch(IndexUpdate::Pool(pool_id));
+        self.count_machine_nodes(pool_id, context);
+        self.count_size(pool_id, size, None, context);
+        self.drop_pool_if_empty(pool_id, context);
+    }
+
+    fn attempt_ended(&mut self, node: NodeId, report: &Report, context: &mut ApplyContext<'_>) {
+        // The agent may forget the attempt even if its report is superseded or was accepted before.
+        context.send(node, ToWorker::Acknowledge { fence: report.fence });
+        if self.attempts.get(&report.fence).is_some_and(|attempt| attempt.node == node) {
+            self.accept_report(report, context);
+        } else if mutants::is(Mutant::DropFence)
+            && let Some(fence) = self.nodes.get(&node).and_then(|node| node.attempts.first().copied())
+        {
+            self.accept_report(&Report { fence, ..report.clone() }, context);
+        } else {
+            self.on_late_report(node, report, context);
+        }
+    }
+
+    /// The state has forgotten where the attempt ran, so history checks that it was on this node.
+    fn on_late_report(&self, node: NodeId, report: &Report, context: &mut ApplyContext<'_>) {
+        if self.version >= version::LATE_REPORTS && self.attempts.get(&report.fence).is_none() {
+            context.event(What::ReportedLate { node, report: Box::new(report.clone()) });
+        }
+    }
+
+    pub(super) fn lose_attempts(&mut self, node: NodeId, reason: &str, context: &mut ApplyContext<'_>) {
+        for fence in self.fences_on(node) {
+            self.attempt_lost(fence, reason, context);
+        }
+    }
+
+    /// Changes a node's phase, and its charge in the quota ledger.
+    pub(super) fn set_phase(&mut self, id: NodeId, phase: NodePhase, context: &mut ApplyContext<'_>) {
+        let now = self.moment();
+        let Some(node) = self.nodes.get_mut(&id) else {
+            return;
+        };
+        // Any change of phase supersedes a quarantine. Otherwise its expiry would also end a client's drain, for example.
+        if let Some(failing) = self.failing.get_mut(&id) {
+            failing.until = None;
+            failing.evidence = None;
+        }
+        let before = node.stage();
+        let served = node.serves();
+        debug_assert_ne!(node.phase, NodePhase::Leaving, "{id} was released, and cannot become {phase:?}");
+        node.phase = phase;
+        debug_assert!(node.is_up() || node.attempts.is_empty(), "{id} is {:?}, but has attempts", node.phase);
+        node.drain_deadline = None;
+        node.since = self.now;
+        let after = node.stage();
+        if served && !node.serves() {
+            // Plans for other pools may count on its quota from now on.
+            context.touch(IndexUpdate::Quota);
+        }
+        if let Some(pool) = self.pools.get(&node.pool).filter(|_| before != after) {
+            let account = pool.account();
+            let vcpu = u64::from(node.capacity(pool).vcpu);
+            self.quota.refund(&account, before, vcpu, now);
+            if !mutants::is(Mutant::LoseCharge) {
+                self.quota.charge(&account, after, vcpu, now);
+            }
+        }
+        context.touch(IndexUpdate::Node(id));
+    }
+
+    pub(super) fn record_node(&self, node: NodeId, change: NodeChange, context: &mut ApplyContext<'_>) {
+        let pool = self.nodes.get(&node).and_then(|node| self.pools.get(&node.pool));
+        let pool = pool.map(|pool| pool.settings.name.clone()).unwrap_or_default();
+        context.event(What::Node { node, pool, change });
+    }
+
+    pub(super) fn drop_pool_if_empty(&mut self, id: PoolId, context: &mut ApplyContext<'_>) {
+        let Some(pool) = self.pools.get(&id) else { return };
+        if pool.deleting && pool.nodes == 0 && pool.open_runs == 0 {
+            let settings = pool.settings.clone();
+            debug_assert!(self.nodes().all(|(_, node)| node.pool != id), "{id} is dropped before its nodes");
+            self.pools.remove(&id);
+            self.drained_pools.remove(&id);
+            self.outcomes.remove(&id);
+            self.machines.remove_pool(id);
+            self.rentals.pools.remove(&id);
+            context.touch(IndexUpdate::Pool(id));
+            context.event(What::PoolDeleted { workspace: settings.workspace, pool: settings.name });
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! L2: every request is answered.
+
+use super::LivenessDemand;
+use crate::world::SimulatedWorld;
+use tidegate_sim_base::Micros;
+
+pub(super) struct RequestsComplete;
+
+impl LivenessDemand for RequestsComplete {
+    fn within(&self) -> Micros {
+        // Clients choose controllers at random, and most of seven may be dead.
+        Micros::seconds(180)
+    }
+
+    fn find_missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
+        let open: Vec<_> = world.requests.iter().filter(|request| !request.has_response).collect();
+        let first = open.first()?;
+        Some(format!(
+            "L2 answers: {} requests have no answer; the first is of {}",
+            open.len(),
+            first.describe()
+        ))
+    }
+}
