@@ -14,6 +14,7 @@ mod os;
 mod packages;
 mod purity;
 mod reference;
+mod retired_words;
 mod skips;
 mod stable_literals;
 mod tree;
