@@ -2,7 +2,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: docs program test-core reference lint-workflows
+.PHONY: docs program test-core reference lint-workflows test-releases record-release released-source released-program advisories
 .PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench mutants upgrade-test fmt lint build portable \
 	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python test-azure-sdk python-types clients portal test-portal
 
@@ -74,7 +74,7 @@ demo: ## Take a model from data to endpoint on a local cluster, through faults (
 
 test: $(TOOLS)/nextest ## Build and run the tests; prints how long each phase took, and what was skipped
 	.ci/needs test
-	.ci/phases test-build test-doc test-run
+	.ci/phases test-build test-doc test-run test-releases
 
 test-clients: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(BATCH_AI_CLIENTS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
 	.ci/needs test clients java
@@ -118,6 +118,8 @@ lint-python: $(PYTHON_TOOLS)
 	cd nodes/launch/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
 	cd nodes/launch/programs && $(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-programs .
 	$(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-demo demo/src
+	cd tests/releases && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
+	cd tests/releases && $(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-releases .
 
 test-python:
 	if [ -e $(PYTHON_TOOLS) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
@@ -190,10 +192,16 @@ $(TOOLS)/bin/mdbook:
 		cargo install --locked --root $(TOOLS) --version $(MDBOOK) --profile dev --config profile.dev.debug=false mdbook; \
 	fi
 
-lint-workflows: $(TOOLS)/actionlint/bin/actionlint ## Check the workflows of GitHub Actions
-	$< .github/workflows/*.yml
+ACTIONLINT := $(TOOLS)/actionlint/bin/actionlint
 
-$(TOOLS)/actionlint/bin/actionlint:
+lint-workflows: ## Check the workflows of GitHub Actions
+	if [ -e $(ACTIONLINT) ] || command -v micromamba >/dev/null || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
+		$(MAKE) --no-print-directory $(ACTIONLINT); $(ACTIONLINT) .github/workflows/*.yml; \
+	else \
+		echo "lint-workflows: micromamba is missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
+	fi
+
+$(ACTIONLINT):
 	micromamba create --quiet --yes --prefix $(TOOLS)/actionlint --override-channels --channel conda-forge actionlint=1.7
 
 fmt: ## Format all sources
@@ -279,20 +287,38 @@ RELEASED = $(shell grep -v '^\#' RELEASES | tail -n 1)
 RELEASED_SOURCE := $(TARGET)/released/source
 RELEASED_PROGRAM = $(TARGET)/released/tidegate-$(RELEASED)
 
-upgrade-test: $(TOOLS)/nextest ## Upgrade three controllers from the last release to this build, one by one, under load
-	.ci/needs python
+released-source:
+	rm -rf $(RELEASED_SOURCE)
+	git clone --quiet . $(RELEASED_SOURCE)
+	git -C $(RELEASED_SOURCE) checkout --quiet --detach $(RELEASED)
+
+released-program:
 	if [ ! -x $(RELEASED_PROGRAM) ]; then \
-		rm -rf $(RELEASED_SOURCE); \
-		git clone --quiet . $(RELEASED_SOURCE); \
-		cd $(RELEASED_SOURCE) && git checkout --quiet --detach $(RELEASED); \
+		$(MAKE) --no-print-directory released-source; \
+		cd $(RELEASED_SOURCE); \
 		CARGO_TARGET_DIR=$(TARGET) cargo build --locked -p tidegate; \
 		cp $(TARGET)/debug/tidegate $(RELEASED_PROGRAM); \
 	fi
+
+record-release: $(if $(NAMED_PROGRAM),,released-program) $(if $(SOURCE),,released-source) ## Record what the last commit in RELEASES promises (PROGRAM=... saves its build, SOURCE=... its checkout)
+	.ci/needs test
+	python3 tests/releases/record.py $(or $(NAMED_PROGRAM),$(RELEASED_PROGRAM)) $(or $(SOURCE),$(RELEASED_SOURCE))
+
+test-releases: $(if $(NAMED_PROGRAM),,program) ## Compare this build with the records of releases (ONLY="part..." selects some; PROGRAM=... saves the build)
+	.ci/needs test
+	python3 tests/releases/check.py $(or $(NAMED_PROGRAM),$(TARGET)/debug/tidegate) $(if $(ONLY),--only $(ONLY))
+	python3 -m unittest discover --quiet --start-directory tests/releases
+
+upgrade-test: $(TOOLS)/nextest released-program ## Upgrade three controllers from the last release to this build, one by one, under load
+	.ci/needs python
 	$(MAKE) --no-print-directory program
 	TIDEGATE_RELEASED=$(RELEASED_PROGRAM) cargo nextest run --locked --workspace --test upgrade --profile upgrade --no-capture
 
 deny: $(TOOLS)/deny ## Check licences, bans and sources of all dependencies
 	cargo deny --locked check licenses bans sources
+
+advisories: $(TOOLS)/deny ## Check all dependencies for security advisories; needs the internet
+	cargo deny --locked check advisories
 
 fuzz: $(TOOLS)/bin/cargo-fuzz ## Fuzz the code that reads untrusted input (FUZZ_SECONDS for each target; ONLY="target..." selects some)
 	failed=; for target in $(or $(ONLY),$(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))); do \

@@ -18,6 +18,8 @@ jobs:
         targets: [demo test, test-clients]
         include:
           - {runner: ubuntu-24.04, targets: lint-workflows lint lint-embedded deny upgrade-test}
+          # A new advisory can fail this without any change here, so it must not hide other results.
+          - {runner: ubuntu-24.04, targets: advisories}
           # Nothing else compiles the fuzz targets.
           - {runner: ubuntu-24.04, targets: fuzz}
     runs-on: ${{ matrix.runner }}

@@ -25,6 +25,7 @@ mod preemption;
 mod promised_names;
 mod queue;
 mod regressions;
+mod released;
 mod rentals;
 mod replication;
 mod retention;

@@ -1,0 +1,18 @@
+# These changes are only in the log, so a server must replay them on top of the snapshot.
+tidegate pool apply --name small --set max_instances=3
+tidegate run set held priority=80
+echo 6.4,virginica >> flowers/iris.csv
+tidegate data register flowers flowers
+cat > pipeline.yml <<'END'
+type: pipeline
+jobs:
+  first:
+    command: echo 1 2 3 > ${{outputs.data}}/numbers
+    outputs:
+      data: {type: uri_folder}
+  second:
+    command: cat ${{inputs.data}}/numbers
+    inputs:
+      data: ${{parent.jobs.first.outputs.data}}
+END
+tidegate submit pipeline.yml --name steps --wait

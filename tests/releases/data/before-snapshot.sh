@@ -1,0 +1,23 @@
+# Stores one of each kind of thing. The token and the secret are only valid in the recorded directory.
+echo '{type: amlcompute, name: small, size: Standard_D2s_v3, max_instances: 2}' > pool.yml
+tidegate pool apply pool.yml
+tidegate quota set standardDSv3Family 64
+tidegate user create ann > ../ann.token
+tidegate user grant ann operator --for-workspace vision
+echo not-a-secret | tidegate secret set service
+mkdir flowers && echo 5.1,setosa > flowers/iris.csv
+tidegate data register flowers flowers
+
+TIDEGATE_TOKEN=$(cat ../ann.token) tidegate submit --name trained --priority 70 --team nlp --retries 2 --tag kind=demo --wait -- \
+  'echo trained && echo weights > outputs/model.txt && tidegate metric --step 1 loss 0.25'
+tidegate model register net outputs --run trained --alias champion
+tidegate submit --name array --each a,b --wait -- 'echo $TIDEGATE_ARRAY_VALUE'
+tidegate submit --name held --pool small --hold -- cat flowers/iris.csv
+# This run fails until it finds its checkpoint. Its memory is given because the default depends on the machine.
+tidegate submit --name interrupted --memory 256Mi --wait -- \
+  'cd $TIDEGATE_CHECKPOINT_DIR; cat step || { echo step 7 > step; exit 3; }' || [ $? = 1 ]
+
+echo '{name: yearly, trigger: {type: cron, expression: "0 0 1 1 *"}, create_job: {job: job.yml}}' > schedule.yml
+echo 'command: echo scheduled' > job.yml
+tidegate schedule apply schedule.yml
+tidegate schedule pause yearly

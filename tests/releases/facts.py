@@ -1,0 +1,43 @@
+"""A record is a set of facts, each a statement about a subject. Later versions may add facts, but must not lose any."""
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple
+
+# A requirement is the opposite of other facts: callers break when one is added, and not when one is lost.
+REQUIRES = "requires "
+
+
+class Fact(NamedTuple):
+    subject: str
+    statement: str
+
+    def __str__(self) -> str:
+        return f"{self.subject}: {self.statement}"
+
+
+def write_facts(path: Path, facts: Iterable[Fact]) -> None:
+    lines, subject = [], None
+    for fact in sorted(facts):
+        if fact.subject != subject:
+            subject = fact.subject
+            lines.append(f"{subject}\n")
+        lines.append(f"  {fact.statement}\n")
+    path.write_text("".join(lines), encoding="utf-8")
+
+
+def read_facts(path: Path) -> set[Fact]:
+    facts, subject = set(), ""
+    for line in path.read_text(encoding="utf-8").splitlines():
+        if line.startswith("  "):
+            facts.add(Fact(subject, line[2:]))
+        else:
+            subject = line
+    return facts
+
+
+def find_breaks(recorded: set[Fact], current: set[Fact]) -> list[str]:
+    subjects = {fact.subject for fact in recorded}
+    lost = [fact for fact in recorded - current if not fact.statement.startswith(REQUIRES)]
+    required = [fact for fact in current - recorded if fact.statement.startswith(REQUIRES) and fact.subject in subjects]
+    return [f"no longer true: {fact}" for fact in sorted(lost)] + [f"new requirement: {fact}" for fact in sorted(required)]
