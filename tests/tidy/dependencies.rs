@@ -65,7 +65,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-sim-tests", "sim/tests", &[]),
     ("tidegate-planner", "sim/planner", &["scheduler", "sim-base"]),
     ("tidegate-sampler", "nodes/sampler", &[]),
-    ("tidegate-spec", "nodes/spec", &["sampler", "scheduler"]),
+    ("tidegate-spec", "nodes/spec", &["sampler", "wire", "scheduler"]),
     ("tidegate-provider", "nodes/provider", &["scheduler"]),
     ("tidegate-cloud", "nodes/cloud", &["provider", "scheduler", "spec", "transport"]),
     ("tidegate-oidc", "nodes/oidc", &["scheduler", "transport"]),

@@ -21,7 +21,7 @@ const BOUNDARIES: &[&str] = &[
     // What releases have stored or sent as text.
     "nodes/api/src/asset/schedule.rs",
     "nodes/api/src/problem.rs",
-    "nodes/gateway/src/history_view.rs",
+    "nodes/wire/src/note.rs",
     "scheduler/src/refusal/rule.rs",
 ];
 

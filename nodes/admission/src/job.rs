@@ -14,7 +14,7 @@ use tidegate_scheduler::policy::{Gang, Serverless};
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{CommandJob, DataPath, Literal, Tier, find_unsupported};
-use tidegate_store::Digest;
+use tidegate_store::{ContentAddress, Digest};
 
 /// Time between SIGTERM and SIGKILL if the job does not set `grace_period`.
 const DEFAULT_GRACE: Millis = Millis::seconds(30);
@@ -43,9 +43,8 @@ pub(crate) fn convert(
     if !errors.is_empty() {
         return Err(AdmissionFault::Spec { prefix: "job.", errors }.into());
     }
-    if let Some(DataPath::Blob(address)) = job.code.as_ref().filter(|code| code.as_str().starts_with("blob:"))
-    {
-        return Err(AdmissionError::new(TreeFault::CodeIsFile(address.clone()), "job.code"));
+    if let Some(address @ ContentAddress::Blob(_)) = job.code.as_ref().and_then(DataPath::content_address) {
+        return Err(AdmissionError::new(TreeFault::CodeIsFile(address.to_string()), "job.code"));
     }
     let references = list_references(&job);
     let mut settings = job.tidegate.for_core();
@@ -53,9 +52,8 @@ pub(crate) fn convert(
     // The core keeps the parent, and agents of earlier releases would refuse it.
     settings.tree.parent = job.parent_job_name.take();
     settings.tree.has_own_priority = settings.tree.parent.is_some() && states_priority(&job);
-    let code_times =
-        job.tidegate.code_times.take().and_then(|address| address.strip_prefix("blob:")?.parse().ok());
-    settings.attempts.code_times = code_times.map(|blob: Digest| blob.into());
+    let code_times = job.tidegate.code_times.take().and_then(|address| ContentAddress::parse_blob(&address));
+    settings.attempts.code_times = code_times.map(ContentId::from);
     leave_out_of_body(&mut job);
     let elements = job.element_count(request.count).map_err(AdmissionError::in_job)?;
     set_single_array_vars(&mut job, elements);

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use tidegate_spec::{CommandJob, DataKind, DataPath, JobInput, OutsideAccess};
 use tidegate_store::{
-    BlobStore, Digest, FolderTree, ScanError, ScanOptions, TreeEntry, TreeKind, scan_folder,
+    BlobStore, ContentAddress, Digest, FolderTree, ScanError, ScanOptions, TreeEntry, TreeKind, scan_folder,
 };
 
 /// An input for which the table has a file or folder.
@@ -113,18 +113,26 @@ fn put(
         let scanned = scan_folder(path, &ScanOptions::input(limits.folder)).map_err(unstorable)?;
         let tree = scanned.store_in(store).map_err(unstorable)?;
         let digests = scanned.tree.contents().into_iter().chain([tree]).collect();
-        return Ok(StoredInput { path: format!("tree:{tree}"), is_file: false, digests });
+        return Ok(StoredInput { path: ContentAddress::Tree(tree).to_string(), is_file: false, digests });
     }
     let (digest, size) = store.put_stream(File::open(path).map_err(unreadable)?, None, limits.file)?;
     // Of a model that is a single file, the command gets the path without a name.
     if kind.is_some() && !is(DataKind::UriFile) {
-        return Ok(StoredInput { path: format!("blob:{digest}"), is_file: false, digests: vec![digest] });
+        return Ok(StoredInput {
+            path: ContentAddress::Blob(digest).to_string(),
+            is_file: false,
+            digests: vec![digest],
+        });
     }
     let kind = TreeKind::File { digest, size, executable: false };
     let tree = FolderTree::new(vec![TreeEntry { path: file_name(address, path), kind }]);
     let tree = tree.map_err(|error| refuse(LocalCopyError::Name(error)))?;
     let tree = store.put(tree.encode())?;
-    Ok(StoredInput { path: format!("tree:{tree}"), is_file: true, digests: vec![digest, tree] })
+    Ok(StoredInput {
+        path: ContentAddress::Tree(tree).to_string(),
+        is_file: true,
+        digests: vec![digest, tree],
+    })
 }
 
 /// The name that the file has at its address, since programs may need its ending. Names of data assets say nothing about files.

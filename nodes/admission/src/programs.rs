@@ -7,7 +7,7 @@ use crate::admission::Admission;
 use crate::error::AdmissionError;
 use tidegate_programs::FILES;
 use tidegate_spec::{CommandJob, DataInput, DataKind, JobInput};
-use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
+use tidegate_store::{ContentAddress, Digest, FolderTree, TreeEntry, TreeKind};
 
 pub use tidegate_spec::PROGRAMS_INPUT;
 
@@ -30,7 +30,7 @@ pub(crate) async fn fill(
     let blobs = FILES.iter().map(|(_, text)| text.as_bytes().to_vec()).chain([tree.encode()]).collect();
     let stored = admission.controller.blobs().put_many(blobs).await?;
     admission.note_upload(user, None, stored).await?;
-    let input = DataInput::new(Some(DataKind::UriFolder), &format!("tree:{}", tree.digest()));
+    let input = DataInput::new(Some(DataKind::UriFolder), &ContentAddress::Tree(tree.digest()).to_string());
     job.inputs.insert(PROGRAMS_INPUT.0.to_owned(), JobInput::Data(input));
     Ok(())
 }

@@ -2,11 +2,10 @@
 
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use serde_json::Value;
-use std::str::FromStr;
 use tidegate_spec::{
     CommandJob, DataAddress, DataPath, EnvironmentRef, JobInput, PipelineDocument, PipelinePlan,
 };
-use tidegate_store::{Digest, HeldContent};
+use tidegate_store::{ContentAddress, Digest, HeldContent};
 
 /// Content in the blob store that a job refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,14 +101,13 @@ pub(crate) fn environment_contents(job: &CommandJob, prefix: &str) -> Vec<(Strin
 /// The content at a path, which must be a content address.
 pub fn parse_reference(key: String, path: &DataPath) -> Result<ContentReference, AdmissionError> {
     let error = match path {
-        DataPath::Blob(address) => {
-            match address.split_once(':').map(|(kind, digest)| (kind, Digest::from_str(digest))) {
-                Some((kind, Ok(digest))) => {
-                    return Ok(ContentReference { tree: kind == "tree", digest, key });
-                }
-                _ => PathError::NoAddress,
+        DataPath::Blob(_) => match path.content_address() {
+            Some(address) => {
+                let tree = matches!(address, ContentAddress::Tree(_));
+                return Ok(ContentReference { tree, digest: address.digest(), key });
             }
-        }
+            None => PathError::NoAddress,
+        },
         DataPath::Local(path) => PathError::Local(path.clone()),
         DataPath::Uri(uri) => match DataAddress::parse(uri) {
             Some(DataAddress::Datastore { .. } | DataAddress::Bucket { .. }) => {

@@ -177,6 +177,7 @@ impl<'a> Submissions<'a> {
         if job_paths::may_have_data(&request.job) {
             warnings = Box::pin(job_paths::pin(admission, request, &mut earlier, uploader, is_step)).await?;
         }
+        warnings.extend(request.job.purpose().err().map(|unknown| unknown.to_string()));
         let password = password_warning(&request.job);
         warnings.extend(
             complete_environment(

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use tidegate_api::RunDetails;
 use tidegate_client::Client;
 use tidegate_spec::{ArrayElements, CommandJob};
+use tidegate_store::ContentAddress;
 
 /// A job has room for the addresses of this many checkpoints.
 const MAX_ELEMENTS: u32 = 500;
@@ -67,7 +68,8 @@ fn fetch_addresses(
     let mut addresses = Vec::new();
     for element in 0..elements {
         let kept = client.outputs(name, Some(element))?.checkpoint;
-        addresses.push(kept.map(|kept| format!("tree:{}", kept.tree)).unwrap_or_default());
+        let tree = kept.map(|kept| kept.tree.parse()).transpose().map_err(anyhow::Error::from)?;
+        addresses.push(tree.map(|tree| ContentAddress::Tree(tree).to_string()).unwrap_or_default());
     }
     if addresses.iter().all(String::is_empty) {
         return Err(none(run));

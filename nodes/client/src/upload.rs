@@ -18,8 +18,8 @@ use tidegate_spec::{
     SpecError,
 };
 use tidegate_store::{
-    CodeRules, Digest, FileTimes, FolderTree, IgnoreRules, IgnoredPath, ScanOptions, TreeEntry, TreeKind,
-    hash_reader, scan_folder_by,
+    CodeRules, ContentAddress, Digest, FileTimes, FolderTree, IgnoreRules, IgnoredPath, ScanOptions,
+    TreeEntry, TreeKind, hash_reader, scan_folder_by,
 };
 
 /// Size limit for one input folder, in case a path such as `/` was given by mistake.
@@ -140,7 +140,7 @@ fn move_long_texts(job: &mut CommandJob) -> Vec<(Digest, Vec<u8>)> {
     let EnvironmentRef::Inline(environment) = &mut job.environment else { return Vec::new() };
     let by_address = |text: &mut String| {
         let digest = Digest::of(text.as_bytes());
-        (digest, std::mem::replace(text, format!("blob:{digest}")).into_bytes())
+        (digest, std::mem::replace(text, ContentAddress::Blob(digest).to_string()).into_bytes())
     };
     environment.long_texts().map(by_address).collect()
 }
@@ -222,10 +222,10 @@ impl Upload {
             // Keep the file name: programs may need its extension.
             (LocalPathRole::Input(_), LocalPathKind::File) if is_data && name(path).is_some() => {
                 let (address, digest) = self.add_file_as_folder(path, false)?;
-                Address { address, content_only: Some(format!("blob:{digest}")) }
+                Address { address, content_only: Some(ContentAddress::Blob(digest).to_string()) }
             }
             (LocalPathRole::Input(_), LocalPathKind::File) => {
-                format!("blob:{}", self.add_file(path)?.0).into()
+                ContentAddress::Blob(self.add_file(path)?.0).to_string().into()
             }
         })
     }
@@ -269,7 +269,7 @@ impl Upload {
         path: &Path,
         found: LocalPathKind,
     ) -> Result<Option<String>, UploadError> {
-        let digest = address.strip_prefix("tree:").and_then(|digest| digest.parse::<Digest>().ok());
+        let digest = ContentAddress::parse_tree(address);
         let Some((_, UploadSource::Bytes(tree))) = digest.and_then(|digest| self.contents.get(&digest))
         else {
             return Ok(None);
@@ -279,14 +279,14 @@ impl Upload {
             FileTimes::read(&FolderTree::decode(tree)?, &folder).map_err(UploadError::read(path))?.encode();
         let digest = Digest::of(&times);
         self.contents.insert(digest, (times.len() as u64, UploadSource::Bytes(times)));
-        Ok(Some(format!("blob:{digest}")))
+        Ok(Some(ContentAddress::Blob(digest).to_string()))
     }
 
     fn add_tree(&mut self, tree: &FolderTree) -> String {
         let bytes = tree.encode();
         let digest = Digest::of(&bytes);
         self.contents.insert(digest, (bytes.len() as u64, UploadSource::Bytes(bytes)));
-        format!("tree:{digest}")
+        ContentAddress::Tree(digest).to_string()
     }
 
     fn add_file(&mut self, path: &Path) -> Result<(Digest, u64), UploadError> {

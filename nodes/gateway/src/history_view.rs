@@ -12,14 +12,11 @@ use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::ArrayIndices;
 use tidegate_store::{EventFilter, RunHistory};
+use tidegate_wire::artifacts::Artifacts;
+use tidegate_wire::note::{Note, NoteKind};
 
 /// A run can have any number of events. Notes are made from the latest ones only.
 const MAX_EVENTS: u32 = 1000;
-/// In a note about the first failure of a distributed run. Each of its instances has the same note.
-const FIRST_FAILURE: &str = " failed first, ";
-/// A note that matters for a whole run contains one of these (see the agent's notes): its results are incomplete, its data asset
-/// has changed, or it says what failed first.
-const RUN_NOTE_KEYWORDS: [&str; 4] = ["kept", "incomplete", "changed since this version", FIRST_FAILURE];
 /// For an array run, missing results are reported for this many elements at most.
 const MAX_ELEMENTS: u32 = 10;
 
@@ -124,20 +121,18 @@ pub(crate) async fn load_missing_result_notes(
 ) -> Result<Vec<String>, ApiError> {
     query(app, move |history| {
         let mut lines = Vec::new();
-        for attempt in history.search_accepted_attempts(run, &RUN_NOTE_KEYWORDS, MAX_ELEMENTS)? {
-            if Some(attempt.slot.element) == except_element {
+        for attempt in history.list_attempts_with_run_notes(run, MAX_ELEMENTS)? {
+            let Some(report) = attempt.report.filter(|_| Some(attempt.slot.element) != except_element) else {
                 continue;
-            }
-            let notes = attempt.report.map(|report| report.notes).unwrap_or_default();
-            for note in notes
-                .into_iter()
-                .filter(|note| RUN_NOTE_KEYWORDS.iter().any(|keyword| note.contains(keyword)))
-            {
-                let of_all = count == 1 || note.contains(FIRST_FAILURE);
+            };
+            let kinds = Artifacts::decode(&report.artifacts).map_err(internal)?.note_kinds;
+            let notes = report.notes.into_iter().map(|text| kinds.restore(text));
+            for Note { kind, text } in notes.filter(|note| note.kind.concerns_run()) {
+                let of_all = count == 1 || kind == NoteKind::FirstFailure;
                 let line = if of_all {
-                    note
+                    text
                 } else {
-                    format!("element {}: {note}", load_index(history, attempt.slot)?)
+                    format!("element {}: {text}", load_index(history, attempt.slot)?)
                 };
                 if !lines.contains(&line) {
                     lines.push(line);

@@ -15,6 +15,7 @@ mod services;
 pub mod serving;
 pub mod sign_ins;
 pub mod storage;
+pub mod stored_job;
 mod submission;
 mod supervision;
 pub mod trees;

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::addresses::data_path::DataPath;
+use crate::addresses::data_path::{DataPath, PLACEHOLDER_TREE};
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::malformed;
 use crate::pipeline::{MINI_BATCH_SETTINGS, PipelineDocument};
@@ -231,7 +231,7 @@ impl PipelineDocument {
     pub fn with_any_data(&self) -> PipelineDocument {
         let mut job = self.clone();
         if let Some(Value::Object(inputs)) = job.json.get_mut("inputs") {
-            inputs.insert(BATCH_INPUT.to_owned(), json!({"path": format!("tree:sha256-{:064}", 0)}));
+            inputs.insert(BATCH_INPUT.to_owned(), json!({"path": PLACEHOLDER_TREE}));
         }
         job
     }

@@ -12,6 +12,7 @@ mod labels;
 mod limits;
 pub(crate) mod mltable;
 mod output;
+mod purpose;
 mod queue;
 mod remote_data;
 mod resources;
@@ -37,6 +38,7 @@ pub use input::{DataInput, DataKind, InputMode, JobInput};
 use labels::LABELS;
 pub use limits::JobLimits;
 pub use output::{JobOutput, OutputMode};
+pub use purpose::{RunPurpose, UnknownPurpose};
 pub use queue::{JobTier, Priority, QueueSettings};
 pub(crate) use remote_data::read_mounts;
 pub use remote_data::{

@@ -64,8 +64,8 @@ pub use job::{
     After, ArrayElements, ArrayIndices, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind,
     DependsOn, Distribution, DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment,
     InputMode, JobIdentity, JobIdentityKind, JobInput, JobLimits, JobOutput, JobResources, JobTier,
-    OnDisconnect, OutputMode, Priority, PythonProject, QueueSettings, Service, ServiceKind, StallRuleSpec,
-    TidegateSettings, UnknownContainerOption, compute_name, read_environment,
+    OnDisconnect, OutputMode, Priority, PythonProject, QueueSettings, RunPurpose, Service, ServiceKind,
+    StallRuleSpec, TidegateSettings, UnknownContainerOption, UnknownPurpose, compute_name, read_environment,
 };
 pub use job::{
     AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,

@@ -56,5 +56,5 @@ pub use scan::{
     preview_code, scan_folder, scan_folder_by, scan_folder_with,
 };
 pub use series::{SampleValues, SeriesStore, Thinning};
-pub use tidegate_wire::{Digest, NotADigest, bulk::BlobPart};
+pub use tidegate_wire::{ContentAddress, Digest, NotADigest, bulk::BlobPart};
 pub use tree::{FolderTree, MAX_TREE_BYTES, PathClash, TreeEntry, TreeError, TreeKind, TreeUnion};

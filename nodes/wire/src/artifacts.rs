@@ -1,6 +1,7 @@
 //! The logs and outputs that an attempt has stored. They are encoded in `Report::artifacts`.
 
 use crate::Digest;
+use crate::note::NoteKinds;
 use crate::usage::AttemptUsage;
 use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,9 @@ pub struct Artifacts {
     /// The [`StackDump`](crate::stacks::StackDump) of its last stall. Encoded as a fifth value.
     #[serde(skip)]
     pub stacks: Option<StoredLog>,
+    /// The kinds of `Report::notes`. Encoded as a sixth value.
+    #[serde(skip)]
+    pub note_kinds: NoteKinds,
 }
 
 /// What a node has found at the address of an input. A result is reused only while the same is there.
@@ -70,7 +74,8 @@ impl Artifacts {
     /// Encodes the value for `Report::artifacts`.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded");
-        let has_fourth = !self.inputs.is_empty() || self.stacks.is_some();
+        let has_fifth = self.stacks.is_some() || !self.note_kinds.is_empty();
+        let has_fourth = !self.inputs.is_empty() || has_fifth;
         let has_third = self.disk_was_full || has_fourth;
         if self.order.is_some() || self.usage.is_some() || has_third {
             stored::append(&(&self.order, &self.usage), &mut bytes);
@@ -81,8 +86,11 @@ impl Artifacts {
         if has_fourth {
             stored::append(&self.inputs, &mut bytes);
         }
-        if self.stacks.is_some() {
+        if has_fifth {
             stored::append(&self.stacks, &mut bytes);
+        }
+        if !self.note_kinds.is_empty() {
+            stored::append(&self.note_kinds, &mut bytes);
         }
         bytes
     }
@@ -96,7 +104,8 @@ impl Artifacts {
                 stored::read_first(bytes).map_err(|error| Error::Syntax(error.to_string()))?;
             (artifacts.disk_was_full, bytes) = stored::read_first(bytes).unwrap_or_default();
             (artifacts.inputs, bytes) = stored::read_first(bytes).unwrap_or_default();
-            (artifacts.stacks, _) = stored::read_first(bytes).unwrap_or_default();
+            (artifacts.stacks, bytes) = stored::read_first(bytes).unwrap_or_default();
+            (artifacts.note_kinds, _) = stored::read_first(bytes).unwrap_or_default();
         }
         Ok(artifacts)
     }

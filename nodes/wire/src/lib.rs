@@ -7,6 +7,7 @@
 //! - [`peer`]: requests of one controller to another.
 //! - [`history`]: the position up to which run history was copied.
 //! - [`artifacts`]: the logs and outputs that an attempt stored.
+//! - [`note`]: the kinds of the notes in a report.
 //! - [`usage`]: what a node and its attempts use.
 //! - [`stacks`]: where the Python processes of an attempt are.
 //!
@@ -15,15 +16,18 @@
 
 pub mod artifacts;
 pub mod bulk;
+mod content_address;
 mod digest;
 pub mod enter;
 pub mod history;
 pub mod log_copy;
 pub mod node;
+pub mod note;
 mod payload;
 pub mod peer;
 pub mod serve;
 pub mod stacks;
 pub mod usage;
 
+pub use content_address::{ContentAddress, InvalidContentAddress};
 pub use digest::{Digest, NotADigest};

@@ -13,7 +13,7 @@ mod start_failure;
 mod variables;
 
 pub(crate) use bodies::{JobCache, ParsedBody};
-pub(crate) use plan::{InputContent, InputPlan, JobPlan, OutputPlan};
+pub(crate) use plan::{InputPlan, JobPlan, OutputPlan};
 pub(crate) use ranks::ranks_plan;
 pub(crate) use shell::{command_line, shell_line};
 pub(crate) use start_failure::diagnose_start_failure;

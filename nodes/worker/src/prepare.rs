@@ -18,6 +18,7 @@ use tidegate_os::{env_vars::TIDEGATE_SHELL, unix_user::Accounts};
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_store::Digest;
 use tidegate_wire::bulk::SecretText;
+use tidegate_wire::note::{Note, NoteKind, NoteKinds};
 
 use crate::{
     attempts::{AttemptRecord, Finish, PreparationFailure, Prepared},
@@ -204,7 +205,7 @@ impl Preparer {
             finish.ending.end = End::Exited { code: 124 };
             let note = "the preparation (`tidegate.prepare`) was stopped incomplete at its time limit, so the command was not \
                         started; `tidegate.prepare_timeout` allows it more time";
-            finish.notes.push(note.to_owned());
+            finish.notes.push(Note::new(NoteKind::PreparationTimeout, note));
         }
     }
 
@@ -228,7 +229,11 @@ impl Preparer {
             return;
         }
         let report = RanksFiles::new(folder.files()).read_report();
-        finish.notes.extend(report.note);
+        finish.notes.extend(
+            report
+                .note
+                .map(|text| Note { kind: report.note_kind.unwrap_or_else(|| NoteKind::infer(&text)), text }),
+        );
         if report.is_requeued {
             finish.ending.end = End::GivenBack { reason: "the script called `scontrol requeue`".to_owned() };
         }
@@ -261,7 +266,8 @@ fn record(
             .map(|output| output.name.clone())
             .collect(),
         environment: chosen.name.clone(),
-        notes: chosen.note.iter().cloned().collect(),
+        notes: Vec::new(),
+        note_kinds: NoteKinds::default(),
         knows_code_files: true,
         checkpoint_caveat: None,
         purpose: None,

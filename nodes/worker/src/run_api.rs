@@ -31,6 +31,7 @@ use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::{ids::Fence, time::WallMicros};
 use tidegate_store::Digest;
 use tidegate_transport::link::Link;
+use tidegate_wire::note::Note;
 use tokio::sync::watch;
 
 use self::{attempt_log::AttemptCalls, event_reader::EventReader, relay::ApiRelay};
@@ -115,13 +116,13 @@ impl RunApi {
     }
 
     /// Waits until controllers have all that an ended command has logged. Returns notes on what they have not taken.
-    pub(crate) async fn finish(&self, fence: Fence) -> Vec<String> {
+    pub(crate) async fn finish(&self, fence: Fence) -> Vec<Note> {
         let mut notes = self.finish_event_files(fence).await;
         let log = locked(&self.logs).get(&fence).cloned();
         if let Some(log) = log {
-            notes.extend(log.finish().await);
-            notes.extend(locked(&log.runs).went_on_after_failure.then(|| FAILED_OWN.to_owned()));
-            notes.extend(locked(&log.runs).has_sent_trace.then(|| DROPPED_TRACES.to_owned()));
+            notes.extend(log.finish().await.map(Note::detail));
+            notes.extend(locked(&log.runs).went_on_after_failure.then(|| Note::detail(FAILED_OWN)));
+            notes.extend(locked(&log.runs).has_sent_trace.then(|| Note::detail(DROPPED_TRACES)));
         }
         notes
     }

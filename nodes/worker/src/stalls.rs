@@ -25,7 +25,7 @@ use tidegate_wire::usage::AttemptUsage;
 
 use crate::{folder::AttemptFolder, prepare::Preparer, usage::NodeMeter};
 use pace::{CommandPace, PaceReading};
-pub(crate) use purpose::CommandPurpose;
+pub(crate) use purpose::resolve_purpose;
 
 /// A longer gap between two readings means that the agent or the whole machine was paused.
 const LONGEST_GAP_MS: u64 = 30_000;

@@ -188,6 +188,8 @@ class Executor(concurrent.futures.Executor):
 
     def _build_job(self) -> tuple[dict[str, Any], Any]:
         job, given = prepare(self._client, self._options, start_command("serve", sha256(self._key).hexdigest()), {})
+        # An interpreter waits for calls, so its silence is not a stall.
+        job["properties"] = {"tidegate.purpose": "interactive"}
         return job, {**given, "name": f"{self._name}-0"}
 
     def _start(self) -> int:

@@ -102,7 +102,7 @@ impl Submissions<'_> {
 
     /// `None` for an address outside of the store, and in a dry run before the upload.
     async fn load_folder(&self, address: Option<&DataPath>) -> Result<Option<FolderTree>, AdmissionError> {
-        let Some(digest) = address.and_then(|path| path.as_str().strip_prefix("tree:")?.parse().ok()) else {
+        let Some(digest) = address.and_then(DataPath::tree_digest) else {
             return Ok(None);
         };
         if self.purpose == SubmitPurpose::DryRun

@@ -20,7 +20,7 @@ use tidegate_spec::{
     CommandJob, DataAddress, DataInput, DataKind, DataPath, InputMode, JobInput, JobOutput, MountMode,
     MountRequest, OWN_DATASTORE, OutputMode, PoolSpec, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
-use tidegate_store::{DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
+use tidegate_store::{ContentAddress, DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
 
 pub(crate) const REMOTE_MODEL: &str =
     "a registered model keeps its files in the cluster's store; remove `path` or `name`";
@@ -159,13 +159,12 @@ impl DataPinner<'_> {
     fn drop_outdated(&self, job: &mut CommandJob) {
         let holds = |input: &str, pinned: Option<&str>| {
             let path = job.inputs.get(input).and_then(JobInput::data).map_or("", |data| data.path.as_str());
+            let is_tree = ContentAddress::parse_tree(path).is_some();
             // A local copy of a version's address is stored content too.
-            let is_copy = |address: &str| {
-                path.starts_with("tree:") && self.admission.config.outside.mirror(address).is_some()
-            };
+            let is_copy = |address: &str| is_tree && self.admission.config.outside.mirror(address).is_some();
             match pinned.and_then(split_version).map(|(name, version)| self.places.find_data(name, version)) {
                 Some(Ok((_, data))) => data.path == path || is_copy(&data.path),
-                Some(Err(_)) | None => path.starts_with("tree:"),
+                Some(Err(_)) | None => is_tree,
             }
         };
         job.properties.retain(|key, pinned| {
@@ -260,7 +259,7 @@ impl DataPinner<'_> {
             };
             set_kind(job, name, is_file)?;
             let stored = self.admission.store_tree(&self.places.workspace, &tree).await?;
-            job.set_input_path(name, &format!("tree:{stored}"));
+            job.set_input_path(name, &ContentAddress::Tree(stored).to_string());
         }
         job.set_property(&property, address);
         Ok(())
@@ -408,7 +407,11 @@ fn mount(
         if let Some(DataAddress::Asset { name, version }) = DataAddress::parse(&address) {
             address = places.find_data(&name, &version)?.1.path;
         }
-        match (!address.starts_with("tree:")).then(|| places.place(&address, true)).transpose()? {
+        match ContentAddress::parse_tree(&address)
+            .is_none()
+            .then(|| places.place(&address, true))
+            .transpose()?
+        {
             Some(DataPlace::Remote(path)) => *path,
             Some(DataPlace::Own(_)) | None => {
                 return Err(wrong(

@@ -103,4 +103,7 @@ impl ScheduledTime {
 pub struct ScheduleTriggered {
     /// The name of the run.
     pub run: String,
+    /// What the run lacks, such as the shell variables of the schedule's owner.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Cursor, Read};
 use tidegate_api::UploadedFolder;
-use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
+use tidegate_store::{ContentAddress, Digest, FolderTree, TreeEntry, TreeKind};
 
 /// The largest file that goes into a batch, in bytes. The server stores files up to this size in shared commits.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -84,7 +84,7 @@ fn send_batch(
     let bytes = archive.into_inner().map_err(UploadError::Pack)?;
     let open = || Ok(Box::new(Cursor::new(&bytes)) as Box<dyn Read + '_>);
     let folder: UploadedFolder = client.post_bytes("/folders", bytes.len() as u64, open)?;
-    Ok(folder.path == format!("tree:{expected}"))
+    Ok(ContentAddress::parse_tree(&folder.path) == Some(expected))
 }
 
 #[cfg(test)]

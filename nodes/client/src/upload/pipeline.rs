@@ -6,7 +6,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use tidegate_spec::{CommandJob, DataPath, PipelineDocument, PipelinePart, SpecError, SpecProblem};
-use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
+use tidegate_store::{FolderTree, TreeEntry, TreeKind};
 
 /// [`gather_files`] for a pipeline or a component. Its local paths start at `folder`.
 pub fn gather_pipeline(
@@ -92,8 +92,7 @@ impl Upload {
         report: UploadReporter<'_>,
     ) -> Result<Vec<TreeEntry>, ClientError> {
         self.contents.extend(gather_files(job, folder, report)?.0.contents);
-        let code =
-            job.code.as_ref().and_then(|code| code.as_str().strip_prefix("tree:")?.parse::<Digest>().ok());
+        let code = job.code.as_ref().and_then(DataPath::tree_digest);
         match code.and_then(|code| self.contents.get(&code)) {
             Some((_, UploadSource::Bytes(tree))) => {
                 Ok(FolderTree::decode(tree).map_err(UploadError::from)?.into())

@@ -16,6 +16,7 @@ use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_scheduler::state::users::Users;
 use tidegate_scheduler::{Core, Refusal};
+use tidegate_store::ContentAddress;
 use tidegate_transport::error::SealError;
 use tidegate_transport::tls::SealingKey;
 use tidegate_wire::bulk::{MAX_SHELL_BYTES, SecretText};
@@ -106,7 +107,7 @@ pub(super) async fn open_for(
         Some((context, state.secrets_key(id).map(<[u8]>::to_vec)))
     };
     let (context, key) = handles.core.read(find).await?.ok_or(UnreadShell::OtherNode(fence))?;
-    let (Some(key), Ok(digest)) = (key, address.trim_start_matches("blob:").parse()) else { return Ok(None) };
+    let (Some(key), Some(digest)) = (key, ContentAddress::parse_blob(address)) else { return Ok(None) };
     let Some(blob) = handles.blobs.open_blob(digest).await? else { return Ok(None) };
     // A job can name a blob of any size.
     let read = move || {

@@ -20,6 +20,7 @@ pub(crate) mod resubmit;
 mod retry;
 pub(crate) mod show;
 pub(crate) mod stacks;
+pub(crate) mod stored_job;
 pub(crate) mod submit;
 pub(crate) mod top;
 pub(crate) mod tracked;

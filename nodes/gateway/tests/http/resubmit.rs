@@ -99,6 +99,30 @@ fn a_resubmission_and_its_dry_run_warn_that_the_shell_is_not_copied() {
 }
 
 #[test]
+fn triggering_the_schedule_of_another_user_warns_that_the_shell_is_not_copied() {
+    let server = with_shell_of_ann();
+    let triggered = server.post("/schedules/first/trigger", &json!({})).json();
+    assert_eq!(triggered["warnings"], json!(["the run does not get the shell variables of ann"]));
+    let stored = server.get(&format!("/runs/{}", triggered["run"].as_str().unwrap())).text;
+    assert!(stored.contains("PLAIN") && !stored.contains("TIDEGATE_SHELL"), "{stored}");
+
+    assert_eq!(server.put("/schedules/own", &schedule_of_first()).status, 201);
+    let own = server.post("/schedules/own/trigger", &json!({})).json();
+    assert!(own["run"].is_string() && own["warnings"].is_null(), "{own}");
+}
+
+#[test]
+fn an_unknown_purpose_is_accepted_with_a_warning() {
+    let job = json!({"command": "true", "properties": {"tidegate.purpose": "notebook"}});
+    let response = TestGateway::with_pool().post("/runs", &json!({"job": job}));
+    assert_eq!(response.status, 201, "{response:?}");
+    assert!(
+        response.json()["warnings"].to_string().contains("`tidegate.purpose` is ignored"),
+        "{response:?}"
+    );
+}
+
+#[test]
 fn copies_through_azure_lack_the_shell_of_another_user() {
     let server = with_shell_of_ann();
     for (original, copy, stored) in [

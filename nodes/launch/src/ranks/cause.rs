@@ -4,6 +4,7 @@ use std::{fmt, os::unix::process::ExitStatusExt, process::ExitStatus};
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 use serde::{Deserialize, Serialize};
+use tidegate_wire::note::NoteKind;
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +77,15 @@ impl fmt::Display for RankEnd {
         match self {
             RankEnd::Code(code) => write!(f, "exit code {code}"),
             RankEnd::Signal(signal) => write!(f, "killed by signal {signal}"),
+        }
+    }
+}
+
+impl FirstFailure {
+    pub(super) fn note_kind(&self) -> NoteKind {
+        match self {
+            FirstFailure::Failed(_) => NoteKind::FirstFailure,
+            FirstFailure::Lost { .. } | FirstFailure::Apart { .. } => NoteKind::Detail,
         }
     }
 }

@@ -99,7 +99,11 @@ async fn settle(mut work: InstanceWork, terminate: &mut Signal, files: &RanksFil
         };
     }
     let note = work.cause.as_ref().map(ToString::to_string);
-    let mut report = RanksReport { note, ..RanksReport::default() };
+    let mut report = RanksReport {
+        note,
+        note_kind: work.cause.as_ref().map(FirstFailure::note_kind),
+        ..RanksReport::default()
+    };
     if report.note.is_some() {
         files.write_report(&report)?;
     }

@@ -8,6 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
+use tidegate_wire::note::NoteKind;
 
 /// What an instance has to start. The agent and the launcher may be of different releases: new fields need a default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +90,9 @@ pub enum ClusterKind {
 pub struct RanksReport {
     /// What failed first in the whole run.
     pub note: Option<String>,
+    /// The kind of `note`. Launchers up to 0.3.0 report none.
+    #[serde(default)]
+    pub note_kind: Option<NoteKind>,
     /// The reason, if the run's program is not to blame for the end.
     pub system: Option<String>,
     /// The run has asked to be queued again, however its command ends.

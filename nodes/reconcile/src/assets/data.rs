@@ -14,7 +14,7 @@ use tidegate_remote::{ListDepth, RemoteFault};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, LATEST};
 use tidegate_spec::{DataAddress, DataKind, OWN_DATASTORE, RemotePath, RemoteStore};
-use tidegate_store::TreeError;
+use tidegate_store::{ContentAddress, TreeError};
 
 /// What decides the type of a data asset.
 struct DataShape {
@@ -46,7 +46,7 @@ pub async fn describe(
     let (files, run) = source::find(app, caller, workspace, &given, declared_file == Some(false)).await?;
     let found = match files {
         FoundFiles::Stored(tree, is_file) => {
-            data.path = format!("tree:{}", app.admission.store_tree(workspace, &tree).await?);
+            data.path = ContentAddress::Tree(app.admission.store_tree(workspace, &tree).await?).to_string();
             origin.files = Some(tree.files().count() as u64);
             origin.bytes = Some(tree.total_bytes());
             Some(DataShape {

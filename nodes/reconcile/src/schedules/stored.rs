@@ -2,6 +2,7 @@
 
 use crate::error::{ReconcileResult, internal};
 use crate::runs::states::run_state;
+use crate::stored_job::StoredJob;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tidegate_api::{
@@ -38,7 +39,7 @@ pub(super) struct TimeRecord {
 pub struct StoredSchedule {
     pub(super) key: AssetKey,
     pub(super) asset: Asset,
-    pub definition: ScheduleDefinition,
+    pub(super) definition: ScheduleDefinition,
     pub(super) trigger: Trigger,
     /// The newest first.
     pub(super) records: Vec<TimeRecord>,
@@ -64,6 +65,15 @@ impl StoredSchedule {
     /// Its runs are submitted on behalf of its owner.
     pub(super) fn requester(&self) -> Requester {
         Requester { user: self.definition.owner.clone(), from: format!("schedule {}", self.key.name) }
+    }
+
+    /// Returns its job, for a run that a user starts outside its times.
+    pub fn job(&self) -> StoredJob {
+        StoredJob::new(self.definition.create_job.clone(), self.owner())
+    }
+
+    fn owner(&self) -> &str {
+        self.asset.owner(self.key.kind).unwrap_or_default()
     }
 
     pub fn is_paused(&self) -> bool {
@@ -123,7 +133,7 @@ impl StoredSchedule {
         ScheduleStatus {
             name: self.key.name.clone(),
             workspace: self.key.workspace.clone(),
-            owner: self.asset.owner(self.key.kind).unwrap_or_default().to_owned(),
+            owner: self.owner().to_owned(),
             paused: self.is_paused(),
             unusable: self.unusable(controller),
             next_times: next.map(|time| self.trigger.local_text(time)).collect(),

@@ -16,6 +16,7 @@ use tidegate_api::{AssetPut, BlockageSubject, format_wall};
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::asset::{AUTHOR, AssetKey, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset};
+use tidegate_store::ContentAddress;
 use tidegate_store::tracking::StoredFile;
 use tokio::time::{Instant, sleep};
 
@@ -55,7 +56,7 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
     let mut replaced = None;
     if let Some(latest) = asset.and_then(|asset| asset.version(LATEST)) {
         let keys: Value = serde_json::from_slice(&latest.definition).map_err(internal)?;
-        let tree = keys["path"].as_str().and_then(|path| path.strip_prefix("tree:")?.parse().ok());
+        let tree = keys["path"].as_str().and_then(ContentAddress::parse_tree);
         if let Some(tree) = tree.filter(|_| keys["description"] == DESCRIPTION)
             && let Some((tree, _)) = app.admission.read_tree(tree).await?
             && tree.files().count() < FILES_OF_VERSION
@@ -77,7 +78,7 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
     files.extend(stored.into_iter().map(|digest| StoredFile { path: path.clone(), digest, size }));
     let tree = app.admission.store_tree(&key.workspace, &build_tree(files)?).await?;
     let definition =
-        json!({"type": "uri_folder", "path": format!("tree:{tree}"), "description": DESCRIPTION});
+        json!({"type": "uri_folder", "path": ContentAddress::Tree(tree), "description": DESCRIPTION});
     let wanted = AssetPut { version: None, definition };
     let change = app.admission.admit_asset(SERVER_USER, &check_data, wanted, SubmitPurpose::Run).await?;
     // Another controller may add its file at the same time.

@@ -14,8 +14,9 @@ use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, State};
 use tidegate_spec::{CommandJob, DataKind, JOB_KEYS, KeyEffect, PipelinePlan, PlannedStep};
-use tidegate_store::{Digest, FolderTree};
+use tidegate_store::{ContentAddress, Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
+use tidegate_wire::note::NoteKinds;
 
 /// So many earlier runs with the same content are looked at.
 pub(super) const SEARCHED: usize = 1000;
@@ -163,7 +164,7 @@ pub(super) async fn choose(
     };
     let ending = if earlier.ending == Some(Ending::Completed) { Ending::Completed } else { Ending::Canceled };
     let result = RunResult {
-        artifacts: Artifacts { usage: None, ..artifacts }.encode(),
+        artifacts: Artifacts { usage: None, note_kinds: NoteKinds::default(), ..artifacts }.encode(),
         reused: Some(earlier.id),
         ..RunResult::new(ending, format!("reused from run {}", earlier.original))
     };
@@ -280,8 +281,8 @@ async fn change(app: &Services, was: &Value, is: &Value) -> ReconcileResult<Opti
     }
     let mut trees = Vec::new();
     for value in [was, is] {
-        let address = value.as_str().or(value["path"].as_str()).and_then(|path| path.strip_prefix("tree:"));
-        let Some(digest) = address.and_then(|address| address.parse::<Digest>().ok()) else {
+        let address = value.as_str().or(value["path"].as_str());
+        let Some(digest) = address.and_then(ContentAddress::parse_tree) else {
             return Ok(None);
         };
         let Some((tree, _)) = app.admission.read_tree(digest).await? else { return Ok(None) };

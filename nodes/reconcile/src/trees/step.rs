@@ -15,7 +15,7 @@ use tidegate_scheduler::command::{RunResult, Scheduling, StepRecord, Submit, Tre
 use tidegate_scheduler::job::{Ending, Job};
 use tidegate_scheduler::resources::Need;
 use tidegate_spec::{CommandJob, PipelineBody, PipelinePlan, PlannedStep, StepOutput};
-use tidegate_store::{Digest, FolderTree};
+use tidegate_store::{ContentAddress, Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
 /// A step that is refused becomes a failed run, which says why.
@@ -241,7 +241,7 @@ pub(super) fn fill(
         };
         // Nodes store nothing for a command that leaves `outputs/` and `logs/` empty.
         needs_empty |= tree.is_none();
-        ReconcileResult::Ok(format!("tree:{}", tree.unwrap_or_else(|| empty.digest())))
+        ReconcileResult::Ok(ContentAddress::Tree(tree.unwrap_or_else(|| empty.digest())).to_string())
     })?;
     Ok((job, needs_empty))
 }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use tidegate_wire::{ContentAddress, Digest};
 
 /// A reference to a file or folder. In YAML and JSON it is one string.
 ///
@@ -12,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub enum DataPath {
     /// A path as written, absolute or relative to the file's folder, with an optional `file:` prefix.
     Local(String),
-    /// A content address: `tree:sha256-<hex>` for a folder, `blob:sha256-<hex>` for a file.
+    /// The text of a [`ContentAddress`].
     Blob(String),
     /// Any other reference with a scheme: `https://`, `wasbs://`, `azureml:name:version`, `azureml://datastores/...`.
     Uri(String),
@@ -21,7 +22,7 @@ pub enum DataPath {
 impl DataPath {
     /// Recognises the kind of reference by its form.
     pub fn parse(text: &str) -> DataPath {
-        if is_address(text) {
+        if text.parse::<ContentAddress>().is_ok() {
             DataPath::Blob(text.to_owned())
         } else if has_scheme(text) && !text.starts_with("file:") {
             DataPath::Uri(text.to_owned())
@@ -34,6 +35,17 @@ impl DataPath {
         match self {
             DataPath::Local(text) | DataPath::Blob(text) | DataPath::Uri(text) => text,
         }
+    }
+
+    /// Returns the address, if this refers to stored content.
+    pub fn content_address(&self) -> Option<ContentAddress> {
+        let DataPath::Blob(text) = self else { return None };
+        text.parse().ok()
+    }
+
+    /// Returns the digest, if this refers to a stored tree.
+    pub fn tree_digest(&self) -> Option<Digest> {
+        ContentAddress::parse_tree(self.as_str())
     }
 
     /// The path of a local reference; a relative one starts at `folder`.
@@ -54,11 +66,8 @@ impl DataPath {
     }
 }
 
-/// A content address: the kind, then the SHA-256 in 64 lower-case hexadecimal digits.
-fn is_address(text: &str) -> bool {
-    let digest = text.strip_prefix("tree:sha256-").or_else(|| text.strip_prefix("blob:sha256-"));
-    digest.is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')))
-}
+/// Stands for data that is not known yet, so that a job can be checked without it.
+pub(crate) const PLACEHOLDER_TREE: ContentAddress = ContentAddress::Tree(Digest::from_bytes([0; 32]));
 
 /// A scheme has at least two characters; a single one is a Windows drive letter.
 fn has_scheme(text: &str) -> bool {

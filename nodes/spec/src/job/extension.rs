@@ -13,10 +13,10 @@ use tidegate_scheduler::machine::Labels;
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::stall::StallRules;
 use tidegate_scheduler::time::WallMicros;
+use tidegate_wire::ContentAddress;
 
 use super::StallRuleSpec;
 use super::remote_data::{MOUNTS, MountRequest, RemoteData};
-use crate::addresses::data_path::DataPath;
 use crate::diagnostics::error::SpecError;
 use crate::import::slurm::SlurmSettings;
 use crate::keys::types::{
@@ -130,7 +130,7 @@ job_keys! {
 
         /// Set by `submit`: the modification times of `code`, as `blob:sha256-...`. The blob is a MessagePack array with
         /// nanoseconds since 1970 for each entry.
-        #[key(text(|field| parse_address(field, "blob:")), changes = Nothing, added_by_clients, not_compared)]
+        #[key(text(parse_code_times), changes = Nothing, added_by_clients, not_compared)]
         pub code_times: Option<String>,
 
         /// Datastore directories to [mount](mounts.md#pool-and-job-mounts) while the command runs, by name. The command
@@ -250,18 +250,20 @@ impl TidegateSettings {
 
 fn parse_checkpoints(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
     let one = |field: &Field<'_>| {
-        if field.text()?.is_empty() { Ok(String::new()) } else { parse_address(field, "tree:") }
+        let text = field.text()?;
+        let is_valid = text.is_empty() || ContentAddress::parse_tree(&text).is_some();
+        is_valid.then_some(text).ok_or_else(|| {
+            field.invalid("an address that begins with `tree:sha256-`, which `tidegate submit` fills in")
+        })
     };
     field.list()?.iter().map(one).collect()
 }
 
-fn parse_address(field: &Field<'_>, kind: &str) -> Result<String, SpecError> {
-    match DataPath::parse(&field.text()?) {
-        DataPath::Blob(address) if address.starts_with(kind) => Ok(address),
-        _ => Err(field.invalid(format!(
-            "an address that begins with `{kind}sha256-`, which `tidegate submit` fills in"
-        ))),
-    }
+fn parse_code_times(field: &Field<'_>) -> Result<String, SpecError> {
+    let digest = ContentAddress::parse_blob(&field.text()?).ok_or_else(|| {
+        field.invalid("an address that begins with `blob:sha256-`, which `tidegate submit` fills in")
+    })?;
+    Ok(ContentAddress::Blob(digest).to_string())
 }
 
 fn parse_required_labels(field: &Field<'_>) -> Result<Labels, SpecError> {

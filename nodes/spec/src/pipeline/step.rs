@@ -17,6 +17,7 @@ use super::{
     PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, automl, not_yet, order, outputs,
     present, read_entries, too_many_steps,
 };
+use crate::addresses::data_path::PLACEHOLDER_TREE;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::diagnostics::suggestion::nearest;
 use crate::diagnostics::supported::{find_unsupported, inputs_from_addresses};
@@ -408,7 +409,7 @@ impl StepDraft {
                 InputValue::Data(GivenData { source: GivenSource::Step(from), kind, mode }) => {
                     let kind = kind.unwrap_or(DataKind::UriFolder).name().to_owned();
                     // With any address, the job can be checked as it will be once the hole is filled.
-                    let mut input = json!({"type": kind, "path": format!("tree:sha256-{:064}", 0)});
+                    let mut input = json!({"type": kind, "path": PLACEHOLDER_TREE});
                     if let Some(mode) = mode {
                         input["mode"] = mode.as_str().into();
                     }

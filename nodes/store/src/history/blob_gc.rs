@@ -13,7 +13,7 @@ use tidegate_scheduler::message::Report;
 
 use super::holdings::Holdings;
 use super::{HistoryError, RunHistory, RunRow, rows};
-use crate::{Digest, FolderTree, MAX_TREE_BYTES, RemovedBlobs, StoreError};
+use crate::{ContentAddress, Digest, FolderTree, MAX_TREE_BYTES, RemovedBlobs, StoreError};
 use tidegate_wire::artifacts::Artifacts;
 
 /// Runs per query, because a long read would keep the write-ahead log from being truncated.
@@ -367,7 +367,7 @@ fn digests_in(text: &[u8]) -> impl Iterator<Item = (Digest, bool)> + '_ {
     text.windows(LENGTH).enumerate().filter(|(_, part)| part.starts_with(b"sha256-")).filter_map(
         |(at, part)| {
             let digest = std::str::from_utf8(part).ok()?.parse().ok()?;
-            Some((digest, !text[..at].ends_with(b"blob:")))
+            Some((digest, !ContentAddress::precedes_blob(&text[..at])))
         },
     )
 }

@@ -7,6 +7,7 @@ use rusqlite::types::Value;
 use rusqlite::{OptionalExtension, params_from_iter};
 use tidegate_scheduler::event::Event;
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
+use tidegate_wire::note::NoteKind;
 
 use super::rows::{self, AttemptRow, RunRow};
 use super::{HistoryError, RunHistory};
@@ -191,28 +192,29 @@ impl RunHistory {
             .read(|db| db.prepare_cached(&query)?.query_row([fence.0], rows::attempt).optional())?)
     }
 
-    /// The accepted attempts of a run whose reports contain one of these words: up to `limit`, sorted by element.
+    /// Lists the accepted attempts of a run that may have a note which concerns the whole run: up to `limit`, sorted by element.
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn search_accepted_attempts(
+    pub fn list_attempts_with_run_notes(
         &self,
         run: RunId,
-        keywords: &[&str; 4],
         limit: u32,
     ) -> Result<Vec<AttemptRow>, HistoryError> {
-        // Reports are stored in MessagePack, which keeps text as plain bytes.
+        // Reports are stored in MessagePack, which keeps texts and the names of variants as plain bytes.
+        let matches: Vec<String> = NoteKind::search_patterns()
+            .map(|pattern| format!("instr(report, CAST('{pattern}' AS BLOB)) > 0"))
+            .collect();
         let query = format!(
-            "SELECT {} FROM attempts WHERE run = ?1 AND ended IS NOT NULL AND reason IS NULL \
-             AND (instr(report, ?2) > 0 OR instr(report, ?3) > 0 OR instr(report, ?4) > 0 OR instr(report, ?5) > 0) \
-             ORDER BY element LIMIT ?6",
-            rows::ATTEMPT_COLUMNS
+            "SELECT {} FROM attempts WHERE run = ?1 AND ended IS NOT NULL AND reason IS NULL AND ({}) \
+             ORDER BY element LIMIT ?2",
+            rows::ATTEMPT_COLUMNS,
+            matches.join(" OR ")
         );
-        let keywords = keywords.map(str::as_bytes);
-        Ok(self.inner.readers.read(|db| {
-            let values = (run.0, keywords[0], keywords[1], keywords[2], keywords[3], limit);
-            db.prepare_cached(&query)?.query_map(values, rows::attempt)?.collect()
-        })?)
+        Ok(self
+            .inner
+            .readers
+            .read(|db| db.prepare_cached(&query)?.query_map((run.0, limit), rows::attempt)?.collect())?)
     }
 
     /// Lists events, the newest first: up to `limit` after `cursor`. Submissions, attempts and ends are not included, because

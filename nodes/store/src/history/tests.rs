@@ -6,6 +6,7 @@ mod copy_stepwise;
 mod life;
 mod lists;
 mod locks;
+mod notes;
 mod random;
 mod random_copy;
 mod retention;

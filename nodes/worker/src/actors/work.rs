@@ -15,6 +15,7 @@ use tidegate_scheduler::{
     ids::Fence,
     message::{Assignment, End},
 };
+use tidegate_wire::note::Note;
 use tidegate_wire::usage::AttemptUsage;
 use tokio::sync::{Semaphore, oneshot};
 use tracing::Instrument;
@@ -148,7 +149,7 @@ impl AgentActor {
         };
         self.threads.run(move || {
             let reasons = finisher.preparer.diagnose_start_failure(&finish);
-            finish.notes.extend(reasons);
+            finish.notes.extend(reasons.into_iter().map(Note::detail));
             finisher.preparer.explain_timeout(&mut finish);
             finisher.preparer.add_launchers_reports(&mut finish);
             let has_checkpoint = checkpoint::take_back(&finisher.preparer, &mut finish);

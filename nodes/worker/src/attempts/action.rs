@@ -9,6 +9,7 @@ use tidegate_scheduler::{
     message::{Assignment, End, FromWorker, Report},
     time::{Millis, WallMicros},
 };
+use tidegate_wire::note::{Note, NoteKinds};
 
 use super::LinkId;
 use crate::contract::Notice;
@@ -119,7 +120,7 @@ pub(crate) struct Finish {
     /// Whether a check found the node's disk full during the attempt. If so, `notes` says that already.
     pub(crate) disk_was_full: bool,
     /// Notes for the user. Finishing the attempt adds its own.
-    pub(crate) notes: Vec<String>,
+    pub(crate) notes: Vec<Note>,
     /// The outputs that could not be uploaded to their datastores. Filled in while the attempt is finished.
     pub(crate) unsent: Vec<crate::data::UnsentOutput>,
     /// What it has read from datastores. Also filled in while the attempt is finished.
@@ -146,6 +147,8 @@ pub(crate) struct AttemptRecord {
     /// Notes for the user about the preparation.
     #[serde(default)]
     pub(crate) notes: Vec<String>,
+    #[serde(default)]
+    pub(crate) note_kinds: NoteKinds,
     /// False if an earlier release prepared it: then its code cannot be told from what it has written.
     #[serde(default)]
     pub(crate) knows_code_files: bool,
@@ -154,5 +157,15 @@ pub(crate) struct AttemptRecord {
     pub(crate) checkpoint_caveat: Option<String>,
     /// `None` if an earlier release prepared it: then it is not watched for stalls.
     #[serde(default)]
-    pub(crate) purpose: Option<crate::stalls::CommandPurpose>,
+    pub(crate) purpose: Option<tidegate_spec::RunPurpose>,
+}
+
+impl AttemptRecord {
+    pub(crate) fn add_notes(&mut self, notes: impl IntoIterator<Item = Note>) {
+        self.notes.extend(notes.into_iter().map(|note| self.note_kinds.record(note)));
+    }
+
+    pub(crate) fn restore_notes(&self) -> Vec<Note> {
+        self.notes.iter().map(|text| self.note_kinds.restore(text.clone())).collect()
+    }
 }

@@ -8,6 +8,7 @@ use tidegate_scheduler::{
     message::{Assignment, End, Phase, Progress, StopCause},
     time::{Millis, WallMicros},
 };
+use tidegate_wire::note::Note;
 use tracing::Span;
 
 use super::{
@@ -138,21 +139,21 @@ impl AgentAttempt {
     }
 
     /// Notes for the user about the attempt.
-    pub(super) fn notes(&self, ending: &AttemptEnding) -> Vec<String> {
-        let mut notes = self.record.as_ref().map(|record| record.notes.clone()).unwrap_or_default();
+    pub(super) fn notes(&self, ending: &AttemptEnding) -> Vec<Note> {
+        let mut notes = self.record.as_ref().map(|record| record.restore_notes()).unwrap_or_default();
         if self.stopping == Some(StopReason::Unheard) {
-            notes.push("stopped because no controller was heard (on_disconnect: stop)".to_owned());
+            notes.push(Note::detail("stopped because no controller was heard (on_disconnect: stop)"));
         }
         if let Some(FrozenTime { total_ms, .. }) = self.frozen {
             let time = Millis::seconds(total_ms.div_ceil(1000));
-            notes.push(format!("frozen for {time} because its machine heard no controller"));
+            notes.push(Note::detail(format!("frozen for {time} because its machine heard no controller")));
         }
         if self.stopping == Some(StopReason::LeaseEnds)
             && self.frozen.is_none_or(|frozen| frozen.thawed_for_ms.is_some())
         {
             let note = "stopped because its machine heard no controller for too long; with `on_disconnect: continue` it would have \
                         gone on";
-            notes.push(note.to_owned());
+            notes.push(Note::detail(note));
         }
         if ending.oom_killed && !matches!(ending.end, End::Signaled { out_of_memory: true, .. }) {
             let why = match self.assignment.resources.memory_mib {
@@ -161,14 +162,14 @@ impl AgentAttempt {
                     "it was out of memory (the run has reserved {mib} MiB; `resources.memory` changes that)"
                 ),
             };
-            notes.push(format!(
+            notes.push(Note::incomplete(format!(
                 "a process of the run was killed because {why}: the results may be incomplete"
-            ));
+            )));
         }
         if self.disk_full {
-            notes.push(
-                "the node's disk was full during the run: its logs and outputs may be incomplete".to_owned(),
-            );
+            notes.push(Note::incomplete(
+                "the node's disk was full during the run: its logs and outputs may be incomplete",
+            ));
         }
         notes
     }

@@ -1,9 +1,10 @@
 //! Says which commands are watched for stalls, and tells the leader when a stall begins or ends.
 
 use tidegate_scheduler::stall::StallReport;
+use tidegate_spec::RunPurpose;
 
 use super::{AttemptStage, Attempts, Fence, FromWorker, Millis, stage::AgentAttempt};
-use crate::stalls::{CommandPurpose, WatchedCommand};
+use crate::stalls::WatchedCommand;
 
 /// The `after` of the rules `on_stall` and `on_idle_gpus` that apply to an attempt.
 #[derive(Debug, Clone, Copy, Default)]
@@ -30,14 +31,14 @@ impl Attempts {
         let setting = self.stall_after.filter(|after| after.0 > 0);
         let watched = |attempt: &AgentAttempt| {
             let purpose =
-                attempt.record.as_ref()?.purpose.filter(|purpose| *purpose != CommandPurpose::Endpoint)?;
+                attempt.record.as_ref()?.purpose.filter(|purpose| *purpose != RunPurpose::Endpoint)?;
             let AgentAttempt { assignment, rule_times, .. } = attempt;
             let stall_after = setting.into_iter().chain(rule_times.no_progress).min();
             Some(WatchedCommand {
                 fence: assignment.fence,
                 instance: assignment.gang.as_ref().map(|_| assignment.slot.element),
                 is_excused: self.leader.current().is_none() || assignment.is_leased && !self.has_lease(),
-                stall_after: stall_after.filter(|_| purpose == CommandPurpose::Batch),
+                stall_after: stall_after.filter(|_| purpose == RunPurpose::Batch),
                 idle_after: rule_times.idle_gpus,
             })
         };

@@ -184,6 +184,7 @@ fn record(fence: u64) -> AttemptRecord {
         outputs: vec![],
         environment: "host".into(),
         notes: vec!["on the host".into()],
+        note_kinds: tidegate_wire::note::NoteKinds::default(),
     }
 }
 
@@ -232,7 +233,8 @@ fn text(action: &Action) -> String {
         Action::KeepStacks(fence) => format!("keep stacks {}", fence.0),
         Action::Notify(fence, notice) => format!("notify {} {:?} {}", fence.0, notice.why, notice.left.0),
         Action::Finish(finish) => {
-            let notes = if finish.notes.is_empty() { String::new() } else { format!(" {:?}", finish.notes) };
+            let texts: Vec<&String> = finish.notes.iter().map(|note| &note.text).collect();
+            let notes = if texts.is_empty() { String::new() } else { format!(" {texts:?}") };
             format!("finish {} {}{notes}", finish.assignment.fence.0, finish.ending.end)
         }
         Action::Follow(link) => format!("follow {}", link.0),

@@ -18,6 +18,7 @@ use tidegate_store::{
     BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, TreeEntry, TreeKind,
     checkpoint::{CheckpointRecord, OTHER_RUN, resumable},
 };
+use tidegate_wire::note::Note;
 
 use super::{
     CheckpointError,
@@ -42,7 +43,7 @@ pub(crate) struct FetchedCheckpoint {
     cache: Option<BlobStore>,
     /// The directory that holds the files downloaded from the datastore.
     downloaded: Option<ScratchDirectory>,
-    notes: Vec<String>,
+    notes: Vec<Note>,
 }
 
 impl FetchedCheckpoint {
@@ -56,7 +57,9 @@ impl FetchedCheckpoint {
         if let Some(datastore) = CheckpointDatastore::of(preparer, &job.spec, assignment, &log).await? {
             let checked = datastore.check(preparer, assignment.fence).await;
             fetched.notes.extend(
-                checked.map_err(|error| classify_error("cannot write to the `checkpoint_store`", &error))?,
+                checked
+                    .map_err(|error| classify_error("cannot write to the `checkpoint_store`", &error))?
+                    .map(Note::detail),
             );
             fetched.ledger.record.store = Some(datastore.root.address.clone());
             fetched.ledger.datastore = Some(datastore);
@@ -66,11 +69,11 @@ impl FetchedCheckpoint {
             fetched.fetch_contents(preparer, assignment).await
         };
         fetching.await.map_err(|error| classify_error("cannot fetch the run's checkpoint", &error))?;
-        fetched.notes.iter().for_each(|note| log.line(note));
+        fetched.notes.iter().for_each(|note| log.line(&note.text));
         Ok(fetched)
     }
 
-    pub(crate) fn notes(&self) -> &[String] {
+    pub(crate) fn notes(&self) -> &[Note] {
         &self.notes
     }
 
@@ -91,10 +94,12 @@ impl FetchedCheckpoint {
         .await?;
         let mut found =
             resumable(&stored.iter().map(|(rank, _)| *rank).zip(records).collect(), rank(assignment));
-        self.notes.extend(found.notes.iter().map(|note| format!("in the last checkpoint, {note}")));
+        self.notes.extend(
+            found.notes.iter().map(|note| Note::incomplete(format!("in the last checkpoint, {note}"))),
+        );
         if assignment.resume.from == ResumeFrom::Previous && found.checkpoints.len() > 1 {
             found.checkpoints.remove(0);
-            self.notes.push("it resumes from the previous checkpoint, as its retry has asked".to_owned());
+            self.notes.push(Note::detail("it resumes from the previous checkpoint, as its retry has asked"));
         }
         if !found.checkpoints.is_empty() {
             let is_uploaded = |name: &String| {
@@ -102,7 +107,7 @@ impl FetchedCheckpoint {
             };
             let empty = job.outputs.iter().filter(|output| output.is_remote && is_uploaded(&output.name));
             self.notes.extend(empty.map(|output| {
-                format!("output `{}` starts empty, and lacks what a lost node has not uploaded; `mode: rw_mount` avoids that", output.name)
+                Note::detail(format!("output `{}` starts empty, and lacks what a lost node has not uploaded; `mode: rw_mount` avoids that", output.name))
             }));
         } else if let Some(given) = job.checkpoint(assignment) {
             let mut given = read_record(preparer, given, OTHER_RUN).await?;

@@ -18,6 +18,7 @@ use tidegate_store::{
         step_directory,
     },
 };
+use tidegate_wire::note::Note;
 
 use super::{
     CheckpointError,
@@ -82,7 +83,7 @@ pub(super) struct NewSave {
 pub(super) struct CheckpointSaver {
     pub(super) ledger: CheckpointLedger,
     /// What the user was told, by its topic.
-    pub(super) notes: BTreeMap<String, String>,
+    pub(super) notes: BTreeMap<String, Note>,
     pub(super) timer: SaveTimer,
     folder: AttemptFolder,
     attempt: AttemptRecord,
@@ -120,10 +121,10 @@ impl CheckpointSaver {
     }
 
     /// Tells the user at once, in the run's standard error, but only once for each topic.
-    pub(super) fn warn_once(&mut self, topic: &str, text: String) {
+    pub(super) fn warn_once(&mut self, topic: &str, note: Note) {
         if self.notes.len() < MAX_NOTES && !self.notes.contains_key(topic) {
-            self.log(&text);
-            self.notes.insert(topic.to_owned(), text);
+            self.log(&note.text);
+            self.notes.insert(topic.to_owned(), note);
         }
     }
 
@@ -140,7 +141,7 @@ impl CheckpointSaver {
         self.ledger = ledger;
         self.timer.count(&self.ledger.stamps, &mut self.ledger.times);
         if let Some(caveat) = self.attempt.checkpoint_caveat.take() {
-            self.warn_once("path", caveat);
+            self.warn_once("path", Note::detail(caveat));
         }
         self.ledger.write(&self.folder)
     }
@@ -184,7 +185,7 @@ impl CheckpointSaver {
         let snapshot = self.has_changes(&stamps).then(take).transpose()?;
         drop(acting);
         if let Some(text) = left_out.pop() {
-            self.warn_once("left out", format!("a later attempt would miss files; {text}"));
+            self.warn_once("left out", Note::incomplete(format!("a later attempt would miss files; {text}")));
         }
         if let Some(snapshot) = snapshot {
             self.pending = Some((snapshot, command.map(open_files).transpose()?.unwrap_or_default()));
@@ -221,7 +222,7 @@ impl CheckpointSaver {
             let text = format!(
                 "`{path}` in the checkpoint directory is still being written, so {what}; if it is a log, name it `*.log`"
             );
-            self.warn_once(&path.replace(|c: char| c.is_ascii_digit(), ""), text);
+            self.warn_once(&path.replace(|c: char| c.is_ascii_digit(), ""), Note::detail(text));
         }
         if self.withhold(&mut snapshot.stamps) && self.has_changes(&snapshot.stamps) {
             self.make_save(snapshot, None)
@@ -245,7 +246,7 @@ impl CheckpointSaver {
             let text = format!(
                 "`{path}` was still being written when the command ended, so the checkpoint has what was stored before in its place"
             );
-            self.warn_once("cut", text);
+            self.warn_once("cut", Note::detail(text));
         }
         if !ending.returned {
             let late = ending.ended.0.cast_signed().saturating_mul(1000) - DOUBTFUL_NANOS;
@@ -391,7 +392,10 @@ impl CheckpointSaver {
         {
             let rule =
                 "a checkpoint has only files, directories and links within itself, with names in UTF-8";
-            self.warn_once("unsupported", format!("`checkpoint/{path}` was not kept: {rule}"));
+            self.warn_once(
+                "unsupported",
+                Note::incomplete(format!("`checkpoint/{path}` was not kept: {rule}")),
+            );
         }
         let assignment = &self.attempt.assignment;
         let record = &mut new.ledger.record;

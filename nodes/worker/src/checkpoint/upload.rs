@@ -11,6 +11,7 @@ use tidegate_scheduler::{
     ids::{ContentId, Fence},
     message::End,
 };
+use tidegate_wire::note::Note;
 use tokio::{
     sync::{oneshot, watch},
     time::{sleep, timeout},
@@ -83,7 +84,9 @@ pub(crate) fn store_while_running(
 pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
     let folder = preparer.node.attempt(finish.assignment.fence);
     if let Err(error) = preparer.checkpoint_paths().release(&finish.assignment, &folder) {
-        finish.notes.push(format!("the node cannot take the checkpoint directory back: {error}"));
+        finish
+            .notes
+            .push(Note::detail(format!("the node cannot take the checkpoint directory back: {error}")));
     }
     let has_outputs = || finish.record.as_ref().is_some_and(|record| !record.outputs.is_empty());
     let has_entries = || fs::read_dir(folder.checkpoint()).is_ok_and(|mut entries| entries.next().is_some());
@@ -100,13 +103,13 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
     let mut turn = SaverTurn { preparer, fence, saver: &mut saver, kept: attempt.kept.subscribe(), announce };
     let ending = finish.ending.clone();
     if let Err(error) = turn.store(Box::new(move |saver| saver.save_final(&ending))).await {
-        finish.notes.push(format!("the last checkpoint was not stored: {error}"));
+        finish.notes.push(Note::detail(format!("the last checkpoint was not stored: {error}")));
         // The checkpoint may be the run's model, so losing it fails the run. A retry resumes from the previous checkpoint.
         if finish.ending.end == End::Succeeded
             && matches!(error, CheckpointError::Datastore(_) | CheckpointError::Transfer(_))
         {
             finish.ending.end = End::Exited { code: UNSENT };
-            finish.notes.push("the command itself has succeeded".to_owned());
+            finish.notes.push(Note::detail("the command itself has succeeded"));
             return;
         }
     }
@@ -126,11 +129,11 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
         } else {
             ("none", "starts from the beginning")
         };
-        notes.push(format!(
+        notes.push(Note::detail(format!(
             "it resumed from a checkpoint, and failed before it saved another; if that checkpoint is the cause, \
              `tidegate run retry {} --checkpoint {choice}` {effect}",
             assignment.run
-        ));
+        )));
     }
 }
 
@@ -180,7 +183,9 @@ impl SaverTurn<'_> {
         if let Some(saver) = self.saver {
             saver.warn_once(
                 FAILING,
-                format!("the newest checkpoint is not stored, and would be lost with the node: {error}"),
+                Note::detail(format!(
+                    "the newest checkpoint is not stored, and would be lost with the node: {error}"
+                )),
             );
         }
         if matches!(error, CheckpointError::Overwritten(_)) {
@@ -215,7 +220,10 @@ impl SaverTurn<'_> {
         if is_kept
             && let Err(error) = datastore.delete_unused(self.preparer, self.fence, &saver.ledger.record).await
         {
-            saver.warn_once("deleting", format!("old checkpoints stay in the datastore: {error}"));
+            saver.warn_once(
+                "deleting",
+                Note::detail(format!("old checkpoints stay in the datastore: {error}")),
+            );
         }
         Ok(())
     }

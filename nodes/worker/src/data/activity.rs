@@ -9,6 +9,7 @@ use std::{
 };
 
 use tidegate_remote::Moved;
+use tidegate_wire::note::Note;
 
 use super::files::{TransferFolder, TransferPlan, TransferStatus};
 use crate::finish::size;
@@ -67,9 +68,9 @@ impl TransferActivity {
     }
 
     /// Logs a line, and adds it to the run's notes.
-    pub(super) fn note(&self, text: String) {
-        self.log(&text);
-        self.change(|status| status.notes.push(text));
+    pub(super) fn note(&self, note: Note) {
+        self.log(&note.text);
+        self.change(|status| status.add_note(note));
     }
 
     /// Whether the command was told to stop. The notice of an eviction may come long before that.

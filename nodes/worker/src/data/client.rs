@@ -18,6 +18,7 @@ use tidegate_scheduler::{
 };
 use tidegate_spec::{CommandJob, DataKind, InputMode, OutputMode, RemoteData, RemotePath};
 use tidegate_store::Digest;
+use tidegate_wire::note::Note;
 use tokio::time::sleep;
 
 use super::files::{
@@ -372,7 +373,9 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
             .unwrap_or_else(|error| Err(error.into()))
         {
             Ok(found) => finish.unsent = found,
-            Err(error) => status.notes.push(format!("what has not arrived was not kept: {error}")),
+            Err(error) => {
+                status.add_note(Note::incomplete(format!("what has not arrived was not kept: {error}")))
+            }
         }
     }
     let end = &mut finish.ending.end;
@@ -387,8 +390,9 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
         *end = End::Exited { code: UNSENT };
         status.unsent.push("the command itself has succeeded".to_owned());
     }
-    finish.notes.splice(..0, status.unsent);
-    finish.notes.extend(status.notes);
+    // The first of these is already shown as the reason why the run failed.
+    finish.notes.splice(..0, status.unsent.into_iter().map(Note::detail));
+    finish.notes.extend(status.notes.into_iter().map(|text| status.note_kinds.restore(text)));
     finish.inputs = status.inputs;
 }
 

@@ -21,6 +21,7 @@ use tidegate_os::{
 use tidegate_remote::RemoteError;
 use tidegate_spec::{AllowedPlaces, RemotePath};
 use tidegate_wire::artifacts::ObservedInput;
+use tidegate_wire::note::{Note, NoteKinds};
 
 /// In [`TransferStatus::paths`], the folder with the mounts of the pool and the job. No input has this name.
 pub(crate) const MOUNTS: &str = "mounts.";
@@ -117,6 +118,7 @@ pub(crate) struct TransferStatus {
     /// Where the files of the inputs are, with links resolved.
     pub(super) input_places: Vec<PathBuf>,
     pub(super) notes: Vec<String>,
+    pub(super) note_kinds: NoteKinds,
     /// Why the command cannot start, or cannot go on.
     pub(super) failure: Option<TransferFailure>,
     /// Why files that the command has written have not arrived.
@@ -130,6 +132,12 @@ pub(crate) struct TransferStatus {
     pub(super) inputs: Vec<ObservedInput>,
     /// Only the last check of the inputs is left, so a store that hangs no longer fails the attempt.
     pub(super) is_checking_inputs: bool,
+}
+
+impl TransferStatus {
+    pub(super) fn add_note(&mut self, note: Note) {
+        self.notes.push(self.note_kinds.record(note));
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ use std::{
 
 use rustix::process::{WaitOptions, wait};
 use tidegate_os::closed_folders::remove_folder;
+use tidegate_wire::note::Note;
 
 use super::{
     activity::TransferActivity,
@@ -101,7 +102,7 @@ fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
             let reason = format!("{step}: it does not answer");
             activity.change(|status| {
                 if status.is_checking_inputs {
-                    status.notes.push(reason);
+                    status.add_note(Note::detail(reason));
                 } else if status.keeps_outputs {
                     status.unsent.push(reason);
                 } else {

@@ -21,6 +21,7 @@ use tidegate_remote::{
     list_unsent_files, resolve_allowed,
 };
 use tidegate_spec::{RemotePath, RemoteStore};
+use tidegate_wire::note::{Note, NoteKind};
 
 use super::{
     activity::TransferActivity,
@@ -83,7 +84,7 @@ impl<'a> DataStaging<'a> {
             mounts::open_to_user(folder, &activity.plan)?;
         }
         for warning in &activity.plan.warnings {
-            activity.note(warning.clone());
+            activity.note(Note::detail(warning.clone()));
         }
         for item in &activity.plan.items {
             activity.begin(format!("{}: {}", item.title(), item.source.address), 2);
@@ -127,7 +128,7 @@ impl<'a> DataStaging<'a> {
             && !matches!(item.source.store, RemoteStore::Web { .. });
         let listing = if item.is_written {
             if let Some(note) = remote.check_writing(item.is_file == Some(true))? {
-                self.activity.note(format!("{}: {note}", item.title()));
+                self.activity.note(Note::detail(format!("{}: {note}", item.title())));
             }
             RemoteListing::default()
         } else {
@@ -138,7 +139,10 @@ impl<'a> DataStaging<'a> {
                 return Err(TransferFailure::transient(format!("this node cannot mount: {why}")));
             }
             let instead = if item.is_written { "uploaded after the command" } else { "downloaded" };
-            self.activity.note(format!("{} is {instead}, since this node cannot mount: {why}", item.title()));
+            self.activity.note(Note::detail(format!(
+                "{} is {instead}, since this node cannot mount: {why}",
+                item.title()
+            )));
         }
         if can_mount && let Some((opened, real)) = remote.on_this_machine()? {
             return self.link_selected_files(
@@ -215,9 +219,9 @@ impl<'a> DataStaging<'a> {
             _ => {}
         }
         if recorded.as_ref().is_some_and(|recorded| *recorded != listing.digest()) {
-            self.activity.note(format!(
-                "{}: the files of {address} have changed since this version was made",
-                item.title()
+            self.activity.note(Note::new(
+                NoteKind::ChangedInput,
+                format!("{}: the files of {address} have changed since this version was made", item.title()),
             ));
         }
         if item.is_evaluated { self.evaluate(item, listing) } else { Ok(listing) }
@@ -402,7 +406,11 @@ impl<'a> DataStaging<'a> {
             // The command sees only an I/O error.
             if let Some(fault) = fault.filter(|_| !mount.has_failed) {
                 mount.has_failed = true;
-                self.activity.note(format!("{}: {}: {fault}", mount.item.title(), mount.item.source.address));
+                self.activity.note(Note::detail(format!(
+                    "{}: {}: {fault}",
+                    mount.item.title(),
+                    mount.item.source.address
+                )));
             }
             if let Some(status) = mount.rclone.try_wait() {
                 return Err(died(mount.item, &format!("rclone has ended ({status})")));
@@ -436,9 +444,10 @@ impl<'a> DataStaging<'a> {
                     .and_then(|remote| remote.give_keys(&mut mount.rclone))
                 {
                     Ok(()) => self.activity.log(&format!("{} has its new secret", mount.item.title())),
-                    Err(error) => self
-                        .activity
-                        .note(format!("{}: its secret was replaced: {error}", mount.item.title())),
+                    Err(error) => self.activity.note(Note::detail(format!(
+                        "{}: its secret was replaced: {error}",
+                        mount.item.title()
+                    ))),
                 }
             }
         }

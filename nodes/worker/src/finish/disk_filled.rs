@@ -4,6 +4,7 @@
 
 use tidegate_scheduler::message::End;
 use tidegate_wire::artifacts::Artifacts;
+use tidegate_wire::note::Note;
 
 use super::{logs, report::CollectedResults};
 use crate::{folder::AttemptFolder, link::UploadContents};
@@ -26,15 +27,15 @@ pub(super) fn keep_ends_of_logs(found: &mut CollectedResults, folder: &AttemptFo
     found.artifacts =
         Artifacts { environment, confinement, stdout, stderr, disk_was_full: true, ..Artifacts::default() };
     found.contents = contents;
-    found.notes.push(format!(
+    found.notes.push(Note::incomplete(format!(
         "the run filled the disk, so its results could not be stored: {refused}. Only the start and the end of its logs \
          were kept"
-    ));
+    )));
     let end = &mut found.finish.ending.end;
     if *end == End::Succeeded {
         found
             .notes
-            .push("the command returned 0, but the run failed because its outputs are lost".to_owned());
+            .push(Note::detail("the command returned 0, but the run failed because its outputs are lost"));
         *end = End::Exited { code: 1 };
     }
 }
@@ -87,6 +88,8 @@ mod tests {
         keep_ends_of_logs(&mut found, &folder, "no space left");
         let logs = found.artifacts.clone();
         let parcel = make_report(&node, found).parcel;
+        let kinds = Artifacts::decode(&parcel.report.artifacts).unwrap().note_kinds;
+        assert!(!kinds.is_empty(), "the report carries the kinds of its notes");
         assert_eq!(parcel.report.end, End::Exited { code: 1 });
         assert!(parcel.report.notes.iter().any(|note| note.contains("no space left")));
         let (out, err) = (logs.stdout.unwrap(), logs.stderr.unwrap());

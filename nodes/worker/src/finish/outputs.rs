@@ -3,6 +3,7 @@
 use std::{fs, io, path::Path};
 
 use tidegate_store::{CodeFiles, Digest, FolderTree, TreeError, leave_out_code_files};
+use tidegate_wire::note::Note;
 
 use super::tree_collector::TreeCollector;
 use crate::{
@@ -20,14 +21,15 @@ pub(crate) enum FolderNotKept {
 }
 
 /// Which of `outputs` and `logs` are not empty.
-pub(super) fn not_empty(folder: &AttemptFolder, notes: &mut Vec<String>) -> Vec<&'static str> {
+pub(super) fn not_empty(folder: &AttemptFolder, notes: &mut Vec<Note>) -> Vec<&'static str> {
     let mut rest = Vec::new();
     for kept in KEPT_FOLDERS {
         match folder.is_empty(kept) {
             Ok(true) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-                notes.push(format!("`{kept}` is not a directory any more: it was not kept"));
+                notes
+                    .push(Note::incomplete(format!("`{kept}` is not a directory any more: it was not kept")));
             }
             // Scanning the folder reports any other error.
             Ok(false) | Err(_) => rest.push(kept),
@@ -43,7 +45,7 @@ pub(super) fn collect_default(
     beside: &[String],
     code: &CodeFiles,
     contents: &mut UploadContents,
-    notes: &mut Vec<String>,
+    notes: &mut Vec<Note>,
 ) -> Result<Option<Digest>, FolderNotKept> {
     if rest.is_empty() && beside.is_empty() {
         return Ok(None);
@@ -58,18 +60,18 @@ pub(super) fn collect_default(
     let mut entries = collector.finish("", notes);
     let brought = leave_out_code_files(code, &folder.work(), &mut entries);
     if brought > 0 {
-        notes.push(format!(
+        notes.push(Note::detail(format!(
             "{brought} files of outputs/ and logs/ came with the code and have not changed: they are not part of the results"
-        ));
+        )));
     }
     if entries.is_empty() {
         return Ok(None);
     }
     notes.extend(entries.iter().find_map(|entry| mlflow_store(&entry.path)).map(|store| {
-        format!(
+        Note::detail(format!(
             "`{store}` is an MLflow store of the script's own, so its metrics are not in Tidegate; download the run, and \
              import the store in Python with `tidegate.Client().import_mlflow(PATH)`"
-        )
+        ))
     }));
     let tree = FolderTree::new(entries);
     let tree = tree.map_err(FolderNotKept::Default)?;
@@ -89,12 +91,12 @@ pub(super) fn collect_named(
     name: &str,
     folder: &AttemptFolder,
     contents: &mut UploadContents,
-    notes: &mut Vec<String>,
+    notes: &mut Vec<Note>,
 ) -> Result<Digest, FolderNotKept> {
     let path = folder.output(name);
     let is_folder = fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir());
     if !is_folder {
-        notes.push(format!("output `{name}` is not a directory any more: it was not kept"));
+        notes.push(Note::incomplete(format!("output `{name}` is not a directory any more: it was not kept")));
         return Ok(add_blob(FolderTree::default().encode(), contents));
     }
     let tree = collect_folder_tree(&path, name, contents, notes)?;
@@ -106,7 +108,7 @@ pub(super) fn collect_folder_tree(
     path: &Path,
     shown: &str,
     contents: &mut UploadContents,
-    notes: &mut Vec<String>,
+    notes: &mut Vec<Note>,
 ) -> Result<FolderTree, FolderNotKept> {
     let mut collector = TreeCollector::default();
     collector.add(path, "", contents);
@@ -182,7 +184,7 @@ mod tests {
             ["outputs", "outputs/closed", "outputs/deep", "outputs/deep/model", "outputs/inside"]
         );
         assert!(blobs.iter().any(|blob| blob.as_ref() == b"weights"));
-        let notes = notes.join("\n");
+        let notes = notes.into_iter().map(|note| note.text).collect::<Vec<_>>().join("\n");
         for expected in ["outputs/outside", "outputs/socket", "`logs` is not a directory"] {
             assert!(notes.contains(expected), "{notes}");
         }
@@ -200,6 +202,6 @@ mod tests {
         let mut named = |name: &str| collect_named(name, &folder, &mut contents, &mut notes).unwrap();
         let (model, none, stolen) = (named("model"), named("none"), named("stolen"));
         assert!(model != none && none == FolderTree::default().digest() && stolen == none);
-        assert!(notes.len() == 1 && notes[0].contains("stolen"), "{notes:?}");
+        assert!(notes.len() == 1 && notes[0].text.contains("stolen"), "{notes:?}");
     }
 }

@@ -4,6 +4,7 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use tidegate_scheduler::message::{Assignment, End, Report};
 use tidegate_store::CodeFiles;
+use tidegate_wire::note::Note;
 use tidegate_wire::{artifacts::Artifacts, node::INLINE_BYTES};
 
 use super::{logs, outputs, stray_files};
@@ -32,7 +33,7 @@ pub(crate) struct CollectedResults {
     pub(super) finish: Box<Finish>,
     pub(crate) artifacts: Artifacts,
     pub(crate) contents: UploadContents,
-    pub(crate) notes: Vec<String>,
+    pub(crate) notes: Vec<Note>,
     /// A log was too large for [`Effort::Light`].
     too_much: bool,
     /// The disk was full at the end of the attempt, and would not have been without its results.
@@ -111,9 +112,9 @@ pub(crate) fn collect(
     let has_beside = record.knows_code_files && found.finish.ending.has_started() && !folder.has_only_kept();
     let code = if effort == Effort::Full { folder.read_code_files() } else { Ok(CodeFiles::default()) };
     let code = code.unwrap_or_else(|error| {
-        found.notes.push(format!(
+        found.notes.push(Note::incomplete(format!(
             "files of the code may be kept as results, because their list cannot be read: {error}"
-        ));
+        )));
         CodeFiles::default()
     });
     // Read the caches of mounts as the agent, which owns them. The run cannot have put links there.
@@ -133,19 +134,21 @@ pub(crate) fn collect(
         found.contents.send_early(EarlySender::new(&preparer.remote, Some(folder.files().to_owned()), known));
     }
     let limit = found.finish.assignment.settings.keep_bytes;
+    let mut left_out = Vec::new();
     let beside = if has_beside {
-        stray_files::select(&folder.work(), &code, limit, &mut found.notes)
+        stray_files::select(&folder.work(), &code, limit, &mut left_out)
     } else {
         Vec::new()
     };
+    found.notes.extend(left_out.into_iter().map(Note::incomplete));
     match outputs::collect_default(&folder, &rest, &beside, &code, &mut found.contents, &mut found.notes) {
         Ok(default) => found.artifacts.default = default,
-        Err(error) => found.notes.push(error.to_string()),
+        Err(error) => found.notes.push(Note::incomplete(error.to_string())),
     }
     for name in &record.outputs {
         match outputs::collect_named(name, &folder, &mut found.contents, &mut found.notes) {
             Ok(digest) => found.artifacts.named.push((name.clone(), digest)),
-            Err(error) => found.notes.push(error.to_string()),
+            Err(error) => found.notes.push(Note::incomplete(error.to_string())),
         }
     }
     found.collect_unsent(|output| output.cached.is_none());
@@ -164,7 +167,7 @@ impl CollectedResults {
             progress: &|| (),
         };
         if let Err(error) = links.replace() {
-            self.notes.push(error.to_string());
+            self.notes.push(Note::incomplete(error.to_string()));
             if self.finish.ending.end == End::Succeeded {
                 self.finish.ending.end = End::Exited { code: UNSENT };
             }
@@ -185,15 +188,15 @@ impl CollectedResults {
                 if log.kept < log.written {
                     let kept = log.kept >> 20;
                     let written = log.written >> 20;
-                    self.notes.push(format!(
+                    self.notes.push(Note::incomplete(format!(
                         "{name} grew to {written} MiB: only its first and last parts, {kept} MiB, were kept"
-                    ));
+                    )));
                 }
                 Some(log)
             }
             Ok(None) => None,
             Err(error) => {
-                self.notes.push(format!("{name} was not kept: {error}"));
+                self.notes.push(Note::incomplete(format!("{name} was not kept: {error}")));
                 None
             }
         };
@@ -218,9 +221,9 @@ impl CollectedResults {
         if let Some(disk_space) = disk_space.filter(|disk_space| disk_space.is_exhausted() && !noted)
             && self.contents.bytes() >= AFFECTED_BYTES
         {
-            self.notes.push(format!(
+            self.notes.push(Note::incomplete(format!(
                 "{disk_space}: the disk was full when the run ended, so its logs and outputs may be incomplete"
-            ));
+            )));
         }
     }
 
@@ -229,7 +232,7 @@ impl CollectedResults {
         let Artifacts { environment, confinement, .. } = std::mem::take(&mut self.artifacts);
         self.artifacts = Artifacts { environment, confinement, ..Artifacts::default() };
         self.contents = UploadContents::default();
-        self.notes.push(format!("the run itself ended with: {}", self.finish.ending.end));
+        self.notes.push(Note::detail(format!("the run itself ended with: {}", self.finish.ending.end)));
         self.finish.ending.end = End::System { reason };
     }
 }
@@ -252,7 +255,8 @@ pub(crate) fn make_report(node: &WorkerFolder, mut found: CollectedResults) -> F
         }
     };
     let bytes = blobs.iter().fold(0, |sum, blob| sum + blob.len() as u64);
-    let CollectedResults { finish, artifacts, notes, .. } = found;
+    let CollectedResults { finish, mut artifacts, notes, .. } = found;
+    let notes = notes.into_iter().map(|note| artifacts.note_kinds.record(note)).collect();
     let Finish { assignment, ending, .. } = *finish;
     let report = Report {
         fence: assignment.fence,

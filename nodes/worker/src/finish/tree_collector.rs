@@ -14,6 +14,7 @@ use std::{
 use tidegate_store::{
     CodeRules, MAX_TREE_BYTES, ScanError, ScanOptions, ScannedFolder, TreeEntry, TreeKind, scan_folder_with,
 };
+use tidegate_wire::note::Note;
 
 use crate::{
     folder::relative_target,
@@ -106,13 +107,13 @@ impl TreeCollector {
     }
 
     /// Returns the entries, and adds a note for each file that was left out. Notes put `shown` before the path.
-    pub(super) fn finish(mut self, shown: &str, notes: &mut Vec<String>) -> Vec<TreeEntry> {
+    pub(super) fn finish(mut self, shown: &str, notes: &mut Vec<Note>) -> Vec<TreeEntry> {
         for (path, reason) in std::mem::take(&mut self.undecided) {
             self.leave_out(&path, &reason);
         }
-        notes.extend(self.left_out.iter().map(|reason| format!("`{shown}{reason}")));
+        notes.extend(self.left_out.iter().map(|reason| Note::incomplete(format!("`{shown}{reason}"))));
         if self.more > 0 {
-            notes.push(format!("{} more files were not kept", self.more));
+            notes.push(Note::incomplete(format!("{} more files were not kept", self.more)));
         }
         self.entries
     }
@@ -288,7 +289,7 @@ mod tests {
                 contents.read_all().unwrap().iter().any(|blob| tidegate_store::Digest::of(blob) == digest)
             );
         }
-        (tree, notes.join("\n"))
+        (tree, notes.into_iter().map(|note| note.text).collect::<Vec<_>>().join("\n"))
     }
 
     #[test]
@@ -322,7 +323,7 @@ mod tests {
             kept[MAX_COLLECTED_ENTRIES - 4..].iter().map(|entry| entry.path.as_str()).collect();
         assert_eq!(kept, ["model", "cache", "cache/0", "cache/1"]);
         assert_eq!(notes.len(), NAMED_MAX + 1, "{notes:?}");
-        assert_eq!(notes[NAMED_MAX], "8 more files were not kept");
-        assert!(notes[0].starts_with("`outputs/cache/10` was not kept: there are more"), "{notes:?}");
+        assert_eq!(notes[NAMED_MAX].text, "8 more files were not kept");
+        assert!(notes[0].text.starts_with("`outputs/cache/10` was not kept: there are more"), "{notes:?}");
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 
 use tidegate_store::{Digest, FolderTree};
+use tidegate_wire::note::Note;
 
 use super::{outputs::add_blob, report::CollectedResults, stray_files::size, tree_collector::TreeCollector};
 use crate::{data::UnsentOutput, environments::once};
@@ -17,10 +18,10 @@ impl CollectedResults {
         for output in all.iter().filter(|output| is_selected(output)) {
             let UnsentOutput { name, folder, cached, in_parts } = output;
             if *in_parts > 0 {
-                self.notes.push(format!(
+                self.notes.push(Note::detail(format!(
                     "of {in_parts} changed files only the written parts are left, in {}, until the node is released",
                     folder.display()
-                ));
+                )));
             }
             if cached.as_ref().is_some_and(Vec::is_empty) {
                 continue;
@@ -39,7 +40,7 @@ impl CollectedResults {
                     folder.display()
                 ),
             };
-            self.notes.push(note);
+            self.notes.push(Note::detail(note));
         }
     }
 

@@ -43,6 +43,7 @@ pub(crate) fn record(fence: u64) -> AttemptRecord {
         outputs: vec!["model".into()],
         environment: "host".into(),
         notes: vec![],
+        note_kinds: tidegate_wire::note::NoteKinds::default(),
     }
 }
 

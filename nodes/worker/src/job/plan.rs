@@ -4,7 +4,7 @@ use tidegate_scheduler::message::Assignment;
 use tidegate_spec::{
     CommandJob, CommandReference, DataKind, DataPath, InputMode, JobInput, SpecError, Template,
 };
-use tidegate_store::Digest;
+use tidegate_store::{ContentAddress, Digest};
 
 use crate::{data::output_key, folder::AttemptFolder};
 
@@ -24,22 +24,13 @@ pub(crate) struct JobPlan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct InputPlan {
     pub(crate) name: String,
-    pub(crate) content: InputContent,
+    pub(crate) content: ContentAddress,
     /// The command gets the path of the file, and not of the folder that it is in.
     pub(crate) is_file: bool,
     /// The command may change it.
     pub(crate) writable: bool,
     /// The command gets only the files that the MLTable names.
     pub(crate) is_evaluated: bool,
-}
-
-/// The content of an input.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum InputContent {
-    /// A folder, or a file that keeps its name.
-    Tree(Digest),
-    /// A file without a name.
-    Blob(Digest),
 }
 
 /// An output that the job names.
@@ -74,9 +65,9 @@ impl JobPlan {
         tidegate_spec::check_supported(&spec).map_err(JobPlanError::Unsupported)?;
         let template = spec.template()?;
         let preparation = spec.parse_preparation()?;
-        let code = match spec.code.as_ref().map(InputContent::at) {
+        let code = match spec.code.as_ref().map(DataPath::content_address) {
             None => None,
-            Some(Some(InputContent::Tree(digest))) => Some(digest),
+            Some(Some(ContentAddress::Tree(digest))) => Some(digest),
             Some(_) => return Err(JobPlanError::NotUploaded { key: "code".to_owned() }),
         };
         let remote = spec.tidegate.data.as_deref();
@@ -109,7 +100,7 @@ impl JobPlan {
     /// The checkpoint of another run that the job names for an attempt's element.
     pub(crate) fn checkpoint(&self, assignment: &Assignment) -> Option<Digest> {
         let named = &self.spec.tidegate.checkpoints;
-        let of = |element: u32| named.get(element as usize)?.strip_prefix("tree:")?.parse().ok();
+        let of = |element: u32| ContentAddress::parse_tree(named.get(element as usize)?);
         let shared = || of(0).filter(|_| named.len() == 1 || assignment.gang.is_some());
         of(assignment.slot.element).or_else(shared)
     }
@@ -188,30 +179,16 @@ impl OutputPlan {
 
 fn plan_input(name: &str, input: &JobInput) -> Option<Result<InputPlan, JobPlanError>> {
     let data = input.data()?;
-    let Some(content) = InputContent::at(&data.path) else {
+    let Some(content) = data.path.content_address() else {
         return Some(Err(JobPlanError::NotUploaded { key: format!("inputs.{name}") }));
     };
     Some(Ok(InputPlan {
         name: name.to_owned(),
         content,
-        is_file: data.kind() == DataKind::UriFile || matches!(content, InputContent::Blob(_)),
+        is_file: data.kind() == DataKind::UriFile || matches!(content, ContentAddress::Blob(_)),
         writable: matches!(data.mode, Some(InputMode::Download | InputMode::EvalDownload)),
         is_evaluated: data.is_evaluated(),
     }))
-}
-
-impl InputContent {
-    /// The content at an address; `None` if it was not uploaded.
-    pub(crate) fn at(path: &DataPath) -> Option<Self> {
-        let DataPath::Blob(address) = path else { return None };
-        let (kind, digest) = address.split_once(':')?;
-        let digest = digest.parse().ok()?;
-        match kind {
-            "tree" => Some(InputContent::Tree(digest)),
-            "blob" => Some(InputContent::Blob(digest)),
-            _ => None,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -6,14 +6,14 @@ use tidegate_os::is_disk_full;
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_spec::{FILE_LIMIT, TABLE_FILE, TableError, select_table_files};
 use tidegate_store::{
-    BlobStore, CodeFiles, Digest, FileMode, FileTimes, FolderTree, MAX_TREE_BYTES, MaterializeError,
-    StoreError, TreeEntry, TreeError, TreeKind, materialize,
+    BlobStore, CodeFiles, ContentAddress, Digest, FileMode, FileTimes, FolderTree, MAX_TREE_BYTES,
+    MaterializeError, StoreError, TreeEntry, TreeError, TreeKind, materialize,
 };
 
 use super::Preparer;
 use crate::{
     folder::{AttemptFolder, DiskSpace, make, plain_name},
-    job::{InputContent, InputPlan, JobPlan},
+    job::{InputPlan, JobPlan},
     link::BlobTransferError,
     threads::spawn_blocking,
 };
@@ -58,8 +58,8 @@ pub(super) async fn fetch(
     fetched.map_err(|error| error.end_of_fetch("the run's code or an input"))?;
     let mut trees = BTreeMap::new();
     let inputs = job.inputs.iter().filter_map(|input| match input.content {
-        InputContent::Tree(digest) => Some((format!("inputs.{}", input.name), digest)),
-        InputContent::Blob(_) => None,
+        ContentAddress::Tree(digest) => Some((format!("inputs.{}", input.name), digest)),
+        ContentAddress::Blob(_) => None,
     });
     let code = job.code.map(|digest| ("code".to_owned(), digest));
     let folders: Vec<(String, Digest)> = code.into_iter().chain(inputs).collect();
@@ -189,7 +189,7 @@ impl FetchedContents {
         make(&place).map_err(|error| folder_failure(&place, &error))?;
         let single;
         let tree = match input.content {
-            InputContent::Tree(digest) => {
+            ContentAddress::Tree(digest) => {
                 let tree = self.trees.get(&digest).ok_or(FolderFailure::Dropped)?;
                 single = if input.is_evaluated {
                     Some(evaluate_mltable(tree, cache, &input.name)?)
@@ -198,7 +198,7 @@ impl FetchedContents {
                 };
                 single.as_ref().unwrap_or(tree)
             }
-            InputContent::Blob(digest) => &build_single_file_tree(cache, digest, &input.name)?,
+            ContentAddress::Blob(digest) => &build_single_file_tree(cache, digest, &input.name)?,
         };
         let mode = if input.writable {
             FileMode::Copy
@@ -227,14 +227,6 @@ impl FetchedContents {
                 reason: format!("`inputs.{}` must be one file, but a directory was uploaded", input.name),
             }
             .into()),
-        }
-    }
-}
-
-impl InputContent {
-    fn digest(self) -> Digest {
-        match self {
-            InputContent::Tree(digest) | InputContent::Blob(digest) => digest,
         }
     }
 }

@@ -4,13 +4,12 @@ use std::{fmt::Display, path::Path};
 
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_spec::{CommandJob, DataPath, EnvironmentRef, MissingSecret, hide_passwords};
-use tidegate_store::Digest;
+use tidegate_store::ContentAddress;
 
 use super::{Preparer, contents};
 use crate::{
     containers::LoginSource,
     environments::{ChosenEnvironment, EnvironmentUser, PreparationLog},
-    job::InputContent,
     threads::spawn_blocking,
 };
 
@@ -92,10 +91,9 @@ impl Preparer {
         let EnvironmentRef::Inline(environment) = wanted else { return Ok(None) };
         let mut environment = environment.clone();
         for text in environment.addresses_mut() {
-            let digest =
-                text.trim_start_matches("blob:").parse::<Digest>().map_err(|error| End::CannotStart {
-                    reason: format!("the address of a file of its environment is invalid: {error}"),
-                })?;
+            let digest = ContentAddress::parse_blob(text).ok_or_else(|| End::CannotStart {
+                reason: format!("the address of a file of its environment is not that of a blob: {text:.80}"),
+            })?;
             let fetched = self.remote.get(digest, tidegate_spec::FILE_LIMIT).await;
             let failed = |error: &dyn Display| End::System {
                 reason: format!("cannot fetch a file of its environment: {error}"),
@@ -118,7 +116,7 @@ impl Preparer {
         let Some(path) = environment.build.as_mut().and_then(|build| build.path.as_mut()) else {
             return Ok(None);
         };
-        let Some(InputContent::Tree(tree)) = InputContent::at(path) else { return Ok(None) };
+        let Some(tree) = path.tree_digest() else { return Ok(None) };
         // The name tells images with other files apart.
         let place = attempt.join("build").join(tree.to_string());
         contents::fetch_folder(self, tree, &place).await?;

@@ -16,6 +16,7 @@ use tidegate_scheduler::{
 };
 use tidegate_spec::{ContainerOptions, UnknownContainerOption};
 use tidegate_wire::bulk::SecretText;
+use tidegate_wire::note::Note;
 
 use super::{
     AttemptInputs, FetchedContents, Preparer,
@@ -104,11 +105,14 @@ impl Preparer {
         let mut start = self.with_mounts(start, chosen, &folder, account.as_deref(), &place)?;
         secrets.mask_in_logs(&mut start, &paths);
         let mut record = record(assignment, &job.outputs, chosen);
-        record.notes.extend(not_installed.filter(|_| job.code.is_some()));
-        record.notes.extend(self.base.warning(assignment));
-        record.notes.extend_from_slice(checkpoint.notes());
+        let details = [
+            chosen.note.clone(),
+            not_installed.filter(|_| job.code.is_some()),
+            self.base.warning(assignment),
+        ];
+        record.add_notes(details.into_iter().flatten().map(Note::detail).chain(checkpoint.notes().to_vec()));
         record.checkpoint_caveat = place.caveat;
-        record.purpose = Some(crate::stalls::CommandPurpose::of(&job.spec));
+        record.purpose = Some(crate::stalls::resolve_purpose(&job.spec));
         folder.write_record(&record).map_err(in_folder)?;
         tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })

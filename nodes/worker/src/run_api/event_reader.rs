@@ -14,6 +14,7 @@ use std::{
 use serde_json::{Value, json};
 use tidegate_scheduler::ids::Fence;
 use tidegate_store::event_files::{EventFile, EventScalar, find_event_files};
+use tidegate_wire::note::Note;
 use tokio::{sync::Mutex, time};
 
 use super::{
@@ -66,18 +67,16 @@ impl RunApi {
     }
 
     /// Reads the rest of the event files. Returns notes on what is left out.
-    pub(super) async fn finish_event_files(&self, fence: Fence) -> Vec<String> {
+    pub(super) async fn finish_event_files(&self, fence: Fence) -> Vec<Note> {
         let reader = self.reader(fence);
         let mut reader = reader.lock().await;
         reader.next_search = None;
         let failed = self.log_events(fence, &mut reader).await.err();
-        let failed =
-            failed.map(|error| format!("the metrics of TensorBoard's event files are incomplete: {error}"));
-        failed
-            .into_iter()
-            .chain(reader.names.note())
-            .chain(reader.files.iter().filter_map(|(_, problem)| problem.clone()).take(5))
-            .collect()
+        let failed = failed.map(|error| {
+            Note::incomplete(format!("the metrics of TensorBoard's event files are incomplete: {error}"))
+        });
+        let problems = reader.files.iter().filter_map(|(_, problem)| problem.clone()).take(5);
+        failed.into_iter().chain(reader.names.note().into_iter().chain(problems).map(Note::detail)).collect()
     }
 
     fn reader(&self, fence: Fence) -> Arc<Mutex<EventReader>> {

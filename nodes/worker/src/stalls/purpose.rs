@@ -1,35 +1,30 @@
 //! Tells commands that should advance by themselves from those that wait for people or requests.
 
-use serde::{Deserialize, Serialize};
-use tidegate_spec::{CommandJob, ServiceKind};
+use tidegate_spec::{CommandJob, RunPurpose, ServiceKind};
 
-/// How the command of a deployment's instance begins.
+/// How the command of a deployment's instance begins. Releases up to 0.3.0 declared no purpose for it.
 const ENDPOINT: &str = "exec tidegate inside serve ";
-/// How the command of a worker of the Python client's executor begins.
+/// How the command of a worker of the Python client's executor begins. Clients up to 0.3.0 declare no purpose for it.
 const EXECUTOR: &str = "exec sh \"$AZURE_ML_INPUT_start\" serve ";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum CommandPurpose {
-    Batch,
-    /// A notebook or a similar session. It never stalls, but its GPUs may idle.
-    Interactive,
-    /// An instance of a deployment, which is not watched at all.
-    Endpoint,
+/// Returns the purpose by which a job's command is watched: the declared one, or else the one that the job suggests.
+pub(crate) fn resolve_purpose(job: &CommandJob) -> RunPurpose {
+    // Admission has already warned the submitter of an unknown purpose.
+    match job.purpose().ok().flatten().unwrap_or_else(|| infer_purpose(job)) {
+        // A training may declare services for debugging, so a job with its own rule is always watched.
+        RunPurpose::Interactive if job.tidegate.on_stall.is_some() => RunPurpose::Batch,
+        purpose => purpose,
+    }
 }
 
-impl CommandPurpose {
-    pub(crate) fn of(job: &CommandJob) -> Self {
-        let mut services = job.services.iter().flatten().filter_map(|(_, service)| service.kind);
-        if job.command.starts_with(ENDPOINT) {
-            Self::Endpoint
-        } else if job.tidegate.on_stall.is_some() {
-            // A training may declare services for debugging, so a job with its own rule is always watched.
-            Self::Batch
-        } else if services.any(|kind| kind != ServiceKind::TensorBoard) || waits_for_people(&job.command) {
-            Self::Interactive
-        } else {
-            Self::Batch
-        }
+fn infer_purpose(job: &CommandJob) -> RunPurpose {
+    let mut services = job.services.iter().flatten().filter_map(|(_, service)| service.kind);
+    if job.command.starts_with(ENDPOINT) {
+        RunPurpose::Endpoint
+    } else if services.any(|kind| kind != ServiceKind::TensorBoard) || waits_for_people(&job.command) {
+        RunPurpose::Interactive
+    } else {
+        RunPurpose::Batch
     }
 }
 
@@ -67,6 +62,39 @@ fn base_names(command: &str) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
+
+    fn build_job(command: &str, purpose: Option<&str>) -> CommandJob {
+        let properties = purpose.map_or(json!({}), |purpose| json!({"tidegate.purpose": purpose}));
+        CommandJob::from_json(&json!({"command": command, "properties": properties})).unwrap()
+    }
+
+    #[test]
+    fn a_declared_purpose_overrides_the_command() {
+        assert_eq!(resolve_purpose(&build_job("./serve", Some("endpoint"))), RunPurpose::Endpoint);
+        assert_eq!(resolve_purpose(&build_job("./repl", Some("interactive"))), RunPurpose::Interactive);
+        assert_eq!(resolve_purpose(&build_job("sleep 8h", Some("batch"))), RunPurpose::Batch);
+    }
+
+    #[test]
+    fn jobs_of_earlier_releases_are_recognised_by_their_commands() {
+        for (command, expected) in [
+            ("exec tidegate inside serve -- ./serve", RunPurpose::Endpoint),
+            (r#"exec sh "$AZURE_ML_INPUT_start" serve 1f"#, RunPurpose::Interactive),
+            ("python train.py", RunPurpose::Batch),
+        ] {
+            assert_eq!(resolve_purpose(&build_job(command, None)), expected, "{command}");
+            assert_eq!(resolve_purpose(&build_job(command, Some("unknown"))), expected, "{command}");
+        }
+    }
+
+    #[test]
+    fn an_interactive_job_with_its_own_stall_rule_is_watched() {
+        let job = json!({"command": "./repl", "tidegate": {"on_stall": {"after": "1h"}}});
+        let mut job = CommandJob::from_json(&job).unwrap();
+        job.set_purpose(RunPurpose::Interactive);
+        assert_eq!(resolve_purpose(&job), RunPurpose::Batch);
+    }
 
     #[test]
     fn notebooks_and_placeholders_wait_for_people() {

@@ -19,7 +19,7 @@ use tidegate_api::{AssetView, DataDefinition, DataEntry, RunDetails};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::{AssetKind, DataAssetKind, KindType};
 use tidegate_spec::{DataAddress, read_keys};
-use tidegate_store::{DATA_PROPERTY, PUBLISHES_PROPERTY};
+use tidegate_store::{ContentAddress, DATA_PROPERTY, PUBLISHES_PROPERTY};
 
 /// `show` names so many runs.
 const NAMED_RUNS: usize = 10;
@@ -221,7 +221,7 @@ fn row(asset: &AssetView) -> [String; 8] {
     let path = text(&keys["path"]);
     let from = match origin["source"].as_str() {
         Some(source) => source.to_owned(),
-        None if path.starts_with("tree:") => "upload".to_owned(),
+        None if ContentAddress::parse_tree(&path).is_some() => "upload".to_owned(),
         None => path,
     };
     let files = origin["files"].as_u64().map(|files| files.to_string()).unwrap_or_default();

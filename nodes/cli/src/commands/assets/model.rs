@@ -21,7 +21,7 @@ use tidegate_client::{Client, SharedServerBlobs};
 use tidegate_scheduler::asset::{AssetKind, KindType, LATEST, ModelKind};
 use tidegate_spec::read_keys;
 use tidegate_store::tracking::job_of_run_id;
-use tidegate_store::{DOWNLOAD_MARKER, FolderTree, MissingEntries};
+use tidegate_store::{ContentAddress, DOWNLOAD_MARKER, FolderTree, MissingEntries};
 
 #[derive(Debug, Subcommand)]
 enum ModelSubcommand {
@@ -287,8 +287,7 @@ fn download(
     let missing = explain_missing_files(&view);
     let what = format!("model {}:{}", view.name, view.version);
     let definition = view.definition.unwrap_or_default();
-    let Some(digest) = definition["path"].as_str().and_then(|path| path.strip_prefix("tree:")?.parse().ok())
-    else {
+    let Some(digest) = definition["path"].as_str().and_then(ContentAddress::parse_tree) else {
         return Err(CliError::Usage(missing.unwrap_or_else(|| format!("{what} has no files"))));
     };
     let tree = FolderTree::decode(&list_blob(client, &what, digest)?).map_err(anyhow::Error::from)?;

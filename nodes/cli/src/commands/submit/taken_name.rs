@@ -8,7 +8,7 @@ use std::io::Read;
 use tidegate_api::{RunDetails, SubmitRequest};
 use tidegate_client::{BlobDownload, Client, ClientError};
 use tidegate_spec::{CommandJob, JOB_KEYS, PipelineDocument};
-use tidegate_store::{FolderTree, MAX_TREE_BYTES};
+use tidegate_store::{ContentAddress, FolderTree, MAX_TREE_BYTES};
 
 const MAX_NAMED_FILES: usize = 5;
 
@@ -102,7 +102,7 @@ fn different_keys(one: &Value, other: &Value, at: &str, found: &mut Vec<String>)
 
 /// The files of uploaded code; `None` if they cannot be read, and so cannot be named.
 fn tree(client: &Client, address: &Value) -> Option<FolderTree> {
-    let digest = address.as_str()?.strip_prefix("tree:")?.parse().ok()?;
+    let digest = ContentAddress::parse_tree(address.as_str()?)?;
     let mut bytes = Vec::new();
     BlobDownload::open(client, &digest, 0).ok()?.take(MAX_TREE_BYTES as u64).read_to_end(&mut bytes).ok()?;
     FolderTree::decode(&bytes).ok()

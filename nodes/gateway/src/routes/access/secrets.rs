@@ -10,6 +10,7 @@ use actix_web::{HttpResponse, delete, get, post, put, web};
 use tidegate_api::{Page, SecretPut, SecretView, ShellCreate, ShellView, Timestamp};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::version;
+use tidegate_store::ContentAddress;
 use tidegate_wire::bulk::MAX_SHELL_BYTES;
 
 /// The largest value. Linux lets a process have no longer environment variable.
@@ -127,6 +128,7 @@ pub(crate) async fn store_shell(
     let sealed = app.controller.seal_shell(&scope.name(), caller.user(), &text).await?;
     let blobs = app.controller.blobs();
     blobs.check_space_for(sealed.len() as u64)?;
-    let address = blobs.put_many(vec![sealed]).await?.first().map(|digest| format!("blob:{digest}"));
+    let address =
+        blobs.put_many(vec![sealed]).await?.first().map(|digest| ContentAddress::Blob(*digest).to_string());
     Ok(HttpResponse::Ok().json(ShellView { address }))
 }

@@ -24,7 +24,7 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind, BatchDeploymentKind, BatchE
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::Assets;
 use tidegate_spec::{PipelineDocument, SHARDS, read_conda_text};
-use tidegate_store::Digest;
+use tidegate_store::ContentAddress;
 
 /// A longer `conda.yaml` would not fit into a job.
 const CONDA_BYTES: u64 = 32 << 10;
@@ -329,8 +329,8 @@ async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> Api
     let may_read = async |digest| {
         ApiResult::Ok(app.admission.find_unreadable(caller.user(), &[digest]).await?.is_empty())
     };
-    let address = job["inputs"]["model"]["path"].as_str().and_then(|path| path.strip_prefix("tree:"));
-    let Some(digest) = address.and_then(|address| address.parse::<Digest>().ok()) else { return Ok(()) };
+    let address = job["inputs"]["model"]["path"].as_str();
+    let Some(digest) = address.and_then(ContentAddress::parse_tree) else { return Ok(()) };
     // Admission refuses content that is missing, unless this is a dry run before the upload.
     if !may_read(digest).await? {
         return Ok(());

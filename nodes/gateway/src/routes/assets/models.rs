@@ -20,6 +20,7 @@ use tidegate_reconcile::runs::outputs;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST, ModelKind};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::AssetVersion;
+use tidegate_store::ContentAddress;
 
 impl KindHandler for ModelKind {
     fn schema(&self) -> DefinitionSchema {
@@ -111,7 +112,7 @@ pub(crate) async fn show_file(
     let (_, found) = locate(&assets, &asset, &version)?;
     let what = format!("model {name}:{}", found.version);
     let digest =
-        model::parse_definition(found)?.path.and_then(|address| address.strip_prefix("tree:")?.parse().ok());
+        model::parse_definition(found)?.path.and_then(|address| ContentAddress::parse_tree(&address));
     let digest = digest.ok_or_else(|| not_found(format!("the files of {what} are not stored here")))?;
     let (tree, _memory) = outputs::tree(&app, digest).await?;
     serve_file_or_entries(&app, &tree, &path, &what).await

@@ -3,12 +3,10 @@
 use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut, parse_definition};
 use crate::app::App;
 use crate::caller::Caller;
-use crate::history_view;
 use crate::idempotency_key::IdempotencyKey;
-use crate::live_view::LiveRun;
-use crate::problem::{ApiError, ApiResult, bad_request, internal};
+use crate::problem::{ApiError, ApiResult, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::routes::runs::resubmit::{copy_command, load_document, remove_shell};
+use crate::routes::runs::stored_job::load_as_template;
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -21,11 +19,11 @@ use tidegate_reconcile::admit_request;
 use tidegate_reconcile::assets::command;
 use tidegate_reconcile::assets::owners::require_owner;
 use tidegate_reconcile::schedules::stored::{StoredSchedule, now, request, user_created};
+use tidegate_reconcile::stored_job::PasswordPolicy;
 use tidegate_scheduler::Refusal;
-use tidegate_scheduler::access::principal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, PAUSED, ScheduleKind};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
-use tidegate_spec::{DataPath, Trigger, hide_passwords_in};
+use tidegate_spec::{DataPath, Trigger};
 
 /// Leaves room in the names of runs for the time.
 const NAME_LENGTH: usize = 200;
@@ -143,11 +141,8 @@ pub(crate) async fn run_now(
     let asset = key_of(&scope, &name);
     let schedule = StoredSchedule::load(&app.controller, &asset).await?;
     let schedule = schedule.ok_or_else(|| Refusal::unknown_asset(&asset, None))?;
-    let mut create_job = schedule.definition.create_job.clone();
-    if schedule.status(&app.controller).owner != caller.user() {
-        remove_shell(&mut create_job);
-    }
-    let wanted = request(&asset, &create_job, now(), Some(key.run_name(0)));
+    let JobCopy { job, warnings, .. } = schedule.job().copy_for(caller.user(), PasswordPolicy::Keep);
+    let wanted = request(&asset, &job, now(), Some(key.run_name(0)));
     let run = wanted.name.clone().unwrap_or_default();
     let known = run.clone();
     // A request that is sent again has the same name, but another time.
@@ -156,7 +151,7 @@ pub(crate) async fn run_now(
         let job = admit_request(&app, &caller, &submissions, wanted, &String::new).await?.job;
         app.execute(&caller, key, ClientCommand::SubmitJob(job)).await?;
     }
-    Ok(HttpResponse::Ok().json(ScheduleTriggered { run }))
+    Ok(HttpResponse::Ok().json(ScheduleTriggered { run, warnings }))
 }
 
 /// Deletes a schedule, whatever its version. Its runs stay.
@@ -233,15 +228,13 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     let Some(job) = keys.get_mut("create_job") else { return Ok(()) };
     let named = job.as_object_mut().and_then(|overrides| overrides.shift_remove("job"));
     if let Some(named) = named.or_else(|| job.is_string().then(|| std::mem::replace(job, json!({})))) {
-        let (mut copy, owner) = load_run_job(app, &asset.workspace, &named).await?;
+        let name = named.as_str().and_then(|text| text.strip_prefix("azureml:")).ok_or_else(|| {
+            bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job")
+        })?;
         // An overridden command could print the owner's passwords. Admission refuses hidden ones, so the overrides must
         // replace them.
-        if principal::user_of(&owner) != principal::user_of(caller.user()) {
-            hide_passwords_in(&mut copy);
-        }
-        if owner != caller.user() {
-            remove_shell(&mut copy);
-        }
+        let stored = load_as_template(app, &asset.workspace, name).await?;
+        let copy = stored.copy_for(caller.user(), PasswordPolicy::HideFromOthers).job;
         let overrides = std::mem::replace(job, copy);
         let mut inputs = overrides["inputs"].as_object().into_iter().flat_map(|all| all.keys());
         if let Some(name) =
@@ -264,39 +257,6 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
         problem.0.key = problem.0.key.take().map(|key| key.replacen("job", "definition.create_job", 1));
         problem
     })
-}
-
-/// The job of `azureml:RUN`, without the runs that it waited for, and the run's owner. Its passwords are not hidden.
-pub(crate) async fn load_run_job(app: &App, workspace: &str, named: &Value) -> ApiResult<(Value, String)> {
-    let wrong =
-        || bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job");
-    let name = named.as_str().and_then(|text| text.strip_prefix("azureml:")).ok_or_else(wrong)?;
-    let workspace = workspace.to_owned();
-    let name = name.chars().take(300).collect::<String>();
-    let found = app.read(move |core| {
-        let run = core.state().find_run(&workspace, &name).map(|(id, run)| LiveRun::of(core, id, run));
-        run.ok_or(Refusal::UnknownRun(name))
-    });
-    let run = found.await??;
-    let (_, body) = history_view::run(app, run.id).await?;
-    let mut job = if run.settings.tree.has_steps {
-        let shown: Value = serde_json::from_slice(&body).map_err(internal)?;
-        load_document(app, &shown).await?.unwrap_or(shown)
-    } else {
-        let JobCopy { mut job, count, .. } = copy_command(&run, &body)?;
-        if let Some(count) = count.filter(|_| job["tidegate"]["array"].is_null()) {
-            job["tidegate"]["array"] = format!("0-{}", count - 1).into();
-        }
-        // The caller may replace the code, which must not get the file times of the old code.
-        if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
-            settings.shift_remove("code_times");
-        }
-        job
-    };
-    if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
-        settings.retain(|key, _| key != "after" && key != "hold");
-    }
-    Ok((job, run.owner))
 }
 
 /// Merges maps key by key. Any other value is replaced.

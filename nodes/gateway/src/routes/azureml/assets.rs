@@ -21,6 +21,7 @@ use tidegate_scheduler::access::AccessRole::Reader;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
+use tidegate_store::ContentAddress;
 
 /// The name of the folder that a model was made of. Azure ML keeps it in downloads, and below `AZUREML_MODEL_DIR`.
 const FOLDER: &str = "azureml.folder";
@@ -202,7 +203,7 @@ fn build_body(
     keys["name"] = name.into();
     keys["version"] = version.into();
     // The SDK takes anything but a URL for a local directory.
-    if let Some(digest) = keys["build"]["path"].as_str().and_then(|path| path.strip_prefix("tree:")) {
+    if let Some(digest) = keys["build"]["path"].as_str().and_then(ContentAddress::parse_tree) {
         keys["build"]["path"] = folder_uri(digest, "context").into();
     }
     build_resource(

@@ -8,17 +8,17 @@ use super::{
 use crate::history_view;
 use crate::problem::{ApiResult, internal};
 use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
-use crate::routes::assets::schedules::load_run_job;
-use crate::routes::runs::resubmit::remove_shell;
+use crate::routes::runs::stored_job::load_as_template;
 use crate::routes::table::Route;
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use tidegate_api::{Page, RunDetails, RunState, RunSummary, SubmitAnswer, SweepView};
+use tidegate_api::{JobCopy, Page, RunDetails, RunState, RunSummary, SubmitAnswer, SweepView};
 use tidegate_reconcile::runs::tracking::{run_key, track};
+use tidegate_reconcile::stored_job::{PasswordPolicy, StoredJob};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_scheduler::action::Hint;
-use tidegate_spec::{CommandJob, PipelineDocument, RestKind, hide_passwords_in, ignored};
+use tidegate_spec::{CommandJob, PipelineDocument, RestKind, ignored};
 use tidegate_store::tracking::{ItemKind, TrackingChange, ValueKind};
 
 pub(super) const DISPLAY_NAME: &str = "azureml.displayName";
@@ -90,9 +90,8 @@ impl AzureJob {
                 .extend(sweep.best.map(|best| ("best_child_run_id".to_owned(), Some(best.name))));
         }
         // The SDK copies a job by sending this view back.
-        if self.run.summary.owner != call.caller.user() {
-            remove_shell(&mut self.run.job);
-        }
+        let stored = StoredJob::new(self.run.job.take(), &self.run.summary.owner);
+        self.run.job = stored.copy_for(call.caller.user(), PasswordPolicy::Hide).job;
         let inputs = self.run.job.get_mut("inputs").and_then(Value::as_object_mut);
         for input in inputs.into_iter().flat_map(|all| all.values_mut()) {
             if let Some(path) = input["path"].as_str() {
@@ -166,7 +165,7 @@ async fn show(call: ArmCall) -> ApiResult {
 async fn with_steps(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let mut job = AzureJob::find(call, name).await?;
     if job.run.job["type"] == "pipeline" {
-        let mut written = as_submitted(call, name).await?;
+        let mut written = copy_submitted_job(call, name).await?.job;
         for key in ["jobs", "component"] {
             job.run.job[key] = remove(&mut written, key);
         }
@@ -174,26 +173,22 @@ async fn with_steps(call: &ArmCall, name: &str) -> ApiResult<Value> {
     job.into_view(call).await
 }
 
-async fn as_submitted(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let (mut keys, owner) =
-        load_run_job(&call.app, &call.workspace, &format!("azureml:{name}").into()).await?;
-    hide_passwords_in(&mut keys);
-    if owner != call.caller.user() {
-        remove_shell(&mut keys);
-    }
-    remove(&mut keys, "name");
-    Ok(keys)
+async fn copy_submitted_job(call: &ArmCall, name: &str) -> ApiResult<JobCopy> {
+    let stored = load_as_template(&call.app, &call.workspace, name).await?;
+    let mut copy = stored.copy_for(call.caller.user(), PasswordPolicy::Hide);
+    remove(&mut copy.job, "name");
+    Ok(copy)
 }
 
-/// Gives a copy of a fetched job all that the answer could not show, such as `resources.gpus`.
-async fn complete_copy(call: &ArmCall, sent: &mut Value) -> ApiResult<()> {
+/// Gives a copy of a fetched job all that the answer could not show, such as `resources.gpus`. Returns the copy's warnings.
+async fn complete_copy(call: &ArmCall, sent: &mut Value) -> ApiResult<Vec<String>> {
     let Some(Value::String(original)) = sent.get_mut("properties").map(|all| remove(all, ORIGINAL)) else {
-        return Ok(());
+        return Ok(Vec::new());
     };
-    let Some(name) = original.strip_prefix(&format!("{}/", call.workspace)) else { return Ok(()) };
-    let Some(view) = optional(with_steps(call, name).await)? else { return Ok(()) };
+    let Some(name) = original.strip_prefix(&format!("{}/", call.workspace)) else { return Ok(Vec::new()) };
+    let Some(view) = optional(with_steps(call, name).await)? else { return Ok(Vec::new()) };
     let shown = references::read(call, RestKind::Job, &view).await?.keys;
-    let mut keys = as_submitted(call, name).await?;
+    let JobCopy { job: mut keys, warnings, .. } = copy_submitted_job(call, name).await?;
     apply_changes(&mut keys, &shown, sent);
     // These may have changed since the submission.
     for key in ["display_name", "description", "tags", "experiment_name"] {
@@ -202,7 +197,7 @@ async fn complete_copy(call: &ArmCall, sent: &mut Value) -> ApiResult<()> {
         }
     }
     *sent = keys;
-    Ok(())
+    Ok(warnings)
 }
 
 /// On Azure ML, a job without a compute is serverless. Here it is so only if its workspace has no pool.
@@ -226,7 +221,7 @@ async fn put(call: ArmCall) -> ApiResult {
         return show(call).await;
     }
     let mut job = references::read(&call, RestKind::Job, &call.body).await?;
-    complete_copy(&call, &mut job.keys).await?;
+    let copy_warnings = complete_copy(&call, &mut job.keys).await?;
     default_to_serverless(&call, &mut job.keys).await?;
     let response =
         call.send(Method::POST, "/runs", &json!({"name": call.part("name"), "job": job.keys})).await;
@@ -241,6 +236,7 @@ async fn put(call: ArmCall) -> ApiResult {
     let SubmitAnswer { known, mut warnings, .. } = serde_json::from_value(response).map_err(internal)?;
     let without_effect = CommandJob::from_json(&job.keys).map(|job| ignored(&job)).unwrap_or_default();
     warnings.extend(job.warnings.iter().chain(&without_effect).map(ToString::to_string));
+    warnings.extend(copy_warnings);
     if !known && !warnings.is_empty() {
         set_tags(&call, vec![(WARNINGS.to_owned(), format!("{:.TAG_LENGTH$}", warnings.join("\n")))]).await?;
     }

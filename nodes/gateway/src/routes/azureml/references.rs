@@ -11,7 +11,7 @@ use actix_web::http::Method;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use tidegate_spec::{RestKind, RestReading, RestReference, read_rest};
-use tidegate_store::Digest;
+use tidegate_store::{ContentAddress, Digest};
 
 /// The names under which the SDK registers anonymous environments and components.
 pub(super) const ANONYMOUS: [&str; 2] = ["CliV2AnonymousEnvironment", "azureml_anonymous"];
@@ -60,11 +60,9 @@ fn restore_addresses(value: &mut Value) {
 
 async fn resolve(call: &ArmCall, reference: &RestReference) -> ApiResult<Option<Value>> {
     Ok(match reference {
-        RestReference::Code { name, .. } if name.parse::<Digest>().is_ok() => {
-            Some(format!("tree:{name}").into())
-        }
         RestReference::Code { name, .. } => {
-            return Err(not_found(format!("there is no code {name:.100}; name a local directory")));
+            let missing = |_| not_found(format!("there is no code {name:.100}; name a local directory"));
+            Some(ContentAddress::Tree(name.parse().map_err(missing)?).to_string().into())
         }
         RestReference::Environment { name, version } | RestReference::Component { name, version } => {
             if ANONYMOUS.contains(&name.as_str()) {

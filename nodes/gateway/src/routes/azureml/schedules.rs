@@ -8,11 +8,11 @@ use super::{
 };
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, escape, ok, optional};
-use crate::routes::runs::resubmit::remove_shell;
 use crate::routes::table::Route;
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use tidegate_api::{Page, ScheduleStatus};
+use tidegate_reconcile::stored_job::{PasswordPolicy, StoredJob};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_spec::RestKind;
 
@@ -41,11 +41,9 @@ async fn list(call: ArmCall) -> ApiResult {
 
 async fn load_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let status: ScheduleStatus = call.get(&format!("/schedules/{}/status", escape(name))).await?;
-    let (mut keys, added) = fetch_latest(call, "schedules", name).await?;
+    let (keys, added) = fetch_latest(call, "schedules", name).await?;
     // The SDK copies a schedule by sending this view back.
-    if status.owner != call.caller.user() {
-        remove_shell(&mut keys);
-    }
+    let keys = StoredJob::new(keys, &status.owner).copy_for(call.caller.user(), PasswordPolicy::Hide).job;
     let mut body = build_resource(
         call,
         &format!("schedules/{name}"),
@@ -82,7 +80,8 @@ async fn put(call: ArmCall) -> ApiResult {
                     known.owner
                 )));
             }
-            remove_shell(&mut keys);
+            // The stored parts were fetched with hidden passwords, so any other password is the caller's own.
+            keys = StoredJob::new(keys, &known.owner).copy_for(call.caller.user(), PasswordPolicy::Keep).job;
         }
         if let Some(job) = keys.get_mut("create_job").filter(|job| job["type"].is_string()) {
             default_to_serverless(&call, job).await?;

@@ -8,7 +8,7 @@ use crate::request_memory;
 use crate::routes::parameters::UploadQuery;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use tidegate_api::UploadedFolder;
-use tidegate_store::ArchiveError;
+use tidegate_store::{ArchiveError, ContentAddress};
 
 /// Stores a folder. The body is a tar, tar.gz or zip file with the folder's content.
 ///
@@ -50,7 +50,7 @@ pub(crate) async fn upload(
     app.controller.blobs().spread(&stored.contents).await?;
     app.admission.note_upload(caller.user(), workspace, stored.contents).await?;
     let folder = UploadedFolder {
-        path: format!("tree:{}", stored.tree),
+        path: ContentAddress::Tree(stored.tree).to_string(),
         files: stored.files as u64,
         bytes: stored.bytes,
     };

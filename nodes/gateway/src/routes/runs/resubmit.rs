@@ -1,22 +1,20 @@
 //! Copies the job of a run, and submits it again with changes.
 
 use super::dry_run::predict;
+use super::stored_job::load_for_resubmission;
 use super::submit::submit;
 use crate::app::{App, run_blocking};
 use crate::caller::Caller;
-use crate::history_view;
 use crate::idempotency_key::IdempotencyKey;
-use crate::live_view::{self, LiveRun};
 use crate::named_fields::JsonBody;
-use crate::problem::{ApiError, ApiResult, bad_request, bad_spec, internal};
+use crate::problem::{ApiError, ApiResult, bad_request, bad_spec};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, post, web};
 use serde_json::{Value, json};
-use tidegate_api::{JobCopy, Preview, ResubmitRequest, RunSettings, SubmitAnswer, SubmitRequest};
-use tidegate_os::env_vars::TIDEGATE_SHELL;
+use tidegate_api::{JobCopy, Preview, ResubmitRequest, SubmitAnswer, SubmitRequest};
+use tidegate_reconcile::stored_job::PasswordPolicy;
 use tidegate_spec::changes::{JobChangeError, set_all};
-use tidegate_spec::{CommandJob, PipelineDocument, hide_passwords_in};
-use tidegate_store::Digest;
+use tidegate_spec::{CommandJob, PipelineDocument};
 
 /// Returns the job of a run, in the form in which it can be submitted again.
 #[utoipa::path(operation_id = "get_job_of_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
@@ -100,81 +98,6 @@ fn wrong_change(error: JobChangeError) -> ApiError {
 }
 
 async fn copy_job(app: &App, caller: &Caller, scope: &WorkspaceQuery, name: &str) -> ApiResult<JobCopy> {
-    let run = live_view::run(app, scope.name(), name.to_owned()).await?;
-    let (_, body) = history_view::run(app, run.id).await?;
-    let mut copy = if run.settings.tree.has_steps {
-        copy_pipeline(app, &run, &body).await?
-    } else {
-        copy_command(&run, &body)?
-    };
-    // Hide passwords even in a copy that never leaves the server, because a changed command could print them.
-    hide_passwords_in(&mut copy.job);
-    if caller.user() != run.owner && remove_shell(&mut copy.job) {
-        copy.warnings.push(format!("the run does not get the shell variables of {}", run.owner));
-    }
-    Ok(copy)
-}
-
-/// Removes the address of stored shell variables from a job and its steps, and returns whether there was one.
-///
-/// They are decrypted for the owner of a run, so a job that passes to another user would either fail, or hand that
-/// user's variables to a command that someone else has written.
-pub(crate) fn remove_shell(job: &mut Value) -> bool {
-    let Value::Object(keys) = job else { return false };
-    let variables = keys.get_mut("environment_variables").and_then(Value::as_object_mut);
-    let mut was_named = variables.is_some_and(|variables| variables.shift_remove(TIDEGATE_SHELL).is_some());
-    for nested in keys.values_mut() {
-        was_named |= remove_shell(nested);
-    }
-    was_named
-}
-
-/// The stored job, with the settings that only the core keeps.
-pub(crate) fn copy_command(run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
-    let mut job = CommandJob::from_json_bytes(body).map_err(internal)?;
-    let settings = RunSettings::from(&run.settings);
-    job.tidegate.code_times =
-        run.settings.attempts.code_times.map(|blob| format!("blob:{}", Digest::from(blob)));
-    job.tidegate.keep_files = settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
-    if let Some(timeout) = settings.timeout {
-        job.limits.get_or_insert_default().timeout = Some(timeout);
-    }
-    if run.settings.survives_silence {
-        job.tidegate.on_disconnect = Some(tidegate_spec::OnDisconnect::Continue);
-    }
-    let count = (run.count > 1 && run.gang.is_none()).then_some(run.count);
-    Ok(JobCopy { job: json!(job), count, warnings: Vec::new() })
-}
-
-/// The document as it was submitted. Like the copy of a command job, it has no name and no parent, and is not held.
-async fn copy_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<JobCopy> {
-    let shown: Value = serde_json::from_slice(body).map_err(internal)?;
-    let Some(Value::Object(mut keys)) = load_document(app, &shown).await? else {
-        let name = &run.name;
-        return Err(bad_request(match &run.parent {
-            Some(parent) => {
-                format!("run {name} is a step without a job of its own; submit its pipeline {parent} again")
-            }
-            None => {
-                format!("an earlier release has stored run {name} without its file; submit that file again")
-            }
-        }));
-    };
-    keys.retain(|key, _| key != "name" && key != "parent_job_name");
-    if let Some(Value::Object(settings)) = keys.get_mut("tidegate") {
-        settings.retain(|key, _| key != "hold");
-    }
-    // The request may have named another experiment than the document.
-    if let Some(experiment) = shown.get("experiment_name") {
-        keys.insert("experiment_name".to_owned(), experiment.clone());
-    }
-    Ok(JobCopy { job: keys.into(), count: None, warnings: Vec::new() })
-}
-
-/// The document that the body of a pipeline or sweep refers to. `None` for any other body.
-pub(crate) async fn load_document(app: &App, body: &Value) -> ApiResult<Option<Value>> {
-    let Some(address) = body["document"].as_str() else { return Ok(None) };
-    let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
-    let stored = stored.ok_or_else(|| internal(format!("the pipeline {address} is not stored")))?;
-    run_blocking(move || serde_json::from_slice::<Value>(&stored).map(Some).map_err(internal)).await
+    let job = load_for_resubmission(app, scope.name(), name).await?;
+    Ok(job.copy_for(caller.user(), PasswordPolicy::Hide))
 }

@@ -19,7 +19,7 @@ use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::job::FOR_EVER;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::PipelinePlan;
-use tidegate_store::{Digest, RunRow};
+use tidegate_store::{ContentAddress, RunRow};
 use utoipa::IntoParams;
 
 /// A pipeline repeats at most so many notes of its steps.
@@ -180,7 +180,11 @@ fn details(
         }),
         settings: RunSettings {
             removed_after: removal_time(run, row, run.retention),
-            code_times: run.settings.attempts.code_times.map(|blob| format!("blob:{}", Digest::from(blob))),
+            code_times: run
+                .settings
+                .attempts
+                .code_times
+                .map(|blob| ContentAddress::Blob(blob.into()).to_string()),
             ..RunSettings::from(&run.settings)
         },
         need: live_view::need(&run.need),

@@ -17,7 +17,7 @@ use tidegate_scheduler::Core;
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::{CommandJob, DataAddress, DataKind, RemotePath, RemoteStore, is_logged_address};
-use tidegate_store::FolderTree;
+use tidegate_store::{ContentAddress, FolderTree};
 use tokio::task::JoinError;
 
 /// A request waits this long for a silent store.
@@ -58,7 +58,7 @@ pub(super) async fn find(
         is_file = files.is_file;
         run = files.lineage.and_then(|lineage| lineage.run);
     }
-    let files = if let Some(digest) = address.strip_prefix("tree:").and_then(|digest| digest.parse().ok()) {
+    let files = if let Some(digest) = ContentAddress::parse_tree(&address) {
         admission
             .check_content(&caller.user, &ContentReference { key: "path".to_owned(), digest, tree: true })
             .await?;

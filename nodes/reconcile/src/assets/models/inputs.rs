@@ -10,6 +10,7 @@ use tidegate_admission::{AdmissionError, CommandRequest};
 use tidegate_api::{MODEL_PROPERTY, ModelDefinition};
 use tidegate_scheduler::access::{AccessRole, Requester};
 use tidegate_spec::{CommandJob, JobInput, PipelineDocument, is_logged_address};
+use tidegate_store::ContentAddress;
 
 /// It is cheap for a command without such inputs, since every job is asked.
 pub async fn pin_logged(
@@ -82,5 +83,5 @@ async fn resolve_content(
         return Ok((files.path.unwrap_or_default(), files.is_file));
     }
     let folder = store_folder(app, workspace, address).await?;
-    Ok((format!("tree:{}", folder.tree), folder.is_file))
+    Ok((ContentAddress::Tree(folder.tree).to_string(), folder.is_file))
 }

@@ -17,7 +17,7 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::version::LASTING_RESULTS;
 use tidegate_spec::DataKind;
 use tidegate_store::tracking::{ItemKind, TrackingChange, job_run_id};
-use tidegate_store::{Digest, FolderTree};
+use tidegate_store::{ContentAddress, Digest, FolderTree};
 
 /// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
 pub(crate) async fn fill(
@@ -171,7 +171,7 @@ async fn keep(
     if model.kind.is_none() && tree.get("MLmodel").is_some() {
         model.kind = Some(DataKind::MlflowModel.name().to_owned());
     }
-    model.path = Some(format!("tree:{digest}"));
+    model.path = Some(ContentAddress::Tree(digest).to_string());
     // The folder is new, so admission would not know whose it is.
     let content = tree.contents().into_iter().chain([digest]).collect();
     Ok(app.admission.note_upload(&caller.user, Some(workspace), content).await?)

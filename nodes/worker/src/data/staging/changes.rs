@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use tidegate_remote::{ListDepth, Remote, RemoteError, RemoteFault, RemoteListing, some_names};
 use tidegate_spec::RemoteStore;
 use tidegate_wire::artifacts::{InputCheck, ObservedInput};
+use tidegate_wire::note::Note;
 
 use super::{DataStaging, Staged};
 use crate::data::{
@@ -102,11 +103,11 @@ impl DataStaging<'_> {
                 Ok(changed) if changed.is_empty() => self.conclude(item, InputCheck::Unchanged),
                 Ok(changed) => self.note_changes(item, &changed, "while the command ran"),
                 Err(failure) => {
-                    activity.note(format!(
+                    activity.note(Note::detail(format!(
                         "{} could not be checked for changes: {}",
                         item.title(),
                         failure.reason
-                    ));
+                    )));
                 }
             }
         }
@@ -133,11 +134,11 @@ impl DataStaging<'_> {
 
     fn note_changes(&self, item: &TransferItem, changed: &[String], when: &str) {
         if !changed.is_empty() {
-            self.activity.note(format!(
+            self.activity.note(Note::detail(format!(
                 "{} changed {when}, so the result may mix old and new data: {}",
                 item.title(),
                 some_names(changed)
-            ));
+            )));
             self.conclude(item, InputCheck::Changed);
         }
     }

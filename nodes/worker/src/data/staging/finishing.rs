@@ -8,6 +8,7 @@ use std::{
 
 use tidegate_remote::{Moved, RemoteError, list_unsent_files};
 use tidegate_spec::RemoteStore;
+use tidegate_wire::note::Note;
 
 use super::{DataStaging, Staged, output_path};
 use crate::data::{
@@ -113,7 +114,9 @@ impl DataStaging<'_> {
                 return Err(TransferFailure::permanent("the command has not written this file"));
             }
             let left_out = self.open(item)?.upload(&from, &mut activity.progress(what, None))?;
-            left_out.into_iter().for_each(|note| activity.note(format!("{}: {note}", item.title())));
+            left_out
+                .into_iter()
+                .for_each(|note| activity.note(Note::detail(format!("{}: {note}", item.title()))));
             return Ok(());
         }
         activity.begin(what.clone(), 1);

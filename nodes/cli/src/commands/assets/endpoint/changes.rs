@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::MODEL_PROPERTY;
 use tidegate_client::{Client, ClientError};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_store::ContentAddress;
 
 /// A longer value is cut off.
 const SHOWN_CHARS: usize = 200;
@@ -51,7 +52,7 @@ fn format_value(key: &str, value: Option<&String>) -> String {
         None => "(not set)".to_owned(),
         // A variable may hold a token, and this text may go to the log of a CI job.
         Some(_) if key.starts_with("environment_variables.") => "(hidden)".to_owned(),
-        Some(text) if text.starts_with("tree:") || text.starts_with("blob:") => format!("{text:.17}"),
+        Some(text) if text.parse::<ContentAddress>().is_ok() => format!("{text:.17}"),
         Some(text) if text.chars().count() > SHOWN_CHARS => format!("{text:.SHOWN_CHARS$}..."),
         Some(text) => text.clone(),
     }

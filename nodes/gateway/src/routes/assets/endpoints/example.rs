@@ -28,8 +28,7 @@ pub(crate) async fn show(
     let serving =
         table.deployments.get(&key).ok_or_else(|| Refusal::unknown_asset(&key, None))?.stored.serving();
     let model = serving.pinned.job.data_input("model");
-    let model: Option<Digest> =
-        model.and_then(|input| input.path.as_str().strip_prefix("tree:")?.parse().ok());
+    let model = model.and_then(|input| input.path.tree_digest());
     // A custom scoring script or server defines its own request format.
     let body = match model {
         Some(model) if serving.spec.script.is_none() && serving.spec.command.is_none() => {

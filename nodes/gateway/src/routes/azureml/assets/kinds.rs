@@ -13,6 +13,7 @@ use tidegate_reconcile::assets::models::LabelChanges;
 use tidegate_scheduler::asset::{ComponentKind, DataAssetKind, EnvironmentKind, KindType, ModelKind};
 use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_spec::{EnvironmentRef, RestKind, azure_environment};
+use tidegate_store::ContentAddress;
 
 /// Azure ML defines these, so a new kind of Tidegate's own does not belong here.
 pub(super) const COLLECTIONS: [&dyn ArmCollection; 4] =
@@ -130,7 +131,7 @@ async fn pin_model(call: &ArmCall, keys: &mut Value) -> ApiResult<Option<String>
         let (tree, is_file) = resolve_stored(call, &path).await?;
         keys["path"] = tree.into();
         keys["is_file"] = is_file.into();
-    } else if path.starts_with("tree:")
+    } else if ContentAddress::parse_tree(&path).is_some()
         && text(&call.body["properties"]["modelUri"]).contains("/paths/Files/")
     {
         keys["is_file"] = true.into();

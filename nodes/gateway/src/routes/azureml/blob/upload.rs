@@ -19,7 +19,7 @@ use std::time::Instant;
 use tidegate_admission::shares::budgets;
 use tidegate_reconcile::runs::artifacts::build_tree;
 use tidegate_store::tracking::StoredFile;
-use tidegate_store::{BlobReader, BlobStore, Digest, FolderTree, TreeKind};
+use tidegate_store::{BlobReader, BlobStore, ContentAddress, Digest, FolderTree, TreeKind};
 
 /// Where the SDK puts local files in a datastore.
 pub(super) const FOLDER: &str = "LocalUpload/";
@@ -194,7 +194,7 @@ async fn confirm(call: &ArmCall) -> ApiResult<()> {
         call.send(
             Method::POST,
             "/data-files",
-            &json!({"from": format!("tree:{digest}"), "to": view::uri(container, "")}),
+            &json!({"from": ContentAddress::Tree(digest), "to": view::uri(container, "")}),
         )
         .await?;
     }

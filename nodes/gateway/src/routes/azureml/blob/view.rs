@@ -13,7 +13,7 @@ use crate::routes::assets::data::files::{self, DataPathQuery};
 use crate::routes::azureml::log;
 use tidegate_api::{DataListing, OutputList, OutputView, Page, RunDetails};
 use tidegate_reconcile::assets::data::source::FoundFiles;
-use tidegate_store::Digest;
+use tidegate_store::{ContentAddress, Digest};
 
 pub(crate) struct FacadeBlob {
     pub(super) name: String,
@@ -36,7 +36,7 @@ pub(crate) fn output_uri(run: &str, output: &str) -> String {
     uri(ARTIFACT_STORE, &format!("Outputs/{run}/{output}/"))
 }
 
-pub(crate) fn folder_uri(digest: &str, name: &str) -> String {
+pub(crate) fn folder_uri(digest: Digest, name: &str) -> String {
     uri(ARTIFACT_STORE, &format!("Folders/{digest}/{name}/"))
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn resolve_content_uri(
     address: &str,
     folder: Option<&str>,
 ) -> ApiResult<String> {
-    Ok(match (address.strip_prefix("tree:"), folder) {
+    Ok(match (ContentAddress::parse_tree(address), folder) {
         (None, _) => address.to_owned(),
         (Some(digest), Some(name)) => folder_uri(digest, name),
         (Some(digest), None) => {
@@ -54,6 +54,12 @@ pub(crate) async fn resolve_content_uri(
             file.map_or_else(|| address.to_owned(), |file| uri(ARTIFACT_STORE, &file.name))
         }
     })
+}
+
+/// Returns the address of a tree whose digest is a segment of a URL, or a field of a response.
+fn format_tree_address(digest: &str) -> ApiResult<String> {
+    let digest = digest.parse::<Digest>().map_err(|error| bad_request(error.to_string()))?;
+    Ok(ContentAddress::Tree(digest).to_string())
 }
 
 /// Our address for one that only the facade knows.
@@ -64,9 +70,9 @@ pub(crate) async fn resolve_own_address(call: &ArmCall, address: &str) -> ApiRes
     }
     let Some(path) = address.strip_prefix(&uri(ARTIFACT_STORE, "")) else { return Ok(None) };
     Ok(match path.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>()[..] {
-        ["Folders" | "Files", digest, _] => Some(format!("tree:{digest}")),
+        ["Folders" | "Files", digest, _] => Some(format_tree_address(digest)?),
         ["Folders", digest, _, ref rest @ ..] => {
-            Some(resolve_stored_below(call, &format!("tree:{digest}"), &rest.join("/")).await?.0)
+            Some(resolve_stored_below(call, &format_tree_address(digest)?, &rest.join("/")).await?.0)
         }
         ["Outputs", run, output, ref rest @ ..] => {
             Some(format!("azureml://jobs/{run}/outputs/{output}/paths/{}", rest.join("/")))
@@ -91,7 +97,7 @@ async fn resolve_stored_below(call: &ArmCall, address: &str, below: &str) -> Api
             "{address:.300} is not in the cluster's store; give a local path, or one in workspaceblobstore"
         ))
     })?;
-    Ok((format!("tree:{tree}"), listing.is_file))
+    Ok((format_tree_address(&tree)?, listing.is_file))
 }
 
 fn query(address: &str, below: &str) -> String {
@@ -113,15 +119,16 @@ pub(super) async fn list_below(call: &ArmCall, name: &str) -> ApiResult<Vec<Faca
                 .items
                 .iter()
                 .find(|item| item.name == *output)
-                .map(|item| format!("tree:{}", item.tree));
+                .map(|item| format_tree_address(&item.tree))
+                .transpose()?;
             list_at(call, &top(3), &stored.unwrap_or(format!("azureml://jobs/{run}/outputs/{output}")), name)
                 .await?
         }
         (ARTIFACT_STORE, ["Folders", digest, _, ..]) => {
-            list_at(call, &top(3), &format!("tree:{digest}"), name).await?
+            list_at(call, &top(3), &format_tree_address(digest)?, name).await?
         }
         (ARTIFACT_STORE, ["Files", digest, ..]) => {
-            list_at(call, &top(2), &format!("tree:{digest}"), name).await?
+            list_at(call, &top(2), &format_tree_address(digest)?, name).await?
         }
         (container, _) if container == ARTIFACT_STORE || container.starts_with(upload::CODE) => Vec::new(),
         (container, _) => list_at(call, "", &uri(container, ""), name).await?,
@@ -213,7 +220,7 @@ async fn list_run_blobs(call: &ArmCall, top: &str, run: &str, name: &str) -> Api
     {
         let top =
             folder.name.strip_prefix("models/").map_or(top.to_owned(), |model| format!("{top}{model}/"));
-        all.extend(list_at(call, &top, &format!("tree:{}", folder.tree), name).await?);
+        all.extend(list_at(call, &top, &format_tree_address(&folder.tree)?, name).await?);
     }
     Ok(all)
 }

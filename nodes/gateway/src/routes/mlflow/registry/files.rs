@@ -8,9 +8,10 @@ use serde_json::json;
 use tidegate_admission::model;
 use tidegate_api::ModelDefinition;
 use tidegate_reconcile::runs::artifacts::{VERSIONS, normalize_path};
+use tidegate_store::ContentAddress;
 
 fn folder(definition: &ModelDefinition) -> Option<String> {
-    Some(format!("{VERSIONS}/{}", definition.path.as_ref()?.strip_prefix("tree:")?))
+    Some(format!("{VERSIONS}/{}", ContentAddress::parse_tree(definition.path.as_ref()?)?))
 }
 
 fn own_uri(definition: &ModelDefinition) -> Option<String> {

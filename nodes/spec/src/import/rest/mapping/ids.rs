@@ -4,6 +4,7 @@
 //! id holds the definition itself, and nothing has to be stored for it.
 
 use serde_json::Value;
+use tidegate_wire::ContentAddress;
 
 use super::{FieldReader, FieldWriter, RestReference};
 use crate::addresses::data_path::DataPath;
@@ -76,9 +77,10 @@ impl FieldWriter<'_> {
         let all = format!("{}/{collection}", self.workspace_id);
         let text = value.as_str().unwrap_or_default();
         let short = text.strip_prefix("azureml:");
+        let code = ContentAddress::parse_tree(text).map(|digest| digest.to_string());
         let version = match collection {
             _ if !has_versions(collection) => return format!("{all}/{}", compute_name(text)),
-            "codes" => text.strip_prefix("tree:").zip(Some("1")),
+            "codes" => code.as_deref().zip(Some("1")),
             // Admission puts a registered environment inline, with its name.
             "environments" => value["name"].as_str().zip(value["version"].as_str()),
             _ => None,

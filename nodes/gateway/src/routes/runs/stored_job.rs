@@ -1,0 +1,107 @@
+//! Loads the job of a run as a [`StoredJob`], from which copies are made.
+
+use crate::app::{App, run_blocking};
+use crate::history_view;
+use crate::live_view::{self, LiveRun};
+use crate::problem::{ApiResult, bad_request, internal};
+use serde_json::{Value, json};
+use tidegate_api::RunSettings;
+use tidegate_reconcile::stored_job::StoredJob;
+use tidegate_scheduler::Refusal;
+use tidegate_spec::CommandJob;
+use tidegate_store::ContentAddress;
+
+/// Loads the job of a run, to be submitted once more.
+pub(super) async fn load_for_resubmission(app: &App, workspace: String, name: &str) -> ApiResult<StoredJob> {
+    let run = live_view::run(app, workspace, name.to_owned()).await?;
+    let (_, body) = history_view::run(app, run.id).await?;
+    Ok(if run.settings.tree.has_steps {
+        StoredJob::new(restore_pipeline(app, &run, &body).await?, &run.owner)
+    } else {
+        StoredJob::new(restore_command(&run, &body)?, &run.owner).with_count(count_elements(&run))
+    })
+}
+
+/// Loads the job of a run as a template for other jobs, without the runs that it waited for.
+pub(crate) async fn load_as_template(app: &App, workspace: &str, name: &str) -> ApiResult<StoredJob> {
+    let workspace = workspace.to_owned();
+    let name = name.chars().take(300).collect::<String>();
+    let found = app.read(move |core| {
+        let run = core.state().find_run(&workspace, &name).map(|(id, run)| LiveRun::of(core, id, run));
+        run.ok_or(Refusal::UnknownRun(name))
+    });
+    let run = found.await??;
+    let (_, body) = history_view::run(app, run.id).await?;
+    let mut job = if run.settings.tree.has_steps {
+        let shown: Value = serde_json::from_slice(&body).map_err(internal)?;
+        load_document(app, &shown).await?.unwrap_or(shown)
+    } else {
+        let mut job = restore_command(&run, &body)?;
+        if let Some(count) = count_elements(&run).filter(|_| job["tidegate"]["array"].is_null()) {
+            job["tidegate"]["array"] = format!("0-{}", count - 1).into();
+        }
+        // The caller may replace the code, which must not get the file times of the old code.
+        if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
+            settings.shift_remove("code_times");
+        }
+        job
+    };
+    if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
+        settings.retain(|key, _| key != "after" && key != "hold");
+    }
+    Ok(StoredJob::new(job, &run.owner))
+}
+
+/// Returns the number of elements, if the run is an array.
+fn count_elements(run: &LiveRun) -> Option<u32> {
+    (run.count > 1 && run.gang.is_none()).then_some(run.count)
+}
+
+/// The stored job, with the settings that only the core keeps.
+fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
+    let mut job = CommandJob::from_json_bytes(body).map_err(internal)?;
+    let settings = RunSettings::from(&run.settings);
+    job.tidegate.code_times =
+        run.settings.attempts.code_times.map(|blob| ContentAddress::Blob(blob.into()).to_string());
+    job.tidegate.keep_files = settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
+    if let Some(timeout) = settings.timeout {
+        job.limits.get_or_insert_default().timeout = Some(timeout);
+    }
+    if run.settings.survives_silence {
+        job.tidegate.on_disconnect = Some(tidegate_spec::OnDisconnect::Continue);
+    }
+    Ok(json!(job))
+}
+
+/// The document as it was submitted. Like the copy of a command job, it has no name and no parent, and is not held.
+async fn restore_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
+    let shown: Value = serde_json::from_slice(body).map_err(internal)?;
+    let Some(Value::Object(mut keys)) = load_document(app, &shown).await? else {
+        let name = &run.name;
+        return Err(bad_request(match &run.parent {
+            Some(parent) => {
+                format!("run {name} is a step without a job of its own; submit its pipeline {parent} again")
+            }
+            None => {
+                format!("an earlier release has stored run {name} without its file; submit that file again")
+            }
+        }));
+    };
+    keys.retain(|key, _| key != "name" && key != "parent_job_name");
+    if let Some(Value::Object(settings)) = keys.get_mut("tidegate") {
+        settings.retain(|key, _| key != "hold");
+    }
+    // The request may have named another experiment than the document.
+    if let Some(experiment) = shown.get("experiment_name") {
+        keys.insert("experiment_name".to_owned(), experiment.clone());
+    }
+    Ok(keys.into())
+}
+
+/// The document that the body of a pipeline or sweep refers to. `None` for any other body.
+async fn load_document(app: &App, body: &Value) -> ApiResult<Option<Value>> {
+    let Some(address) = body["document"].as_str() else { return Ok(None) };
+    let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
+    let stored = stored.ok_or_else(|| internal(format!("the pipeline {address} is not stored")))?;
+    run_blocking(move || serde_json::from_slice::<Value>(&stored).map(Some).map_err(internal)).await
+}
