@@ -6,6 +6,7 @@ mod clients;
 mod gpus;
 mod messages;
 mod registered;
+mod without_uv;
 
 use anyhow::Result;
 use tidegate_tests::{CommandResult, TestCluster};

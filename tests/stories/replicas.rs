@@ -53,3 +53,17 @@ fn demand_all(replicas: &Replicas, model: &ClientModel) -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn a_controller_hashes_its_program_before_any_join_token_is_requested() -> Result<()> {
+    let size = std::fs::metadata(tidegate_tests::tidegate_binary()?)?.len();
+    let mut replicas = Replicas::create(1)?;
+    replicas.start_all()?;
+    let counters = format!("/proc/{}/io", replicas.pid(0)?);
+    // An idle controller reads nothing else of this size.
+    wait::until("the controller to read its whole program", || {
+        let text = std::fs::read_to_string(&counters)?;
+        let read = text.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse::<u64>().ok());
+        Ok(read.filter(|read| *read >= size).map(drop))
+    })
+}

@@ -4,6 +4,7 @@ use crate::error::ServerError;
 use crate::machine_pool::{self, ExistingMachinePool, ExistingPools};
 use tidegate_api::PoolView;
 use tidegate_controller::Controller;
+use tidegate_gateway::DEFAULT_POOL_SIZES as SIZES;
 use tidegate_provider::{Catalogue, LocalSettings};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QueueOrder};
@@ -13,17 +14,6 @@ use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::pools::{DEFAULT_POOL, THIS_MACHINE};
 use tidegate_scheduler::time::Millis;
 
-/// Common VM sizes, from small to large.
-const SIZES: [&str; 8] = [
-    "Standard_D2s_v5",
-    "Standard_D4s_v5",
-    "Standard_D8s_v5",
-    "Standard_D16s_v5",
-    "Standard_D32s_v5",
-    "Standard_D48s_v5",
-    "Standard_D64s_v5",
-    "Standard_D96s_v5",
-];
 /// Runs without a `compute` go to the pool of this name.
 pub const NAME: &str = DEFAULT_POOL;
 /// The most nodes of a pool `default` whose nodes are imitated VMs.

@@ -15,7 +15,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tidegate_cloud::CloudAccount;
 use tidegate_controller::disk::LogError;
-use tidegate_controller::{CloudConfig, ControllerConfig, Membership, RunningController, StartError};
+use tidegate_controller::{
+    CloudConfig, ControllerConfig, Membership, RunningController, StartError, compute_program_digest,
+};
 use tidegate_gateway::{Gateway, GatewayConfig, GatewaySocket};
 use tidegate_os::program;
 use tidegate_reconcile::Reconcilers;
@@ -96,6 +98,10 @@ impl RunningServer {
         let mut socket = GatewaySocket::bind(http)?.with_https(config.http.https(&data)?);
         socket.respond_while_starting().map_err(ServerError::GatewayStart)?;
         let url = if socket.is_secure() { socket.url_for_others(None) } else { String::new() };
+        // No other machine can download the program from a server on a loopback address.
+        if socket.is_secure() {
+            hash_in_background(&program);
+        }
         let mut defaults = build_controller_config(&config, &data, None, &program)?;
         defaults.file = config.own_file(true);
         defaults.clouds.local_url = url.is_empty().then(|| socket.url_for_others(None));
@@ -134,6 +140,7 @@ impl RunningServer {
         if let Some(nodes) = &file.nodes {
             create_private_folder(nodes)?;
         }
+        hash_in_background(&program);
         let known = file.advertise.unwrap_or(file.listen).ip();
         let url = file.http_url.clone().unwrap_or_else(|| socket.url_for_others(Some(known)));
         let controller = ControllerConfig {
@@ -232,6 +239,20 @@ fn find_served_program(program: &Path) -> PathBuf {
         GatewayConfig::new("").program
     } else {
         program.to_owned()
+    }
+}
+
+/// Starts to compute the digest that join tokens need. On a busy machine that takes longer than a client waits for an answer.
+fn hash_in_background(program: &Path) {
+    let program = find_served_program(program);
+    // The thread is detached, so that a server which stops at once does not wait for it.
+    let started = std::thread::Builder::new().name("program-digest".to_owned()).spawn(move || {
+        if let Err(error) = compute_program_digest(&program) {
+            tracing::warn!(%error, "cannot read {}, which joining machines download", program.display());
+        }
+    });
+    if let Err(error) = started {
+        tracing::warn!(%error, "cannot start to hash the program; the first join token will wait for that");
     }
 }
 

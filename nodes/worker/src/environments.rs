@@ -21,6 +21,7 @@ mod recipe;
 mod request;
 mod steps;
 mod variables;
+mod venv_steps;
 
 use std::{
     path::{Path, PathBuf},

@@ -102,9 +102,8 @@ fn typed_packages_are_installed_without_a_setting_or_refused_with_the_remedy() -
     let missing = cluster.job("command: python3 -c 'import not_installed'")?;
     let failed = cluster.tidegate(["submit", &missing, "--stream"])?.ended_with(1)?;
     assert!(failed.stderr.contains("--environment requirements.txt"), "{failed}");
-    refuses(&list, "pip install uv")?;
-    let deployed = cluster.tidegate(["deploy", "model", "--environment", &list])?.ended_with(3)?;
-    assert!(deployed.stderr.contains("pip install uv"), "{deployed}");
+    let deployed = cluster.tidegate(["deploy", "model", "--environment", &conda])?.ended_with(3)?;
+    assert!(deployed.stderr.contains("preparation.conda true"), "{deployed}");
     refuses(&conda, "tidegate config set preparation.conda true")?;
     refuses("library/python:3", "tidegate config set preparation.containers true")?;
 
@@ -115,7 +114,11 @@ fn typed_packages_are_installed_without_a_setting_or_refused_with_the_remedy() -
     assert_eq!(packages(&cluster, "typed")?, json!(["idna"]));
 
     cluster.tidegate(["config", "set", "preparation.conda", "false"])?.succeeded()?;
-    refuses(&list, "tidegate config set preparation.conda true")?;
+    let typed = cluster.tidegate(["submit", &job, "--wait", "--environment", &list])?.succeeded()?;
+    assert!(
+        typed.stderr.contains("host's own programs") && typed.stderr.contains("preparation.conda true"),
+        "{typed}"
+    );
     let from_file = cluster.job(&format!("command: 'true'\nenvironment: file:{list}"))?;
     let on_host = cluster.tidegate(["submit", &from_file, "--wait"])?.succeeded()?;
     assert!(on_host.stderr.contains("host's own programs"), "{on_host}");

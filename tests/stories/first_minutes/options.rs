@@ -112,7 +112,7 @@ fn an_index_of_packages_needs_an_absolute_address() -> Result<()> {
     let cluster = TestCluster::up()?;
     let submit = |file: &str, text: &str| {
         cluster.home().write(&format!("project/{file}"), text)?;
-        sh(&cluster, &format!("tidegate submit --dry-run --environment {file} -- true"))
+        sh(&cluster, &format!("tidegate submit --hold --environment {file} -- true"))
     };
     let project = "project = { name = 'p', version = '1' }\ntool.uv.index = [{ url = '../idx' }]";
     let lock = "[[package]]\nname = 'lib'\nsource = { registry = '../idx' }";

@@ -25,7 +25,7 @@ mod taken_name;
 use after::AfterArg;
 pub(crate) use automl::AutoMlArgs;
 pub(super) use build::EnvironmentBuildArgs;
-pub(super) use buildable::require as require_environment;
+pub(super) use buildable::{WithoutPackages, fall_back_to_venv, require as require_environment};
 pub(super) use change::{parse_variable, set_all};
 use change::{with_changes, with_labels, with_variables};
 pub(super) use command_line::{command_line, is_shell_line, variable_as_text};
@@ -33,6 +33,7 @@ pub(super) use environment::parse_environment as named_environment;
 pub(super) use git_commit::describe_commit;
 pub(super) use invoke::BatchInvokeOptions;
 pub(super) use job_file::JobFile;
+pub(super) use run_warnings::about_environment as environment_warning;
 pub(crate) use sbatch::SbatchArgs;
 use source::{JobSource, SourceJob};
 pub(crate) use sweep::SweepArgs;
@@ -212,7 +213,7 @@ impl SubmitArgs {
         }
         outside_inputs::check(&client, &job)?;
         if self.environment.is_some() {
-            buildable::require(&client, &job, self.dry_run)?;
+            self.fit_environment(&client, &mut job, source)?;
         }
         run_warnings::warn_about_keys(&client, &job, without_effect);
         let args = source.map_or(&[][..], JobSource::args);
@@ -242,6 +243,23 @@ impl SubmitArgs {
             send(&client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
         response.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         self.finish(format, &client, &response, &job)
+    }
+
+    /// Adapts the environment of `--environment` to the nodes, or refuses it.
+    fn fit_environment(
+        &self,
+        client: &Client,
+        job: &mut CommandJob,
+        source: Option<JobSource<'_>>,
+    ) -> Result<(), CliError> {
+        if let Some(environment) = fall_back_to_venv(client, job) {
+            job.environment = environment;
+        }
+        let without_packages = match source {
+            Some(JobSource::Build) => WithoutPackages::Refuse,
+            _ => WithoutPackages::UseHostPython,
+        };
+        buildable::require(client, job, without_packages, self.dry_run)
     }
 
     fn request(

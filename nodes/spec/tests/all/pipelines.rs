@@ -167,7 +167,8 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
             "p.yml:6",
             "found the type uri_file; one is a file",
         ),
-        (train("data: d"), "p.yml:6", "write a file or directory as a map with `path`"),
+        // The Python package of 0.2.0 looks for these words.
+        (train("data: d"), "p.yml:6", "write a file or folder as a map with `path`"),
         (train(&format!("{data}, seed: 1.5")), "p.yml:6", "expected the type integer"),
         (train(&format!("{data}, rate: 2")), "p.yml:6", "expected at most 1"),
         (train("rate: 1"), "p.yml:6", "inputs.data: the component needs this input"),

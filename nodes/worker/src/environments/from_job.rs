@@ -137,13 +137,25 @@ impl NodeEnvironments {
             )));
         }
         let mut chosen = ChosenEnvironment::default();
+        let needs_venv = self.needs_venv(wanted);
         let uv = self.uv_program();
         let conda = self.conda_program();
-        if let (None, Some(_), Some(content)) = (&uv, &conda, project::as_conda_file(&recipe)) {
+        if (needs_venv || uv.is_none() && conda.is_some())
+            && let Some(content) = project::as_conda_file(&recipe)
+        {
             recipe.content = Described::Conda(content);
             chosen.note = Some(
                 "this node has no uv, so pip has installed only the `dependencies` of the project".to_owned(),
             );
+        }
+        if needs_venv {
+            match self.find_venv_python(&recipe, requester).await {
+                Ok(python) => recipe.venv_python = Some(python),
+                Err(why) => {
+                    let note = format!("this node has no uv, and {why}: the host's own programs are used");
+                    return Ok(ChosenEnvironment::host(Some(note)));
+                }
+            }
         }
         if matches!(&recipe.content, Described::Conda(content) if content.without_conda().is_none()) {
             recipe.cuda = self.detect_cuda().await.to_owned();
@@ -151,7 +163,7 @@ impl NodeEnvironments {
         recipe.image = image.map(|image| image.root.clone());
         let (place, key) = self.make(name, &recipe, image, requester, again).await?;
         let (prefix, by) = if place.join("pyvenv.cfg").exists() {
-            (env_vars::VIRTUAL_ENV, uv.as_deref())
+            (env_vars::VIRTUAL_ENV, if needs_venv { Some(Path::new("venv")) } else { uv.as_deref() })
         } else {
             (env_vars::CONDA_PREFIX, conda.as_deref())
         };

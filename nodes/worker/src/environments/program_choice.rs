@@ -5,7 +5,7 @@ use std::{path::PathBuf, process::Command, time::Duration};
 use tidegate_os::{
     command::{CommandResponseBody, run_with_timeout},
     env_vars,
-    search_path::{CONDA_PROGRAMS, find_program, find_uv},
+    search_path::{CONDA_PROGRAMS, find_program, find_tool, find_uv},
 };
 use tidegate_spec::EnvironmentRef;
 
@@ -19,7 +19,14 @@ pub(super) const UNKNOWN_CUDA: &str = "unknown";
 impl NodeEnvironments {
     pub(super) fn can_install_packages(&self, wanted: &EnvironmentRef) -> bool {
         let live = self.live();
-        live.conda || (live.packages && wanted.needs_only_uv() && find_uv(self.uv.as_deref()).is_some())
+        let has_installer = || wanted.allows_venv() || find_uv(self.uv.as_deref()).is_some();
+        live.conda || (live.packages && wanted.needs_only_uv() && has_installer())
+    }
+
+    /// Whether `venv` and pip build this environment, because the node has no better tool.
+    pub(super) fn needs_venv(&self, wanted: &EnvironmentRef) -> bool {
+        let has_conda = || find_tool(self.settings.conda_program.as_deref(), &CONDA_PROGRAMS).is_some();
+        wanted.allows_venv() && find_uv(self.uv.as_deref()).is_none() && !(self.live().conda && has_conda())
     }
 
     pub(super) fn uv_program(&self) -> Option<PathBuf> {

@@ -1,5 +1,5 @@
 //! The steps that install Python packages. A list for pip is installed by pip and a project by `uv`, since each reads its own files
-//! and chooses versions in its own way. `uv` makes all virtual environments.
+//! and chooses versions in its own way. `uv` makes their virtual environments.
 
 use std::path::{Path, PathBuf};
 
@@ -90,11 +90,16 @@ impl EnvironmentBuilder<'_> {
     }
 
     pub(super) async fn install_by_pip(&self) -> Result<(), BuildError> {
-        let mut pip = self.inside(self.python()).args(["-m", "pip", "install", "--no-input"]);
-        pip = pip.args(["--disable-pip-version-check", "--progress-bar=off", "-r", LIST]);
-        pip.variables.extend(self.indexes.for_pip.iter().cloned());
+        let pip = self.build_pip_step().args(["-r", LIST]);
         // The repositories of `-e` are part of the environment.
         self.run("pip install", pip.args(["--src"]).path(&self.place.join("src"))).await
+    }
+
+    /// `pip install` in the environment, with the machine's indexes.
+    pub(super) fn build_pip_step(&self) -> BuildStep {
+        let mut pip = self.inside(self.python()).args(["-m", "pip", "install", "--no-input"]);
+        pip.variables.extend(self.indexes.for_pip.iter().cloned());
+        pip.args(["--disable-pip-version-check", "--progress-bar=off"])
     }
 
     /// `uv`, with the machine's indexes unless a project has a default of its own.
@@ -143,12 +148,16 @@ impl EnvironmentBuilder<'_> {
         if !tools.is_empty() {
             self.install_by_uv(tools).await?;
         }
-        self.install_optional(&python.default_tools).await
+        self.install_optional(self.uv_install(&self.python())?, &python.default_tools).await
     }
 
     /// Adds pip to the environment if possible, so that `pip` in a run is not the machine's.
     async fn offer_pip(&self) -> Result<(), BuildError> {
-        if self.seed("pip").await? { Ok(()) } else { self.install_optional(&["pip"]).await }
+        if self.seed("pip").await? {
+            Ok(())
+        } else {
+            self.install_optional(self.uv_install(&self.python())?, &["pip"]).await
+        }
     }
 
     /// Installs the pip that comes with Python, and for `venv` all that `python -m venv` would. Returns whether there is one.
@@ -160,10 +169,12 @@ impl EnvironmentBuilder<'_> {
     }
 
     /// Installs tools that the user has not asked for. A failure is logged, and the build continues.
-    async fn install_optional(&self, tools: &[&str]) -> Result<(), BuildError> {
-        if !tools.is_empty()
-            && self.capture_output(self.uv_install(&self.python())?.args(tools)).await?.is_none()
-        {
+    pub(super) async fn install_optional(
+        &self,
+        installer: BuildStep,
+        tools: &[&str],
+    ) -> Result<(), BuildError> {
+        if !tools.is_empty() && self.capture_output(installer.args(tools)).await?.is_none() {
             let tools = tools.join(" and ");
             self.programs
                 .log

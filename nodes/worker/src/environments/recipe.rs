@@ -20,6 +20,9 @@ pub(super) struct Recipe {
     pub(super) cuda: String,
     /// The unpacked image in which it is made, whose path has the image's id.
     pub(super) image: Option<PathBuf>,
+    /// The Python whose `venv` builds it in place of uv.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) venv_python: Option<PathBuf>,
 }
 
 /// What an environment contains beside an image.
@@ -40,7 +43,7 @@ pub(super) enum Described {
 
 impl Recipe {
     pub(super) fn of(content: Described) -> Self {
-        Self { content, files: BTreeMap::new(), cuda: String::new(), image: None }
+        Self { content, files: BTreeMap::new(), cuda: String::new(), image: None, venv_python: None }
     }
 
     /// The name of the environment's folder.

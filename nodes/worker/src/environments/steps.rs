@@ -1,4 +1,4 @@
-//! Makes an environment in steps, each of which is a program. The steps are in `python_steps` and `conda_steps`.
+//! Makes an environment in steps, each of which is a program. The steps are in `python_steps`, `venv_steps` and `conda_steps`.
 
 use std::{
     fs, io,
@@ -98,7 +98,10 @@ impl EnvironmentBuilder<'_> {
             Described::Packages { python, requirements } => {
                 self.build_mapped(python.as_deref(), requirements).await
             }
-            Described::Conda(content) => self.build_conda_file(content).await,
+            Described::Conda(content) => match &self.recipe.venv_python {
+                Some(python) => self.build_with_venv(python, content).await,
+                None => self.build_conda_file(content).await,
+            },
             Described::Project { pyproject, lock } => self.build_project(pyproject, !lock.is_empty()).await,
         };
         // If this fails, the next build deletes them.

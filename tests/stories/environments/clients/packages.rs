@@ -89,7 +89,8 @@ fn machines_share_the_packages_of_an_environment_that_is_built_ahead() -> Result
 fn a_build_fails_while_nodes_make_no_environments() -> Result<()> {
     let cluster = TestCluster::up()?;
     let file = cluster.home().write("requirements.txt", "rich\n")?.display().to_string();
+    cluster.tidegate(["config", "set", "preparation.conda", "false"])?.succeeded()?;
     let built = cluster.tidegate(["environment", "build", &file])?.ended_with(3)?;
-    ensure!(built.stderr.contains("pip install uv"), "{built}");
+    ensure!(built.stderr.contains("preparation.conda true"), "{built}");
     Ok(())
 }

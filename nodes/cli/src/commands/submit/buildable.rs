@@ -14,17 +14,51 @@ const INSTALL_UV: &str = "the server's machine needs `uv` in its PATH, as from `
 const INSTALL_CONDA: &str = "the server's machine needs `micromamba`, `mamba` or `conda` in its PATH";
 const INSTALL_CONTAINERS: &str = "the server's machine needs `podman` or `docker` in its PATH";
 
+/// What happens to a job whose Python packages no node installs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::commands) enum WithoutPackages {
+    UseHostPython,
+    Refuse,
+}
+
+/// What the job's nodes build, and the definition of its environment. `None` if they need not build it, or that is unknown.
+fn find_build(client: &Client, job: &CommandJob) -> Option<(PreparationView, EnvironmentRef)> {
+    let status = status_for(client, job)?;
+    let environment = environment::resolve_definition(client, &job.environment);
+    let known = status.environments.unwrap_or_default();
+    let is_mapped = environment.lookup_keys().iter().any(|key| known.contains(key));
+    Some((status.preparation.filter(|_| !is_mapped)?, environment))
+}
+
+/// The job's environment with permission to use `venv` and pip, if its nodes lack nothing but uv. Tells the user so.
+pub(in crate::commands) fn fall_back_to_venv(client: &Client, job: &CommandJob) -> Option<EnvironmentRef> {
+    let (made, environment) = find_build(client, job)?;
+    remedy(&made, &environment)?;
+    let allowed = environment.with_venv_allowed().filter(|allowed| remedy(&made, allowed).is_none())?;
+    // The server hides the passwords of a registered environment, so a copy could not reach its index.
+    if environment != job.environment && serde_json::json!(allowed).to_string().contains("****") {
+        return None;
+    }
+    note(
+        "the server's machine has no uv, so `venv` and pip install the packages; if its Python cannot do that, the run \
+         starts without them",
+    );
+    Some(allowed)
+}
+
 /// Refuses a job whose environment was asked for on the command line, and cannot be built. A dry run only says so.
 pub(in crate::commands) fn require(
     client: &Client,
     job: &CommandJob,
+    without_packages: WithoutPackages,
     is_dry_run: bool,
 ) -> Result<(), CliError> {
-    let Some(status) = status_for(client, job) else { return Ok(()) };
-    let environment = environment::resolve_definition(client, &job.environment);
-    let known = status.environments.unwrap_or_default();
-    let is_mapped = environment.lookup_keys().iter().any(|key| known.contains(key));
-    let Some(made) = status.preparation.filter(|_| !is_mapped) else { return Ok(()) };
+    let Some((made, environment)) = find_build(client, job) else { return Ok(()) };
+    // While neither setting is on, nodes start such a run as they do that of a job file.
+    let starts_on_host = environment.needs_only_uv() && !made.conda && !made.containers;
+    if starts_on_host && without_packages == WithoutPackages::UseHostPython {
+        return Ok(());
+    }
     let allow = |key: &str| match client.pool(job.pool().unwrap_or(DEFAULT_POOL)) {
         // A pool's own setting comes before the cluster's.
         Ok(pool) if pool.tidegate[key] == false => {
@@ -110,6 +144,9 @@ fn remedy_with(
     environment: &EnvironmentRef,
     allow: &dyn Fn(&str) -> String,
 ) -> Option<String> {
+    if environment.allows_venv() && (made.conda || made.local.as_ref().is_some_and(|local| local.packages)) {
+        return None;
+    }
     // The tools of other machines are unknown.
     let is_missing = |tool| made.local.as_ref().is_some_and(|local| !local.tools.contains(&tool));
     let has_image = matches!(environment, EnvironmentRef::Inline(inline) if inline.image.is_some() || inline.build.is_some());

@@ -1,5 +1,6 @@
 //! `tidegate submit` of a pipeline or a sweep.
 
+use super::buildable::{WithoutPackages, fall_back_to_venv, require};
 use super::change::{set_all, with_labels, with_variables};
 use super::git_commit::record_commit;
 use super::{SubmitArgs, dry_run, run_warnings, send};
@@ -36,13 +37,11 @@ impl SubmitArgs {
         let gather_files = if self.like.is_some() { gather_pipeline } else { gather };
         let upload = gather_files(&mut document, folder)?;
         let client = global.client_for_child_of(document.json["parent_job_name"].as_str())?;
-        let CompiledPipeline { mut head, plan, warnings, .. } = compile(&document, &client)?;
-        // Without a file, the options have made the sweep. AutoML brings packages of its own.
-        if is_sweep && (self.environment.is_some() || self.file.is_none() && self.like.is_none()) {
-            for trial in &plan.steps {
-                super::buildable::require(&client, &trial.job, self.dry_run)?;
-            }
+        let mut compiled = compile(&document, &client)?;
+        if is_sweep {
+            self.fit_trial_environment(&client, &mut document, &mut compiled)?;
         }
+        let CompiledPipeline { mut head, plan, warnings, .. } = compiled;
         let is_changed =
             |key: &str| changed.iter().any(|path| format!("{path}.").starts_with(&format!("{key}.")));
         let mut idle = warnings.iter().filter(|warning| warning.has_no_effect());
@@ -87,6 +86,31 @@ impl SubmitArgs {
         }
         warn_about_steps(&client, &plan);
         self.finish(format, &client, &response, &head)
+    }
+
+    /// Adapts the environment that the command line gives a sweep to the nodes, or refuses it.
+    fn fit_trial_environment(
+        &self,
+        client: &Client,
+        document: &mut PipelineDocument,
+        compiled: &mut CompiledPipeline,
+    ) -> Result<(), CliError> {
+        let without_packages = match self.environment {
+            Some(_) => WithoutPackages::UseHostPython,
+            // Without a file, the options have made the sweep. AutoML brings packages of its own.
+            None if self.file.is_none() && self.like.is_none() => WithoutPackages::Refuse,
+            None => return Ok(()),
+        };
+        if self.environment.is_some()
+            && let Some(trial) = compiled.plan.steps.first()
+            && let Some(environment) = fall_back_to_venv(client, &trial.job)
+        {
+            set(&mut document.json, "environment", json!(environment))
+                .map_err(|what| CliError::Usage(format!("--environment: {what}")))?;
+            *compiled = compile(document, client)?;
+        }
+        let mut trials = compiled.plan.steps.iter();
+        trials.try_for_each(|trial| require(client, &trial.job, without_packages, self.dry_run))
     }
 
     /// Applies the options, and refuses those that are for one command. Returns the keys of the document that `--set` has changed.

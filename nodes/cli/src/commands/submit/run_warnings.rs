@@ -64,7 +64,7 @@ pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
 }
 
 /// The warning for an environment that the server neither knows nor makes.
-pub(super) fn about_environment(client: &Client, job: &CommandJob) -> Option<String> {
+pub(in crate::commands) fn about_environment(client: &Client, job: &CommandJob) -> Option<String> {
     if job.environment.is_host() {
         return None;
     }

@@ -73,6 +73,8 @@ pub(crate) async fn create(
     let here = format!("http://{host}");
     let (own, known) = app.read(move |core| servers(core, here)).await?;
     let servers = if wanted.servers.is_empty() { known } else { validate_servers(wanted.servers)? };
+    // This can be slow or fail, so it comes first: nobody would learn the secret of a token that was stored before it.
+    let sha256 = program::digest(&app).await?.hex();
     let make = async |secret: String| {
         let secret = *Digest::of(secret.as_bytes()).as_bytes();
         let authority = app.controller.authority_fingerprint();
@@ -87,8 +89,7 @@ pub(crate) async fn create(
     let (text, id, token) =
         new_secret::store(&app, &caller, key, &format!("join {}", wanted.ttl_s), make).await?;
     let base = if servers.contains(&own) { &own } else { &servers[0] };
-    let program =
-        ProgramView { url: format!("{base}/api/v1/program"), sha256: program::digest(&app).await?.hex() };
+    let program = ProgramView { url: format!("{base}/api/v1/program"), sha256 };
     let created = CreatedToken { token: text, view: view(&id, &token), servers, program };
     Ok(HttpResponse::Created().insert_header((header::CACHE_CONTROL, "no-store")).json(created))
 }

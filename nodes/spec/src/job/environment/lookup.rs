@@ -3,6 +3,9 @@
 use super::{CondaFile, EnvironmentRef, InlineEnvironment};
 use crate::diagnostics::suggestion::nearest;
 
+/// This is a tag rather than a key, because nodes of earlier releases refuse keys that they do not know.
+const VENV_TAG: &str = "tidegate_allow_venv";
+
 impl EnvironmentRef {
     /// The version that was added last.
     pub const LATEST: &str = "latest";
@@ -24,6 +27,23 @@ impl EnvironmentRef {
         let has_packages =
             environment.project.is_some() || matches!(environment.conda_file, Some(CondaFile::Inline(_)));
         has_packages && environment.image.is_none() && environment.build.is_none() && !self.needs_conda()
+    }
+
+    /// Whether a node without uv may build it with `venv` and pip.
+    pub fn allows_venv(&self) -> bool {
+        matches!(self, EnvironmentRef::Inline(environment) if environment.tags.contains_key(VENV_TAG))
+            && self.needs_only_uv()
+    }
+
+    /// A copy that [allows `venv`](Self::allows_venv); `None` if pip cannot install it.
+    pub fn with_venv_allowed(&self) -> Option<EnvironmentRef> {
+        let EnvironmentRef::Inline(environment) = self else { return None };
+        let is_locked = environment.project.as_ref().is_some_and(|project| !project.lock.is_empty());
+        (self.needs_only_uv() && !is_locked).then(|| {
+            let mut environment = environment.clone();
+            environment.tags.insert(VENV_TAG.to_owned(), Some("yes".to_owned()));
+            EnvironmentRef::Inline(environment)
+        })
     }
 
     /// The name among `known` that is most similar, if one is similar enough to be meant.

@@ -6,7 +6,7 @@ mod model;
 
 use super::changes::{fetch_definition, print_changes};
 use super::deployment::{gather, give_all_traffic, wait};
-use crate::commands::submit::require_environment;
+use crate::commands::submit::{WithoutPackages, environment_warning, fall_back_to_venv, require_environment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
@@ -106,6 +106,20 @@ fn if_found<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError>
 }
 
 impl DeployArgs {
+    /// Reads the deployment, and adapts the environment of `--environment` to the nodes or refuses it.
+    fn read_spec(&self, mut keys: Value, here: &Path, client: &Client) -> Result<DeploymentSpec, CliError> {
+        let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
+        if self.environment.is_some() {
+            if let Some(environment) = fall_back_to_venv(client, &spec.job) {
+                keys["environment"] = json!(environment);
+                spec = DeploymentSpec::from_json(&keys, Some(here))?;
+            }
+            require_environment(client, &spec.job, WithoutPackages::UseHostPython, false)?;
+            environment_warning(client, &spec.job).into_iter().for_each(note);
+        }
+        Ok(spec)
+    }
+
     pub(crate) fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let model = TypedModel::read(&self.take_model()?)?;
         let name = self.name.clone().unwrap_or_else(|| model.endpoint_name());
@@ -122,10 +136,7 @@ impl DeployArgs {
         };
         let keys = self.build_keys(before.as_ref(), model, command)?;
         let here = Path::new("");
-        let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
-        if self.environment.is_some() {
-            require_environment(client, &spec.job, false)?;
-        }
+        let mut spec = self.read_spec(keys, here, client)?;
         spec.endpoint = Some(name.clone());
         spec.name = Some(self.deployment.clone());
         let origins = self.parse_origins()?;

@@ -1,0 +1,40 @@
+//! Accepts pool files that describe `default` as imitated VMs, which it was in 0.2.0, on a server where it is the machine.
+
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::PoolSettings;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+
+/// The VM sizes of a pool `default` whose nodes are imitated, from small to large.
+pub const DEFAULT_POOL_SIZES: [&str; 8] = [
+    "Standard_D2s_v5",
+    "Standard_D4s_v5",
+    "Standard_D8s_v5",
+    "Standard_D16s_v5",
+    "Standard_D32s_v5",
+    "Standard_D48s_v5",
+    "Standard_D64s_v5",
+    "Standard_D96s_v5",
+];
+
+/// The number of runs without resources that share the machine's node.
+const RUNS_PER_MACHINE: u32 = 4;
+
+/// Translates such a file. An imitated VM held one run, so four of them become one node: more nodes would offer the same cores
+/// and GPUs again.
+pub(super) fn translate_to_machine(state: &State, mut settings: PoolSettings) -> PoolSettings {
+    let known =
+        state.workspace(&settings.workspace).and_then(|workspace| state.find_pool(workspace, &settings.name));
+    if let Some((_, pool)) = known
+        && pool.has_alias(THIS_MACHINE)
+        && !pool.has_alias(&settings.name)
+        && DEFAULT_POOL_SIZES.contains(&settings.size.name.as_str())
+    {
+        settings.size = pool.settings.size.clone();
+        // An invalid range stays as it is, so that it is refused.
+        if settings.min_instances <= settings.max_instances {
+            settings.min_instances = settings.min_instances.div_ceil(RUNS_PER_MACHINE);
+            settings.max_instances = settings.max_instances.div_ceil(RUNS_PER_MACHINE);
+        }
+    }
+    settings
+}
