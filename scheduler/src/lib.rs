@@ -60,6 +60,29 @@
 //! | [`plan`], [`packing`], [`index`], [`demand`], [`duration`], [`record`], [`rental`], [`tree`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`sorting`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
 //!
 //! Every later version reads the log and the snapshots of earlier ones; [`stored`] says how their types may change.
+//!
+//! ## Structs that you construct
+//!
+//! The stable structs and enum variants that a driver passes to the core keep exactly their fields, and never become
+//! `#[non_exhaustive]`. They are [`Member`], [`Limits`], [`time::Moment`], [`consensus::Restored`] and [`Input`], with
+//! the types in their fields, such as [`job::Submit`], [`command::PoolSettings`], [`allowance::Allowance`] and
+//! [`message::Report`].
+//!
+//! New settings therefore go into types that are `#[non_exhaustive]` from the start. Create one with `default()`, which
+//! keeps the earlier behaviour, and assign the fields that you need.
+//!
+//! | settings of | type | command |
+//! |---|---|---|
+//! | a job | [`job::JobSettings`] | [`command::ClientCommand::SubmitJob`] |
+//! | a pool | `policy::PoolOptions` | `ClientCommand::SetPoolOptions` |
+//! | quota, or anything else | a new type, added with the first such setting | a new command of its own |
+//!
+//! ## Structs that you only read
+//!
+//! Structs that only come out of the core may gain fields in any version, so do not construct them, and end their patterns
+//! with `..`. They include [`message::Assignment`], [`event::Event`], [`consensus::Persist`], [`access::User`], the results
+//! of [`forecast`], and what [`State`] returns, such as runs, attempts, pools, nodes and workspaces. A struct that also goes
+//! into the core keeps its fields.
 
 pub mod access;
 pub mod action;
