@@ -202,8 +202,18 @@ pub const STALLS: u32 = 4;
 /// From this version on a node is quarantined if unrelated runs fail or stall there far more often than elsewhere.
 pub const FAILURE_RATES: u32 = 4;
 
+/// From this version on pools have options beside their settings.
+pub const POOL_OPTIONS: u32 = 5;
+
+/// From this version on a run that moves remembers its own pool and stays charged to that pool's team, and a run that
+/// requires a GPU model can use pools of VMs.
+pub const HOME_POOLS: u32 = 5;
+
+/// From this version on, what a preemption frees is reserved for the run that it was freed for.
+pub const CLAIMS: u32 = 5;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
-pub const NEWEST: u32 = 4;
+pub const NEWEST: u32 = 5;
 
 /// The cluster needs a later release than this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ use tidegate_tests::{
 };
 
 /// The machine version of the last commit in `RELEASES`.
-const RELEASED_VERSION: u64 = 3;
+const RELEASED_VERSION: u64 = 4;
 /// The clients' timeout, after which they ask another controller.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Submissions that take longer than this are counted.
