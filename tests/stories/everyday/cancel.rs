@@ -29,7 +29,8 @@ pub(super) fn names_and_filters_select_runs(cluster: &TestCluster) -> Result<()>
     let refused = cluster.tidegate(["run", "cancel", "--experiment", "mnist"])?.ended_with(2)?;
     assert!(refused.stderr.contains("100 runs") && refused.stderr.contains("--yes"), "{refused}");
     assert_eq!(list_runs(cluster, &["--experiment", "mnist", "--state", "Queued"])?.len(), 100);
-    cancel(cluster, &["--experiment", "mnist", "--yes"], |name| name.starts_with("mnist-"))?;
+    let many = cancel(cluster, &["--experiment", "mnist", "--yes"], |name| name.starts_with("mnist-"))?;
+    assert_eq!(many.stderr.trim(), "100 runs are being cancelled", "{many}");
     cancel(cluster, &["--state", "Queued", "--tag", "owner=lin", "-y"], |name| name.contains("-by-lin-"))?;
     a_filter_prompts_at_a_terminal(cluster)?;
 
@@ -64,11 +65,12 @@ pub(super) fn all_open_runs_are_cancelled(cluster: &TestCluster) -> Result<()> {
     submit(cluster, "endless", &gate.command(), &["--count", "3"])?;
     cluster.wait_for_state("endless", "Running")?;
     submit(cluster, "behind", "true", &[])?;
-    cancel(cluster, &["--all", "--yes"], |_| true)
+    cancel(cluster, &["--all", "--yes"], |_| true)?;
+    Ok(())
 }
 
 /// Cancels runs, and waits until all open runs with these names are cancelled. All others must stay as they are.
-fn cancel(cluster: &TestCluster, options: &[&str], is_named: impl Fn(&str) -> bool) -> Result<()> {
+fn cancel(cluster: &TestCluster, options: &[&str], is_named: impl Fn(&str) -> bool) -> Result<CommandResult> {
     let is_over = |state: &str| ["Completed", "Failed", "Canceled"].contains(&state);
     let before = list_runs(cluster, &[])?.into_iter();
     let expected: RunStates =
@@ -81,13 +83,12 @@ fn cancel(cluster: &TestCluster, options: &[&str], is_named: impl Fn(&str) -> bo
                 }
             })
             .collect();
-    cluster.tidegate([&["run", "cancel"][..], options].concat())?.succeeded()?;
+    let output = cluster.tidegate([&["run", "cancel"][..], options].concat())?.succeeded()?;
     let wrong = || {
         let mut now = list_runs(cluster, &[])?;
         now.retain(|name, state| expected.get(name) != Some(&*state));
         Ok(now)
     };
-    wait::until_value("only the named runs to be cancelled", wrong, RunStates::is_empty)
-        .map(drop)
-        .with_context(|| format!("run cancel {}", options.join(" ")))
+    wait::until_value("only the named runs to be cancelled", wrong, RunStates::is_empty)?;
+    Ok(output).map(drop).with_context(|| format!("run cancel {}", options.join(" ")))
 }

@@ -16,7 +16,7 @@ use tidegate_client::{Client, RunSelection};
 
 /// The options that select runs in place of their names.
 const FILTERS: [&str; 7] = ["state", "pool", "experiment", "tag", "mine", "user", "all"];
-/// How many names a question lists.
+/// How many runs are named in a question or in the output. More are only counted.
 const NAMED: usize = 10;
 /// Runs per request.
 const PAGE: usize = 1000;
@@ -67,6 +67,35 @@ struct Canceled {
     runs: Vec<String>,
 }
 
+/// What happened to many runs, for people.
+#[derive(Debug, Default)]
+struct CancelCounts {
+    accepted: usize,
+    repeated: usize,
+    ended: usize,
+    refused: usize,
+}
+
+impl CancelCounts {
+    fn summarize(&self, element: Option<u32>) -> String {
+        let runs = count(self.accepted, "run");
+        let mut line = match element {
+            Some(element) => format!("element {element} of {runs} is being cancelled"),
+            None if self.accepted == 1 => format!("{runs} is being cancelled"),
+            None => format!("{runs} are being cancelled"),
+        };
+        let others = [
+            (self.repeated, "had been cancelled before"),
+            (self.ended, "had ended meanwhile"),
+            (self.refused, "could not be cancelled"),
+        ];
+        for (number, outcome) in others.into_iter().filter(|(number, _)| *number > 0) {
+            line.push_str(&format!("; {number} {outcome}"));
+        }
+        line
+    }
+}
+
 impl RunCancelArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let is_filtered = self.names.is_empty();
@@ -79,22 +108,48 @@ impl RunCancelArgs {
             return Ok(());
         }
         let mut canceled = Canceled::default();
-        let result = for_each(client, &names, |name| match self.cancel(client, name) {
-            // The run ended after it was selected.
-            Err(CliError::Refused(problem)) if is_filtered && problem.word() == "already-ended" => Ok(()),
-            Err(error) => Err(error),
-            Ok(touched) => {
-                canceled.elements += touched.elements;
-                canceled.runs.push(name.to_owned());
-                Ok(())
+        let mut counts = CancelCounts::default();
+        let is_summarized = names.len() > NAMED;
+        let result = for_each(client, &names, |name| {
+            match self.cancel(client, name) {
+                // The run ended after it was selected.
+                Err(CliError::Refused(problem)) if is_filtered && problem.word() == "already-ended" => {
+                    counts.ended += 1;
+                }
+                Err(error @ CliError::Refused(_)) => {
+                    counts.refused += 1;
+                    // A filter can match thousands of runs of other users, which are all refused alike.
+                    if !is_filtered || counts.refused <= NAMED {
+                        return Err(error);
+                    }
+                }
+                Err(error) => return Err(error),
+                Ok(touched) => {
+                    if !is_summarized {
+                        self.report(client, name, &touched);
+                    }
+                    match touched.elements {
+                        0 => counts.repeated += 1,
+                        _ => counts.accepted += 1,
+                    }
+                    canceled.elements += touched.elements;
+                    canceled.runs.push(name.to_owned());
+                }
             }
+            Ok(())
         });
+        if is_summarized {
+            note(counts.summarize(self.element));
+        }
         format.print(&canceled, |_| String::new())?;
         result
     }
 
     fn cancel(&self, client: &Client, name: &str) -> Result<Touched, CliError> {
-        let touched = client.cancel_run(name, resolve_element(client, name, self.element)?)?;
+        Ok(client.cancel_run(name, resolve_element(client, name, self.element)?)?)
+    }
+
+    fn report(&self, client: &Client, name: &str, touched: &Touched) {
         match touched.elements {
             0 => note(format_args!("run {name} is already being cancelled")),
             1 if let Some(element) = self.element => {
@@ -106,7 +161,6 @@ impl RunCancelArgs {
             }
             many => note(format_args!("{many} elements of run {name} are being cancelled")),
         }
-        Ok(touched)
     }
 
     /// The names of all runs that match the filter and have not ended.
@@ -151,6 +205,17 @@ fn question(names: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_summary_counts_every_outcome() {
+        let counts = CancelCounts { accepted: 4800, repeated: 3, ended: 190, refused: 7 };
+        assert_eq!(
+            counts.summarize(None),
+            "4800 runs are being cancelled; 3 had been cancelled before; 190 had ended meanwhile; 7 could not be cancelled"
+        );
+        let counts = CancelCounts { accepted: 12, ..CancelCounts::default() };
+        assert_eq!(counts.summarize(Some(2)), "element 2 of 12 runs is being cancelled");
+    }
 
     #[test]
     fn the_question_names_some_runs_and_counts_the_others() {
