@@ -5,6 +5,7 @@
 //! simulates a fork in virtual time.
 
 mod advice;
+mod audience;
 mod blocker;
 mod boot_times;
 mod change;
@@ -18,6 +19,7 @@ mod fork;
 mod queue_position;
 mod quota_increase;
 mod run_time_distribution;
+mod shortage;
 mod simulation;
 mod start_range;
 mod steps;
@@ -28,7 +30,8 @@ mod workspace_view;
 
 pub use crate::action::{SUBMIT, in_workspace, quoted};
 pub use advice::{Advice, Position, explain};
-pub use blocker::{Blocker, TeamShare};
+pub use audience::Audience;
+pub use blocker::{Blocker, MissingResource, ResourceKind, TeamShare};
 pub use boot_times::BootTimes;
 pub use change::{Change, Raise, Resubmission, quota_command};
 pub use dry_run::{DryRun, Price, dry_run, dry_run_job};

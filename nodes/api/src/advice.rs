@@ -116,7 +116,8 @@ pub struct EstimateView {
 pub struct SuggestionView {
     /// The changes as a sentence.
     pub text: String,
-    /// Commands that make the changes. Empty if the run only has to wait.
+    /// Commands that make the changes. Empty if the run only has to wait, or if you may not run them; `text` then
+    /// says who may.
     pub commands: Vec<String>,
     /// Milliseconds until the run starts after the changes.
     pub starts_in_ms: u64,

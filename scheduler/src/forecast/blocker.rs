@@ -16,6 +16,27 @@ pub struct TeamShare {
     pub percent: u32,
 }
 
+/// A resource of a node, named after the unit of its amounts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ResourceKind {
+    /// Thousandths of a GPU.
+    GpuMilli,
+    Vcpu,
+    MemoryMib,
+}
+
+/// A resource of which a node has too little for one element.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MissingResource {
+    pub resource: ResourceKind,
+    pub needed: u64,
+    /// Only what the element could use: unused GPUs if it needs whole ones, and the largest part of one otherwise.
+    pub free: u64,
+}
+
 /// One reason why elements of a run wait.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "reason", rename_all = "snake_case")]
@@ -77,7 +98,7 @@ pub enum Blocker {
         pool: String,
         need: String,
         ready: u64,
-        /// The most that a single node has free.
+        /// The most that a single node has free, measured by what the run needs.
         best_free: Option<String>,
         /// Some of the runs on these nodes, those with the most elements first.
         runs: Vec<String>,
@@ -101,6 +122,18 @@ pub enum Blocker {
         idle: u64,
         /// Hourly price of the idle nodes in millionths of a US dollar; 0 if it is unknown.
         hour_micros: u64,
+    },
+    /// The resources that are missing on the node that comes closest. It follows `Capacity` or `Gang`.
+    #[non_exhaustive]
+    Shortage {
+        pool: String,
+        node: String,
+        /// The name of the machine, if the node is one that joined.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        machine: Option<String>,
+        /// For a gang, the free amounts are what the instances that fit would leave.
+        gang: bool,
+        missing: Vec<MissingResource>,
     },
     /// The instances must be in one domain, and none has enough free capacity for all.
     Domain {
@@ -139,7 +172,7 @@ pub enum Blocker {
         /// How many more nodes the run needs.
         lacks: u64,
     },
-    /// The nodes of the pool are machines that joined, and all are in use.
+    /// The nodes of the pool are machines that joined, and the usable ones are too few even when they are empty.
     Machines {
         pool: String,
         nodes: u32,

@@ -3,7 +3,8 @@
 use super::blocker::{Blocker, TeamShare};
 use super::change::quota_command;
 use super::fork::IndexedFork;
-use super::wording::amount;
+use super::shortage::{ClosestNode, count_missing_machines};
+use super::wording::{amount, format_free};
 use super::workspace_view::pool_name;
 use crate::command::{After, DependsOn, PoolSettings, QuotaKey};
 use crate::ids::{NodeId, PoolId, RunId};
@@ -88,6 +89,12 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     }
     // A run that may not start yet gets its nodes later, unless the pool cannot grow.
     if !may_not_start || !of_growth.is_empty() {
+        // Machines that are only busy become free again, so they are not missing.
+        of_growth.retain_mut(|reason| {
+            let Blocker::Machines { lacks, .. } = reason else { return true };
+            *lacks = count_missing_machines(&state, run, found, pool);
+            *lacks > 0
+        });
         reasons.append(&mut of_nodes);
         reasons.append(&mut of_growth);
     }
@@ -231,9 +238,11 @@ fn explain_missing_nodes(
     let members = demand.members;
     let ready = usable().count() as u64;
     if there < members.into() {
-        let need = match &demand.need {
-            Need::WholeNode => demand.need.to_string(),
-            Need::Part(part) => amount(part),
+        let (need, closest) = match &demand.need {
+            Need::WholeNode => (demand.need.to_string(), None),
+            Need::Part(part) => {
+                (amount(part), ClosestNode::find(state, usable().map(|(_, node)| node), part))
+            }
         };
         reasons.push(if members > 1 {
             let is_idle = |(node, _): &&(NodeId, u32)| state.node(*node).is_some_and(|node| node.is_idle());
@@ -241,13 +250,15 @@ fn explain_missing_nodes(
             let hour_micros = pool.settings.size.hourly_price_micros.saturating_mul(idle);
             Blocker::Gang { pool: name.clone(), members, need, room: there, idle, hour_micros }
         } else {
-            let best = usable().map(|(free, _)| free).max_by_key(|free| (free.vcpu, free.memory_mib));
+            let emptiest = || usable().map(|(free, _)| free).max_by_key(|free| (free.vcpu, free.memory_mib));
+            let best = closest.as_ref().map(|node| node.free).or_else(emptiest);
             let (runs, others) = runs_on_nodes(state, usable().map(|(_, node)| node));
-            let best_free = best.as_ref().map(|free| free_for(free, &demand.need));
+            let best_free = best.map(|free| format_free(&free, &demand.need.on(&free)));
             let labels = required_labels(state, id);
             let large_only = pool.sizes.as_ref().is_some_and(|sizes| !sizes.keys().all(holds));
             Blocker::Capacity { pool: name.clone(), need, ready, best_free, runs, others, labels, large_only }
         });
+        reasons.extend(closest.and_then(|node| node.into_blocker(state, name, members > 1)));
     } else if demand.topology == Topology::Required && members > 1 {
         reasons.extend(domain(state, name, members, &hosts));
     }
@@ -331,20 +342,6 @@ fn find_missing_labels(state: &State, id: RunId, run: &Run, pool: &Pool) -> Opti
     let mut nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
     let missing = Blocker::Labels { pool: pool.settings.name.clone(), labels };
     (!nodes.any(|(node, _)| state.fulfils(node, id))).then_some(missing)
-}
-
-/// Describes a node's free resources, including an exhausted one that the run needs.
-fn free_for(free: &Resources, need: &Need) -> String {
-    let text = amount(free);
-    match need {
-        Need::Part(part) if part.vcpu > 0 && free.vcpu == 0 && free.memory_mib > 0 => {
-            format!("0 vCPU, {text}")
-        }
-        Need::Part(part) if part.gpu_milli > 0 && free.gpu_milli == 0 && free.vcpu > 0 => {
-            format!("{text}, 0 GPU")
-        }
-        Need::WholeNode | Need::Part(_) => text,
-    }
 }
 
 /// The domain with the most free capacity, if not even that one is enough for all.

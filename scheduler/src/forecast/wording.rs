@@ -1,6 +1,7 @@
 //! Writes the reasons why a run waits as sentences.
 
 use super::blocker::{Blocker, TeamShare};
+use super::shortage::format_shortage;
 use super::workspace_view::{OTHER_POOL, OTHER_RUN};
 use crate::action::{Hint, UserAction};
 use crate::command::{After, DependsOn};
@@ -42,19 +43,27 @@ pub fn money(micros: u64) -> String {
 
 /// Resources in words, without those that are not asked for.
 pub(super) fn amount(amount: &Resources) -> String {
+    format_free(amount, amount)
+}
+
+/// Describes free resources, including the exhausted ones that `need` asks for.
+pub(super) fn format_free(amount: &Resources, need: &Resources) -> String {
+    if *amount == Resources::default() {
+        return "nothing".to_owned();
+    }
     let Resources { vcpu, memory_mib, gpu_milli } = *amount;
     let gpus = match (gpu_milli / 1000, gpu_milli % 1000) {
         (whole, 0) => format!("{whole} GPU"),
         (whole, milli) => format!("{whole}.{milli:03} GPU"),
     };
     let parts = [
-        (vcpu > 0, format!("{vcpu} vCPU")),
-        (memory_mib > 0, format!("{memory_mib} MiB")),
-        (gpu_milli > 0, gpus),
+        (vcpu > 0 || need.vcpu > 0, format!("{vcpu} vCPU")),
+        (memory_mib > 0 || need.memory_mib > 0, format!("{memory_mib} MiB")),
+        (gpu_milli > 0 || need.gpu_milli > 0, gpus),
     ];
     let parts: Vec<String> =
         parts.into_iter().filter(|(requested, _)| *requested).map(|(_, part)| part).collect();
-    if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
+    parts.join(", ")
 }
 
 /// For example `1 node`, `2 nodes`.
@@ -64,6 +73,17 @@ pub(super) fn count(number: u64, of: &str) -> String {
 
 impl fmt::Display for Blocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_reason(f)?;
+        self.hint().map_or(Ok(()), |hint| write!(f, "; {}", hint.text))
+    }
+}
+
+impl Blocker {
+    pub(super) fn format_without_hint(&self) -> String {
+        fmt::from_fn(|f| self.write_reason(f)).to_string()
+    }
+
+    fn write_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Blocker::Dependency { .. }
             | Blocker::Concurrency { .. }
@@ -104,17 +124,17 @@ impl fmt::Display for Blocker {
                     largest.join(", ")
                 )
             }
+            Blocker::Shortage { node, machine, gang, missing, .. } => {
+                f.write_str(&format_shortage(node, machine.as_deref(), *gang, missing))
+            }
             Blocker::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
             Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
             Blocker::Spending { limit_of, kind, limit, used } => {
                 write_spending(f, limit_of, *kind, *limit, *used)
             }
-        }?;
-        self.hint().map_or(Ok(()), |hint| write!(f, "; {}", hint.text))
+        }
     }
-}
 
-impl Blocker {
     /// What the user can do about it. The reason's text ends with it.
     pub fn hint(&self) -> Option<Hint> {
         let resumes = |action| Hint::around("", action, " lets runs start there again");

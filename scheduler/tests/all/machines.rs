@@ -195,7 +195,6 @@ fn a_run_goes_to_a_machine_with_the_labels_that_it_requires() {
     };
     insta::assert_snapshot!(reasons(&cluster, "second"), @r#"
     it needs a whole node; the only ready node of pool lab with gpu: A100 has nothing free (first is there)
-    pool lab has 3 nodes, and 1 more is needed; `tidegate token create --for worker --pool lab` lets machines join
     "#);
     insta::assert_snapshot!(reasons(&cluster, "third"), @r#"
     one is ahead of it in the queue of pool lab
@@ -345,7 +344,7 @@ fn no_other_submission_is_advised_that_would_lack_the_required_labels_too() {
 }
 
 #[test]
-fn a_full_pool_of_machines_asks_for_more_machines() {
+fn a_busy_pool_of_machines_asks_for_no_more_machines() {
     let mut cluster = lab();
     for name in ["a", "b", "c", "d"] {
         submit(&mut cluster, name);
@@ -355,7 +354,6 @@ fn a_full_pool_of_machines_asks_for_more_machines() {
     let reasons: String = advice.reasons.iter().map(|reason| format!("{reason}\n")).collect();
     insta::assert_snapshot!(reasons, @r#"
     it needs a whole node; the emptiest of the 3 ready nodes of pool lab has nothing free (a, b and c are on them)
-    pool lab has 3 nodes, and 1 more is needed; `tidegate token create --for worker --pool lab` lets machines join
     "#);
 }
 

@@ -1,5 +1,7 @@
 //! Pools in which each machine is one node with what it has; drains with a deadline; starts that a machine refuses.
 
+mod shortages;
+
 use crate::manual_cluster::{ManualCluster, run};
 use tidegate_scheduler::command::{ClientCommand, Command, Entry, Observation, PlanCommand, Submit};
 use tidegate_scheduler::controllers::ControllerCard;

@@ -1,5 +1,6 @@
 //! Users, their roles, the audit log and the use that is counted for them.
 
+mod advice;
 mod owners;
 mod people;
 

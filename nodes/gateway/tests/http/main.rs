@@ -1,6 +1,7 @@
 //! Tests of the gateway with real sockets and controllers. No run is ever placed on a node; the system tests in
 //! `tests/` cover that.
 
+mod advice;
 mod assets;
 mod blockages;
 mod capacity;

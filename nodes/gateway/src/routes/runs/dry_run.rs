@@ -13,7 +13,7 @@ use tidegate_api::{Preview, PriceView, SubmitRequest};
 use tidegate_reconcile::admit_request;
 use tidegate_reconcile::trees::preview;
 use tidegate_scheduler::State;
-use tidegate_scheduler::forecast::{self, Price};
+use tidegate_scheduler::forecast::{self, Audience, Price};
 use tidegate_scheduler::resources::Tier;
 
 /// Predicts what would happen to a run: whether it is accepted, in which pool, when it starts and what it costs.
@@ -48,7 +48,7 @@ pub(super) async fn predict(
     warnings.extend(extra_warnings);
     if let Some(plan) = plan {
         let Some(trials) = preview::as_array(app, &submissions, (&job, &plan), &mut warnings).await? else {
-            let preview = pipeline_preview::preview(app, &submissions, *job, &plan, warnings).await?;
+            let preview = pipeline_preview::preview(app, caller, &submissions, *job, &plan, warnings).await?;
             return Ok(HttpResponse::Ok().json(preview));
         };
         job = trials;
@@ -58,6 +58,7 @@ pub(super) async fn predict(
     let account = job.submit.scheduling.serverless.as_ref().map(|serverless| serverless.region.clone());
     let preview = run_blocking(move || forecast::dry_run_job(fork, *job)).await?;
     let state = app.read(|core| core.state().fork()).await?;
+    let audience = Audience::new(&state, caller.user(), &workspace, caller.user());
     Ok(HttpResponse::Ok().json(Preview {
         price: price_in(app, &state, &workspace, &preview.pool, account, &preview.price),
         pool: preview.pool,
@@ -66,7 +67,7 @@ pub(super) async fn predict(
         steps: Vec::new(),
         ends_in_ms: None,
         warnings,
-        advice: explain::view(&preview.advice, &workspace),
+        advice: explain::view(&preview.advice, &audience),
     }))
 }
 

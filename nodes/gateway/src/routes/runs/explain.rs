@@ -1,6 +1,7 @@
 //! Explains why a run waits.
 
 use crate::app::{App, run_blocking};
+use crate::caller::Caller;
 use crate::live_view::blockage_notes;
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
@@ -11,9 +12,7 @@ use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
 use tidegate_reconcile::trees;
 use tidegate_reconcile::trees::explain::{TreeExplanation, UnknownName};
-use tidegate_scheduler::forecast::{
-    self, Advice, Blocker, Change, Fork, IndexedFork, Suggestion, in_workspace,
-};
+use tidegate_scheduler::forecast::{self, Advice, Audience, Blocker, Change, Fork, IndexedFork, Suggestion};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::{SERVERLESS, plain_share};
@@ -41,12 +40,14 @@ pub(crate) struct ExplainQuery {
 #[get("/api/v1/runs/{name}/explain")]
 pub(crate) async fn explain(
     app: web::Data<App>,
+    caller: Caller,
     name: web::Path<String>,
     query: web::Query<ExplainQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let workspace = scope.name();
     let name = name.into_inner();
+    let user = caller.user().to_owned();
     let found = app
         .read(move |core| match core.state().find_run(&workspace, &name) {
             Some((id, run)) => {
@@ -54,7 +55,8 @@ pub(crate) async fn explain(
                 let mut summary = summary(state, run);
                 // Its attempts are shown as they were in the backup.
                 if core.state().is_standby() && run.elements.counts().placed > 0 {
-                    summary = format!("{summary}; {}", Blocker::Standby);
+                    let audience = Audience::new(core.state(), &user, &workspace, core.state().owner(id));
+                    summary = format!("{summary}; {}", audience.describe(&Blocker::Standby));
                 }
                 Ok((forecast_fork(core), id, run.name.to_string(), state, summary))
             }
@@ -69,13 +71,14 @@ pub(crate) async fn explain(
     notes.extend(blockage_notes(&app, &scope.name(), &name));
     let (id, held_up_by, summary) =
         holder.map_or((id, None, summary), |(run, name, summary)| (run, Some(name), summary));
-    let has_share = waits_for_plain_share(fork.state(), id);
+    let cluster = fork.state().fork();
+    let has_share = waits_for_plain_share(&cluster, id);
     let mut advice = run_blocking(move || Ok::<Advice, ApiError>(advise(fork, id, &query))).await?;
     if has_share {
         notes.push(PLAIN_SHARE.to_owned());
         advice.suggestions.retain(|suggestion| !suggestion.changes.iter().any(only_overbooks));
     }
-    let advice = view(&advice, &scope.name());
+    let advice = view(&advice, &Audience::new(&cluster, caller.user(), &scope.name(), cluster.owner(id)));
     Ok(HttpResponse::Ok().json(Explanation { name, state, summary, held_up_by, notes, advice }))
 }
 
@@ -105,11 +108,11 @@ pub(crate) fn forecast_fork(core: &Core) -> Fork {
     Fork::of(core).with_boot_times(tidegate_controller::typical_boot_time)
 }
 
-pub(crate) fn view(advice: &Advice, workspace: &str) -> AdviceView {
+pub(crate) fn view(advice: &Advice, audience: &Audience<'_>) -> AdviceView {
     let reason = |blocked: &Blocker| Reason {
-        text: in_workspace(&blocked.to_string(), workspace),
-        hint: blocked.hint().map(|hint| in_workspace(&hint.text, workspace)),
-        action: blocked.hint().and_then(|hint| hint.action).map(|action| json!(action)),
+        text: audience.describe(blocked),
+        hint: audience.adapt_hint(blocked).map(|hint| hint.text),
+        action: audience.adapt_hint(blocked).and_then(|hint| hint.action).map(|action| json!(action)),
         details: json!(blocked),
     };
     let suggestion = |suggestion: &Suggestion| SuggestionView {
@@ -137,7 +140,7 @@ pub(crate) fn view(advice: &Advice, workspace: &str) -> AdviceView {
             depends_on: range.map(|range| range.depends_on.clone()).unwrap_or_default(),
             unsure: estimate.unsure.map(|unsure| json!(unsure)),
         }),
-        suggestions: advice.suggestions.iter().map(suggestion).collect(),
+        suggestions: audience.adapt_suggestions(advice).iter().map(suggestion).collect(),
     }
 }
 

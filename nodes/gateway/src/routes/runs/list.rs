@@ -61,7 +61,7 @@ pub(crate) async fn list(
         list_sorted(&app, selected, filter.parse_states()?, sort.to_owned(), cursor, limit).await?
     };
     if query.details {
-        details::add(&app, &mut found).await?;
+        details::add(&app, &caller, &mut found).await?;
     }
     let items = found.into_iter().map(|(_, run)| run).collect();
     Ok(HttpResponse::Ok().json(Page { items, next_cursor }))

@@ -2,6 +2,7 @@
 
 use crate::app::App;
 use crate::app::run_blocking;
+use crate::caller::Caller;
 use crate::problem::ApiResult;
 use crate::routes::runs::dry_run;
 use crate::routes::runs::explain;
@@ -11,12 +12,13 @@ use tidegate_api::Preview;
 use tidegate_api::PriceView;
 use tidegate_reconcile::trees::pipeline::build_graph;
 use tidegate_reconcile::trees::preview::admit_steps;
-use tidegate_scheduler::forecast::dry_run_steps;
+use tidegate_scheduler::forecast::{Audience, dry_run_steps};
 use tidegate_scheduler::job::Job;
 use tidegate_spec::PipelinePlan;
 
 pub(crate) async fn preview(
     app: &App,
+    caller: &Caller,
     submissions: &Submissions<'_>,
     parent: Job,
     plan: &PipelinePlan,
@@ -48,7 +50,8 @@ pub(crate) async fn preview(
     let mut price = together(&prices);
     let is_timed = steps.iter().all(|step| step.reused_from.is_some() || step.takes_ms.is_some());
     price.total = price.total.filter(|_| is_timed && forecast.ends.is_some());
-    let mut advice = explain::view(&forecast.advice, &workspace);
+    let audience = Audience::new(&state, caller.user(), &workspace, caller.user());
+    let mut advice = explain::view(&forecast.advice, &audience);
     if let Some(position) = forecast.waiting {
         let step = &steps[position as usize].step;
         advice.reasons.iter_mut().for_each(|reason| reason.text.insert_str(0, &format!("step {step}: ")));

@@ -1,6 +1,7 @@
 //! Adds to listed runs what takes longer to find: their commands and costs, and why they wait.
 
 use crate::app::{App, run_blocking};
+use crate::caller::Caller;
 use crate::history_view;
 use crate::problem::ApiError;
 use crate::routes::runs::explain::forecast_fork;
@@ -8,14 +9,18 @@ use serde_json::{Value, json};
 use tidegate_api::{BlockageSubject, RunState, RunSummary};
 use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::trees::pipeline::plan_of_run;
-use tidegate_scheduler::forecast::{self, Blocker, IndexedFork};
+use tidegate_scheduler::forecast::{self, Audience, Blocker, IndexedFork};
 use tidegate_scheduler::ids::RunId;
 
 const COMMAND_CHARACTERS: usize = 200;
 /// The reasons of this many runs are looked for in one request.
 const MAX_EXPLAINED: usize = 100;
 
-pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
+pub(super) async fn add(
+    app: &App,
+    caller: &Caller,
+    runs: &mut [(RunId, RunSummary)],
+) -> Result<(), ApiError> {
     let ids: Vec<RunId> = runs.iter().map(|(id, _)| *id).collect();
     for ((_, run), cost) in runs.iter_mut().zip(costs::load_for_runs(app, ids.clone()).await?) {
         run.total_cost = cost.map(|cost| cost.total);
@@ -42,10 +47,11 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     let waits = |run: &RunSummary| {
         run.elements.queued > 0 || run.children.is_some_and(|children| children.queued > 0)
     };
-    let waiting = runs.iter_mut().filter(|(_, run)| waits(run)).take(MAX_EXPLAINED);
-    let (ids, waiting): (Vec<RunId>, Vec<&mut RunSummary>) = waiting.map(|(id, run)| (*id, run)).unzip();
+    let waiting: Vec<_> = runs.iter_mut().filter(|(_, run)| waits(run)).take(MAX_EXPLAINED).collect();
+    let ids: Vec<RunId> = waiting.iter().map(|(id, _)| *id).collect();
     let Some(&first) = ids.first() else { return Ok(()) };
     let fork = app.read(forecast_fork).await?;
+    let state = fork.state().fork();
     let reasons = run_blocking(move || {
         let mut present = IndexedFork::around(fork, first);
         let of_run = |id| {
@@ -59,17 +65,22 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
         };
         Ok::<Vec<Vec<Blocker>>, ApiError>(ids.into_iter().map(of_run).collect())
     });
-    for (run, reasons) in waiting.into_iter().zip(reasons.await?) {
+    for ((id, run), reasons) in waiting.into_iter().zip(reasons.await?) {
         run.waits_for = reasons.iter().filter_map(kind).collect();
-        // Most runs wait because the nodes are full, so prefer the reason why no more nodes are added.
-        let informative = reasons
-            .iter()
-            .rfind(|reason| !matches!(reason, Blocker::Capacity { .. } | Blocker::Queue { .. }));
-        run.wait_reason = informative
-            .or(reasons.first())
-            .map(|reason| forecast::in_workspace(&reason.to_string(), &run.workspace));
+        let audience = Audience::new(&state, caller.user(), &run.workspace, state.owner(*id));
+        run.wait_reason = choose_main_reason(&reasons).map(|reason| audience.describe(reason));
     }
     Ok(())
+}
+
+/// Most runs wait because the nodes are full, so this prefers any other reason, and then the missing resources.
+fn choose_main_reason(reasons: &[Blocker]) -> Option<&Blocker> {
+    let is_shortage = |reason: &&Blocker| matches!(reason, Blocker::Shortage { .. });
+    let is_common = |reason: &&Blocker| {
+        is_shortage(reason) || matches!(reason, Blocker::Capacity { .. } | Blocker::Queue { .. })
+    };
+    let uncommon = reasons.iter().rfind(|reason| !is_common(reason));
+    uncommon.or_else(|| reasons.iter().find(is_shortage)).or(reasons.first())
 }
 
 fn command(body: &[u8]) -> Option<String> {

@@ -1,0 +1,135 @@
+//! Finds what the nodes of a pool lack for a run: free resources now, or machines even when all are empty.
+
+use super::blocker::{Blocker, MissingResource, ResourceKind};
+use crate::gpus::{GpuNeed, Gpus};
+use crate::ids::{NodeId, RunId};
+use crate::plan::{elements_on, elements_per_node};
+use crate::resources::Resources;
+use crate::state::State;
+use crate::state::nodes::{Node, NodePhase};
+use crate::state::pools::Pool;
+use crate::state::runs::Run;
+use std::cmp::Reverse;
+
+/// The node that lacks the least for one more element of a run.
+pub(super) struct ClosestNode {
+    id: NodeId,
+    pub(super) free: Resources,
+    missing: Vec<MissingResource>,
+}
+
+impl ClosestNode {
+    /// Chooses among `nodes`. Each missing resource counts by the fraction of the need that is not free.
+    pub(super) fn find(
+        state: &State,
+        nodes: impl Iterator<Item = NodeId>,
+        need: &Resources,
+    ) -> Option<ClosestNode> {
+        let candidates = nodes.filter_map(|id| {
+            let node = state.node(id)?;
+            Some(ClosestNode { id, free: node.free, missing: find_missing_resources(node, need) })
+        });
+        let millionths = |missing: &MissingResource| {
+            u128::from(missing.needed - missing.free) * 1_000_000 / u128::from(missing.needed)
+        };
+        candidates.min_by_key(|node| {
+            (node.missing.iter().map(millionths).sum::<u128>(), Reverse(node.free), node.id)
+        })
+    }
+
+    pub(super) fn into_blocker(self, state: &State, pool: &str, is_gang: bool) -> Option<Blocker> {
+        (!self.missing.is_empty()).then(|| Blocker::Shortage {
+            pool: pool.to_owned(),
+            node: self.id.to_string(),
+            machine: state.machines().node(self.id).map(|machine| machine.name.to_string()),
+            gang: is_gang,
+            missing: self.missing,
+        })
+    }
+}
+
+/// Returns what `node` lacks for one more element, after it has taken all that fit. Only a gang has elements that fit
+/// and still wait.
+fn find_missing_resources(node: &Node, need: &Resources) -> Vec<MissingResource> {
+    let gpus = need.gpus().unwrap_or(GpuNeed::None);
+    let without_gpus = node.free.times(&Resources { gpu_milli: 0, ..*need });
+    let fitting = without_gpus.min(count_gpu_fits(&node.gpus, gpus));
+    let check = |resource, needed: u64, free: u64| {
+        let free = free.saturating_sub(needed.saturating_mul(fitting));
+        (free < needed).then_some(MissingResource { resource, needed, free })
+    };
+    let missing_gpus = match gpus {
+        GpuNeed::None => None,
+        GpuNeed::Whole(_) => {
+            check(ResourceKind::GpuMilli, gpus.milli().into(), node.gpus.with(Gpus::WHOLE).1.into())
+        }
+        // A share cannot span two GPUs, so only the largest remainder counts.
+        GpuNeed::Share(share) => (count_gpu_fits(&node.gpus, gpus) == fitting).then(|| MissingResource {
+            resource: ResourceKind::GpuMilli,
+            needed: share.into(),
+            free: node.gpus.free().iter().map(|free| free % share).max().unwrap_or(0).into(),
+        }),
+    };
+    let missing_vcpu = check(ResourceKind::Vcpu, need.vcpu.into(), node.free.vcpu.into());
+    let missing_memory = check(ResourceKind::MemoryMib, need.memory_mib, node.free.memory_mib);
+    [missing_gpus, missing_vcpu, missing_memory].into_iter().flatten().collect()
+}
+
+fn count_gpu_fits(gpus: &Gpus, need: GpuNeed) -> u64 {
+    match need {
+        GpuNeed::None => u64::MAX,
+        GpuNeed::Whole(count) => gpus.with(Gpus::WHOLE).0 as u64 / u64::from(count),
+        GpuNeed::Share(share) => gpus.free().iter().map(|free| u64::from(free / share)).sum(),
+    }
+}
+
+/// Counts the machines that must join before the run can start. It is 0 if the run only has to wait for others to end.
+pub(super) fn count_missing_machines(state: &State, id: RunId, run: &Run, pool: &Pool) -> u64 {
+    let is_usable = |(node_id, node): &(NodeId, &Node)| {
+        node.pool == run.pool && node.phase == NodePhase::Ready && state.fulfils(*node_id, id)
+    };
+    let mut missing = u64::from(run.members());
+    for (_, node) in state.nodes().filter(is_usable) {
+        let size = node.size.as_ref().unwrap_or(pool.capacity());
+        missing = missing.saturating_sub(elements_on(size, &run.need).into());
+        if missing == 0 {
+            break;
+        }
+    }
+    missing.div_ceil(elements_per_node(pool.capacity(), &run.need).into())
+}
+
+/// Writes a [`Blocker::Shortage`] as a sentence.
+pub(super) fn format_shortage(
+    node: &str,
+    machine: Option<&str>,
+    is_gang: bool,
+    missing: &[MissingResource],
+) -> String {
+    let names: Vec<&str> = missing
+        .iter()
+        .map(|missing| match missing.resource {
+            ResourceKind::GpuMilli => "GPUs",
+            ResourceKind::Vcpu => "vCPUs",
+            ResourceKind::MemoryMib => "memory",
+        })
+        .collect();
+    let names = match names.as_slice() {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        names => names.concat(),
+    };
+    let (goal, available) = if is_gang { (" to taking one more of them", "left") } else { ("", "free") };
+    let format_amounts = |&MissingResource { resource, needed, free }: &MissingResource| {
+        let (label, divisor, unit) = match resource {
+            ResourceKind::GpuMilli if needed < 1000 => ("part of one GPU", 1000.0, ""),
+            ResourceKind::GpuMilli => ("whole GPUs", 1000.0, ""),
+            ResourceKind::Vcpu => ("vCPUs", 1.0, ""),
+            ResourceKind::MemoryMib => ("memory", 1.0, " MiB"),
+        };
+        let [needed, free] = [needed, free].map(|amount| amount as f64 / divisor);
+        format!("{label}: {needed}{unit} needed, {free}{unit} {available}")
+    };
+    let amounts: Vec<String> = missing.iter().map(format_amounts).collect();
+    let machine = machine.map(|name| format!(" on machine {name}")).unwrap_or_default();
+    format!("it lacks {names}: node {node}{machine} comes closest{goal} ({})", amounts.join("; "))
+}
