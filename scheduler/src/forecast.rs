@@ -14,6 +14,7 @@ mod dry_run;
 mod duration_model;
 mod estimate;
 mod expected_durations;
+mod fallbacks;
 mod find_blockers;
 mod fork;
 mod queue_position;

@@ -12,7 +12,7 @@ pub use nodes::PoolNodes;
 pub(crate) use nodes::{Nodes, TakenCapacity};
 pub use queue::{Queue, Rank, Ranked, ShapeQueue};
 
-use crate::ids::{NodeId, PoolId, RunId};
+use crate::ids::{FNV_OFFSET, NodeId, PoolId, RunId, fnv1a};
 use crate::page_map::PageMap;
 use crate::state::State;
 use crate::state::apply::IndexUpdate;
@@ -28,6 +28,8 @@ pub struct Index {
     nodes: Nodes,
     /// Runs with a deadline that have not ended.
     runs_with_deadline: PageMap<RunId, ()>,
+    /// Runs that wait in another pool than the one that they were submitted to.
+    waiting_guests: PageMap<RunId, ()>,
     /// Pools that changed since they were last planned.
     dirty: BTreeSet<PoolId>,
 }
@@ -52,6 +54,7 @@ impl Index {
         Index {
             queues: self.queues.clone(),
             runs_with_deadline: self.runs_with_deadline.clone(),
+            waiting_guests: self.waiting_guests.clone(),
             ..Index::default()
         }
     }
@@ -75,6 +78,11 @@ impl Index {
                     self.runs_with_deadline.insert(id, ())
                 } else {
                     self.runs_with_deadline.remove(&id)
+                };
+                if state.home_pool(id).is_some() && run.is_some_and(|run| run.startable() > 0) {
+                    self.waiting_guests.insert(id, ())
+                } else {
+                    self.waiting_guests.remove(&id)
                 };
                 let Some(run) = run else { return };
                 self.dirty.insert(run.pool);
@@ -141,6 +149,14 @@ impl Index {
         let order = state.pool(from).map(|pool| pool.settings.order);
         if let (Some(run), Some(order), Some(queue)) = (state.run(id), order, self.queues.get_mut(&from)) {
             queue.remove(id, run, order);
+            // A move can give a run the team of its home or take it away, so the run may be queued under another team.
+            let demand = run.demand();
+            let is_other = |team: &&str| *team != run.team() && queue.shape(team, &demand).is_some();
+            for team in queue.teams().filter(is_other).map(Box::from).collect::<Vec<Box<str>>>() {
+                let mut before = run.clone();
+                before.terms.get_or_insert_default().team = Some(team);
+                queue.remove(id, &before, order);
+            }
             if queue.is_empty() {
                 self.queues.remove(&from);
             }
@@ -171,6 +187,15 @@ impl Index {
             .range(first..)
             .chain(self.runs_with_deadline.range(..first))
             .map(|(run, ())| run)
+    }
+
+    /// The runs that wait away from their home. As in [`Index::runs_with_deadline`], the starting point rotates with `now`.
+    pub(crate) fn waiting_guests(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
+        let guests = &self.waiting_guests;
+        let [min, max] = [guests.iter().next(), guests.last()].map(|run| run.map_or(0, |(run, ())| run.0));
+        // Passes often come at round times, which must not all give the same point.
+        let first = RunId(min + fnv1a(FNV_OFFSET, &now.0.to_le_bytes()) % (max - min + 1));
+        guests.range(first..).chain(guests.range(..first)).map(|(run, ())| run)
     }
 
     pub(crate) fn nodes(&self) -> &Nodes {

@@ -81,6 +81,10 @@ pub struct JobSettings {
     /// Each of these replaces the pool's rule of the same kind.
     #[serde(default)]
     pub stall_rules: Option<Box<StallRules>>,
+    /// The pools of VMs that count as having the labels in `require`. VMs have no labels, and only the submitter knows the
+    /// GPU model of a VM size.
+    #[serde(default)]
+    pub matching_pools: Vec<PoolId>,
 }
 
 impl JobSettings {

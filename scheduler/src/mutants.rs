@@ -150,6 +150,10 @@ pub enum Mutant {
     RiseEarly,
     /// Runs move to the fallbacks of a pool that can get nodes itself.
     LeaveHome,
+    /// Runs move to the fallbacks of a pool before its `fallback_after` has passed.
+    FallBackEarly,
+    /// Runs move to a pool that has no capacity for them.
+    MoveToFullPool,
     /// A run that is behind its deadline still waits for a low-priority VM.
     MissDeadline,
     /// A pool ignores its `headroom`.
@@ -250,7 +254,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 121] = [
+    pub const ALL: [Mutant; 123] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -324,6 +328,8 @@ impl Mutant {
         Mutant::InheritSettings,
         Mutant::RiseEarly,
         Mutant::LeaveHome,
+        Mutant::FallBackEarly,
+        Mutant::MoveToFullPool,
         Mutant::MissDeadline,
         Mutant::SkipHeadroom,
         Mutant::KeepAccount,

@@ -22,6 +22,8 @@ use crate::index::{Index, TakenCapacity};
 pub use crate::packing as pack;
 pub use cluster::{authority, membership, version};
 pub(crate) use moves::deadlines::behind_at;
+pub(crate) use moves::fallback::find_fallback_obstacles;
+pub use moves::run_moves::MoveObstacle;
 pub(crate) use moves::run_moves::find_dedicated_pools;
 /// The name of [`PlanInput`] until release 0.3.0.
 #[doc(hidden)]
@@ -103,6 +105,7 @@ pub(crate) fn plan_ahead(
     if input.drain == DrainMode::No {
         scaling::serverless_pools::delete_unused(input, &mut plan);
         moves::deadlines::keep_deadlines(input, index, &mut growth, &mut plan);
+        moves::fallback::move_guests(input, index, &mut growth, &mut plan);
     }
     quota::grant::grant(input, index, requests, &mut plan);
     cluster::retention::retain(input, &mut plan);

@@ -17,6 +17,23 @@ pub struct PoolPolicy {
     pub fallbacks: Vec<String>,
 }
 
+/// The settings of a pool that [`PoolSettings`](crate::command::PoolSettings) has no field for. Start from the default,
+/// since later releases add fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PoolOptions {
+    /// How long a run waits before it may move to one of the pool's [fallbacks](PoolPolicy::fallbacks).
+    #[serde(default)]
+    pub fallback_after: Millis,
+}
+
+impl PoolOptions {
+    /// Whether every option has its default.
+    pub fn is_empty(&self) -> bool {
+        *self == PoolOptions::default()
+    }
+}
+
 /// Which runs may start before an earlier one that waits for nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

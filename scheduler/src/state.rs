@@ -10,6 +10,7 @@ pub mod deadline;
 pub mod elements;
 pub mod environments;
 pub mod failures;
+mod guests;
 pub mod idempotency_keys;
 pub mod loans;
 mod locality;
@@ -41,6 +42,7 @@ use crate::ids::{ControllerId, Fence, NodeId, PoolId, RequestKey, RunId, Workspa
 use crate::job::{AttemptSettings, JobSettings};
 use crate::machine;
 use crate::page_map::PageMap;
+use crate::policy::PoolOptions;
 use crate::time::{Millis, WallMicros};
 use crate::version;
 use nodes::Node;
@@ -118,6 +120,12 @@ pub struct State {
     pub(crate) stalls: PageMap<Fence, stalls::AttemptStalls>,
     #[serde(default)]
     pub(crate) outcomes: PageMap<PoolId, failures::RecentOutcomes>,
+    /// The options of the pools in which any differs from its default.
+    #[serde(default)]
+    pub(crate) pool_options: PageMap<PoolId, PoolOptions>,
+    /// The runs that are in another pool than the one that they were submitted to.
+    #[serde(default)]
+    pub(crate) guests: PageMap<RunId, guests::Guest>,
 }
 
 impl State {
@@ -234,6 +242,11 @@ impl State {
     /// The pool with this number.
     pub fn pool(&self, id: PoolId) -> Option<&Pool> {
         self.pools.get(&id)
+    }
+
+    /// The options of a pool; the defaults if it does not exist.
+    pub fn pool_options(&self, id: PoolId) -> PoolOptions {
+        self.pool_options.get(&id).cloned().unwrap_or_default()
     }
 
     /// Finds a pool by its name or alias, ignoring case.
@@ -362,13 +375,24 @@ impl State {
 
     /// Whether a node has the labels and the capacity that a run requires.
     pub(crate) fn fulfils(&self, node: NodeId, run: RunId) -> bool {
-        let Some(JobSettings { require, least_machine: min_machine, .. }) = self.settings(run) else {
+        let Some(JobSettings { require, least_machine: min_machine, matching_pools, .. }) =
+            self.settings(run)
+        else {
             return true;
         };
         let capacity = || self.node(node).and_then(|node| Some(node.capacity(self.pool(node.pool)?)));
         let has_labels = require.is_empty()
-            || self.machines.node(node).is_some_and(|machine| machine::fulfils(&machine.labels, require));
+            || self.machines.node(node).is_some_and(|machine| machine::fulfils(&machine.labels, require))
+            || self.node(node).is_some_and(|node| matching_pools.contains(&node.pool));
         has_labels && min_machine.as_ref().is_none_or(|min| capacity().is_some_and(|all| all.fits(min)))
+    }
+
+    /// Whether every VM of a pool has the labels and the capacity that a run requires, including those not yet requested.
+    pub(crate) fn matches_vms(&self, id: PoolId, run: RunId) -> bool {
+        self.settings(run).zip(self.pool(id)).is_some_and(|(settings, pool)| {
+            settings.matching_pools.contains(&id)
+                && settings.least_machine.as_ref().is_none_or(|min| pool.capacity().fits(min))
+        })
     }
 
     /// The users, and what each may do.

@@ -6,7 +6,7 @@ use crate::earlier_job::EarlierJob;
 use crate::environment::{KnownEnvironments, complete_environment};
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::exclusive::reserve_whole_nodes;
-use crate::gpu_model::meet_gpu_model;
+use crate::gpu_model::{match_fallbacks, meet_gpu_model};
 use crate::gpu_numbers::gpu_warning;
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
@@ -232,6 +232,9 @@ impl<'a> Submissions<'a> {
         let imitated = choose_this_machine(controller, &self.machine_choices, &mut submit).await?;
         if !settings.require.is_empty() {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
+        }
+        if !settings.require.is_empty() && self.load_machine_version().await? >= version::HOME_POOLS {
+            warnings.extend(Box::pin(match_fallbacks(admission, &submit, &mut settings)).await?);
         }
         if let Some(data) = job_paths::resolve_pool_data(admission, &self.pool_mounts, &submit).await? {
             Box::pin(job_paths::add_pool_mounts(admission, data, &mut submit, &mut pinned)).await?;

@@ -7,7 +7,7 @@ use indexmap::IndexMap;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use tidegate_scheduler::command::QueueOrder;
-use tidegate_scheduler::policy::PoolPolicy;
+use tidegate_scheduler::policy::{PoolOptions, PoolPolicy};
 use tidegate_scheduler::stall::StallRules;
 
 use crate::diagnostics::error::SpecError;
@@ -314,6 +314,11 @@ impl PoolSpec {
     /// The order in which queued runs start.
     pub fn order(&self) -> QueueOrder {
         self.sharing.order
+    }
+
+    /// The settings that the core keeps beside the pool's policy.
+    pub fn options(&self) -> &PoolOptions {
+        &self.sharing.options
     }
 
     /// The rules for runs that have none of their own.

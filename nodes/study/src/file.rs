@@ -207,6 +207,7 @@ fn build_planned_pool(pool: &PlanPool, size: String, evictions: Vec<Evictions>) 
         is_paid: pool.paid,
         order: pool.order,
         policy: pool.policy.clone(),
+        options: pool.options.clone(),
         boot: Spread(pool.boot.iter().copied().map(Millis).collect()),
         release: pool.release.map_or(plain.release, Millis),
         stock_outs: pool

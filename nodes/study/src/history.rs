@@ -20,7 +20,7 @@ use tidegate_planner::workload::{TraceFormat, TraceOptions, Workload, read};
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::event::requeue_reason;
 use tidegate_scheduler::message::StopCause;
-use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
+use tidegate_scheduler::policy::{Backfill, PoolOptions, PoolPolicy, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::time::{Millis, WallMicros};
@@ -204,6 +204,8 @@ fn build_planned_pool(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Ve
         ));
     }
     let nodes = pool.max_instances.max(1);
+    let mut options = PoolOptions::default();
+    options.fallback_after = seconds(pool.tidegate["fallback_after"].as_f64().unwrap_or_default());
     PlannedPool {
         tier: tier_named(&pool.tier),
         region: pool.location.clone(),
@@ -228,6 +230,7 @@ fn build_planned_pool(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Ve
             headroom: pool.headroom,
             fallbacks: pool.fallbacks.clone(),
         },
+        options,
         boot: boot.unwrap_or_else(|| Spread(vec![DEFAULT_BOOT])),
         evictions: evictions(pool, runs).into_iter().collect(),
         ..PlannedPool::new(pool.name.clone(), size_name(pool), nodes)

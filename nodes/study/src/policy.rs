@@ -63,6 +63,7 @@ fn apply_pool_spec(pool: PlannedPool, spec: &PoolSpec) -> PlannedPool {
         idle: Millis::seconds(spec.idle_time_before_scale_down()),
         order: spec.order(),
         policy: spec.policy().clone(),
+        options: spec.options().clone(),
         ..pool
     }
 }

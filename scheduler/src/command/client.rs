@@ -12,6 +12,7 @@ use crate::authority::NewAuthority;
 use crate::ids::{ContentId, ControllerId, NodeId, RunId};
 use crate::job::{Job, RunSetting, Submit};
 use crate::machine::{JoinToken, JoiningMachine};
+use crate::policy::PoolOptions;
 use crate::stall::StallRules;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
@@ -215,6 +216,12 @@ pub enum ClientCommand {
         pool: String,
         rules: Box<StallRules>,
     },
+    /// Replaces a pool's options. They also apply to the runs that are queued already.
+    SetPoolOptions {
+        workspace: String,
+        pool: String,
+        options: Box<PoolOptions>,
+    },
     /// Notes the last use of tokens, and adds refused requests to the audit log. Each controller sends this itself.
     ReportAccess(Box<AccessReport>),
     /// Sets or lifts the limit on the bytes that a workspace stores.
@@ -284,6 +291,7 @@ impl ClientCommand {
             | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
             | ClientCommand::SetStallRules { .. }
+            | ClientCommand::SetPoolOptions { .. }
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. }

@@ -22,6 +22,7 @@ impl ClientCommand {
             | ClientCommand::SetQuota { .. } => version::FIRST,
             ClientCommand::SubmitJob(job) => job_since(&job.settings),
             ClientCommand::SetStallRules { .. } => version::STALLS,
+            ClientCommand::SetPoolOptions { .. } => version::POOL_OPTIONS,
             ClientCommand::Tree(_) => version::TREES,
             ClientCommand::Lend(_) => version::LOANS,
             ClientCommand::SetRun { settings, .. } => {
@@ -76,6 +77,7 @@ impl ClientCommand {
 
 fn job_since(settings: &JobSettings) -> u32 {
     let features = [
+        (!settings.matching_pools.is_empty(), version::HOME_POOLS),
         (settings.stall_rules.is_some(), version::STALLS),
         (settings.spread.is_some(), version::NODE_SPREAD),
         (settings.least_machine.is_some(), version::LEAST_MACHINES),

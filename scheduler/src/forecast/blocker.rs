@@ -1,6 +1,7 @@
 //! The reasons why a run waits, with their numbers.
 
 use crate::command::After;
+use crate::plan::MoveObstacle;
 use crate::state::rentals::SpendingKind;
 use serde::{Deserialize, Serialize};
 
@@ -300,4 +301,15 @@ pub enum Blocker {
     },
     /// The cluster was restored, and has not taken over yet.
     Standby,
+    /// The run has not waited for the `fallback_after` of its pool yet.
+    FallbackNotDue {
+        pools: Vec<String>,
+        /// Milliseconds until it may move there.
+        left_ms: u64,
+    },
+    /// The run cannot move to these fallbacks, or back to the pool that it was submitted to.
+    CannotMove {
+        pools: Vec<String>,
+        obstacle: MoveObstacle,
+    },
 }

@@ -71,6 +71,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         too_large(&state, run, found, pool).or_else(|| find_missing_labels(&state, run, found, pool))
     {
         reasons.push(missing);
+        reasons.extend(super::fallbacks::find_reasons(present, run));
         return reasons;
     }
     let may_not_start = limited || found.pending > 0;
@@ -97,6 +98,9 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         });
         reasons.append(&mut of_nodes);
         reasons.append(&mut of_growth);
+    }
+    if !may_not_start {
+        reasons.extend(super::fallbacks::find_reasons(present, run));
     }
     reasons
 }
@@ -341,7 +345,7 @@ fn find_missing_labels(state: &State, id: RunId, run: &Run, pool: &Pool) -> Opti
     let labels = Some(required_labels(state, id)).filter(|labels| !labels.is_empty())?;
     let mut nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
     let missing = Blocker::Labels { pool: pool.settings.name.clone(), labels };
-    (!nodes.any(|(node, _)| state.fulfils(node, id))).then_some(missing)
+    (!state.matches_vms(run.pool, id) && !nodes.any(|(node, _)| state.fulfils(node, id))).then_some(missing)
 }
 
 /// The domain with the most free capacity, if not even that one is enough for all.

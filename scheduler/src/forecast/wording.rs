@@ -127,6 +127,8 @@ impl Blocker {
             Blocker::Shortage { node, machine, gang, missing, .. } => {
                 f.write_str(&format_shortage(node, machine.as_deref(), *gang, missing))
             }
+            Blocker::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
+            Blocker::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
             Blocker::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
             Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
             Blocker::Spending { limit_of, kind, limit, used } => {

@@ -2,4 +2,5 @@
 
 pub(super) mod deadlines;
 pub(super) mod fallback;
+mod routes;
 pub(super) mod run_moves;

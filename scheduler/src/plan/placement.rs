@@ -3,6 +3,7 @@
 pub(super) mod excluded_nodes;
 pub(super) mod gang;
 pub(super) mod place;
+pub(super) mod probe;
 pub(super) mod reservation;
 pub(super) mod running_limit;
 pub(super) mod topology;

@@ -19,6 +19,7 @@ mod observations;
 mod outcome;
 mod passing_down;
 mod plan;
+mod pool_options;
 mod rentals;
 mod rights;
 mod run_changes;

@@ -19,6 +19,7 @@ impl State {
         self.check_dependents(&mut broken);
         self.runs.check_prerequisites(&mut broken);
         self.check_trees(&mut broken);
+        self.check_guests(&mut broken);
         broken
     }
 

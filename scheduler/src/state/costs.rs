@@ -226,7 +226,7 @@ impl State {
 
     fn cost_key(&self, pool: PoolId, run: Option<RunId>) -> Option<CostKey> {
         let settings = &self.pool(pool)?.settings;
-        let team = run.and_then(|run| self.run(run)).map(|run| run.team()).filter(|team| !team.is_empty());
+        let team = run.filter(|run| self.run(*run).is_some()).map(|run| self.charged_team(run));
         Some(CostKey {
             provider: settings.region.as_str().into(),
             workspace: settings.workspace.as_str().into(),

@@ -18,7 +18,7 @@ pub struct UsageKey {
     /// When the month begins, in UTC.
     pub month: WallMicros,
     pub workspace: WorkspaceId,
-    /// The run's team, or else the pool's team; empty if neither has one.
+    /// The run's team, or else that of the pool that it was submitted to; empty if neither has one.
     pub team: Box<str>,
     pub user: Box<str>,
 }
@@ -100,11 +100,8 @@ impl State {
     /// What an attempt has used up to now, in each month that it ran in.
     fn compute_usage(&self, attempt: &Attempt) -> Vec<(UsageKey, Used)> {
         let Some(run) = self.run(attempt.slot.run) else { return Vec::new() };
-        let pool = self.node(attempt.node).and_then(|node| self.pool(node.pool));
-        let team = match pool.and_then(|pool| pool.settings.team.as_deref()) {
-            Some(team) if run.team().is_empty() && self.version() >= crate::version::USAGE_OF_POOLS => team,
-            _ => run.team(),
-        };
+        let counts_pools = self.version() >= crate::version::USAGE_OF_POOLS;
+        let team = if counts_pools { self.charged_team(attempt.slot.run) } else { run.team() };
         // The cluster's time measures how long an attempt ran. The wall clock may have been set meanwhile.
         let ran = self.now.since(attempt.placed).0;
         let end = self.wall.0 / 1000;

@@ -58,6 +58,8 @@ layout!(State always {
     drain if drain.is_some(),
     stalls if !stalls.is_empty(),
     outcomes if !outcomes.is_empty(),
+    pool_options if !pool_options.is_empty(),
+    guests if !guests.is_empty(),
 });
 
 layout!(Pool always {
@@ -111,6 +113,7 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     other_accounts if !other_accounts.is_empty(),
     suitable_pools if !suitable_pools.is_empty(),
     stall_rules if stall_rules.is_some(),
+    matching_pools if !matching_pools.is_empty(),
 });
 
 layout!(Assignment always {

@@ -4,7 +4,11 @@ use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
 use tidegate_scheduler::Limits;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, RunLimits, Scheduling, Submit};
 use tidegate_scheduler::event::What;
-use tidegate_scheduler::policy::{Gang, PoolPolicy, Scarcity};
+use tidegate_scheduler::forecast::{self, Blocker, Fork, IndexedFork};
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::message::End;
+use tidegate_scheduler::plan::MoveObstacle;
+use tidegate_scheduler::policy::{Gang, PoolOptions, PoolPolicy, Preemption, Scarcity};
 use tidegate_scheduler::resources::{Need, Tier};
 use tidegate_scheduler::time::Millis;
 
@@ -245,5 +249,164 @@ fn a_run_that_needs_dedicated_vms_does_not_use_a_low_priority_fallback() {
     cluster.submit(Submit { scheduling, ..run("train", 1, Need::WholeNode) });
     assert_eq!(pool_of(&cluster, "train"), "steady");
     assert_eq!(moves(&cluster), 1);
+    cluster.check();
+}
+
+/// Two teams have one node of 4 vCPU each. The pool `nlp` is full, and falls back to `vision`.
+fn two_teams() -> ManualCluster {
+    let mut cluster = ManualCluster::new();
+    let policy = PoolPolicy { fallbacks: vec!["vision".into()], ..PoolPolicy::default() };
+    cluster.apply_pool(PoolSettings { team: Some("nlp".into()), policy, ..pool("nlp", 4, 1, 1) });
+    let policy = PoolPolicy { preemption: Preemption::Bands, ..PoolPolicy::default() };
+    cluster.apply_pool(PoolSettings { team: Some("vision".into()), policy, ..pool("vision", 4, 1, 1) });
+    cluster.submit(on("nlp", "home", 4));
+    cluster
+}
+
+fn on(pool: &str, name: &str, cpus: u32) -> Submit {
+    Submit { pool: Some(pool.into()), ..run(name, 1, vcpu(cpus)) }
+}
+
+fn finish(cluster: &mut ManualCluster, name: &str) {
+    let (node, fence) = cluster.attempt_of(name);
+    cluster.end(node, fence, End::Exited { code: 0 });
+}
+
+fn is_placed(cluster: &ManualCluster, name: &str) -> bool {
+    cluster.core.state().find_run("default", name).is_some_and(|(_, run)| run.elements.counts().placed > 0)
+}
+
+fn delay_fallbacks(cluster: &mut ManualCluster, pool: &str, seconds: u64) {
+    let mut options = Box::<PoolOptions>::default();
+    options.fallback_after = Millis::seconds(seconds);
+    let command = ClientCommand::SetPoolOptions { workspace: "default".into(), pool: pool.into(), options };
+    cluster.execute(command).expect("the pool exists");
+}
+
+fn explain(cluster: &ManualCluster, name: &str) -> Vec<Blocker> {
+    let state = cluster.core.state();
+    let (id, _) = state.find_run("default", name).expect("the run was submitted");
+    forecast::reasons(&mut IndexedFork::around(Fork::of_state(state, Limits::default()), id), id)
+}
+
+fn cannot_move(pool: &str, obstacle: MoveObstacle) -> Blocker {
+    Blocker::CannotMove { pools: vec![pool.into()], obstacle }
+}
+
+#[test]
+fn runs_move_to_part_of_a_node_until_it_is_full() {
+    let mut cluster = two_teams();
+    cluster.submit(on("vision", "owner", 1));
+    cluster.automatic = false;
+    for name in ["a", "b", "c", "d"] {
+        cluster.send(ClientCommand::Submit(Box::new(on("nlp", name, 1))));
+    }
+    cluster.sync_all();
+    cluster.automatic = true;
+    cluster.advance(Millis::seconds(60));
+    assert_eq!(
+        ["a", "b", "c", "d"].map(|name| pool_of(&cluster, name)),
+        ["vision", "vision", "vision", "nlp"]
+    );
+    assert_eq!(cluster.running().len(), 5, "{}", cluster.layout());
+    assert!(explain(&cluster, "d").contains(&cannot_move("vision", MoveObstacle::Full)));
+    cluster.check();
+}
+
+/// Starts `guest` in the pool `vision`, and lets a run of that pool preempt it.
+fn preempt_a_guest(cluster: &mut ManualCluster) {
+    cluster.submit(on("nlp", "guest", 1));
+    cluster.advance(Millis::seconds(5));
+    cluster.submit(Submit { priority: 75, ..on("vision", "owner", 4) });
+    cluster.advance(Millis::seconds(20));
+    cluster.end_stopped();
+    assert!(is_placed(cluster, "owner") && !is_placed(cluster, "guest"), "{}", cluster.layout());
+}
+
+#[test]
+fn a_preempted_guest_returns_only_when_its_own_pool_has_room() {
+    let mut cluster = two_teams();
+    preempt_a_guest(&mut cluster);
+    cluster.crash();
+    cluster.advance(Millis::seconds(600));
+    assert_eq!(moves(&cluster), 1, "both pools are full");
+    assert!(explain(&cluster, "guest").contains(&cannot_move("nlp", MoveObstacle::Full)));
+    finish(&mut cluster, "home");
+    assert_eq!((pool_of(&cluster, "guest"), is_placed(&cluster, "guest")), ("nlp", true));
+    let (_, guest) = cluster.core.state().find_run("default", "guest").unwrap();
+    assert_eq!(guest.team(), "", "at home it shares with the other runs that name no team");
+    cluster.check();
+}
+
+#[test]
+fn a_preempted_guest_moves_on_to_another_fallback_of_its_own_pool() {
+    let mut cluster = two_teams();
+    cluster.apply_pool(pool("spot", 4, 0, 1));
+    preempt_a_guest(&mut cluster);
+    let policy = PoolPolicy { fallbacks: vec!["vision".into(), "spot".into()], ..PoolPolicy::default() };
+    cluster.apply_pool(PoolSettings { team: Some("nlp".into()), policy, ..pool("nlp", 4, 1, 1) });
+    cluster.advance(Millis::seconds(60));
+    assert_eq!((pool_of(&cluster, "guest"), is_placed(&cluster, "guest")), ("spot", true));
+    cluster.check();
+}
+
+#[test]
+fn a_guest_is_charged_to_the_team_of_its_own_pool() {
+    let mut cluster = two_teams();
+    cluster.submit(on("nlp", "guest", 1));
+    cluster.advance(Millis::seconds(60));
+    let state = cluster.core.state();
+    let (_, vision) = state.find_pool(state.workspace("default").unwrap(), "vision").unwrap();
+    assert_eq!(vision.teams.keys().map(|team| &**team).collect::<Vec<_>>(), ["nlp"]);
+    finish(&mut cluster, "guest");
+    let usage = cluster.core.state().usage();
+    let teams: Vec<_> = usage.iter().map(|(key, used)| (&*key.team, used.attempts)).collect();
+    assert_eq!(teams, [("nlp", 2)]);
+    cluster.check();
+}
+
+#[test]
+fn a_run_falls_back_only_after_the_delay_of_its_pool() {
+    let mut cluster = two_teams();
+    delay_fallbacks(&mut cluster, "nlp", 1800);
+    cluster.submit(on("nlp", "patient", 1));
+    let reason = Blocker::FallbackNotDue { pools: vec!["vision".into()], left_ms: 1_800_000 };
+    assert!(explain(&cluster, "patient").contains(&reason), "{:?}", explain(&cluster, "patient"));
+    insta::assert_snapshot!(reason, @"it may fall back to pool vision in 30 minutes, when it has waited for `fallback_after`");
+    cluster.advance(Millis::seconds(900));
+    cluster.submit(on("nlp", "later", 1));
+    cluster.advance(Millis::seconds(899));
+    assert_eq!(moves(&cluster), 0);
+    cluster.advance(Millis::seconds(2));
+    assert_eq!(["patient", "later"].map(|name| is_placed(&cluster, name)), [true, false]);
+    delay_fallbacks(&mut cluster, "nlp", 0);
+    assert!(is_placed(&cluster, "later"));
+    cluster.check();
+}
+
+#[test]
+fn a_run_that_names_a_gpu_model_moves_only_to_vms_that_have_it() {
+    let mut cluster = crate::machines::lab();
+    for name in ["t4", "a100"] {
+        cluster.apply_pool(pool(name, 4, 0, 2));
+    }
+    let state = cluster.core.state();
+    let find = |name| state.find_pool(state.workspace("default").unwrap(), name).unwrap();
+    let (a100, mut lab) = (find("a100").0, find("lab").1.settings.clone());
+    lab.policy.fallbacks = vec!["t4".into(), "a100".into()];
+    cluster.execute(ClientCommand::ApplyMachinePool(Box::new(lab))).unwrap();
+    for (name, matching_pools) in [("first", vec![a100]), ("second", vec![a100]), ("unknown", vec![])] {
+        let mut job = Job::from(on("lab", name, 4));
+        job.settings.require.insert("gpu".into(), "A100".into());
+        job.settings.matching_pools = matching_pools;
+        cluster.execute(ClientCommand::SubmitJob(Box::new(job))).unwrap();
+    }
+    cluster.advance(Millis::seconds(30));
+    let places =
+        ["first", "second", "unknown"].map(|name| (pool_of(&cluster, name), is_placed(&cluster, name)));
+    assert_eq!(places, [("lab", true), ("a100", true), ("lab", false)]);
+    let reason =
+        Blocker::CannotMove { pools: vec!["t4".into(), "a100".into()], obstacle: MoveObstacle::Labels };
+    assert!(explain(&cluster, "unknown").contains(&reason));
     cluster.check();
 }

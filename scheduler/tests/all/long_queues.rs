@@ -32,6 +32,8 @@ enum Obstacle {
     RunningLimit,
     /// The pool's fallback may have no node.
     FullFallback,
+    /// The fallback could take any run, but none has waited long enough.
+    DelayedFallback,
 }
 
 fn apply(state: &mut State, now: Millis, commands: Vec<Command>) {
@@ -80,18 +82,26 @@ fn busy_pool(obstacle: Obstacle) -> State {
     let mut policy = PoolPolicy::default();
     match obstacle {
         Obstacle::ConservativeBackfill => policy.backfill = Backfill::Conservative,
-        Obstacle::FullFallback => policy.fallbacks = vec!["other".into()],
+        Obstacle::FullFallback | Obstacle::DelayedFallback => policy.fallbacks = vec!["other".into()],
         _ => {}
     }
     let max = if obstacle == Obstacle::Quota { 1000 } else { NODES };
     let region = "here".into();
     let family = Some("d".into());
     let key = QuotaKey { region, family, tier: Tier::Dedicated, workspace: None, team: None };
-    let allowance = Some(Allowance::limited(16 * u64::from(NODES)));
+    let allowance =
+        (obstacle != Obstacle::DelayedFallback).then(|| Allowance::limited(16 * u64::from(NODES)));
     let limits = RunLimits { max_running: Some(NODES + 1), max_open: None };
     let mut commands =
         vec![pool("main", max, PoolPolicy::default()), pool("other", 0, PoolPolicy::default())];
     commands.extend([pool("main", max, policy), request(ClientCommand::SetQuota { key, allowance })]);
+    if obstacle == Obstacle::DelayedFallback {
+        let mut options = Box::<tidegate_scheduler::policy::PoolOptions>::default();
+        options.fallback_after = Millis(1000 * HOUR.0);
+        let delay =
+            ClientCommand::SetPoolOptions { workspace: "default".into(), pool: "main".into(), options };
+        commands.extend([pool("other", 1000, PoolPolicy::default()), request(delay)]);
+    }
     if obstacle == Obstacle::RunningLimit {
         commands.push(request(ClientCommand::SetWorkspace { workspace: "default".into(), limits }));
     }
@@ -142,8 +152,12 @@ fn steps(obstacle: Obstacle, queued: u64) -> u64 {
 
 #[test]
 fn a_queue_of_forty_times_as_many_unlike_runs_costs_less_than_three_times_the_steps() {
-    use Obstacle::{ConservativeBackfill, FullFallback, Quota, Reservation, RunningLimit, UnknownTimes};
-    for obstacle in [Reservation, UnknownTimes, ConservativeBackfill, Quota, RunningLimit, FullFallback] {
+    use Obstacle::{
+        ConservativeBackfill, DelayedFallback, FullFallback, Quota, Reservation, RunningLimit, UnknownTimes,
+    };
+    for obstacle in
+        [Reservation, UnknownTimes, ConservativeBackfill, Quota, RunningLimit, FullFallback, DelayedFallback]
+    {
         let short = steps(obstacle, 500);
         let long = steps(obstacle, 20_000);
         assert!(long < 3 * short, "{obstacle:?}: {short} steps behind 500 runs, {long} behind 20,000");

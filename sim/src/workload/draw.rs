@@ -2,6 +2,7 @@
 
 mod capacity;
 mod controls;
+mod fallbacks;
 mod lending;
 mod machines;
 pub(super) mod stalls;
@@ -37,6 +38,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     planned.extend(machines::draw(seed, mix, span));
     planned.extend(lending::draw(seed, mix, span));
     planned.extend(stalls::draw(seed, mix, span));
+    planned.extend(fallbacks::draw(seed, mix, span));
     planned.compact_sort_by_key(|planned| planned.at);
     for (number, planned) in planned.iter_mut().enumerate() {
         planned.number = number as u32;

@@ -6,6 +6,7 @@ pub(crate) mod costs;
 pub(crate) mod default_sizes;
 pub(crate) mod machine_pools;
 pub(crate) mod nodes;
+mod options;
 pub(crate) mod overview;
 pub(crate) mod providers;
 pub(crate) mod quotas;
@@ -68,7 +69,7 @@ pub(crate) async fn show(
 ///
 /// The body has the keys of Azure ML's `amlcompute` files. The key `tidegate` can contain: the `team` whose quota the
 /// nodes use; the `order` in which runs start (`fair` or `strict`); how runs share the nodes (`backfill`, `preemption`,
-/// `min_run_time`, `headroom`, `fallbacks`); the rules `on_stall` and `on_idle_gpus`;
+/// `min_run_time`, `headroom`, `fallbacks`, `fallback_after`); the rules `on_stall` and `on_idle_gpus`;
 /// and settings for the provider, such as `boot_delay_s` for the local one.
 /// With `provider: static` the nodes are machines that join: `cpus`, `memory` and `gpus` say what each offers;
 /// without them each machine is one node with what it has.
@@ -89,9 +90,13 @@ pub(crate) async fn put(
     let spec = read_spec(name.into_inner(), body.into_inner().0)?;
     app.admission.check_pool_mounts(&scope.name(), &spec).await?;
     let rules = stall_rules::change(&app, scope.name(), &spec).await?;
+    let options = options::change(&app, scope.name(), &spec).await?;
     app.execute(&caller, key, build_command(&app, &caller, scope.name(), &spec).await?).await?;
     if let Some(rules) = rules {
         app.execute(&caller, key.part(1), rules).await?;
+    }
+    if let Some(options) = options {
+        app.execute(&caller, key.part(2), options).await?;
     }
     respond_with_pool(&app, scope.name(), spec.name).await
 }
@@ -119,9 +124,10 @@ pub(crate) async fn dry_run(
         Some((pool.settings.clone(), state.rentals().pool(id).map(|rented| rented.terms.clone())))
     };
     let keeps_rules = stall_rules::change(&app, scope.name(), &spec).await?.is_none();
+    let keeps_options = options::change(&app, scope.name(), &spec).await?.is_none();
     let effect = match settings(&trial.before) {
         None => PutEffect::Created,
-        before if before == settings(&trial.after) && keeps_rules => PutEffect::Unchanged,
+        before if before == settings(&trial.after) && keeps_rules && keeps_options => PutEffect::Unchanged,
         Some(_) => PutEffect::Changed,
     };
     if effect != PutEffect::Unchanged {
@@ -414,7 +420,10 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         drained: core.state().pool_drain(id).map(str::to_owned),
         boot_failures: pool.boot_failures,
         last_failure: pool.last_failure.clone(),
-        tidegate: stall_rules::add_to_settings(of_provider, pool.stall_rules),
+        tidegate: options::add_to_settings(
+            stall_rules::add_to_settings(of_provider, pool.stall_rules),
+            &core.state().pool_options(id),
+        ),
     }
 }
 

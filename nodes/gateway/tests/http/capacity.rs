@@ -56,6 +56,20 @@ fn a_pool_has_the_stall_rules_of_its_latest_file() {
 }
 
 #[test]
+fn a_pool_has_the_fallback_delay_of_its_latest_file() {
+    let server = TestGateway::with_pool();
+    let plain = json!({"type": "amlcompute", "max_instances": 0});
+    let mut file = plain.clone();
+    file["tidegate"] = json!({"fallback_after": "30m"});
+    file["tidegate"] = server.put("/pools/big", &file).json()["tidegate"].clone();
+    assert_eq!(file["tidegate"]["fallback_after"], 1800);
+    assert_eq!(server.post("/pools/big/dry-run", &file).json()["effect"], "unchanged");
+    assert_eq!(server.post("/pools/big/dry-run", &plain).json()["effect"], "changed");
+    assert_eq!(server.put("/pools/big", &plain).status, 200);
+    assert!(server.get("/pools/big").json()["tidegate"]["fallback_after"].is_null());
+}
+
+#[test]
 fn several_instances_form_one_run() {
     let server = TestGateway::with_pool();
     let own =

@@ -1,7 +1,7 @@
 //! Pools, their VM sizes and prices, and quotas.
 
 use tidegate_scheduler::command::QueueOrder;
-use tidegate_scheduler::policy::PoolPolicy;
+use tidegate_scheduler::policy::{PoolOptions, PoolPolicy};
 
 use super::amounts::{millis, parse_dollars, read_one_or_more};
 use super::market::{PlanEvictions, PlanStockOuts};
@@ -50,6 +50,7 @@ pub struct PlanPool {
     pub paid: bool,
     pub order: QueueOrder,
     pub policy: PoolPolicy,
+    pub options: PoolOptions,
     /// From the shortest to the longest.
     pub boot: Vec<u64>,
     pub release: Option<u64>,
@@ -93,6 +94,7 @@ const POOL: MapSchema = MapSchema {
         "min_run_time",
         "headroom",
         "fallbacks",
+        "fallback_after",
         "boot",
         "release",
         "stock_outs",
@@ -162,6 +164,7 @@ impl PlanPool {
             paid: fields.read("paid", Field::boolean)?.unwrap_or_default(),
             order: sharing.order,
             policy: sharing.policy,
+            options: sharing.options,
             boot: boot.unwrap_or_else(|| vec![60_000]),
             release: fields.read("release", millis)?,
             stock_outs: fields.read("stock_outs", PlanStockOuts::read)?,

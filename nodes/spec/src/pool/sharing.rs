@@ -2,7 +2,7 @@
 
 use indexmap::IndexMap;
 use tidegate_scheduler::command::QueueOrder;
-use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
+use tidegate_scheduler::policy::{Backfill, PoolOptions, PoolPolicy, Preemption};
 use tidegate_scheduler::stall::StallRules;
 use tidegate_scheduler::time::Millis;
 
@@ -13,7 +13,7 @@ use crate::keys::DeclaredKeys;
 use crate::reader::fields::Field;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 13] = [
+pub const POOL_SETTINGS: [&str; 14] = [
     "provider",
     "team",
     "order",
@@ -22,6 +22,7 @@ pub const POOL_SETTINGS: [&str; 13] = [
     "min_run_time",
     "headroom",
     "fallbacks",
+    "fallback_after",
     "checkpoint_store",
     "shared_directories",
     "mounts",
@@ -47,6 +48,7 @@ pub(crate) struct PoolSharing {
     pub(crate) team: Option<String>,
     pub(crate) order: QueueOrder,
     pub(crate) policy: PoolPolicy,
+    pub(crate) options: PoolOptions,
     pub(crate) stall_rules: StallRules,
     pub(crate) mounts: IndexMap<String, MountRequest>,
     pub(crate) checkpoint_store: Option<String>,
@@ -74,6 +76,7 @@ impl PoolSharing {
                 "min_run_time" => policy.min_run_time = Millis::seconds(value.duration(0)?),
                 "headroom" => policy.headroom = value.count(0)?,
                 "fallbacks" => policy.fallbacks = parse_pools(&value)?,
+                "fallback_after" => sharing.options.fallback_after = Millis::seconds(value.duration(0)?),
                 "checkpoint_store" => sharing.checkpoint_store = Some(value.text()?),
                 "shared_directories" => sharing.shared_directories = parse_absolute_paths(&value)?,
                 "mounts" => sharing.mounts = read_mounts(&value)?,

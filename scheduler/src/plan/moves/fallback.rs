@@ -1,21 +1,30 @@
-//! Moves runs from a pool that can get no node: to the pool's fallbacks, or to a dedicated pool if their low-priority
-//! VMs were evicted too often.
+//! Moves runs from a pool that can get no node: to its fallbacks, back to their home, or to a dedicated pool if their
+//! low-priority VMs were evicted too often.
 
-use super::deadlines::behind_at;
-use super::run_moves::{MoveResult, find_dedicated_pools, find_destination, move_run};
+use super::routes::{Route, Routes, fallback_delay};
+use super::run_moves::{MoveObstacle, find_dedicated_pools, find_obstacle, is_settled, may_take, move_run};
 use crate::ids::{PoolId, RunId};
-use crate::index::Queue;
+use crate::index::{Index, Queue, Rank, ShapeQueue};
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::placement::probe::can_start_in;
 use crate::plan::placement::unplaced::Unplaced;
+use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::pool_growth::{Growth, PoolsView};
 use crate::resources::Tier;
-use crate::state::State;
 use crate::state::pools::Pool;
+use crate::state::runs::Run;
+use crate::time::Millis;
+use std::collections::BTreeSet;
 
-/// How many runs of a pool move in one pass.
+/// How many runs of a pool move in one pass, and how many with the same demand are tried.
 const MOVES_PER_PASS: usize = 256;
+/// How many runs of a pool one pass tries to move.
+const TRIES_PER_PASS: usize = 1024;
+/// How many waiting guests one pass checks; the next pass begins with another one.
+const GUESTS_PER_PASS: usize = 128;
 
+/// Moves the runs that a pool could not place to its fallbacks, in queue order.
 pub(crate) fn fall_back(
     input: &PlanInput<'_>,
     id: PoolId,
@@ -33,81 +42,191 @@ pub(crate) fn fall_back(
         plan.waits = true;
         move_run(input, run, &find_dedicated_pools(input.state, pool), pools, growth, plan);
     }
-    let fallbacks = &pool.settings.policy.fallbacks;
-    let coming = pools.nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some());
-    // Nodes on their way are for the runs that wait: only runs that are left after that may move.
-    if unplaced.is_empty()
-        || fallbacks.is_empty()
-        || coming
-        || (growth.nodes(id, pool) > 0 && !mutants::is(Mutant::LeaveHome))
+    if !unplaced.is_empty()
+        && !pool.settings.policy.fallbacks.is_empty()
+        && !gets_nodes(id, pool, pools, growth)
     {
+        Mover::new(input, pools, growth, plan).move_queue(id, queue, unplaced);
+    }
+}
+
+/// Moves waiting guests back to their home, or on to another of its fallbacks. Every pass does this, since the capacity
+/// that they wait for appears in other pools than the one that they are in.
+pub(crate) fn move_guests(input: &PlanInput<'_>, index: &Index, growth: &mut Growth<'_>, plan: &mut Plan) {
+    let state = input.state;
+    let find = |id| {
+        let run = state.run(id)?;
+        let host = state.pool(run.pool)?;
+        Some((Rank::of(id, run, host.settings.order), run, host))
+    };
+    let mut guests: Vec<_> = index.waiting_guests(input.now).take(GUESTS_PER_PASS).filter_map(find).collect();
+    if guests.is_empty() {
         return;
     }
-    let named = fallbacks.iter().filter_map(|name| input.state.find_pool(pool.workspace, name));
-    let others: Vec<(PoolId, &Pool)> = named.collect();
-    let decided = plan.decided_runs();
-    let cheap: Vec<(PoolId, &Pool)> =
-        others.iter().copied().filter(|(_, other)| other.settings.tier == Tier::LowPriority).collect();
-    let mut moves_left = MOVES_PER_PASS;
-    let mut must_check_capacity = true;
-    for (_, _, shape) in queue.shapes() {
-        // The fallbacks are usually full, or fill up after a few moves, so check that before walking the rest of the queue.
-        if must_check_capacity && !any_can_move(input, queue, &others, pools, growth, plan) {
-            return;
-        }
-        must_check_capacity = false;
-        plan.steps += 1;
-        let runs = shape.runs().map(|(rank, _)| rank.run()).filter(|run| !decided.contains(run));
-        for run in runs.take(MOVES_PER_PASS) {
-            // A run that is on schedule for its deadline waits for a low-priority VM.
-            let waits = input.state.run(run).and_then(|run| behind_at(run, &others));
-            let in_time = waits.is_some_and(|until| until > input.now);
-            let candidates = if in_time { &cheap } else { &others };
-            let suitable = suitable_for(input.state, run, candidates);
-            let candidates = suitable.as_ref().unwrap_or(candidates);
-            let result = move_run(input, run, candidates, pools, growth, plan);
-            if result == MoveResult::Moved {
-                moves_left -= 1;
-                must_check_capacity = true;
-            }
-            if moves_left == 0 {
-                return;
-            }
-            // The runs behind it have the same demand, and no more candidates.
-            if result == MoveResult::NoPool && !in_time && candidates.len() == others.len() {
-                break;
-            }
-        }
+    guests.sort_unstable_by_key(|(rank, _, _)| *rank);
+    plan.waits = true;
+    let mut mover = Mover::new(input, PoolsView::of(index), growth, plan);
+    for (rank, run, host) in guests {
+        mover.move_guest(rank.run(), run, host);
     }
 }
 
-/// The fallbacks that suit a serverless run, in its own order; `None` if all do. Another run may have added sizes with
-/// another GPU model. The pools that an operator has added come first.
-fn suitable_for<'a>(
-    state: &State,
-    run: RunId,
-    all: &[(PoolId, &'a Pool)],
-) -> Option<Vec<(PoolId, &'a Pool)>> {
-    let suitable = &state.settings(run)?.suitable_pools;
-    let own = suitable.iter().filter_map(|wanted| all.iter().find(|(id, _)| id == wanted));
-    let of_operator = all.iter().filter(|(_, pool)| !pool.is_serverless());
-    (!suitable.is_empty()).then(|| of_operator.chain(own).copied().collect())
+/// Whether a pool has nodes on their way or can request some. They are for the runs that wait, which therefore stay.
+fn gets_nodes(id: PoolId, pool: &Pool, pools: PoolsView<'_>, growth: &mut Growth<'_>) -> bool {
+    pools.nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some())
+        || (growth.nodes(id, pool) > 0 && !mutants::is(Mutant::LeaveHome))
 }
 
-/// Whether one of these pools can get the nodes for any demand in the queue.
-fn any_can_move(
-    input: &PlanInput<'_>,
-    queue: &Queue,
-    to: &[(PoolId, &Pool)],
-    pools: PoolsView<'_>,
-    growth: &mut Growth<'_>,
-    plan: &mut Plan,
-) -> bool {
-    let mut is_found = false;
-    plan.steps += queue.search(|_, demands| {
-        let may_move = !is_found && find_destination(input, &demands.bounds.min, to, pools, growth).is_some();
-        is_found |= may_move && demands.is_item();
-        may_move
-    });
-    is_found
+/// Decides the moves of one stage of a pass.
+struct Mover<'a, 'g> {
+    input: &'a PlanInput<'a>,
+    pools: PoolsView<'a>,
+    growth: &'a mut Growth<'g>,
+    plan: &'a mut Plan,
+    routes: Routes<'a>,
+    /// The runs that earlier stages have started or moved.
+    decided: BTreeSet<RunId>,
+    moves_left: usize,
+    tries_left: usize,
+}
+
+impl<'a, 'g> Mover<'a, 'g> {
+    fn new(
+        input: &'a PlanInput<'a>,
+        pools: PoolsView<'a>,
+        growth: &'a mut Growth<'g>,
+        plan: &'a mut Plan,
+    ) -> Self {
+        let (routes, decided) = (Routes::new(input), plan.decided_runs());
+        Mover {
+            input,
+            pools,
+            growth,
+            plan,
+            routes,
+            decided,
+            moves_left: MOVES_PER_PASS,
+            tries_left: TRIES_PER_PASS,
+        }
+    }
+
+    fn is_spent(&self) -> bool {
+        self.moves_left == 0 || self.tries_left == 0
+    }
+
+    /// Skips every branch of the queue that is too young or too large, so that its length does not matter.
+    fn move_queue(&mut self, id: PoolId, queue: &Queue, unplaced: &Unplaced<'_>) {
+        let input = self.input;
+        let fallbacks = self.routes.find_fallbacks(id).to_vec();
+        let delay = fallback_delay(input.state, id);
+        let roots = queue.demands().map(|(team, root)| (team, root.bounds.first, root));
+        let mut walk = QueueWalk::of(roots, &unplaced.shares);
+        while let Some((team, first, demands)) = walk.next(&unplaced.shares).filter(|_| !self.is_spent()) {
+            self.plan.steps += 1;
+            let min = &demands.bounds.min;
+            if !self.is_due(demands.bounds.queued.after(delay))
+                || !fallbacks
+                    .iter()
+                    .any(|to| may_take(input, (min, first.run()), *to, self.pools, self.growth))
+            {
+                continue;
+            }
+            if let Some(sides) = demands.sides() {
+                for side in sides {
+                    walk.push(side.bounds.first, side);
+                }
+            } else if let Some(shape) = queue.shape(team, min) {
+                self.move_equal_runs(shape, fallbacks.len());
+            }
+        }
+    }
+
+    fn move_equal_runs(&mut self, shape: &ShapeQueue, fallbacks: usize) {
+        let state = self.input.state;
+        let mut tries = 0;
+        for id in shape.runs().map(|(rank, _)| rank.run()) {
+            if tries == MOVES_PER_PASS || self.is_spent() {
+                return;
+            }
+            let Some(run) = state.run(id).filter(|_| !self.decided.contains(&id)) else { continue };
+            tries += 1;
+            self.tries_left -= 1;
+            if run.elements.counts().placed > 0 {
+                continue;
+            }
+            let to = self.find_due_pools(id, run);
+            if move_run(self.input, id, &to, self.pools, self.growth, self.plan) {
+                self.moves_left -= 1;
+            } else if to.len() >= fallbacks && state.home_pool(id).is_none() {
+                // The runs behind it have the same demand, and no more candidates.
+                return;
+            }
+        }
+    }
+
+    fn move_guest(&mut self, id: RunId, run: &Run, host: &Pool) {
+        let (input, pools) = (self.input, self.pools);
+        let state = input.state;
+        self.plan.steps += 1;
+        let is_limited = state.workspace_of(run.workspace).is_some_and(|own| own.room() < run.members());
+        // An unfinished pass may not have tried to place the run.
+        let is_untried = self.plan.unfinished.contains(&run.pool);
+        if is_limited || is_untried || self.decided.contains(&id) || !is_settled(input, id, run) {
+            return;
+        }
+        let mut to = self.find_due_pools(id, run);
+        if gets_nodes(run.pool, host, pools, self.growth) {
+            // Only a start at home is better than the node that is coming.
+            let home = state.home_pool(id);
+            to.retain(|(to, _)| Some(*to) == home && can_start_in(input, *to, id, pools, &self.growth.moved));
+        }
+        move_run(input, id, &to, pools, self.growth, self.plan);
+    }
+
+    fn find_due_pools(&mut self, id: RunId, run: &Run) -> Vec<(PoolId, &'a Pool)> {
+        let routes = self.routes.find(id, run);
+        routes.into_iter().filter(|route| self.is_due(route.due)).map(|route| route.to).collect()
+    }
+
+    /// Whether a moment has come. If not, the leader plans again at that moment.
+    fn is_due(&mut self, due: Millis) -> bool {
+        if due > self.input.now {
+            self.plan.look_again_at(due);
+        }
+        due <= self.input.now
+    }
+}
+
+/// Why a waiting run has not moved to other pools, which are given by name.
+#[derive(Default)]
+pub(crate) struct FallbackObstacles {
+    /// The pools that the run may use only later, each with that moment.
+    pub(crate) delayed: Vec<(Millis, String)>,
+    pub(crate) blocked: Vec<(MoveObstacle, String)>,
+}
+
+/// Finds what keeps a run from its home and its fallbacks. There is nothing to explain while its pool gets nodes.
+pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: RunId) -> FallbackObstacles {
+    let state = input.state;
+    let mut found = FallbackObstacles::default();
+    let (pools, mut growth) = (PoolsView::of(index), Growth::of(input));
+    let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
+        return found;
+    };
+    if gets_nodes(run.pool, pool, pools, &mut growth) {
+        return found;
+    }
+    for Route { to, due } in Routes::new(input).find(id, run) {
+        let name = to.1.settings.name.clone();
+        match find_obstacle(input, id, run, to, pools, &mut growth) {
+            None | Some(MoveObstacle::Full) if due > input.now => found.delayed.push((due, name)),
+            Some(obstacle) => found.blocked.push((obstacle, name)),
+            None => {}
+        }
+    }
+    // Serverless pools are deleted while they are unused, and are no concern of the user.
+    let names = pool.settings.policy.fallbacks.iter().filter(|_| !pool.is_serverless());
+    let missing = names.filter(|name| state.find_pool(pool.workspace, name).is_none());
+    found.blocked.extend(missing.map(|name| (MoveObstacle::Closed, name.clone())));
+    found
 }

@@ -4,13 +4,21 @@ use crate::command::PlanCommand;
 use crate::demand::Demand;
 use crate::ids::{PoolId, RunId};
 use crate::limits::agreed;
+use crate::mutants::{self, Mutant};
 use crate::plan::pass::{Plan, PlanInput};
-use crate::plan::placement::gang;
+use crate::plan::placement::probe::{can_start_in, may_start_in};
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::{Growth, PoolsView};
 use crate::resources::Tier;
 use crate::state::State;
 use crate::state::pools::Pool;
+use crate::state::runs::Run;
+use crate::time::Millis;
+use serde::{Deserialize, Serialize};
+
+/// How long a guest that has not started since its move waits before it follows free capacity again. That capacity can be
+/// gone when it arrives, and it must not move back and forth in every pass.
+const SETTLE_TIME: Millis = Millis::seconds(30);
 
 /// The dedicated pools to which runs of this pool may move, the cheapest first. Their VMs offer at least as much.
 pub(crate) fn find_dedicated_pools<'a>(state: &'a State, pool: &Pool) -> Vec<(PoolId, &'a Pool)> {
@@ -26,17 +34,24 @@ pub(crate) fn find_dedicated_pools<'a>(state: &'a State, pool: &Pool) -> Vec<(Po
     dedicated
 }
 
-/// Whether a run was moved, and if not, why.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MoveResult {
-    Moved,
-    /// No other pool can get nodes for it.
-    NoPool,
-    /// Some of its elements are on nodes, and a run is never split.
+/// Why a run cannot move to a pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum MoveObstacle {
+    /// Some of the run's elements are on nodes, and a run is never split.
     PartlyPlaced,
+    /// The pool is drained, is being deleted, or does not exist.
+    Closed,
+    /// Even an empty node of the pool cannot hold an element.
+    TooSmall,
+    /// The pool's VMs are not known to have what the run requires of a machine.
+    Labels,
+    /// The pool has no free capacity for the run, and can get no node for it.
+    Full,
 }
 
-/// Moves a run to the first of these pools that can get the nodes for it.
+/// Moves a run to the first of these pools in which it can start, at once or on new nodes. Returns whether it has moved.
 pub(crate) fn move_run(
     input: &PlanInput<'_>,
     id: RunId,
@@ -44,44 +59,84 @@ pub(crate) fn move_run(
     pools: PoolsView<'_>,
     growth: &mut Growth<'_>,
     plan: &mut Plan,
-) -> MoveResult {
-    let Some(run) = input.state.run(id).filter(|run| run.elements.counts().placed == 0) else {
-        return MoveResult::PartlyPlaced;
-    };
-    let Some((to, pool, nodes)) = find_destination(input, &run.demand(), to, pools, growth) else {
-        return MoveResult::NoPool;
-    };
-    *growth.spare(to, pool, pools) -= nodes;
-    plan.commands.push(PlanCommand::Move { run: id, pool: to });
-    MoveResult::Moved
+) -> bool {
+    let Some(run) = input.state.run(id) else { return false };
+    let found = to.iter().find(|to| find_obstacle(input, id, run, **to, pools, growth).is_none());
+    let Some((to, pool)) = found else { return false };
+    // A run that starts on free capacity may take idle nodes too.
+    let spare = growth.spare(*to, pool, pools);
+    *spare = spare.saturating_sub(count_nodes(pool, &run.demand()));
+    growth.moved.push((id, *to));
+    plan.commands.push(PlanCommand::Move { run: id, pool: *to });
+    true
 }
 
-/// The first of these pools that can get the nodes for a demand, and how many nodes these are.
-pub(crate) fn find_destination<'a>(
+/// What keeps a run from moving to a pool; `None` if it can start there.
+pub(super) fn find_obstacle(
     input: &PlanInput<'_>,
-    demand: &Demand,
-    to: &[(PoolId, &'a Pool)],
+    id: RunId,
+    run: &Run,
+    (to, pool): (PoolId, &Pool),
     pools: PoolsView<'_>,
     growth: &mut Growth<'_>,
-) -> Option<(PoolId, &'a Pool, u64)> {
-    let Demand { need, members, require, .. } = *demand;
-    let has_labels = |pool| require == 0 || input.state.machines().has_pool(pool);
-    to.iter().filter(|(id, _)| has_labels(*id)).find_map(|(id, pool)| {
-        // Of unequal machines, the idle ones may be too small.
-        let capacity = || {
-            pools
-                .nodes
-                .pool(*id)
-                .map_or(0, |nodes| gang::members_that_fit(&gang::hosts(nodes, &need, input.silent)))
-        };
-        let fits = pool.can_hold(&need) && (!pool.is_unequal() || capacity() >= members);
-        let wants = u64::from(members.div_ceil(elements_per_node(pool.capacity(), &need)));
-        // Avoid a pool that has failed recently. Long after the failure it may have no runs of its own to probe it, so this
-        // run does.
-        let healthy = !input.state.has_failed(pool)
-            || input.state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) <= input.now;
-        let may_choose = input.state.may_choose_pool(*id);
-        let has_nodes = fits && healthy && may_choose && wants <= *growth.spare(*id, pool, pools);
-        has_nodes.then_some((*id, *pool, wants))
-    })
+) -> Option<MoveObstacle> {
+    let state = input.state;
+    let demand = run.demand();
+    if run.elements.counts().placed > 0 {
+        Some(MoveObstacle::PartlyPlaced)
+    } else if !state.may_choose_pool(to) {
+        Some(MoveObstacle::Closed)
+    } else if !pool.can_hold(&demand.need) {
+        Some(MoveObstacle::TooSmall)
+    } else if demand.require != 0 && !state.machines().has_pool(to) && !state.matches_vms(to, id) {
+        Some(MoveObstacle::Labels)
+    } else {
+        let can_start = has_spare_nodes(input, &demand, (to, pool), pools, growth)
+            || (is_settled(input, id, run) && can_start_in(input, to, id, pools, &growth.moved));
+        (!can_start).then_some(MoveObstacle::Full)
+    }
+}
+
+/// Whether a pool may take any run that demands at least `min`, and requires the same labels as the run `first`.
+pub(super) fn may_take(
+    input: &PlanInput<'_>,
+    (min, first): (&Demand, RunId),
+    (to, pool): (PoolId, &Pool),
+    pools: PoolsView<'_>,
+    growth: &mut Growth<'_>,
+) -> bool {
+    input.state.may_choose_pool(to)
+        && pool.can_hold(&min.need)
+        && (has_spare_nodes(input, min, (to, pool), pools, growth)
+            || may_start_in(input, to, min, first, pools))
+}
+
+/// Whether a run has started since its last move, or has waited for [`SETTLE_TIME`].
+pub(super) fn is_settled(input: &PlanInput<'_>, id: RunId, run: &Run) -> bool {
+    let moved = input.state.guests.get(&id).map(|guest| guest.moved);
+    moved.is_none_or(|moved| run.waits_since > moved || moved.after(SETTLE_TIME) <= input.now)
+}
+
+/// Whether a pool has enough idle nodes for a demand, or can request them, beyond those that its own queue needs.
+fn has_spare_nodes(
+    input: &PlanInput<'_>,
+    demand: &Demand,
+    (id, pool): (PoolId, &Pool),
+    pools: PoolsView<'_>,
+    growth: &mut Growth<'_>,
+) -> bool {
+    let state = input.state;
+    // A count of nodes says nothing where an idle machine may be too small, or lack a label.
+    let are_alike = !pool.is_unequal() && (demand.require == 0 || !state.machines().has_pool(id));
+    // Avoid a pool that has failed recently. Long after the failure it may have no runs of its own to probe it, so this
+    // run does.
+    let is_healthy =
+        !state.has_failed(pool) || state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) <= input.now;
+    let needed = if mutants::is(Mutant::MoveToFullPool) { 0 } else { count_nodes(pool, demand) };
+    are_alike && is_healthy && needed <= *growth.spare(id, pool, pools)
+}
+
+/// How many empty nodes of a pool a demand needs to start.
+fn count_nodes(pool: &Pool, demand: &Demand) -> u64 {
+    demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)).into()
 }

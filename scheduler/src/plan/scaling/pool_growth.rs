@@ -2,7 +2,7 @@
 
 use super::node_count::{elements_per_node, nodes_for_singles};
 use crate::demand::Demand;
-use crate::ids::PoolId;
+use crate::ids::{PoolId, RunId};
 use crate::index::{Index, NeedCounts, Nodes, PoolNodes, Queue};
 use crate::plan::pass::PlanInput;
 use crate::state::pools::Pool;
@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub(crate) struct Growth<'a> {
     input: &'a PlanInput<'a>,
     limits: BTreeMap<PoolId, GrowthLimit>,
+    /// The moves that this pass has decided.
+    pub(crate) moved: Vec<(RunId, PoolId)>,
 }
 
 #[derive(Default)]
@@ -24,7 +26,7 @@ struct GrowthLimit {
 
 impl<'a> Growth<'a> {
     pub(crate) fn of(input: &'a PlanInput<'a>) -> Growth<'a> {
-        Growth { input, limits: BTreeMap::new() }
+        Growth { input, limits: BTreeMap::new(), moved: Vec::new() }
     }
 
     /// How many more nodes a pool could request now.

@@ -132,6 +132,7 @@ impl State {
             | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
             | ClientCommand::SetStallRules { .. }
+            | ClientCommand::SetPoolOptions { .. }
             | ClientCommand::JoinMachine(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
@@ -252,6 +253,7 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
         ClientCommand::SetPoolOrigin { workspace, pool, .. } => of("pool.origin", workspace, pool),
         ClientCommand::SetStallRules { workspace, pool, .. } => of("pool.stall-rules", workspace, pool),
+        ClientCommand::SetPoolOptions { workspace, pool, .. } => of("pool.options", workspace, pool),
         ClientCommand::SetSecret { workspace, name, .. } => of("secret.set", workspace, name),
         ClientCommand::DeleteSecret { workspace, name } => of("secret.delete", workspace, name),
         ClientCommand::Asset(command) => describe_asset(command),

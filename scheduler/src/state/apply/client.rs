@@ -42,6 +42,9 @@ impl State {
             Asked::SetStallRules { workspace: of, pool, rules } => {
                 self.set_stall_rules(of, pool, **rules, context)
             }
+            Asked::SetPoolOptions { workspace: of, pool, options } => {
+                self.set_pool_options(of, pool, options, context)
+            }
             Asked::SetPoolOrigin { workspace, pool, origin } => self.set_origin(workspace, pool, origin),
             Asked::AddController { voter, replaces } => self.add_controller(*voter, *replaces, context),
             Asked::RemoveController { id } => self.remove_controller(*id, context),

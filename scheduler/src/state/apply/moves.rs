@@ -41,7 +41,7 @@ impl State {
         let workspace = run.workspace;
         let pool = self.pools.get(&to)?;
         let needs_machine = run.terms.as_ref().is_some_and(|extras| extras.require != 0);
-        if needs_machine && !self.machines.has_pool(to) {
+        if needs_machine && !self.machines.has_pool(to) && !self.matches_vms(to, id) {
             return None;
         }
         if !self.may_choose_pool(to) || pool.workspace != workspace || !pool.can_hold(&run.need) {
@@ -59,6 +59,7 @@ impl State {
         if self.pools.get(&from).is_some_and(|from| from.settings.tier == Tier::LowPriority) {
             extras.cheaper = Some(from);
         }
+        self.record_move(id, from);
         context.touch(IndexUpdate::Moved(id, from));
         context.event(What::Moved { run: id, pool: name });
         self.drop_pool_if_empty(from, context);

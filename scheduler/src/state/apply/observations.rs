@@ -261,6 +261,7 @@ impl State {
             self.pools.remove(&id);
             self.drained_pools.remove(&id);
             self.outcomes.remove(&id);
+            self.pool_options.remove(&id);
             self.machines.remove_pool(id);
             self.rentals.pools.remove(&id);
             context.touch(IndexUpdate::Pool(id));

@@ -331,6 +331,7 @@ impl State {
             self.settings.forget_before(first);
             for run in &runs {
                 self.rentals.ledger.runs.remove(run);
+                self.guests.remove(run);
                 self.trees.unlink(*run);
                 context.touch(IndexUpdate::Run(*run));
             }

@@ -221,6 +221,7 @@ impl State {
             ClientCommand::DeletePool { workspace, .. }
             | ClientCommand::SetPoolOrigin { workspace, .. }
             | ClientCommand::SetStallRules { workspace, .. }
+            | ClientCommand::SetPoolOptions { workspace, .. }
             | ClientCommand::DrainPool { workspace, .. }
             | ClientCommand::ResumePool { workspace, .. } => within(AccessRole::Operator, workspace),
             ClientCommand::SetSecret { workspace, .. }

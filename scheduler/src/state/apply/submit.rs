@@ -102,7 +102,7 @@ impl State {
             return Err(Refusal::PrerequisiteNotMet { run, after });
         }
         if require != 0 && has_pool {
-            self.check_pool_has_labels(workspace, submit)?;
+            self.check_pool_has_labels(workspace, submit, settings)?;
         }
         let (pool_id, suitable_pools) = match (&submit.pool, &submit.scheduling.serverless) {
             _ if !has_pool => (PoolId::NONE, Vec::new()),
@@ -152,9 +152,15 @@ impl State {
     }
 
     /// Refuses a run that requires labels in a pool whose nodes have none.
-    fn check_pool_has_labels(&self, workspace: WorkspaceId, submit: &Submit) -> Result<(), Refusal> {
+    fn check_pool_has_labels(
+        &self,
+        workspace: WorkspaceId,
+        submit: &Submit,
+        settings: &JobSettings,
+    ) -> Result<(), Refusal> {
         let is_serverless = submit.pool.is_none() && submit.scheduling.serverless.is_some();
-        if !is_serverless && self.machines.has_pool(self.resolve_pool(workspace, submit)?) {
+        let has_labels = |pool| self.machines.has_pool(pool) || settings.matching_pools.contains(&pool);
+        if !is_serverless && has_labels(self.resolve_pool(workspace, submit)?) {
             return Ok(());
         }
         let reason = "it requires labels, which only machines that joined have; name a pool of such machines as `compute`";

@@ -33,9 +33,17 @@ pub(super) fn set_up(
     for (number, plan) in scenario.pools.iter().enumerate() {
         let Some(size) = scenario.size(&plan.size) else { continue };
         let settings = settings(scenario, number, plan, size, &ledger.teams);
-        execute(&mut state, wall, ClientCommand::ApplyPool(Box::new(settings))).map_err(|refusal| {
-            ScenarioError { field: format!("pools[{number}]"), reason: refusal.to_string() }
-        })?;
+        let options = (!plan.options.is_empty()).then(|| ClientCommand::SetPoolOptions {
+            workspace: settings.workspace.clone(),
+            pool: settings.name.clone(),
+            options: Box::new(plan.options.clone()),
+        });
+        for command in [ClientCommand::ApplyPool(Box::new(settings))].into_iter().chain(options) {
+            execute(&mut state, wall, command).map_err(|refusal| ScenarioError {
+                field: format!("pools[{number}]"),
+                reason: refusal.to_string(),
+            })?;
+        }
     }
     let pools: Vec<(PoolId, u32)> =
         state.pools().map(|(id, pool)| (id, pool.settings.min_instances)).collect();

@@ -181,6 +181,7 @@ impl ScenarioChange<'_> {
 
     fn pool_file(&self, pool: &PlannedPool) -> SuggestedFile {
         let policy = &pool.policy;
+        let fallback_after = pool.options.fallback_after;
         let defaults = PoolPolicy::default();
         let capacity = self.after.size(&pool.size).map(|size| size.capacity).unwrap_or_default();
         let own = [
@@ -191,6 +192,7 @@ impl ScenarioChange<'_> {
             ("min_run_time", policy.min_run_time.0 > 0, json!(policy.min_run_time.0.div_ceil(1000))),
             ("headroom", policy.headroom > 0 && !pool.is_paid, json!(policy.headroom)),
             ("fallbacks", !policy.fallbacks.is_empty(), json!(policy.fallbacks)),
+            ("fallback_after", fallback_after.0 > 0, json!(fallback_after.0.div_ceil(1000))),
             ("provider", pool.is_paid, json!("static")),
             ("cpus", pool.is_paid, json!(capacity.vcpu)),
             ("memory", pool.is_paid, json!(format!("{}Mi", capacity.memory_mib))),

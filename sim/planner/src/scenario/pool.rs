@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::command::QueueOrder;
-use tidegate_scheduler::policy::PoolPolicy;
+use tidegate_scheduler::policy::{PoolOptions, PoolPolicy};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::Millis;
 
@@ -80,6 +80,9 @@ pub struct PlannedPool {
     /// Backfill, preemption, headroom and fallback pools, as in production; EASY backfill alone when absent.
     #[serde(default)]
     pub policy: PoolPolicy,
+    /// The delay of its fallbacks, as in production; none when absent.
+    #[serde(default, skip_serializing_if = "PoolOptions::is_empty")]
+    pub options: PoolOptions,
     /// The time from the request for a VM until jobs can start on it; one minute when absent.
     #[serde(default)]
     pub boot: Spread,
@@ -161,6 +164,7 @@ impl PlannedPool {
             is_paid: false,
             order: QueueOrder::default(),
             policy: PoolPolicy::default(),
+            options: PoolOptions::default(),
             boot: Spread::default(),
             release: five_seconds(),
             stock_outs: None,

@@ -1,15 +1,19 @@
 //! A run moves to another pool only if its own pool cannot get a node for it, if its VMs were evicted too
-//! often, or if it has a deadline.
+//! often, if it has a deadline, or to start at once in the pool that it was submitted to. It falls back only after the pool's
+//! delay, moves only to where it can start, and stays charged to its team.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use crate::naive::runs::{self, requestable_nodes};
-use tidegate_scheduler::State;
+use std::collections::BTreeSet;
 use tidegate_scheduler::command::{Command, PlanCommand};
-use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
+use tidegate_scheduler::machine;
+use tidegate_scheduler::policy::Band;
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{State, version};
 
 pub(crate) struct MovesAreJustified;
 
@@ -21,30 +25,83 @@ fn was_evicted_too_often(run: &Run, max: u16) -> bool {
     (0..run.elements.count()).any(|element| evicted(element) >= max)
 }
 
+/// Whether a run may move for other reasons than a lack of nodes.
+fn chooses_tier(run: &Run) -> bool {
+    run.terms.as_ref().is_some_and(|extras| {
+        extras.deadline.is_some() || extras.dedicated_after.is_some_and(|max| was_evicted_too_often(run, max))
+    })
+}
+
 /// Whether a run leaves a pool that has a node on its way or can request one.
 fn leaves_nodes(state: &State, id: RunId, now: Millis) -> bool {
-    let Some(run) = state.run(id) else { return false };
-    let extras = run.terms.as_ref();
-    let is_tired = extras.and_then(|extras| extras.dedicated_after);
-    if extras.is_some_and(|extras| extras.deadline.is_some())
-        || is_tired.is_some_and(|max| was_evicted_too_often(run, max))
-    {
-        return false;
-    }
+    let Some(run) = state.run(id).filter(|run| !chooses_tier(run)) else { return false };
     let is_coming = state.nodes().any(|(_, node)| node.pool == run.pool && node.is_coming());
     runs::startable(run) > 0 && (is_coming || requestable_nodes(state, run.pool, now) > 0)
+}
+
+/// Whether `to` is the run's home, or a fallback of its home or of its present pool whose delay has passed.
+fn is_due(state: &State, id: RunId, run: &Run, to: PoolId, now: Millis) -> bool {
+    let since = if run.band > Band::of(run.priority) { run.queued } else { run.waits_since };
+    let allows = |from: PoolId| {
+        let mut names = state.pool(from).into_iter().flat_map(|pool| &pool.settings.policy.fallbacks);
+        names.any(|name| state.find_pool(run.workspace, name).is_some_and(|(named, _)| named == to))
+            && now.since(since) >= state.pool_options(from).fallback_after
+    };
+    allows(run.pool) || state.home_pool(id).is_some_and(|home| home == to || allows(home))
+}
+
+/// Whether the elements that start together fit on the ready nodes of a pool, and on `new_nodes` more.
+fn fits(state: &State, id: RunId, to: PoolId, silent: &BTreeSet<NodeId>, new_nodes: u32) -> bool {
+    let (Some(run), Some(pool)) = (state.run(id), state.pool(to)) else { return false };
+    let settings = state.settings(id).cloned().unwrap_or_default();
+    let vms_match = settings.require.is_empty() || settings.matching_pools.contains(&to);
+    let has_labels = |node| match state.machines().node(node) {
+        Some(own) => machine::fulfils(&own.labels, &settings.require),
+        None => vms_match,
+    };
+    let ready = state
+        .nodes()
+        .filter(|(id, node)| node.pool == to && node.is_ready() && !silent.contains(id) && has_labels(*id));
+    let on_ready = ready.map(|(_, node)| node.free.times(&run.need.on(node.capacity(pool))));
+    let on_each_new = if vms_match { pool.capacity().times(&run.need.on(pool.capacity())) } else { 0 };
+    let members = if runs::is_gang(run) { run.elements.count() } else { 1 };
+    on_ready.fold(on_each_new.saturating_mul(new_nodes.into()), u64::saturating_add) >= members.into()
+}
+
+/// What is wrong with a move that was planned on the state before the entry.
+fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static str> {
+    let (before, now, silent) = (at.before, at.after.now(), at.silent?);
+    let run = before.run(id)?;
+    // A budget may have run out, or have been renewed, since the entry before.
+    let is_open = requestable_nodes(at.after, run.pool, now) > 0;
+    let new_nodes = requestable_nodes(before, to, now).max(requestable_nodes(at.after, to, now));
+    let starts_at_home = before.home_pool(id) == Some(to) && fits(before, id, to, silent, 0);
+    let has_requests = at.commands.iter().any(|command| matches!(command, Command::Client { .. }));
+    let keeps_team = at.after.run(id).is_none() || before.charged_team(id) == at.after.charged_team(id);
+    if is_open && leaves_nodes(before, id, now) && !starts_at_home {
+        Some("its pool can get nodes")
+    } else if !chooses_tier(run) && !is_due(before, id, run, to, now) {
+        Some("that is no fallback whose delay has passed")
+    } else if !fits(before, id, to, silent, new_nodes) {
+        Some("it cannot start there")
+    } else if before.version() >= version::HOME_POOLS
+        && !has_requests
+        && !keeps_team
+        && !before.has_inherited_team(id)
+    {
+        Some("that charges it to another team")
+    } else {
+        None
+    }
 }
 
 impl Checker for MovesAreJustified {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
         for command in at.commands {
             let Command::Plan(PlanCommand::Move { run, pool }) = command else { continue };
-            // A budget may have run out since the entry before.
-            let from = at.before.run(*run).map(|run| run.pool);
-            let is_open = from.is_some_and(|from| requestable_nodes(at.after, from, at.after.now()) > 0);
-            if at.silent.is_some() && is_open && leaves_nodes(at.before, *run, at.after.now()) {
+            if let Some(fault) = find_fault(at, *run, *pool) {
                 problems.push(format!(
-                    "moves are justified: entry {}: {run} moves to {pool} although {from:?} can get nodes",
+                    "moves are justified: entry {}: {run} moves to {pool} although {fault}",
                     at.index
                 ));
             }

@@ -39,6 +39,10 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
             let Some((id, _)) = find_pool(before, workspace, pool) else { return Ok(RequestEffect::Nothing) };
             check_pool_drain(id, drains, after)
         }
+        ClientCommand::SetPoolOptions { workspace, pool, options } => {
+            let found = find_pool(after, workspace, pool);
+            (Difference::default(), found.is_some_and(|(id, _)| after.pool_options(id) == **options))
+        }
         ClientCommand::SetSecret { workspace, name, value, .. } => {
             check_stored_secret(workspace, name, value, before, after)
         }

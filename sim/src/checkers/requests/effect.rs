@@ -89,6 +89,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::SetDrain(_)
         | ClientCommand::SetPoolOrigin { .. }
         | ClientCommand::SetStallRules { .. }
+        | ClientCommand::SetPoolOptions { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => control::judge(command, &differs, before, after),
     }
@@ -140,8 +141,16 @@ pub(super) fn is_as_requested(submit: &Submit, run: &Run, state: &State) -> bool
         && (run.need, run.priority, run.retries) == (submit.need, submit.priority, submit.retries)
         && (run.on_disconnect, run.grace) == (submit.on_disconnect, submit.grace)
         && run.digest == submit.digest
-        && run.team() == submit.scheduling.team.as_deref().unwrap_or_default()
+        && has_submitted_team(submit, run, state)
         && has_submitted_settings(submit, run)
+}
+
+/// Whether the run has the requested team. One that names none has the team of its home while it is away.
+fn has_submitted_team(submit: &Submit, run: &Run, state: &State) -> bool {
+    let is_inherited =
+        || find(state, &submit.workspace, &submit.name).is_some_and(|(id, _)| state.has_inherited_team(id));
+    let requested = submit.scheduling.team.as_deref();
+    run.team() == requested.unwrap_or_default() || is_inherited()
 }
 
 /// Whether the run has the requested scheduling terms. A single element is no gang.

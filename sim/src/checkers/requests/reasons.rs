@@ -46,7 +46,9 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
             !can_be_drained(*node, state)
         }
         ClientCommand::ResumeNode { node } => may_refuse_resume(*node, state),
-        ClientCommand::DrainPool { workspace, pool, .. } | ClientCommand::ResumePool { workspace, pool } => {
+        ClientCommand::DrainPool { workspace, pool, .. }
+        | ClientCommand::ResumePool { workspace, pool }
+        | ClientCommand::SetPoolOptions { workspace, pool, .. } => {
             find_pool(state, workspace, pool).is_none_or(|(_, pool)| pool.deleting)
         }
         ClientCommand::SetSecret { workspace, name, key, value } => {

@@ -93,6 +93,7 @@ impl HoldsAreKept {
             | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
             | ClientCommand::SetStallRules { .. }
+            | ClientCommand::SetPoolOptions { .. }
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. } => {}
         }

@@ -348,6 +348,7 @@ fn pool_table(pool: &PoolView) -> String {
         ("preemption", Some(preemption(pool))),
         ("headroom", (pool.headroom > 0).then(|| format!("{} more than in use", pool.headroom))),
         ("fallbacks", Some(pool.fallbacks.join(", "))),
+        ("fall back after", pool.tidegate["fallback_after"].as_f64().map(span)),
         ("on stall", stall_rule(&pool.tidegate["on_stall"])),
         ("idle GPUs", stall_rule(&pool.tidegate["on_idle_gpus"])),
         ("conda", pool.tidegate["conda"].as_bool().map(on_or_off)),

@@ -81,11 +81,10 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<UsageQuery>) -
                 }
             })?;
             let pool = state.pool(run.pool).map(|pool| &pool.settings);
-            let team = Some(run.team()).filter(|team| !team.is_empty()).or_else(|| pool?.team.as_deref());
             *pools
                 .entry((workspace, pool.map_or("", |pool| pool.name.as_str())))
                 .or_insert_with(TimeParts::default) += sum;
-            *teams.entry((workspace, team.unwrap_or_default())).or_insert_with(TimeParts::default) += sum;
+            *teams.entry((workspace, state.charged_team(id))).or_insert_with(TimeParts::default) += sum;
         }
         Ok(GoodputReport { pools: rows(pools), teams: rows(teams) })
     });

@@ -1,0 +1,94 @@
+//! Lists the pools to which a waiting run may fall back, and from when.
+
+use super::deadlines::behind_at;
+use crate::ids::{PoolId, RunId};
+use crate::mutants::{self, Mutant};
+use crate::plan::pass::PlanInput;
+use crate::policy::Band;
+use crate::resources::Tier;
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::runs::Run;
+use crate::time::Millis;
+use std::collections::BTreeMap;
+
+/// A pool to which a run may move.
+#[derive(Clone, Copy)]
+pub(super) struct Route<'a> {
+    pub(super) to: (PoolId, &'a Pool),
+    /// The run may not move there before this moment.
+    pub(super) due: Millis,
+}
+
+/// Finds the routes of runs, and looks up the names of each pool's fallbacks only once.
+pub(super) struct Routes<'a> {
+    state: &'a State,
+    now: Millis,
+    fallbacks: BTreeMap<PoolId, Vec<(PoolId, &'a Pool)>>,
+}
+
+impl<'a> Routes<'a> {
+    pub(super) fn new(input: &PlanInput<'a>) -> Routes<'a> {
+        Routes { state: input.state, now: input.now, fallbacks: BTreeMap::new() }
+    }
+
+    /// The fallbacks of a pool that exist, in order of preference.
+    pub(super) fn find_fallbacks(&mut self, id: PoolId) -> &[(PoolId, &'a Pool)] {
+        let state = self.state;
+        self.fallbacks.entry(id).or_insert_with(|| {
+            let Some(pool) = state.pool(id) else { return Vec::new() };
+            let names = pool.settings.policy.fallbacks.iter();
+            names.filter_map(|name| state.find_pool(pool.workspace, name)).collect()
+        })
+    }
+
+    /// The routes of a run in order of preference: its home, the fallbacks of its home, and those of its present pool.
+    pub(super) fn find(&mut self, id: RunId, run: &Run) -> Vec<Route<'a>> {
+        let state = self.state;
+        let mut routes = Vec::new();
+        if let Some(home) = state.home_pool(id) {
+            routes.extend(state.pool(home).map(|pool| Route { to: (home, pool), due: Millis(0) }));
+            routes.extend(self.list_fallbacks(home, id, run));
+            // The rules for deadlines and evictions choose the tier of such runs, and a return must not undo their choice.
+            let tier = state.pool(run.pool).map(|pool| pool.settings.tier);
+            let keeps_tier = run.is_timed() || run.is_tired();
+            routes.retain(|route| !keeps_tier || Some(route.to.1.settings.tier) == tier);
+        }
+        // The delay of the home holds even if the present pool has the same fallback.
+        let further = self.list_fallbacks(run.pool, id, run);
+        let known: Vec<PoolId> = routes.iter().map(|route| route.to.0).collect();
+        routes.extend(further.into_iter().filter(|route| !known.contains(&route.to.0)));
+        routes.retain(|route| route.to.0 != run.pool);
+        routes
+    }
+
+    fn list_fallbacks(&mut self, pool: PoolId, id: RunId, run: &Run) -> Vec<Route<'a>> {
+        let (state, now) = (self.state, self.now);
+        let all = self.find_fallbacks(pool);
+        // A run that is on schedule for its deadline waits for a low-priority VM.
+        let is_on_schedule = behind_at(run, all).is_some_and(|until| until > now);
+        let due = waiting_since(run).after(fallback_delay(state, pool));
+        let suitable = find_suitable(state, id, all).into_iter();
+        let allowed = suitable.filter(|(_, pool)| !is_on_schedule || pool.settings.tier == Tier::LowPriority);
+        allowed.map(|to| Route { to, due }).collect()
+    }
+}
+
+/// How long a run waits before it may use the fallbacks of a pool.
+pub(super) fn fallback_delay(state: &State, pool: PoolId) -> Millis {
+    if mutants::is(Mutant::FallBackEarly) { Millis(0) } else { state.pool_options(pool).fallback_after }
+}
+
+/// When the present wait of a run began. A promotion resets `waits_since`, but must not restart the delay.
+fn waiting_since(run: &Run) -> Millis {
+    if run.band > Band::of(run.priority) { run.queued } else { run.waits_since }
+}
+
+/// The fallbacks that suit a run. A serverless run has its own order, and another run may have added sizes with another GPU
+/// model. The pools that an operator has added come first.
+fn find_suitable<'a>(state: &State, run: RunId, all: &[(PoolId, &'a Pool)]) -> Vec<(PoolId, &'a Pool)> {
+    let suitable = state.settings(run).map_or(&[][..], |settings| &settings.suitable_pools);
+    let own = suitable.iter().filter_map(|wanted| all.iter().find(|(id, _)| id == wanted));
+    let of_operator = all.iter().filter(|(_, pool)| suitable.is_empty() || !pool.is_serverless());
+    of_operator.chain(own).copied().collect()
+}

@@ -1,0 +1,73 @@
+//! Guests: runs that have moved away from their home, the pool that they were submitted to.
+
+use super::State;
+use crate::ids::{PoolId, RunId};
+use crate::time::Millis;
+use crate::version;
+use serde::{Deserialize, Serialize};
+
+/// What the state remembers of a run while it is away from its home.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Guest {
+    pub(crate) home: PoolId,
+    /// When the run last moved.
+    pub(crate) moved: Millis,
+    /// The team of the home, if the run has it only because it names none. Otherwise it would share one fair share with
+    /// the runs of its host that name none.
+    inherited_team: Option<Box<str>>,
+}
+
+impl State {
+    /// The pool that a run was submitted to, if it is in another one now. That pool may have been deleted.
+    pub fn home_pool(&self, run: RunId) -> Option<PoolId> {
+        self.guests.get(&run).map(|guest| guest.home)
+    }
+
+    /// The team that a run is charged to: its own, or else that of the pool that it was submitted to. It is empty if
+    /// neither has one.
+    pub fn charged_team(&self, id: RunId) -> &str {
+        let Some(run) = self.run(id) else { return "" };
+        if !run.team().is_empty() {
+            return run.team();
+        }
+        let home = self.pool(self.home_pool(id).unwrap_or(run.pool));
+        home.and_then(|pool| pool.settings.team.as_deref()).unwrap_or_default()
+    }
+
+    /// Whether a run has its team only for as long as it is away from its home.
+    pub fn has_inherited_team(&self, id: RunId) -> bool {
+        let inherited = self.guests.get(&id).and_then(|guest| guest.inherited_team.as_deref());
+        inherited.is_some() && inherited == self.run(id).map(|run| run.team())
+    }
+
+    /// Records that a run has just moved from the pool `from`. None of its elements is placed, so its team may change.
+    pub(super) fn record_move(&mut self, id: RunId, from: PoolId) {
+        if self.version < version::HOME_POOLS {
+            return;
+        }
+        let home = self.home_pool(id).unwrap_or(from);
+        let has_inherited_team = self.has_inherited_team(id);
+        let Some(run) = self.runs.get_mut(id) else { return };
+        let is_away = run.pool != home;
+        let team = &mut run.terms.get_or_insert_default().team;
+        let mut inherited_team = None;
+        if team.is_none() || has_inherited_team {
+            let of_home = self.pools.get(&home).and_then(|pool| pool.settings.team.as_deref());
+            inherited_team = team.take().or_else(|| of_home.map(Box::from)).filter(|_| is_away);
+            team.clone_from(&inherited_team);
+        }
+        if is_away {
+            self.guests.insert(id, Guest { home, moved: self.now, inherited_team });
+        } else {
+            self.guests.remove(&id);
+        }
+    }
+
+    pub(super) fn check_guests(&self, broken: &mut Vec<String>) {
+        for (id, guest) in self.guests.iter() {
+            if self.run(id).is_none_or(|run| run.pool == guest.home) {
+                broken.push(format!("{id} is listed as a guest, but is at home or forgotten"));
+            }
+        }
+    }
+}
