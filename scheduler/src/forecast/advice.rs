@@ -68,8 +68,10 @@ pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> A
     if let Some(median_ms) = estimate.p50_ms.filter(|_| !is_open) {
         // A change after which the run starts no sooner does not help.
         suggestions.retain(|suggestion| suggestion.starts_in_ms < median_ms);
-        let is_latest = range.as_ref().is_some_and(|range| !range.depends_on.is_empty());
-        suggestions.extend((!suggestions.is_empty()).then(|| wait(median_ms, is_latest)));
+        let latest_ms =
+            range.as_ref().filter(|range| !range.depends_on.is_empty()).and_then(|range| range.latest_ms);
+        let to_wait = || wait(latest_ms.unwrap_or(median_ms), latest_ms.is_some());
+        suggestions.extend((!suggestions.is_empty()).then(to_wait));
     }
     Advice { reasons, position: position(&present, run), estimate: Some(estimate), range, suggestions }
 }

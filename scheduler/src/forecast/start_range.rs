@@ -160,6 +160,8 @@ impl RangeSearch<'_> {
         if !sooner(earliest) || (first.is_random && latest.is_some()) {
             return None;
         }
+        let causes = self.order_causes(causes);
+        let latest = latest.and_then(|latest| self.allow_for_earlier_runs(latest, &causes));
         let causes = self.decisive(causes, &sooner);
         let state = self.present.state();
         let names = causes.iter().filter_map(|(run, _)| run_name(state, self.run, *run));
@@ -172,17 +174,35 @@ impl RangeSearch<'_> {
         })
     }
 
-    /// The runs after whose end the run starts sooner; if no single one is enough, those of its pool.
-    fn decisive(
-        &self,
-        mut causes: Vec<(RunId, UnknownDuration)>,
-        sooner: &dyn Fn(Millis) -> bool,
-    ) -> Vec<(RunId, UnknownDuration)> {
+    /// Lists each other run once, beginning with those of the run's own pool.
+    fn order_causes(&self, mut causes: Vec<(RunId, UnknownDuration)>) -> Vec<(RunId, UnknownDuration)> {
         let pool_of = |run| self.present.state().run(run).map(|run| run.pool);
         let own = pool_of(self.run);
         causes.retain(|(run, _)| *run != self.run);
         causes.compact_sort_by_key(|(run, _)| (pool_of(*run) != own, *run));
         causes.dedup_by_key(|(run, _)| *run);
+        causes
+    }
+
+    /// Raises the latest start if the end of a run can delay it: a run that is ahead in the queue may then reserve the
+    /// nodes on which this one would have passed it.
+    fn allow_for_earlier_runs(&self, latest: Millis, causes: &[(RunId, UnknownDuration)]) -> Option<Millis> {
+        if self.present.position(self.run).ahead == 0 {
+            return Some(latest);
+        }
+        causes.iter().take(CAUSES.min(self.effort.futures as usize)).try_fold(latest, |latest, (cause, _)| {
+            Some(latest.max(self.follow(UnknownEnds::AtOnceOf(*cause), 1).start?))
+        })
+    }
+
+    /// The runs after whose end the run starts sooner; if no single one is enough, those of its pool.
+    fn decisive(
+        &self,
+        causes: Vec<(RunId, UnknownDuration)>,
+        sooner: &dyn Fn(Millis) -> bool,
+    ) -> Vec<(RunId, UnknownDuration)> {
+        let pool_of = |run| self.present.state().run(run).map(|run| run.pool);
+        let own = pool_of(self.run);
         let tried = causes.iter().copied().take(CAUSES.min(self.effort.futures as usize));
         let enough = |cause: &(RunId, UnknownDuration)| {
             self.follow(UnknownEnds::AtOnceOf(cause.0), 1).start.is_some_and(sooner)

@@ -331,14 +331,14 @@ fn usable_pools<'a>(state: &'a State, run: &'a Run) -> impl Iterator<Item = (Poo
 }
 
 /// The suggestion to wait, if it is known how long; `is_latest` if the run may start sooner.
-pub(super) fn wait(median_ms: u64, is_latest: bool) -> Suggestion {
-    let change = Change::Wait { ms: median_ms };
+pub(super) fn wait(ms: u64, is_latest: bool) -> Suggestion {
+    let change = Change::Wait { ms };
     let text = if is_latest {
-        format!("wait: it should start by itself in {} at the latest", format_span(median_ms))
+        format!("wait: it should start by itself in {} at the latest", format_span(ms))
     } else {
         change.to_string()
     };
     let stops = Vec::new();
     let delays = Vec::new();
-    Suggestion { text, commands: Vec::new(), changes: vec![change], starts_in_ms: median_ms, stops, delays }
+    Suggestion { text, commands: Vec::new(), changes: vec![change], starts_in_ms: ms, stops, delays }
 }

@@ -196,6 +196,21 @@ pub(super) const CASES: &[WaitCase] = &[
         },
     ),
     case(
+        "the end of an unknown run lets a gang go first",
+        &["take much longer"],
+        &["at the latest"],
+        |cloud| {
+            cloud.pool(fast("main", 4));
+            cloud.submit(expecting(600, whole("known")), 600);
+            for (name, seconds) in [("short", 100), ("long", LONG), ("other", LONG)] {
+                cloud.submit(whole(name), seconds);
+            }
+            cloud.seconds(1);
+            cloud.submit(gang(2, Topology::Any, "pair"), LONG);
+            cloud.submit(whole("mine"), LONG);
+        },
+    ),
+    case(
         "nothing is known",
         &["at any moment, or take much longer: it waits for run unknown"],
         &["about"],
