@@ -250,11 +250,19 @@ pub enum Mutant {
     RetryPoorTrial,
     /// The retry of a sweep opens all its failed trials at once.
     RetryAllTrials,
+    /// What a preemption has freed is not held for the run that it was freed for.
+    ForgetClaim,
+    /// A reservation begins only when a node is empty.
+    ReserveEmptyNodes,
+    /// A reservation bars all of its nodes, not only the resources that it needs.
+    ReserveWholeNodes,
+    /// A forecast expects attempts to end after half of their remaining time.
+    ForecastEarlyEnds,
 }
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 123] = [
+    pub const ALL: [Mutant; 127] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -378,6 +386,10 @@ impl Mutant {
         Mutant::CompareUnequalReports,
         Mutant::RetryPoorTrial,
         Mutant::RetryAllTrials,
+        Mutant::ForgetClaim,
+        Mutant::ReserveEmptyNodes,
+        Mutant::ReserveWholeNodes,
+        Mutant::ForecastEarlyEnds,
     ];
 }
 

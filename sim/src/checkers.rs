@@ -40,6 +40,11 @@ pub(crate) trait Checker {
 /// All checkers that need only the committed history.
 pub(crate) fn all() -> Vec<Box<dyn Checker>> {
     vec![
+        // These come first, so that a failure is reported by its effect rather than as a difference from a model.
+        Box::new(placement::freed_capacity_is_kept::FreedCapacityIsKept::default()),
+        Box::new(placement::backfill_delays_nothing::BackfillDelaysNothing::default()),
+        Box::new(placement::harmless_runs_start::HarmlessRunsStart::default()),
+        Box::new(placement::latest_starts_are_met::LatestStartsAreMet::default()),
         Box::new(placement::plan_is_repeatable::PlanIsRepeatable::default()),
         Box::new(placement::placement_matches_naive_pass::PlacementMatchesNaivePass),
         Box::new(quota::quota_is_kept::QuotaIsKept::default()),

@@ -88,6 +88,19 @@ marks! {
     GangStarted = "a gang started", true;
     EvictedMidRun = "a VM was taken away while something ran on it", true;
     Preempted = "a run was stopped for another one", true;
+    StartedOnFreed = "a run started on what was freed for it", true;
+    StartedOnFreedBySeveral = "a run started after several were stopped for it", true;
+    GangStartedOnFreed = "a gang started on what was freed for it", true;
+    BackfillJudged = "backfill was checked against the first run's earliest start", true;
+    BackfillOnUnequalNodes = "checked backfill passed a run that shares unequal machines", true;
+    BackfillPassedGang = "checked backfill passed a gang", true;
+    BackfillPassedArray = "checked backfill passed an array", true;
+    BackfillWithGpuFraction = "checked backfill involved a fraction of a GPU", true;
+    BackfillWithoutEnd = "checked backfill had no expected time", true;
+    WaitJudged = "the wait of a run that fits was checked", true;
+    LatestStartJudged = "a wait was checked against its forecast", true;
+    /// Forecasts give this bound only if they draw no duration in any pool, which is rare in a simulation.
+    LatestStartBesideUnknownEnds = "a checked forecast depended on runs of unknown duration", false;
     Postponed = "a run that was ahead of its deadline went back to low-priority VMs", false;
     Reclaimed = "lent quota was taken back", true;
     ReclaimJudged = "both sides of a reclaim were checked", true;

@@ -184,6 +184,7 @@ impl WorkloadMix {
             3 => Micros(random.exponential(self.run_mean.0.saturating_mul(8))),
             _ => Micros(random.exponential(self.run_mean.0)),
         };
+        let run = draw::shared_nodes::parse_duration(assignment).unwrap_or(run);
         let end = if random.chance(self.fails) {
             match random.below(10) {
                 0..=4 => End::Exited { code: 1 + random.below(100) as i32 },

@@ -5,6 +5,7 @@ use super::duration_model::{DurationModel, RELEASE_TIME};
 use super::fork::IndexedFork;
 use super::run_time_distribution::{RunTimeDistribution, UnknownDuration};
 use crate::ids::{NodeId, PoolId, RunId};
+use crate::mutants::{self, Mutant};
 use crate::policy::Topology;
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -187,6 +188,9 @@ impl DurationModel for LikelyDurations {
         if attempt.until != Millis::NEVER {
             let late = now.since(attempt.until);
             return match late.0 {
+                0 if mutants::is(Mutant::ForecastEarlyEnds) => {
+                    Some(Millis(attempt.until.since(now).0 / 2 + 1))
+                }
                 0 => Some(attempt.until.since(now).max(Millis(1))),
                 // An attempt that is late is expected to need the same time again.
                 _ => self.assume_remaining_time(run, UnknownDuration::Late, Some(late.max(soon))),

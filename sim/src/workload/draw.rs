@@ -5,6 +5,7 @@ mod controls;
 mod fallbacks;
 mod lending;
 mod machines;
+pub(super) mod shared_nodes;
 pub(super) mod stalls;
 
 use super::{ClientAction, PlannedRequest, WorkloadMix};
@@ -39,6 +40,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     planned.extend(lending::draw(seed, mix, span));
     planned.extend(stalls::draw(seed, mix, span));
     planned.extend(fallbacks::draw(seed, mix, span));
+    planned.extend(shared_nodes::draw(seed, mix, span));
     planned.compact_sort_by_key(|planned| planned.at);
     for (number, planned) in planned.iter_mut().enumerate() {
         planned.number = number as u32;

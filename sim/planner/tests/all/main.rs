@@ -7,5 +7,6 @@ mod fgd;
 mod plan;
 mod questions;
 mod reservations;
+mod shared_nodes;
 mod soak;
 mod traces;

@@ -45,25 +45,35 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     draw.planned
 }
 
+/// Returns the default settings of a pool of unequal machines.
+pub(super) fn describe_pool(name: &str) -> PoolSettings {
+    let mut size = super::size(0, 0, 0);
+    size.name = name.into();
+    size.family = name.into();
+    PoolSettings { region: MACHINES_REGION.into(), ..PoolSettings::new(name, size, 0) }
+}
+
 impl Draw<'_> {
     fn add_machine_pool(&mut self, at: Micros) {
-        let mut size = super::size(0, 0, 0);
-        size.name = POOL.into();
-        size.family = POOL.into();
         let settings = PoolSettings {
-            region: MACHINES_REGION.into(),
             order: self.order(),
             policy: self.draw_policy(u64::MAX),
             team: self.team_of_pool(),
-            ..PoolSettings::new(POOL, size, 0)
+            ..describe_pool(POOL)
         };
-        self.push_command(at, ClientCommand::ApplyMachinePool(Box::new(settings)));
-        let admits = Admits::Workers { workspace: DEFAULT_WORKSPACE.into(), pool: POOL.into(), node: None };
-        let token = JoinToken { admits, expires: WallMicros(u64::MAX), uses: u32::MAX };
-        self.push_command(at, ClientCommand::AddJoinToken { id: TOKEN, token });
+        self.apply_machine_pool(at, settings, TOKEN);
     }
 
-    fn pick(&mut self, amounts: &[u32]) -> u32 {
+    /// Requests a pool of machines, and a join token for it.
+    pub(super) fn apply_machine_pool(&mut self, at: Micros, settings: PoolSettings, id: ContentId) {
+        let pool = settings.name.clone();
+        self.push_command(at, ClientCommand::ApplyMachinePool(Box::new(settings)));
+        let admits = Admits::Workers { workspace: DEFAULT_WORKSPACE.into(), pool, node: None };
+        let token = JoinToken { admits, expires: WallMicros(u64::MAX), uses: u32::MAX };
+        self.push_command(at, ClientCommand::AddJoinToken { id, token });
+    }
+
+    pub(super) fn pick(&mut self, amounts: &[u32]) -> u32 {
         self.random.pick(amounts).copied().unwrap_or_default()
     }
 

@@ -1,0 +1,176 @@
+//! S10: a run for which others were stopped starts on what they freed. No run that is less or equally entitled takes
+//! its room, and it starts soon after the victims have ended.
+
+use super::capacity_over_time::CapacityOverTime;
+use super::steady_pool::{has_surplus, is_budget_spent, is_near_running_limit};
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::{Coverage, Mark};
+use crate::naive::demand::NaiveDemand;
+use crate::naive::runs;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::ReleaseReason;
+use tidegate_scheduler::event::{NodeChange, What};
+use tidegate_scheduler::ids::{Fence, NodeId, PoolId, RunId};
+use tidegate_scheduler::policy::Band;
+use tidegate_scheduler::state::runs::{Attempt, Run};
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::version;
+
+/// A run that fits must start within this time or this many passes, whichever takes longer.
+const SOON: (Millis, u32) = (Millis::seconds(15), 3);
+
+#[derive(Default)]
+pub(crate) struct FreedCapacityIsKept {
+    promises: BTreeMap<RunId, Promise>,
+}
+
+/// What a preemption promised to a run.
+struct Promise {
+    entry: u64,
+    pool: PoolId,
+    demand: NaiveDemand,
+    band: Band,
+    victims: BTreeSet<Fence>,
+    /// The nodes that the run may be counting on.
+    nodes: BTreeSet<NodeId>,
+    /// Since when the run has fitted, and how many passes have left it waiting since.
+    fits_since: Option<(Millis, u32)>,
+}
+
+impl Promise {
+    fn new(at: &AppliedEntry<'_>, run: &Run) -> Promise {
+        let demand = NaiveDemand::of(run);
+        // A gang may also count on nodes where nothing had to stop.
+        let ready = at.before.nodes().filter(|(_, node)| node.pool == run.pool && node.is_ready());
+        let is_used = |id: &NodeId| demand.members > 1 && at.silent.is_none_or(|silent| !silent.contains(id));
+        Promise {
+            entry: at.index,
+            pool: run.pool,
+            demand,
+            band: Band::of(run.priority),
+            victims: BTreeSet::new(),
+            nodes: ready.map(|(id, _)| id).filter(is_used).collect(),
+            fits_since: None,
+        }
+    }
+
+    /// Returns whether a fault, a client, a limit or a more entitled run has intervened.
+    fn has_lapsed(&self, at: &AppliedEntry<'_>, id: RunId, silent: &BTreeSet<NodeId>) -> bool {
+        let (Some(run), Some(pool)) = (at.after.run(id), at.after.pool(self.pool)) else { return true };
+        let is_lost =
+            |id: &NodeId| silent.contains(id) || !at.after.node(*id).is_some_and(|node| node.is_ready());
+        let is_changed = |what: &What| match what {
+            What::RunSet { run, .. }
+            | What::Held { run, .. }
+            | What::Moved { run, .. }
+            | What::CancelRequested { run, .. } => *run == id,
+            What::Node { node, change, .. } => self.nodes.contains(node) && *change != NodeChange::Ready,
+            What::PoolApplied { pool: name, .. } => *name == pool.settings.name,
+            _ => false,
+        };
+        let outranks = |other: &Run| {
+            other.pool == self.pool && Band::of(other.priority) > self.band && runs::startable(other) > 0
+        };
+        runs::startable(run) == 0
+            || pool.deleting
+            || self.nodes.iter().any(is_lost)
+            || at.changes.events.iter().any(|event| is_changed(&event.what))
+            || at.before.runs().iter().any(|(_, other)| outranks(other))
+            || has_surplus(at.after, self.pool, pool)
+            || is_near_running_limit(at, pool)
+    }
+
+    /// Returns whether the run fits now, or once the attempts that are stopping have ended.
+    fn fits(&self, state: &State, silent: &BTreeSet<NodeId>, after_stops: bool) -> bool {
+        let end = |attempt: &Attempt| {
+            if after_stops && attempt.stopping.is_some() { Millis(0) } else { Millis::NEVER }
+        };
+        CapacityOverTime::with_ends(state, self.pool, silent, end).fits_at(&self.demand, state.now())
+    }
+
+    /// Describes how this entry breaks the promise.
+    fn find_breach(&mut self, at: &AppliedEntry<'_>, silent: &BTreeSet<NodeId>) -> Option<String> {
+        if !self.fits(at.after, silent, true) {
+            let started = at.changes.events.iter().filter_map(|event| match event.what {
+                What::Started { slot, node, .. } if at.after.node(node)?.pool == self.pool => {
+                    Some((slot.run, node))
+                }
+                _ => None,
+            });
+            return Some(format!("it no longer fits after the starts {:?}", started.collect::<Vec<_>>()));
+        }
+        let have_ended = self.victims.iter().all(|victim| at.before.attempt(*victim).is_none());
+        if !have_ended || is_budget_spent(at) || !self.fits(at.before, silent, false) {
+            self.fits_since = None;
+            return None;
+        }
+        let now = at.after.now();
+        let (since, passes) = self.fits_since.get_or_insert((now, 0));
+        *passes += 1;
+        (now.since(*since) > SOON.0 && *passes > SOON.1)
+            .then(|| format!("it has fitted since {since}, and still waits"))
+    }
+
+    fn mark_kept(&self, coverage: &mut Coverage) {
+        coverage.mark(Mark::StartedOnFreed);
+        if self.victims.len() > 1 {
+            coverage.mark(Mark::StartedOnFreedBySeveral);
+        }
+        if self.demand.members > 1 {
+            coverage.mark(Mark::GangStartedOnFreed);
+        }
+    }
+}
+
+impl FreedCapacityIsKept {
+    /// Opens a promise for each preemption, and closes it when its run starts.
+    fn follow_events(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage) {
+        for event in &at.changes.events {
+            match event.what {
+                What::Preempted { fence, by, .. } if at.before.version() >= version::CLAIMS => {
+                    let (Some(run), Some(victim)) = (at.before.run(by), at.before.attempt(fence)) else {
+                        continue;
+                    };
+                    let promise = self.promises.entry(by).or_insert_with(|| Promise::new(at, run));
+                    promise.victims.insert(fence);
+                    promise.nodes.insert(victim.node);
+                }
+                What::Started { slot, .. } => {
+                    self.promises.remove(&slot.run).inspect(|promise| promise.mark_kept(coverage));
+                }
+                // To release a freed node as idle is no fault that would excuse the planner.
+                What::Node { node, change: NodeChange::Released { reason: ReleaseReason::Idle }, .. } => {
+                    for promise in self.promises.values_mut() {
+                        promise.nodes.remove(&node);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+impl Checker for FreedCapacityIsKept {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        let Some(silent) = at.silent else {
+            // Promises outlast the empty entry of a new leader, but not a drain of the cluster.
+            if !at.commands.is_empty() {
+                self.promises.clear();
+            }
+            return;
+        };
+        self.follow_events(at, coverage);
+        self.promises.retain(|run, promise| {
+            if promise.has_lapsed(at, *run, silent) {
+                return false;
+            }
+            let Some(breach) = promise.find_breach(at, silent) else { return true };
+            problems.push(format!(
+                "S10 freed capacity: entry {}: {:?} were stopped for {run} in entry {}, but {breach}; it needs {:?}",
+                at.index, promise.victims, promise.entry, promise.demand
+            ));
+            false
+        });
+    }
+}

@@ -1,0 +1,127 @@
+//! Tells when the waiting runs of a pool depend only on the expected ends of its attempts, and which of them is first.
+
+use crate::checkers::AppliedEntry;
+use crate::naive::demand::NaiveDemand;
+use crate::naive::quota::over_quota;
+use crate::naive::runs;
+use std::collections::BTreeSet;
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{Command, Place, PlanCommand, QueueOrder};
+use tidegate_scheduler::event::What;
+use tidegate_scheduler::ids::{PoolId, RunId};
+use tidegate_scheduler::policy::Band;
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::runs::Run;
+
+/// A run that may start, and how many of its elements may.
+#[derive(Clone, Copy)]
+pub(super) struct WaitingRun<'a> {
+    pub(super) id: RunId,
+    pub(super) run: &'a Run,
+    pub(super) elements: u32,
+}
+
+/// Lists the runs of a pool that may start, in the order of the queue if teams are ignored.
+pub(super) fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool) -> Vec<WaitingRun<'a>> {
+    let of_pool = state.runs().iter().filter(|(_, run)| run.pool == id);
+    let all = of_pool.map(|(id, run)| WaitingRun { id, run, elements: runs::startable(run) });
+    let mut waiting: Vec<WaitingRun<'_>> = all.filter(|waiting| waiting.elements > 0).collect();
+    waiting.sort_by_key(|waiting| runs::queue_position(&pool.settings, waiting.id, waiting.run));
+    waiting
+}
+
+/// Finds the first run that has elements left. Returns `None` if the shares of teams decide which that is.
+pub(super) fn find_first<'a>(pool: &Pool, waiting: &[WaitingRun<'a>]) -> Option<WaitingRun<'a>> {
+    let mut left = waiting.iter().filter(|waiting| waiting.elements > 0);
+    let first = *left.next()?;
+    let competes =
+        |other: &WaitingRun<'_>| other.run.band == first.run.band && other.run.team() != first.run.team();
+    (pool.settings.order == QueueOrder::Strict || !left.any(competes)).then_some(first)
+}
+
+/// Lists the elements that the plan of an entry starts, in order.
+pub(super) fn list_starts(at: &AppliedEntry<'_>) -> Vec<(RunId, Place)> {
+    let mut starts = Vec::new();
+    for command in at.commands {
+        match command {
+            Command::Plan(PlanCommand::Start { slot, node, devices }) => {
+                starts.push((slot.run, Place { node: *node, devices: *devices }));
+            }
+            Command::Plan(PlanCommand::StartGang { run, places }) => {
+                starts.extend(places.iter().map(|place| (*run, *place)));
+            }
+            _ => {}
+        }
+    }
+    starts
+}
+
+/// Returns whether the pass of an entry may have stopped before it had looked at every run.
+pub(super) fn is_budget_spent(at: &AppliedEntry<'_>) -> bool {
+    let planned = at.commands.iter().filter(|command| matches!(command, Command::Plan(_)));
+    planned.count() >= at.limits.placements_per_pass
+}
+
+/// Returns whether the `max_running` of its workspace may keep a run of this pool waiting.
+pub(super) fn is_near_running_limit(at: &AppliedEntry<'_>, pool: &Pool) -> bool {
+    [at.before, at.after].into_iter().any(|state| {
+        let allowance = runs::running_allowance(state, pool.workspace);
+        if allowance == u32::MAX {
+            return false;
+        }
+        let open = state.runs().iter().filter(|(_, run)| run.ended.is_none());
+        let largest = open.map(|(_, run)| NaiveDemand::of(run).members).max().unwrap_or(1);
+        // A part of the allowance may be held back for one gang while another one asks for it.
+        allowance < list_starts(at).len() as u32 + 2 * largest
+    })
+}
+
+/// Returns whether some nodes of the pool take no runs because of its maximum size or a quota.
+pub(super) fn has_surplus(state: &State, id: PoolId, pool: &Pool) -> bool {
+    let serving = state.nodes().filter(|(_, node)| node.pool == id && node.serves()).count();
+    let is_of_pool = |node| state.node(node).is_some_and(|node| node.pool == id);
+    serving > pool.settings.max_instances as usize || over_quota(state).into_iter().any(is_of_pool)
+}
+
+/// Follows which runs may hold a claim on freed capacity. Claims come before the queue, so they suspend its promises.
+#[derive(Default)]
+pub(super) struct SteadyPools {
+    claimants: BTreeSet<RunId>,
+}
+
+impl SteadyPools {
+    /// Returns whether, before this entry, a pool could get no further node, had no claim, was below all limits, and
+    /// had no attempt that was late or stopping.
+    pub(super) fn is_steady(&self, at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
+        let state = at.before;
+        let nodes = || state.nodes().map(|(_, node)| node).filter(|node| node.pool == id);
+        let mut attempts = nodes().flat_map(|node| &node.attempts).filter_map(|fence| state.attempt(*fence));
+        !pool.deleting
+            && pool.nodes >= pool.settings.max_instances
+            && state.pool_drain(id).is_none()
+            && !nodes().any(|node| node.is_coming())
+            && attempts.all(|attempt| attempt.stopping.is_none() && attempt.until > at.after.now())
+            && !self.claimants.iter().any(|run| state.run(*run).is_some_and(|run| run.pool == id))
+            && !has_surplus(state, id, pool)
+            && !is_near_running_limit(at, pool)
+    }
+
+    /// Takes note of an entry, after it has been judged.
+    pub(super) fn follow(&mut self, at: &AppliedEntry<'_>) {
+        // A run of a higher band may take a claim over without stopping anything.
+        let claimed = self.claimants.iter().filter_map(|run| at.before.run(*run));
+        let claimed: Vec<(PoolId, Band)> = claimed.map(|run| (run.pool, Band::of(run.priority))).collect();
+        for event in &at.changes.events {
+            match event.what {
+                What::Preempted { by, .. } => drop(self.claimants.insert(by)),
+                What::Started { slot, .. } => drop(self.claimants.remove(&slot.run)),
+                _ => {}
+            }
+        }
+        for (pool, band) in claimed {
+            let is_higher = |run: &Run| run.pool == pool && Band::of(run.priority) > band;
+            self.claimants.extend(at.after.runs().iter().filter(|(_, run)| is_higher(run)).map(|(id, _)| id));
+        }
+        self.claimants.retain(|run| at.after.run(*run).is_some_and(|run| runs::startable(run) > 0));
+    }
+}
