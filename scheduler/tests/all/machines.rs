@@ -193,9 +193,7 @@ fn a_run_goes_to_a_machine_with_the_labels_that_it_requires() {
         let reasons = forecast::explain(Fork::of(&cluster.core), id).reasons;
         reasons.iter().map(|reason| format!("{reason}\n")).collect::<String>()
     };
-    insta::assert_snapshot!(reasons(&cluster, "second"), @r#"
-    it needs a whole node; the only ready node of pool lab with gpu: A100 has nothing free (first is there)
-    "#);
+    insta::assert_snapshot!(reasons(&cluster, "second"), @"it needs a whole node; the only ready node of pool lab with gpu: A100 has nothing free (first is there)");
     insta::assert_snapshot!(reasons(&cluster, "third"), @r#"
     one is ahead of it in the queue of pool lab
     no node of pool lab has the label gpu: H100; `tidegate node list` shows which labels there are
@@ -352,9 +350,7 @@ fn a_busy_pool_of_machines_asks_for_no_more_machines() {
     let (id, _) = cluster.core.state().find_run("default", "d").unwrap();
     let advice = forecast::explain(Fork::of(&cluster.core), id);
     let reasons: String = advice.reasons.iter().map(|reason| format!("{reason}\n")).collect();
-    insta::assert_snapshot!(reasons, @r#"
-    it needs a whole node; the emptiest of the 3 ready nodes of pool lab has nothing free (a, b and c are on them)
-    "#);
+    insta::assert_snapshot!(reasons, @"it needs a whole node; the emptiest of the 3 ready nodes of pool lab has nothing free (a, b and c are on them)");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::{DONE, add, by, submit};
 use crate::manual_cluster::{ManualCluster, limit, pool};
 use tidegate_scheduler::access::AccessRole::{Contributor, Operator, Owner, Reader};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
-use tidegate_scheduler::forecast::{self, Advice, Audience, Blocker, Fork, Suggestion};
+use tidegate_scheduler::forecast::{self, Advice, Audience, Blocker, Change, Fork, Suggestion};
 use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::policy::{PoolPolicy, Preemption};
 use tidegate_scheduler::time::Millis;
@@ -53,7 +53,8 @@ fn is_allowed(cluster: &mut ManualCluster, user: &str, request: ClientCommand) -
 #[test]
 fn a_suggestion_has_commands_exactly_for_those_who_may_run_them() {
     for (quota, user) in [None, Some(4)].into_iter().flat_map(|quota| USERS.map(|user| (quota, user))) {
-        let suggestions = suggest(&build_full_cluster("ann", quota), user);
+        let mut suggestions = suggest(&build_full_cluster("ann", quota), user);
+        suggestions.retain(|suggestion| !matches!(suggestion.changes[..], [Change::Wait { .. }]));
         assert!(!suggestions.is_empty());
         for suggestion in suggestions {
             let mut cluster = build_full_cluster("ann", quota);
