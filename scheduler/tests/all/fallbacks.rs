@@ -328,8 +328,10 @@ fn a_preempted_guest_returns_only_when_its_own_pool_has_room() {
     let mut cluster = two_teams();
     preempt_a_guest(&mut cluster);
     cluster.crash();
+    // The restart has repeated the event of the first move.
+    cluster.events.clear();
     cluster.advance(Millis::seconds(600));
-    assert_eq!(moves(&cluster), 1, "both pools are full");
+    assert_eq!((moves(&cluster), pool_of(&cluster, "guest")), (0, "vision"), "both pools are full");
     assert!(explain(&cluster, "guest").contains(&cannot_move("nlp", MoveObstacle::Full)));
     finish(&mut cluster, "home");
     assert_eq!((pool_of(&cluster, "guest"), is_placed(&cluster, "guest")), ("nlp", true));
