@@ -66,6 +66,7 @@ impl Index {
         for touched in nodes.chain(pools) {
             self.refresh(touched, state);
         }
+        self.nodes.load_ends(state);
         self
     }
 
@@ -98,6 +99,7 @@ impl Index {
                 }
             }
             IndexUpdate::Node(id) => self.dirty.extend(self.nodes.refresh(id, state)),
+            IndexUpdate::End { pool, fence, before } => self.nodes.refresh_end(pool, fence, before, state),
             IndexUpdate::Packing(pool) => self.nodes.repack(pool, state),
             // The same entry has deleted the run, so its place in the queue is unknown.
             IndexUpdate::Moved(run, from) if state.run(run).is_none() => {
@@ -210,6 +212,11 @@ impl Index {
     /// The nodes of a pool; `None` if it has none.
     pub fn pool_nodes(&self, pool: PoolId) -> Option<&PoolNodes> {
         self.nodes.pool(pool)
+    }
+
+    /// Lists the expected ends of the attempts in a pool, each with its node, the earliest first.
+    pub fn list_ends(&self, pool: PoolId) -> impl Iterator<Item = (Millis, NodeId)> + '_ {
+        self.nodes.list_ends(pool, Millis(0)..Millis::NEVER)
     }
 
     /// The queues to read, and the nodes to place runs on.

@@ -106,6 +106,8 @@ pub enum Mutant {
     KeepFirstCheckpoint,
     /// Runs are stopped for others that are not more entitled.
     PreemptEquals,
+    /// A run that has risen to a higher band by waiting preempts runs of its own priority.
+    PreemptByAge,
     /// Protected runs are stopped for others.
     PreemptProtected,
     /// Preempted runs get no time to end.
@@ -262,7 +264,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 127] = [
+    pub const ALL: [Mutant; 128] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -314,6 +316,7 @@ impl Mutant {
         Mutant::PreemptTooMany,
         Mutant::KeepFirstCheckpoint,
         Mutant::PreemptEquals,
+        Mutant::PreemptByAge,
         Mutant::PreemptProtected,
         Mutant::KillAtOnce,
         Mutant::IgnorePromises,

@@ -32,6 +32,7 @@ pub use pass::{DrainMode, Plan, PlanInput, REPLAN_INTERVAL, ReservedNodes};
 use placement::place::{PoolPlacement, QueuedPool};
 use placement::running_limit::RunningLimits;
 pub(crate) use placement::running_limit::find_reserved_gang;
+use placement::timeline::PoolView;
 use placement::unplaced::Unplaced;
 pub(crate) use queue::team_share::share_with;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
@@ -65,6 +66,7 @@ pub(crate) fn plan_ahead(
     quota::over_quota::shed(input, &mut plan);
     quota::over_quota::enforce_caps(input, index, &mut plan);
     quota::over_quota::shed_unpaid(input, index, &mut plan);
+    placement::claims::release_unused(input, &mut plan);
     let first = input.state.turn(input.now);
     for id in dirty.range(first..).chain(dirty.range(..first)) {
         let Some(pool) = input.state.pool(*id) else {
@@ -90,15 +92,13 @@ pub(crate) fn plan_ahead(
         let scaled = ScaledPool { id: *id, pool, nodes: nodes.pool(*id), growth: growth.nodes(*id, pool) };
         requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
         // Preempt only if the pool can get no node.
-        if let Some(nodes) = nodes.pool(*id)
-            && growth.nodes(*id, pool) == 0
-            && !plan.unfinished.contains(id)
-        {
-            stopping::preempt::preempt(input, pool, nodes, &unplaced, &mut plan);
+        if growth.nodes(*id, pool) == 0 && !plan.unfinished.contains(id) {
+            let view = PoolView { input, id: *id, pool, nodes };
+            stopping::preempt::preempt(view, &unplaced, &taken, &mut plan);
         }
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing
         // happens.
-        if !unplaced.is_empty() || !unplaced.blocked.is_empty() {
+        if !unplaced.is_empty() || unplaced.has_blocked {
             plan.waits = true;
         }
     }

@@ -4,6 +4,7 @@ pub mod apply;
 pub mod assets;
 pub mod authority;
 pub mod check;
+pub mod claims;
 pub mod configuration;
 pub mod costs;
 pub mod deadline;
@@ -126,6 +127,8 @@ pub struct State {
     /// The runs that are in another pool than the one that they were submitted to.
     #[serde(default)]
     pub(crate) guests: PageMap<RunId, guests::Guest>,
+    #[serde(default)]
+    pub(crate) claims: PageMap<RunId, claims::Claim>,
 }
 
 impl State {

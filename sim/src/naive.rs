@@ -3,6 +3,7 @@
 
 pub(crate) mod capacity;
 pub(crate) mod demand;
+mod node;
 pub(crate) mod pass;
 pub(crate) mod quota;
 pub(crate) mod reservations;

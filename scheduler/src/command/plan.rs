@@ -86,6 +86,16 @@ pub enum PlanCommand {
     StopStalled {
         fence: Fence,
     },
+    /// Keeps what the attempts that are stopping on these nodes free for a waiting run, until it starts.
+    Claim {
+        run: RunId,
+        /// The nodes, each with the number of members that it gets.
+        nodes: Vec<(NodeId, u32)>,
+    },
+    /// Ends the claim of a run that no longer waits, or that can no longer start on the claimed nodes.
+    ReleaseClaim {
+        run: RunId,
+    },
 }
 
 /// The node and the GPUs for a member of a gang.

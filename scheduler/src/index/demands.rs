@@ -3,7 +3,7 @@
 use super::Rank;
 use crate::demand::Demand;
 use crate::packing::kd_tree::{KdBounds, KdBranch, KdKey, interleave};
-use crate::policy::Topology;
+use crate::policy::{Band, Topology};
 use crate::resources::{Need, Resources};
 use crate::time::Millis;
 
@@ -37,6 +37,8 @@ pub(crate) struct DemandBounds {
     pub(crate) queued: Millis,
     /// The earliest moment at which the first run of a demand and band is promoted.
     pub(crate) rises_at: Millis,
+    /// The highest band that any run has by its priority, without promotions.
+    pub(crate) priority_band: Band,
 }
 
 pub(super) fn key(demand: &Demand) -> KdKey {
@@ -66,6 +68,7 @@ impl KdBounds for DemandBounds {
             first: self.first.min(other.first),
             queued: self.queued.min(other.queued),
             rises_at: self.rises_at.min(other.rises_at),
+            priority_band: self.priority_band.max(other.priority_band),
         }
     }
 }

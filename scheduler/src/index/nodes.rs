@@ -1,7 +1,7 @@
 //! The nodes of each pool: their free capacity, how long they have been idle, and when they should be free.
 
 use crate::gpus::Devices;
-use crate::ids::{NodeId, PoolId};
+use crate::ids::{Fence, NodeId, PoolId};
 use crate::mutants::{self, Mutant};
 use crate::packing::{self, CapacityIndex, FragmentationAware, FreeCapacity, TaskMix};
 use crate::page_map::PageMap;
@@ -10,10 +10,9 @@ use crate::state::State;
 use crate::state::nodes::{Node, NodePhase};
 use crate::state::pools::Pool;
 use crate::time::Millis;
-use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 /// What the index knows of a node, by its phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -339,6 +338,8 @@ pub(crate) struct Nodes {
     entries: PageMap<NodeId, (PoolId, IndexedNode)>,
     /// Those that are draining, unusable or being released.
     leaving_nodes: BTreeSet<NodeId>,
+    /// The node of each attempt that has an expected end, by pool and by that end.
+    ends: BTreeMap<(PoolId, Millis, Fence), NodeId>,
 }
 
 impl Nodes {
@@ -346,14 +347,44 @@ impl Nodes {
         self.pools.get(&pool)
     }
 
-    /// The nodes of a pool, also if it has none yet.
-    pub(crate) fn pool_or_empty(&self, pool: PoolId) -> Cow<'_, PoolNodes> {
-        self.pool(pool).map_or_else(Cow::default, Cow::Borrowed)
-    }
-
     /// The nodes of all pools that are draining, unusable or being released.
     pub(crate) fn leaving_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.leaving_nodes.iter().copied()
+    }
+
+    /// Returns the free capacity of a ready node, and when its last attempt should end.
+    pub(crate) fn find_ready(&self, node: NodeId) -> Option<(&FreeCapacity, Millis)> {
+        let (_, IndexedNode::Ready(ready)) = self.entries.get(&node)? else { return None };
+        Some((&ready.free, ready.clears))
+    }
+
+    /// Lists the expected ends of a pool's attempts in a period, each with its node, the earliest first.
+    pub(crate) fn list_ends(
+        &self,
+        pool: PoolId,
+        period: Range<Millis>,
+    ) -> impl DoubleEndedIterator<Item = (Millis, NodeId)> + '_ {
+        let ends = self.ends.range((pool, period.start, Fence(0))..(pool, period.end, Fence(0)));
+        ends.map(|((_, end, _), node)| (*end, *node))
+    }
+
+    /// Updates the expected end of an attempt, which was `before` until now.
+    pub(super) fn refresh_end(&mut self, pool: PoolId, fence: Fence, before: Millis, state: &State) {
+        if before != Millis::NEVER {
+            self.ends.remove(&(pool, before, fence));
+        }
+        if let Some(attempt) = state.attempt(fence).filter(|attempt| attempt.until != Millis::NEVER) {
+            self.ends.insert((pool, attempt.until, fence), attempt.node);
+        }
+    }
+
+    /// Replaces the expected ends by those of a whole state.
+    pub(super) fn load_ends(&mut self, state: &State) {
+        let known = state.attempts().filter(|(_, attempt)| attempt.until != Millis::NEVER);
+        let ends = known.filter_map(|(fence, attempt)| {
+            Some(((state.node(attempt.node)?.pool, attempt.until, fence), attempt.node))
+        });
+        self.ends = ends.collect();
     }
 
     pub(crate) fn pool_mut(&mut self, pool: PoolId) -> Option<&mut PoolNodes> {

@@ -10,7 +10,7 @@ use crate::packing::kd_tree::KdTree;
 use crate::page_map::{Key, PageMap};
 use crate::state::runs::{Band, Run};
 use crate::time::Millis;
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 
 /// One point of priority counts as much as this much waiting time.
@@ -23,18 +23,25 @@ pub struct Rank {
     band: Reverse<Band>,
     key: i64,
     run: RunId,
+    /// The band without promotions. It does not affect the order, since runs differ in `run`.
+    priority_band: Band,
 }
 
 impl Rank {
     /// The rank of a run in a queue with this order.
     pub fn of(id: RunId, run: &Run, order: QueueOrder) -> Rank {
-        let priority = i64::from(run.priority);
+        let (priority, priority_band) = (i64::from(run.priority), Band::of(run.priority));
         match order {
             QueueOrder::Fair => {
                 let queued = i64::try_from(run.queued.0).unwrap_or(i64::MAX / 2);
-                Rank { band: Reverse(run.band), key: queued - priority * PRIORITY_POINT.0 as i64, run: id }
+                Rank {
+                    band: Reverse(run.band),
+                    key: queued - priority * PRIORITY_POINT.0 as i64,
+                    run: id,
+                    priority_band,
+                }
             }
-            QueueOrder::Strict => Rank { band: Reverse(Band::High), key: -priority, run: id },
+            QueueOrder::Strict => Rank { band: Reverse(Band::High), key: -priority, run: id, priority_band },
         }
     }
 
@@ -50,6 +57,24 @@ impl Rank {
 }
 
 impl Key for Rank {}
+
+/// Orders ranks by the band of their priority first. That finds an urgent run behind any number of promoted ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ByPriority(Rank);
+
+impl Ord for ByPriority {
+    fn cmp(&self, other: &ByPriority) -> Ordering {
+        self.0.priority_band.cmp(&other.0.priority_band).then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for ByPriority {
+    fn partial_cmp(&self, other: &ByPriority) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Key for ByPriority {}
 
 impl Key for Demand {}
 
@@ -80,11 +105,11 @@ impl Iterator for Ranked<'_> {
 
     fn next(&mut self) -> Option<(Rank, u32)> {
         let (rank, run) = match &self.previous {
-            None => self.shape.first.as_ref()?,
-            Some(previous) => self.shape.others.after(previous)?,
+            None => self.shape.first?,
+            Some(previous) => self.shape.find_next(*previous)?,
         };
-        self.previous = Some(*rank);
-        Some((*rank, run.waiting))
+        self.previous = Some(rank);
+        Some((rank, run.waiting))
     }
 }
 
@@ -93,10 +118,12 @@ impl Iterator for Ranked<'_> {
 pub struct ShapeQueue {
     /// The first run is stored inline, since a pass usually reads no other, and many demands have only one run.
     first: Option<(Rank, QueuedRun)>,
-    others: PageMap<Rank, QueuedRun>,
+    others: PageMap<ByPriority, QueuedRun>,
     waiting: u64,
     /// How many runs there are of each band.
     bands: [u32; 3],
+    /// How many runs there are of each band, without promotions.
+    priority_bands: [u32; 3],
 }
 
 impl ShapeQueue {
@@ -105,13 +132,46 @@ impl ShapeQueue {
         Ranked { shape: self, previous: None }
     }
 
+    /// Lists the bands that runs have by their priority, the highest first.
+    fn list_priority_bands(&self) -> impl Iterator<Item = Band> + '_ {
+        [Band::High, Band::Medium, Band::Low]
+            .into_iter()
+            .filter(|band| self.priority_bands[*band as usize] > 0)
+    }
+
+    /// Returns the first of `others` that comes after `rank` and whose priority lies in this band.
+    fn find_next_of(&self, priority_band: Band, rank: Rank) -> Option<(Rank, QueuedRun)> {
+        let (ByPriority(next), run) = self.others.after(&ByPriority(Rank { priority_band, ..rank }))?;
+        (next.priority_band == priority_band).then_some((*next, *run))
+    }
+
+    /// Returns the first of `others` that comes after `rank`.
+    fn find_next(&self, rank: Rank) -> Option<(Rank, QueuedRun)> {
+        self.list_priority_bands()
+            .filter_map(|band| self.find_next_of(band, rank))
+            .min_by_key(|(next, _)| *next)
+    }
+
+    /// Lists the run with this rank and those behind it: by the band of their priority, and then in queue order.
+    pub(crate) fn list_by_priority(&self, from: Rank) -> impl Iterator<Item = RunId> + '_ {
+        let ranks = self.list_priority_bands().flat_map(move |band| {
+            let next = move |rank: &Rank| self.find_next_of(band, *rank).map(|(next, _)| next);
+            std::iter::successors(if from.priority_band == band { Some(from) } else { next(&from) }, next)
+        });
+        ranks.map(|rank| rank.run)
+    }
+
     /// The first run of each band that can rise, with the moment at which it does.
     pub(crate) fn promotions(&self) -> impl Iterator<Item = (RunId, Millis)> + '_ {
         let bands = [Band::Low, Band::Medium].into_iter().filter(|band| self.bands[*band as usize] > 0);
         let heads = bands.filter_map(|band| {
             self.first.filter(|(rank, _)| rank.band.0 == band).or_else(|| {
-                let before = Rank { band: Reverse(band), key: i64::MIN, run: RunId(0) };
-                self.others.after(&before).copied()
+                self.find_next(Rank {
+                    band: Reverse(band),
+                    key: i64::MIN,
+                    run: RunId(0),
+                    priority_band: band,
+                })
             })
         });
         heads.map(|(rank, run)| (rank.run, run.rises_at))
@@ -129,19 +189,24 @@ impl ShapeQueue {
     fn bounds(&self, demand: Demand) -> Option<DemandBounds> {
         let (first, QueuedRun { queued, .. }) = self.first?;
         let rises_at = self.promotions().map(|(_, at)| at).min().unwrap_or(Millis::NEVER);
-        Some(DemandBounds { min: demand, first, queued, rises_at })
+        let priority_band = self.list_priority_bands().next()?;
+        Some(DemandBounds { min: demand, first, queued, rises_at, priority_band })
     }
 
     fn remove(&mut self, rank: Rank) {
         let removed = match self.first {
             Some((first, run)) if first == rank => {
-                self.first = self.others.pop_first();
+                self.first = self.find_next(first);
+                if let Some((next, _)) = self.first {
+                    self.others.remove(&ByPriority(next));
+                }
                 Some(run)
             }
-            _ => self.others.remove(&rank),
+            _ => self.others.remove(&ByPriority(rank)),
         };
         if let Some(run) = removed {
             self.bands[rank.band.0 as usize] -= 1;
+            self.priority_bands[rank.priority_band as usize] -= 1;
             self.waiting -= u64::from(run.waiting);
         }
     }
@@ -150,15 +215,16 @@ impl ShapeQueue {
         let before = match &mut self.first {
             _ if run.waiting == 0 => return self.remove(rank),
             Some((first, known)) if *first == rank => Some(std::mem::replace(known, run)),
-            Some((first, _)) if *first < rank => self.others.insert(rank, run),
+            Some((first, _)) if *first < rank => self.others.insert(ByPriority(rank), run),
             first => {
                 if let Some((displaced, known)) = first.replace((rank, run)) {
-                    self.others.insert(displaced, known);
+                    self.others.insert(ByPriority(displaced), known);
                 }
                 None
             }
         };
         self.bands[rank.band.0 as usize] += u32::from(before.is_none());
+        self.priority_bands[rank.priority_band as usize] += u32::from(before.is_none());
         self.waiting = self.waiting + u64::from(run.waiting) - before.map_or(0, |run| u64::from(run.waiting));
     }
 }
@@ -232,8 +298,10 @@ impl Queue {
         let mut entries = Vec::new();
         for (team, of_team) in &self.teams {
             let Some(shape) = of_team.shapes.get(&demand) else { continue };
-            let own = shape.first.iter().chain(shape.others.entries()).filter(|(rank, _)| rank.run == id);
-            entries.extend(own.map(|(rank, _)| (team.clone(), *rank)));
+            let others = shape.others.iter().map(|(ByPriority(rank), _)| rank);
+            let own =
+                shape.first.map(|(rank, _)| rank).into_iter().chain(others).filter(|rank| rank.run == id);
+            entries.extend(own.map(|rank| (team.clone(), rank)));
         }
         for (team, rank) in entries {
             self.set_entry(&team, demand, rank, QueuedRun::GONE);

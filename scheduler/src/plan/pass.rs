@@ -67,13 +67,13 @@ pub struct Plan {
     pub holds: BTreeSet<PoolId>,
     /// Nodes above a quota. No run starts on them, and this pass releases the idle ones.
     pub over_quota: BTreeSet<NodeId>,
-    /// Nodes that are reserved for waiting runs: no run may start there that would delay them.
+    /// The reservations of waiting runs. No run may take resources that would delay them.
     pub kept: Vec<ReservedNodes>,
     /// How often the pass looked at a demand, or at a branch of several: a measure of its cost.
     pub steps: u64,
 }
 
-/// Nodes that are reserved for a waiting run.
+/// Nodes of which all or a part is reserved for a waiting run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReservedNodes {
     pub pool: PoolId,
@@ -85,11 +85,13 @@ pub struct ReservedNodes {
 }
 
 impl Plan {
-    /// Runs that start or move in this pass: further decisions about them wait for the next one.
+    /// Runs that start, move or claim resources in this pass: further decisions about them wait for the next one.
     pub(super) fn decided_runs(&self) -> BTreeSet<RunId> {
         let runs = self.commands.iter().filter_map(|command| match command {
             PlanCommand::Start { slot, .. } => Some(slot.run),
-            PlanCommand::StartGang { run, .. } | PlanCommand::Move { run, .. } => Some(*run),
+            PlanCommand::StartGang { run, .. }
+            | PlanCommand::Move { run, .. }
+            | PlanCommand::Claim { run, .. } => Some(*run),
             _ => None,
         });
         runs.collect()

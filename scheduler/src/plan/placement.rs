@@ -1,10 +1,13 @@
 //! Places queued runs on ready nodes, and reserves capacity for those that must wait.
 
+pub(super) mod claims;
 pub(super) mod excluded_nodes;
 pub(super) mod gang;
+pub(super) mod node_timeline;
 pub(super) mod place;
 pub(super) mod probe;
 pub(super) mod reservation;
 pub(super) mod running_limit;
+pub(super) mod timeline;
 pub(super) mod topology;
 pub(super) mod unplaced;

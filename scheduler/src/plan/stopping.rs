@@ -2,5 +2,7 @@
 
 pub(super) mod drain_deadlines;
 pub(super) mod preempt;
+pub(super) mod ranking;
 pub(crate) mod stalls;
+mod victim_search;
 pub(super) mod victims;

@@ -4,6 +4,7 @@
 mod attempt_numbers;
 mod audit;
 mod authority;
+mod claims;
 mod client;
 mod controllers;
 mod cordon;
@@ -37,6 +38,7 @@ use crate::event::{Event, What};
 use crate::ids::{Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
 use crate::message::ToWorker;
 use crate::refusal::Refusal;
+use crate::time::Millis;
 
 /// What follows from an applied entry.
 #[derive(Debug, Default)]
@@ -68,6 +70,13 @@ pub enum IndexUpdate {
     Settings(RunId, crate::demand::Demand),
     /// Its phase or free capacity changed.
     Node(NodeId),
+    /// The expected end of an attempt in this pool changed, or the attempt started or ended.
+    End {
+        pool: PoolId,
+        fence: Fence,
+        /// The expected end until now; `NEVER` if there was none.
+        before: Millis,
+    },
     /// Its settings changed.
     Pool(PoolId),
     /// The order of its runs changed.

@@ -60,6 +60,7 @@ layout!(State always {
     outcomes if !outcomes.is_empty(),
     pool_options if !pool_options.is_empty(),
     guests if !guests.is_empty(),
+    claims if !claims.is_empty(),
 });
 
 layout!(Pool always {

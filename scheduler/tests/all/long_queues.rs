@@ -132,13 +132,9 @@ fn steps(obstacle: Obstacle, queued: u64) -> u64 {
             (4001 + dice, 60_000 + dice * 1000)
         };
         let members = if are_gangs { 2 + (number % 5) as u32 } else { 1 };
-        submit(
-            format!("run-{number}"),
-            1 + (number % 4) as u32,
-            memory,
-            is_timed.then_some(Millis(time)),
-            members,
-        )
+        let reserves_all = obstacle == Obstacle::ConservativeBackfill && number < 64;
+        let vcpu = if reserves_all { 16 } else { 1 + (number % 4) as u32 };
+        submit(format!("run-{number}"), vcpu, memory, is_timed.then_some(Millis(time)), members)
     });
     let short = submit("short".into(), 1, 100, is_timed.then_some(Millis(1000)), 1);
     apply(&mut state, Millis(1), waiting.chain([short]).collect());

@@ -31,6 +31,7 @@ mod replication;
 mod retention;
 mod serverless;
 mod serving;
+mod shared_servers;
 mod sharing;
 mod stalls;
 mod stored_types;

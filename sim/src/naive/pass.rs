@@ -1,16 +1,16 @@
 //! Which run of a pool starts next, and on which nodes: at each step by a walk over all waiting runs and all nodes.
 
-use super::capacity::{NaivePoolCapacity, open};
+use super::capacity::{NaivePoolCapacity, NodeCounts, open};
 use super::demand::{NaiveDemand, PassContext};
-use super::reservations::{NaiveReservations, NodeAvailability};
+use super::reservations::NaiveReservations;
 use super::running::NaiveRunningLimit;
 use super::runs;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{PoolSettings, QueueOrder, QuotaKey};
-use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
-use tidegate_scheduler::policy::{Backfill, Topology};
+use tidegate_scheduler::ids::{PoolId, RunId};
+use tidegate_scheduler::policy::{Backfill, Band, Topology};
 use tidegate_scheduler::state::elements::Waiting;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
@@ -67,8 +67,10 @@ pub(crate) struct NextStart {
     pub(crate) demand: NaiveDemand,
     /// The element; for a gang, the first one.
     pub(crate) element: u32,
-    /// Nodes on which the run would delay a reservation, and those on which it has failed if it fits elsewhere.
-    pub(crate) barred: BTreeSet<NodeId>,
+    /// Where the run delays no reservation, without the nodes on which it has failed if it fits elsewhere.
+    pub(crate) open: NodeCounts,
+    /// Whether the run starts on its claim. `open` then has exactly the claimed places.
+    pub(crate) is_claimed: bool,
     /// The run fits only on nodes where it has failed.
     is_suspect: bool,
     at: usize,
@@ -85,6 +87,12 @@ pub(crate) struct NaivePass<'a> {
     waiting: Vec<NaiveWaitingRun<'a>>,
     shares: BTreeMap<&'a str, NaiveTeamShare>,
     reservations: NaiveReservations,
+    /// The claims that are still to be served, the next one last.
+    claims: Vec<RunId>,
+    /// The runs whose claims hold resources.
+    claimants: BTreeSet<RunId>,
+    /// Whether a run has started on its claim, after which the queue waits for the next pass.
+    has_redeemed: bool,
     /// How many more elements the workspace may run.
     running_limit: NaiveRunningLimit,
     /// The first run that did not fit.
@@ -149,7 +157,15 @@ impl<'a> NaivePass<'a> {
             0 | 1 => BTreeMap::new(),
             _ => teams.into_iter().map(|team| (team, share(state, pool, team, now))).collect(),
         };
+        let claimed = waiting.iter().filter_map(|entry| {
+            let claim = state.claim(entry.id).filter(|claim| claim.pool == id)?;
+            Some((Band::of(entry.run.priority), Reverse((claim.since, entry.id))))
+        });
+        let claims = claimed.collect::<BTreeSet<_>>().into_iter().map(|(_, Reverse((_, run)))| run).collect();
         Some(NaivePass {
+            claims,
+            claimants: BTreeSet::new(),
+            has_redeemed: false,
             state,
             id,
             pool,
@@ -178,10 +194,7 @@ impl<'a> NaivePass<'a> {
     pub(crate) fn describe(&self) -> String {
         let NaivePass { capacity, reservations, first, now, pool, .. } = self;
         let backfill = pool.settings.policy.backfill;
-        format!(
-            "backfill {backfill:?} at {now}: {reservations:?}; {first:?} does not fit; nodes are free at {:?}",
-            capacity.availability(*now)
-        )
+        format!("backfill {backfill:?} at {now}: {reservations:?}; {first:?} does not fit; {capacity:?}")
     }
 
     pub(crate) fn running_limit(&self) -> NaiveRunningLimit {
@@ -190,24 +203,64 @@ impl<'a> NaivePass<'a> {
 
     /// The next run that can start. Runs before it that do not fit are skipped.
     pub(crate) fn next(&mut self) -> Option<NextStart> {
-        while self.running_limit.all > 0 {
+        while let Some(run) = self.claims.pop() {
+            if let Some(start) = self.serve_claim(run) {
+                self.has_redeemed = true;
+                return Some(start);
+            }
+        }
+        while self.running_limit.all > 0 && !self.has_redeemed {
             let at = self.next_waiting()?;
             let NaiveWaitingRun { id, demand, ref elements, .. } = self.waiting[at];
             if demand.members > self.running_limit.for_run(id, self.waiting[at].run) {
                 self.skip_demand(at);
                 continue;
             }
-            let barred = self.reservations.nodes_to_avoid(demand.time, self.now);
-            let elsewhere = self.waiting[at].run.failed_on().map(|failed_on| failed_on | &barred);
-            let is_suspect = elsewhere.as_ref().is_some_and(|avoided| !self.capacity.have(&demand, avoided));
-            let barred = elsewhere.filter(|_| !is_suspect).unwrap_or(barred);
-            let is_suspect = is_suspect && demand.members == 1;
-            if self.capacity.have(&demand, &barred)
+            let mut open = self.capacity.count_openings(&demand, self.now);
+            let mut is_suspect = false;
+            if let Some(failed_on) = self.waiting[at].run.failed_on() {
+                let mut elsewhere = open.clone();
+                elsewhere.retain(|node, _| !failed_on.contains(node));
+                if self.capacity.is_enough(&demand, &elsewhere) {
+                    open = elsewhere;
+                } else {
+                    is_suspect = demand.members == 1;
+                }
+            }
+            if self.capacity.is_enough(&demand, &open)
                 && let Some(element) = next_element(&mut elements.clone(), is_suspect)
             {
-                return Some(NextStart { run: id, demand, element, barred, is_suspect, at });
+                return Some(NextStart { run: id, demand, element, open, is_claimed: false, is_suspect, at });
             }
             self.skip_run(at);
+        }
+        None
+    }
+
+    /// Returns the start of a run that fits on its claimed nodes now. Otherwise holds what is being freed for it.
+    fn serve_claim(&mut self, id: RunId) -> Option<NextStart> {
+        let claimed = &self.state.claim(id)?.nodes;
+        let at = self.waiting.iter().position(|entry| entry.id == id)?;
+        let NaiveWaitingRun { run, demand, ref elements, .. } = self.waiting[at];
+        if claimed.iter().any(|(node, _)| !self.capacity.nodes.contains_key(node)) {
+            return None;
+        }
+        let open = self.capacity.count_openings(&demand, self.now);
+        let fits = claimed.iter().all(|(node, members)| open.get(node).is_some_and(|count| count >= members));
+        if fits && demand.members <= self.running_limit.for_run(id, run) {
+            let (element, open) = (elements.clone().next()?, claimed.iter().copied().collect());
+            return Some(NextStart {
+                run: id,
+                demand,
+                element,
+                open,
+                is_claimed: true,
+                is_suspect: false,
+                at,
+            });
+        }
+        if self.reservations.add_claim(&mut self.capacity, &demand, claimed, self.now) {
+            self.claimants.insert(id);
         }
         None
     }
@@ -243,17 +296,20 @@ impl<'a> NaivePass<'a> {
         // There is enough free capacity, but in several domains: another node would not help.
         let scattered = demand.topology == Topology::Required
             && self.capacity.have(&NaiveDemand { topology: Topology::Any, ..demand }, &BTreeSet::new());
-        let reserved = self.reservations.len() < max && self.reserve(&demand, run.queued, scattered);
+        let is_served = self.claimants.contains(&id) && self.waiting[at].left == demand.members;
+        let reserved = !is_served
+            && self.reservations.count_queued() < max
+            && self.reserve(&demand, run.queued, scattered);
         if backfill == Backfill::None {
             self.waiting.iter_mut().for_each(|entry| entry.left = 0);
-        } else if reserved && self.reservations.len() < max {
+        } else if is_served || (reserved && self.reservations.count_queued() < max) {
             self.waiting[at].left = 0;
         } else {
             self.skip_demand(at);
         }
     }
 
-    /// Reserves the nodes that the run can have first. Nodes that may still come count too, unless the existing ones
+    /// Reserves the resources that the run can have first. Nodes that may still come count too, unless the existing ones
     /// suffice and are only scattered, or the provider failed lately and the existing ones will do.
     fn reserve(&mut self, demand: &NaiveDemand, queued: Millis, scattered: bool) -> bool {
         let failed = self.pool.boot_failures > 0 || self.state.scarce().of(self.pool).is_some();
@@ -262,23 +318,14 @@ impl<'a> NaivePass<'a> {
             (false, true) => &[false, true],
             (false, false) => &[true],
         };
-        let capacity = |node| self.capacity.capacity_for(node, &demand.need);
         let is_overdue = queued.after(self.reserve_after) <= self.now;
         for more in offers {
             let new = if *more { self.future_nodes() } else { Vec::new() };
-            let found = self.groups(demand).into_iter().filter_map(|mut free| {
-                free.retain(|(_, node)| capacity(*node) > 0);
-                free.extend(&new);
-                // Existing nodes come first, and otherwise the order stays: the last ones are reserved.
-                free.sort_by_key(|(free_at, node)| (*free_at, node.is_none()));
-                self.reservations.earliest(&free, demand.members, &capacity, demand.time)
-            });
-            let first =
-                found.min_by_key(|reservation| (reservation.from, Reverse(reservation.existing_nodes())));
+            let first = self.reservations.find_earliest(&self.capacity, demand, &new, self.now);
             if let Some(reservation) =
                 first.filter(|reservation| reservation.from < Millis::NEVER || is_overdue)
             {
-                self.reservations.add(reservation);
+                self.reservations.add(&mut self.capacity, demand, reservation, self.now);
                 return true;
             }
         }
@@ -286,29 +333,12 @@ impl<'a> NaivePass<'a> {
     }
 
     /// When nodes should be ready that are on their way, or that could be requested.
-    fn future_nodes(&self) -> Vec<NodeAvailability> {
+    fn future_nodes(&self) -> Vec<Millis> {
         let boot = if self.pool.boot_time.0 > 0 { self.pool.boot_time } else { Millis::seconds(60) };
         let requestable_nodes = runs::requestable_nodes(self.state, self.id, self.now);
         let on_their_way = self.state.nodes().filter(|(_, node)| node.pool == self.id && node.is_coming());
-        let mut new: Vec<NodeAvailability> =
-            on_their_way.map(|(_, node)| (node.requested.after(boot).max(self.now), None)).collect();
-        new.extend((0..requestable_nodes).map(|_| (self.now.after(boot), None)));
-        new.sort();
-        new
-    }
-
-    /// When the existing nodes should be free; one list for each domain if the run must be in one domain.
-    fn groups(&self, demand: &NaiveDemand) -> Vec<Vec<NodeAvailability>> {
-        let free = self.capacity.availability(self.now);
-        if demand.topology != Topology::Required {
-            return vec![free];
-        }
-        let mut domains: BTreeMap<&str, Vec<NodeAvailability>> = BTreeMap::new();
-        for (free_at, node) in free {
-            let domain = node.map_or("", |node| self.capacity.domain(node));
-            domains.entry(domain).or_default().push((free_at, node));
-        }
-        if domains.is_empty() { vec![Vec::new()] } else { domains.into_values().collect() }
+        let coming = on_their_way.map(|(_, node)| node.requested.after(boot).max(self.now));
+        coming.chain((0..requestable_nodes).map(|_| self.now.after(boot))).collect()
     }
 
     /// The run starts on the nodes that were chosen for it.

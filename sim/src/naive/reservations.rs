@@ -1,130 +1,166 @@
-//! Backfill, recalculated: which nodes are reserved for waiting runs, and from when.
+//! Backfill, recalculated by trying every moment on every node: which resources are reserved for waiting runs, and from when.
 
+use super::capacity::NaivePoolCapacity;
+use super::demand::NaiveDemand;
+use super::node::LAST;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::time::Millis;
-
-/// When a node should be free, and its id; `None` for a node that does not exist yet.
-pub(crate) type NodeAvailability = (Millis, Option<NodeId>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct NaiveReservation {
+    /// `NEVER` if the run waits for attempts without a known end.
     pub(crate) from: Millis,
     to: Millis,
-    nodes: Vec<Option<NodeId>>,
+    /// The node of each member that gets an existing one.
+    members: Vec<NodeId>,
+    new_nodes: usize,
+    is_claim: bool,
 }
 
-impl NaiveReservation {
-    /// Number of reserved nodes that exist already.
-    pub(crate) fn existing_nodes(&self) -> usize {
-        self.nodes.iter().flatten().count()
-    }
-}
-
-/// The reservations of one pass.
+/// The reservations of one pass. The resources that they hold are recorded on the nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NaiveReservations(Vec<NaiveReservation>);
 
 impl NaiveReservations {
-    pub(crate) fn len(&self) -> usize {
-        self.0.len()
+    /// Returns how many runs have a reservation by their place in the queue.
+    pub(crate) fn count_queued(&self) -> usize {
+        self.0.iter().filter(|reservation| !reservation.is_claim).count()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Nodes on which a run of this length would delay a reservation.
-    pub(crate) fn nodes_to_avoid(&self, time: Millis, now: Millis) -> BTreeSet<NodeId> {
-        let delayed = |reservation: &&NaiveReservation| {
-            reservation.from == Millis::NEVER || reservation.from < now.after(time)
+    /// Holds what the stopping attempts on these nodes free, and returns whether that is enough for the run.
+    pub(crate) fn add_claim(
+        &mut self,
+        pool: &mut NaivePoolCapacity<'_>,
+        demand: &NaiveDemand,
+        claimed: &[(NodeId, u32)],
+        now: Millis,
+    ) -> bool {
+        let ends = claimed.iter().flat_map(|(id, _)| pool.nodes[id].list_ends(now));
+        let Some(from) = ends.filter(|(_, is_stopping)| *is_stopping).map(|(end, _)| end).max() else {
+            return false;
         };
-        self.0
-            .iter()
-            .filter(delayed)
-            .flat_map(|reservation| reservation.nodes.iter().flatten().copied())
-            .collect()
+        let to = from.after(demand.time).after(Millis(1));
+        let free: Vec<_> =
+            claimed.iter().map(|(id, _)| pool.nodes[id].without_stopping().find_free(now, now, to)).collect();
+        if claimed.iter().zip(&free).any(|((_, members), free)| free.count_fitting(&demand.need) < *members) {
+            return false;
+        }
+        for ((id, members), free) in claimed.iter().zip(free) {
+            pool.nodes.get_mut(id).expect("the node was just read").hold(
+                &demand.need,
+                *members,
+                free,
+                now,
+                to,
+            );
+        }
+        self.0.push(NaiveReservation { from: now, to, members: Vec::new(), new_nodes: 0, is_claim: true });
+        true
     }
 
-    pub(crate) fn add(&mut self, reservation: NaiveReservation) {
+    /// Holds the resources of a reservation, from now on if its start is unknown.
+    pub(crate) fn add(
+        &mut self,
+        pool: &mut NaivePoolCapacity<'_>,
+        demand: &NaiveDemand,
+        mut reservation: NaiveReservation,
+        now: Millis,
+    ) {
+        let at = reservation.from.min(LAST);
+        if reservation.from == Millis::NEVER {
+            reservation.from = now;
+        }
+        for (id, node) in &mut pool.nodes {
+            let members = reservation.members.iter().filter(|member| *member == id).count() as u32;
+            if members > 0 {
+                let free = node.find_free(now, at, reservation.to);
+                node.hold(&demand.need, members, free, reservation.from, reservation.to);
+            }
+        }
         self.0.push(reservation);
     }
 
-    /// The earliest time at which nodes with room for all members are free together for so long. Of the nodes that are
-    /// free by then, the existing ones that are free last are reserved, and new ones for the rest.
-    pub(crate) fn earliest(
+    /// Finds the earliest moment from which all members fit for their whole time. `new` has the times at which further
+    /// nodes could be ready.
+    pub(crate) fn find_earliest(
         &self,
-        free: &[NodeAvailability],
-        members: u32,
-        capacity: &dyn Fn(Option<NodeId>) -> u32,
-        time: Millis,
+        pool: &NaivePoolCapacity<'_>,
+        demand: &NaiveDemand,
+        new: &[Millis],
+        now: Millis,
     ) -> Option<NaiveReservation> {
-        let ends = self.0.iter().map(|reservation| reservation.to);
-        let moments: BTreeSet<Millis> = free.iter().map(|(free_at, _)| *free_at).chain(ends).collect();
-        for from in moments {
-            let meets = |reservation: &&NaiveReservation| {
-                reservation.from < from.after(time) && from < reservation.to
-            };
-            let mut taken: Vec<Option<NodeId>> =
-                self.0.iter().filter(meets).flat_map(|reservation| reservation.nodes.clone()).collect();
-            let mut open: Vec<Option<NodeId>> = Vec::new();
-            for (_, node) in free.iter().rev().filter(|(free_at, _)| *free_at <= from) {
-                match taken.iter().position(|other| other == node) {
-                    // Nodes that do not exist yet are all alike: each reservation uses up one of them.
-                    Some(at) if node.is_none() => drop(taken.remove(at)),
-                    Some(_) => {}
-                    None => open.push(*node),
+        let ends = pool.nodes.values().flat_map(|node| node.list_ends(now)).map(|(end, _)| end);
+        let releases = self.0.iter().map(|reservation| reservation.to);
+        let moments: BTreeSet<Millis> =
+            ends.chain(releases).chain(new.iter().copied()).chain([Millis::NEVER]).collect();
+        moments.into_iter().find_map(|from| self.place_at(pool, demand, new, from, now))
+    }
+
+    /// Places the members at a moment: on existing nodes that are known to have room, then on new ones, and at `NEVER`
+    /// also on nodes whose attempts have no known end.
+    fn place_at(
+        &self,
+        pool: &NaivePoolCapacity<'_>,
+        demand: &NaiveDemand,
+        new: &[Millis],
+        from: Millis,
+        now: Millis,
+    ) -> Option<NaiveReservation> {
+        let (at, to, need) = (from.min(LAST), from.after(demand.time), &demand.need);
+        let mut nodes: Vec<_> =
+            pool.nodes.iter().map(|(id, node)| (*id, node, node.find_free(now, at, to))).collect();
+        nodes.retain(|(id, _, free)| match from {
+            Millis::NEVER => pool.count_when_empty(*id, need) > 0,
+            _ => free.count_fitting(need) > 0,
+        });
+        if from == Millis::NEVER {
+            nodes.sort_by_cached_key(|(id, node, free)| {
+                let today = node.find_opening(now, Millis::NEVER);
+                (free.measure_shortfall(need, &node.size), today.measure_shortfall(need, &node.size), *id)
+            });
+        } else {
+            nodes.sort_by_cached_key(|(id, node, _)| {
+                Reverse((node.list_ends(now).map(|(end, _)| end).filter(|end| *end <= at).max(), *id))
+            });
+        }
+        let taken =
+            self.0.iter().filter(|other| other.from < to && at < other.to).map(|other| other.new_nodes);
+        let new = new.iter().filter(|ready| **ready <= from).count().saturating_sub(taken.sum());
+        let is_local = demand.topology == Topology::Required && !nodes.is_empty();
+        let domains: BTreeSet<Option<&str>> = if is_local {
+            nodes.iter().map(|(_, node, _)| Some(node.domain)).collect()
+        } else {
+            [None].into()
+        };
+        let (wanted, each) = (demand.members as usize, pool.hosted(need) as usize);
+        let place_in = |domain: Option<&str>| {
+            let (mut members, mut uncertain) = (Vec::new(), Vec::new());
+            for (id, _, free) in
+                nodes.iter().filter(|(_, node, _)| domain.is_none_or(|name| name == node.domain))
+            {
+                let known = free.count_fitting(need) as usize;
+                members.extend(std::iter::repeat_n(*id, known.min(wanted - members.len())));
+                if from == Millis::NEVER {
+                    let more = (pool.count_when_empty(*id, need) as usize).saturating_sub(known);
+                    uncertain.extend(std::iter::repeat_n(*id, more.min(wanted)));
                 }
             }
-            let enough = |nodes: &[Option<NodeId>]| {
-                (1..=nodes.len())
-                    .find(|count| nodes[..*count].iter().map(|node| capacity(*node)).sum::<u32>() >= members)
-            };
-            if enough(&open).is_none() {
-                continue;
-            }
-            if from == Millis::NEVER && self.0.is_empty() {
-                // No end is known: reserve the nodes that are likeliest to be free first.
-                open.reverse();
-                open.truncate(enough(&open)?);
-                open.reverse();
-            }
-            open.sort_by_key(Option::is_none);
-            open.truncate(enough(&open)?);
-            return Some(NaiveReservation { from, to: from.after(time), nodes: open });
-        }
-        None
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn free(free_at: &[(u64, u64)]) -> Vec<NodeAvailability> {
-        free_at.iter().map(|(at, node)| (Millis(*at), (*node > 0).then_some(NodeId(*node)))).collect()
-    }
-
-    #[test]
-    fn the_last_nodes_that_are_free_in_time_are_reserved() {
-        let mut reservations = NaiveReservations::default();
-        assert!(reservations.earliest(&free(&[(0, 1), (4, 2)]), 3, &|_| 1, Millis(1)).is_none());
-        let first =
-            reservations.earliest(&free(&[(0, 1), (0, 2), (4, 3), (4, 4), (9, 5)]), 3, &|_| 1, Millis(10));
-        reservations.add(first.expect("enough nodes"));
-        let barred = |time| reservations.nodes_to_avoid(Millis(time), Millis(0));
-        assert_eq!(barred(4), [].into(), "such a run ends in time");
-        assert_eq!(barred(5), [2, 3, 4].map(NodeId).into());
-    }
-
-    #[test]
-    fn without_known_ends_the_likeliest_nodes_are_reserved() {
-        let mut reservations = NaiveReservations::default();
-        let first = reservations
-            .earliest(&free(&[(u64::MAX, 1), (u64::MAX, 2)]), 1, &|_| 1, Millis(1))
-            .expect("a node");
-        assert_eq!((first.from, first.existing_nodes()), (Millis::NEVER, 1));
-        reservations.add(first);
-        assert_eq!(reservations.nodes_to_avoid(Millis(0), Millis(0)), [NodeId(1)].into());
+            let new_nodes = (wanted - members.len()).div_ceil(each).min(new);
+            let missing = (wanted - members.len()).saturating_sub(new_nodes.saturating_mul(each));
+            members.extend(uncertain.get(..missing)?);
+            Some((missing, NaiveReservation { from, to, members, new_nodes, is_claim: false }))
+        };
+        let best = domains
+            .into_iter()
+            .filter_map(place_in)
+            .min_by_key(|(missing, found)| (*missing, found.new_nodes));
+        best.map(|(_, reservation)| reservation)
     }
 }

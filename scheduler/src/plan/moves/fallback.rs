@@ -84,7 +84,7 @@ struct Mover<'a, 'g> {
     growth: &'a mut Growth<'g>,
     plan: &'a mut Plan,
     routes: Routes<'a>,
-    /// The runs that earlier stages have started or moved.
+    /// The runs that earlier stages have started or moved, and those that stay for what a preemption frees.
     decided: BTreeSet<RunId>,
     moves_left: usize,
     tries_left: usize,
@@ -97,7 +97,8 @@ impl<'a, 'g> Mover<'a, 'g> {
         growth: &'a mut Growth<'g>,
         plan: &'a mut Plan,
     ) -> Self {
-        let (routes, decided) = (Routes::new(input), plan.decided_runs());
+        let (routes, mut decided) = (Routes::new(input), plan.decided_runs());
+        decided.extend(input.state.claims().map(|(run, _)| run));
         Mover {
             input,
             pools,

@@ -66,7 +66,16 @@ pub(crate) fn choose(
     demand: &Demand,
     without: &BTreeSet<NodeId>,
 ) -> Option<Vec<NodeId>> {
-    let hosts = hosts(nodes, &demand.need, without);
+    choose_among(state, nodes, demand, hosts(nodes, &demand.need, without))
+}
+
+/// Like [`choose`], on these hosts, each with the number of members that it may take.
+pub(crate) fn choose_among(
+    state: &State,
+    nodes: &PoolNodes,
+    demand: &Demand,
+    hosts: Vec<(NodeId, u32)>,
+) -> Option<Vec<NodeId>> {
     let all: u64 = hosts.iter().map(|(_, times)| u64::from(*times)).sum();
     if all < demand.members.into() {
         return None;

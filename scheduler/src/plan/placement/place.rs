@@ -3,25 +3,27 @@
 //! A pass walks demands, not runs: free capacity only shrinks during a pass, so a demand that did not fit
 //! once is done. It takes them from their trees branch by branch, and skips each branch that cannot matter.
 
+mod blocked;
+mod claimants;
 mod skipping;
 mod spreading;
 
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
-use super::reservation::{ReservationRequest, Reservations};
+use super::node_timeline::NodeAmount;
 use super::running_limit::RunningLimit;
-use super::unplaced::{BlockedGangs, EqualGangs, ScatteredGang, Unplaced};
-use crate::command::PlanCommand;
+use super::timeline::{Openings, PoolView, Timeline};
+use super::unplaced::{BlockedGangs, Unplaced};
+use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
 use crate::gpus::Devices;
 use crate::ids::{NodeId, PoolId, RunId, Slot};
 use crate::index::{Demands, Nodes, PoolNodes, Queue, Rank, Ranked, TakenCapacity};
 use crate::mutants::{self, Mutant};
-use crate::plan::pass::{Plan, PlanInput, ReservedNodes};
+use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::queue::team_share::TeamShares;
-use crate::plan::scaling::node_count::elements_per_node;
-use crate::policy::{Backfill, Topology};
+use crate::policy::Backfill;
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::elements::Waiting;
@@ -43,9 +45,9 @@ pub(crate) struct PoolPlacement<'a, 'q> {
     limit: &'a mut RunningLimit,
     /// How many more nodes the pool could request now.
     growth: u32,
-    reservations: Reservations,
-    /// Caches the nodes that are barred to a run, by its expected time and the hash of its required labels.
-    barred: BTreeMap<(Millis, u64), BTreeSet<NodeId>>,
+    timeline: Timeline,
+    /// Caches where a run may start, by its normalized expected time and the hash of its required labels.
+    openings: BTreeMap<(Millis, u64), Openings>,
     known: KnownFits,
     /// How many runs of each spread group this pass has put on each node.
     spread: BTreeMap<(u64, NodeId), usize>,
@@ -96,7 +98,6 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         taken: &'a mut Vec<TakenCapacity>,
         limit: &'a mut RunningLimit,
     ) -> PoolPlacement<'a, 'q> {
-        let reservations = Reservations::under(pool.settings.policy.backfill);
         let unplaced = Unplaced {
             queue: Some(queue),
             shares: TeamShares::of(input, pool, queue),
@@ -113,22 +114,26 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             taken,
             limit,
             growth,
-            reservations,
-            barred: BTreeMap::new(),
+            timeline: Timeline::default(),
+            openings: BTreeMap::new(),
             known: KnownFits::default(),
             spread: BTreeMap::new(),
             unplaced,
         }
     }
 
-    /// Lists the nodes on which a run with this demand may not start: excluded ones, those without the labels that it
-    /// requires, and those where it would delay a reservation. Returns their key in `barred`.
-    fn bar_nodes(&mut self, run: RunId, demand: &Demand) -> (Millis, u64) {
-        let key = (self.reservations.shortest_alike(demand.time, self.input.now), demand.require);
-        if !self.barred.contains_key(&key) {
-            let mut without = self.without_labels(run, demand);
-            without.extend(self.reservations.delaying_nodes(demand.time, self.input.now));
-            self.barred.insert(key, without);
+    fn view(&self) -> PoolView<'_> {
+        PoolView { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes }
+    }
+
+    /// Works out where a run with this demand may start: not on excluded nodes, nor on those without the labels that it
+    /// requires, nor on resources that are reserved before it would end. Returns the key of the result in `openings`.
+    fn load_openings(&mut self, run: RunId, demand: &Demand) -> (Millis, u64) {
+        let key = (self.timeline.normalize_time(demand.time, self.input.now), demand.require);
+        if !self.openings.contains_key(&key) {
+            let openings =
+                self.timeline.find_openings(self.view(), demand.time, self.without_labels(run, demand));
+            self.openings.insert(key, openings);
         }
         key
     }
@@ -154,6 +159,16 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     /// Places what fits, and returns the rest.
     pub(crate) fn place(mut self, plan: &mut Plan) -> Unplaced<'q> {
         self.unplaced.excluded.extend(&plan.over_quota);
+        if self.serve_claims(plan) {
+            // The queue still lists the elements that have just started, so the rest is left to the next pass.
+            plan.unfinished.insert(self.id);
+            return Unplaced::default();
+        }
+        self.walk_queue(plan);
+        Unplaced { timeline: self.timeline, ..self.unplaced }
+    }
+
+    fn walk_queue(&mut self, plan: &mut Plan) {
         let roots =
             self.queue.demands().map(|(team, root)| (team, root.bounds.first, WaitingPart::Demands(root)));
         let mut walk = QueueWalk::of(roots, &self.unplaced.shares);
@@ -207,7 +222,6 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         if is_spent(plan) && self.unplaced.singles > 0 {
             plan.unfinished.insert(self.id);
         }
-        self.unplaced
     }
 
     /// Descends to the demand of the first run, and leaves the other branches for their turns. `None` if it is skipped.
@@ -260,91 +274,6 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         }
     }
 
-    /// Records a run that does not fit, and reserves nodes for it if the backfill policy allows. Returns whether the
-    /// next run of its group is to be checked too.
-    fn record_blocked(&mut self, rank: Rank, group: &RunGroup<'a, 'q>, plan: &mut Plan) -> bool {
-        let (run, Demand { need, members, .. }) = (rank.run(), group.demand);
-        self.unplaced.blocked.push(run);
-        let without = self.without_labels(run, &group.demand);
-        let is_scattered = self.is_scattered(&group.demand, &without);
-        let nodes = self.nodes.pool(self.id);
-        if is_scattered
-            || (group.demand.topology == Topology::Required && nodes.is_some_and(PoolNodes::is_changing))
-        {
-            // Nodes near to each other are not released while other nodes come or leave: new ones may be near them.
-            let nearest = nodes.map(|nodes| gang::nearest(self.input.state, nodes, &need, &without));
-            self.unplaced.kept.extend(nearest.into_iter().flatten());
-        }
-        if is_scattered {
-            let shortfall = nodes.map_or(0, |nodes| {
-                gang::count_missing_nearby(self.input.state, nodes, &group.demand, &without)
-            });
-            let shortfall = u64::from(shortfall.div_ceil(elements_per_node(self.pool.capacity(), &need)));
-            self.unplaced.scattered.get_or_insert(ScatteredGang { run, members, shortfall });
-        } else if members > 1 {
-            let gangs = EqualGangs { first: run, need, members, count: group.count };
-            self.unplaced.gangs.push((group.team, rank, BlockedGangs::Tried(gangs)));
-        }
-        if members == 1 {
-            self.unplaced.first_single.get_or_insert(run);
-        }
-        self.reservations.are_open() && self.reserve(run, &group.demand, is_scattered, &without, plan)
-    }
-
-    /// Reserves nodes for a run that does not fit. Returns whether the next run of its group is to be checked too.
-    fn reserve(
-        &mut self,
-        run: RunId,
-        demand: &Demand,
-        is_scattered: bool,
-        without: &BTreeSet<NodeId>,
-        plan: &mut Plan,
-    ) -> bool {
-        let waits = self.input.state.run(run).map_or(Millis::default(), |run| run.queued);
-        let reserve_at = waits.after(self.input.limits.patience);
-        let nodes = self.nodes.pool_or_empty(self.id);
-        let growth = Some(self.growth);
-        let offers = if is_scattered {
-            vec![None]
-        } else if self.input.state.has_failed(self.pool) {
-            // The provider has recently failed to create nodes, so prefer those that exist.
-            vec![None, growth]
-        } else {
-            vec![growth]
-        };
-        let request = |growth| ReservationRequest { demand, without, growth, reserve_at };
-        let made = offers
-            .into_iter()
-            .find_map(|growth| self.reservations.reserve(self.input, self.pool, &nodes, &request(growth)));
-        match made {
-            Some(from) => {
-                let nodes = self.reservations.newest();
-                // If the free nodes are too far apart, others may come in their place before busy ones are free.
-                let soon = self.input.now.after(self.pool.settings.idle_time_before_scale_down);
-                if !is_scattered || from <= soon {
-                    self.unplaced.kept.extend(&nodes);
-                }
-                plan.kept.push(ReservedNodes { pool: self.id, run, from, nodes });
-                // The reservation may bar more nodes.
-                self.barred.clear();
-            }
-            None if reserve_at > self.input.now => plan.look_again_at(reserve_at),
-            None => {}
-        }
-        // Conservative backfill goes on until a reservation fails.
-        made.is_some() && self.reservations.are_open()
-    }
-
-    /// Whether the free capacity is enough for a gang, but not within one domain.
-    fn is_scattered(&self, demand: &Demand, without: &BTreeSet<NodeId>) -> bool {
-        let anywhere = Demand { topology: Topology::Any, ..*demand };
-        demand.topology == Topology::Required
-            && self
-                .nodes
-                .pool(self.id)
-                .is_some_and(|nodes| gang::choose(self.input.state, nodes, &anywhere, without).is_some())
-    }
-
     /// Places up to `max` elements of the group's current run.
     fn place_elements(
         &mut self,
@@ -353,21 +282,19 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         max: u32,
         plan: &mut Plan,
     ) -> PlaceResult {
-        let Demand { need, members, time, .. } = group.demand;
-        let barred = self.bar_nodes(run, &group.demand);
-        let until = self.input.now.after(time);
+        let demand @ Demand { need, members, .. } = group.demand;
         if members > 1 {
-            let placed = self.place_gang(run, group.demand, barred, plan);
-            return if placed { PlaceResult::Placed(members) } else { PlaceResult::Blocked(0) };
+            let placed = self.place_gang(run, &demand, plan);
+            return placed.map_or(PlaceResult::Blocked(0), |()| PlaceResult::Placed(members));
         }
         let budget = self.input.limits.placements_per_pass.saturating_sub(plan.commands.len());
         let max = max.min(group.remaining).min(u32::try_from(budget).unwrap_or(u32::MAX));
-        let barred = &self.barred[&barred];
-        let avoided = self.find_avoided_nodes(run, barred);
         let spread = self.input.state.settings(run).and_then(|settings| settings.spread);
         for placed in 0..max {
-            let choice = spread.map(|spread| self.spread_choice(run, spread, &need, barred));
-            let crowded = match choice {
+            let key = self.load_openings(run, &demand);
+            let barred = self.openings[&key].find_barred(&need);
+            let avoided = self.find_avoided_nodes(run, &barred);
+            let crowded = match spread.map(|spread| self.spread_choice(run, spread, &need, &barred)) {
                 Some(SpreadChoice::NewNode) => {
                     self.unplaced.first_single.get_or_insert(run);
                     self.unplaced.apart += 1;
@@ -379,31 +306,54 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
                 None => None,
             };
             let best = self.nodes.pool_mut(self.id).and_then(|nodes| {
-                crowded
-                    .iter()
-                    .chain(&avoided)
-                    .chain([barred])
-                    .find_map(|without| nodes.find_best_fit(&need, without))
+                let mut choices = crowded.iter().chain(&avoided).chain([&*barred]);
+                choices.find_map(|without| nodes.find_best_fit(&need, without))
             });
             let Some((node, devices)) = best else { return PlaceResult::Blocked(placed) };
             let (node, devices) = self
-                .best_by_locality(run, &need, node, crowded.as_ref().or(avoided.as_ref()).unwrap_or(barred))
+                .best_by_locality(run, &need, node, crowded.as_ref().or(avoided.as_ref()).unwrap_or(&barred))
                 .unwrap_or((node, devices));
             let is_suspect = avoided.as_ref().is_some_and(|avoided| avoided.contains(&node));
             let Some(element) = group.next_element(self.input.state, run, is_suspect) else {
                 return PlaceResult::Placed(placed);
             };
-            let takes = self.takes(&need, node);
-            let Some(undo) = self.nodes.take_capacity(node, &takes, devices, until) else {
+            let Some(Place { node, devices }) = self.take_place(node, devices, &demand) else {
                 return PlaceResult::Blocked(placed);
             };
-            self.taken.push(undo);
             if let Some(spread) = spread {
                 *self.spread.entry((spread.group, node)).or_default() += 1;
             }
             plan.commands.push(PlanCommand::Start { slot: Slot { run, element }, node, devices });
         }
         PlaceResult::Placed(max)
+    }
+
+    /// Takes the capacity for one element from a node: on the `preferred` devices, unless a reservation needs them.
+    fn take_place(&mut self, node: NodeId, preferred: Devices, demand: &Demand) -> Option<Place> {
+        let (now, resources) = (self.input.now, self.takes(&demand.need, node));
+        let devices = if self.timeline.is_restricted(node, now, demand.time) {
+            self.timeline
+                .find_opening(self.view(), node, demand.time)?
+                .choose_devices(&resources, preferred)?
+        } else {
+            preferred
+        };
+        let until = now.after(demand.time);
+        self.taken.push(self.nodes.take_capacity(node, &resources, devices, until)?);
+        self.timeline.record_start(node, || NodeAmount::from_placement(&resources, devices), until);
+        if !self.timeline.holds(node).is_empty() {
+            self.openings.clear();
+        }
+        Some(Place { node, devices })
+    }
+
+    /// Takes the capacity for one element on each of these nodes, which may repeat.
+    fn take_places(&mut self, nodes: Vec<NodeId>, demand: &Demand) -> Option<Vec<Place>> {
+        let take = |node| {
+            let (node, devices) = self.nodes.pool(self.id)?.devices_on(node, &demand.need)?;
+            self.take_place(node, devices, demand)
+        };
+        nodes.into_iter().map(take).collect()
     }
 
     /// Among the nodes that are as good as `best`, chooses the one most likely to have the run's data and environment
@@ -448,29 +398,18 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     }
 
     /// Places all members of a gang, or none.
-    fn place_gang(&mut self, run: RunId, demand: Demand, barred: (Millis, u64), plan: &mut Plan) -> bool {
-        let Some(nodes) = self.nodes.pool(self.id) else { return false };
-        let choose = |without: &BTreeSet<NodeId>| gang::choose(self.input.state, nodes, &demand, without);
-        let barred = &self.barred[&barred];
-        let chosen = self
-            .find_avoided_nodes(run, barred)
-            .and_then(|avoided| choose(&avoided))
-            .or_else(|| choose(barred));
-        let Some(chosen) = chosen else { return false };
-        let until = self.input.now.after(demand.time);
-        let mut places = Vec::with_capacity(chosen.len());
-        for node in chosen {
-            let takes = self.takes(&demand.need, node);
-            let found = self.nodes.pool(self.id).and_then(|nodes| nodes.devices_on(node, &demand.need));
-            let taken = found.and_then(|(node, devices)| {
-                Some((devices, self.nodes.take_capacity(node, &takes, devices, until)?))
-            });
-            let Some((devices, undo)) = taken else { return false };
-            self.taken.push(undo);
-            places.push(crate::command::Place { node, devices });
-        }
+    fn place_gang(&mut self, run: RunId, demand: &Demand, plan: &mut Plan) -> Option<()> {
+        let key = self.load_openings(run, demand);
+        let nodes = self.nodes.pool(self.id)?;
+        let hosts = self.openings[&key].limit_hosts(&demand.need, nodes.hosts(&demand.need));
+        let choose = |hosts| gang::choose_among(self.input.state, nodes, demand, hosts);
+        let elsewhere = self.find_avoided_nodes(run, &BTreeSet::new()).and_then(|avoided| {
+            choose(hosts.iter().copied().filter(|(node, _)| !avoided.contains(node)).collect())
+        });
+        let chosen = elsewhere.or_else(|| choose(hosts))?;
+        let places = self.take_places(chosen, demand)?;
         plan.commands.push(PlanCommand::StartGang { run, places });
-        true
+        Some(())
     }
 }
 

@@ -1,13 +1,25 @@
 //! Asks whether a waiting run would start at once in another pool, and places nothing.
 
+use super::claims::list_claims;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
+use super::reservation::{ReservationRequest, StartSearch};
+use super::timeline::{PoolView, Timeline};
 use crate::demand::Demand;
-use crate::ids::{PoolId, RunId};
+use crate::ids::{NodeId, PoolId, RunId};
+use crate::index::{PoolNodes, Queue};
 use crate::plan::pass::PlanInput;
+use crate::plan::queue::queue_walk::QueueWalk;
+use crate::plan::queue::team_share::TeamShares;
 use crate::plan::scaling::pool_growth::PoolsView;
+use crate::policy::{Backfill, Topology};
+use std::collections::BTreeSet;
 
-/// Whether `run` would start at once on the ready nodes of `pool`, after the moves that this pass has already decided.
+/// For how many demands of a pool's own queue a probe tries to reserve.
+const MAX_DEMANDS: usize = 16;
+
+/// Returns whether `run` would start at once on the ready nodes of `pool`, behind that pool's own runs and after the moves
+/// that this pass has already decided.
 pub(crate) fn can_start_in(
     input: &PlanInput<'_>,
     pool: PoolId,
@@ -16,25 +28,20 @@ pub(crate) fn can_start_in(
     moved: &[(RunId, PoolId)],
 ) -> bool {
     let state = input.state;
-    let (Some(found), Some(host), Some(nodes)) = (state.run(run), state.pool(pool), pools.nodes.pool(pool))
-    else {
-        return false;
-    };
+    let Some(found) = state.run(run) else { return false };
     let demand = found.demand();
     let is_limited = state.workspace_of(found.workspace).is_some_and(|own| own.room() < demand.members);
     // It is not known on which nodes an earlier move lands, so only equal runs follow it in the same pass.
     let earlier = || moved.iter().filter(|(_, to)| *to == pool).filter_map(|(run, _)| state.run(*run));
-    if is_limited || pools.queues.contains_key(&pool) || earlier().any(|other| other.demand() != demand) {
+    if is_limited || earlier().any(|other| other.demand() != demand) {
         return false;
     }
-    let mut without = find_excluded_nodes(input, host, Some(nodes));
-    without.extend(nodes.free().map(|(_, node)| node).filter(|node| !state.fulfils(*node, run)));
     let members = earlier().fold(demand.members, |sum, other| sum.saturating_add(other.startable()));
-    gang::choose(state, nodes, &Demand { members, ..demand }, &without).is_some()
+    fits_behind_queue(input, pool, &Demand { members, ..demand }, run, pools).is_some()
 }
 
-/// Whether [`can_start_in`] can hold for any run that demands at least `min`. `first` is a run that requires the same
-/// labels as all of them.
+/// Returns whether [`can_start_in`] can hold for any run that demands at least `min`. `first` is a run that requires the
+/// same labels as all of them.
 pub(crate) fn may_start_in(
     input: &PlanInput<'_>,
     pool: PoolId,
@@ -42,14 +49,83 @@ pub(crate) fn may_start_in(
     first: RunId,
     pools: PoolsView<'_>,
 ) -> bool {
-    let state = input.state;
-    let Some(nodes) = pools.nodes.pool(pool).filter(|_| !pools.queues.contains_key(&pool)) else {
-        return false;
-    };
-    if min.require == 0 || !state.machines().has_pool(pool) {
-        return nodes.last_host(&min.need, min.members.into(), input.silent).is_some();
+    fits_behind_queue(input, pool, &Demand { topology: Topology::Any, ..*min }, first, pools).is_some()
+}
+
+fn fits_behind_queue(
+    input: &PlanInput<'_>,
+    id: PoolId,
+    demand: &Demand,
+    run: RunId,
+    pools: PoolsView<'_>,
+) -> Option<()> {
+    let (pool, nodes) = (input.state.pool(id)?, pools.nodes.pool(id)?);
+    // Most pools are simply full, which is cheap to see.
+    nodes.last_host(&demand.need, demand.members.into(), input.silent)?;
+    let view = PoolView { input, id, pool, nodes: pools.nodes };
+    let excluded = find_excluded_nodes(input, pool, Some(nodes));
+    let mut probe = Probe { view, nodes, excluded, timeline: Timeline::default() };
+    if let Some(queue) = pools.queues.get(&id) {
+        probe.reserve_for_queue(queue)?;
     }
-    let mut hosts = gang::hosts(nodes, &min.need, input.silent);
-    hosts.retain(|(node, _)| state.fulfils(*node, first));
-    gang::members_that_fit(&hosts) >= min.members
+    probe.fits(demand, run).then_some(())
+}
+
+/// A pool's timeline with the reservations that its own pass would make.
+struct Probe<'a> {
+    view: PoolView<'a>,
+    nodes: &'a PoolNodes,
+    excluded: BTreeSet<NodeId>,
+    timeline: Timeline,
+}
+
+impl Probe<'_> {
+    /// Returns the excluded nodes, and those that lack a label which the run requires.
+    fn find_unusable(&self, demand: &Demand, run: RunId) -> BTreeSet<NodeId> {
+        let mut unusable = self.excluded.clone();
+        if demand.require != 0 {
+            let nodes = self.nodes.free().map(|(_, node)| node);
+            unusable.extend(nodes.filter(|node| !self.view.input.state.fulfils(*node, run)));
+        }
+        unusable
+    }
+
+    fn fits(&self, demand: &Demand, run: RunId) -> bool {
+        let openings = self.timeline.find_openings(self.view, demand.time, self.find_unusable(demand, run));
+        let hosts = openings.limit_hosts(&demand.need, self.nodes.hosts(&demand.need));
+        gang::choose_among(self.view.input.state, self.nodes, demand, hosts).is_some()
+    }
+
+    /// Makes the reservations of the pool's own runs. Returns `None` if it is uncertain what they leave: one of them is about
+    /// to start, no run may pass them, or they are too many to tell.
+    fn reserve_for_queue(&mut self, queue: &Queue) -> Option<()> {
+        let view @ PoolView { input, pool, .. } = self.view;
+        let backfill = Some(pool.settings.policy.backfill).filter(|backfill| *backfill != Backfill::None)?;
+        for claim in list_claims(input.state, view.id) {
+            self.timeline.reserve_claim(view, claim)?;
+        }
+        let shares = TeamShares::of(input, pool, queue);
+        let mut walk =
+            QueueWalk::of(queue.demands().map(|(team, root)| (team, root.bounds.first, root)), &shares);
+        let mut tries = 0..MAX_DEMANDS;
+        while let Some((_, first, demands)) = walk.next(&shares) {
+            let (run, demand) = (first.run(), &demands.bounds.min);
+            let fits = self.fits(&Demand { topology: Topology::Any, ..*demand }, run);
+            if !fits && !self.timeline.takes_reservations(backfill) {
+                continue;
+            }
+            if let Some(sides) = demands.sides() {
+                sides.into_iter().for_each(|side| walk.push(side.bounds.first, side));
+                continue;
+            }
+            tries.next().filter(|_| !fits)?;
+            let is_overdue = demands.bounds.queued.after(input.limits.patience) <= input.now;
+            let request =
+                ReservationRequest { demand, without: &self.find_unusable(demand, run), growth: None };
+            if let Some(start) = StartSearch::new(&self.timeline, view, request).find_start(is_overdue) {
+                self.timeline.reserve(view, run, demand, &start);
+            }
+        }
+        Some(())
+    }
 }

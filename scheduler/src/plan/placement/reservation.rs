@@ -1,356 +1,266 @@
-//! Reservations for backfill: nodes are kept for waiting runs, so that short runs behind them may start first without
-//! a delay for them.
-//!
-//! EASY backfill reserves for the first run only, conservative backfill for each run in turn. Reservations are
-//! recomputed in each pass, from when the nodes should be free, or ready if they are on their way: an attempt that
-//! ends early or late moves them.
+//! Finds the earliest start of a run that does not fit now, and reserves resources for it from then on.
 //!
 //! Nodes that do not exist yet count only for what the existing ones leave missing, since a pool requests no more than
 //! that. An idle node that is not reserved would be released, and be missing when the new ones are ready.
 
+use super::node_timeline::AFTER_KNOWN_ENDS;
+use super::timeline::{PoolView, Reservation, Timeline};
 use crate::demand::Demand;
-use crate::ids::NodeId;
+use crate::ids::{NodeId, RunId};
 use crate::index::PoolNodes;
 use crate::mutants::{self, Mutant};
-use crate::plan::pass::PlanInput;
 use crate::plan::scaling::node_count::{count_fits_on, elements_per_node};
 use crate::policy::{Backfill, Topology};
-use crate::state::State;
-use crate::state::pools::Pool;
+use crate::resources::Need;
 use crate::time::Millis;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many runs get a reservation at most.
 const MAX_RESERVATIONS: usize = 64;
-/// How many nodes are considered for a reservation if there are earlier ones.
-const NODES_CONSIDERED: usize = 1024;
-
-/// Nodes that are reserved for a run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NodeReservation {
-    /// `NEVER` if it is unknown when the nodes will be free.
-    from: Millis,
-    to: Millis,
-    /// Reserved nodes that exist already.
-    nodes: Vec<NodeId>,
-    /// How many reserved nodes do not exist yet.
-    future_nodes: usize,
-}
+/// How many nodes beyond the necessary ones are compared for a run whose start is unknown.
+const SPARE_NODES_CONSIDERED: usize = 256;
 
 /// A run's demand, and the nodes that may be reserved for it.
+#[derive(Clone, Copy)]
 pub(crate) struct ReservationRequest<'a> {
     pub(crate) demand: &'a Demand,
-    /// Nodes on which nothing may be placed.
+    /// Nodes on which the run may not be placed.
     pub(crate) without: &'a BTreeSet<NodeId>,
     /// How many nodes the pool could request, beside those on their way; `None` if neither may be counted on.
     pub(crate) growth: Option<u32>,
-    /// After this time, nodes are reserved even if it is unknown when they will be free.
-    pub(crate) reserve_at: Millis,
 }
 
-/// How many members need room, and how many fit on each node.
+/// When and where a waiting run can start.
+#[derive(Clone, Debug)]
+pub(crate) struct PlannedStart {
+    /// [`Millis::NEVER`] if the run waits for attempts without a known end.
+    pub(crate) at: Millis,
+    /// The existing nodes, each with the number of members that it gets.
+    pub(crate) nodes: Vec<(NodeId, u32)>,
+    future_nodes: usize,
+    /// How many members have a place only when an attempt without a known end has ended.
+    uncertain: u32,
+}
+
+/// A node that could take members of a waiting run.
 #[derive(Clone, Copy)]
-struct WantedCapacity<'a> {
-    members: u64,
-    on: &'a dyn Fn(Option<NodeId>) -> u64,
+struct Host {
+    node: NodeId,
+    /// How many members are known to fit.
+    known: u32,
+    /// How many members fit at most, which is more than `known` only if the start may be unknown.
+    max: u32,
 }
 
-/// The reservations of one pool in a pass.
-#[derive(Debug, Default)]
-pub(crate) struct Reservations {
-    made: Vec<NodeReservation>,
-    max: usize,
-}
-
-impl Reservations {
-    pub(crate) fn under(policy: Backfill) -> Reservations {
+impl Timeline {
+    /// Returns whether the pool's backfill policy gives another run of the queue a reservation.
+    pub(crate) fn takes_reservations(&self, policy: Backfill) -> bool {
         let max = match policy {
-            // No run may pass the first one, but its nodes must not be released.
+            // Without backfill no run may pass the first one, but its nodes must not be released.
             Backfill::None | Backfill::Easy => 1,
             Backfill::Conservative => MAX_RESERVATIONS,
         };
-        Reservations { made: Vec::new(), max }
+        self.reservations().iter().filter(|reservation| !reservation.is_claim).count() < max
     }
 
-    /// Whether another run may get a reservation.
-    pub(crate) fn are_open(&self) -> bool {
-        self.made.len() < self.max
+    /// Reserves the resources of a planned start.
+    ///
+    /// If the start is unknown, they are held from now on. Whatever becomes free then stays free until there is enough.
+    pub(crate) fn reserve(&mut self, view: PoolView<'_>, run: RunId, demand: &Demand, start: &PlannedStart) {
+        let is_known = start.at != Millis::NEVER;
+        let (at, to) = (start.at.min(AFTER_KNOWN_ENDS), start.at.after(demand.time));
+        let amounts = start.nodes.iter().filter_map(|&(id, members)| {
+            let node = self.load_node(view, id)?;
+            Some((id, node.choose_amount(&node.find_window(self.holds(id), at, to), &demand.need, members)))
+        });
+        let from = if is_known { start.at } else { view.input.now };
+        let reservation = Reservation { run, is_claim: false, from, to, future_nodes: start.future_nodes };
+        self.add(reservation, amounts.collect());
+    }
+}
+
+/// A search for the start of one demand.
+pub(crate) struct StartSearch<'a> {
+    timeline: &'a Timeline,
+    view: PoolView<'a>,
+    request: ReservationRequest<'a>,
+    /// When each node that is on its way, or could be requested, should be ready; the earliest first.
+    new_nodes: Vec<Millis>,
+}
+
+impl<'a> StartSearch<'a> {
+    pub(crate) fn new(timeline: &'a Timeline, view: PoolView<'a>, request: ReservationRequest<'a>) -> Self {
+        let (now, boot) = (view.input.now, view.pool.usual_boot_time());
+        let mut search = StartSearch { timeline, view, request, new_nodes: Vec::new() };
+        if let Some(growth) = request.growth {
+            let coming = view.nodes.pool(view.id).into_iter().flat_map(PoolNodes::coming);
+            search.new_nodes.extend(coming.map(|(since, _)| since.after(boot).max(now)));
+            if growth > 0 {
+                // More nodes than the reservations and this run need make no difference: all would come at once.
+                let reserved: usize = timeline.reservations().iter().map(|other| other.future_nodes).sum();
+                let needed = request.demand.members.div_ceil(search.count_per_new_node()) as usize;
+                search
+                    .new_nodes
+                    .extend(std::iter::repeat_n(now.after(boot), (reserved + needed).min(growth as usize)));
+            }
+        }
+        search
     }
 
-    /// The nodes of the newest reservation.
-    pub(crate) fn newest(&self) -> Vec<NodeId> {
-        self.made.last().map(|reservation| reservation.nodes.clone()).unwrap_or_default()
+    fn count_per_new_node(&self) -> u32 {
+        elements_per_node(self.view.pool.capacity(), &self.request.demand.need)
     }
 
-    /// The shortest time of a run that would delay the same reservations as one that takes `time`.
-    pub(crate) fn shortest_alike(&self, time: Millis, now: Millis) -> Millis {
-        let delayed =
-            self.made.iter().map(|reservation| reservation.from).filter(|from| now.after(time) > *from);
-        delayed.max().map_or(Millis(0), |from| from.after(Millis(1)).since(now))
+    /// Returns how many members fit on a node when it is empty.
+    fn count_when_empty(&self, node: NodeId) -> u32 {
+        let count =
+            count_fits_on(self.view.input.state, self.view.pool, Some(node), &self.request.demand.need);
+        u32::try_from(count).unwrap_or(u32::MAX)
     }
 
-    /// The reserved nodes on which a run that takes `time` would delay the reservation.
-    pub(crate) fn delaying_nodes(&self, time: Millis, now: Millis) -> impl Iterator<Item = NodeId> + '_ {
-        let delayed = move |reservation: &&NodeReservation| {
-            let late = reservation.from == Millis::NEVER || now.after(time) > reservation.from;
-            late && !mutants::is(Mutant::IgnorePromises)
+    /// Returns the start to reserve. A run that has waited too long gets one even if its time is unknown, or new runs could
+    /// delay it for ever.
+    pub(crate) fn find_start(&self, is_overdue: bool) -> Option<PlannedStart> {
+        self.find_known().or_else(|| is_overdue.then(|| self.find_unknown()).flatten())
+    }
+
+    /// Returns the earliest start that delays no reservation, or `None` if known ends and new nodes free too little.
+    ///
+    /// The search visits the ends in their order, so its cost depends on how many come before the start.
+    pub(crate) fn find_known(&self) -> Option<PlannedStart> {
+        let ReservationRequest { demand, without, .. } = self.request;
+        let mut ends =
+            self.timeline.list_ends(self.view).filter(|(_, node)| !without.contains(node)).peekable();
+        let releases = self.timeline.reservations().iter().map(|other| other.to);
+        let other_times: BTreeSet<Millis> =
+            releases.chain(self.new_nodes.iter().copied()).filter(|time| *time != Millis::NEVER).collect();
+        if ends.peek().is_none() && other_times.is_empty() {
+            return None;
+        }
+        // These counts ignore the reservations, so they only grow with time and are an upper bound.
+        let hosts = self.view.nodes.pool(self.view.id).map(|nodes| nodes.hosts(&demand.need));
+        let mut counts: BTreeMap<NodeId, u32> =
+            hosts.into_iter().flatten().filter(|(node, _)| !without.contains(node)).collect();
+        let mut total: u64 = counts.values().copied().map(u64::from).sum();
+        let per_new_node = u64::from(self.count_per_new_node());
+        let mut at = self.view.input.now;
+        loop {
+            while let Some((_, node)) = ends.next_if(|(end, _)| *end <= at) {
+                if let count @ 1.. = self.count_unreserved(node, at) {
+                    total = total + u64::from(count) - u64::from(counts.insert(node, count).unwrap_or(0));
+                }
+            }
+            let new_nodes = self.new_nodes.partition_point(|ready| *ready <= at) as u64;
+            if total + new_nodes * per_new_node >= demand.members.into()
+                && let Some(start) = self.try_start(at, counts.keys().copied())
+            {
+                return Some(start);
+            }
+            let next_other = other_times.range(at.after(Millis(1))..).next();
+            at = ends.peek().map(|(end, _)| end).into_iter().chain(next_other).copied().min()?;
+        }
+    }
+
+    /// Returns how many members fit on a node at a time if nothing is reserved there.
+    fn count_unreserved(&self, node: NodeId, at: Millis) -> u32 {
+        let need = &self.request.demand.need;
+        // The index knows when a node's last attempt ends, which saves building most timelines.
+        let is_busy = || self.view.nodes.find_ready(node).is_none_or(|(_, clears)| clears > at);
+        if (*need == Need::WholeNode || mutants::is(Mutant::ReserveEmptyNodes)) && is_busy() {
+            return 0;
+        }
+        let timeline = self.timeline.load_node(self.view, node);
+        timeline.map_or(0, |node| node.find_window(&[], at, at).count_fitting(need))
+    }
+
+    /// Places all members at a time, if they fit. Nodes that become free last are taken first, which leaves the others to
+    /// backfill for longer.
+    fn try_start(&self, at: Millis, nodes: impl Iterator<Item = NodeId>) -> Option<PlannedStart> {
+        let demand = self.request.demand;
+        let hosts = nodes.filter_map(|id| {
+            let node = self.timeline.load_node(self.view, id)?;
+            let window = node.find_window(self.timeline.holds(id), at, at.after(demand.time));
+            let count = window.count_fitting(&demand.need);
+            let is_skipped = count == 0 || (mutants::is(Mutant::ReserveEmptyNodes) && !window.is_empty());
+            (!is_skipped)
+                .then(|| (Reverse((node.find_last_end(at), id)), Host { node: id, known: count, max: count }))
+        });
+        self.assign(at, hosts.collect::<BTreeMap<_, _>>().into_values().collect())
+    }
+
+    /// Chooses nodes for a run that waits for attempts without a known end: those that lack the least. Returns `None` if
+    /// the pool has too few nodes that are large enough.
+    fn find_unknown(&self) -> Option<PlannedStart> {
+        let ReservationRequest { demand, without, .. } = self.request;
+        let nodes = self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing);
+        let nodes = nodes.map(|(_, node)| node).filter(|node| !without.contains(node));
+        let nodes = nodes.map(|node| (node, self.count_when_empty(node))).filter(|(_, max)| *max > 0);
+        // A gang that needs one domain may find it anywhere in the pool.
+        let considered = match demand.topology {
+            Topology::Required => usize::MAX,
+            Topology::Any | Topology::Preferred => demand.members as usize + SPARE_NODES_CONSIDERED,
         };
-        self.made.iter().filter(delayed).flat_map(|reservation| reservation.nodes.iter().copied())
+        let hosts = nodes.take(considered).filter_map(|(id, max)| {
+            let (node, holds) = (self.timeline.load_node(self.view, id)?, self.timeline.holds(id));
+            let window = node.find_window(holds, AFTER_KNOWN_ENDS, Millis::NEVER);
+            let opening = node.find_opening(holds, self.view.input.now, Millis::NEVER);
+            let shortfall = [window, opening].map(|window| node.measure_shortfall(&window, &demand.need));
+            Some(((shortfall, id), Host { node: id, known: window.count_fitting(&demand.need), max }))
+        });
+        self.assign(Millis::NEVER, hosts.collect::<BTreeMap<_, _>>().into_values().collect())
     }
 
-    /// Reserves the first nodes that a run can have without a delay for earlier reservations, and returns from when
-    /// on. `None` if the pool has too few nodes and can get no more now, or if it is unknown when they will be free.
-    /// After a long wait they are reserved even then, or new runs could delay this one for ever.
-    pub(crate) fn reserve(
-        &mut self,
-        input: &PlanInput<'_>,
-        pool: &Pool,
-        nodes: &PoolNodes,
-        request: &ReservationRequest<'_>,
-    ) -> Option<Millis> {
-        let found = self.earliest(input, pool, nodes, request);
-        let (from, nodes) =
-            found.filter(|(from, _)| *from != Millis::NEVER || request.reserve_at <= input.now)?;
-        debug_assert!(self.are_open(), "the backfill policy allows no further reservation");
-        debug_assert!(from >= input.now, "a reservation cannot begin in the past");
-        debug_assert!(nodes.iter().all(|node| !request.without.contains(node)), "a barred node is reserved");
-        // For unequal machines this is only a lower bound.
-        let future_nodes = min_nodes(pool, request.demand).saturating_sub(nodes.len());
-        self.made.push(NodeReservation { from, to: from.after(request.demand.time), nodes, future_nodes });
-        Some(from)
+    /// Returns whether the pool's present and new nodes could hold all members if they were empty.
+    pub(crate) fn has_enough_nodes(&self) -> bool {
+        let nodes = self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing);
+        let usable = nodes.map(|(_, node)| node).filter(|node| !self.request.without.contains(node));
+        let new = self.new_nodes.iter().map(|_| self.count_per_new_node());
+        let mut missing = self.request.demand.members;
+        new.chain(usable.map(|node| self.count_when_empty(node))).any(|count| {
+            missing = missing.saturating_sub(count);
+            missing == 0
+        })
     }
 
-    /// A lower bound on the start of a reservation for this or any larger demand, valid for the rest of the pass. It is
-    /// `None` if the pool has too few nodes, and `NEVER` if it is unknown when they will be free.
-    pub(crate) fn not_before(
-        &self,
-        input: &PlanInput<'_>,
-        pool: &Pool,
-        nodes: &PoolNodes,
-        request: &ReservationRequest<'_>,
-    ) -> Option<Millis> {
-        // A placement on a node that is late can open a gap before a reservation. Only a run without an end fits no gap.
-        let reservations = if request.demand.time == Millis::NEVER { self } else { &Reservations::default() };
-        Some(reservations.earliest(input, pool, nodes, request)?.0)
-    }
-
-    /// The first nodes that a run can have, and from when on.
-    fn earliest(
-        &self,
-        input: &PlanInput<'_>,
-        pool: &Pool,
-        nodes: &PoolNodes,
-        request: &ReservationRequest<'_>,
-    ) -> Option<(Millis, Vec<NodeId>)> {
-        let ReservationRequest { demand, without, growth, .. } = *request;
-        let now = input.now;
-        let count = min_nodes(pool, demand);
-        let boot = pool.usual_boot_time();
-        let coming =
-            nodes.coming().filter(|_| growth.is_some()).map(|(since, _)| (since.after(boot).max(now), None));
-        // More nodes than the reservations and this run need make no difference: all of them would come at once.
-        let reserved: usize = self.made.iter().map(|reservation| reservation.future_nodes).sum();
-        let grown = (growth.unwrap_or(0) as usize).min(reserved + count);
-        let grown = (0..grown).map(|_| (now.after(boot), None));
-        let new = coming.chain(grown);
-        let capacity = |node| count_fits_on(input.state, pool, node, &demand.need);
-        let wanted = WantedCapacity { members: demand.members.into(), on: &capacity };
-        let ready = ready(nodes, without, now).filter(|(_, node)| capacity(*node) > 0);
-        match demand.topology {
-            Topology::Any | Topology::Preferred => self.first(merged(ready, new), wanted, demand.time),
-            Topology::Required => {
-                // New nodes may come near to any of the existing ones.
-                let new: Vec<NodeFreeAt> = new.collect();
-                let domains = by_domain(input.state, ready).into_iter();
-                let found = domains.filter_map(|ready| {
-                    self.first(merged(ready.into_iter(), new.iter().copied()), wanted, demand.time)
-                });
-                found.min_by_key(|(from, nodes)| (*from, Reverse(nodes.len())))
-            }
+    /// Distributes the members over hosts, which are in order of preference, and over new nodes.
+    fn assign(&self, at: Millis, hosts: Vec<Host>) -> Option<PlannedStart> {
+        let (from, to) = (at.min(AFTER_KNOWN_ENDS), at.after(self.request.demand.time));
+        let overlapping =
+            self.timeline.reservations().iter().filter(|other| other.from < to && from < other.to);
+        let taken: usize = overlapping.map(|other| other.future_nodes).sum();
+        let new_nodes = self.new_nodes.partition_point(|ready| *ready <= at).saturating_sub(taken);
+        if self.request.demand.topology != Topology::Required || hosts.is_empty() {
+            return self.fill(at, &hosts, new_nodes);
         }
-    }
-
-    /// The first moment from which enough of these nodes are free for `time`.
-    fn first(
-        &self,
-        free: impl IntoIterator<Item = NodeFreeAt>,
-        wanted: WantedCapacity<'_>,
-        time: Millis,
-    ) -> Option<(Millis, Vec<NodeId>)> {
-        match self.made.as_slice() {
-            [] => first_clear(free.into_iter(), wanted),
-            made => {
-                first_gap(&free.into_iter().take(NODES_CONSIDERED).collect::<Vec<_>>(), made, wanted, time)
-            }
+        let mut domains: BTreeMap<&str, Vec<Host>> = BTreeMap::new();
+        for host in hosts {
+            let domain = self.view.input.state.node(host.node).map_or("", |node| &node.domain);
+            domains.entry(domain).or_default().push(host);
         }
+        // New nodes may come near to any of the existing ones.
+        let starts = domains.values().filter_map(|hosts| self.fill(at, hosts, new_nodes));
+        starts.min_by_key(|start| (start.uncertain, start.future_nodes))
     }
-}
 
-/// How many nodes of the pool's size hold all members.
-fn min_nodes(pool: &Pool, demand: &Demand) -> usize {
-    demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)) as usize
-}
-
-/// The existing nodes by when they should be free. An attempt that is late is expected to need the same time again:
-/// there is no better estimate, and it should not keep others waiting.
-fn ready<'a>(
-    nodes: &'a PoolNodes,
-    without: &'a BTreeSet<NodeId>,
-    now: Millis,
-) -> impl Iterator<Item = NodeFreeAt> + 'a {
-    let mut nodes = nodes.clearing().filter(|(_, node)| !without.contains(node)).peekable();
-    let mut past = Vec::new();
-    while let Some((clears, node)) = nodes.next_if(|(clears, _)| *clears <= now) {
-        let late = if clears == Millis::default() { clears } else { now.since(clears) };
-        past.push((now.after(late), Some(node)));
-    }
-    // The sort is stable, so that free nodes keep their order.
-    past.sort_by_key(|(clears, _)| *clears);
-    let rest = nodes.map(|(clears, node)| (clears, Some(node)));
-    merged(past.into_iter(), rest)
-}
-
-/// Groups the nodes by domain; returns at least one group, which may be empty.
-fn by_domain(state: &State, nodes: impl Iterator<Item = NodeFreeAt>) -> Vec<Vec<NodeFreeAt>> {
-    let mut domains: BTreeMap<&str, Vec<NodeFreeAt>> = BTreeMap::new();
-    for free in nodes {
-        let domain = free.1.and_then(|node| state.node(node)).map_or("", |node| &node.domain);
-        domains.entry(domain).or_default().push(free);
-    }
-    if domains.is_empty() { vec![Vec::new()] } else { domains.into_values().collect() }
-}
-
-fn merged<A: Iterator<Item = NodeFreeAt>, B: Iterator<Item = NodeFreeAt>>(one: A, other: B) -> Merged<A, B> {
-    Merged { one: one.peekable(), other: other.peekable() }
-}
-
-/// Merges two sequences that are sorted by time.
-struct Merged<A: Iterator, B: Iterator> {
-    one: std::iter::Peekable<A>,
-    other: std::iter::Peekable<B>,
-}
-
-/// When a node should be free, and its id unless it does not exist yet.
-type NodeFreeAt = (Millis, Option<NodeId>);
-
-impl<A: Iterator<Item = NodeFreeAt>, B: Iterator<Item = NodeFreeAt>> Iterator for Merged<A, B> {
-    type Item = NodeFreeAt;
-
-    fn next(&mut self) -> Option<NodeFreeAt> {
-        match (self.one.peek(), self.other.peek()) {
-            (Some((one, _)), Some((other, _))) if other < one => self.other.next(),
-            (Some(_), _) => self.one.next(),
-            (None, _) => self.other.next(),
+    /// Gives the members first the places that are known to be free, then new nodes, and then the other places.
+    fn fill(&self, at: Millis, hosts: &[Host], new_nodes: usize) -> Option<PlannedStart> {
+        let mut missing = self.request.demand.members;
+        let mut counts = Vec::with_capacity(hosts.len());
+        for host in hosts {
+            counts.push(host.known.min(missing));
+            missing = missing.saturating_sub(host.known);
         }
-    }
-}
-
-/// The moment at which enough nodes are free, and the last of the existing nodes that are free by then: earlier ones
-/// are left to other runs.
-fn first_clear(
-    free: impl Iterator<Item = NodeFreeAt>,
-    wanted: WantedCapacity<'_>,
-) -> Option<(Millis, Vec<NodeId>)> {
-    let mut free = free.peekable();
-    let mut taken: VecDeque<(NodeId, u64)> = VecDeque::new();
-    let mut from = Millis::default();
-    let mut capacity = 0;
-    let mut taken_capacity = 0;
-    while let Some((clears, node)) =
-        free.next_if(|(clears, _)| capacity < wanted.members || (from != Millis::NEVER && *clears <= from))
-    {
-        let holds = (wanted.on)(node);
-        from = clears;
-        capacity += holds;
-        let Some(node) = node else { continue };
-        taken.push_back((node, holds));
-        taken_capacity += holds;
-        while let Some((_, holds)) =
-            taken.front().filter(|(_, holds)| taken_capacity - holds >= wanted.members)
-        {
-            taken_capacity -= holds;
-            taken.pop_front();
+        let per_new_node = self.count_per_new_node();
+        let future_nodes = (missing.div_ceil(per_new_node) as usize).min(new_nodes);
+        missing = missing.saturating_sub(per_new_node.saturating_mul(future_nodes as u32));
+        let uncertain = missing;
+        for (host, count) in hosts.iter().zip(&mut counts) {
+            let more = host.max.saturating_sub(*count).min(missing);
+            *count += more;
+            missing -= more;
         }
-    }
-    (capacity >= wanted.members).then(|| (from, taken.into_iter().map(|(node, _)| node).collect()))
-}
-
-/// The first gap between reservations in which enough nodes are free for `time`.
-fn first_gap(
-    free: &[NodeFreeAt],
-    made: &[NodeReservation],
-    wanted: WantedCapacity<'_>,
-    time: Millis,
-) -> Option<(Millis, Vec<NodeId>)> {
-    let ends = made.iter().map(|reservation| reservation.to);
-    let moments: BTreeSet<Millis> = free.iter().map(|(clears, _)| *clears).chain(ends).collect();
-    moments.into_iter().find_map(|from| {
-        let overlaps =
-            |reservation: &&NodeReservation| reservation.from < from.after(time) && from < reservation.to;
-        let taken: Vec<&NodeReservation> = made.iter().filter(overlaps).collect();
-        let named: BTreeSet<NodeId> =
-            taken.iter().flat_map(|reservation| reservation.nodes.iter().copied()).collect();
-        // Nodes that do not exist yet have no id, so only their number counts.
-        let future_nodes: usize = taken.iter().map(|reservation| reservation.future_nodes).sum();
-        let in_time = free.iter().rev().filter(|(clears, _)| *clears <= from).map(|(_, node)| node);
-        let existing = in_time.clone().filter(|node| node.is_some_and(|node| !named.contains(&node)));
-        let new = in_time.filter(|node| node.is_none()).skip(future_nodes);
-        let mut nodes = Vec::new();
-        let mut capacity = 0;
-        for node in existing.chain(new) {
-            nodes.extend(*node);
-            capacity += (wanted.on)(*node);
-            if capacity >= wanted.members {
-                return Some((from, nodes));
-            }
-        }
-        None
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn free(clears: &[(u64, u64)]) -> Vec<NodeFreeAt> {
-        clears.iter().map(|(at, node)| (Millis(*at), (*node > 0).then_some(NodeId(*node)))).collect()
-    }
-
-    fn whole(members: u64) -> WantedCapacity<'static> {
-        WantedCapacity { members, on: &|_| 1 }
-    }
-
-    fn ids(nodes: &[u64]) -> Vec<NodeId> {
-        nodes.iter().copied().map(NodeId).collect()
-    }
-
-    #[test]
-    fn the_last_nodes_that_are_free_in_time_are_reserved() {
-        let nodes = free(&[(0, 1), (0, 2), (4, 3), (4, 4), (9, 5)]);
-        assert_eq!(first_clear(nodes.clone().into_iter(), whole(3)), Some((Millis(4), ids(&[2, 3, 4]))));
-        assert_eq!(
-            first_clear(nodes.clone().into_iter(), whole(5)),
-            Some((Millis(9), ids(&[1, 2, 3, 4, 5])))
-        );
-        assert_eq!(first_clear(nodes.into_iter(), whole(6)), None);
-        let unknown = free(&[(0, 1), (u64::MAX, 2), (u64::MAX, 3)]);
-        assert_eq!(
-            first_clear(unknown.into_iter(), whole(2)),
-            Some((Millis::NEVER, ids(&[1, 2]))),
-            "the nodes that come first in the index"
-        );
-    }
-
-    #[test]
-    fn a_gap_is_as_long_as_the_run() {
-        let nodes = free(&[(0, 1), (0, 2), (4, 0)]);
-        let made = [NodeReservation { from: Millis(5), to: Millis(9), nodes: ids(&[2]), future_nodes: 1 }];
-        let gap = |count, time| first_gap(&nodes, &made, whole(count), Millis(time));
-        assert_eq!(gap(1, 100), Some((Millis(0), ids(&[1]))));
-        assert_eq!(gap(2, 5), Some((Millis(0), ids(&[2, 1]))));
-        assert_eq!(gap(2, 6), Some((Millis(9), ids(&[2, 1]))), "existing nodes come first");
-        assert_eq!(gap(3, 6), Some((Millis(9), ids(&[2, 1]))), "with one node that does not exist yet");
-        assert_eq!(gap(4, 1), None);
+        let nodes = hosts.iter().map(|host| host.node).zip(counts).filter(|(_, count)| *count > 0);
+        (missing == 0).then(|| PlannedStart { at, nodes: nodes.collect(), future_nodes, uncertain })
     }
 }

@@ -2,6 +2,7 @@
 //! as much as they need.
 
 use super::running_limit::RunningLimit;
+use super::timeline::Timeline;
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::index::{Demands, NeedCounts, Queue, Rank};
@@ -9,6 +10,7 @@ use crate::limits::agreed;
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::queue::team_share::TeamShares;
 use crate::plan::scaling::node_count::nodes_for_singles;
+use crate::plan::stopping::preempt::Candidates;
 use crate::resources::Need;
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -58,9 +60,12 @@ pub(crate) struct Unplaced<'a> {
     /// The first of these gangs that the workspace may run.
     pub(crate) first_gang: Option<RunId>,
     pub(crate) scattered: Option<ScatteredGang>,
-    /// The first run of each demand that did not fit, in queue order across teams. Only the first `preempt::candidates`
-    /// entries are sure to be complete.
-    pub(crate) blocked: Vec<RunId>,
+    /// Whether any run was tried and did not fit.
+    pub(crate) has_blocked: bool,
+    /// The runs for which others may be stopped.
+    pub(crate) candidates: Candidates,
+    /// What the pass has started and reserved.
+    pub(crate) timeline: Timeline,
     /// The first run that lacks a node and whose elements start one by one.
     pub(crate) first_single: Option<RunId>,
     /// Nodes that are not released, because waiting runs will have them.

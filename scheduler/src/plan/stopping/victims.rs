@@ -1,5 +1,6 @@
 //! Lists the attempts that may be stopped for other runs, and the work that is lost with each.
 
+use super::ranking::{ClaimRank, Stake, rank};
 use crate::ids::{Fence, NodeId};
 use crate::index::PoolNodes;
 use crate::limits::agreed;
@@ -7,7 +8,7 @@ use crate::mutants::{self, Mutant};
 use crate::resources::Resources;
 use crate::state::State;
 use crate::state::pools::Pool;
-use crate::state::runs::{Band, Run};
+use crate::state::runs::Run;
 use crate::time::Millis;
 use std::cmp::Reverse;
 
@@ -17,9 +18,7 @@ pub(crate) const NODES_CONSIDERED: usize = 4096;
 /// An attempt that may be stopped; the cheapest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Victim {
-    /// The run's current band, including promotions. With its original band, a promoted run would start first and be
-    /// preempted again, in a loop.
-    pub(crate) band: Band,
+    pub(crate) rank: ClaimRank,
     /// vCPU times milliseconds since its last checkpoint. An attempt with a larger part of its node's GPUs or memory
     /// counts with that part of the vCPU.
     pub(crate) lost: u64,
@@ -68,7 +67,7 @@ fn victim(state: &State, pool: &Pool, fence: Fence, now: Millis) -> Option<Victi
     let millionths = u128::from(attempt.resources.dominant_part(pool.capacity()));
     let vcpu = millionths * u128::from(pool.capacity().vcpu) * u128::from(members);
     let lost = u64::try_from(vcpu * u128::from(now.since(attempt.saved).0) / 1_000_000).unwrap_or(u64::MAX);
-    Some(Victim { band: run.band, lost, placed: Reverse(attempt.placed), fence })
+    Some(Victim { rank: rank(Stake::Running(run, attempt)), lost, placed: Reverse(attempt.placed), fence })
 }
 
 /// The victims without which the run would not fit: takes the cheapest until it fits, then spares those that are not

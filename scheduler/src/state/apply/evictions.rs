@@ -161,6 +161,7 @@ impl State {
         // If the attempt is overdue, its new expected end is later than the old one.
         if let Some(node) = self.nodes.get_mut(&id) {
             node.clears = node.clears.max(by);
+            context.touch(IndexUpdate::End { pool: node.pool, fence, before });
         }
         context.touch(IndexUpdate::Node(id));
     }

@@ -9,6 +9,7 @@ use crate::mutants::{self, Mutant};
 use crate::state::elements::{ElementState, Tries};
 use crate::state::runs::{Attempt, Run};
 use crate::state::stalls::StallStop;
+use crate::time::Millis;
 use crate::version;
 
 /// What happens to an element whose attempt ended.
@@ -224,6 +225,9 @@ impl State {
                 node.gpus = return_gpus(node.gpus, &attempt);
             }
             node.attempts.remove(&fence);
+            if attempt.until != Millis::NEVER {
+                context.touch(IndexUpdate::End { pool: node.pool, fence, before: attempt.until });
+            }
             if node.is_ready() || node.is_cordoned() {
                 node.since = self.now;
             }

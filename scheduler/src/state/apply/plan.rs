@@ -24,6 +24,11 @@ impl State {
             PlanCommand::RequestNode { pool } => self.request_nodes(*pool, 1, context).is_some(),
             PlanCommand::RequestNodes { pool, count } => self.request_nodes(*pool, *count, context).is_some(),
             PlanCommand::Preempt { run, victims } => self.preempt(*run, victims, context).is_some(),
+            PlanCommand::Claim { run, nodes } => self.add_claim(*run, nodes, context).is_some(),
+            PlanCommand::ReleaseClaim { run } => {
+                self.release_claim(*run, context);
+                true
+            }
             PlanCommand::ReclaimNode { node, pool } => self.reclaim_node(*node, *pool, context).is_some(),
             PlanCommand::GiveWay { node, pool } => {
                 self.start_fair_share_drain(*node, *pool, context).is_some()
@@ -151,6 +156,10 @@ impl State {
             loan: None,
         };
         self.attempts.insert(fence, attempt);
+        self.redeem_claim(slot.run, node);
+        if until != Millis::NEVER {
+            context.touch(IndexUpdate::End { pool, fence, before: Millis::NEVER });
+        }
         context.touch(IndexUpdate::Run(slot.run));
         context.touch(IndexUpdate::Node(node));
         context.event(What::Started { slot, fence, node, attempt: tries.next_attempt() });

@@ -489,7 +489,7 @@ pub(super) const CASES: &[WaitCase] = &[
     }),
     case(
         "a run that was preempted is ahead",
-        &["2 are ahead of it", "sooner if run patient ends"],
+        &["2 are ahead of it", "take much longer: it waits for run patient"],
         &[],
         |cloud| {
             let policy = PoolPolicy { preemption: Preemption::Bands, ..PoolPolicy::default() };

@@ -23,7 +23,9 @@ impl Checker for OrderIsKept {
         if started.is_empty() || at.after.refused() > at.before.refused() {
             return;
         }
-        for id in started.keys() {
+        // A run for which others were stopped goes first, and one that waits for its own victims is not overtaken.
+        let has_claim = |run: RunId| at.before.claim(run).is_some();
+        for id in started.keys().filter(|id| !has_claim(**id)) {
             // The leader planned by the state before the entry.
             let Some(run) = at.before.run(*id) else { continue };
             let Some(pool) = at.before.pool(run.pool) else { continue };
@@ -32,6 +34,7 @@ impl Checker for OrderIsKept {
                 let still = |all: u32| all > started.get(other).copied().unwrap_or_default();
                 // A run that moves to another pool in this entry is not overtaken.
                 entry.pool == run.pool
+                    && !has_claim(*other)
                     && at.after.run(*other).is_some_and(|now| now.pool == run.pool)
                     && NaiveDemand::of(entry) == NaiveDemand::of(run)
                     && (of.order == QueueOrder::Strict || entry.team() == run.team())

@@ -42,6 +42,8 @@ fn collect_starts(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDe
             | PlanCommand::RequestNode { .. }
             | PlanCommand::RequestNodes { .. }
             | PlanCommand::Preempt { .. }
+            | PlanCommand::Claim { .. }
+            | PlanCommand::ReleaseClaim { .. }
             | PlanCommand::ReclaimNode { .. }
             | PlanCommand::GiveWay { .. }
             | PlanCommand::Stay { .. }
@@ -63,18 +65,24 @@ fn fits(pass: &mut NaivePass<'_>, next_start: &NextStart, places: &[Place], now:
     if places.len() != next_start.demand.members as usize {
         return false;
     }
-    let best = pass.capacity.best(&next_start.demand.need, &next_start.barred);
+    let is_open = |place: &Place| {
+        let count = places.iter().filter(|other| other.node == place.node).count() as u32;
+        next_start.open.get(&place.node).is_some_and(|open| count <= *open)
+    };
+    if !places.iter().all(is_open) {
+        return false;
+    }
+    let best = pass.capacity.best(&next_start.demand.need, &next_start.open);
     if next_start.demand.members == 1 && best.is_some_and(|best| best != places[0].node) {
         return false;
     }
     if next_start.demand.members == 1
-        && pass.capacity.wastes_gpus(places[0].node, &next_start.demand.need, &next_start.barred)
+        && pass.capacity.wastes_gpus(places[0].node, &next_start.demand.need, &next_start.open)
     {
         return false;
     }
     let domains: BTreeSet<&str> = places.iter().map(|place| pass.capacity.domain(place.node)).collect();
-    let mut free: Vec<u64> =
-        pass.capacity.by_domain(&next_start.demand.need, &next_start.barred).into_values().collect();
+    let mut free: Vec<u64> = pass.capacity.sum_by_domain(&next_start.open).into_values().collect();
     free.sort();
     let mut missing = u64::from(next_start.demand.members);
     let fewest = free.iter().rev().take_while(|elements| {
@@ -87,11 +95,8 @@ fn fits(pass: &mut NaivePass<'_>, next_start: &NextStart, places: &[Place], now:
         Topology::Preferred => domains.len() == fewest.count(),
         Topology::Required => domains.len() == 1,
     };
-    let until = now.after(next_start.demand.time);
-    near && places.iter().all(|place| {
-        !next_start.barred.contains(&place.node)
-            && pass.capacity.take(place.node, &next_start.demand.need, place.devices, until)
-    })
+    (near || next_start.is_claimed)
+        && places.iter().all(|place| pass.capacity.take(place, &next_start.demand, now))
 }
 
 /// Walks over a pool along with the starts that were planned for it; describes the first difference.

@@ -29,6 +29,8 @@ fn find_pool(command: &PlanCommand, state: &State) -> Option<PoolId> {
         PlanCommand::RequestNode { pool } | PlanCommand::RequestNodes { pool, .. } => Some(*pool),
         PlanCommand::ReleaseNode { node, .. } => state.node(*node).map(|node| node.pool),
         PlanCommand::Preempt { .. }
+        | PlanCommand::Claim { .. }
+        | PlanCommand::ReleaseClaim { .. }
         | PlanCommand::ReclaimNode { .. }
         | PlanCommand::GiveWay { .. }
         | PlanCommand::Stay { .. }
@@ -62,6 +64,8 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::RequestNodes { .. }
         | PlanCommand::ReleaseNode { .. } => DecisionDeadline::Now,
         PlanCommand::Preempt { .. }
+        | PlanCommand::Claim { .. }
+        | PlanCommand::ReleaseClaim { .. }
         | PlanCommand::ReclaimNode { .. }
         | PlanCommand::GiveWay { .. }
         | PlanCommand::Stay { .. }

@@ -11,7 +11,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, PlanCommand, QuotaKey};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId};
 use tidegate_scheduler::limits::agreed;
-use tidegate_scheduler::policy::Preemption;
+use tidegate_scheduler::policy::{Band, Preemption};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
@@ -47,10 +47,12 @@ fn may_go(state: &State, pool: &Pool, waits: &Run, victim: Fence, now: Millis) -
     if now < attempt.placed.after(policy.min_run_time) || attempt.tries.preempted >= agreed::PREEMPTIONS {
         return Err("it may not be preempted for now");
     }
-    if run.band < waits.band {
+    // Waiting raises the band of a run, but gives it no right to preempt.
+    let band = Band::of(waits.priority);
+    if run.band < band {
         return Ok(());
     }
-    if policy.preemption != Preemption::Shares || run.band > waits.band || run.team() == waits.team() {
+    if policy.preemption != Preemption::Shares || run.band > band || run.team() == waits.team() {
         return Err("it is as urgent");
     }
     let size = pool.capacity();
@@ -112,7 +114,18 @@ fn judge(
             victims.iter().filter(|other| other != victim).flat_map(with_gang).collect();
         !gone.contains(victim) && fits(gone, &barred)
     };
-    match victims.iter().find(useless).filter(|_| demand.members == 1) {
+    // What is reserved for a run that is at least as urgent does not count as free.
+    let is_rival = |(other, run): (RunId, &Run)| {
+        others((other, run)) && Band::of(run.priority) >= Band::of(waits.priority)
+    };
+    let is_first = |(other, run): (RunId, &Run)| {
+        let position = |id, run| runs::queue_position(&pool.settings, id, run);
+        state.claim(other).is_some()
+            || run.team() != waits.team()
+            || position(other, run) < position(id, waits)
+    };
+    let may_be_reserved = state.runs().iter().any(|other| is_rival(other) && is_first(other));
+    match victims.iter().find(useless).filter(|_| demand.members == 1 && !may_be_reserved) {
         Some(victim) => Err(format!("{victim} is preempted for nothing")),
         None => Ok(()),
     }

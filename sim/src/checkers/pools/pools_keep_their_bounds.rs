@@ -60,6 +60,8 @@ fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, Po
                 }
             }
             PlanCommand::Preempt { .. }
+            | PlanCommand::Claim { .. }
+            | PlanCommand::ReleaseClaim { .. }
             | PlanCommand::ReclaimNode { .. }
             | PlanCommand::GiveWay { .. }
             | PlanCommand::Stay { .. }

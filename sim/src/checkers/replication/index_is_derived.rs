@@ -18,7 +18,10 @@ pub(crate) fn compare(core: &Core, problems: &mut Vec<String>) {
     let whole = Index::of(state);
     let mut broken = walk(&kept, state);
     for (id, _) in state.pools() {
-        if kept.queue(id) != whole.queue(id) || kept.pool_nodes(id) != whole.pool_nodes(id) {
+        if kept.queue(id) != whole.queue(id)
+            || kept.pool_nodes(id) != whole.pool_nodes(id)
+            || kept.list_ends(id).ne(whole.list_ends(id))
+        {
             broken.push(format!("the index of {id} differs from one that is built from the state"));
         }
     }

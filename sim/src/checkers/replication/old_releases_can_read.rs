@@ -4,7 +4,7 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use tidegate_scheduler::command::{Command, Observation, PlanCommand};
 use tidegate_scheduler::event::{NodeChange, What};
-use tidegate_scheduler::version::{JOB_SETTINGS, STALLS};
+use tidegate_scheduler::version::{CLAIMS, JOB_SETTINGS, STALLS};
 
 pub(crate) struct OldReleasesCanRead;
 
@@ -19,6 +19,7 @@ fn unreadable<'a>(
         Command::Plan(PlanCommand::StopStalled { .. }) | Command::Observed(Observation::Stalls { .. }) => {
             version < STALLS
         }
+        Command::Plan(PlanCommand::Claim { .. } | PlanCommand::ReleaseClaim { .. }) => version < CLAIMS,
         Command::Plan(_) | Command::Observed(_) => false,
     };
     let commands = commands.iter().filter(later).map(|command| format!("{command:?}"));

@@ -10,8 +10,8 @@ use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::index::{DemandBounds, DemandClass};
 use crate::plan::pass::Plan;
-use crate::plan::placement::reservation::ReservationRequest;
-use crate::plan::stopping::preempt;
+use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
+use crate::plan::stopping::ranking::ClaimRank;
 use crate::policy::Topology;
 use crate::resources::Resources;
 use crate::time::Millis;
@@ -19,12 +19,30 @@ use crate::time::Millis;
 /// How many demands that did not fit are remembered.
 const TOO_LARGE: usize = 16;
 
-/// Caches the latest results of `may_fit`, which settle most further calls.
+/// Caches the latest results of `may_fit` and `may_reserve`, which settle most further calls.
 #[derive(Default)]
 pub(super) struct KnownFits {
     /// A node that had room.
     host: Option<NodeId>,
-    too_large: Vec<Demand>,
+    too_large: TooLarge,
+    /// Demands for which the known ends free too little.
+    without_start: TooLarge,
+}
+
+/// The latest demands that have failed a test which all larger demands fail too.
+#[derive(Default)]
+struct TooLarge(Vec<Demand>);
+
+impl TooLarge {
+    fn covers(&self, demand: &Demand) -> bool {
+        self.0.iter().any(|known| is_at_least(demand, known))
+    }
+
+    fn add(&mut self, demand: Demand) {
+        self.0.retain(|known| !is_at_least(known, &demand));
+        self.0.truncate(TOO_LARGE - 1);
+        self.0.insert(0, demand);
+    }
 }
 
 fn is_at_least(demand: &Demand, other: &Demand) -> bool {
@@ -49,7 +67,8 @@ impl PoolPlacement<'_, '_> {
     pub(super) fn may_matter(&mut self, demands: &DemandBounds, plan: &mut Plan) -> bool {
         let run = demands.first.run();
         let min = &demands.min;
-        self.unplaced.blocked.len() < preempt::candidates(self.pool)
+        !self.unplaced.has_blocked
+            || self.unplaced.candidates.accepts(self.pool, ClaimRank::from_priority(demands.priority_band))
             || (min.members == 1 && self.unplaced.first_single.is_none())
             || self.may_fit(run, min)
             || self.may_keep_nodes(run, min)
@@ -58,23 +77,23 @@ impl PoolPlacement<'_, '_> {
 
     /// Whether there is room for all members, near each other or not, without a delay for a reservation.
     fn may_fit(&mut self, run: RunId, demand: &Demand) -> bool {
-        if self.known.too_large.iter().any(|known| is_at_least(demand, known)) {
+        if self.known.too_large.covers(demand) {
             return false;
         }
-        let key = self.bar_nodes(run, demand);
+        let key = self.load_openings(run, demand);
         let Some(nodes) = self.nodes.pool(self.id) else { return false };
-        let barred = &self.barred[&key];
-        let has_capacity = |host| !barred.contains(&host) && nodes.has_capacity_on(host, &demand.need);
+        let openings = &self.openings[&key];
+        let has_capacity =
+            |host| !openings.barred.contains(&host) && nodes.has_capacity_on(host, &demand.need);
         if demand.members == 1 && self.known.host.is_some_and(has_capacity) {
             return true;
         }
-        let host = nodes.last_host(&demand.need, demand.members.into(), barred);
+        let limited: u64 = openings.list_limited_hosts(&demand.need).map(|(_, count)| u64::from(count)).sum();
+        let missing @ 1.. = u64::from(demand.members).saturating_sub(limited) else { return true };
+        let host = nodes.last_host(&demand.need, missing, &openings.barred);
         self.known.host = host.or(self.known.host);
         if host.is_none() {
-            let demand = Demand { time: key.0, ..*demand };
-            self.known.too_large.retain(|known| !is_at_least(known, &demand));
-            self.known.too_large.truncate(TOO_LARGE - 1);
-            self.known.too_large.insert(0, demand);
+            self.known.too_large.add(Demand { time: key.0, ..*demand });
         }
         host.is_some()
     }
@@ -92,23 +111,29 @@ impl PoolPlacement<'_, '_> {
     }
 
     /// Whether any of these demands may get a reservation. If one does so later, the plan is told when.
-    fn may_reserve(&self, demands: &DemandBounds, plan: &mut Plan) -> bool {
-        if !self.reservations.are_open() {
+    fn may_reserve(&mut self, demands: &DemandBounds, plan: &mut Plan) -> bool {
+        if !self.timeline.takes_reservations(self.pool.settings.policy.backfill) {
             return false;
         }
+        let demand = Demand { topology: Topology::Any, ..demands.min };
         let reserve_at = demands.queued.after(self.input.limits.patience);
-        let request = ReservationRequest {
-            demand: &Demand { topology: Topology::Any, ..demands.min },
-            without: &self.without_labels(demands.first.run(), &demands.min),
-            growth: Some(self.growth),
-            reserve_at,
-        };
-        let nodes = self.nodes.pool_or_empty(self.id);
-        let earliest = self.reservations.not_before(self.input, self.pool, &nodes, &request);
-        if earliest == Some(Millis::NEVER) && reserve_at > self.input.now {
-            plan.look_again_at(reserve_at);
-            return false;
+        let is_overdue = reserve_at <= self.input.now;
+        let has_no_start = self.known.without_start.covers(&demand);
+        if is_overdue || !has_no_start {
+            let without = &self.without_labels(demands.first.run(), &demands.min);
+            let request = ReservationRequest { demand: &demand, without, growth: Some(self.growth) };
+            let search = StartSearch::new(&self.timeline, self.view(), request);
+            if is_overdue {
+                return search.has_enough_nodes();
+            }
+            if search.find_known().is_some() {
+                return true;
+            }
+            // The length of a run matters only for gaps between reservations.
+            let time = if self.timeline.reservations().is_empty() { Millis(0) } else { demand.time };
+            self.known.without_start.add(Demand { time, ..demand });
         }
-        earliest.is_some()
+        plan.look_again_at(reserve_at);
+        false
     }
 }

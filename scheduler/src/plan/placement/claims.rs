@@ -1,0 +1,85 @@
+//! Turns stored [claims](Claim) into reservations, and releases those that can no longer be met.
+
+use super::timeline::{PoolView, Reservation, Timeline, predict_end};
+use crate::command::PlanCommand;
+use crate::ids::{NodeId, PoolId, RunId};
+use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::stopping::ranking::{Stake, rank};
+use crate::state::State;
+use crate::state::claims::Claim;
+use crate::state::runs::Run;
+use crate::time::Millis;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A claim whose run still waits in the claim's pool.
+#[derive(Clone, Copy)]
+pub(crate) struct LiveClaim<'a> {
+    pub(crate) id: RunId,
+    pub(crate) run: &'a Run,
+    pub(crate) nodes: &'a [(NodeId, u32)],
+}
+
+fn find_waiting_run<'a>(state: &'a State, run: RunId, claim: &Claim) -> Option<&'a Run> {
+    let is_open = state.pool(claim.pool).is_some_and(|pool| !pool.deleting);
+    state.run(run).filter(|run| is_open && run.pool == claim.pool && run.startable() > 0)
+}
+
+/// Releases the claims of runs that have started elsewhere, or were cancelled, held or moved.
+pub(crate) fn release_unused(input: &PlanInput<'_>, plan: &mut Plan) {
+    let unused =
+        input.state.claims().filter(|(run, claim)| find_waiting_run(input.state, *run, claim).is_none());
+    plan.commands.extend(unused.map(|(run, _)| PlanCommand::ReleaseClaim { run }));
+}
+
+/// Lists the claims in a pool in the order in which they are served: by rank, and then the oldest first.
+pub(crate) fn list_claims(state: &State, pool: PoolId) -> Vec<LiveClaim<'_>> {
+    let ranked = state.claims().filter(|(_, claim)| claim.pool == pool).filter_map(|(id, claim)| {
+        let run = find_waiting_run(state, id, claim)?;
+        Some((
+            (Reverse(rank(Stake::Waiting(run))), claim.since, id),
+            LiveClaim { id, run, nodes: &claim.nodes },
+        ))
+    });
+    ranked.collect::<BTreeMap<_, _>>().into_values().collect()
+}
+
+impl LiveClaim<'_> {
+    /// Returns whether the run may still be placed on all claimed nodes.
+    pub(crate) fn has_usable_nodes(&self, state: &State, excluded: &BTreeSet<NodeId>) -> bool {
+        self.nodes.iter().all(|(node, _)| !excluded.contains(node) && state.fulfils(*node, self.id))
+    }
+}
+
+impl Timeline {
+    /// Returns whether the run fits on its claimed nodes now, beside the claims that were served before.
+    pub(crate) fn can_redeem(&self, view: PoolView<'_>, claim: LiveClaim<'_>) -> bool {
+        let demand = claim.run.demand();
+        claim.nodes.iter().all(|&(node, members)| {
+            let opening = self.find_opening(view, node, demand.time);
+            opening.is_some_and(|opening| opening.count_fitting(&demand.need) >= members)
+        })
+    }
+
+    /// Reserves the resources of a claim from now on, so that what one victim frees waits for the other victims.
+    ///
+    /// Returns when the last victim should have ended, or `None` if the attempts that are stopping free too little.
+    pub(crate) fn reserve_claim(&mut self, view: PoolView<'_>, claim: LiveClaim<'_>) -> Option<Millis> {
+        let (state, now, demand) = (view.input.state, view.input.now, claim.run.demand());
+        let fences =
+            claim.nodes.iter().filter_map(|(node, _)| state.node(*node)).flat_map(|node| &node.attempts);
+        let stopping =
+            fences.filter_map(|fence| state.attempt(*fence)).filter(|attempt| attempt.stopping.is_some());
+        let start = stopping.map(|attempt| predict_end(attempt.until, now)).max()?;
+        let to = start.after(demand.time).after(Millis(1));
+        let amounts = claim.nodes.iter().map(|&(id, members)| {
+            let node = self.build_node(view, id, &|_, attempt| attempt.stopping.is_some())?;
+            let window = node.find_window(self.holds(id), now, to);
+            let fits = window.count_fitting(&demand.need) >= members;
+            fits.then(|| (id, node.choose_amount(&window, &demand.need, members)))
+        });
+        let amounts = amounts.collect::<Option<_>>()?;
+        self.add(Reservation { run: claim.id, is_claim: true, from: now, to, future_nodes: 0 }, amounts);
+        Some(start)
+    }
+}

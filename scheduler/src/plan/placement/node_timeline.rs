@@ -1,0 +1,230 @@
+//! The resources of one node over time: which CPUs, memory and GPUs are free from when, and which are reserved.
+
+use crate::gpus::{Devices, Gpus};
+use crate::packing::{self, FreeCapacity};
+use crate::resources::{Need, Resources};
+use crate::time::Millis;
+use std::cmp::Reverse;
+
+/// The last representable time. By then every attempt with a known end has ended.
+pub(crate) const AFTER_KNOWN_ENDS: Millis = Millis(Millis::NEVER.0 - 1);
+
+/// An amount of one node's resources, with each GPU counted separately in thousandths.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct NodeAmount {
+    cpu: u64,
+    memory_mib: u64,
+    gpus: [u16; Gpus::COUNT],
+}
+
+impl NodeAmount {
+    /// Returns what an element takes if it has these resources on these devices.
+    pub(crate) fn from_placement(resources: &Resources, devices: Devices) -> NodeAmount {
+        let each = resources.gpus().map_or(0, |need| need.parts().1);
+        let gpus = std::array::from_fn(|device| if devices.contains(device) { each } else { 0 });
+        NodeAmount { cpu: resources.vcpu.into(), memory_mib: resources.memory_mib, gpus }
+    }
+
+    fn from_free(free: &FreeCapacity) -> NodeAmount {
+        let mut gpus = [0; Gpus::COUNT];
+        gpus[..free.gpus.free().len()].copy_from_slice(free.gpus.free());
+        NodeAmount { cpu: free.cpu, memory_mib: free.memory_mib, gpus }
+    }
+
+    fn to_free(self) -> FreeCapacity {
+        let gpus = Gpus::new(&self.gpus.map(|free| free.min(Gpus::WHOLE))).unwrap_or_default();
+        FreeCapacity { cpu: self.cpu, memory_mib: self.memory_mib, gpus, model: None }
+    }
+
+    fn plus(mut self, other: &NodeAmount) -> NodeAmount {
+        self.cpu += other.cpu;
+        self.memory_mib += other.memory_mib;
+        self.gpus.iter_mut().zip(other.gpus).for_each(|(own, other)| *own = own.saturating_add(other));
+        self
+    }
+
+    fn saturating_sub(mut self, other: &NodeAmount) -> NodeAmount {
+        self.cpu = self.cpu.saturating_sub(other.cpu);
+        self.memory_mib = self.memory_mib.saturating_sub(other.memory_mib);
+        self.gpus.iter_mut().zip(other.gpus).for_each(|(own, other)| *own = own.saturating_sub(other));
+        self
+    }
+
+    fn min(mut self, other: &NodeAmount) -> NodeAmount {
+        self.cpu = self.cpu.min(other.cpu);
+        self.memory_mib = self.memory_mib.min(other.memory_mib);
+        self.gpus.iter_mut().zip(other.gpus).for_each(|(own, other)| *own = other.min(*own));
+        self
+    }
+}
+
+/// The part of a reservation that lies on one node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hold {
+    /// The position of the reservation among those of the pass.
+    pub(crate) reservation: usize,
+    pub(crate) from: Millis,
+    /// The end of the hold, exclusive.
+    pub(crate) to: Millis,
+    /// The reserved resources, or `None` for the whole node, which then takes not even a run that needs nothing.
+    pub(crate) amount: Option<NodeAmount>,
+}
+
+impl Hold {
+    fn is_active_at(&self, time: Millis) -> bool {
+        (self.from..self.to).contains(&time)
+    }
+
+    /// Returns whether the hold is active at `from`, or begins before `to`.
+    pub(crate) fn overlaps(&self, from: Millis, to: Millis) -> bool {
+        self.is_active_at(from) || (from..to).contains(&self.from)
+    }
+}
+
+/// What a node can give to a run during all of a period.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Window {
+    /// `None` if the whole node is reserved at some time in the period.
+    free: Option<NodeAmount>,
+    /// Whether no run is on the node, or has reserved any of it, in the period.
+    is_empty: bool,
+}
+
+impl Window {
+    /// Returns how many elements with this need fit at once.
+    pub(crate) fn count_fitting(&self, need: &Need) -> u32 {
+        match need {
+            Need::WholeNode => self.is_empty.into(),
+            Need::Part(part) => self
+                .free
+                .zip(packing::task_shape(part))
+                .map_or(0, |(free, shape)| free.to_free().times(&shape)),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.is_empty
+    }
+
+    /// Returns whether no run can start, however little it needs.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.free.is_none()
+    }
+
+    /// Returns `preferred` if an element fits on those devices, and otherwise the fullest devices on which it does.
+    pub(crate) fn choose_devices(&self, resources: &Resources, preferred: Devices) -> Option<Devices> {
+        let (free, shape) = (self.free?.to_free(), packing::task_shape(resources)?);
+        if free.minus(&shape, preferred).is_some() {
+            return Some(preferred);
+        }
+        free.ways(&shape).next().map(|(devices, _)| devices)
+    }
+}
+
+/// The free resources of a node from now on, if its attempts end when they are expected to.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeTimeline {
+    size: Resources,
+    free_now: NodeAmount,
+    /// Each known end in ascending order, with all that is free from then on.
+    steps: Vec<(Millis, NodeAmount)>,
+    /// Whether an attempt has no known end, so that the node is never known to be empty.
+    has_unknown_end: bool,
+}
+
+impl NodeTimeline {
+    /// Builds a timeline from the end of each attempt and the resources that it frees.
+    pub(crate) fn new(
+        size: Resources,
+        free_now: &FreeCapacity,
+        mut ends: Vec<(Millis, NodeAmount)>,
+        has_unknown_end: bool,
+    ) -> NodeTimeline {
+        ends.sort_unstable_by_key(|(end, _)| *end);
+        let free_now = NodeAmount::from_free(free_now);
+        let mut free = free_now;
+        for (_, amount) in &mut ends {
+            free = free.plus(amount);
+            *amount = free;
+        }
+        NodeTimeline { size, free_now, steps: ends, has_unknown_end }
+    }
+
+    fn find_step(&self, time: Millis) -> Option<&(Millis, NodeAmount)> {
+        self.steps[..self.steps.partition_point(|(end, _)| *end <= time)].last()
+    }
+
+    /// Returns the last end up to `time`, or `None` if no attempt ends by then.
+    pub(crate) fn find_last_end(&self, time: Millis) -> Option<Millis> {
+        self.find_step(time).map(|(end, _)| *end)
+    }
+
+    /// Returns what is free at `from` and stays free until `to`, beside these holds.
+    pub(crate) fn find_window(&self, holds: &[Hold], from: Millis, to: Millis) -> Window {
+        let overlapping = || holds.iter().filter(|hold| hold.overlaps(from, to));
+        if overlapping().any(|hold| hold.amount.is_none()) {
+            return Window { free: None, is_empty: false };
+        }
+        let free_at = |time: Millis| {
+            let unreserved = self.find_step(time).map_or(self.free_now, |(_, free)| *free);
+            let active = holds.iter().filter(|hold| hold.is_active_at(time));
+            active.flat_map(|hold| &hold.amount).fold(unreserved, NodeAmount::saturating_sub)
+        };
+        // Attempts only end, so the free amount can shrink only when a hold begins.
+        let begins = overlapping().map(|hold| hold.from).filter(|begin| *begin > from);
+        let free = begins.fold(free_at(from), |free, begin| free.min(&free_at(begin)));
+        let is_vacated = !self.has_unknown_end && self.steps.last().is_none_or(|(end, _)| *end <= from);
+        Window { free: Some(free), is_empty: is_vacated && overlapping().next().is_none() }
+    }
+
+    /// Like [`NodeTimeline::find_window`] from `now`, but an attempt that is due to end now still has its resources.
+    pub(crate) fn find_opening(&self, holds: &[Hold], now: Millis, to: Millis) -> Window {
+        let Window { free, is_empty } = self.find_window(holds, now, to);
+        Window {
+            free: free.map(|free| free.min(&self.free_now)),
+            is_empty: is_empty && self.steps.is_empty(),
+        }
+    }
+
+    /// Returns the largest share of the node, in millionths, that the window is short of for one element.
+    pub(crate) fn measure_shortfall(&self, window: &Window, need: &Need) -> u64 {
+        let Some(free) = window.free else { return u64::MAX };
+        if window.count_fitting(need) > 0 {
+            return 0;
+        }
+        let wanted = need.on(&self.size);
+        let (count, each) = wanted.gpus().map_or((0, 0), |need| need.parts());
+        let mut gpus = free.gpus;
+        gpus.sort_unstable();
+        let missing = Resources {
+            vcpu: u64::from(wanted.vcpu).saturating_sub(free.cpu) as u32,
+            memory_mib: wanted.memory_mib.saturating_sub(free.memory_mib),
+            gpu_milli: gpus.iter().rev().take(count).map(|free| u32::from(each.saturating_sub(*free))).sum(),
+        };
+        missing.dominant_part(&self.size).max(1)
+    }
+
+    /// Chooses the resources to reserve for `members` elements in a window, or `None` for the whole node.
+    ///
+    /// Of the GPUs that are free in the window, the ones that are busiest now are reserved, which leaves the idle ones to
+    /// other runs. If too few are free, the emptiest of the others are reserved too.
+    pub(crate) fn choose_amount(&self, window: &Window, need: &Need, members: u32) -> Option<NodeAmount> {
+        let Need::Part(part) = need else { return None };
+        let (count, each) = part.gpus()?.parts();
+        let mut free = window.free.unwrap_or_default();
+        let mut reserved = NodeAmount::default();
+        for _ in 0..members {
+            let mut devices: Vec<usize> =
+                (0..self.size.gpu_milli as usize / 1000).take(Gpus::COUNT).collect();
+            devices.sort_unstable_by_key(|&device| match free.gpus[device] {
+                left if left >= each => (Reverse(each), self.free_now.gpus[device], 0, device),
+                left => (Reverse(left), 0, reserved.gpus[device], device),
+            });
+            let devices = devices.into_iter().take(count).filter_map(Devices::one);
+            let amount = NodeAmount::from_placement(part, devices.fold(Devices::default(), Devices::union));
+            free = free.saturating_sub(&amount);
+            reserved = reserved.plus(&amount);
+        }
+        Some(reserved)
+    }
+}

@@ -1,0 +1,137 @@
+//! Handles a run that does not fit: records it for the later stages of the pass, and gives it a reservation.
+
+use super::{PoolPlacement, RunGroup};
+use crate::demand::Demand;
+use crate::ids::{NodeId, RunId};
+use crate::index::{PoolNodes, Rank};
+use crate::plan::pass::{Plan, ReservedNodes};
+use crate::plan::placement::gang;
+use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
+use crate::plan::placement::timeline::PoolView;
+use crate::plan::placement::unplaced::{BlockedGangs, EqualGangs, ScatteredGang};
+use crate::plan::scaling::node_count::elements_per_node;
+use crate::plan::stopping::preempt::Candidate;
+use crate::plan::stopping::ranking::{Stake, rank};
+use crate::policy::{Backfill, Preemption, Topology};
+use crate::time::Millis;
+use std::collections::BTreeSet;
+
+impl<'q> PoolPlacement<'_, 'q> {
+    /// Records a run that does not fit, and reserves resources for it if the backfill policy allows. Returns whether the
+    /// next run of its group is to be checked too.
+    pub(super) fn record_blocked(&mut self, rank: Rank, group: &RunGroup<'_, 'q>, plan: &mut Plan) -> bool {
+        let (run, Demand { need, members, .. }) = (rank.run(), group.demand);
+        self.unplaced.has_blocked = true;
+        self.add_candidate(rank, group);
+        let without = self.without_labels(run, &group.demand);
+        let is_scattered = self.is_scattered(&group.demand, &without);
+        let nodes = self.nodes.pool(self.id);
+        if is_scattered
+            || (group.demand.topology == Topology::Required && nodes.is_some_and(PoolNodes::is_changing))
+        {
+            // Nodes near to each other are not released while other nodes come or leave: new ones may be near them.
+            let nearest = nodes.map(|nodes| gang::nearest(self.input.state, nodes, &need, &without));
+            self.unplaced.kept.extend(nearest.into_iter().flatten());
+        }
+        if is_scattered {
+            let shortfall = nodes.map_or(0, |nodes| {
+                gang::count_missing_nearby(self.input.state, nodes, &group.demand, &without)
+            });
+            let shortfall = u64::from(shortfall.div_ceil(elements_per_node(self.pool.capacity(), &need)));
+            self.unplaced.scattered.get_or_insert(ScatteredGang { run, members, shortfall });
+        } else if members > 1 {
+            let gangs = EqualGangs { first: run, need, members, count: group.count };
+            self.unplaced.gangs.push((group.team, rank, BlockedGangs::Tried(gangs)));
+        }
+        if members == 1 {
+            self.unplaced.first_single.get_or_insert(run);
+        }
+        let backfill = self.pool.settings.policy.backfill;
+        if self.has_claim(run) && (members > 1 || group.remaining == 1) {
+            // The claim is all that the run needs, so the next run gets the reservation.
+            return backfill != Backfill::None;
+        }
+        self.timeline.takes_reservations(backfill)
+            && self.reserve(run, &group.demand, is_scattered, &without, plan)
+    }
+
+    fn has_claim(&self, run: RunId) -> bool {
+        self.timeline.reservations().iter().any(|reservation| reservation.is_claim && reservation.run == run)
+    }
+
+    /// Makes the most entitled run of a blocked group a candidate for preemption. It may be behind promoted runs.
+    fn add_candidate(&mut self, first: Rank, group: &RunGroup<'_, 'q>) {
+        let (state, policy) = (self.input.state, &self.pool.settings.policy);
+        let Some(shape) =
+            self.queue.shape(group.team, &group.demand).filter(|_| policy.preemption != Preemption::None)
+        else {
+            return;
+        };
+        let has_no_claim = |run: &RunId| state.claim(*run).is_none();
+        let found = match policy.backfill {
+            Backfill::None => Some(first.run()).filter(has_no_claim),
+            Backfill::Easy | Backfill::Conservative => shape.list_by_priority(first).find(has_no_claim),
+        };
+        let Some(run) = found else { return };
+        if let Some(waiting) = state.run(run).filter(|_| group.demand.members <= self.limit.of(state, run)) {
+            let (rank, reservations_ahead) =
+                (rank(Stake::Waiting(waiting)), self.timeline.reservations().len());
+            self.unplaced.candidates.add(Candidate { run, rank, reservations_ahead });
+        }
+    }
+
+    /// Reserves resources for a run that does not fit. Returns whether the next run of its group is to be checked too.
+    fn reserve(
+        &mut self,
+        run: RunId,
+        demand: &Demand,
+        is_scattered: bool,
+        without: &BTreeSet<NodeId>,
+        plan: &mut Plan,
+    ) -> bool {
+        let waits = self.input.state.run(run).map_or(Millis::default(), |run| run.queued);
+        let reserve_at = waits.after(self.input.limits.patience);
+        let growth = Some(self.growth);
+        let offers = if is_scattered {
+            vec![None]
+        } else if self.input.state.has_failed(self.pool) {
+            // The provider has recently failed to create nodes, so prefer those that exist.
+            vec![None, growth]
+        } else {
+            vec![growth]
+        };
+        let view = PoolView { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
+        let start = offers.into_iter().find_map(|growth| {
+            let search =
+                StartSearch::new(&self.timeline, view, ReservationRequest { demand, without, growth });
+            search.find_start(reserve_at <= self.input.now)
+        });
+        let Some(start) = start else {
+            if reserve_at > self.input.now {
+                plan.look_again_at(reserve_at);
+            }
+            return false;
+        };
+        self.timeline.reserve(view, run, demand, &start);
+        self.openings.clear();
+        let nodes: Vec<NodeId> = start.nodes.iter().map(|(node, _)| *node).collect();
+        // If the free nodes are too far apart, others may come in their place before busy ones are free.
+        let soon = self.input.now.after(self.pool.settings.idle_time_before_scale_down);
+        if !is_scattered || start.at <= soon {
+            self.unplaced.kept.extend(&nodes);
+        }
+        plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
+        // Conservative backfill goes on until a reservation fails.
+        self.timeline.takes_reservations(self.pool.settings.policy.backfill)
+    }
+
+    /// Whether the free capacity is enough for a gang, but not within one domain.
+    fn is_scattered(&self, demand: &Demand, without: &BTreeSet<NodeId>) -> bool {
+        let anywhere = Demand { topology: Topology::Any, ..*demand };
+        demand.topology == Topology::Required
+            && self
+                .nodes
+                .pool(self.id)
+                .is_some_and(|nodes| gang::choose(self.input.state, nodes, &anywhere, without).is_some())
+    }
+}

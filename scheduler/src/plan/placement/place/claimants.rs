@@ -1,0 +1,51 @@
+//! Serves the runs for which others were stopped, before the rest of the queue.
+
+use super::PoolPlacement;
+use crate::command::PlanCommand;
+use crate::ids::Slot;
+use crate::plan::pass::{Plan, ReservedNodes};
+use crate::plan::placement::claims::{LiveClaim, list_claims};
+use crate::plan::placement::timeline::PoolView;
+
+impl PoolPlacement<'_, '_> {
+    /// Starts, reserves or releases each claim of the pool, and returns whether any run has started.
+    pub(super) fn serve_claims(&mut self, plan: &mut Plan) -> bool {
+        let state = self.input.state;
+        let mut has_started = false;
+        for claim in list_claims(state, self.id) {
+            let is_usable = claim.has_usable_nodes(state, &self.unplaced.excluded);
+            let may_start = claim.run.members() <= self.limit.of(state, claim.id);
+            if is_usable && may_start && self.timeline.can_redeem(self.view(), claim) {
+                has_started |= self.start_claimant(claim, plan).is_some();
+                continue;
+            }
+            let view = PoolView { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
+            match is_usable.then(|| self.timeline.reserve_claim(view, claim)).flatten() {
+                Some(from) => {
+                    let nodes: Vec<_> = claim.nodes.iter().map(|(node, _)| *node).collect();
+                    self.unplaced.kept.extend(&nodes);
+                    plan.kept.push(ReservedNodes { pool: self.id, run: claim.id, from, nodes });
+                    plan.waits = true;
+                }
+                None => plan.commands.push(PlanCommand::ReleaseClaim { run: claim.id }),
+            }
+        }
+        has_started
+    }
+
+    fn start_claimant(&mut self, claim: LiveClaim<'_>, plan: &mut Plan) -> Option<()> {
+        let (run, demand) = (claim.id, claim.run.demand());
+        let element = claim.run.elements.next_waiting()?;
+        let nodes =
+            claim.nodes.iter().flat_map(|(node, members)| std::iter::repeat_n(*node, *members as usize));
+        let places = self.take_places(nodes.collect(), &demand)?;
+        self.limit.take(run, demand.members);
+        plan.commands.push(match places.as_slice() {
+            [place] if demand.members == 1 => {
+                PlanCommand::Start { slot: Slot { run, element }, node: place.node, devices: place.devices }
+            }
+            _ => PlanCommand::StartGang { run, places },
+        });
+        Some(())
+    }
+}

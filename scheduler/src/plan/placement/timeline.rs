@@ -1,0 +1,216 @@
+//! The resources of a pool over time, during one pass: what its attempts free when, and what is reserved for waiting runs.
+//!
+//! Backfill, preemption and fallbacks all ask this one model where a run fits. It is rebuilt in each pass, so an attempt
+//! that ends early or late moves the reservations.
+
+use super::node_timeline::{Hold, NodeAmount, NodeTimeline, Window};
+use crate::ids::{Fence, NodeId, PoolId, RunId};
+use crate::index::Nodes;
+use crate::mutants::{self, Mutant};
+use crate::plan::pass::PlanInput;
+use crate::resources::Need;
+use crate::state::pools::Pool;
+use crate::state::runs::Attempt;
+use crate::time::Millis;
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// A pool with its nodes as the pass has left them so far.
+#[derive(Clone, Copy)]
+pub(crate) struct PoolView<'a> {
+    pub(crate) input: &'a PlanInput<'a>,
+    pub(crate) id: PoolId,
+    pub(crate) pool: &'a Pool,
+    pub(crate) nodes: &'a Nodes,
+}
+
+/// Resources that are kept for a waiting run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reservation {
+    pub(crate) run: RunId,
+    /// Whether the reservation is a stored [claim](crate::state::claims::Claim), and not the run's place in the queue.
+    pub(crate) is_claim: bool,
+    /// When other runs must have left the resources. This is the present if it is uncertain when the run can start.
+    pub(crate) from: Millis,
+    pub(crate) to: Millis,
+    /// How many nodes that do not exist yet are reserved. They have no ids, so only their number counts.
+    pub(crate) future_nodes: usize,
+}
+
+/// The reservations and starts of a pass in one pool.
+#[derive(Default)]
+pub(crate) struct Timeline {
+    reservations: Vec<Reservation>,
+    holds: BTreeMap<NodeId, Vec<Hold>>,
+    /// The elements with a known end that the pass has started, which the state does not have yet. The last part of
+    /// the key only tells equal entries apart.
+    started: BTreeMap<(NodeId, usize), (Millis, NodeAmount)>,
+    started_ends: BTreeSet<(Millis, NodeId)>,
+    cache: RefCell<BTreeMap<NodeId, Rc<NodeTimeline>>>,
+}
+
+/// Returns when an attempt should end. An overdue one is expected to be as late again, since there is no better estimate.
+pub(crate) fn predict_end(until: Millis, now: Millis) -> Millis {
+    if until < now { now.after(now.since(until)) } else { until }
+}
+
+impl Timeline {
+    pub(crate) fn reservations(&self) -> &[Reservation] {
+        &self.reservations
+    }
+
+    pub(crate) fn holds(&self, node: NodeId) -> &[Hold] {
+        self.holds.get(&node).map_or(&[], Vec::as_slice)
+    }
+
+    /// Records an element that the pass has started. The index already counts its resources as taken.
+    pub(crate) fn record_start(&mut self, node: NodeId, amount: impl FnOnce() -> NodeAmount, until: Millis) {
+        self.cache.get_mut().remove(&node);
+        if until != Millis::NEVER {
+            self.started.insert((node, self.started.len()), (until, amount()));
+            self.started_ends.insert((until, node));
+        }
+    }
+
+    /// Adds a reservation with the amount that it holds on each node, where `None` stands for the whole node.
+    pub(crate) fn add(&mut self, reservation: Reservation, amounts: Vec<(NodeId, Option<NodeAmount>)>) {
+        let Reservation { from, to, .. } = reservation;
+        for (node, amount) in amounts {
+            let amount = amount.filter(|_| !mutants::is(Mutant::ReserveWholeNodes));
+            let hold = Hold { reservation: self.reservations.len(), from, to, amount };
+            self.holds.entry(node).or_default().push(hold);
+        }
+        self.reservations.push(reservation);
+    }
+
+    /// Returns the timeline of a node, or `None` if the node is not ready.
+    pub(crate) fn load_node(&self, view: PoolView<'_>, node: NodeId) -> Option<Rc<NodeTimeline>> {
+        if let Some(known) = self.cache.borrow().get(&node) {
+            return Some(Rc::clone(known));
+        }
+        let built = Rc::new(self.build_node(view, node, &|_, _| false)?);
+        self.cache.borrow_mut().insert(node, Rc::clone(&built));
+        Some(built)
+    }
+
+    /// Builds the timeline of a node as if the attempts that `is_gone` selects ended now.
+    pub(crate) fn build_node(
+        &self,
+        view: PoolView<'_>,
+        id: NodeId,
+        is_gone: &dyn Fn(Fence, &Attempt) -> bool,
+    ) -> Option<NodeTimeline> {
+        let (state, now) = (view.input.state, view.input.now);
+        let (free, clears) = view.nodes.find_ready(id)?;
+        let node = state.node(id)?;
+        // The index is ahead of the state if this pass has started a run without a known end.
+        let mut has_unknown_end = clears == Millis::NEVER && node.clears != Millis::NEVER;
+        let mut ends: Vec<_> = self.started.range((id, 0)..(id, usize::MAX)).map(|(_, end)| *end).collect();
+        for (fence, attempt) in
+            node.attempts.iter().filter_map(|fence| Some((*fence, state.attempt(*fence)?)))
+        {
+            match if is_gone(fence, attempt) { now } else { predict_end(attempt.until, now) } {
+                Millis::NEVER => has_unknown_end = true,
+                end => ends.push((end, NodeAmount::from_placement(&attempt.resources, attempt.devices))),
+            }
+        }
+        Some(NodeTimeline::new(*node.capacity(view.pool), free, ends, has_unknown_end))
+    }
+
+    /// Returns the known ends in the pool with their nodes, the earliest first.
+    pub(crate) fn list_ends<'a>(&'a self, view: PoolView<'a>) -> impl Iterator<Item = (Millis, NodeId)> + 'a {
+        let now = view.input.now;
+        let overdue = view.nodes.list_ends(view.id, Millis(0)..now).rev();
+        let overdue = overdue.map(move |(until, node)| (predict_end(until, now), node));
+        let due = view.nodes.list_ends(view.id, now..Millis::NEVER);
+        merge(merge(overdue, due), self.started_ends.iter().copied())
+    }
+
+    /// Returns what a run that starts now and takes `time` can have of a node without delaying a reservation.
+    pub(crate) fn find_opening(&self, view: PoolView<'_>, node: NodeId, time: Millis) -> Option<Window> {
+        let now = view.input.now;
+        Some(self.load_node(view, node)?.find_opening(self.holds(node), now, now.after(time)))
+    }
+
+    /// Returns whether a run that starts now and takes `time` meets a reservation on this node.
+    pub(crate) fn is_restricted(&self, node: NodeId, now: Millis, time: Millis) -> bool {
+        self.holds(node).iter().any(|hold| hold.overlaps(now, now.after(time)))
+            && !mutants::is(Mutant::IgnorePromises)
+    }
+
+    /// Lists where a run that starts now and takes `time` may go, apart from the nodes in `barred`.
+    pub(crate) fn find_openings(
+        &self,
+        view: PoolView<'_>,
+        time: Millis,
+        mut barred: BTreeSet<NodeId>,
+    ) -> Openings {
+        let mut limited = BTreeMap::new();
+        for &node in self.holds.keys().filter(|node| self.is_restricted(**node, view.input.now, time)) {
+            if barred.insert(node)
+                && let Some(window) = self.find_opening(view, node, time).filter(|window| !window.is_closed())
+            {
+                limited.insert(node, window);
+            }
+        }
+        Openings { barred, limited }
+    }
+
+    /// Returns the shortest run time that meets the same reservations as `time`, so that both have the same openings.
+    pub(crate) fn normalize_time(&self, time: Millis, now: Millis) -> Millis {
+        let begins = self.reservations.iter().map(|reservation| reservation.from);
+        let last = begins.filter(|from| now < *from && *from < now.after(time)).max();
+        last.map_or(Millis(0), |from| from.after(Millis(1)).since(now))
+    }
+}
+
+/// Where runs of one length can start now.
+pub(crate) struct Openings {
+    /// The nodes whose free capacity such a run cannot simply take. This includes those in `limited`.
+    pub(crate) barred: BTreeSet<NodeId>,
+    /// The nodes that are partly reserved, each with the rest.
+    pub(crate) limited: BTreeMap<NodeId, Window>,
+}
+
+impl Openings {
+    /// Lists the partly reserved nodes on which `need` fits, each with the number of times that it does.
+    pub(crate) fn list_limited_hosts(&self, need: &Need) -> impl Iterator<Item = (NodeId, u32)> {
+        let counts = self.limited.iter().map(|(node, window)| (*node, window.count_fitting(need)));
+        counts.filter(|(_, count)| *count > 0)
+    }
+
+    /// Returns the nodes on which not even one element with this need may start.
+    pub(crate) fn find_barred(&self, need: &Need) -> Cow<'_, BTreeSet<NodeId>> {
+        let mut barred = Cow::Borrowed(&self.barred);
+        for (node, _) in self.list_limited_hosts(need) {
+            barred.to_mut().remove(&node);
+        }
+        barred
+    }
+
+    /// Lowers the number of elements that fit on each host to what the reservations leave.
+    pub(crate) fn limit_hosts(&self, need: &Need, mut hosts: Vec<(NodeId, u32)>) -> Vec<(NodeId, u32)> {
+        hosts.retain_mut(|(node, count)| {
+            if self.barred.contains(node) {
+                *count = self.limited.get(node).map_or(0, |window| window.count_fitting(need));
+            }
+            *count > 0
+        });
+        hosts
+    }
+}
+
+/// Merges two sequences that are sorted by time.
+fn merge(
+    one: impl Iterator<Item = (Millis, NodeId)>,
+    other: impl Iterator<Item = (Millis, NodeId)>,
+) -> impl Iterator<Item = (Millis, NodeId)> {
+    let (mut one, mut other) = (one.peekable(), other.peekable());
+    std::iter::from_fn(move || match (one.peek(), other.peek()) {
+        (Some((first, _)), Some((second, _))) if second < first => other.next(),
+        (Some(_), _) => one.next(),
+        (None, _) => other.next(),
+    })
+}

@@ -1,0 +1,150 @@
+//! Chooses the attempts to stop so that a waiting run fits: the least entitled ones, that lose the least work, and no
+//! more than it needs.
+
+use super::ranking::{Challenger, ClaimRank, Stake};
+use super::victims::{self, Victim};
+use crate::demand::Demand;
+use crate::ids::{Fence, NodeId, RunId};
+use crate::mutants::{self, Mutant};
+use crate::plan::placement::node_timeline::Hold;
+use crate::plan::placement::timeline::{PoolView, Timeline};
+use crate::policy::Topology;
+use crate::state::State;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The attempts to stop for a run, and where the run then starts.
+pub(crate) struct VictimChoice {
+    /// Empty if the run fits once the attempts that are already stopping have ended.
+    pub(crate) victims: Vec<Fence>,
+    /// The nodes, each with the number of members that it gets.
+    pub(crate) nodes: Vec<(NodeId, u32)>,
+}
+
+/// A search for the victims of one waiting run.
+pub(crate) struct VictimSearch<'a> {
+    pub(crate) view: PoolView<'a>,
+    pub(crate) timeline: &'a Timeline,
+    pub(crate) challenger: &'a Challenger<'a>,
+    pub(crate) demand: Demand,
+    /// For each reservation of the timeline, whether the run must leave it intact.
+    pub(crate) honoured: &'a [bool],
+}
+
+impl VictimSearch<'_> {
+    /// Chooses victims on these nodes; `None` if the run does not fit even without all attempts that it outranks.
+    pub(crate) fn choose(&self, nodes: impl Iterator<Item = NodeId>) -> Option<VictimChoice> {
+        let members = self.demand.members;
+        let preempt_on = |node, members| self.choose_on_node(node, members);
+        let mut choices: Vec<NodePreemption> = nodes.filter_map(|node| preempt_on(node, members)).collect();
+        choices.sort_unstable();
+        let chosen = match self.demand.topology {
+            Topology::Required => choose_in_one_domain(self.view.input.state, choices, members, preempt_on),
+            Topology::Any | Topology::Preferred => choose_enough(choices, members, preempt_on),
+        }?;
+        // Members of one gang on several nodes are separate victims, although all of them stop with the first.
+        let victims: BTreeSet<Fence> =
+            chosen.iter().flat_map(|choice| &choice.victims).map(|victim| victim.fence).collect();
+        let nodes: BTreeMap<NodeId, u32> =
+            chosen.iter().map(|choice| (choice.node, choice.members)).collect();
+        Some(VictimChoice { victims: victims.into_iter().collect(), nodes: nodes.into_iter().collect() })
+    }
+
+    /// Chooses what must stop on a node so that as many members as possible, up to `max`, fit there.
+    fn choose_on_node(&self, id: NodeId, max: u32) -> Option<NodePreemption> {
+        let (state, now) = (self.view.input.state, self.view.input.now);
+        let mut victims = victims::stoppable(state, id, now)?;
+        victims.retain(|victim| {
+            let attempt = state.attempt(victim.fence);
+            let stake =
+                attempt.and_then(|attempt| Some(Stake::Running(state.run(attempt.slot.run)?, attempt)));
+            stake.is_some_and(|stake| self.challenger.outranks(stake))
+        });
+        let (victims, mut others) = group_by_gang(state, victims);
+        let holds = self.timeline.holds(id).iter().filter(|hold| self.honoured[hold.reservation]);
+        let holds: Vec<Hold> = holds.copied().collect();
+        let count_fitting = |taken: &[Victim]| {
+            let others = taken.iter().filter_map(|victim| others.get(&victim.fence)).flatten();
+            let gone: BTreeSet<Fence> = taken.iter().chain(others).map(|victim| victim.fence).collect();
+            let node = self.timeline.build_node(self.view, id, &|fence, attempt| {
+                attempt.stopping.is_some() || gone.contains(&fence)
+            });
+            let window = node.map(|node| node.find_window(&holds, now, now.after(self.demand.time)));
+            window.map_or(0, |window| window.count_fitting(&self.demand.need))
+        };
+        let members = count_fitting(&victims).min(max);
+        if members == 0 {
+            return None;
+        }
+        let fits = |taken: &[Victim]| count_fitting(taken) >= members;
+        let mut chosen =
+            if mutants::is(Mutant::PreemptTooMany) { victims } else { victims::fewest(victims, fits)? };
+        let rank = chosen.iter().map(|victim| victim.rank).max();
+        let lost = chosen.iter().map(|victim| victim.lost).sum::<u64>() / u64::from(members);
+        let others: Vec<Victim> =
+            chosen.iter().filter_map(|victim| others.remove(&victim.fence)).flatten().collect();
+        chosen.extend(others);
+        chosen.sort_unstable();
+        Some(NodePreemption { rank, lost, node: id, members, victims: chosen })
+    }
+}
+
+/// Chooses the first nodes that together hold all members; `None` if all of them are too few.
+fn choose_enough(
+    choices: Vec<NodePreemption>,
+    members: u32,
+    preempt_on: impl Fn(NodeId, u32) -> Option<NodePreemption>,
+) -> Option<Vec<NodePreemption>> {
+    let mut unplaced = members;
+    let mut chosen = Vec::new();
+    for choice in choices {
+        // On the last node stop only what the remaining members need.
+        let choice = if choice.members > unplaced { preempt_on(choice.node, unplaced)? } else { choice };
+        unplaced -= choice.members;
+        chosen.push(choice);
+        if unplaced == 0 {
+            return Some(chosen);
+        }
+    }
+    None
+}
+
+/// Chooses enough nodes in one domain: of several domains the one whose most expensive node costs least.
+fn choose_in_one_domain(
+    state: &State,
+    choices: Vec<NodePreemption>,
+    members: u32,
+    preempt_on: impl Fn(NodeId, u32) -> Option<NodePreemption>,
+) -> Option<Vec<NodePreemption>> {
+    let mut domains: BTreeMap<&str, Vec<NodePreemption>> = BTreeMap::new();
+    for choice in choices {
+        let domain = state.node(choice.node).map_or("", |node| &node.domain);
+        domains.entry(domain).or_default().push(choice);
+    }
+    let chosen = domains.into_values().filter_map(|choices| choose_enough(choices, members, &preempt_on));
+    chosen.min_by(|one, other| one.last().cmp(&other.last()))
+}
+
+/// What must stop on a node. The cheapest comes first: by rank, then by the work that is lost for each
+/// member that fits.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct NodePreemption {
+    rank: Option<ClaimRank>,
+    lost: u64,
+    node: NodeId,
+    members: u32,
+    victims: Vec<Victim>,
+}
+
+/// Keeps one victim of each gang, and maps it to the gang's other members, which stop with it at no further cost.
+fn group_by_gang(state: &State, victims: Vec<Victim>) -> (Vec<Victim>, BTreeMap<Fence, Vec<Victim>>) {
+    let is_gang = |run: &RunId| state.run(*run).is_some_and(|run| run.gang().is_some());
+    let mut first: BTreeMap<RunId, Fence> = BTreeMap::new();
+    let mut others: BTreeMap<Fence, Vec<Victim>> = BTreeMap::new();
+    let mut ones = Vec::new();
+    for victim in victims {
+        let gang = state.attempt(victim.fence).map(|attempt| attempt.slot.run).filter(is_gang);
+        let one = gang.map_or(victim.fence, |gang| *first.entry(gang).or_insert(victim.fence));
+        if one == victim.fence { ones.push(victim) } else { others.entry(one).or_default().push(victim) }
+    }
+    (ones, others)
+}

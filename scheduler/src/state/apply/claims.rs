@@ -1,0 +1,38 @@
+//! Applies the beginning and the end of claims.
+
+use super::{ApplyContext, IndexUpdate, State};
+use crate::ids::{NodeId, RunId};
+use crate::state::claims::Claim;
+
+impl State {
+    /// Stores a claim, unless the run no longer waits or one of the nodes can no longer take it.
+    pub(super) fn add_claim(
+        &mut self,
+        id: RunId,
+        nodes: &[(NodeId, u32)],
+        context: &mut ApplyContext<'_>,
+    ) -> Option<()> {
+        let pool = self.runs.get(id).filter(|run| run.startable() > 0)?.pool;
+        let is_usable = |node| self.node(node).is_some_and(|node| node.pool == pool && node.is_ready());
+        if self.version < crate::version::CLAIMS || !nodes.iter().all(|(node, _)| is_usable(*node)) {
+            return None;
+        }
+        self.claims.insert(id, Claim { pool, since: self.now, nodes: nodes.to_vec() });
+        context.touch(IndexUpdate::Pool(pool));
+        Some(())
+    }
+
+    /// Removes a claim that can no longer be met. One that has been met in the meantime is gone already.
+    pub(super) fn release_claim(&mut self, run: RunId, context: &mut ApplyContext<'_>) {
+        if let Some(claim) = self.claims.remove(&run) {
+            context.touch(IndexUpdate::Pool(claim.pool));
+        }
+    }
+
+    /// Removes the claim of a run that starts on one of its claimed nodes.
+    pub(super) fn redeem_claim(&mut self, run: RunId, on: NodeId) {
+        if self.claim(run).is_some_and(|claim| claim.nodes.iter().any(|(node, _)| *node == on)) {
+            self.claims.remove(&run);
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Claims: the right of a waiting run to the resources that a preemption frees for it.
+//!
+//! All other reservations are recomputed in each pass. A claim is stored, because the state would otherwise not show for
+//! which run attempts were stopped, and a new leader would give their resources to the first run that fits.
+
+use super::State;
+use crate::ids::{NodeId, PoolId, RunId};
+use crate::time::Millis;
+use serde::{Deserialize, Serialize};
+
+/// The places of a waiting run: for one element of an array, or for all members of a gang.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Claim {
+    pub pool: PoolId,
+    /// When the claim was made. Of two claims of equal rank, the older one wins.
+    pub since: Millis,
+    /// The claimed nodes, each with the number of members that it gets.
+    pub nodes: Vec<(NodeId, u32)>,
+}
+
+impl State {
+    /// Returns the claim of a run for which other runs were stopped, until it starts.
+    pub fn claim(&self, run: RunId) -> Option<&Claim> {
+        self.claims.get(&run)
+    }
+
+    /// Returns all claims, in the order of their runs.
+    pub fn claims(&self) -> impl Iterator<Item = (RunId, &Claim)> {
+        self.claims.iter()
+    }
+}
