@@ -42,7 +42,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
     vec![
         // These come first, so that a failure is reported by its effect rather than as a difference from a model.
         Box::new(placement::freed_capacity_is_kept::FreedCapacityIsKept::default()),
-        Box::new(placement::backfill_delays_nothing::BackfillDelaysNothing::default()),
+        Box::new(placement::backfill_delays_nothing::BackfillDelaysNothing),
         Box::new(placement::harmless_runs_start::HarmlessRunsStart::default()),
         Box::new(placement::latest_starts_are_met::LatestStartsAreMet::default()),
         Box::new(placement::plan_is_repeatable::PlanIsRepeatable::default()),

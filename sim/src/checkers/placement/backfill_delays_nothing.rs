@@ -1,7 +1,7 @@
 //! S2: while estimates hold, the runs that pass the first blocked run do not delay its earliest start.
 
 use super::capacity_over_time::CapacityOverTime;
-use super::steady_pool::{SteadyPools, WaitingRun, find_first, list_starts, list_waiting};
+use super::steady_pool::{WaitingRun, find_first, is_steady, list_starts, list_waiting};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::demand::NaiveDemand;
@@ -13,10 +13,7 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 
-#[derive(Default)]
-pub(crate) struct BackfillDelaysNothing {
-    pools: SteadyPools,
-}
+pub(crate) struct BackfillDelaysNothing;
 
 /// An element that starts in this entry.
 type Start<'a> = (RunId, &'a Run, Place);
@@ -76,38 +73,35 @@ impl<'a> Backfill<'a> {
     }
 }
 
-impl BackfillDelaysNothing {
-    /// Describes the delay that the starts of one pool cause.
-    fn find_delay(
-        &self,
-        at: &AppliedEntry<'_>,
-        id: PoolId,
-        starts: &[Start<'_>],
-        coverage: &mut Coverage,
-    ) -> Option<String> {
-        let pool = at.before.pool(id).filter(|pool| self.pools.is_steady(at, id, pool))?;
-        let backfill = Backfill::find(pool, list_waiting(at.before, id, pool), starts)?;
-        // A run may refuse the nodes on which it has failed.
-        if backfill.blocked.run.failed_on().is_some() {
-            return None;
-        }
-        let capacity = CapacityOverTime::of(at.before, id, at.silent?);
-        let now = at.after.now();
-        let (earliest, is_kept) = backfill.judge(capacity.clone(), now, Run::expected_time)?;
-        backfill.mark_judged(pool, coverage);
-        // Within a pass, the planner may count with the rounded times of the runs that it has just started.
-        if is_kept || backfill.judge(capacity, now, |run| NaiveDemand::of(run).time)?.1 {
-            return None;
-        }
-        let passing = backfill.behind.iter().map(|(id, run, place)| (id, place.node, run.expected_time()));
-        Some(format!(
-            "{} could start in {} with {:?}, but not after the later runs {:?} have started",
-            backfill.blocked.id,
-            earliest.since(now),
-            NaiveDemand::of(backfill.blocked.run),
-            passing.collect::<Vec<_>>()
-        ))
+/// Describes the delay that the starts of one pool cause.
+fn find_delay(
+    at: &AppliedEntry<'_>,
+    id: PoolId,
+    starts: &[Start<'_>],
+    coverage: &mut Coverage,
+) -> Option<String> {
+    let pool = at.before.pool(id).filter(|pool| is_steady(at, id, pool))?;
+    let backfill = Backfill::find(pool, list_waiting(at.before, id, pool), starts)?;
+    // A run may refuse the nodes on which it has failed.
+    if backfill.blocked.run.failed_on().is_some() {
+        return None;
     }
+    let capacity = CapacityOverTime::of(at.before, id, at.silent?);
+    let now = at.after.now();
+    let (earliest, is_kept) = backfill.judge(capacity.clone(), now, Run::expected_time)?;
+    backfill.mark_judged(pool, coverage);
+    // Within a pass, the planner may count with the rounded times of the runs that it has just started.
+    if is_kept || backfill.judge(capacity, now, |run| NaiveDemand::of(run).time)?.1 {
+        return None;
+    }
+    let passing = backfill.behind.iter().map(|(id, run, place)| (id, place.node, run.expected_time()));
+    Some(format!(
+        "{} could start in {} with {:?}, but not after the later runs {:?} have started",
+        backfill.blocked.id,
+        earliest.since(now),
+        NaiveDemand::of(backfill.blocked.run),
+        passing.collect::<Vec<_>>()
+    ))
 }
 
 impl Checker for BackfillDelaysNothing {
@@ -119,10 +113,9 @@ impl Checker for BackfillDelaysNothing {
             }
         }
         for (pool, starts) in by_pool {
-            let delay = self.find_delay(at, pool, &starts, coverage);
+            let delay = find_delay(at, pool, &starts, coverage);
             problems
                 .extend(delay.map(|delay| format!("S2 backfill: entry {}: in {pool}, {delay}", at.index)));
         }
-        self.pools.follow(at);
     }
 }

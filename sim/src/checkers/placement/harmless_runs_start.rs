@@ -2,7 +2,7 @@
 //! GPUs are reserved for that one. The condition is only sufficient, so it needs no model of the planner's choices.
 
 use super::capacity_over_time::{CapacityOverTime, NodeOverTime};
-use super::steady_pool::{SteadyPools, find_first, is_budget_spent, list_starts, list_waiting};
+use super::steady_pool::{find_first, is_budget_spent, is_steady, list_starts, list_waiting};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::demand::NaiveDemand;
@@ -21,7 +21,6 @@ const SOON: (Millis, u32) = (Millis::seconds(12), 3);
 
 #[derive(Default)]
 pub(crate) struct HarmlessRunsStart {
-    pools: SteadyPools,
     sampled: Millis,
     /// Since when each harmless run has waited, and in how many samples.
     harmless: BTreeMap<RunId, (Millis, u32)>,
@@ -82,7 +81,7 @@ impl HarmlessRunsStart {
             let is_of_pool = |run: RunId| at.before.run(run).is_some_and(|run| run.pool == id);
             if pool.settings.policy.backfill != Backfill::Easy
                 || starts.iter().any(|(run, _)| is_of_pool(*run))
-                || !self.pools.is_steady(at, id, pool)
+                || !is_steady(at, id, pool)
             {
                 continue;
             }
@@ -110,6 +109,5 @@ impl Checker for HarmlessRunsStart {
             self.sampled = at.after.now();
             self.sample(at, coverage, problems);
         }
-        self.pools.follow(at);
     }
 }

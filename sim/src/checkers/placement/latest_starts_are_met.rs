@@ -5,7 +5,7 @@
 //! only after the wait has proved long and undisturbed.
 
 use super::capacity_over_time::CapacityOverTime;
-use super::steady_pool::{SteadyPools, find_first, is_budget_spent, list_waiting};
+use super::steady_pool::{find_first, is_budget_spent, is_steady, list_waiting};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::demand::NaiveDemand;
@@ -19,17 +19,18 @@ use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Limits, State};
 
 /// Shorter waits are not worth a forecast.
-const SHORTEST_WAIT: Millis = Millis::seconds(10);
+const SHORTEST_WAIT: Millis = Millis::seconds(5);
 
 /// A run may start this much later than was forecast, because messages take time.
 const TOLERANCE: Millis = Millis::seconds(2);
 
+/// The most forecasts that one simulation asks for.
+const MAX_FORECASTS: usize = 8;
+
 #[derive(Default)]
 pub(crate) struct LatestStartsAreMet {
-    pools: SteadyPools,
     waits: BTreeMap<PoolId, Wait>,
-    /// A simulation gets one forecast with attempts of unknown duration in the pool, and one without.
-    has_forecast: [bool; 2],
+    forecasts: usize,
 }
 
 /// The wait of the first run of a pool, during which nothing unforeseeable has happened.
@@ -84,33 +85,33 @@ impl Wait {
     }
 }
 
-impl LatestStartsAreMet {
-    /// Finds the first run of a pool if it is blocked, and only the ends of attempts in that pool decide for how long.
-    fn find_blocked(&self, at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> Option<RunId> {
-        let (state, silent, policy) = (at.before, at.silent?, &pool.settings.policy);
-        let mut nodes = state.nodes().filter(|(_, node)| node.pool == id);
-        if !policy.fallbacks.is_empty()
-            || policy.preemption == Preemption::Shares
-            || pool.is_serverless()
-            || is_budget_spent(at)
-            || !nodes.all(|(id, node)| node.is_ready() && !silent.contains(&id))
-            || is_disturbed(at, id, pool)
-            || !self.pools.is_steady(at, id, pool)
-        {
-            return None;
-        }
-        let first = find_first(pool, &list_waiting(state, id, pool))?;
-        let may_move = first.run.is_timed() || first.run.is_tired();
-        let now = at.after.now();
-        let from =
-            CapacityOverTime::of(state, id, silent).find_earliest_start(&NaiveDemand::of(first.run), now)?;
-        (from > now && !may_move).then_some(first.id)
+/// Finds the first run of a pool if it is blocked, and only the ends of attempts in that pool decide for how long.
+fn find_blocked(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> Option<RunId> {
+    let (state, silent, policy) = (at.before, at.silent?, &pool.settings.policy);
+    let mut nodes = state.nodes().filter(|(_, node)| node.pool == id);
+    if !policy.fallbacks.is_empty()
+        || policy.preemption == Preemption::Shares
+        || pool.is_serverless()
+        || is_budget_spent(at)
+        || !nodes.all(|(id, node)| node.is_ready() && !silent.contains(&id))
+        || is_disturbed(at, id, pool)
+        || !is_steady(at, id, pool)
+    {
+        return None;
     }
+    let first = find_first(pool, &list_waiting(state, id, pool))?;
+    let may_move = first.run.is_timed() || first.run.is_tired();
+    let now = at.after.now();
+    let from =
+        CapacityOverTime::of(state, id, silent).find_earliest_start(&NaiveDemand::of(first.run), now)?;
+    (from > now && !may_move).then_some(first.id)
+}
 
+impl LatestStartsAreMet {
     fn follow_waits(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let mut ended = std::mem::take(&mut self.waits);
         for (id, pool) in at.before.pools() {
-            let Some(run) = self.find_blocked(at, id, pool) else { continue };
+            let Some(run) = find_blocked(at, id, pool) else { continue };
             let blocked_at = at.after.now();
             let continued = ended.get(&id).is_some_and(|wait| wait.run == run).then(|| ended.remove(&id));
             let wait = continued.flatten().unwrap_or_else(|| {
@@ -130,7 +131,8 @@ impl LatestStartsAreMet {
         for wait in
             ended.into_values().filter(|wait| wait.blocked_at.since(wait.began.now()) >= SHORTEST_WAIT)
         {
-            if !std::mem::replace(&mut self.has_forecast[usize::from(wait.has_unknown_ends)], true) {
+            if self.forecasts < MAX_FORECASTS {
+                self.forecasts += 1;
                 let missed = wait.judge(at.limits, coverage);
                 problems
                     .extend(missed.map(|missed| format!("S17 latest start: entry {}: {missed}", at.index)));
@@ -141,9 +143,8 @@ impl LatestStartsAreMet {
 
 impl Checker for LatestStartsAreMet {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
-        if self.has_forecast != [true; 2] {
+        if self.forecasts < MAX_FORECASTS {
             self.follow_waits(at, coverage, problems);
-            self.pools.follow(at);
         }
     }
 }

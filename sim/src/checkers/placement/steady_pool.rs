@@ -4,12 +4,9 @@ use crate::checkers::AppliedEntry;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::quota::over_quota;
 use crate::naive::runs;
-use std::collections::BTreeSet;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, Place, PlanCommand, QueueOrder};
-use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::{PoolId, RunId};
-use tidegate_scheduler::policy::Band;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 
@@ -83,45 +80,18 @@ pub(super) fn has_surplus(state: &State, id: PoolId, pool: &Pool) -> bool {
     serving > pool.settings.max_instances as usize || over_quota(state).into_iter().any(is_of_pool)
 }
 
-/// Follows which runs may hold a claim on freed capacity. Claims come before the queue, so they suspend its promises.
-#[derive(Default)]
-pub(super) struct SteadyPools {
-    claimants: BTreeSet<RunId>,
-}
-
-impl SteadyPools {
-    /// Returns whether, before this entry, a pool could get no further node, had no claim, was below all limits, and
-    /// had no attempt that was late or stopping.
-    pub(super) fn is_steady(&self, at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
-        let state = at.before;
-        let nodes = || state.nodes().map(|(_, node)| node).filter(|node| node.pool == id);
-        let mut attempts = nodes().flat_map(|node| &node.attempts).filter_map(|fence| state.attempt(*fence));
-        !pool.deleting
-            && pool.nodes >= pool.settings.max_instances
-            && state.pool_drain(id).is_none()
-            && !nodes().any(|node| node.is_coming())
-            && attempts.all(|attempt| attempt.stopping.is_none() && attempt.until > at.after.now())
-            && !self.claimants.iter().any(|run| state.run(*run).is_some_and(|run| run.pool == id))
-            && !has_surplus(state, id, pool)
-            && !is_near_running_limit(at, pool)
-    }
-
-    /// Takes note of an entry, after it has been judged.
-    pub(super) fn follow(&mut self, at: &AppliedEntry<'_>) {
-        // A run of a higher band may take a claim over without stopping anything.
-        let claimed = self.claimants.iter().filter_map(|run| at.before.run(*run));
-        let claimed: Vec<(PoolId, Band)> = claimed.map(|run| (run.pool, Band::of(run.priority))).collect();
-        for event in &at.changes.events {
-            match event.what {
-                What::Preempted { by, .. } => drop(self.claimants.insert(by)),
-                What::Started { slot, .. } => drop(self.claimants.remove(&slot.run)),
-                _ => {}
-            }
-        }
-        for (pool, band) in claimed {
-            let is_higher = |run: &Run| run.pool == pool && Band::of(run.priority) > band;
-            self.claimants.extend(at.after.runs().iter().filter(|(_, run)| is_higher(run)).map(|(id, _)| id));
-        }
-        self.claimants.retain(|run| at.after.run(*run).is_some_and(|run| runs::startable(run) > 0));
-    }
+/// Returns whether, before this entry, a pool could get no further node, had no claim, was below all limits, and
+/// had no attempt that was late or stopping.
+pub(super) fn is_steady(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
+    let state = at.before;
+    let nodes = || state.nodes().map(|(_, node)| node).filter(|node| node.pool == id);
+    let mut attempts = nodes().flat_map(|node| &node.attempts).filter_map(|fence| state.attempt(*fence));
+    !pool.deleting
+        && pool.nodes >= pool.settings.max_instances
+        && state.pool_drain(id).is_none()
+        && !nodes().any(|node| node.is_coming())
+        && attempts.all(|attempt| attempt.stopping.is_none() && attempt.until > at.after.now())
+        && !state.claims().any(|(_, claim)| claim.pool == id)
+        && !has_surplus(state, id, pool)
+        && !is_near_running_limit(at, pool)
 }
