@@ -312,4 +312,8 @@ pub enum Blocker {
         pools: Vec<String>,
         obstacle: MoveObstacle,
     },
+    /// Other runs are being stopped for the run, and what they free is kept for it.
+    Preempting {
+        runs: Vec<String>,
+    },
 }

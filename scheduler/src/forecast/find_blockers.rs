@@ -59,6 +59,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         reasons.push(kept);
         return reasons;
     }
+    reasons.extend(find_victims(&state, run));
     let position = present.position(run);
     let ahead = position.ahead;
     if ahead > 0 {
@@ -103,6 +104,17 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         reasons.extend(super::fallbacks::find_reasons(present, run));
     }
     reasons
+}
+
+/// Names the runs that are stopping on the nodes that a run has claimed.
+fn find_victims(state: &State, run: RunId) -> Option<Blocker> {
+    let nodes = state.claim(run)?.nodes.iter().filter_map(|(node, _)| state.node(*node));
+    let attempts = nodes.flat_map(|node| &node.attempts).filter_map(|fence| state.attempt(*fence));
+    let stopping: BTreeSet<RunId> =
+        attempts.filter(|attempt| attempt.stopping.is_some()).map(|attempt| attempt.slot.run).collect();
+    let runs: Vec<String> =
+        stopping.iter().filter_map(|run| Some(state.run(*run)?.name.to_string())).collect();
+    (!runs.is_empty()).then_some(Blocker::Preempting { runs })
 }
 
 /// Why a parent submits no steps.

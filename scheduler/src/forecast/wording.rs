@@ -127,6 +127,10 @@ impl Blocker {
             Blocker::Shortage { node, machine, gang, missing, .. } => {
                 f.write_str(&format_shortage(node, machine.as_deref(), *gang, missing))
             }
+            Blocker::Preempting { runs } => {
+                let runs = list_runs(&runs.iter().map(String::as_str).collect::<Vec<_>>());
+                write!(f, "it waits for {runs} to stop; what that frees is kept for it")
+            }
             Blocker::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
             Blocker::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
             Blocker::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
@@ -306,7 +310,7 @@ impl Blocker {
                     Some(until) => {
                         write!(
                             f,
-                            " and should start in {}; only runs that end before that may start there",
+                            " and should start in {}; other runs must end before that, or fit beside it",
                             format_span(*until)
                         )
                     }

@@ -1,7 +1,9 @@
 //! Preemption and backfill on a GPU server that several runs share.
 
 use crate::manual_cluster::{ManualCluster, pool, run, select};
+use tidegate_scheduler::Limits;
 use tidegate_scheduler::command::{ClientCommand, Scheduling, Submit};
+use tidegate_scheduler::forecast::{self, Fork, IndexedFork};
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::policy::{Gang, Preemption};
 use tidegate_scheduler::resources::{Need, Resources};
@@ -74,6 +76,19 @@ fn what_one_victim_frees_waits_for_the_other_also_after_a_restart() {
     assert_eq!((count_starts(&cluster, "urgent"), cluster.executions.len()), (1, 5));
     assert_eq!(cluster.core.state().claims().count(), 0);
     cluster.check();
+}
+
+#[test]
+fn explain_names_the_victims_that_a_run_waits_for() {
+    let mut cluster = create_full_lab();
+    cluster.submit(build_job("urgent", HIGH, 2000, None));
+    let state = cluster.core.state();
+    let (urgent, _) = state.find_run("default", "urgent").expect("the run was submitted");
+    let mut present = IndexedFork::around(Fork::of_state(state, Limits::default()), urgent);
+    assert_eq!(
+        forecast::reasons(&mut present, urgent)[0].to_string(),
+        "it waits for runs low1 and low2 to stop; what that frees is kept for it"
+    );
 }
 
 #[test]
